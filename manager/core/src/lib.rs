@@ -1,27 +1,25 @@
-//! Every decision that managers make, as functions.
+//! All manager decisions, as pure functions.
 //!
-//! This crate is the heart of a swarm: what is stored, what users may write, and what managers do
-//! about it by themselves. It knows no clock, no random source, no network, no disk and no thread:
-//! time and ids are passed in, changes are returned. The shell around it (the `skep-manager` crate)
-//! puts changes through raft and carries what comes out to people and nodes; the simulator runs the
-//! same functions in virtual time.
+//! This crate defines a swarm's state, the admission of user writes, and reconciliation. It uses no
+//! clock, random source, network, disk or thread: time and IDs are passed in, changes are returned.
+//! Its shell (the `skep-manager` crate) replicates changes through Raft and delivers the results to
+//! users and nodes; the simulator runs the same functions in virtual time.
 //!
-//! - [`Store`] is the state. [`Store::apply`] takes one raft [`Entry`], all of it or nothing, and
-//!   tells what happened as [`Event`]s. [`Store::view`] is a [`View`]: a snapshot that costs nothing
-//!   to take, with every question that can be asked. [`View::snapshot`] and [`Store::restore`] turn
-//!   the store into data and back.
-//! - [`Change`] is the only way that the store moves.
-//! - `admit_*` turn what a user asks into changes, or into the reason why not.
-//! - [`decide`] turns a view and what is [`Dirty`] into changes; [`wake_at`] says when to call it
-//!   though nothing happened. Both keep nothing between calls: the view says it all.
-//! - [`explain_service`] says why tasks are where they are or nowhere, and what an update waits for.
-//! - [`assignments`] is what one node is to know, [`grant`] what one task may touch, and [`diff`]
-//!   what to send to a node that knows something already. [`Assigner`] does both for many nodes.
+//! - [`Store`] is the state. [`Store::apply`] applies one Raft [`Entry`] atomically and returns
+//!   [`Event`]s. [`Store::view`] returns a [`View`]: a cheap snapshot that serves all queries.
+//!   [`View::snapshot`] and [`Store::restore`] serialize and restore the store.
+//! - [`Change`] is the only way to modify the store.
+//! - `admit_*` turn a user request into changes or an error.
+//! - [`decide`] turns a view and the [`Dirty`] set into changes; [`wake_at`] gives the time to call
+//!   it if no event occurs. Both are stateless: the view holds all state.
+//! - [`explain_service`] explains task placement and what an update is waiting for.
+//! - [`assignments`] computes a node's assignments, [`grant`] a task's permissions, and [`diff`]
+//!   the incremental update for a node. [`Assigner`] assigns and diffs for many nodes.
 //!
-//! Invariants: the same inputs give the same decisions, byte for byte. One task a slot is wanted at
-//! any time. Observed states move forward, desired states upwards. Tasks share their spec. Each
-//! "no" says why. A decision about a service costs what that service is worth, however many others
-//! there are: everything else is answered by an index of the store.
+//! Invariants: the same inputs give the same decisions, byte for byte. Each slot has one desired
+//! task at a time. Observed and desired states only advance. Tasks share their spec. Every
+//! rejection gives a reason. The cost of a decision about a service depends only on that service's
+//! size: store indexes serve all other lookups.
 
 mod admit;
 mod assign;

@@ -1,9 +1,9 @@
-//! What users may write: one file an object.
+//! Admission of user writes, one file per object kind.
 //!
-//! An `admit_*` function looks at a view and a request and returns the changes to propose, or the
-//! reason why not, in Swarm's words where Swarm has some. Nothing is half-admitted: changes come
-//! only if all of a request is in order. If the store moved on before the changes arrive there, they
-//! fail as a whole, and the caller admits the request again.
+//! An `admit_*` function takes a view and a request and returns the changes to propose or an error,
+//! with Swarm's text where it has one. Admission is atomic: the whole request must be valid. If the
+//! store changes before the changes are applied, they all fail, and the caller admits the request
+//! again.
 
 pub(crate) mod access;
 mod action;
@@ -82,25 +82,24 @@ use skep_api::{Error, ErrorKind, Id, Meta, Result, SpecVersion};
 
 use crate::change::Change;
 
-/// A request to make something, admitted.
+/// An admitted create request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Admitted<T> {
-    /// The id that it will have.
+    /// The new object's ID.
     pub id: Id<T>,
-    /// What to propose.
+    /// Changes to propose.
     pub changes: Vec<Change>,
 }
 
-/// Refuses a write by who read a version of the object from before its spec was last written. The
-/// system writes objects too (a node's state, a service's ports), and a user's update must not fail
-/// for that. `spec_version` is the version that the last write of the spec replaced, so that
-/// everything above it will do.
+/// Rejects a write based on a version older than the last spec write. The system also writes
+/// objects (a node's state, a service's ports), which must not fail a user's update. `spec_version`
+/// is the version that the last spec write replaced, so any later one is accepted.
 fn check_sequence(read: u64, meta: &Meta, spec_version: SpecVersion) -> Result<()> {
     let is_current = read == meta.version || (read > spec_version.0 && read < meta.version);
     if is_current { Ok(()) } else { Err(out_of_sequence()) }
 }
 
-/// The writer did not read what is stored now.
+/// The error for a write based on a stale read.
 fn out_of_sequence() -> Error {
     Error::new(ErrorKind::OutOfSequence, "update out of sequence")
         .hint("the object was modified concurrently: inspect it and repeat the update")

@@ -11,20 +11,19 @@ use super::{Admitted, name};
 use crate::change::{Change, Key, Object};
 use crate::store::{View, not_found};
 
-/// The network of published ports. It is made with the swarm; services are on it by publishing.
+/// The network for published ports, created with the swarm. Services join it by publishing.
 pub const INGRESS_NETWORK: &str = "ingress";
 
-/// Names that Docker's hosts have for networks of their own.
+/// The names of Docker's predefined host networks.
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];
 
 /// The smallest network: an address for a service, and some for its tasks.
 const SUBNET_BITS_MAX: u8 = 29;
 
-/// Blocks whose addresses mean something else wherever they are used.
+/// Address blocks reserved for special purposes.
 const RESERVED: [&str; 4] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3"];
 
-/// Why there is none of the networks that Docker's hosts have, and what to do; nothing if `name` is
-/// none of them.
+/// Rejects the name of a predefined Docker network, with the reason and the fix.
 pub fn refuse_predefined(name: &str) -> Result<()> {
     let (why, instead) = match name {
         "host" => (
@@ -44,7 +43,7 @@ pub fn refuse_predefined(name: &str) -> Result<()> {
     Err(Error::not_found(format!("network {name} not found: {why}")).hint(instead))
 }
 
-/// Admits a new network. It is given its subnet by the leader's loop.
+/// Admits a new network. The leader loop allocates its subnet.
 pub fn admit_create_network(
     view: &View,
     mut spec: NetworkSpec,
@@ -78,8 +77,8 @@ pub(super) fn check(spec: &mut NetworkSpec) -> Result<()> {
     Ok(())
 }
 
-/// Checks where a network's addresses are to come from. Whether the subnet is still free is decided
-/// when the leader gives it: two requests may come at the same moment.
+/// Checks a network's IPAM config. Whether the subnet is still free is decided when the leader
+/// allocates it, because requests may be concurrent.
 fn check_ipam(view: &View, ipam: &mut Ipam) -> Result<()> {
     let refuse = |message: String| Error::invalid(format!("ipam configuration: {message}"));
     if ipam.subnet.is_empty() {
@@ -125,7 +124,7 @@ fn check_ipam(view: &View, ipam: &mut Ipam) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a subnet that another network has, or is to have.
+/// Rejects a subnet that another network has or requested.
 fn check_overlap(view: &View, subnet: Subnet) -> Result<()> {
     for network in view.networks() {
         let own = [&network.subnet, &network.spec.ipam.subnet];
@@ -140,7 +139,7 @@ fn check_overlap(view: &View, subnet: Subnet) -> Result<()> {
     Ok(())
 }
 
-/// Admits that a network goes, unless a service or a living task is on it.
+/// Admits a network's removal, unless a service or a live task uses it.
 pub fn admit_remove_network(view: &View, id: Id<Network>) -> Result<Vec<Change>> {
     let network = view.network(id).ok_or_else(|| not_found("network", &id.to_string()))?;
     let refuse = |message: String| Err(Error::new(ErrorKind::FailedPrecondition, message));
@@ -155,7 +154,7 @@ pub fn admit_remove_network(view: &View, id: Id<Network>) -> Result<Vec<Change>>
             ));
         }
     }
-    // Looking through all tasks is dear; first ask whether anything lives there at all.
+    // Scanning all tasks is expensive, so first check whether any address is in use.
     let lived_in = view.addresses().keys().any(|(_, network)| *network == id);
     let mut tasks = lived_in.then(|| view.tasks()).into_iter().flatten().filter(|task| {
         let is_live = task.is_wanted() && task.status.state <= TaskState::Running;

@@ -1,17 +1,17 @@
-//! Whose things are whose.
+//! Object ownership.
 //!
-//! An object belongs to a stack by a field that is set when it is made. Labels say the same to people;
-//! they can be rewritten, and count for nothing here. Every change that a user asks for comes through
-//! [`admit_owner`], whatever call it came from, so that names, ids and their beginnings lead to the same
-//! answer: it looks at what is to be stored.
+//! A field set at creation assigns an object to a stack. Labels show the same to users, but are
+//! mutable and carry no authority. Every user change, from any call, passes through
+//! [`admit_owner`]. It checks the object to be stored, so names, IDs and their prefixes give the
+//! same result.
 //!
-//! | people of one stack may | if |
+//! | users of one stack may | if |
 //! |---|---|
-//! | make services, networks, secrets, configs | they are called `STACK_...`, and their label names no other stack |
+//! | create services, networks, secrets, configs | they are named `STACK_...`, and their label names no other stack |
 //! | write and remove them, kill tasks | they belong to the stack |
 //! | give a service secrets, configs, networks | these belong to the stack |
-//! | give it volumes | they are called `STACK_...`; [`crate::admit_volumes`] then checks their owners |
-//! | give it an image that was loaded | it is called `STACK_...` or `STACK/...`, or runs in the stack |
+//! | give it volumes | they are named `STACK_...`; [`crate::admit_volumes`] then checks their owners |
+//! | give it a loaded image | it is named `STACK_...` or `STACK/...`, or runs in the stack |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +21,11 @@ use crate::change::{Change, Key, Object};
 use crate::store::{View, is_record, networks};
 use crate::volumes::claims::{Claims, mounted};
 
-/// The level from which on objects say whose they are.
+/// The first feature level that records owners.
 const OWNERS_LEVEL: u32 = 2;
 
-/// Says of new objects which stack they belong to, and refuses what people who are let at one stack alone
-/// may not write. Without a `stack` they may write everything, and what they make is of the stack in its
-/// label.
+/// Assigns new objects to a stack, and rejects writes that a stack-scoped user may not make.
+/// Without a `stack` every write is allowed, and a new object belongs to the stack in its label.
 pub fn admit_owner(view: &View, stack: Option<&str>, changes: &mut [Change]) -> Result<()> {
     let Some(stack) = stack else {
         if view.level() >= OWNERS_LEVEL {
@@ -43,8 +42,8 @@ pub fn admit_owner(view: &View, stack: Option<&str>, changes: &mut [Change]) -> 
     changes.iter().try_for_each(|change| own.check(change))
 }
 
-/// Which of the caller's stacks a new object goes to: the one that it was made for or is labelled
-/// with, else the one that its name begins with.
+/// Which of the caller's stacks owns a new object: the one it was created for or is labelled with,
+/// else the one that prefixes its name.
 fn target<'a>(view: &'a View, scope: &'a str, change: &Change) -> &'a str {
     let (Some(tenant), Change::Create(object)) = (view.tenant_of_stack(scope), change) else {
         return scope;
@@ -59,7 +58,7 @@ fn has_prefix(name: &str, stack: &str) -> bool {
     name.strip_prefix(stack).is_some_and(|rest| rest.starts_with(['_', '/']))
 }
 
-/// Gives a new object to a stack: that one, or the one that it was made for, or that its label names.
+/// Assigns a new object to `stack`, else the stack it was created for, else that in its label.
 fn give(change: &mut Change, stack: Option<&str>) {
     let Change::Create(object) = change else { return };
     let Some((_, labels)) = parts(object) else { return };
@@ -81,7 +80,7 @@ fn parts(object: &Object) -> Option<(&str, &Labels)> {
     }
 }
 
-/// What belongs to a stack: that is stored, and that the same changes make.
+/// A stack's objects, either stored or created by the same changes.
 struct Own<'a> {
     view: &'a View,
     stack: &'a str,
@@ -124,7 +123,7 @@ impl Own<'_> {
         }
     }
 
-    /// Who runs a component with a secret reads it, so that a service may only have what is the stack's.
+    /// A component can read its secrets, so a service may only use its own stack's objects.
     fn check_service(&self, service: &Service) -> Result<()> {
         let component = &service.spec.task.component;
         component.secrets.iter().try_for_each(|of| self.expect(Key::Secret(of.id)))?;
@@ -164,7 +163,7 @@ impl Own<'_> {
         if is_tenant { Ok(()) } else { self.check_image(&component.image) }
     }
 
-    /// Images of registries are for those to give; one that was loaded is in none.
+    /// Registries control access to their images, but a loaded image has no registry.
     fn check_image(&self, image: &str) -> Result<()> {
         let (name, digest) = image.split_once('@').unwrap_or((image, ""));
         let loaded = self.view.images();
@@ -174,7 +173,7 @@ impl Own<'_> {
                 let mut same = loaded.filter(|loaded| loaded.info.digest == digest).peekable();
                 same.peek().is_none() || same.any(is_named)
             }
-            // A tag that nobody looked up may mean any image that is called so, on some node.
+            // An unresolved tag may refer to any image of that name on some node.
             Err(_) => loaded.filter(|o| last_part(&o.name) == last_part(name)).all(is_named),
         };
         let runs = |service: &Service| {
@@ -206,8 +205,8 @@ impl Own<'_> {
         if is_own { Ok(()) } else { Err(self.refusal(&key.to_string())) }
     }
 
-    /// Whether a name begins with the stack's, and not with that of another stack whose name is longer:
-    /// `shop_eu_data` is not for `shop` where `shop_eu` is a stack or a reserved name.
+    /// Whether a name has this stack's prefix and not that of a stack with a longer name:
+    /// `shop_eu_data` is not `shop`'s if `shop_eu` is a stack or a reserved name.
     fn is_named(&self, name: &str) -> bool {
         // Names are unique without regard to case, and tenants' names are in lower case.
         let lower = name.to_lowercase();
@@ -224,7 +223,7 @@ impl Own<'_> {
     }
 }
 
-/// What an image is called without its registry, with its tag.
+/// An image's name and tag, without its registry.
 fn last_part(name: &str) -> String {
     let last = name.rsplit('/').next().unwrap_or(name);
     if last.contains(':') { last.to_owned() } else { format!("{last}:latest") }
@@ -238,7 +237,7 @@ mod tests {
     use crate::admit_create_service;
     use crate::testing::{Cluster, cluster, service_spec};
 
-    /// Three stacks with one thing of each kind, and things of nobody.
+    /// Three stacks with one object of each kind, plus unowned ones.
     fn swarm() -> Cluster {
         let mut swarm = cluster("node n1\nsecret key\nnet front\nsvc web");
         for stack in ["shop", "shop_eu", "blog"] {
@@ -257,7 +256,7 @@ mod tests {
         swarm
     }
 
-    /// What becomes of a new service that people of the stack `shop` ask for.
+    /// Admits a new service as a user of the stack `shop`.
     fn create(swarm: &mut Cluster, spec: ServiceSpec) -> Result<()> {
         let view = swarm.view();
         let mut admitted = admit_create_service(&view, spec, &mut swarm.ids)?;
@@ -298,7 +297,7 @@ mod tests {
             refused.message,
             format!("Permission denied: secret {foreign} is not part of the stack shop")
         );
-        // The id of another's under a name of one's own.
+        // Another stack's ID under this stack's name.
         let mut spec = service_spec("shop_a", &["secret=shop_key"]);
         spec.task.component.secrets[0].id = foreign;
         assert!(create(&mut swarm, spec).is_err());

@@ -1,4 +1,4 @@
-//! What a service spec names: secrets, configs and networks (semantics part 1.4).
+//! Service spec references: secrets, configs and networks (semantics part 1.4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::{INGRESS_NETWORK, refuse_predefined};
 use crate::store::View;
 use crate::{live, path};
 
-/// Fills in the ids of what the spec names, and checks that all of it is there.
+/// Resolves the spec's references to IDs and checks that they all exist.
 pub(super) fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
     let component = &mut spec.task.component;
     check_targets(component)?;
@@ -46,7 +46,7 @@ fn refuse_missing(kind: &str, missing: Vec<String>) -> Result<()> {
     }
 }
 
-/// Every file and folder of a task has a place of its own.
+/// Checks that a task's file and directory targets are distinct.
 pub(super) fn check_targets(component: &ComponentSpec) -> Result<()> {
     let secrets = component.secrets.iter().map(|r| ("secret", &r.name, &r.target.name));
     let configs = component.configs.iter().map(|r| ("config", &r.name, &r.target.name));
@@ -61,7 +61,7 @@ pub(super) fn check_targets(component: &ComponentSpec) -> Result<()> {
             return Err(Error::invalid(message));
         }
         let base = if kind == "secret" { path::SECRETS_DIR } else { path::CONFIGS_DIR };
-        // Swarm's managers let any name through and leave it to the node to guard its files.
+        // Swarm's managers accept any name and rely on the node to protect its files.
         let place = path::absolute(base, target).map_err(|reason| {
             Error::invalid(format!("{kind} reference '{name}': target `{target}` {reason}"))
         })?;

@@ -19,7 +19,7 @@ use crate::routes::maintenance;
 use crate::routes::rollback::with_edits;
 use crate::store::{View, not_found};
 
-/// Refuses a service that asks of its component what that is not, as soon as it is known what it is.
+/// Rejects a service that its component cannot support, once the component's kind is known.
 pub fn admit_workload(service: &Service) -> Result<()> {
     let component = &service.spec.task.component;
     let (Some(check), Some(workload)) = (&component.healthcheck, &service.workload) else {
@@ -31,14 +31,14 @@ pub fn admit_workload(service: &Service) -> Result<()> {
     }
 }
 
-/// What a user wants a service to become.
+/// The requested change to a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServiceWrite {
-    /// This.
+    /// A new spec.
     Spec(Box<ServiceSpec>),
-    /// What it was before its last change: the two specs change places.
+    /// The previous spec, which is swapped with the current one.
     Rollback,
-    /// What it was at that version of its spec.
+    /// The spec with this version.
     RollbackTo(SpecVersion),
 }
 
@@ -56,13 +56,11 @@ pub fn admit_create_service(
     Ok(admitted)
 }
 
-/// Admits a change of a service. No change comes of a spec that is the stored one, unless it is a
-/// job's, which runs again.
+/// Admits a service update. An unchanged spec produces no change, except that a job runs again.
 ///
-/// `version` is any version of the service that was read since its spec was last written: the
-/// system writes services too (their ports, their update status), and a user's update must not fail
-/// for that. `spec_version` is the version that the last write of the spec replaced, so everything
-/// above it will do.
+/// `version` is any version read since the last spec write: the system also writes services (ports,
+/// update status), which must not fail a user's update. `spec_version` is the version that the last
+/// spec write replaced, so any later one is accepted.
 pub fn admit_update_service(
     view: &View,
     id: Id<Service>,
@@ -117,13 +115,13 @@ pub fn admit_abort_rollout(view: &View, id: Id<Service>) -> Result<Vec<Change>> 
     draft_rollback(view, service, spec)
 }
 
-/// Admits that a service goes. Its tasks are ended by the leader's loop.
+/// Admits a service's removal. The leader loop stops its tasks.
 pub fn admit_remove_service(view: &View, id: Id<Service>) -> Result<Vec<Change>> {
     view.service(id).ok_or_else(|| not_found("service", &id.to_string()))?;
     Ok(vec![Change::Remove(Key::Service(id))])
 }
 
-/// All checks of a new service but for other services' ports.
+/// All checks of a new service except other services' ports.
 pub(super) fn draft_create(
     view: &View,
     mut spec: ServiceSpec,
@@ -145,8 +143,8 @@ pub(super) fn draft_create(
     Ok(Admitted { id, changes: vec![Change::Create(Object::Service(service))] })
 }
 
-/// All checks of a changed service but for other services' ports. Next to nothing if nothing
-/// changes, see [`resumed`].
+/// All checks of an updated service except other services' ports. For an unchanged spec, see
+/// [`resumed`].
 pub(super) fn draft_update(
     view: &View,
     service: &Service,
@@ -162,7 +160,7 @@ pub(super) fn draft_update(
         return Err(Error::new(ErrorKind::Unimplemented, message)
             .hint("remove the service and create it again"));
     }
-    // A request that brings no credentials must not take away those that nodes pull with.
+    // A request without credentials must not remove those that nodes pull with.
     let component = &mut spec.task.component;
     if component.registry_auth.is_none() {
         component.registry_auth = view.stored_login(service, &component.image);
@@ -179,9 +177,8 @@ pub(super) fn draft_update(
     Ok(vec![Change::Update(Object::Service(next))])
 }
 
-/// What a write of the spec that a service has changes: an update that was paused goes on, and one
-/// that is over is spoken of no more (semantics part 4). One that is under way is left alone, and so
-/// is one whose stage has failed.
+/// The effect of writing an unchanged spec: a paused update resumes, and a finished one's status is
+/// cleared (semantics part 4). An update in progress or with a failed stage is unaffected.
 fn resumed(view: &View, service: &Service) -> Option<Change> {
     let has_failed = Rollout::staged(view, service).is_some_and(|record| record.halted.is_some());
     let status = service.update_status.as_ref().filter(|_| !has_failed)?;
@@ -198,8 +195,8 @@ fn resumed(view: &View, service: &Service) -> Option<Change> {
     })
 }
 
-/// A change back to a spec that the service had. Its tasks follow under that spec's rollback config,
-/// unless it may not have passed its stages.
+/// A rollback to an earlier spec. Its tasks follow under that spec's rollback config, unless it may
+/// not have passed its stages.
 pub(super) fn draft_rollback(
     view: &View,
     service: &Service,
@@ -219,7 +216,7 @@ pub(super) fn draft_rollback(
     {
         next.update_status = Some(UpdateStatus {
             state: UpdateState::RollbackStarted,
-            // The store stamps when.
+            // Set by the store.
             started_at: Time::ZERO,
             completed_at: None,
             message: "manually requested rollback".to_owned(),
@@ -237,7 +234,7 @@ pub(super) fn previous(service: &Service) -> Result<&ServiceSpec> {
     })
 }
 
-/// A spec that the service had, by its version.
+/// An earlier spec of the service, by version.
 pub(super) fn revision(service: &Service, version: SpecVersion) -> Result<&ServiceSpec> {
     if version == service.spec_version {
         return Ok(&service.spec);
@@ -256,9 +253,9 @@ pub(super) fn revision(service: &Service, version: SpecVersion) -> Result<&Servi
     })
 }
 
-/// A job that is updated starts over, even if nothing of it changes (semantics part 3.7). A stack that
-/// is deployed again leaves the jobs that it does not change alone: that departs from Swarm, which
-/// runs them all again. A scheduled job waits for its schedule.
+/// An updated job runs again, even if it is unchanged (semantics part 3.7). Redeploying a stack
+/// skips unchanged jobs, unlike Swarm, which reruns them all. A scheduled job waits for its
+/// schedule.
 fn rerun(service: &Service) -> Vec<Change> {
     let next = Service {
         spec_version: SpecVersion(service.meta.version),
@@ -269,7 +266,7 @@ fn rerun(service: &Service) -> Vec<Change> {
     reruns.then_some(Change::Update(Object::Service(next))).into_iter().collect()
 }
 
-/// The store says when it began.
+/// The store sets the start time.
 pub(super) fn next_iteration(service: &Service) -> Option<JobStatus> {
     service.job.map(|job| JobStatus { iteration: job.iteration + 1, ..job })
 }

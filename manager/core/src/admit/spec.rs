@@ -1,4 +1,4 @@
-//! What a service spec may say, by itself (semantics part 1.4).
+//! Stateless service spec validation (semantics part 1.4).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,18 +13,18 @@ use crate::decide::constraint::Constraint;
 use crate::expand;
 use crate::path;
 
-/// Replicas of one service, or completions of one job. A million tasks is what a swarm is built for; more is a slip of the
-/// hand that would fill the managers' memory.
+/// The most replicas of a service, or completions of a job. A swarm is designed for a million
+/// tasks; more is a typo that would exhaust the managers' memory.
 pub const REPLICAS_MAX: u64 = 1_000_000;
-/// The least a task may be limited to or have reserved, as Swarm's.
+/// The minimum memory limit or reservation of a task, as in Swarm.
 const MEMORY_MIN: Bytes = Bytes::mib(4);
 const NANO_CPUS_MIN: i64 = 1_000_000;
 
-/// Checks a spec by itself.
+/// Checks a spec in isolation.
 ///
-/// Swarm also refuses negative delays, windows, monitors, counts and retries. They can't be stated
-/// here: durations and counts are read by `skep_api::parse_duration` and unsigned numbers, which
-/// refuse what is below zero in the words of whoever reads the text, and cross the wire unsigned.
+/// Swarm also rejects negative delays, windows, monitors, counts and retries. They can't be
+/// represented here: `skep_api::parse_duration` and unsigned number parsers reject them with their
+/// own errors, and the wire types are unsigned.
 pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     name::check_dns(&spec.name)?;
     super::limits::check_spec(spec)?;
@@ -196,7 +196,7 @@ fn check_health(health: &Healthcheck) -> Result<()> {
 }
 
 fn check_resources(resources: &Resources) -> Result<()> {
-    // Docker's API has signed numbers: what is above their half was negative there.
+    // Docker's API uses signed numbers: values above `i64::MAX` were negative.
     let (nanos, bytes) = (resources.cpus.0 as i64, resources.memory.0 as i64);
     if nanos != 0 && nanos < NANO_CPUS_MIN {
         let cpus = nanos as f64 / 1e9;
@@ -210,8 +210,8 @@ fn check_resources(resources: &Resources) -> Result<()> {
     Ok(())
 }
 
-/// Generic resources are reserved by number; a request for one of a named set by its name can't be
-/// stated. A kind becomes part of a variable's name, `DOCKER_RESOURCE_GPU` (semantics part 6.6).
+/// Generic resources are reserved by count; a member of a named set can't be requested by name. A
+/// kind becomes part of a variable name, `DOCKER_RESOURCE_GPU` (semantics part 6.6).
 fn check_generic(task: &TaskSpec) -> Result<()> {
     let in_kind = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if let Some(kind) = task.limits.generic.keys().next() {
@@ -236,7 +236,7 @@ fn check_placement(placement: &Placement) -> Result<()> {
 }
 
 fn check_update(update: &UpdateConfig) -> Result<()> {
-    // Also refuses what is not a number.
+    // Also rejects NaN.
     if !(0.0..=1.0).contains(&update.max_failure_ratio) {
         return Err(Error::invalid(
             "TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1",

@@ -1,8 +1,8 @@
 //! Stacks (semantics part 12.7): many objects in one request, admitted as a whole.
 //!
-//! Docker's client creates a stack's objects one by one and leaves a half of it behind when one is
-//! refused. Here everything is checked first, each object against the store as the objects before it
-//! will have made it, and published ports against the stack as a whole.
+//! Docker's client creates a stack's objects one by one and leaves a partial stack if one is
+//! rejected. Here everything is checked first: each object against the store with the preceding
+//! objects applied, and published ports against the whole stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,38 +21,38 @@ use crate::change::{Change, Key};
 use crate::live;
 use crate::store::View;
 
-/// A stack as a user wants it. All names are full names, `stack_web`.
+/// A stack's desired state. All names are full names, `stack_web`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StackRequest {
     /// Its name.
     pub stack: String,
-    /// Its networks; those that are there already are updated, except for their addresses.
+    /// Its networks; existing ones are updated, except for their addresses.
     pub networks: Vec<NetworkSpec>,
     /// Its secrets.
     pub secrets: Vec<SecretSpec>,
     /// Its configs.
     pub configs: Vec<ConfigSpec>,
-    /// Its services; those that are there are updated.
+    /// Its services; existing ones are updated.
     pub services: Vec<ServiceSpec>,
-    /// The networks of others that it is on.
+    /// The external networks that it uses.
     pub external_networks: Vec<String>,
-    /// What becomes of services that it has no more.
+    /// How to handle services that it no longer lists.
     pub prune: Prune,
-    /// What becomes of its secrets and configs that have another content than before.
+    /// How to handle its secrets and configs whose content changed.
     pub content: Content,
 }
 
-/// What becomes of a stack's secrets and configs that have another content than before.
+/// How to handle a stack's secrets and configs whose content changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Content {
-    /// A new version takes their place; see `x-skep.keep_versions`.
+    /// A new version replaces them; see `x-skep.keep_versions`.
     #[default]
     Rotates,
     /// The stack is refused, as in Swarm.
     Fixed,
 }
 
-/// What becomes of a stack's services that a new version of it does not name.
+/// How to handle services that a new version of a stack omits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Prune {
     /// They stay.
@@ -62,7 +62,7 @@ pub enum Prune {
     Remove,
 }
 
-/// Admits a stack: what to propose, in this order, and what to tell.
+/// Admits a stack. Returns the ordered changes and the actions to report.
 pub fn admit_stack(
     view: &View,
     request: StackRequest,
@@ -107,8 +107,8 @@ pub fn admit_stack(
     for spec in services {
         written.extend(deploy.service(spec, ids)?);
     }
-    // Only now, since a port may move from one service of the stack to another; and backwards, since
-    // of two services of a stack that want a port the later one is told.
+    // Checked last, since a port may move between the stack's services; and in reverse, so that a
+    // port conflict is reported on the later service.
     let after = deploy.acts.view();
     for (act, id) in written.into_iter().rev() {
         if let Some(service) = after.service(id) {
@@ -123,16 +123,16 @@ pub fn admit_stack(
     Ok((changes, actions))
 }
 
-/// Admits that a stack goes: services, secrets, configs, networks. No action means that there is no
-/// such stack. Unlike Docker's client, which removes what it can, it refuses as a whole if something
-/// outside the stack uses a part of it.
+/// Admits the removal of a stack's services, secrets, configs and networks. No actions means no
+/// such stack. Unlike Docker's client, which removes what it can, this rejects the whole request if
+/// anything outside the stack uses part of it.
 pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<Action>)> {
     check_stack_name(stack)?;
     let stack = stack.to_owned();
     let mut deploy = Deploy::new(view, stack);
     deploy.prune(&[]);
     let stack = deploy.stack.clone();
-    // What a tenant created by hand has an owner but no label.
+    // An object that a tenant created by hand has an owner but no label.
     let has_tenant = view.tenant_of_stack(&stack).is_some();
     let is_part = |meta: &Meta, labels: &BTreeMap<String, String>| {
         labels.get(STACK_LABEL) == Some(&stack) || (has_tenant && meta.stack == stack)
@@ -171,7 +171,7 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
         view.networks().filter(|o| is_part(&o.meta, &o.spec.labels)).collect();
     networks.sort_by_key(|o| &o.spec.name);
     for network in networks {
-        // Its own tasks still live at this moment; another's service still counts.
+        // The stack's own tasks are still live here; outside services still count.
         let after = deploy.acts.view();
         if let Some(user) = network::user(&after, network.id) {
             let message = format!("network {} is in use by service {}", network.id, user.id);
@@ -184,7 +184,7 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
     Ok(deploy.acts.finish())
 }
 
-/// A request under way.
+/// A deploy in progress.
 struct Deploy {
     stack: String,
     acts: Actions,
@@ -284,7 +284,7 @@ impl Deploy {
     }
 
     /// Whether the stack may use an existing object in place of one in its file. If that were
-    /// possible between a tenant and another owner, the result would tell whether the contents match.
+    /// possible between a tenant and another owner, the result would reveal if the contents match.
     fn may_take(&self, view: &View, existing: &Meta) -> bool {
         let is_tenants = |stack: &str| view.tenant_of_stack(stack).is_some();
         view.is_in_scope(&self.stack, &existing.stack)
@@ -304,7 +304,7 @@ impl Deploy {
         }
     }
 
-    /// Returns what was done and the service's id if its ports may be new.
+    /// Returns the action, and the service's ID if its ports may be new.
     fn service(
         &mut self,
         mut spec: ServiceSpec,
@@ -335,7 +335,7 @@ impl Deploy {
         };
         let id = old.id;
         let new_ports = old.spec.endpoint != spec.endpoint;
-        // What `--force` counted is kept, or a deploy of the same file would replace all tasks.
+        // Keep the `--force` counter, or redeploying the same file would replace all tasks.
         spec.task.force_update = old.spec.task.force_update;
         let mut changes = service::draft_update(&view, old, spec)
             .map_err(|error| failed("update", "service", &name, error))?;
@@ -346,7 +346,7 @@ impl Deploy {
         Ok(new_ports.then_some(("update", id)))
     }
 
-    /// Forgets old versions of the stack's secrets and configs, but for the newest ones.
+    /// Removes old versions of the stack's secrets and configs, except the newest ones.
     fn forget_versions(&mut self, kept: usize) {
         let view = self.acts.view();
         let mut gone = Vec::new();
@@ -408,7 +408,7 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
     }
 }
 
-/// Says which object of the stack was refused.
+/// Names the rejected stack object in the error.
 pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
     Error { message: format!("failed to {act} {kind} {name}: {}", error.message), ..error }
 }

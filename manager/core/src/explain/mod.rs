@@ -1,15 +1,15 @@
-//! Why tasks are where they are, or nowhere, and what an update waits for: sentences for people.
+//! Human-readable explanations of task placement and of what an update is waiting for.
 //!
-//! | a task | what is said |
+//! | a task | explanation |
 //! |---|---|
-//! | waits for its addresses or ports | what there is none of |
-//! | waits for a node | what each node fails at first, with the numbers |
+//! | waits for its addresses or ports | the exhausted resource |
+//! | waits for a node | each node's first failed check, with the numbers |
 //! | is held | when it starts, and what it waits for |
-//! | ended, and none follows | what of the restart policy says so |
-//! | is on a node | the constraints and preferences that led it there; what its node did by itself |
+//! | ended and is not replaced | the restart policy rule responsible |
+//! | is on a node | the constraints and preferences that placed it; its node's autonomous actions |
 //!
-//! Nothing is decided here, and nothing is kept: all of it follows from a view and the time, with the
-//! same functions that decisions are made by. What is said is bounded, however large a service is.
+//! This module makes no decisions and keeps no state: it derives everything from a view and the
+//! time, using the decision functions. The output is bounded for any service size.
 
 mod node;
 mod task;
@@ -23,24 +23,24 @@ use self::node::Asked;
 use crate::assign::egress;
 use crate::store::{View, networks};
 
-/// How many tasks of a service are explained: more than that nobody reads, and all of a service's
-/// tasks may wait for the same thing.
+/// The most tasks explained per service. More would go unread, and they may all be waiting for the
+/// same thing.
 const TASKS_MAX: usize = 1000;
-/// How many of many nodes are named in a sentence.
+/// The most nodes named in one sentence.
 const NAMED_MAX: usize = 3;
 
-/// What there is to say about a service.
+/// The explanation of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Explanation {
-    /// About its tasks, by slot and age; those that there is nothing to say about are left out.
+    /// Per task, ordered by slot and age. Tasks with nothing to explain are omitted.
     pub tasks: Vec<(Id<Task>, Vec<String>)>,
-    /// What its update or rollback waits for, or what stopped it; empty if there is none.
+    /// Why its update or rollback is waiting or has stopped; empty if there is none.
     pub update: Vec<String>,
-    /// Where outside the swarm its tasks may connect to.
+    /// Its tasks' allowed egress destinations.
     pub egress: String,
 }
 
-/// Explains a service: its tasks that lack something first of all, then the others.
+/// Explains a service, starting with the tasks that lack something.
 pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation {
     let mut asked = Asked::default();
     let mut tasks = Vec::new();
@@ -68,7 +68,7 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
     Explanation { tasks, update: update::lines(view, service, now), egress }
 }
 
-/// The first of these names, and how many there are besides; none if there are none.
+/// The first few names and a count of the rest; `None` if there are no names.
 pub fn name_some(names: impl Iterator<Item = String>) -> Option<String> {
     let mut names: Vec<String> = names.collect();
     names.sort();
@@ -81,7 +81,7 @@ pub fn name_some(names: impl Iterator<Item = String>) -> Option<String> {
     }
 }
 
-/// Explains a task; nothing if there is nothing to say.
+/// Explains a task. The result may be empty.
 pub fn explain_task(view: &View, task: &Task, now: Time) -> Vec<String> {
     explain(view, task, now, &mut Asked::default())
 }

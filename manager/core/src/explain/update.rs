@@ -1,4 +1,4 @@
-//! What an update or a rollback waits for, or what stopped it.
+//! Explains why an update or rollback is waiting or has stopped.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::decide::{UpdateReason, UpdateWait, disconnect, gate, proof, stages, w
 use crate::rollout::Rollout;
 use crate::store::View;
 
-/// What is under way, what stopped; nothing if there is no update, or it is done.
+/// Describes a running or stopped update; empty if there is none or it is done.
 pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
     let Some(status) = &service.update_status else { return Vec::new() };
     let way_on = match status.state {
@@ -42,7 +42,7 @@ pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
     vec![status.message.clone(), way_on.to_owned()]
 }
 
-/// What is waited for, and for how long at most.
+/// Describes a wait and its time limit.
 fn waits(view: &View, service: &Service, wait: UpdateWait, now: Time) -> Vec<String> {
     let more = wait.until.map(|until| format!("{} more", left(until, now)));
     match (wait.reason, more) {
