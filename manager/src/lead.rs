@@ -1,10 +1,10 @@
-//! What only a leader does, and its one loop: look, decide, propose.
+//! Leader-only work and the leader loop: observe, decide, propose.
 //!
-//! All of it begins when this manager leads with all of its log applied, and ends when it does not
-//! lead any more, or no majority says that it does.
+//! The work starts once this manager is the leader and has applied its whole log. It stops when
+//! leadership is lost or no quorum confirms it.
 //!
-//! There are no timers on the way from a command to a running task. While a commit is in flight,
-//! what happens gathers, and the next look takes all of it: that is the batch.
+//! No timer lies between a command and a running task. Events accumulate while a commit is in
+//! flight, and the next iteration handles them as one batch.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,13 +22,12 @@ use crate::roles;
 use crate::storage::StoreReader;
 use crate::timekeeper;
 
-/// The shortest wait for a deadline: one that a decision left in the past must not make a busy
-/// loop of this.
+/// The minimum wait for a deadline, so that one left in the past can't cause a busy loop.
 const WAIT_MIN: Duration = Duration::from_millis(10);
-/// How long to wait after a proposal that failed and would fail again at once.
+/// The delay after a failed proposal whose immediate retry would also fail.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// What a manager does while it leads, and nobody else does.
+/// The work that only the leader does.
 pub(crate) struct Duties {
     pub(crate) group: Arc<Group>,
     pub(crate) dispatcher: Dispatcher,
@@ -37,7 +36,7 @@ pub(crate) struct Duties {
 }
 
 impl Duties {
-    /// Does them whenever this manager leads, until `stop`.
+    /// Runs the duties whenever this is the leader, until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut leadership = self.group.watch_leadership();
         self.group.reader().stop_tracking();
@@ -63,7 +62,7 @@ impl Duties {
         }
     }
 
-    /// Begins all of them. Comes back only when they have ended, with `end`.
+    /// Starts all duties. Returns only after `end` has stopped them.
     async fn begin(&self, term: Option<u64>, tasks: &mut JoinSet<()>, end: &CancellationToken) {
         tracing::info!(?term, "this manager is now the leader");
         self.group.reader().start_tracking();
@@ -73,7 +72,7 @@ impl Duties {
         let ids = match begun.and(ids) {
             Ok(ids) => ids,
             Err(error) => {
-                // Another leader, most likely, which the next look shows.
+                // Probably a new leader, which the next iteration detects.
                 tracing::warn!(%error, "cannot start the leader's work; retrying");
                 tokio::time::sleep(RETRY_AFTER).await;
                 return;
@@ -94,7 +93,7 @@ impl Duties {
     }
 }
 
-/// Decides until `stop`. Starts with everything: there is no other start-up path.
+/// Decides until `stop`. Starts with all state dirty: there is no other start-up path.
 async fn lead(group: Arc<Group>, dispatcher: Dispatcher, mut ids: IdGen, stop: CancellationToken) {
     let reader = group.reader();
     let mut moved = reader.watch();
@@ -111,7 +110,7 @@ async fn lead(group: Arc<Group>, dispatcher: Dispatcher, mut ids: IdGen, stop: C
         group.counted.decisions.add(began.elapsed());
         let changes = decision.changes;
         let mut wait = until_deadline(reader, &view);
-        // What is proposed marks itself again when it is applied; what was refused stays marked.
+        // Proposed changes mark their objects dirty again when applied; rejected ones stay dirty.
         match if changes.is_empty() { Ok(0) } else { group.propose(changes).await } {
             Ok(_) => dirty = decision.left,
             Err(ProposeError::Refused(reason)) => {
@@ -134,7 +133,7 @@ async fn lead(group: Arc<Group>, dispatcher: Dispatcher, mut ids: IdGen, stop: C
     }
 }
 
-/// How long it is until the store itself asks for the next look.
+/// The time until the store's next deadline.
 fn until_deadline(reader: &StoreReader, view: &View) -> Option<Duration> {
     let (at, why) = wake_at(view)?;
     let wait = reader.clock.until(at).max(WAIT_MIN);

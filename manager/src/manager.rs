@@ -1,4 +1,4 @@
-//! A manager: its data folder, its seat in the raft group, its services and its loop.
+//! A manager: its data directory, Raft membership, services and loop.
 
 mod address;
 mod join;
@@ -49,39 +49,39 @@ use crate::storage::{DB_FILE, Db, DbError, StoreReader};
 use crate::timekeeper::{self, ClockService};
 use crate::web_ui::{WebUiService, WebUiSlot};
 
-/// How long a manager that is alone in its group may take to begin with a leader's duties.
+/// How long a sole manager may take to start the leader's duties.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
 
-/// Where a manager keeps its data, and whom it asks.
+/// A manager's data directory and dependencies.
 pub struct ManagerConfig {
-    /// Its folder. Made by [`Manager::bootstrap`], with mode 0700.
+    /// Its directory, created by [`Manager::bootstrap`], with mode 0700.
     pub dir: PathBuf,
     /// The node it is on.
     pub node: Id<Node>,
-    /// The images of the node: every manager holds all that were loaded into the swarm.
+    /// The node's image store. Every manager holds all images loaded into the swarm.
     pub store: ImageStore,
-    /// Who looks images up.
+    /// The image resolver.
     pub images: Arc<dyn ResolveImage>,
-    /// Who reaches other managers.
+    /// Connects to other managers.
     pub dial: Arc<dyn Dial>,
-    /// What unseals its keys if the swarm is autolocked, and seals those of one that joins.
+    /// Decrypts its keys if the swarm is autolocked, and encrypts those of a joining manager.
     pub unlock_key: Option<SecretBytes>,
-    /// The latest feature level that it knows: [`FEATURE_LEVEL`], but for tests of upgrades.
+    /// Its highest supported feature level: [`FEATURE_LEVEL`], except in upgrade tests.
     pub level: u32,
 }
 
-/// What a new swarm starts with.
+/// A new swarm's initial state.
 #[derive(Debug, Clone, Default)]
 pub struct Genesis {
     /// The swarm's settings.
     pub cluster: ClusterSpec,
-    /// What the first node says of itself; it says it again when it opens its session.
+    /// The first node's description, which it sends again when it opens its session.
     pub description: NodeDescription,
-    /// Whether the first node takes tasks.
+    /// Whether the first node accepts tasks.
     pub availability: Availability,
     /// The first node's labels. Its role is manager.
     pub labels: BTreeMap<String, String>,
-    /// Where managers reach this one, `192.0.2.1:2377`.
+    /// The address advertised to managers, `192.0.2.1:2377`.
     pub advertise_addr: String,
 }
 
@@ -105,8 +105,8 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// Founds a swarm of one node. The folder must not hold a manager's data; what a founding that
-    /// was cut off left there does not count, it was never acknowledged.
+    /// Creates a single-node swarm. The directory must hold no manager data. Leftovers of an
+    /// interrupted bootstrap are ignored, because it was never acknowledged.
     pub async fn bootstrap(config: ManagerConfig, genesis: Genesis) -> Result<Self> {
         let dir = config.dir.clone();
         let (file, fresh) = (dir.join(DB_FILE), dir.join(format!("{DB_FILE}.new")));
@@ -119,11 +119,11 @@ impl Manager {
         let view = StoreReader::new(clock::wall()).view();
         let node = first_node(config.node, member.id, genesis.clone());
         let mut first = admit_init(&view, genesis.cluster, authority, node, &mut ids)?.changes;
-        // All managers know it: this one is all of them.
+        // This is the only manager, so all support the level.
         first.push(Change::Level(config.level));
         let founded = found((db, ring), &config, StartMode::Bootstrap).await?;
         let begun = match founded.group.propose(first).await {
-            // From here on it is a manager's folder.
+            // The directory now holds a manager's data.
             Ok(_) => keep(&dir, &fresh, &file),
             Err(error) => Err(error.into()),
         };
@@ -136,12 +136,12 @@ impl Manager {
         Ok(manager)
     }
 
-    /// Goes on with the data in the folder. Nothing in it is touched unless all of it is good.
+    /// Resumes from the data directory. Nothing in it is modified unless all of it is valid.
     ///
-    /// A manager that is alone in its swarm leads when this comes back. Another one takes part
-    /// once enough of the others answer; calls to it wait for that, and say so if it takes long.
+    /// A sole manager is the leader when this returns. Any other participates once a quorum
+    /// responds; calls to it wait for that, and report a long wait.
     ///
-    /// Answers [`crate::locked`] if its keys are sealed and no unlock key was given.
+    /// Returns [`crate::locked`] if its keys are encrypted and no unlock key was given.
     pub async fn open(config: ManagerConfig) -> Result<Self> {
         Self::resume(open_db(&config)?, config).await
     }
@@ -206,7 +206,7 @@ impl Manager {
         })
     }
 
-    /// Waits until a manager that is alone has begun with a leader's duties.
+    /// Waits until a sole manager has started the leader's duties.
     async fn wait_to_lead(&self) -> Result<()> {
         let mut begun = self.begun.clone();
         match tokio::time::timeout(BEGIN_LIMIT, begun.wait_for(Option::is_some)).await {
@@ -215,9 +215,8 @@ impl Manager {
         }
     }
 
-    /// All services of this manager, for its port: whoever serves them puts a
-    /// [`skep_api::Caller`] into the extensions of every request. Calls that only the leader
-    /// answers are passed on to it.
+    /// All services for this manager's port. The server must put a [`skep_api::Caller`] into every
+    /// request's extensions. Leader-only calls are forwarded to the leader.
     pub fn router(&self) -> axum::Router {
         let state = self.forward();
         let membership = Membership(self.group.clone());
@@ -278,13 +277,13 @@ impl Manager {
         self.guard(led.merge(own.reset_fallback()))
     }
 
-    /// Lets only those call `services` who may, whoever offers them: who that is, is in the requests'
-    /// extensions, as [`Self::router`] has it.
+    /// Authorizes calls to `services`, wherever they are served. The caller comes from the request
+    /// extensions, as for [`Self::router`].
     pub fn guard(&self, services: axum::Router) -> axum::Router {
         services.layer(from_fn_with_state(self.forward(), admit))
     }
 
-    /// What somebody may do, and the stack that they are let at if it is one alone.
+    /// A caller's role, and the stack that it is limited to, if any.
     pub fn rights_of(&self, caller: Caller) -> Result<(Role, Option<String>)> {
         let reader = self.group.reader();
         let view = reader.view();
@@ -308,7 +307,7 @@ impl Manager {
         }
     }
 
-    /// The control service to who may do everything, for any tonic server or router.
+    /// The control service with full access, for any tonic server or router.
     pub fn control_server(&self) -> pb::control_server::ControlServer<Control> {
         self.control.clone().server()
     }
@@ -328,24 +327,24 @@ impl Manager {
         pb::ca_server::CaServer::new(self.ca.clone())
     }
 
-    /// A certificate for this manager's own node, for a request that is signed with the node's key:
-    /// how the first node of a swarm gets its own, and one whose certificates ran out another.
+    /// Issues this node's certificate from a CSR signed with its key. Used by a swarm's first node,
+    /// and by one whose certificates have expired.
     pub fn issue_own(&self, csr: &[u8]) -> Result<pb::IssueResponse> {
         ca::issue_to(&self.view(), self.node, csr, self.group.reader().expiry_time())
     }
 
-    /// What unseals this manager's keys, if the swarm is autolocked.
+    /// The unlock key of this manager, if the swarm is autolocked.
     pub fn unlock_key(&self) -> Option<SecretBytes> {
         self.view().authority()?.unlock_key.clone()
     }
 
-    /// What the key of this manager's node is to be sealed with now, if with anything.
+    /// The current key for encrypting this node's key, if any.
     pub fn current_seal(&self) -> Option<NodeSeal> {
         self.applied.borrow().seal.clone()
     }
 
-    /// What the key of this manager's node is to be sealed with: while the swarm is autolocked, and
-    /// another one whenever the unlock key is another.
+    /// The key for encrypting this node's key while the swarm is autolocked. It changes whenever
+    /// the unlock key does.
     pub fn node_seal(&self) -> impl Stream<Item = Option<NodeSeal>> + Send + use<> {
         let applied = self.applied.clone();
         stream::unfold((applied, true), |(mut applied, first)| async move {
@@ -363,28 +362,28 @@ impl Manager {
         self.applied.clone()
     }
 
-    /// What is stored now.
+    /// The current state.
     pub fn view(&self) -> View {
         self.group.reader().view()
     }
 
-    /// The index of the last raft entry that was applied: how many were committed so far.
+    /// The index of the last applied Raft entry, which is the number of commits so far.
     pub fn commits(&self) -> u64 {
         self.group.reader().index()
     }
 
-    /// The node that leads the swarm, and its manager's address, if one is known.
+    /// The leader's node and manager address, if known.
     pub fn leader(&self) -> Option<(Id<Node>, String)> {
         let leader = self.group.leadership().leader?;
         Some((self.group.node_of(leader.id)?, leader.addr))
     }
 
-    /// Whether this manager leads.
+    /// Whether this is the leader.
     pub fn leads(&self) -> bool {
         self.group.leadership().own_term.is_some()
     }
 
-    /// Where the nodes are that don't speak with this manager, if it leads.
+    /// On the leader, the addresses of the nodes not connected to it.
     pub fn lost_nodes(&self) -> Vec<PeerNode> {
         let view = self.view();
         let is_lost = |peer: &PeerNode| {
@@ -398,20 +397,20 @@ impl Manager {
         self.group.member.id
     }
 
-    /// Hands the lead over to another manager, if this one has it. Answers whether it does not
-    /// lead any more: alone in its swarm, it goes on.
+    /// Transfers leadership if this manager has it. Returns whether it is no longer the leader: a
+    /// sole manager remains leader.
     pub async fn step_aside(&self) -> bool {
         self.group.transfer_leadership().await
     }
 
-    /// Takes a member out of the raft group. For the leader, who takes itself out never: it hands
-    /// the lead over and answers with an error, for the next leader to do it.
+    /// Removes a Raft member; leader only. The leader never removes itself: it transfers leadership
+    /// and returns an error, so that the next leader does it.
     pub async fn remove_member(&self, raft_id: u64) -> Result<()> {
         self.group.remove_member(raft_id).await
     }
 
-    /// Comes back when this manager takes no part in its swarm any more, with the reason: it was
-    /// taken out while it was away, its disk was set back, or its disk failed.
+    /// Returns the reason once this manager stops participating in its swarm: it was removed while
+    /// offline, or its disk was rolled back or failed.
     pub async fn failed(&self) -> Error {
         let mut fatal_error = self.group.fatal_error();
         match fatal_error.wait_for(Option::is_some).await.map(|fatal_error| fatal_error.clone()) {
@@ -421,7 +420,7 @@ impl Manager {
         }
     }
 
-    /// Stops, ends all streams, and comes back when the folder is free for another process.
+    /// Stops, closes all streams, and returns once another process can use the directory.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         let mut tasks = {
@@ -432,13 +431,13 @@ impl Manager {
         while tasks.join_next().await.is_some() {}
         let closed = self.closed.lock().take();
         if let Some(closed) = closed {
-            // An error is what is waited for: the database, which held the other end, is closed.
+            // The error is expected: it means that the database, which held the sender, is closed.
             let _ = closed.await;
         }
     }
 }
 
-/// One that is dropped without being stopped lets go of its folder a little later.
+/// A manager dropped without a shutdown releases its directory slightly later.
 impl Drop for Manager {
     fn drop(&mut self) {
         self.stop.cancel();
@@ -451,7 +450,7 @@ fn keep(dir: &Path, fresh: &Path, file: &Path) -> Result<()> {
     skep_durable::rename(fresh, file).map_err(|e| io_error(dir, &e))
 }
 
-/// Opens the database in the folder, under its key.
+/// Opens the directory's database with its key.
 fn open_db(config: &ManagerConfig) -> Result<(Db, KeyRing)> {
     let file = config.dir.join(DB_FILE);
     if !file.exists() {
@@ -465,7 +464,7 @@ fn open_db(config: &ManagerConfig) -> Result<(Db, KeyRing)> {
     Ok((db, ring))
 }
 
-/// What a manager is made of.
+/// A manager's components.
 struct Founded {
     group: Arc<Group>,
     closed: oneshot::Receiver<()>,
@@ -500,8 +499,8 @@ fn not_started(error: StartError) -> Error {
     }
 }
 
-/// Makes the folder ready for a new database and its key. Under autolock that key is sealed before
-/// anything is with it: at no moment does the folder open by itself.
+/// Prepares the directory for a new database and its key. With autolock, the key is encrypted
+/// before its first use, so the data is never readable without unlocking.
 fn prepare(
     dir: &Path,
     file: &Path,
@@ -513,7 +512,7 @@ fn prepare(
     }
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|e| io_error(dir, &e))?;
-    // Of a manager that was never made: nothing counts that is sealed with its key.
+    // Left by an unfinished manager setup: nothing encrypted with its key matters.
     for left in [fresh, &dir.join(JOINING_FILE), &dir.join(KEY_FILE)] {
         match fs::remove_file(left) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error(left, &e)),
@@ -527,7 +526,7 @@ fn prepare(
     Ok(ring)
 }
 
-/// Whether a folder has a manager's data, whole or not.
+/// Whether a directory has manager data, even if partial.
 pub fn has_data(dir: &Path) -> bool {
     dir.join(DB_FILE).exists()
 }
@@ -556,7 +555,7 @@ fn io_error(path: &Path, error: &io::Error) -> Error {
     Error::internal(format!("can't write `{}`: {error}", path.display()))
 }
 
-/// Keys that can't be used, with the way out.
+/// The error for unusable keys, with the fix.
 pub(crate) fn key_error(error: KeyError) -> Error {
     match error {
         KeyError::Locked(_) => ca::locked(),
@@ -570,7 +569,7 @@ const REJOIN: &str = "it was not modified. If the swarm has other managers, move
     out of the data directory and start the daemon again: the node rejoins, and keeps its stores and \
     volumes. Otherwise restore a backup. See \"If a manager's database is damaged\" in docs/operations.md";
 
-/// The error for a database that cannot be opened, with the way out.
+/// The error for a database that cannot be opened, with the fix.
 fn start_error(error: DbError) -> Error {
     let wrong_key = format!("restore `raft.key` beside `raft.redb` if you can; {REJOIN}");
     let hint = match &error {

@@ -1,5 +1,5 @@
-//! Lists: which objects a request asks for, and how they are shown. No answer carries a secret's
-//! content or a registry's credentials.
+//! Filtering and presentation of lists. No response contains secret content or registry
+//! credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,14 +7,14 @@ use skep_api::{Id, Node, NodeRole, NodeState, Secret, Service, ServiceSpec, Task
 use skep_manager_core::{Explanation, ServiceStatus, View, is_up_to_date, service_status};
 use skep_wire::pb;
 
-/// What lists are filtered by, of any object.
+/// The filterable fields of any object.
 struct Row<'a> {
     id: String,
     name: &'a str,
     labels: &'a BTreeMap<String, String>,
 }
 
-/// The services that a request asks for.
+/// The services that match a request.
 pub(crate) fn services(view: &View, wanted: &pb::ListRequest) -> Vec<pb::ServiceRow> {
     let mode = |service: &Service| {
         let name = service.spec.mode.name().replace(' ', "-");
@@ -26,7 +26,7 @@ pub(crate) fn services(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Service
         .collect()
 }
 
-/// The nodes that a request asks for. `labels` are those of their own configuration.
+/// The nodes that match a request. `labels` come from their own configuration.
 pub(crate) fn nodes(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Node> {
     let role = |node: &Node| {
         let name = match node.spec.role {
@@ -46,14 +46,14 @@ pub(crate) fn nodes(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Node> {
         .collect()
 }
 
-/// The secrets that a request asks for.
+/// The secrets that match a request.
 pub(crate) fn secrets(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Secret> {
     let secrets = view.secrets();
     let wanted = secrets.filter(|s| matches(wanted, &row(s.id, &s.spec.name, &s.spec.labels)));
     wanted.map(secret).collect()
 }
 
-/// The configs that a request asks for.
+/// The configs that match a request.
 pub(crate) fn configs(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Config> {
     let show = |config| {
         let mut message = pb::Config::from(config);
@@ -67,14 +67,14 @@ pub(crate) fn configs(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Config> 
     wanted.map(show).collect()
 }
 
-/// The networks that a request asks for.
+/// The networks that match a request.
 pub(crate) fn networks(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Network> {
     let networks = view.networks();
     let wanted = networks.filter(|n| matches(wanted, &row(n.id, &n.spec.name, &n.spec.labels)));
     wanted.map(pb::Network::from).collect()
 }
 
-/// The tasks that a request asks for. Those of named services are found without looking at others.
+/// The tasks that match a request. Filtering by service avoids a full scan.
 pub(crate) fn tasks(view: &View, wanted: &pb::ListTasksRequest) -> Vec<pb::TaskRow> {
     let nodes = named(&wanted.nodes, |name| view.find_node(name).ok().map(|n| n.id));
     let on_node = |task: &Task| task.home().is_some_and(|node| nodes.contains(&node));
@@ -102,7 +102,7 @@ pub(crate) fn tasks(view: &View, wanted: &pb::ListTasksRequest) -> Vec<pb::TaskR
     tasks.filter(asked).map(row).collect()
 }
 
-/// Whether a request asks for a task, whatever its service and its node.
+/// Whether a task matches a request, ignoring service and node filters.
 fn matches_task(view: &View, wanted: &pb::ListTasksRequest, task: &Task) -> bool {
     let spec = view.spec_of(task);
     let name = || task.name(spec.map_or("", |spec| &spec.name));
@@ -118,15 +118,15 @@ fn matches_task(view: &View, wanted: &pb::ListTasksRequest, task: &Task) -> bool
         && (!wanted.up_to_date || is_current())
 }
 
-/// Whether a task ended and only waits to be forgotten. `docker stack rm --detach=false` counts the
-/// ended tasks that it sees until they are as many as there are tasks: if it saw one of these and
-/// none the next time, it would ask for ever.
+/// Whether a task has ended and only awaits deletion. `docker stack rm --detach=false` counts the
+/// ended tasks it sees until the count equals the number of tasks: if it saw one of these and none
+/// the next time, it would poll forever.
 fn is_as_good_as_gone(view: &View, task: &Task) -> bool {
     let is_unwanted = task.desired >= TaskState::Remove || view.service(task.service).is_none();
     is_unwanted && task.status.state.is_terminal()
 }
 
-/// A task with what is shown beside it.
+/// A task with its display fields.
 pub(crate) fn task_row(view: &View, task: &Task) -> pb::TaskRow {
     let spec = view.spec_of(task);
     let node = task.home().and_then(|id| view.node(id));
@@ -139,7 +139,7 @@ pub(crate) fn task_row(view: &View, task: &Task) -> pb::TaskRow {
     }
 }
 
-/// What is wrong with a task's place: its volume is new, or its node has a problem.
+/// A task's placement warning: its volume is new, or its node has a problem.
 fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
     let mut parts = Vec::from_iter(view.volume_warning(task.id).map(str::to_owned));
     let node = node.filter(|node| task.is_active() && node.status.state == NodeState::Ready);
@@ -155,7 +155,7 @@ fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
     parts.join("; ")
 }
 
-/// A service as it is shown.
+/// A service for display.
 pub(crate) fn service(service: &Service) -> pb::Service {
     let mut message = pb::Service::from(service);
     message.spec = Some(shown(&service.spec));
@@ -166,7 +166,7 @@ pub(crate) fn service(service: &Service) -> pb::Service {
     message
 }
 
-/// What there is to say about a service, as it is sent.
+/// Converts a service's explanation to its wire form.
 pub(crate) fn explanation(explanation: Explanation) -> pb::ExplainResponse {
     let task = |(task, lines): (Id<Task>, Vec<String>)| pb::TaskExplanation {
         task: task.to_string(),
@@ -181,7 +181,7 @@ pub(crate) fn explanation(explanation: Explanation) -> pb::ExplainResponse {
     }
 }
 
-/// A secret as it is shown: without its content.
+/// A secret for display, without its content.
 pub(crate) fn secret(secret: &Secret) -> pb::Secret {
     let mut message = pb::Secret { id: secret.id.to_string(), ..Default::default() };
     message.meta = Some((&secret.meta).into());
@@ -193,7 +193,7 @@ pub(crate) fn secret(secret: &Secret) -> pb::Secret {
     message
 }
 
-/// A spec as it is shown: without credentials and its image's defaults.
+/// A spec for display, without credentials and its image's defaults.
 fn shown(spec: &ServiceSpec) -> pb::ServiceSpec {
     let mut message = pb::ServiceSpec::from(spec);
     if let Some(component) = message.task.as_mut().and_then(|task| task.component.as_mut()) {
@@ -203,7 +203,7 @@ fn shown(spec: &ServiceSpec) -> pb::ServiceSpec {
     message
 }
 
-/// A service with its numbers.
+/// A service with its counts.
 fn service_row(view: &View, of: &Service) -> pb::ServiceRow {
     let ServiceStatus { running, desired, completed } = service_status(view, of);
     pb::ServiceRow { service: Some(service(of)), running, desired, completed }
@@ -213,7 +213,7 @@ fn row<'a, T>(id: Id<T>, name: &'a str, labels: &'a BTreeMap<String, String>) ->
     Row { id: id.to_string(), name, labels }
 }
 
-/// All kinds of filter must match; any value of a kind may, but for labels, of which all must.
+/// Every filter kind must match. One value per kind suffices, except that all labels must match.
 fn matches(wanted: &pb::ListRequest, row: &Row<'_>) -> bool {
     let name = row.name.to_lowercase();
     any(&wanted.id_prefixes, |prefix| row.id.starts_with(prefix))
@@ -222,12 +222,12 @@ fn matches(wanted: &pb::ListRequest, row: &Row<'_>) -> bool {
         && skep_api::has_labels(row.labels, &wanted.labels)
 }
 
-/// Whether any of the values does, or there is none to ask for.
+/// Whether any value matches, or the filter is empty.
 fn any(values: &[String], is: impl Fn(&str) -> bool) -> bool {
     values.is_empty() || values.iter().any(|value| is(value))
 }
 
-/// The objects that a filter names. One that is not found may be gone: then its id must be given.
+/// Resolves the objects that a filter names. A removed object must be given by its ID.
 fn named<T>(inputs: &[String], find: impl Fn(&str) -> Option<Id<T>>) -> BTreeSet<Id<T>> {
     inputs.iter().filter_map(|input| find(input).or_else(|| input.parse().ok())).collect()
 }

@@ -1,7 +1,7 @@
-//! The control service: what users ask of the swarm.
+//! The control service, which handles user requests.
 //!
-//! Every write is admitted by the core, proposed, and answered when it can be read back. Reads
-//! come from the view that is there. No answer carries a secret's content or credentials.
+//! Every write is admitted by the core, proposed, and acknowledged once it is readable. Reads use
+//! the current view. No response contains secret content or credentials.
 
 mod access;
 mod authorized;
@@ -61,7 +61,7 @@ use crate::ca::{self, UNLOCK_KEY_LEN};
 use crate::raft::Group;
 use crate::response::{Answer, Messages, answer};
 
-/// The control service. Cheap to copy.
+/// The control service. Cheap to clone.
 #[derive(Clone)]
 pub struct Control(Arc<Inner>);
 
@@ -71,12 +71,12 @@ struct Inner {
     store: ImageStore,
     images: Arc<dyn ResolveImage>,
     ids: Arc<Mutex<IdGen>>,
-    /// This node: the leader's, since calls are passed on to it.
+    /// This node: the leader, since calls are forwarded to it.
     node: Id<Node>,
     stop: CancellationToken,
-    /// The stack that the caller is let at; none if it is all of the swarm.
+    /// The stack that the caller is limited to; `None` for swarm-wide access.
     stack: Option<String>,
-    /// Who the caller is, for the audit log.
+    /// The caller's identity, for the audit log.
     by: Author,
     /// The caller, whose rights are checked again when it writes.
     caller: Option<skep_api::Caller>,
@@ -185,7 +185,7 @@ impl Control {
 }
 
 impl Inner {
-    /// What is stored, as far as the caller may see it.
+    /// The stored state visible to the caller.
     fn view(&self) -> View {
         let view = self.group.reader().view();
         match &self.stack {
@@ -194,7 +194,7 @@ impl Inner {
         }
     }
 
-    /// The managers that answer, by their nodes.
+    /// The nodes of the reachable managers.
     fn reachable(&self) -> Vec<String> {
         let heard = self.group.reachable();
         let view = self.group.reader().view();
@@ -205,7 +205,7 @@ impl Inner {
     }
 }
 
-/// Says that the store moved: at once, and whenever it did since the last message.
+/// Notifies immediately, then whenever the store has changed since the last message.
 fn moves(inner: Arc<Inner>) -> impl Stream<Item = std::result::Result<pb::WatchMessage, Status>> {
     let mut moved = inner.group.reader().watch();
     moved.mark_changed();
@@ -321,7 +321,7 @@ impl pb::control_server::Control for Control {
     async fn explain(&self, request: Request<pb::ByName>) -> Answer<pb::ExplainResponse> {
         let (view, reader) = (self.view(), self.0.group.reader());
         let service = view.find_service(&request.get_ref().name);
-        // What keeps a task from a node may be another stack's.
+        // Another stack's objects may block a task's placement.
         let explain = |service| explain_service(&reader.view(), service, reader.clock.now());
         answer(service.map(|service| pb::ExplainResponse {
             unmet_dependencies: unmet_dependencies(&reader.view(), service),

@@ -1,4 +1,4 @@
-//! Code for nodes that can't compile: whichever manager has a compiler for their engine makes it.
+//! Compilation for nodes without a compiler, by any manager that has one for their engine.
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
@@ -31,7 +31,7 @@ impl Code {
 }
 
 impl Blobs {
-    /// The code of an image that the caller's tasks run, with the proof of who made it.
+    /// The code of an image that the caller's tasks run, with proof of its origin.
     pub(super) async fn code(
         &self,
         caller: Option<Caller>,
@@ -41,7 +41,7 @@ impl Blobs {
         let view = self.group.reader().view();
         let node = asker(caller, &request.node_id)?;
         let component = run_by(&view, node, image);
-        // Nobody learns which images there are by asking for them.
+        // Requests must not reveal which images exist.
         let component =
             component.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
         let auth = self.store.bound_login(&component.image, component.registry_auth.as_ref());
@@ -62,7 +62,7 @@ impl Blobs {
         }
     }
 
-    /// What another manager compiles: one of another version, or for other machines.
+    /// Requests the code from a manager with another version or target.
     async fn ask_others(
         &self,
         view: &View,
@@ -85,7 +85,7 @@ impl Blobs {
     }
 }
 
-/// Who asks, itself or through a manager.
+/// The requesting node, direct or via a manager.
 fn asker(caller: Option<Caller>, on_behalf_of: &str) -> Result<Id<Node>> {
     match caller {
         Some(Caller::Node(peer)) if on_behalf_of.is_empty() => Ok(peer.node),

@@ -1,4 +1,4 @@
-//! What this manager lacks of the images that the store lists, it fetches.
+//! Fetches the images that the store lists and this manager lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use tokio_util::sync::CancellationToken;
 use super::{download, tenant_store};
 use crate::raft::Group;
 
-/// How long to wait before what could not be fetched is tried again.
+/// The delay before a failed fetch is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// How long a user waits for an image that this manager lacks while a service is written, or a backup.
+/// How long a service write or a backup waits for an image that this manager lacks.
 const NAMED_LIMIT: Duration = Duration::from_secs(20);
 
 /// Names by image.
 type Names = BTreeMap<Id<Image>, (String, Digest)>;
 
-/// Holds what the store lists, until `stop`.
+/// Syncs the listed images until `stop`.
 pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: CancellationToken) {
     let mut moved = group.reader().watch();
     let (mut known, mut lacking) = (Names::new(), false);
@@ -44,7 +44,7 @@ pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: Cancellat
         if complete {
             known = listed;
         } else if !lacking {
-            // Told once: nobody may have them any more until they are loaded again.
+            // Logged once: they may be missing everywhere until they are loaded again.
             tracing::warn!("cannot fetch missing images from other managers; retrying");
         }
         lacking = !complete;
@@ -76,14 +76,14 @@ async fn claim(store: &ImageStore, view: &View, name: &str) -> skep_api::Result<
     Ok(())
 }
 
-/// Fetches the image that a service names if the store lists it and this manager lacks it: most of the
-/// others hold it, and its name has to be pinned here.
+/// Fetches a service's image if the store lists it and this manager lacks it: most other managers
+/// have it, and its name must be pinned here.
 pub(crate) async fn fetch_listed(group: &Group, store: &ImageStore, name: &str) {
     let view = group.reader().view();
     let listed = view.image_named(name).or_else(|| view.image_named(&format!("{name}:latest")));
     if let Some(listed) = listed {
         let fetched = fetch(group, store, &view, &listed.name, listed.info.digest);
-        // Late, it is as if it were not there: the service's tasks ask for it by its name.
+        // On timeout the image counts as absent: the service's tasks request it by name.
         let _ = tokio::time::timeout(NAMED_LIMIT, fetched).await;
     }
 }
@@ -106,7 +106,7 @@ pub(crate) async fn needed(group: &Group, store: &ImageStore, view: &View) -> Ne
             fetch_unnamed(group, store, image).await;
         }
     };
-    // What has not arrived by then is reported as missing.
+    // Images not fetched in time are reported as missing.
     let _ = tokio::time::timeout(NAMED_LIMIT, fetch_all).await;
     held.retain(|image, _| store.holds(image));
     let listed = view.images().filter(|image| !held.contains_key(&image.info.digest));
@@ -172,7 +172,7 @@ pub(crate) async fn fetch_unnamed(group: &Group, store: &ImageStore, image: Dige
     false
 }
 
-/// Fetches an image from any manager; says whether it is here.
+/// Fetches an image from any manager. Returns whether it is local.
 async fn fetch(group: &Group, store: &ImageStore, view: &View, name: &str, image: Digest) -> bool {
     if store.inspect(name).is_ok_and(|info| info.digest == image) && store.is_intact(name).await {
         return true;
