@@ -1,4 +1,4 @@
-//! What the node says of itself to its users: its state, its images, its volumes.
+//! Reports the node's state, images and volumes to users.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ const NO_COMPILER: &str = "WARNING: this manager has no compiler, so tasks start
     manager has one; install the full `skep` package here, or demote this node";
 
 impl Swarm {
-    /// What the node is and does.
+    /// The node's status.
     pub(crate) async fn info(&self, caller: Caller) -> pb::InfoResponse {
         // Clients take a response with a new `start` as the success of a restart.
         self.restart().started.cancelled().await;
@@ -114,7 +114,7 @@ impl Swarm {
         &self.machine().images
     }
 
-    /// Has the swarm's managers hold an image that was loaded here, if this is one of them.
+    /// On a manager, replicates a locally loaded image to the swarm's managers.
     pub(crate) async fn publish_image(
         &self,
         tag: &str,
@@ -132,7 +132,7 @@ impl Swarm {
         Ok(())
     }
 
-    /// Takes a name off the swarm's list of loaded images, if it is on it.
+    /// Removes a name from the swarm's list of loaded images, if present.
     pub(crate) async fn unlist_image(&self, name: &str, by: Caller) -> Result<()> {
         let Some(mut control) = self.control(by).await else { return Ok(()) };
         match control.remove_image(pb::ByName { name: name.to_owned() }).await {
@@ -141,7 +141,7 @@ impl Swarm {
         }
     }
 
-    /// The swarm's control service to that caller, on a manager.
+    /// On a manager, a control client that acts as the caller.
     async fn control(&self, by: Caller) -> Option<ControlClient<Channel>> {
         #[cfg(manager)]
         if let State::Member(member) = &*self.state().await {
@@ -151,8 +151,7 @@ impl Swarm {
         None
     }
 
-    /// Refuses to remove an image that a task here or a service runs, as far as this node knows of
-    /// services.
+    /// Refuses to remove an image used by a local task or by a service known to this node.
     pub(crate) async fn refuse_used_image(&self, name: &str) -> Result<()> {
         let Ok(image) = self.images().inspect(name) else { return Ok(()) };
         let by_digest = image.digest.hex().starts_with(name.trim_start_matches("sha256:"));
@@ -194,7 +193,7 @@ impl Swarm {
         Ok(member.worker().volumes().list().into_iter().map(Into::into).collect())
     }
 
-    /// The node's volumes, to work on.
+    /// The node's volume store.
     pub(crate) async fn volume_store(&self) -> Result<Volumes> {
         let state = self.state().await;
         let State::Member(member) = &*state else { return Err(no_swarm()) };
@@ -221,7 +220,7 @@ impl Swarm {
         used.into_iter().map(|(_, image)| image).collect()
     }
 
-    /// Where compiled code is.
+    /// The compiled code cache.
     pub(crate) fn cache(&self) -> std::path::PathBuf {
         self.machine().folder.cache()
     }

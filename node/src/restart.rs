@@ -1,8 +1,8 @@
-//! Starting anew in the same process: what `skep daemon restart` does, after an upgrade above all.
+//! In-process restart, as done by `skep daemon restart`, mainly after an upgrade.
 //!
-//! The process stays the same to whoever watches it, a service manager or a shell; its program and all
-//! that it knew are new. The program is found as it was the first time, by the name that the daemon was
-//! started by, so that a link or a file that was exchanged leads to the new one.
+//! A service manager or shell sees the same process, but its binary and memory are replaced. The
+//! binary is looked up again by the name that started the daemon, so a replaced link or file
+//! resolves to the new one.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::reload;
 
-/// How long a program has to say which version it is.
+/// The time limit for a binary to print its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long after a request for it the node begins to stop: its answer has to get out first.
+/// The delay between a restart request and shutdown, so that the response is sent first.
 const ANSWER_PAUSE: Duration = Duration::from_millis(100);
 /// Succeeds only with a binary that adopts sockets. Any other would find its ports taken by the
 /// sockets that it inherited.
@@ -36,7 +36,7 @@ const WITHOUT_FALLBACK: [&[u8]; 3] = [b"skep 0.1.", b"skep 0.2.", b"skep 0.3."];
 pub enum Ending {
     /// Nothing.
     Stopped,
-    /// Its program is to be started anew: see [`start_anew`].
+    /// It restarts its binary: see [`start_anew`].
     Returns,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Restart {
     asked: CancellationToken,
     /// Whether the next binary adopts sockets.
     hands_over: AtomicBool,
-    /// Another one with each start: who asked knows by it that the node is back.
+    /// Unique to each start, so that a client can tell that the node has restarted.
     pub(crate) start: String,
     /// Cancelled once the start can no longer fail.
     pub(crate) started: CancellationToken,
@@ -66,7 +66,7 @@ impl Restart {
         })
     }
 
-    /// Comes back when somebody wants it.
+    /// Waits for a restart request.
     pub(crate) async fn asked(&self) {
         self.asked.cancelled().await;
     }
@@ -94,8 +94,7 @@ impl Restart {
         }
     }
 
-    /// Asks for it, if there is a program that could be started: one that can't run would take the node
-    /// down.
+    /// Requests a restart if the binary can be started. One that can't would take the node down.
     pub(crate) async fn ask(&self) -> Result<()> {
         self.check_and_ask().await.inspect_err(|error| tracing::error!("{error}"))
     }
@@ -135,8 +134,8 @@ impl Restart {
     }
 }
 
-/// Becomes the program that this process was started as, with the same arguments. Comes back only if that
-/// fails.
+/// Executes the binary that this process was started as, with the same arguments. Returns only on
+/// failure.
 pub fn start_anew() -> io::Error {
     execute(&command_line().0, None)
 }
@@ -163,8 +162,8 @@ fn is_daemon() -> bool {
     command_line().1.any(|arg| arg == "daemon")
 }
 
-/// Refuses settings that would end the next daemon as it starts. A binary that adopts sockets also has
-/// `daemon --validate`.
+/// Refuses settings that would stop the next daemon as it starts. A binary that adopts sockets also
+/// has `daemon --validate`.
 async fn validate_settings(binary: &OsStr) -> Result<()> {
     let mut args = Vec::from_iter(command_line().1);
     if !is_daemon() {

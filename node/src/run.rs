@@ -1,4 +1,4 @@
-//! The node's life: start, serve, stop.
+//! Node lifecycle: start, serve, stop.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::ui::Ui;
 use crate::worker_only::Ui;
 use crate::{disk_probe, garbage_collection, listen, metrics, reload, system};
 
-/// Completes when the process is told to stop, by SIGTERM or SIGINT.
+/// Completes when the process receives SIGTERM or SIGINT.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -36,9 +36,9 @@ pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Runs a node until `stop` completes, or somebody wants it to start anew. Nothing is served before all
-/// that the node knew is back. The program's `main` has to begin with
-/// [`compile_if_asked`](crate::compile_if_asked): components are compiled by processes of it.
+/// Runs a node until `stop` completes or a restart is requested. Nothing is served until its state
+/// is restored. The binary's `main` must first call [`compile_if_asked`](crate::compile_if_asked),
+/// because its subprocesses compile components.
 pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<Ending> {
     run_with(config, NodeOptions::default(), stop).await
 }
@@ -76,7 +76,7 @@ pub async fn run_with(
         conditions: skep_api::NodeConditions::default(),
         config: config.clone(),
     };
-    // It is asked for again after it came.
+    // It is polled again after it completes.
     let stop = stop.fuse();
     tokio::pin!(stop);
     let swarm = match Box::pin(start(machine, &routes, &serving)).await {
@@ -104,7 +104,7 @@ pub async fn run_with(
     if let Some(otlp) = &swarm.machine().otlp {
         otlp.finish().await;
     }
-    // It was told to stop for good meanwhile.
+    // A final stop was requested meanwhile.
     if stop.now_or_never().is_some() {
         ending = Ending::Stopped;
     }
@@ -188,7 +188,7 @@ fn remove_sockets(config: &NodeConfig, ending: Ending) {
         if let crate::config::Listen::Unix(path) = listen
             && !sockets::is_activated(path)
         {
-            // Gone already, or somebody else's by now: either way not ours to worry about.
+            // Errors are harmless: the file is already gone, or has another owner by now.
             let _ = std::fs::remove_file(path);
         }
     }

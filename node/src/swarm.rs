@@ -1,4 +1,4 @@
-//! The node's part in its swarm: none, that of a member, or that of a manager which waits for its key.
+//! The node's swarm state: not in a swarm, a member, or a manager waiting for its unlock key.
 
 pub(crate) mod addressing;
 pub(crate) mod auto_join;
@@ -33,7 +33,7 @@ use crate::ui::Ui;
 #[cfg(not(manager))]
 use crate::worker_only::Ui;
 
-/// What a node has before it is in a swarm.
+/// A node's resources before it joins a swarm.
 pub(crate) struct Machine {
     pub(crate) folder: Folder,
     pub(crate) images: ImageStore,
@@ -46,7 +46,7 @@ pub(crate) struct Machine {
     pub(crate) conditions: skep_api::NodeConditions,
 }
 
-/// The node's part in its swarm.
+/// The node's swarm state.
 pub(crate) struct Swarm {
     machine: Arc<Machine>,
     description: NodeDescription,
@@ -61,9 +61,9 @@ pub(crate) struct Swarm {
 /// See [`Swarm`].
 #[expect(clippy::large_enum_variant, reason = "a daemon has one")]
 pub(crate) enum State {
-    /// It is in no swarm.
+    /// Not in a swarm.
     Outside,
-    /// Its keys are sealed: it waits for `swarm unlock`.
+    /// Its keys are encrypted: it waits for `swarm unlock`.
     Locked(Place),
     /// It is a member.
     Member(Member),
@@ -86,7 +86,7 @@ impl Swarm {
         Ok(swarm)
     }
 
-    /// Goes on where the node was when it stopped.
+    /// Resumes the state that the node stopped in.
     pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
         if let Some(place) = self.machine.folder.place()? {
             let mut state = self.state.write().await;
@@ -96,7 +96,7 @@ impl Swarm {
     }
 }
 
-/// What `swarm init` is told.
+/// `swarm init` parameters.
 pub(crate) struct Init {
     pub(crate) advertise_addr: String,
     pub(crate) listen_addr: String,
@@ -104,7 +104,7 @@ pub(crate) struct Init {
     pub(crate) spec: ClusterSpec,
 }
 
-/// What `swarm join` is told.
+/// `swarm join` parameters.
 pub(crate) struct Join {
     pub(crate) remote_addr: String,
     pub(crate) token: String,
@@ -114,7 +114,7 @@ pub(crate) struct Join {
 }
 
 impl Swarm {
-    /// Makes this node a member of a swarm whose manager is at an address.
+    /// Joins a swarm through the manager at the given address.
     pub(crate) async fn join(self: &Arc<Self>, join: Join) -> Result<(Id<Node>, NodeRole)> {
         let mut state = self.state.write().await;
         state.refuse_member()?;
@@ -122,7 +122,7 @@ impl Swarm {
         let remote = remote_address(&join.remote_addr)?;
         let (bound, place) =
             Place::new(&join.advertise_addr, &join.listen_addr, &self.machine.options).await?;
-        // Taken again when the node takes its seat as a manager.
+        // Bound again when the node starts its manager.
         drop(bound);
         self.machine.folder.forget()?;
         let root = download_root(&remote, &token).await?;
@@ -151,7 +151,7 @@ impl Swarm {
         ready.map(|()| (peer.node, peer.role))
     }
 
-    /// Leaves the swarm, and erases what this node knew of it.
+    /// Leaves the swarm and erases this node's swarm state.
     pub(crate) async fn leave(self: &Arc<Self>, force: Force) -> Result<()> {
         let mut state = self.state.write().await;
         if force == Force::No {
@@ -168,7 +168,7 @@ impl Swarm {
         self.machine.folder.forget()
     }
 
-    /// Stops, and comes back when all is stopped.
+    /// Stops everything and waits for completion.
     pub(crate) async fn stop(&self, parting: Parting) {
         let mut state = self.state.write().await;
         if let State::Member(member) = std::mem::replace(&mut *state, State::Outside) {
@@ -243,39 +243,39 @@ impl Swarm {
         );
     }
 
-    /// The machine under it.
+    /// The host machine.
     pub(crate) fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// What the machine is.
+    /// The node description.
     pub(crate) fn description(&self) -> &NodeDescription {
         &self.description
     }
 
-    /// How it is started anew.
+    /// The restart handle.
     pub(crate) fn restart(&self) -> &Restart {
         &self.restart
     }
 
-    /// Its part, to be another.
+    /// Write-locks the state.
     pub(crate) async fn change_state(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write().await
     }
 
-    /// Its part now.
+    /// The current state.
     pub(crate) async fn state(&self) -> RwLockReadGuard<'_, State> {
         self.state.read().await
     }
 
-    /// What the node listens on.
+    /// The node's listen addresses.
     pub(crate) fn listening(&self) -> Vec<String> {
         self.listening.get().cloned().unwrap_or_default()
     }
 
-    /// What the node listens on, told once it does.
+    /// Records the listen addresses once they are bound.
     pub(crate) fn set_listening(&self, places: Vec<String>) {
-        // It is told once; a second telling would change nothing.
+        // Set only once; a second call has no effect.
         let _ = self.listening.set(places);
     }
 }
@@ -293,7 +293,7 @@ impl State {
         }
     }
 
-    /// What leaving would break (semantics part 9).
+    /// Refuses to leave if that would break the swarm (semantics part 9).
     async fn refuse_leaving(&self) -> Result<()> {
         let member = match self {
             Self::Outside => return Ok(()),
