@@ -117,7 +117,13 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
         }
         Next::Abandon(migration) => abandon(view, service, status, &migration, now),
         Next::Complete => {
+            // An automatic rollback without a new task is over before a client has read its cause.
+            let keeps_cause = service.previous.is_none()
+                && !view.tasks_of(service.id).any(|task| is_made_by(service, task));
             let (state, message) = match status.state {
+                UpdateState::RollbackStarted if keeps_cause => {
+                    (UpdateState::RollbackCompleted, status.message.as_str())
+                }
                 UpdateState::RollbackStarted => {
                     (UpdateState::RollbackCompleted, "rollback completed")
                 }
