@@ -1,27 +1,42 @@
 #!/bin/sh
-# Archives a small data directory and a backup for tests/tests/process/released.rs.
-# The keys in the archive belong to a throwaway swarm.
+# Archives the data directories and backups of a small swarm for
+# tests/tests/process/released.rs.
+# The keys in the archive belong to a throwaway swarm. This needs root, for namespaces that keep
+# the paths and the name of this machine out of the archive.
 #
 #     write-release.sh SKEP target/guests release-COMMIT.tar.gz
 set -eu
-skep=$(realpath "$1") guests=$(realpath "$2") archive=$(realpath "$3") dir=$(mktemp -d)
-cd "$dir"
-export SKEP_HOST="unix://$dir/socket"
-"$skep" daemon -H "$SKEP_HOST" --data-root data --node-name released --ingress-addr 127.0.0.1 &
-daemon=$!
-trap 'kill $daemon 2>/dev/null; rm -r "$dir"' EXIT
-until "$skep" info >/dev/null 2>&1; do kill -0 $daemon; sleep 0.1; done
+skep=$(realpath "$1") guests=$(realpath "$2") archive=$(realpath "$3") dir=/mnt/skep-golden
+[ $$ = 1 ] || exec unshare --net --uts --pid --fork --kill-child --mount-proc "$0" "$@"
+ip link set lo up
+hostname released
+mount -t tmpfs tmpfs /mnt
+mkdir $dir
+cd $dir
+export SKEP_HOST="unix://$dir/data.sock" HOME=$dir
+daemons=
+
+# start DIRECTORY NAME ADDRESS
+start() {
+    "$skep" daemon -H "unix://$dir/$1.sock" --data-root "$1" --node-name "$2" --ingress-addr "$3" &
+    daemons="$daemons $!"
+    until "$skep" -H "unix://$dir/$1.sock" info >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done
+}
+start data released 127.0.0.1
 
 # The short interval leaves both a snapshot and later log entries.
-"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19377 \
+# The test opens this port, so give each release its own.
+"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19376 \
     --cert-expiry 170000h --snapshot-interval 10
 "$skep" image load "$guests/hello-http.wasm" -t web:1
 "$skep" network create --driver overlay back
 printf 'the config' | "$skep" config create --label tier=web settings -
 printf 'the secret' | "$skep" secret create key -
 "$skep" service create --name web --network back --config settings --secret key \
-    --mount type=volume,source=files,target=/files --env TASK=previous web:1
+    --mount type=volume,source=files,target=/files --label skep.backup_volumes=files \
+    --env TASK=previous web:1
 "$skep" service update --env-add TASK=current web
+printf 'the file' >data/worker/volumes/files/_data/note
 
 # Records, a tenant, and a store each of the administrator and the tenant.
 "$skep" swarm update --tenant-domain example.test --strict-imports=true
@@ -43,9 +58,32 @@ done
 "$skep" access create --role viewer ann >token
 "$skep" swarm backup --quiet backup >backup.key
 for list in services configs secrets networks; do
-    curl -sSf --unix-socket socket "http://skep/$list" >$list.json
+    curl -sSf --unix-socket data.sock "http://skep/$list" >$list.json
 done
-kill -9 $daemon
-wait $daemon || trap 'rm -r "$dir"' EXIT
-tar -czf "$archive" --owner 0 --group 0 --exclude data/cache \
-    data backup backup.key token tenant.token export.db ./*.json
+
+# A replicated store. Its two further members run no tasks.
+for n in 2 3; do
+    start data$n member$n 127.19.0.$n
+    "$skep" -H "unix://$dir/data$n.sock" swarm join --token "$("$skep" swarm join-token -q worker)" \
+        --advertise-addr 127.19.0.$n --listen-addr 127.19.0.$n:19376 127.0.0.1:19376
+    until "$skep" node update --label-add skep.stores=true --availability pause member$n; do sleep 1; done
+done
+"$skep" node update --label-add skep.stores=true released
+until "$skep" swarm update --replicate-stores; do sleep 1; done
+until "$skep" store create ledger/default; do sleep 1; done
+"$skep" store sql ledger/default 'CREATE TABLE t (n); INSERT INTO t VALUES (1)'
+until "$skep" store ls | grep -q 3/3; do sleep 1; done
+
+# A backup target, in which that store has a snapshot and logs.
+"$skep" backup enable $dir/target --recipient "$("$skep" backup keygen -o target.key)"
+"$skep" backup now
+"$skep" store sql ledger/default 'INSERT INTO t VALUES (2)'
+"$skep" store set ledger/default key replicated
+"$skep" backup now
+while "$skep" backup status | grep -q Behind; do sleep 1; done
+"$skep" backup verify --key-file target.key
+
+for daemon in $daemons; do kill -9 "$daemon"; done
+wait
+tar -czf "$archive" --owner 0 --group 0 --exclude 'data*/cache' \
+    data data2 data3 target target.key backup backup.key token tenant.token export.db ./*.json

@@ -14,6 +14,8 @@ use tempfile::TempDir;
 const FIRST: &str = "9f6a239";
 /// Release 0.2.0, which added records, stores and tenants.
 const SECOND: &str = "a78b6a10";
+/// Release 0.3.0, which added replicated stores and continuous backups.
+const THIRD: &str = "609ef7a0";
 
 #[test]
 fn the_first_releases_data_directory_opens_whole() -> Result<()> {
@@ -39,7 +41,46 @@ fn the_second_releases_data_directory_opens_whole() -> Result<()> {
 
 #[test]
 fn the_second_releases_backup_and_store_export_are_restored_whole() -> Result<()> {
-    let files = unpack(SECOND)?;
+    check_backup_and_export(&unpack(SECOND)?)
+}
+
+/// One test, because the three nodes keep their addresses, and a restore is refused while they run.
+#[test]
+fn the_third_releases_backups_target_and_three_data_directories_open_whole() -> Result<()> {
+    let files = unpack(THIRD)?;
+    check_backup_and_export(&files)?;
+    let files = files.path();
+    check_third_release(&rebuild(files)?, files)?;
+
+    let start = |directory: &str, name: &str, host: u8| {
+        let (data, args) = (Some(files.join(directory)), vec![format!("--node-name={name}")]);
+        let ingress = Some([127, 0, 0, host].into());
+        Daemon::start_with(Setup { data, args, ingress, ..Setup::default() })
+    };
+    let manager = start("data", "released", 1)?;
+    let _members = [start("data2", "member2", 2)?, start("data3", "member3", 3)?];
+    let copies =
+        || manager.skep(&["store", "ls", "-f", "name=ledger", "--format={{.Copies}}"])?.ok();
+    wait_for("all copies", copies, |copies| copies == "3/3\n")?;
+    check_third_release(&manager, files)
+}
+
+fn check_third_release(daemon: &Daemon, files: &Path) -> Result<()> {
+    check(daemon, files)?;
+    check_records(daemon, files)?;
+    check_store(daemon, "notes", "19379")?;
+    check_store(daemon, "bea_notes", "19380")?;
+    let note = daemon.data().join("worker/volumes/files/_data/note");
+    assert_eq!(fs::read_to_string(note)?, "the file");
+    let value = || daemon.skep(&["store", "get", "ledger/default", "key"])?.ok();
+    wait_for("the replicated store", value, |value| value.trim() == "replicated")?;
+    let sql = "INSERT INTO t VALUES (4); SELECT sum(n) FROM t";
+    let sum = daemon.skep(&["store", "sql", "ledger/default", sql])?.ok()?;
+    assert_eq!(sum.lines().last(), Some("7"));
+    Ok(())
+}
+
+fn check_backup_and_export(files: &TempDir) -> Result<()> {
     let daemon = restore(files.path())?;
     check(&daemon, files.path())?;
     check_records(&daemon, files.path())?;
@@ -75,6 +116,17 @@ fn restore(files: &Path) -> Result<Daemon> {
     let init =
         ["swarm", "init", "--restore", &backup, "--advertise-addr", &own, "--listen-addr", &own];
     daemon.skep_input(&init, &fs::read(files.join("backup.key"))?)?.ok()?;
+    Ok(daemon)
+}
+
+fn rebuild(files: &Path) -> Result<Daemon> {
+    let daemon = Daemon::start()?;
+    let [target, key] = ["target", "target.key"].map(|name| files.join(name).display().to_string());
+    let own = format!("127.0.0.1:{}", free_port()?);
+    let addresses = ["--advertise-addr", &own, "--listen-addr", &own];
+    daemon
+        .skep(&[&["backup", "restore", &target, "--key-file", &key][..], &addresses].concat())?
+        .ok()?;
     Ok(daemon)
 }
 
