@@ -78,7 +78,12 @@ fn word(item: &pb::BackupItem) -> &'static str {
 
 /// Asks for a backup of everything, and waits up to `timeout` for it.
 pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliResult<()> {
-    let status = client.backups().request_backup(pb::RequestBackupRequest {}).await?.into_inner();
+    let send = async || client.backups().request_backup(pb::RequestBackupRequest {}).await;
+    let status = match send().await {
+        // The leader may have failed during the call. The second call waits for its successor.
+        Err(error) if is_transient(&error) => send().await?.into_inner(),
+        response => response?.into_inner(),
+    };
     let Some(timeout) = timeout else { return out::line("A backup was requested.") };
     let (requested, began) = (status.requested_ns, Instant::now());
     let mut last_hope = began;
