@@ -173,7 +173,9 @@ fn has_started(view: &View, service: &Service) -> bool {
 /// Whether the tasks of an earlier spec still wait for the service's first start.
 fn is_fresh(view: &View, service: &Service) -> bool {
     let outdated = Outdated::new(view, service);
+    // The tasks that ran may have been reaped, but only a version that has run is kept.
     !has_started(view, service)
+        && rollout::previous_spec(view, service).is_none()
         && view.tasks_of(service.id).any(|task| task.is_wanted() && outdated.is_outdated(task))
 }
 

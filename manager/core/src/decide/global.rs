@@ -8,6 +8,7 @@
 //! | an open node has no live task, and its slot was not given up | a task, with the node as its slot |
 //! | ... and the node still stops one of its tasks | the new one is held until that ended |
 //! | ... and an update is paused, or has stages | the task may have the previous version: see [`crate::rollout`] |
+//! | ... and an update waits for a migration | the task has the previous version |
 //! | only the new constraints of an update with stages exclude a node | it stays open until the update completes |
 //! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is created elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
@@ -38,10 +39,10 @@ use super::outdated::Outdated;
 use super::replicated::removed;
 use super::restart::{self, shut};
 use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
-use crate::change::Change;
+use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
 use crate::live::rotation::Rotation;
-use crate::rollout;
+use crate::rollout::{self, Rollout};
 use crate::store::View;
 
 /// Whether a node may run a task of a global service or job.
@@ -132,7 +133,14 @@ pub(crate) fn fill(
     };
     let making = Making { slot, origin: Origin::Fill, desired, start_after };
     let last = view.newest_in(service.id, slot);
-    rollout::or_previous(view, service, last, new_task(ids.next(), service, making))
+    let mut change = new_task(ids.next(), service, making);
+    if let Change::Create(Object::Task(task)) = &mut change
+        && let Some(record) = Rollout::of(view, service)
+        && gate::holds_update(view, service)
+    {
+        task.spec_version = record.previous();
+    }
+    rollout::or_previous(view, service, last, change)
 }
 
 fn one_node(

@@ -45,6 +45,10 @@ pub(crate) fn predecessor<'a>(view: &'a View, task: &Task) -> Option<&'a Task> {
     }
     let service = view.service(task.service)?;
     let old = kept(view, service, task.slot, view.spec_of(task)?)?;
+    // An image that was not found must not change the order of an earlier update's retries.
+    let earlier = (service.workload.is_none() && !is_up_to_date(view, service, task))
+        .then(|| Service { workload: rollout::workload(view, old).cloned(), ..service.clone() });
+    let service = earlier.as_ref().unwrap_or(service);
     (task.origin == Origin::Update || stops_first(view, service)).then_some(old)
 }
 

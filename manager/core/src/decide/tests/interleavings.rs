@@ -1,9 +1,9 @@
 //! Sequences of changes that the simulator's operator found.
 
-use skep_api::{SecretBytes, Service, TaskState, UpdateState};
+use skep_api::{SecretBytes, Service, TaskState, UpdateState, Workload, WorkloadKind};
 
 use crate::testing::{Cluster, cluster};
-use crate::{Change, FEATURE_LEVEL, admit_rotate_secret};
+use crate::{Change, FEATURE_LEVEL, Object, admit_rotate_secret};
 
 fn deployed(settings: &str) -> Cluster {
     let mut swarm = cluster("node n1\nnode n2\nsecret key");
@@ -48,4 +48,45 @@ fn a_rotation_restarts_the_previous_version_of_a_global_service_start_first() {
     let view = swarm.view();
     let wanted = view.tasks().filter(|task| task.is_wanted());
     assert_eq!(Vec::from_iter(wanted.map(|task| task.meta.created_at > rotated_at)), [true; 2]);
+}
+
+/// The update to `web:2` waits for a migration.
+fn migrating(settings: &str) -> Cluster {
+    let mut swarm = deployed(settings);
+    swarm.run("history 0\nsvc migrate mode=job:1/1 restart=none\nrun");
+    swarm.run("update web image=web:2 label=skep.depends_on:migrate:completed_successfully\nrun");
+    swarm
+}
+
+fn running(swarm: &Cluster) -> Vec<String> {
+    let view = swarm.view();
+    let tasks = view.tasks_of(web(swarm).id).filter(|it| it.status.state == TaskState::Running);
+    tasks.map(|task| view.spec_of(task).unwrap().task.component.image.clone()).collect()
+}
+
+#[test]
+fn a_node_that_returns_during_a_migration_runs_the_previous_version() {
+    let mut swarm = migrating("mode=global");
+    swarm.run("node n1 drain\nnode n2 drain\nrun\nnode n1 active\nrun");
+    assert_eq!(running(&swarm), ["web:1"]);
+    swarm.run("update web image=web:3\nrun\nstate migrate.0 failed\nrun");
+    assert_eq!(state(&swarm), Some(UpdateState::RollbackCompleted));
+    assert_eq!(running(&swarm), ["web:1"]);
+}
+
+#[test]
+fn a_missing_image_does_not_let_an_earlier_failing_release_stop_a_handler() {
+    let mut swarm = deployed("");
+    let describe = |swarm: &mut Cluster, workload| {
+        let service = Service { workload, ..web(swarm) };
+        swarm.apply(vec![Change::Update(Object::Service(service))]);
+    };
+    let handler = Workload { kind: WorkloadKind::Http, platform: String::new(), needs: vec![] };
+    describe(&mut swarm, Some(handler));
+    swarm.run("update web image=web:2\ndecide\nstate web.1 failed\ndecide\nstate web.1 ready");
+    swarm.run("svc migrate mode=job:1/1");
+    swarm.run("update web image=web:3 label=skep.depends_on:migrate:completed_successfully");
+    describe(&mut swarm, None);
+    swarm.run("wait 60\ndecide");
+    assert!(swarm.find("web.1/a").is_wanted());
 }
