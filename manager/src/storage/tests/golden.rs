@@ -7,6 +7,8 @@
 use std::path::PathBuf;
 
 use prost::Message;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
 use skep_api::{
     Access, AccessSpec, Author, Authority, Deed, Digest, Image, ImageInfo, Role, RootCa,
     RootRotation, StoreGroup, StoreRecord, SwarmSettings, Tenant, WorkloadKind,
@@ -78,6 +80,24 @@ fn owned() -> Config {
     Config { id: Id::from_u128(10), meta, spec }
 }
 
+/// Records of a service whose types are private to the core, in their stored form.
+fn private_records() -> [Change; 3] {
+    let route = json!({"host": "a", "basic_auth": {"secret": "s", "realm": "Restricted"}});
+    let retained = json!({"versions": [{"until": 1, "is_previous": true, "routes": [route]}]});
+    let ids = json!({"old": Id::<()>::from_u128(1), "new": Id::<()>::from_u128(2), "name": "a"});
+    let rotation = json!({"versions": [1], "replacements": [{"secret": ids}, {"config": ids}]});
+    let all =
+        [("retained-routes", retained), ("rotation", rotation), ("scoped-volumes", json!({}))];
+    all.map(|(kind, value)| {
+        let name = format!("{kind}/{}", Id::<()>::from_u128(10));
+        let hash = Sha256::digest(&name);
+        let id = Id::from_u128(u128::from_be_bytes(hash[..16].try_into().expect("16 bytes")));
+        let data = value.to_string().into_bytes().into();
+        let spec = ConfigSpec { name, labels: BTreeMap::new(), data };
+        Change::Create(Object::Config(Config { id, meta: Meta::default(), spec }))
+    })
+}
+
 /// Every kind of change and of object that this version writes.
 fn everything() -> Vec<Entry> {
     let applied = history().into_iter().filter_map(|entry| match entry.payload {
@@ -108,6 +128,7 @@ fn everything() -> Vec<Entry> {
         view.put_record(StoreGroup::KEY, "", &group),
         view.put_record("shop/default", "shop", &replicated),
     ];
+    let records = records.into_iter().chain(private_records());
     let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()
