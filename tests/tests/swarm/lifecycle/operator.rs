@@ -88,11 +88,8 @@ fn stack(
 ) -> Result<Value> {
     let Release { flaw, stages, .. } = release;
     let registry = &cluster.registry;
-    let image = if release.is_loaded {
-        format!("app:{number}")
-    } else {
-        format!("{registry}/app:{number}")
-    };
+    let name = format!("app:{number}");
+    let image = if release.is_loaded { name } else { format!("{registry}/{name}") };
     if flaw != Flaw::MissingTag {
         let guest = if flaw == Flaw::Crashes { "trap" } else { "versioned" };
         let (number, flaw) = (number.to_string(), format!("{flaw:?}"));
