@@ -217,17 +217,17 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
 /// The tasks of a slot that another one of the same spec version makes superfluous.
 fn surplus<'a>(view: &View, wanted: &[&'a Task]) -> Vec<&'a Task> {
     let [first, _, ..] = wanted else { return Vec::new() };
-    // A task with rotated content starts beside the one that it replaces.
-    let rotation = view.record_meta::<Rotation>(&first.service.to_string());
-    let is_rotated = |task: &Task| rotation.is_some_and(|it| task.meta.created_at > it.updated_at);
     let mut order = wanted.to_vec();
+    // A task with rotated content starts beside the one that it replaces.
+    let is_rotating = view.get::<Rotation>(&first.service.to_string()).is_some();
+    order.retain(|task| !is_rotating || task.origin != Origin::Move);
     let rank = |task: &Task| {
         let ended = task.status.state.is_terminal();
         (ended, std::cmp::Reverse(task.status.state), task.meta.created_at, task.id)
     };
     order.sort_by_key(|task| rank(task));
     let mut kept = BTreeSet::new();
-    order.retain(|task| !kept.insert((task.spec_version, is_rotated(task))));
+    order.retain(|task| !kept.insert(task.spec_version));
     order
 }
 

@@ -8,7 +8,7 @@
 //! | the old task stays on a node that is down | the new one is held until the node returns |
 //! | nothing can compile for the old task's node | the old task runs until that changes, or another node prepares the new one |
 //! | no node has room for the new task beside the old one | the old task is told to stop |
-//! | ... and the managers could not get the new image | the old task keeps running |
+//! | ... and the managers could not get the new image | the old task keeps running, and the update fails |
 //! | `--compat=swarm` | the old task is told to stop at once, unless nothing can compile for its node |
 
 use skep_api::{
@@ -47,7 +47,7 @@ pub(crate) fn predecessor<'a>(view: &'a View, task: &Task) -> Option<&'a Task> {
     let old = kept(view, service, task.slot, view.spec_of(task)?)?;
     // An image that was not found must not change the order of an earlier update's retries.
     let earlier = (service.workload.is_none() && !is_up_to_date(view, service, task))
-        .then(|| Service { workload: rollout::workload(view, old).cloned(), ..service.clone() });
+        .then(|| Service { workload: rollout::likely_workload(view, old), ..service.clone() });
     let service = earlier.as_ref().unwrap_or(service);
     (task.origin == Origin::Update || stops_first(view, service)).then_some(old)
 }
@@ -79,12 +79,33 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
         && (is_bound || nodes.iter().all(|(_, filter)| filter.is_some()))
 }
 
+/// Why an update fails if it could try an image that the managers did not get only by stopping a task.
+pub(super) fn untriable(view: &View, service: &Service) -> Option<String> {
+    let is_blocked = |task: &Task| {
+        task.service == service.id
+            && super::update::is_made_by(service, task)
+            && !task.status.err.is_empty()
+            && predecessor(view, task).is_some_and(|old| lacks_image(view, task, old))
+    };
+    (service.workload.is_none() && view.unplaced().any(is_blocked)).then(|| {
+        format!(
+            "because the managers could not get image {}, and no node has room to try it beside a \
+             running task",
+            service.spec.task.component.image
+        )
+    })
+}
+
+fn lacks_image(view: &View, task: &Task, old: &Task) -> bool {
+    let is_resolved = |task: &Task| view.spec_of(task).is_some_and(|spec| digest(spec).is_some());
+    let is_described = |task: &Task| rollout::workload(view, task).is_some();
+    is_resolved(old) && !is_described(task) && (is_described(old) || !is_resolved(task))
+}
+
 /// Whether stopping `old` would leave its slot empty: the managers found its image but not that of
 /// `task`, or its node cannot get the new code and no other node can take `task`.
 pub(super) fn lacks_code(view: &View, task: &Task, old: &Task) -> bool {
-    let is_resolved = |task: &Task| view.spec_of(task).is_some_and(|spec| digest(spec).is_some());
-    let is_described = |task: &Task| rollout::workload(view, task).is_some();
-    if is_resolved(old) && !is_described(task) && (is_described(old) || !is_resolved(task)) {
+    if lacks_image(view, task, old) {
         return true;
     }
     if !view.spec_of(task).is_some_and(|spec| needs_missing_compiler(view, old, spec)) {

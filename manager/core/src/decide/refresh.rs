@@ -144,7 +144,7 @@ impl<'a> Refresh<'a> {
         let mut version = service.clone();
         if let Some(spec) = view.spec_of(old).filter(|_| self.outdated.is_outdated(old)) {
             (version.spec, version.spec_version) = (spec.clone(), old.spec_version);
-            version.workload = rollout::workload(view, old).cloned();
+            version.workload = rollout::likely_workload(view, old);
         }
         let mut changes: Vec<_> = self.beside(old).map(restart::shut).collect();
         let start_after = match version.update_order(version.spec.update.as_ref(), view.compat()) {

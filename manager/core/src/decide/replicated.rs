@@ -56,7 +56,10 @@ pub(crate) fn reconcile(
     let is_skep = view.compat() == Compat::Skep;
     let has_data = is_skep && has_volumes(&service.spec);
     if standing.len() > wanted {
-        let is_updated = is_skep && rollout::Rollout::of(view, service).is_some();
+        // A rollback has no record, but may find two tasks in the only slot that serves.
+        let is_updated = is_skep
+            && (rollout::Rollout::of(view, service).is_some()
+                || restart::crowded(view, service.id).next().is_some());
         let surplus = match has_data {
             true => standing.keys().skip(wanted).rev().copied().collect(),
             false => surplus(&standing, wanted, &|task| is_skep && is_busy(task), |tasks| {
@@ -117,8 +120,8 @@ fn stands(view: &View, tasks: &[&Task], now: Time) -> bool {
 
 /// Whether a slot runs the previous version, or another one that has not just failed there.
 fn serves(view: &View, tasks: &[&Task]) -> bool {
-    let mut running =
-        tasks.iter().filter(|task| task.is_wanted() && task.status.state == TaskState::Running);
+    let live = tasks.iter().filter(|task| task.is_wanted() && restart::may_run(view, task));
+    let mut running = live.filter(|task| task.status.state == TaskState::Running);
     running.any(|task| task.origin != Origin::Restart || rollout::is_previous(view, task))
 }
 

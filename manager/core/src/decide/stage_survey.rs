@@ -141,9 +141,14 @@ impl<'a> Surveyor<'a, '_> {
             survey.size += 1;
         }
         let is_sound = row.failure.is_none() && !is_accepted;
+        let is_replica = row.slot.node().is_none();
         if row.state() == NodeState::Down {
-            survey.offline += u64::from(is_member && is_sound);
-            return;
+            if !is_replica || row.live.is_none_or(|task| disconnect::stays(self.view, task)) {
+                survey.offline += u64::from(is_member && is_sound);
+                return;
+            }
+            // It is about to move with its version, so a substitute would enlarge the stage.
+            survey.is_reconnecting = true;
         }
         if let Some(task) = row.live {
             let gives_up = self.pace.gives_up(self.view, task);
@@ -154,7 +159,8 @@ impl<'a> Surveyor<'a, '_> {
                 survey.starting.push(Start { task, fails_at, is_first: is_sound && !row.has_run });
             }
             let lands_at = landed_at.map(|at| at.after(self.pace.delay)).or(gives_up);
-            if task.origin == Origin::Update && lands_at.is_none_or(|at| at > now) {
+            let has_moved = is_replica && task.origin == Origin::Move && is_sound && !row.has_run;
+            if (task.origin == Origin::Update || has_moved) && lands_at.is_none_or(|at| at > now) {
                 survey.in_flight.push(lands_at);
             }
         }

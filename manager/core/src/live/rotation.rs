@@ -131,8 +131,9 @@ pub(crate) fn overtaken(view: &View, stored: &Service, next: &mut Service) -> Op
             |key| key != it.successor() && version::are_versions(view, key, it.successor());
         !version::references(&next.spec.task.component).any(is_rival)
     });
-    let is_overtaken =
-        replaces_tasks(&stored.spec, &next.spec) && !rollout::has_failed(view, stored);
+    let is_overtaken = replaces_tasks(&stored.spec, &next.spec)
+        && !rollout::has_failed(view, stored)
+        && !rollout::is_rolling_back(stored);
     is_overtaken.then(|| extend(view, stored, next, &kept))?
 }
 

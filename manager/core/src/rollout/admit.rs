@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use skep_api::{
     Compat, Error, ErrorKind, Id, Origin, Result, RolloutStage, Service, ServiceOption,
-    ServiceSpec, SpecVersion, Time, UpdateFailureAction, UpdateState, UpdateStatus,
+    ServiceSpec, SpecVersion, TaskState, Time, UpdateFailureAction, UpdateState, UpdateStatus,
 };
 
 use super::{KeptWorkload, Rollout, previous_spec, restored_workload, state};
@@ -140,18 +140,29 @@ pub(crate) fn spec_to_restore(view: &View, service: &Service) -> Option<Arc<Serv
 /// The spec to which a failed update returns. Swarm takes the spec before the last write, which
 /// after scaling or a second attempt is a failing one.
 pub(crate) fn rollback_target(view: &View, service: &Service) -> Option<Arc<ServiceSpec>> {
-    let skips_attempts = view.compat() == Compat::Skep && !gate::holds_update(view, service);
+    // A failed migration leaves the version before it in place, provided that it runs.
+    let running =
+        view.tasks_of(service.id).filter(|it| it.is_active() && it.status.started_at.is_some());
+    let mut running = running.filter_map(|task| view.spec_of(task).zip(service.previous.as_ref()));
+    let stays = gate::holds_update(view, service)
+        && running.any(|(own, previous)| !replaces_tasks(own, previous));
+    let skips_attempts = view.compat() == Compat::Skep && !stays;
     let restored = spec_to_restore(view, service).filter(|_| skips_attempts);
     let target = restored.or_else(|| service.previous.clone())?;
     Some(Arc::new(with_edits(view, service, &crate::live::with_current_login(service, &target))))
 }
 
-/// Whether an update that is not over has paused, or a task of its version has failed.
+/// Whether an update that is not over has paused, or a task of its version has failed or found no
+/// node.
 pub(crate) fn has_failed(view: &View, service: &Service) -> bool {
     let outdated = Outdated::new(view, service);
     Rollout::of(view, service).is_some_and(|record| {
         let mut new = view.tasks_of(service.id).filter(|task| record.is_new(&outdated, task));
-        state(service) == Some(UpdateState::Paused) || new.any(|task| is_failure(view, task))
+        let is_stuck = |task: &skep_api::Task| {
+            task.origin == Origin::Update && task.node.is_none() && !task.status.err.is_empty()
+        };
+        state(service) == Some(UpdateState::Paused)
+            || new.any(|task| is_failure(view, task) || is_stuck(task))
     })
 }
 
@@ -228,10 +239,15 @@ pub(crate) fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 /// A service that has never run has no version to fall back to.
 fn has_run(view: &View, service: &Service) -> bool {
     let mut tasks = view.tasks_of(service.id);
+    // The task that ran may have been reaped since its node was lost.
+    let is_rejected = view.tasks_of(service.id).any(|it| it.status.state == TaskState::Rejected);
+    let may_have_moved = service.workload.is_some() && !is_rejected;
     view.is_asleep(service)
         || tasks.any(|task| {
             task.status.started_at.is_some()
                 || task.status.exit.is_some()
                 || task.origin == Origin::Restart
+                || (may_have_moved
+                    && (task.origin, task.desired) == (Origin::Move, TaskState::Running))
         })
 }

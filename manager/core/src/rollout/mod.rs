@@ -288,6 +288,13 @@ pub(crate) fn workload<'a>(view: &'a View, task: &Task) -> Option<&'a Workload> 
     }
 }
 
+/// The workload that decides the default order for `task`. That of an overtaken version is not
+/// stored, so the previous version's stands in if the newest image was not found.
+pub(crate) fn likely_workload(view: &View, task: &Task) -> Option<Workload> {
+    let previous = || Some(Rollout::of(view, view.service(task.service)?)?.workload.clone()?.0);
+    workload(view, task).cloned().or_else(previous)
+}
+
 /// What the image of `spec` is, if that is the previous version's image.
 pub(crate) fn restored_workload(
     view: &View,

@@ -1,8 +1,8 @@
 //! An update never has more tasks in flight than its config allows.
 
-use skep_api::{Origin, ServiceOptions, Task};
+use skep_api::{Origin, RolloutStage, ServiceOptions, Task};
 
-use super::{Checked, config};
+use super::{Checked, config, is_lost};
 use crate::group::Applied;
 
 pub(super) fn check(applied: &Applied) -> Checked {
@@ -22,6 +22,8 @@ pub(super) fn check(applied: &Applied) -> Checked {
             let deadline = options.start_deadline;
             !deadline.is_zero() && view.time().since(other.meta.created_at) >= deadline
         };
+        // A global stage does not wait for a node that is down, whose task the next entry may stop.
+        let has_stages = service.spec.labels.contains_key(RolloutStage::LABEL);
         let starts = |other: &&Task| {
             other.origin == Origin::Update
                 && other.spec_version == service.spec_version
@@ -29,6 +31,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
                 && other.status.started_at.is_none()
                 && !other.status.state.is_terminal()
                 && !is_late(other)
+                && !(has_stages && other.slot.node().is_some_and(|node| is_lost(view, node)))
         };
         let count = view.tasks_of(service.id).filter(starts).count() as u64;
         if most > 0 && count > most {

@@ -23,7 +23,9 @@ pub(super) fn check(applied: &Applied) -> Checked {
         let wanted = view.tasks_in(task.service, task.slot).filter(counts).count();
         // Tasks created for a service that is now gone are removed with it.
         let Some(service) = view.service(task.service) else { continue };
-        let most = if overlaps(view, service) || is_held(task) { 2 } else { 1 };
+        // An image that was not found says nothing about the default order of earlier versions.
+        let is_unknown = service.workload.is_none() && task.spec_version != service.spec_version;
+        let most = if overlaps(view, service) || is_unknown || is_held(task) { 2 } else { 1 };
         if wanted > most {
             let place = place(view, task.service, task.slot);
             return Err(format!("{wanted} tasks are wanted in {place}, at most {most} may be"));

@@ -20,6 +20,13 @@ fn state(swarm: &Cluster) -> Option<UpdateState> {
     web(swarm).update_status.map(|status| status.state)
 }
 
+/// Sets what the managers know of the service's image.
+fn describe(swarm: &mut Cluster, kind: Option<WorkloadKind>) {
+    let workload = kind.map(|kind| Workload { kind, platform: String::new(), needs: Vec::new() });
+    let service = Service { workload, ..web(swarm) };
+    swarm.apply(vec![Change::Update(Object::Service(service))]);
+}
+
 fn rotate(swarm: &mut Cluster) {
     let content = SecretBytes::new(b"new".to_vec());
     let (changes, _) = admit_rotate_secret(&swarm.view(), "key", content, &mut swarm.ids).unwrap();
@@ -60,7 +67,9 @@ fn migrating(settings: &str) -> Cluster {
 
 fn running(swarm: &Cluster) -> Vec<String> {
     let view = swarm.view();
-    let tasks = view.tasks_of(web(swarm).id).filter(|it| it.status.state == TaskState::Running);
+    let tasks = view
+        .tasks_of(web(swarm).id)
+        .filter(|it| it.is_wanted() && it.status.state == TaskState::Running);
     tasks.map(|task| view.spec_of(task).unwrap().task.component.image.clone()).collect()
 }
 
@@ -77,16 +86,78 @@ fn a_node_that_returns_during_a_migration_runs_the_previous_version() {
 #[test]
 fn a_missing_image_does_not_let_an_earlier_failing_release_stop_a_handler() {
     let mut swarm = deployed("");
-    let describe = |swarm: &mut Cluster, workload| {
-        let service = Service { workload, ..web(swarm) };
-        swarm.apply(vec![Change::Update(Object::Service(service))]);
-    };
-    let handler = Workload { kind: WorkloadKind::Http, platform: String::new(), needs: vec![] };
-    describe(&mut swarm, Some(handler));
+    describe(&mut swarm, Some(WorkloadKind::Http));
     swarm.run("update web image=web:2\ndecide\nstate web.1 failed\ndecide\nstate web.1 ready");
     swarm.run("svc migrate mode=job:1/1");
     swarm.run("update web image=web:3 label=skep.depends_on:migrate:completed_successfully");
     describe(&mut swarm, None);
     swarm.run("wait 60\ndecide");
     assert!(swarm.find("web.1/a").is_wanted());
+}
+
+#[test]
+fn a_missing_image_does_not_make_a_rotation_stop_an_overtaken_handler_first() {
+    let mut swarm = deployed("replicas=2 secret=key label=skep.rollout:1");
+    describe(&mut swarm, Some(WorkloadKind::Http));
+    swarm.run("update web image=web:2\nrun\nwait 8\nrun");
+    assert_eq!(running(&swarm), ["web:2"; 2]);
+    let old = ["web.1", "web.2"].map(|slot| swarm.find(slot).id);
+    swarm.run("update web image=web:3");
+    describe(&mut swarm, None);
+    rotate(&mut swarm);
+    swarm.run("decide");
+    assert_eq!(old.map(|id| swarm.view().task(id).unwrap().is_wanted()), [true; 2]);
+}
+
+#[test]
+fn a_canary_that_loses_its_node_moves_and_gets_no_substitute() {
+    let mut swarm = deployed(r#"replicas=4 label=skep.rollout:[{"count":1,"manual":true}]"#);
+    swarm.run("update web image=web:2\nrun");
+    let node = swarm.view().node(swarm.find("web.1").node.unwrap()).unwrap().clone();
+    swarm.run(&format!("node {} down\nrun", node.description.hostname));
+    assert_eq!(running(&swarm), ["web:2", "web:1", "web:1", "web:1"]);
+}
+
+#[test]
+fn a_failed_migration_does_not_return_to_a_release_that_never_ran() {
+    let mut swarm = deployed("");
+    swarm.run("update web image=web:2\ndecide\nstate web.1 failed\ndecide");
+    swarm.run("svc migrate mode=job:1/1 restart=none");
+    swarm.run("update web image=web:3 label=skep.depends_on:migrate:completed_successfully");
+    swarm.run("decide\nstate migrate.0 failed\ndecide");
+    assert_eq!(web(&swarm).spec.task.component.image, "web:1");
+}
+
+#[test]
+fn a_rollback_to_fewer_replicas_keeps_the_slot_that_serves() {
+    let mut swarm = deployed("update.order=start-first");
+    let old = swarm.find("web.1").id;
+    swarm.run("update web image=web:2 replicas=2\ndecide\nrollback web\ndecide");
+    assert!(swarm.view().task(old).unwrap().is_wanted());
+}
+
+#[test]
+fn a_version_whose_only_task_is_moving_is_kept_for_an_abort() {
+    let mut swarm = deployed("");
+    describe(&mut swarm, Some(WorkloadKind::Http));
+    swarm.run("node n1 down\nnode n2 down\ndecide\nrm web.1/a\nupdate web image=web:2");
+    assert!(crate::admit_abort_rollout(&swarm.view(), web(&swarm).id).is_ok());
+}
+
+#[test]
+fn the_rollback_of_a_rotation_is_not_applied_to_the_tasks_with_the_new_content() {
+    let mut swarm = deployed("secret=key");
+    rotate(&mut swarm);
+    swarm.run("run\nwait 6\nrun\nrollback web\nupdate web image=web:2");
+    let spec = swarm.view().spec_of(&swarm.find("web.1")).unwrap().clone();
+    assert_eq!(spec.task.component.secrets[0].name, "key-v2");
+}
+
+#[test]
+fn scaling_down_during_an_update_removes_the_slot_on_a_lost_node() {
+    for node in ["n1", "n2"] {
+        let mut swarm = migrating("replicas=2");
+        swarm.run(&format!("node {node} down\nupdate web replicas=1\ndecide"));
+        assert_eq!(running(&swarm), ["web:1"], "{node}");
+    }
 }
