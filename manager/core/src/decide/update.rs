@@ -250,6 +250,11 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     if gate::is_closed(view, service) {
         return behind_gate(view, service);
     }
+    if pace.action != UpdateFailureAction::Continue
+        && let Some(because) = prefetch::untriable(view, service)
+    {
+        return Next::Halt(because, pace.action);
+    }
     if let Some(record) = Rollout::staged(view, service) {
         return stages::next(view, service, record, now);
     }

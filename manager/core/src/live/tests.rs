@@ -103,7 +103,7 @@ fn no_task_stops_for_an_image_that_cannot_be_had() {
     for (settings, outcome) in [
         ("image=web:1".to_owned(), "state web.1 rejected"),
         (pinned.clone(), "state web.1 rejected"),
-        (format!("{pinned} reserve-memory=600m"), "run\nwait 900"),
+        (format!("{pinned} reserve-memory=600m"), "run"),
     ] {
         let mut swarm = deployed(&settings);
         let old = swarm.find("web.1").id;
@@ -132,6 +132,8 @@ fn no_rollback_leads_to_a_version_that_failed() {
         let mut swarm = deployed("");
         assert_eq!(after(&mut swarm, &format!("{RELEASE}\n{fails}\n{ending}")), "1", "{ending}");
     }
+    let unplaceable = "update web image=web:2 reserve-memory=9g\nrun\nupdate web image=web:3\nrun";
+    assert_eq!(after(&mut deployed(""), &format!("{unplaceable}\nrollback web")), "1");
 }
 
 #[test]

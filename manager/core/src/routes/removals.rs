@@ -49,7 +49,10 @@ fn protections(
     let [before, in_force] = [view, after].map(|view| RouteTable::new(view.routes_of(stored.id)));
     let mut until =
         "; the protection stays until the tasks that were deployed with it have gone".to_owned();
-    if after.service(stored.id).is_some_and(|next| Rollout::of(after, next).is_none()) {
+    let keeps_tasks = |next: &Service| {
+        Rollout::of(after, next).is_none() && !crate::rollout::is_rolling_back(next)
+    };
+    if after.service(stored.id).is_some_and(keeps_tasks) {
         until += &format!(" (`skep service update --force {}` replaces all)", stored.spec.name);
     }
     let routes = view.routes_of(stored.id).iter().chain(after.declared_routes(stored.id));
