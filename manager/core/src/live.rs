@@ -4,7 +4,7 @@
 //! | a version is live while | because |
 //! |---|---|
 //! | it is the service's spec | new tasks are created from it |
-//! | it has an active task, also on a node that is offline | the node may have to start it again |
+//! | it has a wanted task, even an ended one or one on an offline node | the task may have to start again |
 //! | it is the last complete version of an update that is not over | an abort or a failure returns to it |
 //! | it is in effect while an update waits for a migration | a failed migration returns to it |
 //!
@@ -39,7 +39,7 @@ pub(crate) struct LiveVersion<'a> {
 /// The live versions of a service, the current one first.
 pub(crate) fn live_versions<'a>(view: &'a View, service: &'a Service) -> Vec<LiveVersion<'a>> {
     let record = Rollout::of(view, service);
-    let running = view.tasks_of(service.id).filter(|task| task.is_active());
+    let running = view.tasks_of(service.id).filter(|task| task.is_wanted());
     let earlier = running.map(|task| task.spec_version).chain(record.map(Rollout::previous));
     let earlier = BTreeSet::from_iter(earlier.filter(|number| *number != service.spec_version));
     let mut live = vec![LiveVersion { spec: &service.spec, number: Some(service.spec_version) }];

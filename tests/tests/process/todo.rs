@@ -219,7 +219,8 @@ fn a_config_is_rotated_the_immutable_way_and_binary_content_comes_back() -> Resu
     }
     let used = daemon.skep(&["config", "rm", "data-2"])?.refused()?;
     assert!(used.contains("config 'data-2' is in use by the following service: s_show"), "{used}");
-    daemon.skep(&["config", "rm", "data-1"])?.ok()?;
+    let remove = || daemon.skep(&["config", "rm", "data-1"]);
+    wait_for("the update to release the first config", remove, |done| done.code == 0)?;
     Ok(())
 }
 

@@ -348,7 +348,7 @@ impl Pass<'_> {
             self.update(id);
             self.dirty.slots.extend(restart::crowded(&self.draft.view(), id));
             self.dirty.slots.extend(disconnect::slots(&self.draft.view(), id));
-            self.dirty.nodes.extend(nodes::unfit_for_staying(&self.draft.view(), id));
+            self.dirty.nodes.extend(nodes::unfit_after_write(&self.draft.view(), id));
             self.step(|view, _, _| endpoint::allocate(view, id));
             self.step(|view, _, _| Vec::from_iter(schedule::clean_up(view, id)));
             self.step(|view, _, _| Vec::from_iter(rollback_workload::clean_up(view, id)));

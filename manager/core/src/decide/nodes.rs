@@ -77,13 +77,17 @@ pub(crate) fn services_to_compare(view: &View, node: Id<Node>) -> BTreeSet<Id<Se
     older.map(|task| task.service).collect()
 }
 
-/// The nodes that are down and keep a task of `service` whose constraints they no longer meet.
-pub(crate) fn unfit_for_staying(view: &View, service: Id<Service>) -> Vec<Id<Node>> {
+/// The nodes with a task of `service` whose constraints they no longer meet, and that no update
+/// replaces: the node is down, or met only those of a version that was since given up.
+pub(crate) fn unfit_after_write(view: &View, service: Id<Service>) -> Vec<Id<Node>> {
     let unfit = |task: &Task| {
         let node = view.node(task.node?)?;
         (!suits(view, task, view.spec_of(task)?, node)).then_some(node.id)
     };
-    view.tasks_of(service).filter(|task| disconnect::stays(view, task)).filter_map(unfit).collect()
+    let is_updated = view.service(service).is_some_and(|it| it.update_status.is_some());
+    let is_affected =
+        |task: &&Task| disconnect::stays(view, task) || (is_updated && task.is_active());
+    view.tasks_of(service).filter(is_affected).filter_map(unfit).collect()
 }
 
 /// The slots of the tasks on a node that is down, drained or removed.

@@ -58,16 +58,21 @@ pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 }
 
 /// Keeps an update from reporting success while a task that could restart has the old content.
-pub(super) fn hold_success(view: &View, service: &Service, next: Next) -> Next {
-    let leads_to_success = matches!(
-        next,
-        Next::Complete
-            | Next::Record(_)
-            | Next::Wait(UpdateWait { reason: UpdateReason::Monitor, .. })
-    );
-    let refresh = leads_to_success.then(|| Refresh::of(view, service.id)).flatten();
-    let Some(refresh) = refresh else { return next };
-    let Some(stale) = refresh.stale.first() else { return next };
+/// `next_at` gives its next step without that rule.
+pub(super) fn hold_success(
+    view: &View,
+    service: &Service,
+    now: Time,
+    next_at: &dyn Fn(Time) -> Next,
+) -> Next {
+    let next = next_at(now);
+    let Some(refresh) = Refresh::of(view, service.id) else { return next };
+    let is_success = |next: &Next| matches!(next, Next::Complete | Next::Record(_));
+    let leads_to_success = match next {
+        Next::Wait(UpdateWait { until: Some(at), .. }) => is_success(&next_at(at)),
+        _ => is_success(&next),
+    };
+    let Some(stale) = refresh.stale.first().filter(|_| leads_to_success) else { return next };
     let starting = refresh.restarting.iter().find(|(_, until)| until.is_none());
     let first = starting.map_or(stale.id, |(task, _)| task.id);
     let reason = UpdateReason::Tasks { first, more: refresh.stale.len() - 1 };
@@ -88,6 +93,8 @@ struct Refresh<'a> {
 impl<'a> Refresh<'a> {
     /// `None` if no task has the old content.
     fn of(view: &'a View, id: Id<Service>) -> Option<Self> {
+        // Most swarms have no record, and then need not format the key.
+        recorded(view).next()?;
         let (key, service) = (id.to_string(), view.service(id)?);
         let record = view.get::<Rotation>(&key)?;
         let rotated_at = view.record_meta::<Rotation>(&key)?.updated_at;

@@ -59,6 +59,7 @@ pub(crate) fn reconcile(
         // A rollback has no record, but may find two tasks in the only slot that serves.
         let is_updated = is_skep
             && (rollout::Rollout::of(view, service).is_some()
+                || service.update_status.is_some()
                 || restart::crowded(view, service.id).next().is_some());
         let surplus = match has_data {
             true => standing.keys().skip(wanted).rev().copied().collect(),

@@ -242,7 +242,7 @@ pub(super) enum Next {
 /// What the update of a service does next. If it waits until some moment, it does something else
 /// from that moment on, though nothing else may happen: who waits for it never waits in vain.
 fn next(view: &View, service: &Service, now: Time) -> Next {
-    super::refresh::hold_success(view, service, next_by_own_tasks(view, service, now))
+    super::refresh::hold_success(view, service, now, &|at| next_by_own_tasks(view, service, at))
 }
 
 fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
@@ -498,10 +498,14 @@ fn abandon(
     let because = format!("because the migration {migration} failed");
     let mut changes = stop(view, service, status, because, UpdateFailureAction::Rollback);
     if let [Change::Update(Object::Service(back))] = changes.as_mut_slice()
+        && view
+            .tasks_of(service.id)
+            .filter(|it| it.is_wanted() && gate::was_let_in(it))
+            .all(|it| it.status.state == TaskState::Running && super::is_up_to_date(view, back, it))
         && let Some(status) = &mut back.update_status
         && (status.state, status.slots) == (UpdateState::RollbackStarted, 0)
     {
-        // Completing it in a second step would replace the message that names the cause.
+        // The previous version runs undisturbed, or sleeps, so there is nothing to prove.
         status.state = UpdateState::RollbackCompleted;
         status.completed_at = Some(now);
     }

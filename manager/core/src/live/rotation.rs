@@ -13,12 +13,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{ComponentSpec, Config, Id, Record, Secret, Service, ServiceSpec};
+use skep_api::{ComponentSpec, Config, Id, Record, Secret, Service, ServiceSpec, TaskState};
 
 use super::live_versions;
 use crate::admit::version;
 use crate::change::{Change, Key, Object};
-use crate::decide::gate;
+use crate::decide::{Outdated, gate, is_failure};
 use crate::rollout::{self, Rollout, replaces_tasks};
 use crate::store::View;
 
@@ -131,8 +131,12 @@ pub(crate) fn overtaken(view: &View, stored: &Service, next: &mut Service) -> Op
             |key| key != it.successor() && version::are_versions(view, key, it.successor());
         !version::references(&next.spec.task.component).any(is_rival)
     });
+    // Only a task that ran with the new content can speak against it.
+    let (record, outdated) = (Rollout::of(view, stored)?, Outdated::new(view, stored));
+    let mut tasks = view.tasks_of(stored.id).filter(|it| it.status.state != TaskState::Rejected);
+    let has_failed = tasks.any(|task| record.is_new(&outdated, task) && is_failure(view, task));
     let is_overtaken = replaces_tasks(&stored.spec, &next.spec)
-        && !rollout::has_failed(view, stored)
+        && !has_failed
         && !rollout::is_rolling_back(stored);
     is_overtaken.then(|| extend(view, stored, next, &kept))?
 }

@@ -169,9 +169,10 @@ fn a_rotation_reaches_a_secret_that_only_the_previous_version_uses() {
 
     let mut swarm = deployed("secret=key");
     rotate(&mut swarm, "a");
+    swarm.run("node n1 pause\nrun");
     replace(&mut swarm, "image=web:2");
     abort(&mut swarm);
-    assert_eq!(after(&mut swarm, ""), "1a");
+    assert_eq!(after(&mut swarm, "node n1 active"), "1a");
 }
 
 #[test]

@@ -154,7 +154,7 @@ pub(crate) fn rollback_target(view: &View, service: &Service) -> Option<Arc<Serv
 
 /// Whether an update that is not over has paused, or a task of its version has failed or found no
 /// node.
-pub(crate) fn has_failed(view: &View, service: &Service) -> bool {
+fn has_failed(view: &View, service: &Service) -> bool {
     let outdated = Outdated::new(view, service);
     Rollout::of(view, service).is_some_and(|record| {
         let mut new = view.tasks_of(service.id).filter(|task| record.is_new(&outdated, task));

@@ -32,7 +32,7 @@ use skep_api::{
 
 pub use self::admit::{Promotion, admit_promote_rollout, note_rollouts};
 pub(crate) use self::admit::{
-    check_stages, has_failed, is_rolling_back, needs_stages, previous_after_write, replaces_tasks,
+    check_stages, is_rolling_back, needs_stages, previous_after_write, replaces_tasks,
     rollback_target, spec_to_restore,
 };
 use self::failed_requests::RequestFindings;

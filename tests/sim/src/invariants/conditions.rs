@@ -2,7 +2,7 @@
 //!
 //! This is checked for tasks that fit any node.
 
-use skep_api::{Availability, Node, NodeState, PublishMode, Resources, ServiceSpec};
+use skep_api::{Availability, Node, NodeState, PublishMode, Resources, RolloutStage, ServiceSpec};
 
 use super::{Checked, name};
 use crate::group::Applied;
@@ -34,7 +34,9 @@ pub(super) fn check(applied: &Applied) -> Checked {
 
 fn fits_anywhere(spec: &ServiceSpec) -> bool {
     let placement = &spec.task.placement;
+    let stages = RolloutStage::of(spec).unwrap_or_default();
     placement.constraints.is_empty()
+        && stages.iter().all(|stage| stage.constraint.is_none())
         && placement.max_replicas == 0
         && spec.task.reservations == Resources::default()
         && spec.task.component.mounts.is_empty()

@@ -161,3 +161,19 @@ fn scaling_down_during_an_update_removes_the_slot_on_a_lost_node() {
         assert_eq!(running(&swarm), ["web:1"], "{node}");
     }
 }
+
+#[test]
+fn a_rollback_rejects_a_task_whose_node_met_only_the_new_constraints() {
+    let swarm = cluster(
+        "node n1 label.zone=a
+         svc web replicas=2 constraint=node.labels.zone==a update.delay=100
+         run
+         update web force=1 constraint=node.role==worker
+         run
+         node n1 label.zone=b
+         run
+         rollback web
+         run",
+    );
+    assert_eq!(swarm.find("web.2/a").status.state, TaskState::Rejected);
+}
