@@ -6,7 +6,7 @@
 //! Only modules behind the `node` feature may use `skep_node` or Linux's own system calls. The
 //! others also make up the client-only build, and take what they need from `node_api`.
 //!
-//! `edge/src/main.rs` builds the worker-only binary from some of these modules, and lists them.
+//! `node/edge/src/main.rs` builds the worker-only binary from some of these modules, and lists them.
 
 mod access;
 mod ago;

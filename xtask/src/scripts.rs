@@ -32,7 +32,8 @@ pub(crate) fn check() -> Result<()> {
     let config = ["--config", "tests/lint/eslint.config.mjs"];
     run(tool("lint/node_modules/.bin/eslint").args(config).args(&scripts))?;
     for file in sources(&scripts) {
-        let libraries = if file.starts_with("page/") { "es2023,dom" } else { "es2023,webworker" };
+        let libraries =
+            if file.starts_with("node/page/") { "es2023,dom" } else { "es2023,webworker" };
         let mut tsc = tool("lint/node_modules/.bin/tsc");
         tsc.args(["--allowJs", "--checkJs", "--noEmit", "--strict", "--skipLibCheck"]);
         // An `.mjs` file runs under Node.js and may import the compiler for components.
@@ -86,9 +87,9 @@ mod tests {
 
     #[test]
     fn only_errors_in_exempt_files_are_ignored() {
-        let printed = "page/web/dom.js(1,2): error TS7006: a\n  detail\n\
-                       page/web/routes.js(3,4): error TS2322: b\nerror TS6053: c\n";
-        let expected = ["page/web/routes.js(3,4): error TS2322: b", "error TS6053: c"];
+        let printed = "node/page/web/dom.js(1,2): error TS7006: a\n  detail\n\
+                       node/page/web/routes.js(3,4): error TS2322: b\nerror TS6053: c\n";
+        let expected = ["node/page/web/routes.js(3,4): error TS2322: b", "error TS6053: c"];
         assert_eq!(type_errors(printed), expected);
     }
 }

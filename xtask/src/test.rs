@@ -144,7 +144,7 @@ fn corpus(binaries: &[TestBinary], skips: &Skips, counts: &mut Counts) -> Result
         return Ok(());
     }
     let mut own = Counts::default();
-    let compose = binaries.iter().filter(|binary| binary.is_in("compose"));
+    let compose = binaries.iter().filter(|binary| binary.is_in("lib/compose"));
     let result = binaries::run(compose, &["--quiet", "--ignored", "corpus"], skips, &mut own);
     counts.passed += own.passed;
     counts.failed += own.failed;

@@ -15,8 +15,7 @@ use skep_tests::{files_below, repository};
 const LAST: u32 = 193;
 
 /// Where tests are.
-const FOLDERS: [&str; 9] =
-    ["api", "cli", "compose", "gateway", "images", "manager", "node", "tests", "worker"];
+const FOLDERS: [&str; 7] = ["api", "cli", "lib", "manager", "node", "tests", "worker"];
 
 /// Behaviours that no test carries the number of.
 struct Absent {

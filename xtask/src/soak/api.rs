@@ -17,7 +17,7 @@ const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
 
 /// The crate in which a function's removal is simulated, and its library's path.
-const PLANTED_IN: (&str, &str) = ("skep-template", "template/src/lib.rs");
+const PLANTED_IN: (&str, &str) = ("skep-template", "lib/template/src/lib.rs");
 const PLANTED_FUNCTION: &str = "planted_function";
 
 /// The flags with which the tool itself runs rustdoc.

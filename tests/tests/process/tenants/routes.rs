@@ -132,7 +132,8 @@ fn requests(table: &str) -> impl Iterator<Item = &str> {
 
 /// Routers cannot be listed, so this reads the paths from their source.
 fn expect_a_request_for_each_route() -> Result<()> {
-    let directories = ["gateway/src", "page/src"].map(|path| files_below(&repository().join(path)));
+    let directories =
+        ["node/gateway/src", "node/page/src"].map(|path| files_below(&repository().join(path)));
     let mut count = 0;
     for file in directories.into_iter().collect::<Result<Vec<_>>>()?.concat() {
         let source = fs::read_to_string(file)?.replace("&format!(\"{path}", "\"/secrets");

@@ -1,4 +1,4 @@
-//! Writes Spin's locked application, which `images/src/layout/spin.rs` reads.
+//! Writes Spin's locked application, which `lib/images/src/layout/spin.rs` reads.
 
 use std::collections::BTreeMap;
 

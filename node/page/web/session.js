@@ -28,7 +28,7 @@ let secret = attempt(() => sessionStorage.getItem("secret"));
 let isClosing = false;
 
 /**
- * Calls the API. The credentials stay out of the URL, which proxies log; `page/src/auth/credentials.rs` describes their header.
+ * Calls the API. The credentials stay out of the URL, which proxies log; `node/page/src/auth/credentials.rs` describes their header.
  * @param {string} path
  * @param {RequestInit} [options]
  * @returns {Promise<Response>}

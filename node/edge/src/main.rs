@@ -5,7 +5,7 @@
 
 extern crate skep_edge_node as skep_node;
 
-#[path = "../../cli/src"]
+#[path = "../../../cli/src"]
 #[allow(
     dead_code,
     reason = "the other commands use the rest, and the full build has the same lint"

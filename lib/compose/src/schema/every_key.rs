@@ -11,7 +11,7 @@ use crate::{
     parse,
 };
 
-const PAGE: &str = include_str!("../../../docs/compose-reference.md");
+const PAGE: &str = include_str!("../../../../docs/compose-reference.md");
 
 /// The keys that may change nothing without a warning, and why.
 const SILENT: &[(&str, &str)] = &[
