@@ -12,8 +12,7 @@ const VOLUMES_MAX: usize = 32;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Write {
     Deploy,
-    /// The client sends the stored image back, for example to scale. That must not replace the tasks
-    /// of a service from a release that ignored these defaults.
+    /// The client sends the stored image back, for example to scale.
     Edit,
 }
 
@@ -25,21 +24,16 @@ impl Inner {
         write: Write,
         before: Option<&Service>,
     ) -> Vec<String> {
-        let (forced, new) = (spec.task.force_update, &mut spec.task.component);
-        new.labels.remove(ImageDefaults::LABEL);
-        if let Some(task) = before.map(|service| &service.spec.task)
-            && task.component.image == new.image
+        if let Some(old) = before.map(|service| &service.spec)
+            && old.task.component.image == spec.task.component.image
+            && ((write == Write::Edit && !ImageDefaults::are_renewed_by_edit(old, spec))
+                || self.store.workload(&spec.task.component.image).is_none())
         {
-            let old = &task.component;
-            let is_edit = write == Write::Edit
-                && task.force_update == forced
-                && (&old.healthcheck, &old.mounts) == (&new.healthcheck, &new.mounts)
-                && (&old.secrets, &old.configs) == (&new.secrets, &new.configs);
-            if is_edit || self.store.workload(&new.image).is_none() {
-                let stored = old.labels.get(ImageDefaults::LABEL).cloned();
-                new.labels.extend(stored.map(|json| (ImageDefaults::LABEL.to_owned(), json)));
-                return Vec::new();
-            }
+            let stored = old.task.component.labels.get(ImageDefaults::LABEL).cloned();
+            let labels = &mut spec.task.component.labels;
+            labels.remove(ImageDefaults::LABEL);
+            labels.extend(stored.map(|json| (ImageDefaults::LABEL.to_owned(), json)));
+            return Vec::new();
         }
         self.store_image_defaults(spec).await
     }

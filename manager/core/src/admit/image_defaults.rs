@@ -51,6 +51,15 @@ impl ImageDefaults {
     /// The task label that holds them. Only managers write it.
     pub const LABEL: &str = "skep.image_defaults";
 
+    /// Whether an edit that keeps the image reads its defaults again. Scaling, for example, must not
+    /// replace the tasks of a service from a release that ignored them.
+    pub fn are_renewed_by_edit(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+        let (old, new) = (&before.task.component, &after.task.component);
+        before.task.force_update != after.task.force_update
+            || (&old.healthcheck, &old.mounts) != (&new.healthcheck, &new.mounts)
+            || (&old.secrets, &old.configs) != (&new.secrets, &new.configs)
+    }
+
     /// Stores in `spec` the defaults that can apply to it. Returns why the others cannot.
     pub fn store(self, view: &View, kind: WorkloadKind, spec: &mut ServiceSpec) -> Vec<String> {
         let (mut usable, mut reasons) = (Self::default(), Vec::new());
