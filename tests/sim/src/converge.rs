@@ -10,7 +10,7 @@ use skep_api::{
     Availability, Id, LoadMetric, Mode, Node, NodeState, RestartCondition, Service, Slot, Task,
     TaskState, Time, UpdateState,
 };
-use skep_manager_core::{View, is_up_to_date, rollout_status};
+use skep_manager_core::{View, is_up_to_date, rollout_status, unmet_dependencies};
 
 use crate::agent::Agent;
 use crate::clients::NANO_CPUS_PER_REQUEST;
@@ -219,7 +219,10 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
     let queues = service.spec.mode.is_job();
     let blocked = (updating || queues)
         && view.tasks_of(service.id).any(|task| waits(task) || is_unavailable(view, task));
+    let mut awaited =
+        unmet_dependencies(view, service).into_iter().filter_map(|name| view.service_named(&name));
     paused
+        || awaited.any(|other| view.tasks_of(other.id).any(waits))
         || blocked
         || (updating
             && matches!(

@@ -1,6 +1,7 @@
 //! A slot's restarts never exceed its policy, even across leader changes.
 //!
-//! Counted for policies without a window: an update or a refilled slot starts at zero.
+//! Counted for policies without a window: an update, a refilled slot and a return to the previous
+//! version start at zero.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +23,18 @@ impl Attempts {
             let key = (task.service, task.slot, task.spec_version, task.job_iteration);
             let failures = |task: Option<&Task>| task.map_or(0, |task| task.status.failures);
             let by_itself = failures(after) - failures(before);
+            let last = applied
+                .before
+                .tasks_in(task.service, task.slot)
+                .max_by_key(|it| it.meta.created_at);
+            let returns = last.is_some_and(|last| last.spec_version > task.spec_version);
             let made = self.made.entry(key).or_default();
             *made += by_itself;
             match task.origin {
                 _ if before.is_some() => {}
                 Origin::Restart => *made += 1,
                 Origin::Fill | Origin::Update => *made = 0,
+                Origin::Move if returns => *made = 0,
                 Origin::Move => {}
             }
             let Some(spec) = view.spec_of(task) else { continue };
