@@ -4,8 +4,9 @@ use sim::{Setting, run, run_fleet, run_operator};
 
 /// Few enough for a build without optimisation.
 const SEEDS: u64 = 20;
-/// A suspended tenant removes a service, and an update excludes the down node of a staying task.
-const RARE_SEEDS: [u64; 2] = [1383, 4910];
+/// A suspended tenant removes a service, an update excludes the down node of a staying task, the last
+/// task ends before its update has begun, and a paused update has no version for a tenant's node.
+const RARE_SEEDS: [u64; 4] = [1383, 4910, 3824, 3506];
 
 #[test]
 fn some_seeds_hold_every_invariant_and_come_to_rest() {
@@ -13,6 +14,26 @@ fn some_seeds_hold_every_invariant_and_come_to_rest() {
         let report = run(seed, &Setting::default());
         if let Some(violation) = report.violation {
             panic!("{}\nseed {seed}: {violation}", report.trace);
+        }
+    }
+}
+
+#[test]
+fn rare_sequences_of_the_operator_keep_every_promise() {
+    for (seeds, sequence) in [
+        (&[1139, 2123, 3554, 4205][..], "a scale-down while a slot moves or rolls back"),
+        (&[2171, 2889, 3680], "a successor that is lost or late beside its old task"),
+        (&[2217, 2778, 3875], "a migration during an unfinished update"),
+        (&[2341], "a failover within the write of a rollback"),
+        (&[2801], "a deploy during a rollback without tasks"),
+        (&[3735, 3989, 4376], "a rotation that a task or an update has missed"),
+        (&[156, 2355, 3880], "other changes during an update"),
+    ] {
+        for seed in seeds {
+            let report = run_operator(*seed, &Setting::default());
+            if let Some(violation) = report.violation {
+                panic!("{}\n{sequence}, seed {seed}: {violation}", report.trace);
+            }
         }
     }
 }

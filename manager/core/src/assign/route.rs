@@ -58,15 +58,16 @@ pub(super) fn ingress_routes(
     let ports = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
     ports.filter(move |port| is_selected(port)).map(move |port| {
         // A task of an older spec may not listen on that port.
-        let listening =
-            |port| serving(view, service.id).filter(move |task| task.ports.contains(port));
-        let earlier = || {
-            let mut ports = serving(view, service.id).flat_map(|task| &task.ports);
-            ports.find(|old| view.compat() == Compat::Skep && rollout::is_retargeted(old, port))
+        let leads_to = |own: &&PortConfig| {
+            *own == port || (view.compat() == Compat::Skep && rollout::succeeds(service, own, port))
         };
+        let own = serving(view, service.id).flat_map(|task| &task.ports).filter(leads_to);
         // The port keeps its earlier target until a task has the new one.
-        let port = listening(port).next().map(|_| port).or_else(earlier).unwrap_or(port);
-        let tasks = listening(port).filter_map(routed).collect();
+        let target = own.min_by_key(|own| own.target != port.target).unwrap_or(port).target;
+        let listens =
+            |task: &&Task| task.ports.iter().filter(leads_to).any(|it| it.target == target);
+        let tasks = serving(view, service.id).filter(listens).filter_map(routed).collect();
+        let port = &PortConfig { target, ..port.clone() };
         Item::Port(port_route(view, service, port, tasks))
     })
 }

@@ -83,7 +83,8 @@ pub(crate) fn holds_update(view: &View, service: &Service) -> bool {
         && !is_fresh(view, service)
 }
 
-/// A task to take the place of `old`. While an update is held, it keeps the spec of `old`.
+/// A task to take the place of `old`. While an update is held, it keeps the spec of `old`, unless
+/// that is held too.
 pub(super) fn successor(
     view: &View,
     service: &Service,
@@ -94,6 +95,7 @@ pub(super) fn successor(
     let mut change = new_task(id, service, making);
     if let Change::Create(Object::Task(task)) = &mut change
         && holds_update(view, service)
+        && !Gates::default().hold(view, old)
     {
         task.spec_version = old.spec_version;
         return change;

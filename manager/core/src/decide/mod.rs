@@ -47,6 +47,7 @@ mod subnet;
 mod tests;
 mod triggers;
 mod update;
+mod update_failure;
 mod update_progress;
 
 use std::collections::BTreeSet;
@@ -151,10 +152,7 @@ pub fn decide_with(
     pass.step(|view, _, _| place::end(view));
     // After all steps that start or stop tasks, so that a node learns of both together.
     pass.step(|view, now, _| triggers::reconcile(view, now));
-    // Twice, because only the routes that result from a pruned record show whether it adds any.
-    if pass.step(|view, _, _| retention::reconcile(view, &services)) > 0 {
-        pass.step(|view, _, _| retention::reconcile(view, &services));
-    }
+    pass.retained_routes(view, &services);
     let placed = pass.place();
     pass.reap();
     pass.draft.close(placed);
@@ -266,6 +264,22 @@ impl Pass<'_> {
         if state == Some(UpdateState::RollbackPaused) {
             // The paused rollback no longer handles the tasks that failed before it.
             self.left.services.insert(id);
+        }
+    }
+
+    /// Prunes the retained routes. Those of a service that this pass has rolled back wait for the next
+    /// one, because the writes of a record are merged into the first, which precedes the rollback.
+    fn retained_routes(&mut self, stored: &View, dirty: &BTreeSet<Id<Service>>) {
+        let view = self.draft.view();
+        let version = |view: &View, id| view.service(id).map(|service| service.spec_version);
+        let (rolled_back, mut rest): (BTreeSet<_>, _) =
+            retention::recorded(&view).partition(|id| version(&view, *id) != version(stored, *id));
+        drop(view);
+        rest.extend(dirty.difference(&rolled_back));
+        self.left.updates.extend(rolled_back);
+        // Twice, because only the routes that result from a pruned record show whether it adds any.
+        if self.step(|view, _, _| retention::reconcile(view, &rest)) > 0 {
+            self.step(|view, _, _| retention::reconcile(view, &rest));
         }
     }
 
@@ -407,6 +421,9 @@ impl Pass<'_> {
             if let Some(service) = view.service(slot.0).filter(|_| made > 0) {
                 let tasks = view.tasks_in(slot.0, slot.1);
                 self.left.nodes.extend(update::left_behind(&view, service, tasks));
+                if service.update_status.is_none() && rollout::clean_up(&view, slot.0).is_some() {
+                    self.left.services.insert(slot.0);
+                }
             }
         }
     }

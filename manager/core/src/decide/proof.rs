@@ -8,7 +8,7 @@
 //! |---|---|
 //! | a task has run for the monitoring period on a node that is online, or finished as a one-shot | proven; offline nodes catch up later |
 //! | a task has started, and the config watches nothing or tolerates every failure | proven |
-//! | a replica got the version on a node without the update, as after a move | it is waited for and watched too |
+//! | a replica got the version on a node without the update, as after a move or before a later write | it is waited for and watched too |
 //! | more slots have failed than may | the failure action |
 //! | it is not proven, and a task misses its start deadline or was restarted by its node | that slot has failed |
 //! | ... and the restart policy has given up all its slots | the failure action; `continue` pauses |
@@ -225,16 +225,20 @@ impl<'a> Evidence<'a> {
 
 /// A global service has none: nodes that keep returning would never let its update end.
 fn is_substitute(view: &View, task: &Task) -> bool {
-    let is_new_on_node = || {
-        task.node.is_some()
-            && view.service(task.service).is_some_and(|it| it.spec_version == task.spec_version)
+    let is_current =
+        view.service(task.service).is_some_and(|it| it.spec_version == task.spec_version);
+    let is_new_on_node = task.node.is_some() && is_current;
+    let is_unfollowed = match task.origin {
+        Origin::Move | Origin::Fill => true,
+        Origin::Update => !is_current,
+        Origin::Restart => false,
     };
-    matches!(task.origin, Origin::Move | Origin::Fill)
+    is_unfollowed
         && task.slot.node().is_none()
         && task.is_active()
         && view
             .tasks_in(task.service, task.slot)
-            .any(|other| other.id != task.id && (other.is_wanted() || is_new_on_node()))
+            .any(|other| other.id != task.id && (other.is_wanted() || is_new_on_node))
 }
 
 /// When a task proves its version, if nothing happens.

@@ -149,8 +149,12 @@ impl<'a> Refresh<'a> {
     fn restart(&self, old: &Task, now: Time, ids: &mut IdGen) -> Vec<Change> {
         let Self { view, service, .. } = *self;
         let mut version = service.clone();
-        if let Some(spec) = view.spec_of(old).filter(|_| self.outdated.is_outdated(old)) {
-            (version.spec, version.spec_version) = (spec.clone(), old.spec_version);
+        // A task that missed a whole update may also have missed a rotation.
+        let missed = Rollout::of(view, service).filter(|_| !rollout::is_previous(view, old));
+        let number = missed.map_or(old.spec_version, |it| it.previous().max(old.spec_version));
+        if let Some(spec) = view.spec(service.id, number).filter(|_| self.outdated.is_outdated(old))
+        {
+            (version.spec, version.spec_version) = (spec.clone(), number);
             version.workload = rollout::likely_workload(view, old);
         }
         let mut changes: Vec<_> = self.beside(old).map(restart::shut).collect();

@@ -12,7 +12,7 @@
 //! | ... or the slot's previous task still uses its named volumes | the same, held until that stops |
 //! | ... and an update is paused, or has stages | the same, with the previous version: see [`crate::rollout`] |
 //! | more slots stand than replicas | every task of the surplus slots, idle ones first: desired REMOVE (part 3.3) |
-//! | ... and an update is not over | the slots that do not serve go first |
+//! | ... and an update is not over, or no running task would be left | the slots that do not serve go first |
 //! | ... and the service has named volumes | the highest slots are the surplus, so that the rest keep their data |
 //! | a dead slot that gets no new task | its tasks: desired REMOVE |
 //!
@@ -56,16 +56,10 @@ pub(crate) fn reconcile(
     let is_skep = view.compat() == Compat::Skep;
     let has_data = is_skep && has_volumes(&service.spec);
     if standing.len() > wanted {
-        // A rollback has no record, but may find two tasks in the only slot that serves.
-        let is_updated = is_skep
-            && (rollout::Rollout::of(view, service).is_some()
-                || service.update_status.is_some()
-                || restart::crowded(view, service.id).next().is_some());
         let surplus = match has_data {
             true => standing.keys().skip(wanted).rev().copied().collect(),
-            false => surplus(&standing, wanted, &|task| is_skep && is_busy(task), |tasks| {
-                is_updated && !serves(view, tasks)
-            }),
+            false if is_skep => dispensable(view, service, &standing, wanted, is_busy),
+            false => surplus(&standing, wanted, &|_| false, |_| Health::Serving),
         };
         for slot in surplus {
             let tasks = standing.remove(&slot).unwrap_or_default();
@@ -119,22 +113,58 @@ fn stands(view: &View, tasks: &[&Task], now: Time) -> bool {
     })
 }
 
-/// Whether a slot runs the previous version, or another one that has not just failed there.
-fn serves(view: &View, tasks: &[&Task]) -> bool {
+/// How well a slot serves, best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    Serving,
+    /// It runs a version that has just failed there, and is not the previous one.
+    Restarted,
+    Down,
+}
+
+fn health(view: &View, tasks: &[&Task]) -> Health {
     let live = tasks.iter().filter(|task| task.is_wanted() && restart::may_run(view, task));
-    let mut running = live.filter(|task| task.status.state == TaskState::Running);
-    running.any(|task| task.origin != Origin::Restart || rollout::is_previous(view, task))
+    let running = live.filter(|task| task.status.state == TaskState::Running);
+    let of = |task: &&Task| match task.origin {
+        Origin::Restart if !rollout::is_previous(view, task) => Health::Restarted,
+        _ => Health::Serving,
+    };
+    running.map(of).min().unwrap_or(Health::Down)
+}
+
+/// The [`surplus`] whose removal leaves the service running.
+fn dispensable(
+    view: &View,
+    service: &Service,
+    standing: &Slots<'_>,
+    wanted: usize,
+    is_busy: IsBusy<'_>,
+) -> Vec<Slot> {
+    // A rollback has no record, but may find two tasks in the only slot that serves.
+    let is_updated = rollout::Rollout::of(view, service).is_some()
+        || service.update_status.is_some()
+        || restart::crowded(view, service.id).next().is_some();
+    if !is_updated {
+        let by_spread = surplus(standing, wanted, is_busy, |_| Health::Serving);
+        let runs = |slot: &&Slot| health(view, standing[*slot]) != Health::Down;
+        if wanted == 0
+            || by_spread.iter().filter(runs).count() < standing.keys().filter(runs).count()
+        {
+            return by_spread;
+        }
+    }
+    surplus(standing, wanted, is_busy, |tasks| health(view, tasks))
 }
 
 /// The slots to give up (semantics part 3.3): those without exactly one live task on a node go
 /// first, then those on the most crowded nodes, there the ones that do not run yet, then the higher
-/// numbers. Unlike in Swarm, all idle slots go before any busy one, and those that `goes_first`
-/// selects before all others.
+/// numbers. Unlike in Swarm, all idle slots go before any busy one, and `health` outranks all of
+/// this.
 fn surplus(
     standing: &Slots<'_>,
     wanted: usize,
     is_busy: IsBusy<'_>,
-    goes_first: impl Fn(&[&Task]) -> bool,
+    health: impl Fn(&[&Task]) -> Health,
 ) -> Vec<Slot> {
     let is_idle = |tasks: &[&Task]| !tasks.iter().any(|task| task.is_wanted() && is_busy(task));
     let runs = |tasks: &[&Task]| tasks.iter().any(|t| t.status.state == TaskState::Running);
@@ -155,7 +185,7 @@ fn surplus(
             *count += 1;
             *count
         });
-        ranked.push((goes_first(tasks), is_idle, nth, place, slot));
+        ranked.push((health(tasks), is_idle, nth, place, slot));
     }
     ranked.sort_unstable();
     // The last ones first, so that a pass that gets no further leaves the same ones standing.

@@ -175,7 +175,9 @@ pub(crate) fn is_bare(view: &View, (service, slot): SlotKey, now: Time) -> bool 
         return false;
     }
     let newest = view.newest_in(service.id, slot);
+    let node = slot.node().and_then(|node| view.node(node));
     global::is_open(view, service, slot)
+        && !node.is_some_and(|node| rollout::has_no_version(view, service, node))
         && newest.is_none_or(|newest| {
             newest.desired < TaskState::Remove && is_restarted(view, newest, now)
         })
@@ -369,6 +371,17 @@ fn succeeded<'a>(
             || newest.is_some_and(|newest| age(task) < newest)
     });
     over.copied().collect::<Vec<_>>().into_iter()
+}
+
+/// Stops the running tasks that another task of their slot takes over from under the spec of `service`.
+pub(super) fn running_beside_heirs(view: &View, service: &Service) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for (id, slot) in BTreeSet::from_iter(crowded(view, service.id)) {
+        let live = view.tasks_in(id, slot).filter(|task| task.is_wanted() && may_run(view, task));
+        let running = Vec::from_iter(live.filter(|task| task.status.state == TaskState::Running));
+        changes.extend(succeeded(view, service, &running, &[]).map(shut));
+    }
+    changes
 }
 
 /// The replacement of the last lost task.

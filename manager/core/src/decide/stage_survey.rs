@@ -156,7 +156,11 @@ impl<'a> Surveyor<'a, '_> {
             let landed_at = task.status.started_at.or(ended_at);
             if landed_at.is_none() {
                 let fails_at = gives_up.filter(|_| is_sound).and_then(|at| self.heard_by(row, at));
-                survey.starting.push(Start { task, fails_at, is_first: is_sound && !row.has_run });
+                // A task that ran on a lost node has not replaced the one that still serves.
+                let mut tasks = self.view.tasks_in(task.service, task.slot);
+                let takes_over = tasks.any(|other| other.id != task.id && other.is_active());
+                let is_first = is_sound && (!row.has_run || takes_over);
+                survey.starting.push(Start { task, fails_at, is_first });
             }
             let lands_at = landed_at.map(|at| at.after(self.pace.delay)).or(gives_up);
             let has_moved = is_replica && task.origin == Origin::Move && is_sound && !row.has_run;

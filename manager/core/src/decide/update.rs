@@ -32,7 +32,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 
 use skep_api::{
     Id, IdGen, Node, Origin, Service, Slot, SpecVersion, Task, TaskState, Time,
@@ -40,16 +39,14 @@ use skep_api::{
 };
 
 use super::outdated::{Difference, Outdated};
+use super::update_failure::{abandon, stop};
 use super::update_progress::{Flights, Pace};
 use super::{
-    disconnect, gate, global, migration, order_fallback, prefetch, proof, replicated, restart,
-    stages,
+    disconnect, gate, global, migration, order_fallback, prefetch, proof, restart, stages,
 };
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
-use crate::revise::revise;
-use crate::rollback_workload;
-use crate::rollout::{self, Rollout};
+use crate::rollout::Rollout;
 use crate::store::View;
 
 /// How many slots one step takes at most, if parallelism does not bound it: a pass stays short, and
@@ -339,7 +336,17 @@ fn work(
     if let Some(record) = Rollout::of(view, service).filter(|_| proof::is_owed(view, service)) {
         // An overtaken update may have broken its slots, so they go before those that still serve.
         versions.sort_by_key(|version| *version <= record.previous());
+        if from.is_none() {
+            let overtaken = view.heads(service.id, (record.previous(), Slot::FIRST));
+            let overtaken = overtaken.filter(|head| head.0 > record.previous()).map(|head| head.1);
+            let runs = |task: &Task| task.is_wanted() && task.status.state == TaskState::Running;
+            let down = overtaken.filter(|slot| !view.tasks_in(service.id, *slot).any(runs));
+            found.extend(
+                down.filter(|slot| is_work(view, service, outdated, *slot, now)).take(limit),
+            );
+        }
     }
+    let down = BTreeSet::from_iter(found.iter().copied());
     for old in versions {
         let first = match outdated.difference(old) {
             Difference::Nothing => continue,
@@ -347,7 +354,7 @@ fn work(
             Difference::Placement | Difference::Credentials => from.unwrap_or(Slot::FIRST),
         };
         let slots = view.heads(service.id, (old, first)).take_while(|head| head.0 == old);
-        let slots = slots.map(|(_, slot)| slot);
+        let slots = slots.map(|(_, slot)| slot).filter(|slot| !down.contains(slot));
         let due = slots.filter(|slot| is_work(view, service, outdated, *slot, now));
         found.extend(due.take(limit - found.len()));
         if found.len() == limit {
@@ -487,95 +494,7 @@ fn may_serve(view: &View, task: &Task) -> bool {
     task.desired == TaskState::Running && restart::may_run(view, task)
 }
 
-/// Ends an update whose migration failed. No task of the new spec has run.
-fn abandon(
-    view: &View,
-    service: &Service,
-    status: &UpdateStatus,
-    migration: &str,
-    now: Time,
-) -> Vec<Change> {
-    let because = format!("because the migration {migration} failed");
-    let mut changes = stop(view, service, status, because, UpdateFailureAction::Rollback);
-    if let [Change::Update(Object::Service(back))] = changes.as_mut_slice()
-        && view
-            .tasks_of(service.id)
-            .filter(|it| it.is_wanted() && gate::was_let_in(it))
-            .all(|it| it.status.state == TaskState::Running && super::is_up_to_date(view, back, it))
-        && let Some(status) = &mut back.update_status
-        && (status.state, status.slots) == (UpdateState::RollbackStarted, 0)
-    {
-        // The previous version runs undisturbed, or sleeps, so there is nothing to prove.
-        status.state = UpdateState::RollbackCompleted;
-        status.completed_at = Some(now);
-    }
-    let held = view.tasks_of(service.id).filter(|task| {
-        task.is_wanted() && task.spec_version == service.spec_version && !gate::was_let_in(task)
-    });
-    // Before the rollback, which opens their gate.
-    changes.splice(..0, held.filter_map(replicated::removed));
-    changes
-}
-
-/// Ends an update that failed.
-fn stop(
-    view: &View,
-    service: &Service,
-    status: &UpdateStatus,
-    mut because: String,
-    action: UpdateFailureAction,
-) -> Vec<Change> {
-    let is_update = status.state == UpdateState::Updating;
-    if let (true, UpdateFailureAction::Rollback, Some(previous)) =
-        (is_update, action, &rollout::rollback_target(view, service))
-    {
-        let mut back = revise(view, service, Arc::clone(previous));
-        // An earlier step of this pass may have written the service, with the draft's own version.
-        back.spec_version = SpecVersion(service.meta.version.min(view.version() - 1));
-        // There is nothing to go back to from here: doing it again would be an update.
-        back.previous = None;
-        back.workload = rollout::restored_workload(view, service, previous)
-            .or_else(|| rollback_workload::restored(view, &back))
-            .or_else(|| service.workload.clone());
-        back.update_status = Some(UpdateStatus {
-            state: UpdateState::RollbackStarted,
-            message: format!("update rolled back {because}"),
-            slots: outdated_slots(view, &back),
-            ..status.clone()
-        });
-        let changes = vec![Change::Update(Object::Service(back))];
-        match admit_rollback(view, service, &changes) {
-            Ok(()) => return changes,
-            Err(error) => because = format!("{because}; cannot roll back: {}", error.message),
-        }
-    }
-    let (state, what) = if is_update {
-        (UpdateState::Paused, "update")
-    } else {
-        (UpdateState::RollbackPaused, "rollback")
-    };
-    let message = format!("{what} paused {because}");
-    vec![with_status(service, UpdateStatus { state, message, ..status.clone() })]
-}
-
-/// Another service may have taken a port of the previous spec, and a tenant's may no longer fit its
-/// quotas and policy.
-fn admit_rollback(view: &View, service: &Service, changes: &[Change]) -> skep_api::Result<()> {
-    for change in changes {
-        if let Change::Update(Object::Service(back)) = change
-            && back.spec.endpoint != service.spec.endpoint
-        {
-            crate::admit::check_conflicts(view, back.id, &back.spec)?;
-        }
-    }
-    if view.tenant_of_stack(&service.meta.stack).is_none() {
-        return Ok(());
-    }
-    crate::admit_tenant_limits(view, changes)?;
-    crate::admit_routes(view, &view.of_stack(&service.meta.stack), changes)
-}
-
-fn with_status(service: &Service, status: UpdateStatus) -> Change {
+pub(super) fn with_status(service: &Service, status: UpdateStatus) -> Change {
     let next = Service { update_status: Some(status), ..service.clone() };
     Change::Update(Object::Service(next))
 }

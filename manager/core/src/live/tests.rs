@@ -251,3 +251,30 @@ fn a_version_keeps_its_port_names_and_stores_while_its_successor_fails() {
     );
     assert_eq!(StoreName::parse("service:web/orders").unwrap().services(&view).count(), 1);
 }
+
+#[test]
+fn a_renumbered_port_leads_to_the_previous_version_and_an_added_one_does_not() {
+    for (ports, expected) in
+        [("port=81:80", vec![(81, 1)]), ("port=80:80 port=81:80", vec![(80, 1), (81, 0)])]
+    {
+        let mut swarm = deployed("port=80:80");
+        replace(&mut swarm, &format!("image=web:2 {ports}"));
+        swarm.run("decide\nstate web.1 rejected\ndecide");
+        let view = swarm.view();
+        let items = assignments(&view, view.find_node("n1").unwrap().id).into_values();
+        let open = items.filter_map(|item| match item {
+            AssignmentItem::Port(port) => Some((port.published, port.tasks.len())),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(open), expected);
+    }
+}
+
+#[test]
+fn a_scale_down_keeps_a_task_that_runs() {
+    let mut swarm = deployed("replicas=2");
+    swarm.run("node n2\nnode n1 pause\nstate web.1 failed\ndecide");
+    let running = swarm.find("web.2").id;
+    swarm.run("update web replicas=1\ndecide");
+    assert!(swarm.view().task(running).unwrap().is_wanted());
+}

@@ -6,7 +6,7 @@
 //! | replaces them again | begins again, and keeps its previous version |
 //! | returns to the previous version | ends, so no stage delays the way back |
 //! | rolls back to any other version with stages | is that of an update |
-//! | interrupts a rollback | has the rollback's target as its previous version |
+//! | interrupts a rollback | has the rollback's target as its previous version, unless no task shows that the service ran |
 //! | changes the stages | returns to the first stage; slots that have the new version keep it |
 //! | changes the placement or registry credentials | is judged again if its stage had failed |
 //! | changes anything else, or nothing | continues, or stays paused |
@@ -210,9 +210,13 @@ fn has_stages(spec: &ServiceSpec) -> bool {
 fn record(view: &View, stored: &Service, next: &Service) -> Option<Rollout> {
     let first = next.spec_version.0;
     let is_replaced = replaces_tasks(&stored.spec, &next.spec);
-    let ongoing = Rollout::of(view, stored).filter(|_| !is_rolling_back(stored));
+    let interrupts_rollback = is_rolling_back(stored)
+        && next.spec_version != stored.spec_version
+        && (!is_replaced || has_run(view, stored));
+    let ongoing = Rollout::of(view, stored).filter(|_| !interrupts_rollback);
     let Some((record, previous)) = ongoing.zip(previous_spec(view, stored)) else {
-        return (is_replaced && !next.spec.mode.is_job() && has_run(view, stored)).then(|| {
+        let can_return = || has_run(view, stored) && !gate::holds_update(view, stored);
+        return (is_replaced && !next.spec.mode.is_job() && can_return()).then(|| {
             let workload = stored.workload.clone().map(KeptWorkload);
             Rollout { previous: stored.spec_version.0, workload, first, ..Rollout::default() }
         });
@@ -242,12 +246,14 @@ fn has_run(view: &View, service: &Service) -> bool {
     // The task that ran may have been reaped since its node was lost.
     let is_rejected = view.tasks_of(service.id).any(|it| it.status.state == TaskState::Rejected);
     let may_have_moved = service.workload.is_some() && !is_rejected;
+    let follows_another = |task: &skep_api::Task| {
+        task.origin == Origin::Move || (task.origin == Origin::Fill && task.start_after.is_some())
+    };
     view.is_asleep(service)
         || tasks.any(|task| {
             task.status.started_at.is_some()
                 || task.status.exit.is_some()
                 || task.origin == Origin::Restart
-                || (may_have_moved
-                    && (task.origin, task.desired) == (Origin::Move, TaskState::Running))
+                || (may_have_moved && task.desired == TaskState::Running && follows_another(task))
         })
 }

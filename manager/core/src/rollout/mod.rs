@@ -315,16 +315,22 @@ pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<V
         PublishMode::Ingress => {
             let mut current = service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
             let (_, given) =
-                current.find(|(stated, _)| *stated == port || is_retargeted(port, stated))?;
+                current.find(|(stated, _)| *stated == port || succeeds(service, port, stated))?;
             Some(PortConfig { target: port.target, ..given.clone() })
         }
     };
     is_previous(view, task).then(|| spec.endpoint.ports.iter().filter_map(given).collect())
 }
 
-/// Whether two ports have the same published number, and differ at most in their targets.
-pub(crate) fn is_retargeted(old: &PortConfig, new: &PortConfig) -> bool {
-    old.published != 0 && PortConfig { target: new.target, ..old.clone() } == *new
+/// Whether the port `new` of a service takes the place of `old`: only its target differs, or `old`
+/// is no longer published and only its number differs.
+pub(crate) fn succeeds(service: &Service, old: &PortConfig, new: &PortConfig) -> bool {
+    let is_retargeted =
+        old.published != 0 && PortConfig { target: new.target, ..old.clone() } == *new;
+    let mut all = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
+    is_retargeted
+        || (PortConfig { published: new.published, ..old.clone() } == *new
+            && all.all(|port| port != old))
 }
 
 /// The constraints of which the node of a replica with the new version must meet one. `None` once

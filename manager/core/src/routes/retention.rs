@@ -91,10 +91,10 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>, author: Author) {
     }
 }
 
-/// Brings all records up to date, and infers those that the `dirty` services lack.
-pub(crate) fn reconcile(view: &View, dirty: &BTreeSet<Id<Service>>) -> Vec<Change> {
+/// Brings the records of these services up to date, and infers those that are missing.
+pub(crate) fn reconcile(view: &View, services: &BTreeSet<Id<Service>>) -> Vec<Change> {
     let mut changes = Vec::new();
-    for id in dirty | &recorded(view).collect() {
+    for id in services.iter().copied() {
         let known = RetainedRoutes::of(view, id);
         let removal = || view.remove_record::<RetainedRoutes>(&id.to_string());
         let Some(service) = view.service(id) else {
@@ -265,7 +265,13 @@ impl RetainedVersion {
             let is_gone = new.is_none() && own.map(protection) == old.map(protection);
             if is_restated || is_gone || (own.is_some() && own == old) {
                 edited.remove(&at);
-                edited.extend(news.get(at).map(|new| (at, new.clone())));
+                // The route that takes over may be protected only since the release.
+                let lacks = |new: &&RouteSpec| {
+                    new.is_protected()
+                        && edited.get(&key(new)).map(protection) != Some(protection(new))
+                };
+                let route = news.get(at).or(new.filter(lacks));
+                edited.extend(route.map(|route| (at, moved(route, at))));
                 continue;
             }
             let Some((old, new)) = old

@@ -157,6 +157,11 @@ fn an_edit_of_routes_alone_applies_at_once_and_only_to_what_it_changes() {
         swarm.run("lead\ndecide");
         assert_eq!(in_force(&swarm), expected, "{old} to {release} to {edit}");
     }
+    let mut swarm = deployed("a a/x+s");
+    fail_release(&mut swarm, "a+s a/x+s");
+    update(&mut swarm, "", "a+s");
+    update(&mut swarm, "force=2", "a");
+    assert!(in_force(&swarm).ends_with("a/x+s"), "the edit left that path protected");
     let mut swarm = deployed("a+s");
     update(&mut swarm, "", "a");
     assert_eq!(in_force(&swarm), "a");

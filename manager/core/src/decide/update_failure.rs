@@ -1,0 +1,104 @@
+//! Ends an update or rollback that has failed. [`super::update`] has the decision table.
+
+use std::sync::Arc;
+
+use skep_api::{
+    Service, SpecVersion, TaskState, Time, UpdateFailureAction, UpdateState, UpdateStatus,
+};
+
+use super::update::{outdated_slots, with_status};
+use super::{gate, is_up_to_date, replicated, restart};
+use crate::change::{Change, Object};
+use crate::revise::revise;
+use crate::store::View;
+use crate::{rollback_workload, rollout};
+
+/// Ends an update whose migration failed. No task of the new spec has run.
+pub(super) fn abandon(
+    view: &View,
+    service: &Service,
+    status: &UpdateStatus,
+    migration: &str,
+    now: Time,
+) -> Vec<Change> {
+    let because = format!("because the migration {migration} failed");
+    let mut changes = stop(view, service, status, because, UpdateFailureAction::Rollback);
+    if let [Change::Update(Object::Service(back))] = changes.as_mut_slice()
+        && view
+            .tasks_of(service.id)
+            .filter(|it| it.is_wanted() && (gate::was_let_in(it) || is_up_to_date(view, back, it)))
+            .all(|it| it.status.state == TaskState::Running && is_up_to_date(view, back, it))
+        && let Some(status) = &mut back.update_status
+        && (status.state, status.slots) == (UpdateState::RollbackStarted, 0)
+    {
+        // The previous version runs undisturbed, or sleeps, so there is nothing to prove.
+        status.state = UpdateState::RollbackCompleted;
+        status.completed_at = Some(now);
+    }
+    let held = view.tasks_of(service.id).filter(|task| {
+        task.is_wanted() && task.spec_version == service.spec_version && !gate::was_let_in(task)
+    });
+    // Before the rollback, which opens their gate.
+    changes.splice(..0, held.filter_map(replicated::removed));
+    changes
+}
+
+/// Ends an update that failed.
+pub(super) fn stop(
+    view: &View,
+    service: &Service,
+    status: &UpdateStatus,
+    mut because: String,
+    action: UpdateFailureAction,
+) -> Vec<Change> {
+    let is_update = status.state == UpdateState::Updating;
+    if let (true, UpdateFailureAction::Rollback, Some(previous)) =
+        (is_update, action, &rollout::rollback_target(view, service))
+    {
+        let mut back = revise(view, service, Arc::clone(previous));
+        // An earlier step of this pass may have written the service, with the draft's own version.
+        back.spec_version = SpecVersion(service.meta.version.min(view.version() - 1));
+        // There is nothing to go back to from here: doing it again would be an update.
+        back.previous = None;
+        back.workload = rollout::restored_workload(view, service, previous)
+            .or_else(|| rollback_workload::restored(view, &back))
+            .or_else(|| service.workload.clone());
+        back.update_status = Some(UpdateStatus {
+            state: UpdateState::RollbackStarted,
+            message: format!("update rolled back {because}"),
+            slots: outdated_slots(view, &back),
+            ..status.clone()
+        });
+        // They stop first, because the rollback may complete in this write.
+        let stops = restart::running_beside_heirs(view, &back);
+        let changes = vec![Change::Update(Object::Service(back))];
+        match admit_rollback(view, service, &changes) {
+            Ok(()) => return [stops, changes].concat(),
+            Err(error) => because = format!("{because}; cannot roll back: {}", error.message),
+        }
+    }
+    let (state, what) = if is_update {
+        (UpdateState::Paused, "update")
+    } else {
+        (UpdateState::RollbackPaused, "rollback")
+    };
+    let message = format!("{what} paused {because}");
+    vec![with_status(service, UpdateStatus { state, message, ..status.clone() })]
+}
+
+/// Another service may have taken a port of the previous spec, and a tenant's may no longer fit its
+/// quotas and policy.
+fn admit_rollback(view: &View, service: &Service, changes: &[Change]) -> skep_api::Result<()> {
+    for change in changes {
+        if let Change::Update(Object::Service(back)) = change
+            && back.spec.endpoint != service.spec.endpoint
+        {
+            crate::admit::check_conflicts(view, back.id, &back.spec)?;
+        }
+    }
+    if view.tenant_of_stack(&service.meta.stack).is_none() {
+        return Ok(());
+    }
+    crate::admit_tenant_limits(view, changes)?;
+    crate::admit_routes(view, &view.of_stack(&service.meta.stack), changes)
+}
