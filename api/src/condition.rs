@@ -10,13 +10,8 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
+use crate::codec::DiskSymptom;
 use crate::{Node, Skew};
-
-/// Parts of the errors of a faulty disk: `EIO`, `ENOSPC`, `EROFS`, and SQLite's and Skep's texts.
-const DISK_ERRORS: [&str; 7] =
-    ["os error 5)", "os error 28)", "os error 30)", "disk", "space", "readonly", "unable to open"];
-/// Parts of the errors of an operation that a stalled disk held up.
-const TIMEOUTS: [&str; 5] = ["timed out", "in time", "within", "busy", "locked"];
 
 /// A fault of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -167,10 +162,9 @@ impl NodeConditions {
 
     /// Like [`Self::explain`], for an error that may have another cause than the disk.
     pub fn explain_if_related(&self, message: &str) -> String {
-        let text = message.to_lowercase();
-        let is_related = DISK_ERRORS.iter().any(|part| text.contains(part))
-            || (self.has(NodeCondition::DiskStalled)
-                && TIMEOUTS.iter().any(|it| text.contains(it)));
+        let is_related = DiskSymptom::of(message).is_some_and(|symptom| {
+            symptom == DiskSymptom::Failure || self.has(NodeCondition::DiskStalled)
+        });
         if is_related { self.explain(message) } else { message.to_owned() }
     }
 

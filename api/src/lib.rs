@@ -90,7 +90,7 @@ pub use certificate::{
     AcmeDns, AcmeSettings, CertificateSource, CertificateStatus, DnsProvider, ExternalAccount,
     KeyText, RouteCertificate, TsigKey,
 };
-pub use codec::{ItemDecoder, Provisioner};
+pub use codec::{ErrorCode, ItemDecoder, Notice, Provisioner, TaskCause};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use condition::{NodeCondition, NodeConditions, RaisedCondition};
 pub use demand::{Demand, ScaleToZero};

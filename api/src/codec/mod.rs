@@ -16,6 +16,7 @@
 //! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
 //! | A restart delay without back-off | One more nanosecond | `fields` |
 //! | A provisioner's rights | The stack of a viewer's credential | `provisioner` |
+//! | The cause of an error or a status | Its text | `texts` |
 //!
 //! These forms are also stored, in the replicated state and in each worker's assignment cache, so
 //! none of them may change. The public API consists of methods on the types concerned.
@@ -30,6 +31,9 @@ mod items;
 mod provisioner;
 mod released;
 mod routes;
+mod texts;
 
 pub use self::decoder::ItemDecoder;
 pub use self::provisioner::Provisioner;
+pub(crate) use self::texts::DiskSymptom;
+pub use self::texts::{ErrorCode, Notice, TaskCause};

@@ -33,7 +33,7 @@ pub use error::WireError;
 pub use packed::{SharedItem, Unpacker};
 pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};
-pub use status::{from_status, to_status};
+pub use status::{code_of, from_status, is_unknown_call, to_status};
 pub use warnings::{warnings_of, with_warnings};
 
 /// The messages and services of `proto/*.proto`, with their clients and servers.

@@ -1,11 +1,13 @@
-//! Errors as gRPC statuses: kind, message and hint cross the wire unchanged.
+//! Errors as gRPC statuses: kind, code, message and hint cross the wire unchanged.
 
-use skep_api::{Error, ErrorKind};
-use tonic::metadata::{BinaryMetadataValue, MetadataMap};
+use skep_api::{Error, ErrorCode, ErrorKind};
+use tonic::metadata::{BinaryMetadataValue, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 /// Carries an error's hint; `-bin`, so that any text may be in it.
 const HINT: &str = "skep-hint-bin";
+/// Carries the name of an error's code, or `other`. Skep 0.3.0 and earlier do not send it.
+const CODE: &str = "skep-code";
 
 /// The longest error message. It travels in headers, which hyper limits to 16 KiB, and
 /// percent-encoding can triple it: 3 * 4096 plus a base64 hint fit.
@@ -17,6 +19,8 @@ const _: () = assert!(3 * MESSAGE_TEXT_BYTES_MAX + HINT_BYTES_MAX / 3 * 4 + 1024
 /// The status that carries an error. A text beyond the limits is cut.
 pub fn to_status(error: &Error) -> Status {
     let mut metadata = MetadataMap::new();
+    metadata
+        .insert(CODE, MetadataValue::from_static(error.code().map_or("other", ErrorCode::name)));
     if let Some(hint) = &error.hint {
         let hint = cut(hint, HINT_BYTES_MAX);
         metadata.insert_bin(HINT, BinaryMetadataValue::from_bytes(hint.as_bytes()));
@@ -33,6 +37,19 @@ pub fn from_status(status: &Status) -> Error {
         message: status.message().to_owned(),
         hint: hint.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
     }
+}
+
+/// The code that a status carries, if this version knows it. The text counts only if none was sent.
+pub fn code_of(status: &Status) -> Option<ErrorCode> {
+    match status.metadata().get(CODE) {
+        Some(name) => ErrorCode::ALL.iter().copied().find(|code| name == code.name()),
+        None => from_status(status).code(),
+    }
+}
+
+/// Whether a manager or node has refused a call that it does not have.
+pub fn is_unknown_call(status: &Status) -> bool {
+    status.code() == Code::Unimplemented || code_of(status) == Some(ErrorCode::UnknownMethod)
 }
 
 const fn code(kind: ErrorKind) -> Code {
@@ -112,6 +129,21 @@ mod tests {
                 assert_eq!(from_status(&sent(&to_status(&error))), error);
             }
         }
+    }
+
+    #[test]
+    fn the_sent_code_decides_and_the_text_is_the_fallback() {
+        for &code in ErrorCode::ALL {
+            let mut status = sent(&to_status(&code.error(&[])));
+            let reworded = Status::with_metadata(status.code(), "new", status.metadata().clone());
+            assert_eq!(code_of(&sent(&reworded)), Some(code));
+            assert_eq!(code_of(&Status::new(status.code(), status.message())), Some(code));
+            status.metadata_mut().insert(CODE, MetadataValue::from_static("of-a-later-release"));
+            assert_eq!(code_of(&status), None);
+        }
+        let status = to_status(&Error::invalid("no such table: unknown method"));
+        assert_eq!(status.metadata().get(CODE).unwrap(), "other");
+        assert!(!is_unknown_call(&status));
     }
 
     #[test]

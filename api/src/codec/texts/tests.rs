@@ -1,0 +1,127 @@
+//! The texts here are those of released nodes. Add rows, but do not edit them.
+
+use super::*;
+use crate::ErrorKind::{
+    FailedPrecondition, Internal, InvalidArgument, NotFound, PermissionDenied, Unavailable,
+};
+use crate::{Error, TaskState, TaskStatus};
+
+#[test]
+fn each_code_has_its_released_name_kind_and_text() {
+    let locked = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \
+                  \"skep swarm unlock\" to unlock it.";
+    let rows: [(_, &[&str], _, _); 7] = [
+        ("node-not-found", &[], NotFound, "node not found"),
+        (
+            "node-removed",
+            &["ID"],
+            PermissionDenied,
+            "Permission denied: node ID was removed from swarm",
+        ),
+        ("member-removed", &[], PermissionDenied, "raft: member was removed from the cluster"),
+        ("unknown-method", &["/a/B"], PermissionDenied, "Permission denied: unknown method /a/B"),
+        ("invalid-name", &[], InvalidArgument, "name must be valid as a DNS name component"),
+        ("locked", &[], Unavailable, locked),
+        ("store-in-use", &["s/db", "a, b"], FailedPrecondition, "store s/db is in use by a, b"),
+    ];
+    assert_eq!(rows.len(), ErrorCode::ALL.len());
+    for (&code, (name, values, kind, text)) in ErrorCode::ALL.iter().zip(rows) {
+        let error = Error::new(kind, text);
+        assert_eq!((code.name(), error.code()), (name, Some(code)));
+        assert_eq!(code.error(values), error);
+        assert_eq!(Error::new(kind, format!("service {text}")).code(), None);
+        assert_eq!(Error::new(Internal, text).code().is_some(), code == ErrorCode::MemberRemoved);
+    }
+    let denied = |why| Error::new(PermissionDenied, format!("Permission denied: {why}")).code();
+    assert_eq!(denied("there is no call /skep.v1.Stores/List"), Some(ErrorCode::UnknownMethod));
+    assert_eq!(denied("/skep.v1.Transfers/Get is not available to nodes"), None);
+    assert_eq!(denied("node a says that b was removed from swarm"), None);
+}
+
+#[test]
+fn a_tasks_cause_does_not_depend_on_names_or_output() {
+    use TaskCause::*;
+    let quota = crate::Quota::Tasks.exceeded("ann", 1, 2, 1).message;
+    for (err, cause) in [
+        (quota.as_str(), Some(Quota)),
+        ("waiting for volume insufficient on n1, which is down", Some(Volume)),
+        ("insufficient resources on 1 node", Some(Occupied)),
+        ("no suitable node (host-mode port already in use on 2 nodes)", Some(Occupied)),
+        ("no suitable node (serial port already in use on 1 node)", Some(Occupied)),
+        (
+            "no suitable node (1 node not available for new tasks; max replicas per node limit exceed)",
+            Some(Occupied),
+        ),
+        ("port 80/tcp is in use by service 1", Some(Occupied)),
+        ("No such image: web:1; hint: load it", Some(NoSuchImage)),
+        ("cannot write (the node's disk is read-only); hint: repair it", Some(Disk)),
+        ("task: non-zero exit (3)", Some(Exited)),
+        ("task: non-zero exit (3): unhealthy: (500)", Some(Unhealthy)),
+        ("task: out of memory (limit 8 MiB)", Some(OutOfMemory)),
+        (
+            "task: out of memory (limit 1 GiB for all tasks of this node together): x",
+            Some(NodeOutOfMemory),
+        ),
+        ("", None),
+        ("tenant insufficient is suspended", None),
+        ("no address left on network insufficient (10.0.0.0/30)", None),
+        ("no suitable node (unsupported platform on 1 node: missing insufficient)", None),
+        ("task: trapped: é (the node's disk is full)", None),
+        ("task: trapped: task: out of memory (limit 8 MiB)", None),
+    ] {
+        assert_eq!(TaskStatus { err: err.into(), ..Default::default() }.cause(), cause, "{err}");
+    }
+    let message = "task rejected by constraint enforcer".into();
+    let status = TaskStatus { state: TaskState::Rejected, message, ..Default::default() };
+    assert_eq!(status.cause(), Some(Evicted));
+}
+
+#[test]
+fn status_lines_decode_only_as_a_whole() {
+    use Notice::*;
+    let relayed = "mesh address [::1]:1 is unreachable: the node connects outbound, or a manager \
+                   relays its traffic";
+    for (line, notice) in [
+        ("compiling", Compiling),
+        ("downloading 1 MiB of 2 MiB", Downloading),
+        ("the node's disk is stalled", DiskCondition),
+        ("port 53/udp is in use by another process on this node", PortClosed(53)),
+        ("port 80 can't be opened on this node: no", PortClosed(80)),
+        ("this node's user may not open port 80: run `sysctl` on the node", PortClosed(80)),
+        ("the published port leads to port 81, but the task listens only on port 80", WrongTarget),
+        ("waits 6s more: the delay between tasks", UpdateDelay),
+        ("update rolled back because the migration db failed", MigrationFailed("db")),
+        (
+            "update paused because the migration db failed; cannot roll back: x",
+            MigrationFailed("db"),
+        ),
+        (relayed, Relayed),
+        (crate::membership::RELOAD_FAILED, ReloadFailed),
+        ("tcp://0.0.0.0:1 (certificates or tokens)", TlsListener(([0; 4], 1).into())),
+    ] {
+        assert_eq!(Notice::of(line), Some(notice), "{line}");
+        assert_eq!(Notice::of(&format!("the app said: {line}")), None);
+    }
+    let ports = |error| Vec::from_iter(Notice::of_ports(error));
+    assert_eq!(ports("on a, b: port 80 is in use; port 443 is in use"), [80, 443].map(PortClosed));
+    assert_eq!(ports("port 1 is in use; the broker said: no; port 2 is closed"), [PortClosed(1)]);
+}
+
+#[test]
+fn only_an_errors_source_points_to_the_disk() {
+    use DiskSymptom::*;
+    for (message, symptom) in [
+        ("cannot record the move: No space left on device (os error 28); free some", Some(Failure)),
+        ("cannot write: Read-only file system (os error 30) at path \"/a\"", Some(Failure)),
+        ("cannot store a download of 1 MiB: No space left on device", Some(Failure)),
+        ("unable to open database file: /a/db", Some(Failure)),
+        ("the database is locked; try again", Some(Timeout)),
+        ("No such image: space:1", None),
+        ("service space not found", None),
+        ("no such table: disk", None),
+        ("UNIQUE constraint failed: users.locked", None),
+        ("cannot open `a (os error 28)`: Permission denied (os error 13)", None),
+    ] {
+        assert_eq!(DiskSymptom::of(message), symptom, "{message}");
+    }
+}
