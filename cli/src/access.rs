@@ -7,7 +7,7 @@ mod certificate;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
-use skep_api::{Provisioner, Role, Time, parse_long_duration};
+use skep_api::{ErrorCode, Provisioner, Role, Time, parse_long_duration};
 use skep_wire::pb;
 
 use self::certificate::Certificate;
@@ -90,7 +90,8 @@ async fn create(
     match client.control().create_access(request).await {
         // A released manager takes a provisioner's rights for an invalid stack name.
         Err(status)
-            if args.role == AccessRole::Provisioner && status.message().contains("DNS name") =>
+            if args.role == AccessRole::Provisioner
+                && skep_wire::code_of(&status) == Some(ErrorCode::InvalidName) =>
         {
             Err(CliError::new("the provisioner role needs feature level 6")
                 .hint("upgrade every manager; `skep node ls` shows their versions"))

@@ -90,9 +90,7 @@ impl std::error::Error for CliError {}
 impl From<tonic::Status> for CliError {
     fn from(status: tonic::Status) -> Self {
         let error = Self::from_daemon(&skep_wire::from_status(&status));
-        // A manager's authorisation refuses a call that it does not know.
-        let is_denied = status.code() == tonic::Code::PermissionDenied;
-        match is_denied && status.message().contains("unknown method /skep.") {
+        match skep_wire::code_of(&status) == Some(skep_api::ErrorCode::UnknownMethod) {
             true => error.hint("this needs a newer daemon: upgrade every manager"),
             false => error,
         }

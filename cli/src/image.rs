@@ -65,9 +65,7 @@ pub(crate) async fn run(client: &Client, verb: args::Image) -> CliResult<()> {
         args::Image::Unshare(names) => share(client, &names.names, false).await,
         args::Image::Ls(list) => ls(client, &list).await,
         args::Image::Inspect(args) => {
-            let not_found =
-                |name: &str| format!("Error response from daemon: No such image: {name}");
-            inspect::run(client, &args, "/images/", "/json", not_found, pretty::json).await
+            inspect::run(client, &args, "/images/", "/json", pretty::json).await
         }
         args::Image::Rm { force, names } => rm(client, force, &names.names).await,
     }

@@ -13,28 +13,32 @@ pub(crate) async fn run(
     args: &Inspect,
     prefix: &str,
     suffix: &str,
-    not_found: impl Fn(&str) -> String,
     pretty: fn(&Value) -> String,
 ) -> CliResult<()> {
-    let (found, errors) = find(client, &args.names, (prefix, suffix), not_found).await;
+    let (found, errors) = find(client, &args.names, (prefix, suffix), None).await;
     print(&found, args, pretty)?;
     errors.into_result()
 }
 
-/// Fetches each name between `(prefix, suffix)`, and collects the errors.
+/// Fetches each name between `(prefix, suffix)`, and collects the errors. With a `kind`, a missing
+/// object is reported in the words of Docker's client instead of the daemon's.
 pub(crate) async fn find(
     client: &Client,
     names: &[String],
     (prefix, suffix): (&str, &str),
-    not_found: impl Fn(&str) -> String,
+    kind: Option<&str>,
 ) -> (Vec<Value>, Errors) {
     let (mut found, mut errors) = (Vec::new(), Errors::default());
     for name in names {
-        match client.json(&format!("{prefix}{}{suffix}", encoded(name))).await {
+        let path = format!("{prefix}{}{suffix}", encoded(name));
+        let value = match kind {
+            Some(kind) => client.find(&path).await.and_then(|value| {
+                value.ok_or_else(|| CliError::new(format!("Error: no such {kind}: {name}")))
+            }),
+            None => client.json(&path).await,
+        };
+        match value {
             Ok(value) => found.push(value),
-            Err(error) if error.message.ends_with(" not found") => {
-                errors.push(CliError { message: not_found(name), ..error });
-            }
             Err(error) => errors.push(error),
         }
     }

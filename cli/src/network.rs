@@ -32,9 +32,7 @@ pub(crate) async fn run(client: &Client, verb: args::Network) -> CliResult<()> {
         args::Network::Inspect { format, verbose, names } => {
             let args = Inspect { format, pretty: false, names: names.names };
             let suffix = if verbose { "?verbose=true" } else { "" };
-            let not_found =
-                |name: &str| format!("Error response from daemon: network {name} not found");
-            inspect::run(client, &args, "/networks/", suffix, not_found, pretty::json).await
+            inspect::run(client, &args, "/networks/", suffix, pretty::json).await
         }
         args::Network::Check => check(client).await,
         args::Network::Rm { force, names } => rm(client, force, &names.names).await,

@@ -50,8 +50,7 @@ async fn show(client: &Client, mut args: Inspect) -> CliResult<()> {
             *name = own_id(client).await?;
         }
     }
-    let not_found = |name: &str| format!("Error response from daemon: node {name} not found");
-    inspect::run(client, &args, "/nodes/", "", not_found, pretty::node).await
+    inspect::run(client, &args, "/nodes/", "", pretty::node).await
 }
 
 /// Lists the tasks of the nodes that exist, then reports the missing nodes.

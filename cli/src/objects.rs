@@ -34,13 +34,11 @@ pub(crate) async fn run(client: &Client, kind: Kind, verb: Objects) -> CliResult
         }
         Objects::Ls(args) => ls(client, kind, &args).await,
         Objects::Inspect(args) => {
-            let (prefix, word, pretty): (_, _, fn(&serde_json::Value) -> String) = match kind {
-                Kind::Config => ("/configs/", "config", pretty::config),
-                Kind::Secret => ("/secrets/", "secret", pretty::secret),
+            let (prefix, pretty): (_, fn(&serde_json::Value) -> String) = match kind {
+                Kind::Config => ("/configs/", pretty::config),
+                Kind::Secret => ("/secrets/", pretty::secret),
             };
-            let not_found =
-                |name: &str| format!("Error response from daemon: {word} {name} not found");
-            inspect::run(client, &args, prefix, "", not_found, pretty).await
+            inspect::run(client, &args, prefix, "", pretty).await
         }
         Objects::Rm(names) => rm(client, kind, &names.names).await,
         Objects::Rotate { waiting, name, file } => rotate(client, kind, name, &file, waiting).await,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Task, TaskState};
+use skep_api::{Task, TaskCause, TaskState};
 use skep_wire::pb;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -166,12 +166,10 @@ fn end_as(task: &Task) -> CliResult<()> {
     };
     // An exit code is one byte; the fallback at least signals failure.
     let code = u8::try_from(exit.code).unwrap_or(CODE_NOT_RUN);
-    let plain = format!("task: non-zero exit ({code})");
+    let is_plain = task.status.cause() == Some(TaskCause::Exited) && exit.code == i32::from(code);
     match code {
         0 => Ok(()),
-        code if task.status.err == plain || task.status.err.is_empty() => {
-            Err(CliError::silent(code))
-        }
+        code if is_plain || task.status.err.is_empty() => Err(CliError::silent(code)),
         code => Err(CliError::new(task.status.err.clone()).code(code)),
     }
 }

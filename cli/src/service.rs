@@ -278,9 +278,8 @@ async fn tasks_of(
 }
 
 async fn show(client: &Client, args: &Inspect) -> CliResult<()> {
-    let not_found = |name: &str| format!("Error: no such service: {name}");
     let path = ("/services/", "?insertDefaults=true");
-    let (mut found, errors) = inspect::find(client, &args.names, path, not_found).await;
+    let (mut found, errors) = inspect::find(client, &args.names, path, Some("service")).await;
     if args.pretty {
         for value in &mut found {
             let (waits, egress) = waiting(client, &text(value, "/ID")).await?;

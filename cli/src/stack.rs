@@ -153,7 +153,7 @@ async fn ls(client: &Client, format: &FormatOnly) -> CliResult<()> {
     stacks.sort_by_cached_key(|(name, _)| tasks::natural(name));
     let request = pb::ListStackExpiriesRequest {};
     let expiries = match client.stack_expiries().list_stack_expiries(request).await {
-        Err(status) if crate::store::is_unknown_call(&status) => Default::default(),
+        Err(status) if skep_wire::is_unknown_call(&status) => Default::default(),
         listed => listed?.into_inner(),
     };
     expiries.warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));

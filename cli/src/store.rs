@@ -13,8 +13,8 @@ use std::path::Path;
 use futures_util::stream;
 use serde_json::{Value, json};
 use skep_api::Bytes;
-use skep_wire::pb;
 use skep_wire::pb::store_details::State;
+use skep_wire::{is_unknown_call, pb};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
@@ -235,11 +235,6 @@ fn state_name(state: State) -> &'static str {
         State::Moving => "Moving",
         State::Unclaimed => "Unclaimed",
     }
-}
-
-/// Whether a manager or node of an earlier release has refused a call that it does not know.
-pub(crate) fn is_unknown_call(status: &tonic::Status) -> bool {
-    status.code() == tonic::Code::Unimplemented || status.message().contains("unknown method")
 }
 
 fn print_name(response: Result<tonic::Response<pb::StoreInfo>, tonic::Status>) -> CliResult<()> {

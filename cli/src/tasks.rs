@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use serde_json::Value;
-use skep_api::{PortConfig, PublishMode, Task, TaskState};
+use skep_api::{Notice, PortConfig, PublishMode, Task, TaskState};
 use skep_wire::pb;
 
 use crate::ago::ago;
@@ -155,7 +155,7 @@ impl Shown {
         let (state, message) = (task.status.state, &task.status.message);
         let current = match state == TaskState::Preparing
             && task.is_active()
-            && message.starts_with("downloading")
+            && Notice::of(message) == Some(Notice::Downloading)
         {
             true => format!("Preparing ({message})"),
             false => format!("{} {}", capital(state.name()), ago(task.status.at).to_lowercase()),

@@ -19,9 +19,7 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
     match verb {
         args::Volume::Ls { all, list } => ls(client, &list, all).await,
         args::Volume::Inspect(args) => {
-            let not_found =
-                |name: &str| format!("Error response from daemon: get {name}: no such volume");
-            inspect::run(client, &args, "/volumes/", "", not_found, pretty::json).await
+            inspect::run(client, &args, "/volumes/", "", pretty::json).await
         }
         args::Volume::Create { labels, name } => {
             let labels = crate::flags::labels(&labels);

@@ -5,8 +5,8 @@
 //! touch.
 
 use skep_api::{
-    Access, AccessSpec, Caller, Digest, Error, ErrorKind, NodeRole, Peer, Provisioner, Result,
-    Role, Time,
+    Access, AccessSpec, Caller, Digest, Error, ErrorCode, ErrorKind, NodeRole, Peer, Provisioner,
+    Result, Role, Time,
 };
 use skep_manager_core::View;
 
@@ -211,7 +211,7 @@ pub fn proof_of(credential: &[u8]) -> Digest {
 pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> Result<()> {
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
-        return Err(denied(format!("unknown method {path}")));
+        return Err(ErrorCode::UnknownMethod.error(&[path]));
     };
     match caller {
         Caller::Local | Caller::User(_) => {
@@ -329,7 +329,7 @@ fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()
         return Err(denied(format!("remote certificate not part of organization: {}", cluster.id)));
     }
     if view.authority().is_some_and(|authority| authority.removed.contains_key(&peer.node)) {
-        return Err(denied(format!("node {} was removed from swarm", peer.node)));
+        return Err(ErrorCode::NodeRemoved.error(&[&peer.node.to_string()]));
     }
     match peer.role {
         NodeRole::Manager if rule.manager => Ok(()),

@@ -247,9 +247,5 @@ pub(crate) fn no_manager() -> Error {
 
 /// Their error on a locked manager.
 pub(crate) fn locked() -> Error {
-    Error::new(
-        ErrorKind::Unavailable,
-        "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"skep swarm \
-         unlock\" to unlock it.",
-    )
+    skep_api::ErrorCode::Locked.error(&[])
 }

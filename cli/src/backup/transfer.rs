@@ -28,7 +28,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 /// Keeps the hint of an error that came through a reader.
-fn explained(error: io::Error) -> CliError {
+pub(super) fn explained(error: io::Error) -> CliError {
     match error.downcast::<skep_api::Error>() {
         Ok(error) => error.into(),
         Err(error) => error.into(),

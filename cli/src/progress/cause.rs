@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Device, Service, Task, TaskState, format_duration};
+use skep_api::{Device, Notice, Service, Task, TaskState, format_duration};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged, is_updating};
@@ -29,11 +29,12 @@ pub(crate) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
     let late = slots.values().filter(|task| !has_converged(service, task));
     let Some(task) = late.min_by_key(|task| task.status.err.is_empty()) else {
         let has_more = is_updating(service) && service.replicas() != Some(slots.len() as u64);
-        let is_delayed =
-            has_more && waits.update.iter().any(|line| line.ends_with("the delay between tasks"));
+        let is_delayed = has_more
+            && waits.update.iter().any(|line| Notice::of(line) == Some(Notice::UpdateDelay));
         return is_delayed.then(|| "the delay between tasks".to_owned());
     };
-    let condition = waits.about(task).iter().find(|line| line.starts_with("the node's disk"));
+    let condition =
+        waits.about(task).iter().find(|line| Notice::of(line) == Some(Notice::DiskCondition));
     if let Some(condition) = condition.filter(|_| task.status.err.is_empty()) {
         return Some(escape::field(condition));
     }
@@ -44,10 +45,10 @@ pub(crate) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
         TaskState::Assigned | TaskState::Accepted => {
             "the node has not picked up the task".to_owned()
         }
-        TaskState::Preparing if task.status.message == "compiling" => {
+        TaskState::Preparing if Notice::of(&task.status.message) == Some(Notice::Compiling) => {
             "compiling the image for its first start on this node".to_owned()
         }
-        TaskState::Preparing if task.status.message.starts_with("downloading") => {
+        TaskState::Preparing if Notice::of(&task.status.message) == Some(Notice::Downloading) => {
             "downloading the image".to_owned()
         }
         TaskState::Preparing => "pulling and compiling the image".to_owned(),

@@ -1,21 +1,10 @@
-//! The kind of a task's failure, and the fix for each kind.
-//!
-//! A status has no field for the kind. A node begins each error with a fixed text, though, and what
-//! comes from the user or the component only follows it.
+//! The fix for each cause of a task's failure.
 
-use skep_api::{Task, TaskState};
-
-/// What a node puts before the fix of a task that it could not prepare.
-const HINT: &str = "; hint: ";
+use skep_api::{Task, TaskCause, TaskState};
 
 /// The first line of a task's error, and the node's hint in it.
 pub(super) fn split(task: &Task) -> (&str, Option<&str>) {
-    let line = task.status.err.lines().next().unwrap_or("the task exited with code 0");
-    // A task that ran may have written part of its error itself.
-    match line.rsplit_once(HINT).filter(|_| !line.starts_with("task: ")) {
-        Some((error, hint)) => (error, Some(hint)),
-        None => (line, None),
-    }
+    task.status.error_and_hint().unwrap_or(("the task exited with code 0", None))
 }
 
 /// What to do about the way in which `task` ended.
@@ -23,33 +12,21 @@ pub(super) fn fix(task: &Task) -> &str {
     if task.status.state == TaskState::Complete {
         return "a service that runs once needs the restart condition `on-failure` or `none`";
     }
-    let (error, hint) = split(task);
-    let known = match error.strip_prefix("task: ") {
-        Some(ending) => fix_ending(ending),
-        None if error.starts_with("No such image: ") => Some(
+    match task.status.cause() {
+        Some(TaskCause::NoSuchImage) => {
             "check the image name, build it with `skep build` or load it with `skep image load`; \
-             Skep runs WebAssembly components, not Linux containers",
-        ),
-        None if error.contains(" (the node's disk ") => {
-            Some("`skep node ls` shows the nodes' conditions and what to do about them")
+             Skep runs WebAssembly components, not Linux containers"
         }
-        None => hint,
-    };
-    known.unwrap_or("correct the cause and update the service")
-}
-
-fn fix_ending(ending: &str) -> Option<&'static str> {
-    if let Some(limit) = ending.strip_prefix("out of memory (") {
-        return Some(match limit.contains("for all tasks") {
-            true => "reserve memory for the service, or give it a node with more",
-            false => "raise the service's memory limit",
-        });
+        Some(TaskCause::Disk) => {
+            "`skep node ls` shows the nodes' conditions and what to do about them"
+        }
+        Some(TaskCause::NodeOutOfMemory) => {
+            "reserve memory for the service, or give it a node with more"
+        }
+        Some(TaskCause::OutOfMemory) => "raise the service's memory limit",
+        Some(TaskCause::Unhealthy) => "correct the health check, or increase its start period",
+        _ => split(task).1.unwrap_or("correct the cause and update the service"),
     }
-    let after_code = ending.strip_prefix("non-zero exit (").and_then(|rest| rest.split_once("): "));
-    let reason = after_code.map_or(ending, |(_, reason)| reason);
-    reason
-        .starts_with("unhealthy: ")
-        .then_some("correct the health check, or increase its start period")
 }
 
 #[cfg(test)]

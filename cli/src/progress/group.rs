@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use skep_api::{Service, Task, TaskState};
+use skep_api::{Notice, Service, Task, TaskState};
 use skep_wire::pb;
 
 use super::screen::{Line, Screen};
@@ -205,7 +205,7 @@ impl Group<'_> {
         // The status names the migration that ended the update.
         let status = service.update_status.as_ref().map_or("", |status| &status.message);
         if let Some((migration, tasks)) = observe::failed_migration(self.client, service).await
-            && status.contains(&format!("migration {} failed", migration.spec.name))
+            && Notice::of(status) == Some(Notice::MigrationFailed(&migration.spec.name))
         {
             cause::add_failure(self.client, &migration, &tasks, &mut error).await;
         }

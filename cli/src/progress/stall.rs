@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use skep_api::{Id, Mode, Origin, Service, Slot, Task, TaskState, UpdateState};
+use skep_api::{Id, Mode, Origin, Service, Slot, Task, TaskCause, TaskState, UpdateState};
 
 use super::current::{by_slot, has_converged, is_updating};
 
@@ -139,10 +139,7 @@ fn obstacles(
     let may_free = around.others_start
         || (service.job.is_some() && any(&|task| task.is_active() && task.node.is_some()));
     let may_pass = |task: &Task| {
-        may_free
-            && ["insufficient", "in use", "max replicas"]
-                .iter()
-                .any(|cause| task.status.err.contains(*cause))
+        may_free && matches!(task.status.cause(), Some(TaskCause::Occupied | TaskCause::Quota))
     };
     let is_over = service.update_status.as_ref().is_some_and(|s| s.state == UpdateState::Completed);
     let is_global = matches!(service.spec.mode, Mode::Global | Mode::GlobalJob);

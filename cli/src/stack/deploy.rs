@@ -78,7 +78,7 @@ async fn send(
     let Some(expires) = expires else { return client.control().deploy_stack(request).await };
     let request = pb::DeployExpiringStackRequest { deploy: Some(request), expires };
     let done = client.stack_expiries().deploy_expiring_stack(request).await;
-    done.map_err(|status| match crate::store::is_unknown_call(&status) {
+    done.map_err(|status| match skep_wire::is_unknown_call(&status) {
         true => tonic::Status::failed_precondition(
             "the expiry of a stack needs feature level 6; upgrade every manager",
         ),

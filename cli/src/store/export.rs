@@ -13,7 +13,7 @@ use skep_wire::pb;
 use tempfile::{TempDir, TempPath};
 use tonic::Streaming;
 
-use super::{is_unknown_call, unusable};
+use super::unusable;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::{node_api, out, output_file};
@@ -100,7 +100,7 @@ async fn download(
     }
     match client.store_catalog().export_store_pages(request.clone()).await {
         // An earlier release does not stream pages.
-        Err(status) if is_unknown_call(&status) => {
+        Err(status) if skep_wire::is_unknown_call(&status) => {
             download_file(client, request, directory).await?
         }
         pages => {

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 use skep_wire::pb;
 
-use super::is_unknown_call;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
@@ -15,7 +14,9 @@ impl Group {
     /// It is empty if the managers run an earlier release.
     pub(super) async fn get(client: &Client) -> CliResult<Self> {
         match client.store_replication().get_store_group(pb::GetStoreGroupRequest {}).await {
-            Err(status) if is_unknown_call(&status) => Ok(Self(pb::StoreGroupInfo::default())),
+            Err(status) if skep_wire::is_unknown_call(&status) => {
+                Ok(Self(pb::StoreGroupInfo::default()))
+            }
             group => Ok(Self(group?.into_inner())),
         }
     }

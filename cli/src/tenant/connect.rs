@@ -49,9 +49,10 @@ pub(super) async fn environment(client: &Client) -> String {
 
 /// The first listener that requires credentials, with the node's address in place of a wildcard.
 pub(crate) fn tls_address(info: &pb::InfoResponse) -> Option<SocketAddr> {
-    let mut listeners = info.listening.iter().filter(|text| text.contains(" or tokens)"));
-    let mut address: SocketAddr =
-        listeners.find_map(|text| text.strip_prefix("tcp://")?.split(' ').next()?.parse().ok())?;
+    let mut address = info.listening.iter().find_map(|line| match skep_api::Notice::of(line)? {
+        skep_api::Notice::TlsListener(address) => Some(address),
+        _ => None,
+    })?;
     if address.ip().is_unspecified()
         && let Ok(ip) = info.node_addr.parse()
     {

@@ -86,7 +86,7 @@ impl Blobs {
     }
 
     pub(crate) fn damaged(&self, digest: &Digest) -> ImageError {
-        let reason = "its content does not match its digest".to_owned();
+        let reason = ImageError::WRONG_DIGEST.to_owned();
         ImageError::Damaged { path: self.path(digest), reason }
     }
 

@@ -214,10 +214,10 @@ impl NotRunnable {
             Self::Artifact(_) | Self::Manifest(_) | Self::Layers(_) | Self::LayerType(_) => {
                 "push it in the CNCF wasm layout: `skep image load FILE.wasm -t NAME:TAG`, then `skep image push NAME:TAG`"
             }
-            Self::Config(reason) if reason.contains("trigger") => {
-                "docs/coming-from-spin.md and docs/triggers.md describe the triggers of `spin.toml`"
+            Self::Config(_) => {
+                "docs/images.md lists the supported layouts and their limits, and \
+                 docs/coming-from-spin.md the triggers of `spin.toml`"
             }
-            Self::Config(_) => "docs/images.md lists the supported layouts and their limits",
             Self::NotWasm(_) => {
                 "specify a component's `.wasm` file, or load an image archive without `-t`"
             }
@@ -280,6 +280,9 @@ impl Fault {
 }
 
 impl ImageError {
+    /// The reason of a damaged blob, which fetching it again repairs.
+    pub(crate) const WRONG_DIGEST: &str = "its content does not match its digest";
+
     /// Whether the registry spoke TLS, and one side refused the other's certificate.
     pub(crate) fn is_about_certificate(&self) -> bool {
         let Self::Unreachable { reason, .. } = self else { return false };
@@ -342,7 +345,7 @@ impl ImageError {
             ),
             Self::SeveralNames { .. } => "remove the names one by one, or use `--force`".to_owned(),
             Self::StoreFull(_) => "remove images with `skep image rm`".to_owned(),
-            Self::Damaged { reason, .. } if reason.ends_with("its digest") => {
+            Self::Damaged { reason, .. } if reason == Self::WRONG_DIGEST => {
                 "load or pull the image again".to_owned()
             }
             Self::Damaged { .. } => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Error, ErrorKind, Result, abort_on_panic};
+use skep_api::{Error, ErrorCode, Result, abort_on_panic};
 use skep_wire::pb;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -35,7 +35,7 @@ pub(crate) enum PingOutcome {
 
 /// The error that a removed member receives.
 pub(crate) fn removed() -> Error {
-    Error::new(ErrorKind::PermissionDenied, Failure::Removed.to_string())
+    ErrorCode::MemberRemoved.error(&[])
 }
 
 impl<C: RaftTypes> Shell<C> {
@@ -62,7 +62,9 @@ impl<C: RaftTypes> Shell<C> {
         let outcome = timeout(self.peers.request_timeout(), &mut call).await;
         match outcome {
             Ok(Ok(reply)) => return self.record_reply(id, sent_at, reply),
-            Ok(Err(error)) if error.message == removed().message => self.peers.record_removal(id),
+            Ok(Err(error)) if error.code() == Some(ErrorCode::MemberRemoved) => {
+                self.peers.record_removal(id);
+            }
             Ok(Err(error)) => tracing::debug!(id, addr, %error, "no response"),
             Err(_) => {
                 self.host.record_timeout(&addr, sent_at);

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use pem::{EncodeConfig, LineEnding, Pem};
 use skep_api::membership::{WORKER_ONLY_HEADER, manager_token_refused};
 use skep_api::{
-    Authority, Availability, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node,
-    NodeRole, Peer, Result, SecretBytes, Time,
+    Authority, Availability, Caller, ClusterSpec, Error, ErrorCode, ErrorKind, Id, IdGen, Meta,
+    Node, NodeRole, Peer, Result, SecretBytes, Time,
 };
 use skep_manager_core::{Admitted, View, admit_join};
 use skep_wire::pb;
@@ -35,9 +35,7 @@ use crate::response::{Answer, answer};
 
 /// Swarm's error for an autolocked manager that has not been given its unlock key.
 pub fn locked() -> Error {
-    let message = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \
-                   \"skep swarm unlock\" to unlock it.";
-    Error::new(ErrorKind::Unavailable, message).hint(
+    ErrorCode::Locked.error(&[]).hint(
         "`skep swarm unlock` asks for the key, which `skep swarm unlock-key` shows on a manager that \
          is not locked",
     )
@@ -198,7 +196,8 @@ fn may_renew(view: &View, peer: Peer) -> Result<Id<Node>> {
 }
 
 fn removed() -> Error {
-    Error::new(ErrorKind::PermissionDenied, "Permission denied: node ID was removed from swarm")
+    ErrorCode::NodeRemoved
+        .error(&["ID"])
         .hint("leave the swarm on that node (`skep swarm leave --force`), then join again")
 }
 

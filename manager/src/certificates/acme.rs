@@ -226,7 +226,7 @@ fn classify(error: &BoxError) -> Failure {
     if let Some(cause) = std::iter::successors(error.source(), |error| error.source()).last() {
         failure.message += &format!(": {cause}");
     }
-    if failure.message.contains("invalid peer certificate: UnknownIssuer") {
+    if is_unknown_issuer(error.as_ref()) {
         failure.message += "; trust the server's CA with `skep swarm update --acme-ca FILE`";
     }
     if is_problem(error, "externalAccountRequired") {
@@ -251,7 +251,38 @@ fn classify(error: &BoxError) -> Failure {
     failure
 }
 
+fn is_unknown_issuer(error: &(dyn std::error::Error + 'static)) -> bool {
+    // The source of an I/O error skips the error that it wraps.
+    if let Some(inner) = error.downcast_ref().and_then(std::io::Error::get_ref) {
+        return is_unknown_issuer(inner);
+    }
+    error.downcast_ref() == Some(&rustls::Error::from(rustls::CertificateError::UnknownIssuer))
+        || error.source().is_some_and(is_unknown_issuer)
+}
+
 fn is_problem(error: &BoxError, name: &str) -> bool {
     let Some(AcmeError::Api(problem)) = error.downcast_ref() else { return false };
     problem.r#type.as_ref().is_some_and(|kind| kind.ends_with(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_an_untrusted_certificate_suggests_a_ca() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("cannot connect")]
+        struct Connect(#[source] io::Error);
+
+        let suggests = |cause: io::Error| {
+            let error = AcmeError::Other(Box::new(Connect(io::Error::other(cause))));
+            classify(&error.into()).message.contains("--acme-ca")
+        };
+        let untrusted = rustls::Error::from(rustls::CertificateError::UnknownIssuer);
+        assert!(!suggests(io::Error::other(untrusted.to_string())));
+        assert!(suggests(io::Error::other(untrusted)));
+    }
 }

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, Node, NodeRole, NodeState, Secret, Service, ServiceSpec, Task, TaskState};
+use skep_api::{
+    Id, Node, NodeRole, NodeState, Notice, Secret, Service, ServiceSpec, Task, TaskState,
+};
 use skep_manager_core::{Explanation, ServiceStatus, View, is_up_to_date, service_status};
 use skep_wire::pb;
 
@@ -148,7 +150,7 @@ fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
         if task.status.state != TaskState::Running {
             let conditions = node.conditions().into_iter().filter(|it| it.is_of_disk());
             parts.extend(conditions.map(|condition| format!("the node's {condition}")));
-        } else if !message.is_empty() && !message.ends_with(crate::relay::RELAYED) {
+        } else if !message.is_empty() && Notice::of(message) != Some(Notice::Relayed) {
             parts.push(message.clone());
         }
     }

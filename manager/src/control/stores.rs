@@ -296,8 +296,8 @@ impl StoreService {
             let record = name.find(view)?;
             let info = pb::StoreInfo { warnings: Vec::new(), ..info(view, &name, record) };
             if !request.force && !info.services.is_empty() {
-                let message = format!("store {name} is in use by {}", info.services.join(", "));
-                return Err(Error::new(ErrorKind::FailedPrecondition, message)
+                return Err(skep_api::ErrorCode::StoreInUse
+                    .error(&[&name.to_string(), &info.services.join(", ")])
                     .hint("remove these services first, or add `--force`"));
             }
             if !request.force && !info.available {

@@ -481,7 +481,7 @@ fn peer<T>(request: &Request<T>) -> Result<Peer> {
 
 /// The error for a node that is not in the store: it was removed, or never joined.
 fn removed() -> Error {
-    Error::not_found("node not found")
+    skep_api::ErrorCode::NodeNotFound.error(&[])
 }
 
 /// Waits until a stream must close, and returns its final status.

@@ -36,9 +36,6 @@ const FRAME_BYTES_MAX: usize = 4096;
 /// How long the invited node may take to connect, over a slow link.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The end of the status message of a node whose tasks are reachable nonetheless.
-pub(crate) const RELAYED: &str = "the node connects outbound, or a manager relays its traffic";
-
 type Frames = Messages<pb::RelayFrame>;
 /// The accepting node's frames, and where it expects those of the inviting node.
 type Acceptance = (Frames, oneshot::Sender<Frames>);
@@ -77,7 +74,7 @@ impl Relay {
         let nodes = self.nodes.lock();
         let peer = nodes.get(&node).filter(|peer| peer.probes.is_unreachable())?;
         let consequence = match peer.listener.as_ref().is_some_and(|sender| !sender.is_closed()) {
-            true => RELAYED,
+            true => "the node connects outbound, or a manager relays its traffic",
             false => "other nodes cannot connect to its tasks",
         };
         Some(format!("mesh address {} is unreachable: {consequence}", self.mesh_addr(node)?))

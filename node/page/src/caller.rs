@@ -22,7 +22,7 @@ pub(crate) async fn describe(
     let caller = match api.web_ui().get_caller(pb::GetCallerRequest {}).await {
         Ok(caller) => caller.into_inner(),
         // A released leader lacks the call.
-        Err(status) if status.message().contains("unknown method") => Default::default(),
+        Err(status) if skep_wire::is_unknown_call(&status) => Default::default(),
         Err(status) => return Err(refused(status)),
     };
     let pb::GetCallerResponse { name, tenant, tenant_domain } = caller;

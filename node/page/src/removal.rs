@@ -1,8 +1,8 @@
 //! Removes an object, as the `rm` command of its kind does without `--force`.
 
 use serde::Deserialize;
-use skep_api::{Error, Result};
-use skep_wire::{from_status, pb};
+use skep_api::{ErrorCode, Result};
+use skep_wire::{code_of, from_status, pb};
 use tonic::Status;
 
 use crate::api::Api;
@@ -25,12 +25,11 @@ pub(crate) enum Kind {
 pub(crate) async fn remove(api: &Api, kind: Kind, name: String) -> Result<Vec<String>> {
     call(api, kind, name).await.map_err(|status| {
         let error = from_status(&status);
-        // Hints about flags are for the command line.
-        let hint = error.hint.as_deref().map(|hint| match hint.contains("--force") {
-            true => "remove the services that use it first".to_owned(),
-            false => hint.to_owned(),
-        });
-        Error { hint, ..error }
+        match code_of(&status) {
+            // Its own hint offers a flag of the command line.
+            Some(ErrorCode::StoreInUse) => error.hint("remove the services that use it first"),
+            _ => error,
+        }
     })
 }
 

@@ -185,7 +185,7 @@ fn refused_root(addr: &str, status: &Status) -> Error {
     match status.code() {
         // These errors come from the manager itself.
         Code::FailedPrecondition | Code::PermissionDenied => from_status(status),
-        Code::Unavailable if !status.message().contains("transport error") => from_status(status),
+        Code::Unavailable if std::error::Error::source(status).is_none() => from_status(status),
         _ => not_a_manager(addr, &status.message()),
     }
 }

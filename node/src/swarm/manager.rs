@@ -12,7 +12,7 @@ use crate::dialer::Dialer;
 use crate::identity::{Identity, NodeKey};
 use crate::images::resolver::Resolver;
 use crate::port::Bound;
-use crate::routes::{Part, locked, no_swarm};
+use crate::routes::{Part, no_swarm};
 
 impl Machine {
     /// The config of this node's manager.
@@ -221,5 +221,5 @@ pub(super) fn refuse_leaving(manager: &Manager) -> Error {
 
 /// Whether an error means locked keys.
 fn is_locked(error: &Error) -> bool {
-    error.message == locked().message
+    error.code() == Some(skep_api::ErrorCode::Locked)
 }

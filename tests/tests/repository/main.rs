@@ -5,4 +5,5 @@ mod client_only;
 mod layers;
 mod structure;
 mod tidy;
+mod typed_errors;
 mod typed_state;

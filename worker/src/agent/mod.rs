@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use skep_api::{Assignments, Id, LoadMetric, Node, NodeCondition, NodeDescription};
+use skep_api::{Assignments, ErrorCode, Id, LoadMetric, Node, NodeCondition, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
 use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
@@ -173,17 +173,10 @@ impl SessionError {
         }
     }
 
-    /// Whether managers report that the node was removed. Swarm's error texts distinguish this from
-    /// other refusals.
+    /// Whether managers report that the node was removed.
     fn is_removal(&self) -> bool {
-        match self {
-            Self::Refused(status) => match status.code() {
-                Code::NotFound => status.message() == "node not found",
-                Code::PermissionDenied => status.message().contains("removed from swarm"),
-                _ => false,
-            },
-            _ => false,
-        }
+        let Self::Refused(status) = self else { return false };
+        matches!(skep_wire::code_of(status), Some(ErrorCode::NodeNotFound | ErrorCode::NodeRemoved))
     }
 }
 

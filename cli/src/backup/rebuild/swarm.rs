@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 
 use futures_util::StreamExt;
 use serde_json::json;
-use skep_api::{Digest, NodeRole, Time};
+use skep_api::{Digest, Error, ErrorKind, NodeRole, Time};
 use skep_backup::layout::{self, Subject};
 use skep_backup::{SecretKey, StateImage, Target};
 use skep_wire::pb;
@@ -13,7 +13,7 @@ use skep_wire::pb;
 use super::Chosen;
 use crate::args::BackupRestore;
 use crate::backup::source::{Object, Source, not_found};
-use crate::backup::transfer::upload;
+use crate::backup::transfer::{blocking, explained, upload};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
@@ -38,9 +38,8 @@ pub(super) async fn choose(
     let mut foreign = None;
     let mut unusable = Vec::new();
     for set in sets {
-        match open(target, key, &set, at).await {
+        match open(target, key, &set, at, &mut foreign).await {
             Ok(chosen) => found.extend(chosen),
-            Err(error) if error.message.contains(SecretKey::WRONG) => foreign = Some(error),
             Err(error) => unusable.push((set, error)),
         }
     }
@@ -60,20 +59,28 @@ pub(super) async fn choose(
     Ok(chosen)
 }
 
-/// The newest state of a set that began by `at`; `None` if the set has no state at all.
+/// The newest state of a set that began by `at`; `None` if the set has no state at all, or if it
+/// needs another key, which is recorded in `foreign`.
 async fn open(
     target: &Target,
     key: &SecretKey,
     set: &str,
     at: Option<Time>,
+    foreign: &mut Option<CliError>,
 ) -> CliResult<Option<Chosen>> {
     let source = Source::of_target(target, key, set).await?;
     let catalog = source.own().1;
     let Some(oldest) = catalog.series(&Subject::State).first() else { return Ok(None) };
     let state = catalog.newest(&Subject::State, at).cloned();
     // Even a set that is too young must be told from one of another key.
-    let header = source.header(state.as_ref().unwrap_or(oldest).name(set)).await;
-    let header = header.map_err(|error| match error.hint {
+    let object = source.object(state.as_ref().unwrap_or(oldest).name(set));
+    let header = blocking(move || Ok(object.open_state().map(|(header, _)| header))).await?;
+    let cause = header.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref::<Error>());
+    if cause.is_some_and(|cause| cause.kind == ErrorKind::PermissionDenied) {
+        *foreign = header.err().map(explained);
+        return Ok(None);
+    }
+    let header = header.map_err(explained).map_err(|error| match error.hint {
         Some(_) => error,
         None => error.hint("`--to TIME` restores an earlier state"),
     })?;

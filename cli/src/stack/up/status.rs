@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use skep_api::{Mode, RoutePorts, Service, Task, TaskState, UpdateState};
+use skep_api::{Mode, Notice, RoutePorts, Service, Task, TaskState, UpdateState};
 use skep_wire::pb;
 
 /// How long a state must last to be reported, so that a program that fails as it starts is not
@@ -23,9 +23,6 @@ pub(super) const SETTLE: Duration = Duration::from_millis(300);
 /// The same for the ports of a program that opens its own: a node takes half a second to notice that
 /// it listens on another.
 const SERVER_SETTLE: Duration = Duration::from_secs(1);
-
-/// How a node reports that a task does not listen on its published port's target.
-const WRONG_TARGET: &str = "the published port leads to";
 
 /// Where the node listens.
 #[derive(Debug, Clone, Copy)]
@@ -113,7 +110,7 @@ impl Observed {
         let ports = &self.service.endpoint.ports;
         let mut problems = self.running().map(|task| task.status.err.as_str());
         problems.find(|problem| {
-            problem.contains(WRONG_TARGET)
+            Notice::of_ports(problem).any(|notice| notice == Notice::WrongTarget)
                 || ports.iter().any(|port| names_port(problem, port.published))
         })
     }
@@ -190,11 +187,9 @@ impl Observed {
     }
 }
 
-/// A node reports the ports that it cannot open only as text, in the status of their tasks.
+/// Whether `problem` says that a node cannot open `port`.
 fn names_port(problem: &str, port: u16) -> bool {
-    let rests = problem.split("port ").skip(1);
-    let mut numbers = rests.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
-    numbers.any(|number| number.parse() == Ok(port))
+    Notice::of_ports(problem).any(|notice| notice == Notice::PortClosed(port))
 }
 
 #[cfg(test)]

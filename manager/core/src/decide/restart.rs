@@ -42,7 +42,7 @@ use skep_api::{
 };
 
 use super::gate::{self, Gates};
-use super::{SlotKey, backoff, disconnect, drain, global, nodes, outdated::Outdated, prefetch};
+use super::{SlotKey, backoff, disconnect, drain, global, outdated::Outdated, prefetch};
 use crate::change::Change;
 use crate::draft::Making;
 use crate::rollout::{self, Rollout};
@@ -275,7 +275,8 @@ pub(crate) fn is_finished(view: &View, task: &Task) -> bool {
 
 /// Whether managers stopped a task because its node no longer met its constraints.
 pub(crate) fn is_thrown_out(task: &Task) -> bool {
-    task.status.state == TaskState::Rejected && task.status.message == nodes::UNFIT.0
+    task.status.state == TaskState::Rejected
+        && task.status.cause() == Some(skep_api::TaskCause::Evicted)
 }
 
 /// The attempts of a spec version in a task's slot, within that spec's window before the task

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, IdGen, Node, Service, Task, TaskState, Tenant, Time};
+use skep_api::{Id, IdGen, Node, Service, Task, TaskCause, TaskState, Tenant, Time};
 
 use super::policy::check_task;
 use super::quota::{QuotaUse, add, check_growth, task_cost};
@@ -118,7 +118,7 @@ pub(crate) fn record_owners(view: &View, changes: &mut [Change]) {
 
 /// Whether [`Budget::charge`] refused a task for a quota.
 pub(crate) fn waits_for_quota(task: &Task) -> bool {
-    task.status.state == TaskState::New && task.status.err.starts_with("quota ")
+    task.status.state == TaskState::New && task.status.cause() == Some(TaskCause::Quota)
 }
 
 /// What the live tasks of each tenant hold during one pass. It is counted on first use.

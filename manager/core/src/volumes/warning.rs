@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use skep_api::{
     Availability, Id, Mode, Node, NodeCondition, NodeState, Record, STACK_LABEL, ServiceSpec, Slot,
-    Task,
+    Task, TaskCause,
 };
 
 use super::mounts::{Mounts, has_volumes};
@@ -112,7 +112,7 @@ impl View {
 
 /// Whether the scheduler keeps `task` pending for the node that has its volumes.
 pub(crate) fn waits_for_volume(task: &Task) -> bool {
-    task.node.is_none() && task.status.err.starts_with(WAITING)
+    task.node.is_none() && task.status.cause() == Some(TaskCause::Volume)
 }
 
 /// The change that stores a warning about `task`, if the swarm can store it.

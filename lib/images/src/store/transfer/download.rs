@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use skep_api::{Bytes, Digest, Error, ErrorKind, ImageInfo, Result};
-use skep_wire::{from_status, pb};
+use skep_wire::{from_status, is_unknown_call, pb};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Mutex, Semaphore};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::pacer::Pacer;
-use super::peer::{Peer, is_interruption, is_unsupported};
+use super::peer::{Peer, is_interruption};
 use super::{DELTA_BYTES_MAX, codec};
 use crate::blobs::{Finished, Partial, READ_SIZE, blocking, digest_of};
 use crate::layout::Blob;
@@ -130,7 +130,9 @@ impl Downloader {
         let payload = loop {
             match in_time(self.peer.open(download.request.clone())).await {
                 Ok(payload) if payload.pending => download.progressed = Instant::now(),
-                Err(status) if is_unsupported(&status) => return Ok(self.stream(download).await?),
+                Err(status) if is_unknown_call(&status) => {
+                    return Ok(self.stream(download).await?);
+                }
                 result => break result?,
             }
         };
@@ -219,7 +221,7 @@ impl Downloader {
             let data = data.map_err(|status| match status.code() {
                 // The connection now leads to another manager, or to one that has restarted.
                 Code::NotFound => Failure::Interrupted(unavailable(status.message())),
-                _ if is_unsupported(&status) => Failure::Interrupted(from_status(&status)),
+                _ if is_unknown_call(&status) => Failure::Interrupted(from_status(&status)),
                 _ => status.into(),
             })?;
             if data.is_empty() || file.write(&data).await.map_err(Error::from)?.is_err() {

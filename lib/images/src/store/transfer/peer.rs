@@ -42,11 +42,3 @@ pub(super) fn is_interruption(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
         || matches!(status.code(), Code::Unknown | Code::Cancelled | Code::DeadlineExceeded)
 }
-
-/// Whether the manager predates the transfer service.
-pub(super) fn is_unsupported(status: &Status) -> bool {
-    // Its authorisation refuses unknown methods by name.
-    let is_unknown =
-        status.code() == Code::PermissionDenied && status.message().contains("/skep.v1.Transfers/");
-    is_unknown || status.code() == Code::Unimplemented
-}
