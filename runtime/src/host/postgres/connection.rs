@@ -235,7 +235,7 @@ impl Connection {
     async fn check_completion(&mut self, text: &str, tag: &str) -> Result<(), Failure> {
         let rolls_back =
             |word: &str| ["ROLLBACK", "ABORT"].iter().any(|it| it.eq_ignore_ascii_case(word));
-        if tag != "ROLLBACK" || text.split(|it: char| !it.is_alphabetic()).any(rolls_back) {
+        if tag != "ROLLBACK" || rolls_back(first_keyword(text)) {
             return Ok(());
         }
         self.skip_pending().await?;
@@ -274,6 +274,24 @@ impl Connection {
         }
         Ok(values)
     }
+}
+
+/// The first word outside comments, of a statement that the server has accepted.
+fn first_keyword(mut text: &str) -> &str {
+    // Block comments nest, and neither kind of comment starts inside the other.
+    let mut depth = 0_usize;
+    while let Some(next) = text.chars().next() {
+        let skipped;
+        (skipped, depth) = match (text.as_bytes(), depth) {
+            ([b'/', b'*', ..], _) => (2, depth + 1),
+            ([b'*', b'/', ..], 1..) => (2, depth - 1),
+            ([b'-', b'-', ..], 0) => (text.find(['\n', '\r']).unwrap_or(text.len()), 0),
+            (_, 0) if next.is_alphabetic() => break,
+            _ => (next.len_utf8(), depth),
+        };
+        text = &text[skipped..];
+    }
+    text.split(|it: char| !it.is_alphabetic()).next().unwrap_or_default()
 }
 
 fn column_types(body: &RowDescriptionBody) -> std::io::Result<Vec<Oid>> {
@@ -387,5 +405,22 @@ impl Drop for Connection {
         let mut farewell = BytesMut::new();
         frontend::terminate(&mut farewell);
         self.stream.send_now(&farewell);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn comments_and_literals_do_not_name_a_statement() {
+        for (text, keyword) in [
+            ("COMMIT /* rollback */", "COMMIT"),
+            ("/* é /* b */ rollback */END", "END"),
+            ("/*/ abort -- */ ; commit--abort", "commit"),
+            ("-- commit /*\rROLLBACK TO a", "ROLLBACK"),
+            ("PREPARE TRANSACTION 'rollback'", "PREPARE"),
+            ("-- rollback", ""),
+        ] {
+            assert_eq!(super::first_keyword(text), keyword, "{text}");
+        }
     }
 }

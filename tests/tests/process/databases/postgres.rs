@@ -93,6 +93,9 @@ fn check_unread_rows(bench: &Bench, client: Client) -> Result<()> {
         abandon INSERT INTO t VALUES (1) RETURNING n => 0
         execute COMMIT => was rolled back
         execute BEGIN => 0
+        execute SELECT 1 / 0 => 22012
+        execute COMMIT /* rollback */ => was rolled back
+        execute BEGIN => 0
         execute /* undo */ rollback => 0
         abandon {second} => 1"
     ))?;
