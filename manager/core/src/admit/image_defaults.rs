@@ -196,6 +196,22 @@ mod tests {
     }
 
     #[test]
+    fn a_volume_stays_writable_in_a_read_only_service() {
+        let mut swarm = cluster("node n1");
+        let mut spec = service_spec("web", &["volume=data"]);
+        spec.task.component.read_only = true;
+        let volumes = ["/cache", "/data"].map(str::to_owned).to_vec();
+        swarm.apply(vec![Change::Level(LEVEL)]);
+        ImageDefaults { volumes, ..Default::default() }.put(&mut spec.task.component);
+        let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
+        swarm.write(created.changes);
+        swarm.run("run");
+        let dirs = grant(&swarm.view(), &swarm.find("web.1")).unwrap().dirs;
+        let dirs = Vec::from_iter(dirs.iter().map(|dir| (dir.path.as_str(), dir.read_only)));
+        assert_eq!(dirs, [("/data", true), ("/cache", false)]);
+    }
+
+    #[test]
     fn the_stored_format_is_pinned() {
         let stored = concat!(
             r#"{"healthcheck":{"test":["NONE"],"interval":{"secs":1,"nanos":0},"#,

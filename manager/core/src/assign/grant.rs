@@ -184,9 +184,10 @@ impl Expander<'_> {
                 MountKind::Bind { source } => DirSource::Host(self.expand(source)),
                 MountKind::Tmpfs { size } => DirSource::Memory(size.unwrap_or(SCRATCH_DEFAULT)),
             };
-            // A read-only task can still write to its in-memory directories.
-            let is_memory = matches!(source, DirSource::Memory(_));
-            let read_only = mount.read_only || (component.read_only && !is_memory);
+            // A read-only task can still write to its in-memory directories and its image's volumes.
+            let is_exempt = matches!(source, DirSource::Memory(_))
+                || component.mounts.iter().all(|stated| stated.target != mount.target);
+            let read_only = mount.read_only || (component.read_only && !is_exempt);
             dirs.push(DirGrant { path, source, read_only, size: *size });
         }
         let has_own = dirs.iter().any(|dir| dir.path == SCRATCH_DIR);
