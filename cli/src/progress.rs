@@ -194,12 +194,9 @@ impl<'a> Waiter<'a> {
             lines.push(Line::told("verify", text));
             return None;
         }
-        // Managers know which slots are left, and whether the tasks' nodes were online to report. A
-        // replicated service does not wait out a long delay after its last task.
-        let is_delayed = !config.delay.is_zero() && config.delay >= config.monitor;
-        if current::is_updating(service)
-            && service.replicas().is_none_or(|replicas| replicas > 0 && !is_delayed)
-        {
+        // Managers know which slots are left, and whether the tasks' nodes were online to report.
+        // They also watch the last task for the whole delay, and may yet roll back.
+        if current::is_updating(service) && service.replicas() != Some(0) {
             return None;
         }
         lines.push(Line::told("verify", format!("Service {} converged", self.called)));

@@ -123,6 +123,18 @@ fn a_problem_of_running_tasks_is_reported_once() {
 }
 
 #[test]
+fn an_update_with_a_long_delay_converges_only_when_the_managers_complete_it() {
+    let mut web = with_monitor(service(Mode::Replicated { replicas: 1 }), Duration::ZERO);
+    Arc::make_mut(&mut web.spec).update.as_mut().unwrap().delay = Duration::from_secs(10);
+    let (mut waiter, runs) =
+        (Waiter::new("web", After::Change), tasks(&web, &[TaskState::Running]));
+    for (state, end) in [(UpdateState::Updating, None), (UpdateState::Completed, Some(End::Silent))]
+    {
+        assert_eq!(look(&mut waiter, &with_status(web.clone(), state, ""), &runs).1, end);
+    }
+}
+
+#[test]
 fn a_monitor_of_zero_is_no_wait() {
     let service = with_monitor(service(Mode::Replicated { replicas: 1 }), Duration::ZERO);
     let (lines, end) = look(
