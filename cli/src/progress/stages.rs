@@ -85,7 +85,7 @@ impl Stages {
                     false => ("skip the stage", "promote --force"),
                 };
                 Progress::Blocked(CliError::new(message.clone()).hint(format!(
-                    "the roll-out continues when nodes return; {action} with `skep service \
+                    "the roll-out continues when its tasks can run; {action} with `skep service \
                      rollout {verb} {name}`"
                 )))
             }

@@ -79,6 +79,29 @@ pub(super) fn hold_success(
     Next::Wait(UpdateWait { reason, until: None })
 }
 
+/// The state and message of a stage that has passed, while tasks have yet to restart. Clients would
+/// take `awaiting_promotion` for the end of the rotation.
+pub(super) fn describe(view: &View, service: &Service) -> Option<(&'static str, String)> {
+    let stale = Refresh::of(view, service.id).and_then(|it| it.stale.first().copied());
+    let mut successors = view.tasks_of(service.id).filter(|task| task.origin == Origin::Move);
+    let waits = ("updating", "has passed, and waits for tasks to restart".to_owned());
+    if stale.is_none() {
+        // The record is gone once the last old task is told to stop.
+        let starts = |task: &Task| {
+            task.is_active()
+                && task.status.state < TaskState::Running
+                && (task.node.is_some() || !restart::is_clear(view, task.service, task.slot))
+        };
+        return successors.any(starts).then_some(waits);
+    }
+    let rotated_at = view.record_meta::<Rotation>(&service.id.to_string())?.updated_at;
+    let failed =
+        successors.find(|it| it.meta.created_at > rotated_at && super::is_failure(view, it));
+    Some(failed.map_or(waits, |task| {
+        ("blocked", format!("has a task that failed after a rotation: {}", task.status.err))
+    }))
+}
+
 /// The state of one service's restarts. It does not depend on the time.
 struct Refresh<'a> {
     view: &'a View,

@@ -81,10 +81,10 @@ pub(crate) fn describe(
     let survey = &stage.survey;
     let left = survey.due.len() + stage.first_starts(now);
     let (state, what) = match stage.passes_at() {
-        _ if record.passed => {
+        _ if record.passed => super::refresh::describe(view, service).unwrap_or_else(|| {
             let name = &service.spec.name;
             ("awaiting_promotion", format!("has passed; run `skep service rollout promote {name}`"))
-        }
+        }),
         Some(at) if at > now => {
             let seconds = at.since(now).as_secs_f64().ceil();
             let time = format_duration(std::time::Duration::from_secs(seconds as u64));

@@ -160,6 +160,25 @@ fn a_rotation_reaches_the_stages_that_have_passed() {
 }
 
 #[test]
+fn a_stage_awaits_its_promotion_only_after_the_restarts_of_a_rotation() {
+    for (replicas, script, expected) in [
+        (2, "decide", "updating"),
+        (3, "run", "awaiting_promotion"),
+        (3, "decide\nstate web.2 rejected", "blocked"),
+    ] {
+        let state = |it: &Cluster| rollout_status(&it.view(), &web(it), it.view().time()).state;
+        let mut swarm = deployed(&format!("replicas={replicas} secret=key {STAGED}"));
+        replace(&mut swarm, &format!("replicas={replicas} image=web:2 {STAGED}"));
+        swarm.run("run\nwait 11\nrun");
+        assert_eq!(state(&swarm), "awaiting_promotion");
+        rotate(&mut swarm, "a");
+        assert_eq!(state(&swarm), "updating");
+        swarm.run(script);
+        assert_eq!(state(&swarm), expected, "{script}");
+    }
+}
+
+#[test]
 fn a_rotation_reaches_a_secret_that_only_the_previous_version_uses() {
     let mut swarm = deployed(&format!("replicas=2 secret=key {STAGED}"));
     replace(&mut swarm, &format!("replicas=2 image=web:2 {STAGED}"));
