@@ -35,9 +35,13 @@ use crate::telemetry::otlp::Tracer;
 const WAITING_MAX: usize = 4096;
 /// How many unanswered requests of a port are logged at once; after that, one a second.
 const FAILURES_LOGGED_MAX: u64 = 10;
+pub(super) const NO_TASK: &str = "no task of this service is available\n";
 
 /// A response body that holds the responding task's load guard, if any.
 pub(super) type ResponseBody = Held<HttpBody, Option<LoadGuard>>;
+
+/// A response, or the unsent request if its port or route was withdrawn before a task accepted it.
+pub(super) type Outcome = Result<Response<ResponseBody>, Box<Request<HttpBody>>>;
 
 /// The requests for one published port, or for the routes of one service.
 pub(super) struct Requests {
@@ -102,7 +106,9 @@ impl Requests {
     ) -> Response<ResponseBody> {
         let log = self.access_log.as_ref();
         let line = log.map(|log| log.begin(&request, source, None, Some(&self.route().port)));
-        let response = self.answer(request, source.addr, Delivery::default()).await;
+        let outcome = self.answer(request, source.addr, Delivery::default()).await;
+        let response =
+            outcome.unwrap_or_else(|_| own_response(StatusCode::SERVICE_UNAVAILABLE, NO_TASK));
         if let Some(line) = line {
             line.finish(response.status());
         }
@@ -115,7 +121,7 @@ impl Requests {
         request: Request<HttpBody>,
         peer: SocketAddr,
         mut delivery: Delivery,
-    ) -> Response<ResponseBody> {
+    ) -> Outcome {
         let route = self.route();
         let (meter, began) = (&route.targets.meter, Instant::now());
         meter.request();
@@ -140,17 +146,18 @@ impl Requests {
         let answer = match answer {
             Ok(answer) => {
                 meter.success(began.elapsed());
-                answer
+                Ok(answer)
             }
+            Err(Unanswered::Refused(request)) if self.route.has_changed().is_err() => Err(request),
             Err(why) => {
                 meter.failure();
                 let (status, text) = why.describe(&route);
                 self.log_failure(&route, &method, &uri, text.trim_end());
-                own_response(status, text)
+                Ok(own_response(status, text))
             }
         };
         if let Some(answered) = answered {
-            answered(answer.status());
+            answered(answer.as_ref().map_or(StatusCode::SERVICE_UNAVAILABLE, Response::status));
         }
         answer
     }
@@ -252,8 +259,7 @@ impl Unanswered {
     fn describe(self, route: &Route) -> (StatusCode, String) {
         match self {
             Self::Refused(_) if route.port.wait.is_zero() => {
-                let text = "no task of this service is available\n".to_owned();
-                (StatusCode::SERVICE_UNAVAILABLE, text)
+                (StatusCode::SERVICE_UNAVAILABLE, NO_TASK.to_owned())
             }
             Self::Refused(_) => {
                 let wait = format_duration(route.port.wait);

@@ -102,12 +102,13 @@ impl Routes {
             self.services.extract_if(.., |id, _| !wanted.routes().contains_key(id)).collect();
         // A request that passed the earlier routes may still be waiting for a task. It keeps the
         // earlier backend, so that it never reaches a task that the new protection is for.
+        let mut withdrawn = Vec::new();
         for item in &changed {
             if let Some(service) = self.services.get_mut(&item.service)
                 && adds_protection(&service.routes_item.routes, &item.routes)
             {
                 let (tasks, changes) = watch::channel(service.backend.route());
-                service.tasks = tasks;
+                withdrawn.push(std::mem::replace(&mut service.tasks, tasks));
                 service.backend = Arc::new(Requests::new(&self.entrance, changes));
             }
         }
@@ -140,7 +141,8 @@ impl Routes {
             service.set_routes(item.routes.clone(), budget.as_ref(), &mut table, &self.entrance);
             self.services.insert(item.service, service);
         }
-        drop(table);
+        // The waiting requests now return to the router, and find the new routes.
+        drop((table, withdrawn));
         self.entrance.meters.retain_used();
         self.listeners.are_needed = !self.services.is_empty() || self.router.web_ui.has_host();
         self.listeners.are_wanted = !self.router.tenant_domain.read().is_empty();

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use hyper::header::{
-    CACHE_CONTROL, EXPIRES, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
+    CACHE_CONTROL, EXPIRES, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH, RETRY_AFTER,
     STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
 };
 use hyper::{Request, Response, StatusCode};
@@ -28,7 +28,7 @@ use super::router::{forward, intercept};
 use super::table::Entry;
 use super::{pages, sticky};
 use crate::ingress::forwarded::Source;
-use crate::ingress::http::{Delivery, ResponseBody, ServedBy, own_response};
+use crate::ingress::http::{Delivery, Outcome, ResponseBody, ServedBy, own_response};
 
 /// The state of a route's options.
 pub(super) struct Options {
@@ -54,7 +54,7 @@ impl Options {
         entry: &Entry,
         mut request: Request<HttpBody>,
         source: Source,
-    ) -> Response<ResponseBody> {
+    ) -> Outcome {
         let spec = &entry.spec;
         let mut own = refusal(spec, source).or_else(|| intercept(entry, &request, source));
         if own.is_none()
@@ -63,24 +63,31 @@ impl Options {
             own = self.authenticate(auth, request.headers(), source).await;
         }
         if let Some(own) = own {
-            return self.decorate(own, source);
+            return Ok(self.decorate(own, source));
         }
         let cookie = spec.sticky.then(|| sticky::read(entry, request.headers(), source));
         let preferred = cookie.flatten().flatten();
+        // Negotiation edits these, and must see the client's if the request is routed again.
+        let tags = request.headers().get_all(IF_NONE_MATCH).into_iter().filter(|_| spec.compress);
+        let tags = HeaderMap::from_iter(tags.map(|tag| (IF_NONE_MATCH, tag.clone())));
         let negotiated = spec.compress.then(|| Negotiated::new(&mut request));
         let delivery =
             Delivery { port: spec.port, h2c: spec.h2c, is_sticky: spec.sticky, preferred };
-        let mut response = forward(entry, request, source, delivery).await;
+        let mut response =
+            forward(entry, request, source, delivery).await.map_err(|mut unsent| {
+                unsent.headers_mut().extend(tags);
+                unsent
+            })?;
         self.set_headers(&mut response, source);
         if let Some(ServedBy(task)) = response.extensions_mut().remove::<ServedBy>()
             && Some(task) != preferred
         {
             sticky::write(entry, task, response.headers_mut(), source);
         }
-        match negotiated {
+        Ok(match negotiated {
             Some(negotiated) => negotiated.apply(response, &self.budget),
             None => response,
-        }
+        })
     }
 
     /// Adds the route's headers to a response of the node, whose own headers stay.

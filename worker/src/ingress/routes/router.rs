@@ -12,6 +12,7 @@
 //! | fetches exactly the prefix that is stripped | 308 to the prefix with a slash |
 //! | above the route's rate or body limit | 429 or 413 |
 //! | any other | from the service, as through a published port |
+//! | waits for a task when its service gains a protection or loses its routes | as for a new request |
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -34,10 +35,12 @@ use super::{AccessLog, RouteTraffic, pages};
 use crate::certificates::Certificates;
 use crate::ingress::forwarded::Source;
 use crate::ingress::head::without_port;
-use crate::ingress::http::{Delivery, ResponseBody, own_response};
+use crate::ingress::http::{Delivery, NO_TASK, Outcome, ResponseBody, own_response};
 use crate::ingress::websocket::Handshake;
 
 const PREFIX_HEADER: &str = "x-forwarded-prefix";
+/// How often one request is routed again. Each time begins a new wait for a task.
+const REROUTES_MAX: usize = 3;
 
 /// The routes of the swarm, as the listeners share them.
 #[derive(Default)]
@@ -78,46 +81,44 @@ impl Router {
         if self.web_ui.is_at(&host) && self.certificates.challenge(&host, path).is_none() {
             return Box::pin(self.serve_web_ui(&host, request, source)).await;
         }
-        let (entry, is_ambiguous) = {
-            let table = self.table.read();
-            let entry =
-                table.find(&host, path).and_then(|group| group.choose(request.headers(), source));
-            let is_ambiguous =
-                |entry: &Arc<Entry>| table.protected.is_ambiguous(&host, path, &entry.spec);
-            (entry.cloned(), entry.is_some_and(is_ambiguous))
-        };
+        let (mut entry, mut is_ambiguous) = self.find(&host, &request, source);
         let line = self.access_log.as_ref().map(|log| {
             let route = entry.as_ref().map(|entry| entry.spec.to_string());
             let target = entry.as_ref().map(|entry| entry.backend.route().port.clone());
             log.begin(&request, source, route, target.as_deref())
         });
-        if !source.is_https && entry.as_ref().is_some_and(|entry| entry.spec.tls != RouteTls::Off) {
-            self.certificates.redirects_known(&host).await;
-        }
-        let challenge = self.certificates.challenge(&host, path);
-        let response = match (challenge, &entry) {
-            (Some(authorization), _) => own_response(StatusCode::OK, authorization),
-            (_, None) => self.not_found(&host),
-            (_, Some(entry)) if entry.spec.redirect_to.is_some() => {
-                self.redirect_host(entry, &request, source)
+        let mut reroutes = 0;
+        let response = loop {
+            if !source.is_https && entry.as_ref().is_some_and(|it| it.spec.tls != RouteTls::Off) {
+                self.certificates.redirects_known(&host).await;
             }
-            (_, Some(entry)) if self.must_redirect(&entry.spec, &entry.spec.host, source) => {
-                self.redirect(&host, request.uri(), source)
-            }
-            _ if is_ambiguous => {
+            let found = match (self.certificates.challenge(&host, request.uri().path()), &entry) {
+                (Some(authorization), _) => break own_response(StatusCode::OK, authorization),
+                (_, None) => break self.not_found(&host),
+                (_, Some(found)) => found,
+            };
+            let outcome = if found.spec.redirect_to.is_some() {
+                break self.redirect_host(found, &request, source);
+            } else if self.must_redirect(&found.spec, &found.spec.host, source) {
+                break self.redirect(&host, request.uri(), source);
+            } else if is_ambiguous {
                 let text = "this path could be mistaken for that of a protected route\n";
-                own_response(StatusCode::BAD_REQUEST, text)
-            }
-            (_, Some(entry)) => {
-                if let Some(options) = &entry.options {
-                    Box::pin(options.respond(entry, request, source)).await
-                } else if let Some(response) = intercept(entry, &request, source) {
-                    response
-                } else {
-                    let delivery = Delivery { port: entry.spec.port, ..Delivery::default() };
-                    forward(entry, request, source, delivery).await
-                }
-            }
+                break own_response(StatusCode::BAD_REQUEST, text);
+            } else if let Some(options) = &found.options {
+                Box::pin(options.respond(found, request, source)).await
+            } else if let Some(response) = intercept(found, &request, source) {
+                break response;
+            } else {
+                let delivery = Delivery { port: found.spec.port, ..Delivery::default() };
+                forward(found, request, source, delivery).await
+            };
+            request = match outcome {
+                Ok(response) => break response,
+                Err(unsent) if reroutes < REROUTES_MAX => *unsent,
+                Err(_) => break own_response(StatusCode::SERVICE_UNAVAILABLE, NO_TASK),
+            };
+            reroutes += 1;
+            (entry, is_ambiguous) = self.find(&host, &request, source);
         };
         if let Some(entry) = entry {
             entry.meter.count(response.status(), began.elapsed());
@@ -126,6 +127,19 @@ impl Router {
             line.finish(response.status());
         }
         response
+    }
+
+    /// The route of a request, and whether its path could be mistaken for a protected one.
+    fn find(
+        &self,
+        host: &str,
+        request: &Request<HttpBody>,
+        source: Source,
+    ) -> (Option<Arc<Entry>>, bool) {
+        let (table, path) = (self.table.read(), request.uri().path());
+        let entry =
+            table.find(host, path).and_then(|group| group.choose(request.headers(), source));
+        (entry.cloned(), entry.is_some_and(|it| table.protected.is_ambiguous(host, path, &it.spec)))
     }
 
     async fn serve_web_ui(
@@ -241,20 +255,19 @@ pub(super) async fn forward(
     mut request: Request<HttpBody>,
     source: Source,
     delivery: Delivery,
-) -> Response<ResponseBody> {
+) -> Outcome {
     let Entry { spec, backend, .. } = entry;
     if !source.is_proxied {
         request.headers_mut().remove(PREFIX_HEADER);
     }
-    if spec.strip_prefix
-        && !spec.path.is_empty()
-        && strip_prefix(&mut request, &spec.path).is_none()
-    {
-        return too_long();
+    let unstripped = (spec.strip_prefix && !spec.path.is_empty())
+        .then(|| (request.uri().clone(), request.headers_mut().remove(PREFIX_HEADER)));
+    if unstripped.is_some() && strip_prefix(&mut request, &spec.path).is_none() {
+        return Ok(too_long());
     }
     let mut overflow = None;
     match (spec.max_body_bytes, request.body().size_hint().exact()) {
-        (Some(limit), Some(length)) if length > limit => return too_large(limit),
+        (Some(limit), Some(length)) if length > limit => return Ok(too_large(limit)),
         (Some(limit), None) => {
             let exceeded = Arc::<AtomicBool>::default();
             request = request.map(|body| limited(body, limit, exceeded.clone()));
@@ -262,10 +275,17 @@ pub(super) async fn forward(
         }
         _ => {}
     }
-    let response = backend.answer(request, source.addr, delivery).await;
+    let mut outcome = backend.answer(request, source.addr, delivery).await;
+    if let (Err(unsent), Some((uri, prefix))) = (&mut outcome, unstripped) {
+        *unsent.uri_mut() = uri;
+        match prefix {
+            Some(prefix) => unsent.headers_mut().insert(PREFIX_HEADER, prefix),
+            None => unsent.headers_mut().remove(PREFIX_HEADER),
+        };
+    }
     match overflow {
-        Some((limit, exceeded)) if exceeded.load(Ordering::Acquire) => too_large(limit),
-        _ => response,
+        Some((limit, exceeded)) if exceeded.load(Ordering::Acquire) => Ok(too_large(limit)),
+        _ => outcome,
     }
 }
 
@@ -288,8 +308,9 @@ fn with_path(uri: &Uri, path: &str) -> Option<Uri> {
 fn limited(body: HttpBody, limit: u64, exceeded: Arc<AtomicBool>) -> HttpBody {
     let body = Limited::new(body, usize::try_from(limit).unwrap_or(usize::MAX));
     let body = body.map_err(move |error| match error.downcast::<HttpError>() {
-        Ok(error) => *error,
-        Err(_) => {
+        // A request that was routed again also has the limit of its earlier route.
+        Ok(error) if !matches!(*error, HttpError::HttpRequestBodySize(_)) => *error,
+        _ => {
             exceeded.store(true, Ordering::Release);
             HttpError::HttpRequestBodySize(Some(limit))
         }

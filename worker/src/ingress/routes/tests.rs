@@ -25,6 +25,20 @@ pub(super) fn routes(service: u128, label: &str) -> AssignmentItem {
     ServiceRoutes::new(Id::from_u128(service), RouteSpec::parse_list(label).unwrap()).to_item()
 }
 
+/// The body of a 200, or else the status.
+async fn put(router: &Router, url: &str, body: &'static str) -> String {
+    let (host, path) = url.split_at(url.find('/').unwrap());
+    let body = Full::<Bytes>::from(body).map_err(|never| match never {}).boxed_unsync();
+    let request = Request::put(path).header("host", host).body(body).unwrap();
+    let source = Source { addr: ([192, 0, 2, 1], 1).into(), is_https: false, is_proxied: false };
+    let response = router.respond(request, source).await;
+    if response.status() != 200 {
+        return response.status().as_u16().to_string();
+    }
+    let body = response.into_body().collect().await.unwrap().to_bytes();
+    String::from_utf8_lossy(&body).trim_end().replace(" PUT", "")
+}
+
 impl Site {
     /// Each service has one task. Both are numbered from 1.
     pub(super) fn new(services: &[(&'static str, &str)]) -> Self {
@@ -41,19 +55,8 @@ impl Site {
         self.world.publisher.update_routes(&self.wanted)
     }
 
-    /// The body of a 200, or else the status.
     async fn put(&self, url: &str, body: &'static str) -> String {
-        let (host, path) = url.split_at(url.find('/').unwrap());
-        let body = Full::<Bytes>::from(body).map_err(|never| match never {}).boxed_unsync();
-        let request = Request::put(path).header("host", host).body(body).unwrap();
-        let source =
-            Source { addr: ([192, 0, 2, 1], 1).into(), is_https: false, is_proxied: false };
-        let response = self.world.publisher.router().respond(request, source).await;
-        if response.status() != 200 {
-            return response.status().as_u16().to_string();
-        }
-        let body = response.into_body().collect().await.unwrap().to_bytes();
-        String::from_utf8_lossy(&body).trim_end().replace(" PUT", "")
+        put(&self.world.publisher.router(), url, body).await
     }
 
     async fn share_of(&self, name: &str) -> usize {
@@ -135,20 +138,22 @@ async fn other_nodes_reach_only_the_ports_that_routes_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_request_does_not_reach_a_task_that_arrives_with_a_protection() {
-    for (label, status) in
-        [("a.test,b.test", 200), (r#"{"host": "a.test", "allow_from": "::1"}"#, 503)]
-    {
-        let mut site = Site::new(&[("web", "a.test")]);
+async fn a_waiting_request_is_judged_by_a_protection_that_arrives_with_its_task() {
+    let open = r#"{"host": "a.test/app", "strip_prefix": true, "tls": "off"}"#;
+    let only = |client: &str| open.replace('}', &format!(r#", "allow_from": "{client}"}}"#));
+    for (label, expected) in [
+        (format!(r#"[{open}, {{"host": "b.test"}}]"#), "web /x sent"),
+        (only("192.0.2.1"), "web /x sent"),
+        (only("::1"), "403"),
+        (format!("[{open}, {}]", only("::1").replace("/app", "/app/x")), "403"),
+    ] {
+        let mut site = Site::new(&[("web", open)]);
         let patient = PortRoute { wait: std::time::Duration::from_secs(60), ..route(0, &[]) };
         site.assign(vec![RouteBackend::from(patient).to_item()], Vec::new());
-        let body = Full::<Bytes>::default().map_err(|never| match never {}).boxed_unsync();
-        let request = Request::get("/").header("host", "a.test").body(body).unwrap();
-        let source = Source { addr: ([192, 0, 2, 1], 1).into(), is_https: true, is_proxied: false };
         let router = site.world.publisher.router();
-        let (response, _) = tokio::join!(biased; router.respond(request, source), async {
-            site.assign(vec![routes(1, label), tasks(1, &[1])], Vec::new())
+        let (response, _) = tokio::join!(biased; put(&router, "a.test/app/x", "sent"), async {
+            site.assign(vec![routes(1, &label), tasks(1, &[1])], Vec::new())
         });
-        assert_eq!(response.status(), status);
+        assert_eq!(response, expected, "{label}");
     }
 }
