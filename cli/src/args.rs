@@ -327,7 +327,7 @@ pub(crate) enum Volume {
     /// Remove volumes
     #[command(visible_alias = "remove")]
     Rm {
-        /// Ignore volumes that do not exist
+        /// Ignore volumes that do not exist, and managers that do not respond
         #[arg(short, long)]
         force: bool,
         #[command(flatten)]

@@ -69,6 +69,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
     rule("/skep.v1.NodeReports/", &[Manager, Worker]),
     rule("/skep.v1.RequestReports/", &[Manager, Worker]),
+    rule("/skep.v1.VolumeRemovals/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
     rule("/skep.v1.Rollouts/", &[User]),
     rule("/skep.v1.Routes/", &[User]),

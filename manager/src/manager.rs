@@ -250,6 +250,7 @@ impl Manager {
             .add_service(self.dispatcher_server())
             .add_service(self.dispatcher.reports_server())
             .add_service(self.dispatcher.request_reports_server())
+            .add_service(self.dispatcher.volume_removals_server())
             .add_service(self.ca_server())
             .add_service(self.control.readmission_server())
             .add_service(self.dispatcher.relay().server())

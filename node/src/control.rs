@@ -295,9 +295,9 @@ impl NodeControl for Service {
         request: Request<pb::VolumeByName>,
     ) -> Answer<pb::RemoveVolumeResponse> {
         let by = caller(&request);
-        let pb::VolumeByName { name, force } = request.into_inner();
-        match self.swarm.remove_volume_of(by, &name).await {
-            Err(error) if force && error.kind == skep_api::ErrorKind::NotFound => {}
+        let request = request.into_inner();
+        match self.swarm.remove_volume_of(by, &request).await {
+            Err(error) if request.force && error.kind == skep_api::ErrorKind::NotFound => {}
             other => other.map_err(status)?,
         }
         Ok(Response::new(pb::RemoveVolumeResponse {}))

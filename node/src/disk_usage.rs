@@ -52,10 +52,15 @@ pub(crate) async fn prune_volumes(
             continue;
         }
         let bytes = size_of(volume.mountpoint.clone()).await;
-        match swarm.remove_volume(&volume.name).await {
+        let removal = pb::VolumeByName { name: volume.name.clone(), force: false };
+        match swarm.remove_volume(&removal).await {
             Ok(()) => {
                 pruned.removed.push(volume.name);
                 pruned.freed_bytes += bytes;
+            }
+            // Each further volume would wait for the managers in vain.
+            Err(error) if request.all && error.kind == skep_api::ErrorKind::Unavailable => {
+                return Err(error);
             }
             // A task has started using it, or an update may return to it.
             Err(error) => {

@@ -225,14 +225,46 @@ impl Swarm {
         self.machine().folder.cache()
     }
 
-    /// Removes a volume that no task uses and, as far as this node knows, no update may return to.
-    pub(crate) async fn remove_volume(&self, name: &str) -> Result<()> {
+    /// Removes a volume that no task uses and no update may return to.
+    pub(crate) async fn remove_volume(&self, request: &pb::VolumeByName) -> Result<()> {
+        let (volumes, name) = (self.volume_store().await?, &request.name);
+        let volume = volumes.inspect(name)?;
+        if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
+            match self.check_volume_removal(name).await {
+                Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}
+                checked => checked?,
+            }
+        }
+        Ok(volumes.remove(name).await?)
+    }
+
+    async fn check_volume_removal(&self, name: &str) -> Result<()> {
+        use tonic::Code::{FailedPrecondition, PermissionDenied, Unimplemented};
+        /// Long enough for an election.
+        const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
         #[cfg(manager)]
         if let Some(view) = self.manager_view().await {
-            view.check_volume_removal(name)?;
+            return view.check_volume_removal(name);
         }
-        let state = self.state().await;
-        let State::Member(member) = &*state else { return Err(no_swarm()) };
-        Ok(member.worker().volumes().remove(name).await?)
+        let channel = match &*self.state().await {
+            State::Member(member) => member.channel.clone(),
+            _ => return Err(no_swarm()),
+        };
+        let mut leader = pb::volume_removals_client::VolumeRemovalsClient::new(channel);
+        let call = leader.check_volume_removal(pb::CheckVolumeRemovalRequest { name: name.into() });
+        match tokio::time::timeout(WAIT_MAX, Box::pin(call)).await {
+            Ok(Ok(_)) => Ok(()),
+            // The managers predate live versions, or have removed this node.
+            Ok(Err(status)) if matches!(status.code(), Unimplemented | PermissionDenied) => Ok(()),
+            Ok(Err(status)) if status.code() == FailedPrecondition => Err(from_status(&status)),
+            _ => {
+                let message =
+                    format!("remove {name}: no manager confirms that the volume is unused");
+                Err(Error::new(ErrorKind::Unavailable, message).hint(format!(
+                    "a rollback may need it; try again, or run `skep volume rm --force {name}`"
+                )))
+            }
+        }
     }
 }

@@ -60,6 +60,8 @@ pub(crate) type Show = Box<dyn Fn(Part) + Send + Sync>;
 /// An active member.
 pub(crate) struct Member {
     common: Arc<Common>,
+    /// To the managers.
+    pub(crate) channel: Channel,
     /// Renews the certificate and applies managers' updates.
     following: [AbortOnDropHandle<()>; 5],
 }
@@ -181,11 +183,11 @@ impl Member {
     /// Starts the member's background tasks.
     fn run(common: Arc<Common>, channel: Channel, unserved: Arc<Notify>) -> Self {
         let standing = common.worker.standing();
-        let told = watch::Sender::new(None);
+        let (told, renewals) = (watch::Sender::new(None), channel.clone());
         let renewing = tokio::spawn(abort_on_panic(keep_renewed(
             common.identity.clone(),
             told.subscribe(),
-            move || Some(channel.clone()),
+            move || Some(renewals.clone()),
             CancellationToken::new(),
         )));
         let following = tokio::spawn(abort_on_panic(follow(common.clone(), standing, told)));
@@ -195,7 +197,7 @@ impl Member {
         let returning = tokio::spawn(abort_on_panic(reconnect::seek_readmission(common.clone())));
         let following =
             [renewing, following, changing, calling, returning].map(AbortOnDropHandle::new);
-        Self { common, following }
+        Self { common, channel, following }
     }
 
     /// Its membership.

@@ -76,7 +76,7 @@ fn each_method_admits_exactly_its_callers() {
             ("Control" | "Stacks" | "Logs", _) => &[User, Manager],
             ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
-            ("NodeReports" | "RequestReports", _) => &[Manager, Worker],
+            ("NodeReports" | "RequestReports" | "VolumeRemovals", _) => &[Manager, Worker],
             ("Stores" | "Tenants", _) => &[User],
             ("Invitations", "PreviewInvitation" | "AcceptInvitation") => &[User, Anonymous],
             ("Invitations" | "SharedImages" | "StackExpiries" | "TenantTemplates", _) => &[User],

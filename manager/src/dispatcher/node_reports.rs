@@ -12,6 +12,7 @@ use skep_manager_core::{RequestTally, View, admit_volume_report};
 use skep_wire::pb;
 use skep_wire::pb::node_reports_server::{NodeReports, NodeReportsServer};
 use skep_wire::pb::request_reports_server::{RequestReports, RequestReportsServer};
+use skep_wire::pb::volume_removals_server::{VolumeRemovals, VolumeRemovalsServer};
 use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
@@ -50,6 +51,10 @@ impl Dispatcher {
 
     pub(crate) fn request_reports_server(&self) -> RequestReportsServer<Self> {
         RequestReportsServer::new(self.clone())
+    }
+
+    pub(crate) fn volume_removals_server(&self) -> VolumeRemovalsServer<Self> {
+        VolumeRemovalsServer::new(self.clone())
     }
 
     /// Records the tasks that fail too many requests for their stage, until `end`.
@@ -130,5 +135,16 @@ impl RequestReports for Dispatcher {
             }
             pb::ReportRequestsResponse {}
         }))
+    }
+}
+
+#[tonic::async_trait]
+impl VolumeRemovals for Dispatcher {
+    async fn check_volume_removal(
+        &self,
+        request: Request<pb::CheckVolumeRemovalRequest>,
+    ) -> Answer<pb::CheckVolumeRemovalResponse> {
+        let checked = self.0.group.reader().view().check_volume_removal(&request.get_ref().name);
+        answer(checked.map(|()| pb::CheckVolumeRemovalResponse {}))
     }
 }

@@ -45,13 +45,17 @@ impl Swarm {
         self.volumes().await
     }
 
-    pub(crate) async fn remove_volume_of(&self, caller: Caller, name: &str) -> Result<()> {
+    pub(crate) async fn remove_volume_of(
+        &self,
+        caller: Caller,
+        request: &pb::VolumeByName,
+    ) -> Result<()> {
         #[cfg(manager)]
         if let Some(own) = self.tenant_volumes(caller).await?
-            && !own.iter().any(|volume| volume.name == name)
+            && !own.iter().any(|volume| volume.name == request.name)
         {
-            return Err(skep_worker::VolumeError::NotFound(name.to_owned()).into());
+            return Err(skep_worker::VolumeError::NotFound(request.name.clone()).into());
         }
-        self.remove_volume(name).await
+        self.remove_volume(request).await
     }
 }

@@ -67,6 +67,25 @@ fn a_slot_follows_its_volume_through_a_removal_and_a_rejoin_and_warns_when_it_mo
 }
 
 #[test]
+fn a_worker_keeps_a_volume_that_an_update_may_return_to() -> Result<()> {
+    let mut swarm = Swarm::form(1, 1)?;
+    swarm["m1"].load("rt-http", "web:1")?;
+    let create = "service create --name db --constraint node.hostname==w1 --update-monitor 1ms";
+    skep(&swarm, "m1", &format!("{create} --mount src=data,dst=/data web:1"))?.ok()?;
+    skep(&swarm, "m1", "service update -d --update-monitor 1h --mount-rm /data db")?.ok()?;
+    let remove = || skep(&swarm, "w1", "volume rm --force data");
+    wait_for("the managers' refusal", remove, |it| it.stderr.contains("earlier version of db"))?;
+    skep(&swarm, "w1", "volume create spare")?.ok()?;
+    skep(&swarm, "w1", "volume prune --all --force")?.ok()?;
+    assert_eq!(skep(&swarm, "w1", "volume ls -q")?.ok()?, "data\n");
+
+    swarm["m1"].stop()?;
+    let refused = skep(&swarm, "w1", "volume rm data")?.refused()?;
+    ensure!(refused.contains("no manager confirms"), "{refused}");
+    skep(&swarm, "w1", "volume rm --force data")?.ok().map(drop)
+}
+
+#[test]
 fn a_stalled_or_full_block_device_is_reported_avoided_and_cleared() -> Result<()> {
     let disk = SmallDisk::ext4(64)?;
     let mut swarm = Swarm::form(1, 0)?;

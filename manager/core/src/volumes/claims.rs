@@ -123,7 +123,9 @@ impl View {
     /// Refuses to remove a volume of a version that an unfinished update may return to.
     pub fn check_volume_removal(&self, name: &str) -> Result<()> {
         let needs = |service: &&Service| {
-            let earlier = crate::live::live_versions(self, service).into_iter().skip(1);
+            // The target of a rollback is the current version, before all its tasks exist.
+            let current = usize::from(!crate::rollout::is_rolling_back(service));
+            let earlier = crate::live::live_versions(self, service).into_iter().skip(current);
             let mut volumes = earlier.flat_map(|it| mounted_by(self, service, it.spec));
             volumes.any(|(volume, _)| may_be_equal(&volume, name))
         };

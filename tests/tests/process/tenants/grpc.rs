@@ -63,6 +63,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes"),
     (Closed, "NodeReports", "ReportVolumes ReportBusyTasks"),
     (Closed, "RequestReports", "ReportRequests"),
+    (Closed, "VolumeRemovals", "CheckVolumeRemoval"),
     (Closed, "Raft", "Append Vote InstallSnapshot Ping Campaign"),
     (Closed, "RaftMembership", "Join Leave"),
     (Closed, "Readmission", "ReadmitNode Reissue"),

@@ -112,4 +112,8 @@ fn a_volume_is_kept_while_an_update_may_return_to_it() {
     );
     assert!(swarm.view().check_volume_removal("shop_data").is_err());
     assert_eq!(swarm.view().check_volume_removal("shop_other"), Ok(()));
+    swarm.run("run\nwait 6\nrun\nrollback shop_s0");
+    assert!(swarm.view().check_volume_removal("shop_data").is_err());
+    swarm.run("run\nwait 6\nrun");
+    assert_eq!(swarm.view().check_volume_removal("shop_data"), Ok(()));
 }
