@@ -5,17 +5,22 @@
 //! | The next binary validates the new settings | The restart is refused, and nothing stops |
 //! | [`restart`] executes it, and passes on the settings in force | This binary starts again with them |
 //! | It starts with the new settings | [`fall_back`] executes it again with the previous ones |
+//! | It starts with those, except any whose file has vanished | [`fall_back`] executes the previous binary |
 //!
 //! An exec leaves nothing of a half-started node but its sockets. The state is global, like theirs.
 
 use std::io;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::path::Path;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skep_worker::sockets;
 
+use crate::config::{Listen, NodeConfig, NodeOptions};
 use crate::restart::{OWN_BINARY, command_line, execute};
 pub use crate::validate::check_ingress;
 
@@ -43,6 +48,9 @@ struct Fallback {
     settings: Value,
     /// Why the daemon is to use them instead of the file.
     failure: Option<String>,
+    /// An open descriptor of the binary that last ran, whose file an upgrade has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binary: Option<RawFd>,
 }
 
 /// The settings that were in force before this daemon restarted.
@@ -57,29 +65,61 @@ pub fn failure() -> Option<&'static str> {
 
 /// Like [`crate::start_anew`], with `settings` to return to.
 pub fn restart(settings: &Value) -> io::Error {
-    let fallback = encode(settings, None).filter(|_| NEXT_FALLS_BACK.load(Ordering::Relaxed));
+    let falls_back = NEXT_FALLS_BACK.load(Ordering::Relaxed);
+    let own = rustix::fs::open(OWN_BINARY, OFlags::PATH, Mode::empty()).ok().filter(|_| falls_back);
+    let fallback = encode(settings, None, own.as_ref().map(AsRawFd::as_raw_fd));
     let binary = command_line().0;
-    let error = execute(&binary, fallback.as_deref());
-    execute_own(settings, &format!("cannot execute {}: {error}", binary.to_string_lossy()))
+    let error = execute(&binary, fallback.as_deref().filter(|_| falls_back));
+    drop(own);
+    execute_own(settings, &format!("cannot execute {}: {error}", binary.to_string_lossy()), None)
 }
 
 /// Starts again with the previous settings if `reason` ended a restart. Returns otherwise.
 pub fn fall_back(reason: &str) {
-    if let Some(settings) = previous_settings().filter(|_| can_fall_back()) {
-        sockets::inherit();
-        sockets::begin_handover();
-        let error = execute_own(settings, reason);
-        tracing::error!(%error, "cannot return to the previous settings");
-    }
+    let Some(inherited) = INHERITED.as_ref().filter(|_| can_fall_back()) else { return };
+    sockets::inherit();
+    sockets::begin_handover();
+    let error = if inherited.failure.is_none() {
+        execute_own(&inherited.settings, reason, inherited.binary)
+    } else {
+        let Some(binary) = take_previous_binary() else { return };
+        let reason = format!("the previous binary runs, because the new one fails: {reason}");
+        let path = format!("/proc/self/fd/{}", binary.as_raw_fd());
+        execute(path.as_ref(), encode(&inherited.settings, Some(&reason), None).as_deref())
+    };
+    tracing::error!(%error, "cannot return to the previous settings");
 }
 
 pub(crate) fn can_fall_back() -> bool {
-    previous_settings().is_some() && failure().is_none() && !HAS_STARTED.load(Ordering::Relaxed)
+    INHERITED.as_ref().is_some_and(|it| it.failure.is_none() || it.binary.is_some())
+        && !HAS_STARTED.load(Ordering::Relaxed)
 }
 
-fn execute_own(settings: &Value, reason: &str) -> io::Error {
-    let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
-    let Some(fallback) = encode(settings, Some(reason.clone())) else {
+/// Dropping the result frees the disk space of a replaced binary.
+pub(crate) fn take_previous_binary() -> Option<OwnedFd> {
+    sockets::inherit_file(INHERITED.as_ref()?.binary?)
+}
+
+/// After a failed restart, drops each setting whose file is gone, if that only takes access away.
+pub(crate) fn omit_vanished(config: &mut NodeConfig, options: &mut NodeOptions) {
+    let is_gone = |path: &Path| {
+        let is_gone = failure().is_some() && !path.exists();
+        if is_gone {
+            tracing::error!("{} is missing, so the daemon runs without it", path.display());
+        }
+        is_gone
+    };
+    config.allow_binds.retain(|path| !is_gone(path));
+    config.registry_cas.retain(|path| !is_gone(path));
+    options.acme_dns_hook.take_if(|path| is_gone(path));
+    if config.tls.iter().flat_map(|tls| [&tls.ca, &tls.cert, &tls.key]).any(|path| is_gone(path)) {
+        config.listen.retain(|listen| matches!(listen, Listen::Unix(_)));
+        config.ui_addr = None;
+    }
+}
+
+fn execute_own(settings: &Value, reason: &str, binary: Option<RawFd>) -> io::Error {
+    let Some(fallback) = encode(settings, Some(reason), binary) else {
         return io::Error::other(reason);
     };
     // The path keeps the process's name, but its file may be gone.
@@ -89,12 +129,14 @@ fn execute_own(settings: &Value, reason: &str) -> io::Error {
     execute(OWN_BINARY.as_ref(), Some(&fallback))
 }
 
-fn encode(settings: &Value, failure: Option<String>) -> Option<String> {
+fn encode(settings: &Value, failure: Option<&str>, binary: Option<RawFd>) -> Option<String> {
     if settings.to_string().len() > SETTINGS_BYTES_MAX {
         tracing::warn!("a restart cannot return to settings of over {SETTINGS_BYTES_MAX} bytes");
         return None;
     }
-    let fallback = Fallback { pid: std::process::id(), settings: settings.clone(), failure };
+    let failure = failure.map(|reason| reason.chars().take(REASON_CHARS_MAX).collect());
+    let fallback =
+        Fallback { pid: std::process::id(), settings: settings.clone(), failure, binary };
     serde_json::to_string(&fallback).ok()
 }
 
@@ -105,7 +147,9 @@ mod tests {
     #[test]
     fn the_variable_has_a_stable_form() {
         let text = r#"{"pid":7,"settings":{"http-port":81},"failure":"port in use"}"#;
-        let parsed: Fallback = serde_json::from_str(text).unwrap();
-        assert_eq!(serde_json::to_string(&parsed).unwrap(), text);
+        for text in [text, r#"{"pid":7,"settings":{},"failure":null,"binary":9}"#] {
+            let parsed: Fallback = serde_json::from_str(text).unwrap();
+            assert_eq!(serde_json::to_string(&parsed).unwrap(), text);
+        }
     }
 }

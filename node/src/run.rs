@@ -45,12 +45,13 @@ pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<E
 
 /// Like [`run`], with further settings.
 pub async fn run_with(
-    config: NodeConfig,
-    options: NodeOptions,
+    mut config: NodeConfig,
+    mut options: NodeOptions,
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
     sockets::inherit();
     let hangups = crate::restart::hangups()?;
+    reload::omit_vanished(&mut config, &mut options);
     options.check_consistency(&config)?;
     metrics::panics::install_hook();
     system::set_limits();
@@ -159,6 +160,7 @@ fn announce_start(swarm: &Swarm) {
         tracing::error!("{}{reason}", RELOAD_FAILED.trim_start_matches("WARNING: "));
     }
     reload::HAS_STARTED.store(true, Ordering::Relaxed);
+    drop(reload::take_previous_binary());
     swarm.restart().started.cancel();
     system::notify("READY=1");
 }

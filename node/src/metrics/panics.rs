@@ -15,6 +15,8 @@ pub(crate) fn install_hook() {
             let location = panic.location().map(ToString::to_string);
             tracing::error!(reason = panic.payload_as_str(), location, "panic");
             previous(panic);
+            // Here, because unwinding would close the sockets or abort the process.
+            crate::reload::fall_back(&panic.to_string());
         }));
     });
 }

@@ -162,3 +162,30 @@ fn a_restart_that_fails_after_validation_returns_to_the_previous_settings() -> R
     ensure!(!info.contains("previous settings"), "{info}");
     load.end().map(drop)
 }
+
+#[test]
+fn a_restart_survives_a_binary_that_cannot_start_and_a_directory_that_vanishes() -> Result<()> {
+    let (directory, port) = (tempfile::tempdir()?, free_port()?);
+    let [link, broken, bind, script] =
+        ["skep", "broken", "bind", "script"].map(|name| directory.path().join(name));
+    symlink(binary()?, &link)?;
+    fs::create_dir(&bind)?;
+    // With itself as the hook, a binary that every user can write refuses to start.
+    let args = vec![
+        "--acme-dns-hook=/proc/self/exe".to_owned(),
+        format!("--allow-bind={}", bind.display()),
+    ];
+    let mut daemon = serve(Setup { binary: Some(link.clone()), args, ..Setup::default() }, port)?;
+    daemon.set_binary(binary()?);
+    let checks = format!("[ -z \"$SKEP_RELOAD\" ] && exec {:?} \"$@\"", binary()?);
+    fs::write(&script, format!("#!/bin/sh\n{checks}\nrmdir {bind:?}\nexec {broken:?} \"$@\"\n"))?;
+    fs::remove_file(&link)?;
+    for (from, to) in [(binary()?, broken), (script, link)] {
+        daemon.run(std::process::Command::new("install").arg("-m777").arg(from).arg(to))?.ok()?;
+    }
+    let failure = daemon.skep(&["daemon", "restart"])?.refused()?;
+    ensure!(failure.contains("previous binary") && failure.contains("every user"), "{failure}");
+    ensure!(daemon.log().contains("bind is missing"));
+    ensure!(http::get(port, "/")?.status == 200);
+    Ok(())
+}

@@ -21,6 +21,7 @@ use std::process::Command;
 use std::sync::{Arc, LazyLock, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
+use rustix::fs::FileType;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::SocketType;
 
@@ -65,7 +66,7 @@ pub fn inherit() {
         drain::begin_resuming();
     }
     let mut table = table();
-    let adopt = |number| descriptor::adopt(number).and_then(Address::of);
+    let adopt = |number| descriptor::adopt(number, FileType::Socket).and_then(Address::of);
     table.unclaimed.extend(handed_over.into_iter().filter_map(adopt));
     table.activated.extend(activated.into_iter().filter_map(adopt));
 }
@@ -81,6 +82,12 @@ pub fn begin_handover() {
     let mut table = table();
     table.held = table.open.iter().filter_map(Weak::upgrade).collect();
     drain::begin();
+}
+
+/// Takes a file that the previous binary left open. Only the first call returns it.
+pub fn inherit_file(number: RawFd) -> Option<OwnedFd> {
+    let _table = table();
+    descriptor::adopt(number, FileType::RegularFile)
 }
 
 /// Passes the sockets to `command`, which must replace this process, if a handover has begun.
@@ -225,7 +232,7 @@ mod tests {
         }
         let owned = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         for number in [-1, 0, owned.as_raw_fd(), RawFd::MAX] {
-            assert!(descriptor::adopt(number).is_none(), "{number}");
+            assert!(descriptor::adopt(number, FileType::Socket).is_none(), "{number}");
         }
     }
 
