@@ -46,6 +46,10 @@ fn hint(text: &str, error: &str) -> String {
         None if error.contains("expected a sequence") => {
             "a repeatable flag takes a list: put its values in square brackets".to_owned()
         }
+        None if error.contains("invalid type: string") && !error.contains("expected struct") => {
+            "write a port, `true` or `false` without quotes".to_owned()
+        }
+        None if text.contains("```") => "remove the lines with ```".to_owned(),
         None if error.contains("address syntax") => {
             "`metrics-addr` takes an IP address and a port, such as 127.0.0.1:9323, and \
              `ingress-addr` only an IP address"
@@ -103,6 +107,8 @@ mod tests {
     fn a_toml_error_suggests_its_fix() {
         for (text, fix) in [
             ("join = 192.0.2.1:2377", "needs quotes"),
+            ("http-port = '80'", "without quotes"),
+            ("```toml\nhttp-port = 80\n```", "remove the lines"),
             ("host = 'unix:///x'", "takes a list"),
             ("metrics-addr = 'localhost:9323'", "an IP address and a port"),
             ("ingress-addr = '127.0.0.1:80'", "only an IP address"),

@@ -47,7 +47,12 @@ impl ProcessDefaults {
     /// The image's `HEALTHCHECK` as a service would state it, or why it cannot be read. Without one,
     /// this is the default value.
     pub fn healthcheck(&self, kind: WorkloadKind) -> Result<Healthcheck, String> {
-        let check = Option::<HealthConfig>::deserialize(&self.healthcheck);
+        // Docker reads `null` as a missing field.
+        let mut check = self.healthcheck.clone();
+        if let Some(fields) = check.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
+        let check = Option::<HealthConfig>::deserialize(&check);
         let check = check.map_err(|error| excerpt(&error.to_string()))?.unwrap_or_default();
         let mut test = check.test.unwrap_or_default();
         // In a service, `CMD` gives arguments to the command itself. In an image, it names a program.
@@ -169,7 +174,7 @@ mod tests {
         ] {
             let config = format!(
                 r#"{{"config": {{"Cmd": ["a.wasm"], "Volumes": {{"data": {{}}}},
-                "Healthcheck": {{"Test": {test}, "Interval": 2000000000}}}}}}"#
+                "Healthcheck": {{"Test": {test}, "Retries": null, "Interval": 2000000000}}}}}}"#
             );
             let defaults = read_config(config.as_bytes(), Program::Entrypoint).unwrap();
             let check = defaults.healthcheck(WorkloadKind::Command).ok();
