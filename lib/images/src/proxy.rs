@@ -58,6 +58,12 @@ impl Proxies {
         self.http.is_some() || self.https.is_some()
     }
 
+    /// Whether the server of `url` or its proxy uses TLS.
+    pub(crate) fn needs_tls(&self, url: &Url) -> Result<bool, ImageError> {
+        let is_encrypted = |url: &Url| url.scheme() == "https";
+        Ok(self.for_url(url)?.is_some_and(is_encrypted) || is_encrypted(url))
+    }
+
     /// The proxy for a request, or `None` to connect directly.
     pub(crate) fn for_url(&self, url: &Url) -> Result<Option<&Url>, ImageError> {
         let proxy = if url.scheme() == "https" { &self.https } else { &self.http };

@@ -2,7 +2,6 @@
 //!
 //! The body of a POST is signed with the account's key, so it is never redirected to another origin.
 
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -10,11 +9,8 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
-use reqwest::redirect::{Action, Attempt, Policy};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use skep_api::AcmeSettings;
-use skep_images::Proxies;
+use skep_images::{HttpOptions, Redirects, Roots};
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -22,8 +18,6 @@ pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// A stalled request would hold up the other orders.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// A directory that has moved is one or two redirects away.
-const REDIRECTS_MAX: usize = 10;
 /// The delay after a rate limit that states none.
 pub(super) const RETRY_AFTER_DEFAULT_SECS: u64 = 3600;
 
@@ -50,34 +44,20 @@ pub(super) struct Transport {
 impl Transport {
     /// Blocks while it reads the system's root certificates.
     pub(super) fn new(settings: &AcmeSettings) -> Result<Self, BoxError> {
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(match settings.ca.as_str() {
-            "" => rustls_native_certs::load_native_certs().certs,
-            pem => CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect(),
-        });
-        if roots.is_empty() {
-            return Err("no usable root certificate; set `skep swarm update --acme-ca FILE`".into());
-        }
-        let provider = Arc::new(skep_tls::provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let roots = if settings.ca.is_empty() { Roots::System } else { Roots::Pem(&settings.ca) };
+        let tls = roots
+            .tls()
+            .ok_or("no usable root certificate; set `skep swarm update --acme-ca FILE`")?;
         // instant-acme panics on a directory URL that does not parse.
         settings.directory.parse::<http::Uri>()?;
         let directory: reqwest::Url = settings.directory.parse()?;
-        let proxies = Proxies::from_env();
-        let client = |redirects: Policy| -> Result<_, BoxError> {
-            let builder = reqwest::Client::builder()
-                .tls_backend_preconfigured(tls.clone())
-                .https_only(true)
-                .referer(false)
-                .redirect(redirects)
-                .timeout(REQUEST_MAX);
-            Ok(proxies.configure(builder, &directory)?.build()?)
-        };
-        let anonymous = client(Policy::limited(REDIRECTS_MAX))?;
-        Ok(Self { anonymous, signed: client(Policy::custom(within_origin))? })
+        let mut options = HttpOptions::default();
+        options.tls = Some(tls);
+        options.timeout = Some(REQUEST_MAX);
+        options.redirects = Redirects::Anywhere;
+        let anonymous = options.client(&directory)?;
+        options.redirects = Redirects::WithinOrigin;
+        Ok(Self { anonymous, signed: options.client(&directory)? })
     }
 
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, BoxError> {
@@ -110,18 +90,6 @@ impl HttpClient for Transport {
     }
 }
 
-fn within_origin(attempt: Attempt<'_>) -> Action {
-    let origin = attempt.url().origin();
-    if attempt.previous().len() > REDIRECTS_MAX {
-        attempt.error("too many redirects")
-    } else if attempt.previous().iter().all(|url| url.origin() == origin) {
-        attempt.follow()
-    } else {
-        let origin = origin.ascii_serialization();
-        attempt.error(format!("the server redirects a signed request to another origin, {origin}"))
-    }
-}
-
 /// The seconds that an error response asks the client to wait.
 fn retry_after(status: StatusCode, headers: &HeaderMap, now: SystemTime) -> Option<u64> {
     let value = headers.get(http::header::RETRY_AFTER).and_then(|value| value.to_str().ok());
@@ -136,7 +104,7 @@ fn retry_after(status: StatusCode, headers: &HeaderMap, now: SystemTime) -> Opti
 mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
-    use std::sync::mpsc;
+    use std::sync::{Arc, mpsc};
 
     use rustls::pki_types::PrivateKeyDer;
     use rustls::{ServerConfig, ServerConnection, StreamOwned};

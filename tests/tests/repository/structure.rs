@@ -14,7 +14,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-tls", &[]),
     ("skep-durable", &[]),
     ("skep-wal", &["skep-api", "skep-durable"]),
-    ("skep-backup", &["skep-api", "skep-durable", "skep-images", "skep-tls"]),
+    ("skep-backup", &["skep-api", "skep-durable", "skep-images"]),
     ("skep-raft", &["skep-api", "skep-wire"]),
     ("skep-replication", &["skep-api", "skep-durable", "skep-raft", "skep-wal", "skep-wire"]),
     ("skep-wire", &["skep-api"]),

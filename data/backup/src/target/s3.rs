@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use reqwest::header::{CONTENT_LENGTH, ETAG, IF_NONE_MATCH};
-use reqwest::redirect::Policy;
 use reqwest::{Client, Method, Response, StatusCode, Url};
 use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
 use rusty_s3::{S3Action, UrlStyle};
 use skep_api::{Error, ErrorKind, Result, excerpt};
+use skep_images::{HttpOptions, http_error_cause};
 
 use super::location::{BucketAddress, Credentials};
 use super::{
@@ -76,27 +76,15 @@ enum Condition {
 
 impl Bucket {
     pub(super) fn new(address: &BucketAddress, credentials: &Credentials) -> Result<Self> {
-        let mut roots = rustls::RootCertStore::empty();
-        if address.endpoint.scheme() == "https" {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(skep_tls::provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(unavailable)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let builder = Client::builder()
-            .tls_backend_preconfigured(tls)
-            .connect_timeout(CONNECT_TIME_MAX)
-            .redirect(Policy::none());
-        let builder = skep_images::Proxies::from_env().configure(builder, &address.endpoint)?;
+        let mut options = HttpOptions::default();
+        options.connect_timeout = Some(CONNECT_TIME_MAX);
         // Amazon's certificate does not cover a bucket name with a dot.
         let in_host = address.is_amazon && !address.bucket.contains('.');
         let style = if in_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
         let (name, region) = (address.bucket.clone(), address.region.clone());
         let bucket = rusty_s3::Bucket::new(address.endpoint.clone(), style, name, region);
         Ok(Self {
-            client: builder.build().map_err(transport)?,
+            client: options.client(&address.endpoint)?,
             bucket: bucket.map_err(|error| Error::invalid(format!("invalid bucket: {error:?}")))?,
             credentials: credentials.0.clone(),
             prefix: address.prefix.clone(),
@@ -387,12 +375,7 @@ fn error_code(document: &str) -> String {
 
 /// The innermost cause of an error, without its URL, which is signed.
 fn transport(error: reqwest::Error) -> Error {
-    let error = error.without_url();
-    let mut cause: &dyn std::error::Error = &error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    unavailable(cause)
+    unavailable(http_error_cause(error))
 }
 
 fn silent() -> Error {

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use rustls::pki_types::{CertificateDer, ServerName};
 use skep_api::Bytes;
@@ -18,7 +17,7 @@ use super::tls::{Trust, read_certificates};
 use skep_api::is_loopback_host;
 
 use crate::name::ImageName;
-use crate::{ImageError, ImagesConfig, Proxies, RegistryOptions};
+use crate::{HttpOptions, ImageError, ImagesConfig, Proxies, RegistryOptions, Roots};
 
 /// The timeout for connecting, including TLS.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
@@ -42,7 +41,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Reads the CA certificates and installs the TLS provider.
+    /// Reads the CA certificates and installs the TLS provider, which `oci-client` needs.
     pub(crate) fn new(
         config: &ImagesConfig,
         options: &RegistryOptions,
@@ -104,20 +103,10 @@ impl Settings {
     /// A client for the origin of `url`, whose host the user knows as `name`. It follows no
     /// redirect. Clients last for one session, because the system's certificates take some MB.
     pub(super) async fn client(&self, url: &Url, name: String) -> Result<Client, ImageError> {
-        let is_encrypted = |url: &Url| url.scheme() == "https";
-        let tls = if is_encrypted(url) || self.proxies.for_url(url)?.is_some_and(is_encrypted) {
-            self.tls(url, name).await?
-        } else {
-            Trust::default().configure(&[])?
-        };
-        let builder = Client::builder()
-            .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT_MAX)
-            .tls_backend_preconfigured(tls)
-            .redirect(Policy::none());
-        self.proxies.configure(builder, url)?.build().map_err(|error| {
-            ImageError::Setting(format!("cannot set up TLS for registries: {}", innermost(&error)))
-        })
+        let tls =
+            if self.proxies.needs_tls(url)? { Some(self.tls(url, name).await?) } else { None };
+        HttpOptions { tls, connect_timeout: Some(CONNECT_MAX), ..HttpOptions::default() }
+            .client_with(&self.proxies, url)
     }
 
     /// `--insecure-registry` and `certs.d` apply only to the host and port that they name.
@@ -134,20 +123,11 @@ impl Settings {
             directories.extend(names.iter().map(|name| directory.join(name)));
         }
         crate::blobs::blocking(move || {
-            let system = rustls_native_certs::load_native_certs().certs;
+            let system = Roots::System.certificates();
             Trust { system, supplied, unchecked }.configure(&directories)
         })
         .await
     }
-}
-
-/// The root cause of an error; reqwest's own message only gives the location.
-pub(crate) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    crate::name::excerpt(&last.to_string())
 }
 
 /// The `host[:port]` of a URL, as in image names.

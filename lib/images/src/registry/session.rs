@@ -15,11 +15,11 @@ use skep_api::Bytes;
 use tokio::sync::OnceCell;
 
 use super::challenge::authorization;
-use super::client::{REPLY_MAX, Settings, innermost};
+use super::client::{REPLY_MAX, Settings};
 use super::retry::{Attempts, retry_after};
 use super::transport::Clients;
 use crate::name::{ImageName, excerpt};
-use crate::{Auth, ImageError, blobs};
+use crate::{Auth, ImageError, blobs, http_error_cause};
 
 /// How long a body may stall before the connection counts as broken.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -340,7 +340,7 @@ pub(crate) async fn read_bounded(mut response: Response, max: Bytes) -> Result<V
 
 pub(super) async fn next_chunk(response: &mut Response) -> Result<Option<bytes::Bytes>, ReadError> {
     match tokio::time::timeout(IDLE_MAX, response.chunk()).await {
-        Ok(chunk) => chunk.map_err(|error| ReadError::Broken(innermost(&error))),
+        Ok(chunk) => chunk.map_err(|error| ReadError::Broken(excerpt(&http_error_cause(error)))),
         Err(_) => Err(ReadError::Broken(format!("no data for {} s", IDLE_MAX.as_secs()))),
     }
 }

@@ -16,12 +16,12 @@ use rustls::{
 use skep_api::Bytes;
 
 use crate::ImageError;
+use crate::http_client::tls_builder;
 
 /// The largest PEM file. All of a system's authorities take 250 KiB.
 const PEM_FILE_MAX: Bytes = Bytes::mib(4);
 
 /// The certificates for one host.
-#[derive(Default)]
 pub(super) struct Trust {
     /// The system's authorities.
     pub(super) system: Vec<CertificateDer<'static>>,
@@ -48,11 +48,8 @@ impl Trust {
         let algorithms = skep_tls::provider().signature_verification_algorithms;
         let verifier =
             Verifier { roots, supplied: self.supplied, unchecked: self.unchecked, algorithms };
-        let builder = ClientConfig::builder_with_provider(Arc::new(skep_tls::provider()))
-            .with_safe_default_protocol_versions()
-            .expect("the provider supports the default versions")
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+        let builder =
+            tls_builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let Some(file) = identity else { return Ok(builder.with_no_client_auth()) };
         let key_file = file.with_extension("key");
         let key = PrivateKeyDer::from_pem_slice(&read_pem(&key_file)?)

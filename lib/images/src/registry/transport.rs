@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use reqwest::header::{AUTHORIZATION, LOCATION};
 use reqwest::{Client, Method, Request, Response, Url};
 
-use super::client::{host_of, innermost};
+use super::client::host_of;
 use super::session::Session;
-use crate::ImageError;
 use crate::name::excerpt;
+use crate::{ImageError, http_error_cause};
 
 /// How many redirects are followed: a registry's storage is one or two away.
 pub(super) const REDIRECTS_MAX: usize = 5;
@@ -52,7 +52,7 @@ impl Session<'_> {
             policy.check_url(&self.registry, &url).map_err(|reason| self.failed(ACT, reason))?;
         }
         let client = self.client(&url).await?;
-        client.execute(request).await.map_err(|error| self.unreachable(&url, &error))
+        client.execute(request).await.map_err(|error| self.unreachable(&url, error))
     }
 
     /// Where to repeat the request, if the response is a redirect.
@@ -108,10 +108,13 @@ impl Session<'_> {
     }
 
     /// Names the host that failed, so that the error's hint names the setting for that host.
-    fn unreachable(&self, url: &Url, error: &reqwest::Error) -> ImageError {
+    fn unreachable(&self, url: &Url, error: reqwest::Error) -> ImageError {
         let host = excerpt(&self.host_name(url));
-        let mut reason =
-            if error.is_timeout() { "the request timed out".to_owned() } else { innermost(error) };
+        let mut reason = if error.is_timeout() {
+            "the request timed out".to_owned()
+        } else {
+            excerpt(&http_error_cause(error))
+        };
         if let Ok(Some(proxy)) = self.settings.proxies.for_url(url) {
             reason = format!("{reason} (through the proxy `{}`)", host_of(proxy));
         }

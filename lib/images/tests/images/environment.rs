@@ -2,10 +2,11 @@
 
 use std::process::Output;
 
-use skep_images::{Auth, ImagesConfig, Silent};
+use skep_images::{Auth, HttpOptions, ImagesConfig, Silent};
 use tokio::process::Command;
 
 use crate::fake::{Artifact, Fake, basic, certificate, redirect, status};
+use crate::http_client::outcome;
 use crate::wasm::{TestStore, command, plain};
 
 /// The image that a child process pulls.
@@ -15,9 +16,13 @@ const REMOTE: &str = "registry.invalid:5000";
 
 /// Runs the calling test again with only these variables. It then calls [`pulled_as_child`].
 async fn pull_in_child(test: &str, image: &str, variables: &[(&str, &str)]) -> Result<(), String> {
+    run_in_child(test, &[variables, &[(IMAGE, image)]].concat()).await
+}
+
+async fn run_in_child(test: &str, variables: &[(&str, &str)]) -> Result<(), String> {
     let mut child = Command::new(std::env::current_exe().expect("this binary"));
     child.args(["--exact", &format!("environment::{test}")]);
-    child.env_clear().env(IMAGE, image).envs(variables.iter().copied());
+    child.env_clear().envs(variables.iter().copied());
     let Output { status, stdout, .. } = child.output().await.expect("started");
     let stdout = String::from_utf8_lossy(&stdout).into_owned();
     if status.success() && stdout.contains("1 passed") { Ok(()) } else { Err(stdout) }
@@ -89,4 +94,34 @@ async fn the_proxy_is_chosen_for_each_hop() {
     let seen = proxy.seen();
     assert_eq!(seen.last().map(|it| it.path.as_str()), Some("registry.invalid:443"));
     assert!(seen.iter().all(|it| it.proxy_authorization == Some(basic("ann", "secret"))));
+}
+
+#[tokio::test]
+async fn a_client_needs_the_systems_roots_only_for_a_server_or_proxy_with_tls() {
+    const TEST: &str = "a_client_needs_the_systems_roots_only_for_a_server_or_proxy_with_tls";
+    const EXPECTED: &str = "SKEP_TEST_OUTCOME";
+    if let Ok(expected) = std::env::var(EXPECTED) {
+        let (url, mut options) = (format!("http://{REMOTE}/"), HttpOptions::default());
+        let found = outcome(&options, &url).await;
+        assert!(found.contains(&expected), "{found}");
+        options.ignores_http_proxy = true;
+        options.client(&url.parse().expect("a URL")).expect("it needs neither proxy nor roots");
+        return;
+    }
+    let server = certificate();
+    let encrypted = Fake::start_tls(&server, &server, |_| status("200 OK", ""));
+    let plain = Fake::start(|_| status("200 OK", "")).await;
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().to_str().expect("UTF-8");
+    for (proxy, roots, expected) in [
+        (format!("https://{}", encrypted.host), server.cert.pem(), "200 OK"),
+        (format!("https://{}", encrypted.host), String::new(), "`SSL_CERT_FILE`"),
+        (format!("http://{}", plain.host), String::new(), "200 OK"),
+        (format!("socks5://{}", plain.host), String::new(), "`HTTP_PROXY`"),
+    ] {
+        std::fs::write(path, roots).expect("written");
+        let variables =
+            [("HTTP_PROXY", proxy.as_str()), ("SSL_CERT_FILE", path), (EXPECTED, expected)];
+        run_in_child(TEST, &variables).await.expect(&proxy);
+    }
 }

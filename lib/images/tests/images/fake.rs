@@ -19,6 +19,7 @@ pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// What came in.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
+    pub(crate) head: String,
     pub(crate) method: String,
     /// With the query.
     pub(crate) path: String,
@@ -245,6 +246,7 @@ fn parse(head: &str) -> Request {
     };
     let body = vec![0; header("content-length").map_or(0, |text| text.parse().expect("a number"))];
     Request {
+        head: head.to_owned(),
         method,
         path,
         authorization: header("authorization"),

@@ -4,6 +4,7 @@ mod crash;
 mod environment;
 mod fake;
 mod hostile;
+mod http_client;
 mod layouts;
 mod limits;
 mod local;

@@ -10,10 +10,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
-use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use skep_api::{Error, Id, Task};
-use skep_images::Proxies;
+use skep_images::{HttpOptions, http_error_cause};
 use skep_runtime::TelemetrySignal;
 use skep_wire::pb::otlp::{
     ExportLogsServiceRequest, ExportTraceServiceRequest, InstrumentationScope, LogRecord, Resource,
@@ -255,26 +254,18 @@ impl Collector {
             Error::invalid(format!("`{address}` is not a valid OpenTelemetry collector address"))
                 .hint("use its OTLP/HTTP address, such as `http://127.0.0.1:4318`")
         })?;
-        // An error means that it is already installed; there is only one provider.
-        let _ = skep_tls::provider().install_default();
-        // A redirect could take the address's password and the tasks' logs to another origin.
-        let builder = Client::builder().timeout(EXPORT_TIMEOUT).redirect(Policy::none());
-        let builder = match url.scheme() {
-            // Skip the root certificates, which take several MB.
-            "http" => builder.no_proxy().tls_certs_only([]),
-            _ => Proxies::from_env().configure(builder, &url)?,
-        };
-        let client = builder.build().map_err(|error| {
-            Error::internal(format!("cannot create the OpenTelemetry client: {error}"))
-        })?;
-        Ok(Self { client, base })
+        // It follows no redirect, which could take the password and the tasks' logs elsewhere.
+        let mut options = HttpOptions::default();
+        options.timeout = Some(EXPORT_TIMEOUT);
+        options.ignores_http_proxy = true;
+        Ok(Self { client: options.client(&url)?, base })
     }
 
     async fn take(&self, signal: &str, body: Bytes) -> Result<(), Refusal> {
         let request = self.client.post(format!("{}/v1/{signal}", self.base));
         let sent = request.header(CONTENT_TYPE, "application/x-protobuf").body(body).send().await;
         let response = sent.map_err(|error| Refusal {
-            why: error.to_string(),
+            why: http_error_cause(error),
             is_passing: true,
             retry_after: None,
         })?;

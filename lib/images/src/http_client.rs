@@ -1,0 +1,190 @@
+//! The one way to make an HTTP client for Skep's own requests. Tasks' requests do not use it.
+//!
+//! reqwest's defaults do not suit: it sends the previous URL, query included, as `Referer`, restores
+//! `Authorization` on the second hop at another origin, and has its own rules for proxies.
+//! `clippy.toml` therefore bans its constructors.
+//!
+//! | Client | Roots | Redirects | Proxy |
+//! |---|---|---|---|
+//! | Registries | Also the operator's, for each host | Followed by the session | [`Proxies`] |
+//! | Backup buckets | The system's | Never | [`Proxies`] |
+//! | OpenTelemetry | The system's | Never | Only for HTTPS |
+//! | ACME | `--acme-ca`, or else the system's | Within the origin, or anywhere if unsigned | [`Proxies`] |
+//! | Downloads | The system's | Followed by [`HttpOptions::get`] | [`Proxies`] |
+//!
+//! The exception is `registry::presence`, where `oci-client` makes its own client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use reqwest::header::LOCATION;
+use reqwest::redirect::{Action, Attempt, Policy};
+use reqwest::{Client, Response, Url};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+
+use crate::{ImageError, Proxies};
+
+/// A resource that has moved is one or two redirects away.
+const REDIRECTS_MAX: usize = 10;
+
+/// How an HTTP client differs from the default, which trusts the system's roots, uses the
+/// environment's proxies, follows no redirect and has no timeout.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct HttpOptions {
+    /// Replaces the system's roots.
+    pub tls: Option<ClientConfig>,
+    /// The redirects that the client follows.
+    pub redirects: Redirects,
+    /// Whether a server at an `http://` address is always reached directly.
+    pub ignores_http_proxy: bool,
+    /// The timeout for connecting, including TLS.
+    pub connect_timeout: Option<Duration>,
+    /// How long the server may stay silent.
+    pub read_timeout: Option<Duration>,
+    /// The timeout of a whole request, including the response's body.
+    pub timeout: Option<Duration>,
+}
+
+/// The redirects that a client follows. One that follows any refuses plain HTTP, where reqwest would
+/// pass on the proxy's password.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Redirects {
+    /// The redirect is the response.
+    #[default]
+    Never,
+    /// A redirect to another origin is an error.
+    WithinOrigin,
+    /// Only for requests without credentials.
+    Anywhere,
+}
+
+/// The certificate authorities that a client trusts.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Roots<'a> {
+    /// The system's, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Reading them blocks.
+    System,
+    /// Only those in this text.
+    Pem(&'a str),
+}
+
+impl HttpOptions {
+    /// Makes a client for the server of `url`. It reads the system's roots, which take some MB, only
+    /// if that server or its proxy uses TLS.
+    pub fn client(&self, url: &Url) -> Result<Client, ImageError> {
+        self.client_with(&Proxies::from_env(), url)
+    }
+
+    /// Gets `url` and follows redirects to any origin, with a new client for each hop. The URL's
+    /// password goes only to its own origin. A hop may use plain HTTP, so the caller must verify the
+    /// content. An error contains no URL.
+    pub async fn get(&self, url: &Url) -> Result<Response, String> {
+        let options = Self { redirects: Redirects::Never, ..self.clone() };
+        let mut next = url.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            let client = options.client(&next).map_err(|error| error.to_string())?;
+            let response = client.get(next).send().await.map_err(http_error_cause)?;
+            let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+            let location = response.headers().get(LOCATION).filter(|_| is_redirect);
+            let Some(location) = location else { return Ok(response) };
+            let target = response.url().join(&String::from_utf8_lossy(location.as_bytes()));
+            next =
+                target.map_err(|error| format!("it redirects to an invalid address: {error}"))?;
+            if next.origin() == url.origin() {
+                // These fail only for a URL without a host.
+                let _ = next.set_username(url.username());
+                let _ = next.set_password(url.password());
+            }
+        }
+        Err(format!("it redirects more than {REDIRECTS_MAX} times"))
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "this is the one constructor")]
+    pub(crate) fn client_with(&self, proxies: &Proxies, url: &Url) -> Result<Client, ImageError> {
+        let is_direct = self.ignores_http_proxy && url.scheme() == "http";
+        let tls = match &self.tls {
+            Some(tls) => tls.clone(),
+            None if is_direct || !proxies.needs_tls(url)? => trusting(RootCertStore::empty()),
+            None => Roots::System.tls().ok_or_else(|| {
+                let message = "the system has no usable root certificate: install its CA \
+                               certificates, or set `SSL_CERT_FILE`";
+                ImageError::Setting(message.to_owned())
+            })?,
+        };
+        let mut builder = Client::builder()
+            .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
+            .tls_backend_preconfigured(tls)
+            .referer(false)
+            .https_only(self.redirects != Redirects::Never)
+            .redirect(match self.redirects {
+                Redirects::Never => Policy::none(),
+                Redirects::WithinOrigin => Policy::custom(within_origin),
+                Redirects::Anywhere => Policy::limited(REDIRECTS_MAX),
+            });
+        if let Some(limit) = self.connect_timeout {
+            builder = builder.connect_timeout(limit);
+        }
+        if let Some(limit) = self.read_timeout {
+            builder = builder.read_timeout(limit);
+        }
+        if let Some(limit) = self.timeout {
+            builder = builder.timeout(limit);
+        }
+        builder = if is_direct { builder.no_proxy() } else { proxies.configure(builder, url)? };
+        builder.build().map_err(|error| {
+            ImageError::Setting(format!(
+                "cannot create an HTTP client: {}",
+                http_error_cause(error)
+            ))
+        })
+    }
+}
+
+impl Roots<'_> {
+    /// The value for [`HttpOptions::tls`], or `None` if no certificate is usable.
+    pub fn tls(self) -> Option<ClientConfig> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(self.certificates());
+        (!roots.is_empty()).then(|| trusting(roots))
+    }
+
+    pub(crate) fn certificates(self) -> Vec<CertificateDer<'static>> {
+        match self {
+            Self::System => rustls_native_certs::load_native_certs().certs,
+            Self::Pem(text) => CertificateDer::pem_slice_iter(text.as_bytes()).flatten().collect(),
+        }
+    }
+}
+
+/// Why a request failed. reqwest's own message omits that, and shows the URL, which may be secret.
+pub fn http_error_cause(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let mut cause: &dyn std::error::Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
+pub(crate) fn tls_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(Arc::new(skep_tls::provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions")
+}
+
+fn trusting(roots: RootCertStore) -> ClientConfig {
+    tls_builder().with_root_certificates(roots).with_no_client_auth()
+}
+
+fn within_origin(attempt: Attempt<'_>) -> Action {
+    let origin = attempt.url().origin();
+    if attempt.previous().iter().all(|url| url.origin() == origin) {
+        return Policy::limited(REDIRECTS_MAX).redirect(attempt);
+    }
+    let origin = origin.ascii_serialization();
+    attempt.error(format!("the server redirects the request to another origin, {origin}"))
+}
