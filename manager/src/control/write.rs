@@ -16,6 +16,7 @@ use skep_manager_core::{
     tenant_warnings, unapplied_network_changes, volume_warnings,
 };
 use skep_wire::pb;
+use tokio::sync::OwnedMutexGuard;
 
 use super::image::{Found, Lookup, check_imports};
 use super::image_defaults::Write;
@@ -27,6 +28,8 @@ use crate::raft::ProposeError;
 /// conflict means that another writer succeeded, so more than a few in a row do not occur in practice.
 const ADMISSIONS_MAX: usize = 20;
 
+type Admit<'a> = dyn FnMut(&View, &mut IdGen) -> Result<Vec<Change>> + 'a;
+
 impl Inner {
     /// Admits and proposes. On success the write is committed and visible to later reads.
     pub(super) async fn write<T>(
@@ -35,26 +38,43 @@ impl Inner {
     ) -> Result<T> {
         let mut refused = None;
         for _ in 0..ADMISSIONS_MAX {
-            let has_tenants = self.group.reader().view().tenants().next().is_some();
-            let lock =
-                if has_tenants { Some(self.write_lock.clone().lock_owned().await) } else { None };
+            let lock = self.lock_writes().await;
             let (changes, outcome) = self.admitted(&admit)?;
-            if changes.is_empty() {
+            refused = self.propose_admitted(changes, lock).await?;
+            if refused.is_none() {
                 return Ok(outcome);
             }
-            // In a task of its own, so that a client that disconnects does not release the lock early.
-            let group = self.group.clone();
-            let proposal = tokio::spawn(async move {
-                let _lock = lock;
-                group.propose(changes).await
-            });
-            match proposal.await.map_err(|error| Error::internal(error.to_string()))? {
-                Ok(_) => return Ok(outcome),
-                Err(error @ ProposeError::Refused(_)) => refused = Some(error),
-                Err(error) => return Err(error.into()),
-            }
         }
-        Err(refused.map_or_else(|| Error::internal("nothing was admitted"), Error::from))
+        Err(refused.unwrap_or_else(|| Error::internal("nothing was admitted")))
+    }
+
+    /// While tenants exist, serialises writes from admission to commit, so that two requests cannot
+    /// spend one quota.
+    async fn lock_writes(&self) -> Option<OwnedMutexGuard<()>> {
+        let has_tenants = self.group.reader().view().tenants().next().is_some();
+        if has_tenants { Some(self.write_lock.clone().lock_owned().await) } else { None }
+    }
+
+    /// Commits `changes`, or returns the refusal if the store has changed since their admission.
+    async fn propose_admitted(
+        &self,
+        changes: Vec<Change>,
+        lock: Option<OwnedMutexGuard<()>>,
+    ) -> Result<Option<Error>> {
+        if changes.is_empty() {
+            return Ok(None);
+        }
+        // In a task of its own, so that a client that disconnects does not release the lock early.
+        let group = self.group.clone();
+        let proposal = tokio::spawn(async move {
+            let _lock = lock;
+            group.propose(changes).await
+        });
+        match proposal.await.map_err(|error| Error::internal(error.to_string()))? {
+            Ok(_) => Ok(None),
+            Err(error @ ProposeError::Refused(_)) => Ok(Some(error.into())),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Runs every check of a write and returns what to propose. A dry run stops here.
@@ -66,21 +86,32 @@ impl Inner {
         &self,
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<(Vec<Change>, T)> {
+        let mut outcome = None;
+        let changes = self.admitted_changes(&mut |view, ids| {
+            let (changes, latest) = admit(view, ids)?;
+            outcome = Some(latest);
+            Ok(changes)
+        })?;
+        Ok((changes, outcome.expect("the changes come from `admit`")))
+    }
+
+    /// Not generic, because each kind of write would get its own copy.
+    fn admitted_changes(&self, admit: &mut Admit<'_>) -> Result<Vec<Change>> {
         let view = self.group.reader().view();
         // The credential may have been revoked, or its tenant suspended, since the request began.
         crate::access::stack_of(&view, self.group.reader().expiry_time(), self.caller.as_ref())?;
-        let (mut changes, outcome) = match &self.stack {
+        let mut changes = match &self.stack {
             None => admit(&view, &mut self.ids.lock())?,
             Some(stack) => {
                 // These refusals come first, because they do not depend on what others own.
-                let (mut own, _) = admit(&view.of_stack(stack), &mut self.ids.lock())?;
+                let mut own = admit(&view.of_stack(stack), &mut self.ids.lock())?;
                 admit_owner(&view, Some(stack), &mut own)?;
                 admit(&view, &mut self.ids.lock())
                     .map_err(|error| conceal_names(&view, stack, error))?
             }
         };
         if changes.is_empty() {
-            return Ok((changes, outcome));
+            return Ok(changes);
         }
         self.check_changes(&view, self.stack.as_deref(), &mut changes)?;
         let on_behalf_of = match (self.caller, &changes[0]) {
@@ -97,7 +128,7 @@ impl Inner {
             &mut self.ids.lock(),
             &mut changes,
         );
-        Ok((changes, outcome))
+        Ok(changes)
     }
 
     /// Records the owners of `changes`, and checks them for a caller that is limited to `stack`.
