@@ -56,6 +56,34 @@ impl Loose {
         Self { value, place: Rc::new(place), failed: Rc::clone(&self.failed) }
     }
 
+    // The next three are outside the generic methods, so that all visitors share their code.
+
+    fn elements(&self, values: Vec<Value>) -> impl Iterator<Item = Self> {
+        values.into_iter().enumerate().map(|(at, value)| self.inner(value, format!("[{at}]")))
+    }
+
+    fn entries(
+        &self,
+        fields: serde_json::Map<String, Value>,
+    ) -> impl Iterator<Item = (String, Self)> {
+        fields.into_iter().map(|(key, value)| {
+            let inner = self.inner(value, format!(".{key}"));
+            (key, inner)
+        })
+    }
+
+    fn match_fields(&mut self, names: &[&str]) {
+        if let Value::Object(fields) = &mut self.value {
+            // The last duplicate field wins.
+            let mut named = serde_json::Map::new();
+            for (key, value) in std::mem::take(fields) {
+                let name = names.iter().find(|name| name.eq_ignore_ascii_case(&key));
+                named.insert(name.map_or(key, |name| (*name).to_owned()), value);
+            }
+            *fields = named;
+        }
+    }
+
     /// Reads the value; an error that no inner one reported is one of this place.
     fn located<T>(
         mut self,
@@ -84,20 +112,12 @@ impl<'de> Deserializer<'de> for Loose {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.located(|outer, value| match value {
             Value::Array(values) => {
-                let values = values.into_iter().enumerate();
-                let mut values = SeqDeserializer::new(
-                    values.map(|(at, value)| outer.inner(value, format!("[{at}]"))),
-                );
+                let mut values = SeqDeserializer::new(outer.elements(values));
                 let read = visitor.visit_seq(&mut values)?;
                 values.end()?;
                 Ok(read)
             }
-            Value::Object(fields) => {
-                visitor.visit_map(MapDeserializer::new(fields.into_iter().map(|(key, value)| {
-                    let inner = outer.inner(value, format!(".{key}"));
-                    (key, inner)
-                })))
-            }
+            Value::Object(fields) => visitor.visit_map(MapDeserializer::new(outer.entries(fields))),
             other => other.deserialize_any(visitor),
         })
     }
@@ -108,15 +128,7 @@ impl<'de> Deserializer<'de> for Loose {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if let Value::Object(fields) = &mut self.value {
-            // The last duplicate field wins.
-            let mut named = serde_json::Map::new();
-            for (key, value) in std::mem::take(fields) {
-                let name = names.iter().find(|name| name.eq_ignore_ascii_case(&key));
-                named.insert(name.map_or(key, |name| (*name).to_owned()), value);
-            }
-            *fields = named;
-        }
+        self.match_fields(names);
         self.deserialize_any(visitor)
     }
 

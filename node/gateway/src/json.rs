@@ -17,15 +17,19 @@ pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        match serde_json::to_vec(&self.0) {
-            Ok(mut body) => {
-                body.push(b'\n');
-                ([(header::CONTENT_TYPE, "application/json")], body).into_response()
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot encode the response as JSON");
-                StatusCode::INTERNAL_SERVER_ERROR.into_response()
-            }
+        response(serde_json::to_vec(&self.0))
+    }
+}
+
+fn response(encoded: serde_json::Result<Vec<u8>>) -> Response {
+    match encoded {
+        Ok(mut body) => {
+            body.push(b'\n');
+            ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+        }
+        Err(error) => {
+            tracing::error!(%error, "cannot encode the response as JSON");
+            StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }
 }
