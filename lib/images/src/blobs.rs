@@ -5,6 +5,7 @@
 //! `partial/`, which the next start removes, never a wrong one under a digest. Downloads are
 //! written to `incoming/` instead, where they stay until they can be resumed.
 
+use std::any::Any;
 use std::fs::File;
 use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
@@ -302,8 +303,10 @@ pub(crate) fn check_digest(
 
 /// Runs file work off the async threads.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    // Without the boxes, each caller would get its own copy of tokio's task code.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
     match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
+        Ok(done) => *done.downcast().expect("the closure returns a `T`"),
         // It is never cancelled, so it panicked: a bug of ours that must not be hidden.
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }

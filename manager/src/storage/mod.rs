@@ -15,6 +15,7 @@ mod space;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use std::any::Any;
 use std::io::Cursor;
 use std::sync::Arc;
 
@@ -51,8 +52,10 @@ pub(crate) type Raft = openraft::Raft<Types>;
 
 /// Runs disk I/O on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> T {
+    // Without the boxes, each caller would get its own copy of tokio's task code.
+    let act: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(act()));
     match tokio::task::spawn_blocking(act).await {
-        Ok(value) => value,
+        Ok(value) => *value.downcast().expect("the closure returns a `T`"),
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // The runtime is shutting down and will drop this task.
