@@ -35,9 +35,6 @@ use skep_wire::pb::tenant_templates_client::TenantTemplatesClient;
 use skep_wire::pb::tenants_client::TenantsClient;
 use skep_wire::pb::web_ui_client::WebUiClient;
 use tokio::net::{TcpStream, UnixStream};
-use tonic::metadata::MetadataMap;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::args::Connect;
@@ -102,7 +99,7 @@ pub(crate) struct Client {
 }
 
 /// The gRPC transport.
-type Way = InterceptedService<Channel, Token>;
+type Way = skep_wire::UserChannel;
 
 /// The `authorization` value sent with every request when a token is used.
 #[derive(Clone)]
@@ -128,16 +125,6 @@ impl Token {
             })
         });
         value.transpose().map(Self)
-    }
-}
-
-impl Interceptor for Token {
-    fn call(&mut self, request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
-        let Some(value) = self.0.clone() else { return Ok(request) };
-        let (metadata, extensions, message) = request.into_parts();
-        let mut headers = metadata.into_headers();
-        headers.insert(AUTHORIZATION, value);
-        Ok(tonic::Request::from_parts(MetadataMap::from_headers(headers), extensions, message))
     }
 }
 
@@ -265,7 +252,7 @@ impl Client {
     }
 
     fn way(&self) -> Way {
-        InterceptedService::new(self.channel.clone(), self.token.clone())
+        skep_wire::user_channel(self.channel.clone(), self.token.0.clone())
     }
 
     /// Reports clearly if no daemon is running. Every command calls this first, because transport

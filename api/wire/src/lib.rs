@@ -26,6 +26,7 @@ mod spec;
 mod status;
 mod task;
 mod usage;
+mod user_channel;
 mod volume_report;
 mod warnings;
 
@@ -34,6 +35,7 @@ pub use packed::{SharedItem, Unpacker};
 pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};
 pub use status::{code_of, from_status, is_unknown_call, to_status};
+pub use user_channel::{Authorization, UserChannel, user_channel};
 pub use warnings::{warnings_of, with_warnings};
 
 /// The messages and services of `proto/*.proto`, with their clients and servers.

@@ -1,9 +1,9 @@
 //! The services behind the gateway.
 
-use skep_wire::pb;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::{UserChannel, pb, user_channel};
 use tonic::transport::Channel;
 
 use crate::failure::Failure;
@@ -11,13 +11,14 @@ use crate::failure::Failure;
 /// Clients of the node's services. Cheap to clone: they share one connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
-    control: ControlClient<Channel>,
-    node: NodeControlClient<Channel>,
-    logs: LogsClient<Channel>,
+    control: ControlClient<UserChannel>,
+    node: NodeControlClient<UserChannel>,
+    logs: LogsClient<UserChannel>,
 }
 
 impl Api {
     pub(crate) fn new(channel: Channel) -> Self {
+        let channel = user_channel(channel, None);
         let max = skep_wire::ANSWER_BYTES_MAX;
         Self {
             control: ControlClient::new(channel.clone()).max_decoding_message_size(max),
@@ -27,17 +28,17 @@ impl Api {
     }
 
     /// The swarm's service.
-    pub(crate) fn control(&self) -> ControlClient<Channel> {
+    pub(crate) fn control(&self) -> ControlClient<UserChannel> {
         self.control.clone()
     }
 
     /// This node's service.
-    pub(crate) fn node(&self) -> NodeControlClient<Channel> {
+    pub(crate) fn node(&self) -> NodeControlClient<UserChannel> {
         self.node.clone()
     }
 
     /// The log service.
-    pub(crate) fn logs(&self) -> LogsClient<Channel> {
+    pub(crate) fn logs(&self) -> LogsClient<UserChannel> {
         self.logs.clone()
     }
 

@@ -1,6 +1,5 @@
 //! The services behind the web UI.
 
-use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::backups_client::BackupsClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::invitations_client::InvitationsClient;
@@ -17,81 +16,82 @@ use skep_wire::pb::stores_client::StoresClient;
 use skep_wire::pb::tenant_templates_client::TenantTemplatesClient;
 use skep_wire::pb::tenants_client::TenantsClient;
 use skep_wire::pb::web_ui_client::WebUiClient;
+use skep_wire::{ANSWER_BYTES_MAX, UserChannel, user_channel};
 use tonic::transport::Channel;
 
 /// Clients of the node's services. Cheap to clone: they share one connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Api(Channel);
+pub(crate) struct Api(UserChannel);
 
 impl Api {
     pub(crate) fn new(channel: Channel) -> Self {
-        Self(channel)
+        Self(user_channel(channel, None))
     }
 
     /// The swarm's service.
-    pub(crate) fn control(&self) -> ControlClient<Channel> {
+    pub(crate) fn control(&self) -> ControlClient<UserChannel> {
         ControlClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// This node's service.
-    pub(crate) fn node(&self) -> NodeControlClient<Channel> {
+    pub(crate) fn node(&self) -> NodeControlClient<UserChannel> {
         NodeControlClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn rollouts(&self) -> RolloutsClient<Channel> {
+    pub(crate) fn rollouts(&self) -> RolloutsClient<UserChannel> {
         RolloutsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn routes(&self) -> RoutesClient<Channel> {
+    pub(crate) fn routes(&self) -> RoutesClient<UserChannel> {
         RoutesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn tenants(&self) -> TenantsClient<Channel> {
+    pub(crate) fn tenants(&self) -> TenantsClient<UserChannel> {
         TenantsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn backups(&self) -> BackupsClient<Channel> {
+    pub(crate) fn backups(&self) -> BackupsClient<UserChannel> {
         BackupsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn invitations(&self) -> InvitationsClient<Channel> {
+    pub(crate) fn invitations(&self) -> InvitationsClient<UserChannel> {
         InvitationsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn shared_images(&self) -> SharedImagesClient<Channel> {
+    pub(crate) fn shared_images(&self) -> SharedImagesClient<UserChannel> {
         SharedImagesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn stack_expiries(&self) -> StackExpiriesClient<Channel> {
+    pub(crate) fn stack_expiries(&self) -> StackExpiriesClient<UserChannel> {
         StackExpiriesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn store_catalog(&self) -> StoreCatalogClient<Channel> {
+    pub(crate) fn store_catalog(&self) -> StoreCatalogClient<UserChannel> {
         StoreCatalogClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn store_data(&self) -> StoreDataClient<Channel> {
+    pub(crate) fn store_data(&self) -> StoreDataClient<UserChannel> {
         StoreDataClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn store_replication(&self) -> StoreReplicationClient<Channel> {
+    pub(crate) fn store_replication(&self) -> StoreReplicationClient<UserChannel> {
         StoreReplicationClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn stores(&self) -> StoresClient<Channel> {
+    pub(crate) fn stores(&self) -> StoresClient<UserChannel> {
         StoresClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn tenant_templates(&self) -> TenantTemplatesClient<Channel> {
+    pub(crate) fn tenant_templates(&self) -> TenantTemplatesClient<UserChannel> {
         TenantTemplatesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn web_ui(&self) -> WebUiClient<Channel> {
+    pub(crate) fn web_ui(&self) -> WebUiClient<UserChannel> {
         WebUiClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// What tasks wrote.
-    pub(crate) fn logs(&self) -> LogsClient<Channel> {
+    pub(crate) fn logs(&self) -> LogsClient<UserChannel> {
         LogsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 }
