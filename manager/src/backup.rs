@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
 use zeroize::Zeroizing;
 
-use crate::crypt::{Cipher, KEY_LEN, OVERHEAD_LEN, Place, random};
+use crate::crypt::{Cipher, KEY_LEN, OVERHEAD_LEN, RecordLocation, random};
 use crate::encode::{snapshot_from_pb, snapshot_to_pb};
 use crate::level::{of_snapshot, too_old};
 use crate::storage::blocking;
@@ -36,7 +36,7 @@ use crate::storage::blocking;
 const KIND: &[u8] = b"skep backup ";
 const FORM: &[u8] = b"skep backup 2\n";
 const KEY_START: &str = "SKEPBACKUP-1-";
-const HEAD: Place = Place::Named("backup");
+const HEAD: RecordLocation = RecordLocation::Named("backup");
 /// The encrypted index and the numbers of parts and images.
 const HEAD_LEN: usize = OVERHEAD_LEN + 16;
 /// The snapshot bytes per part: one per message, a quarter of its limit.
@@ -118,7 +118,7 @@ impl Writing {
     }
 
     fn part(&self, part: u32, clear: &[u8]) -> io::Result<Vec<u8>> {
-        let place = Place::Chunk { index: self.index, part, parts: self.parts() };
+        let place = RecordLocation::Chunk { index: self.index, part, parts: self.parts() };
         let sealed = self.cipher.encrypt(place, clear.len(), |out| out.extend_from_slice(clear))?;
         Ok([&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat())
     }
@@ -184,7 +184,7 @@ impl BackupReader {
         }
         let mut sealed = vec![0; length];
         self.file.read_exact(&mut sealed).await.ok()?;
-        let place = Place::Chunk { index: self.index, part: self.next, parts: self.parts };
+        let place = RecordLocation::Chunk { index: self.index, part: self.next, parts: self.parts };
         self.next += 1;
         self.cipher.decrypt(place, &sealed).ok()
     }

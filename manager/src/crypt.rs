@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 /// The length of a key in bytes.
 pub(crate) const KEY_LEN: usize = 32;
 /// The location of the node's key.
-const NODE_KEY: Place = Place::Named("node key");
+const NODE_KEY: RecordLocation = RecordLocation::Named("node key");
 const NONCE_LEN: usize = 24;
 const TAG_LEN: usize = 16;
 /// The bytes that encryption adds to a record.
@@ -24,11 +24,11 @@ pub(crate) const OVERHEAD_LEN: usize = NONCE_LEN + TAG_LEN;
 /// A record cannot be decrypted: the key is wrong, or the record was modified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("cannot decrypt {0}: the key is wrong, or the record was modified")]
-pub(crate) struct DecryptError(pub(crate) Place);
+pub(crate) struct DecryptError(pub(crate) RecordLocation);
 
 /// A record's location, which is authenticated so that records cannot be swapped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum RecordLocation {
     /// The log entry of that index.
     Entry(u64),
     /// A chunk of the snapshot that ends with that index.
@@ -44,7 +44,7 @@ pub(crate) enum Place {
     Named(&'static str),
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for RecordLocation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Entry(index) => write!(f, "log entry {index}"),
@@ -56,7 +56,7 @@ impl std::fmt::Display for Place {
     }
 }
 
-impl Place {
+impl RecordLocation {
     /// The associated data, which is unique to each location.
     fn bytes(self) -> Vec<u8> {
         match self {
@@ -93,7 +93,7 @@ impl Cipher {
     /// the plaintext is never copied.
     pub(crate) fn encrypt(
         &self,
-        place: Place,
+        place: RecordLocation,
         len: usize,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> io::Result<Vec<u8>> {
@@ -113,7 +113,7 @@ impl Cipher {
     /// Decrypts a record. The plaintext is zeroed on drop.
     pub(crate) fn decrypt(
         &self,
-        place: Place,
+        place: RecordLocation,
         record: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, DecryptError> {
         let by = |cipher| decrypt_with(cipher, place, record);
@@ -121,14 +121,14 @@ impl Cipher {
     }
 
     /// Whether the record is encrypted with the current key.
-    pub(crate) fn is_current(&self, place: Place, record: &[u8]) -> bool {
+    pub(crate) fn is_current(&self, place: RecordLocation, record: &[u8]) -> bool {
         decrypt_with(&self.current, place, record).is_some()
     }
 }
 
 fn decrypt_with(
     cipher: &XChaCha20Poly1305,
-    place: Place,
+    place: RecordLocation,
     record: &[u8],
 ) -> Option<Zeroizing<Vec<u8>>> {
     let (nonce, rest) = record.split_first_chunk::<NONCE_LEN>()?;
@@ -189,7 +189,7 @@ pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
 mod tests {
     use super::*;
 
-    fn seal(cipher: &Cipher, place: Place, plaintext: &[u8]) -> Vec<u8> {
+    fn seal(cipher: &Cipher, place: RecordLocation, plaintext: &[u8]) -> Vec<u8> {
         cipher
             .encrypt(place, plaintext.len(), |out| out.extend_from_slice(plaintext))
             .expect("random bytes")
@@ -201,25 +201,27 @@ mod tests {
     #[test]
     fn a_record_decrypts_only_with_its_key_and_location() {
         let cipher = Cipher::new(&KEY, None);
-        let ciphertext = seal(&cipher, Place::Entry(7), b"hunter2");
+        let ciphertext = seal(&cipher, RecordLocation::Entry(7), b"hunter2");
         assert!(!ciphertext.windows(7).any(|w| w == b"hunter2"));
 
         let again = Cipher::new(&KEY, None);
         assert_eq!(
-            again.decrypt(Place::Entry(7), &ciphertext).expect("opens").as_slice(),
+            again.decrypt(RecordLocation::Entry(7), &ciphertext).expect("opens").as_slice(),
             b"hunter2"
         );
-        for elsewhere in
-            [Place::Entry(8), Place::Named("vote"), Place::Chunk { index: 7, part: 0, parts: 1 }]
-        {
+        for elsewhere in [
+            RecordLocation::Entry(8),
+            RecordLocation::Named("vote"),
+            RecordLocation::Chunk { index: 7, part: 0, parts: 1 },
+        ] {
             assert_eq!(again.decrypt(elsewhere, &ciphertext), Err(DecryptError(elsewhere)));
         }
-        assert!(Cipher::new(&OTHER, None).decrypt(Place::Entry(7), &ciphertext).is_err());
+        assert!(Cipher::new(&OTHER, None).decrypt(RecordLocation::Entry(7), &ciphertext).is_err());
     }
 
     #[test]
     fn during_a_rotation_both_keys_decrypt_and_the_new_one_encrypts() {
-        let (old, place) = (Cipher::new(&KEY, None), Place::Entry(7));
+        let (old, place) = (Cipher::new(&KEY, None), RecordLocation::Entry(7));
         let both = Cipher::new(&OTHER, Some(&KEY));
         let before = seal(&old, place, b"x");
         assert!(both.decrypt(place, &before).is_ok() && !both.is_current(place, &before));
@@ -245,13 +247,13 @@ mod tests {
     #[test]
     fn a_modified_or_truncated_record_does_not_decrypt() {
         let cipher = Cipher::new(&KEY, None);
-        let ciphertext = seal(&cipher, Place::Named("vote"), b"a vote");
+        let ciphertext = seal(&cipher, RecordLocation::Named("vote"), b"a vote");
         for at in 0..ciphertext.len() {
             let mut changed = ciphertext.clone();
             changed[at] ^= 1;
-            assert!(cipher.decrypt(Place::Named("vote"), &changed).is_err(), "byte {at}");
+            assert!(cipher.decrypt(RecordLocation::Named("vote"), &changed).is_err(), "byte {at}");
             assert!(
-                cipher.decrypt(Place::Named("vote"), &ciphertext[..at]).is_err(),
+                cipher.decrypt(RecordLocation::Named("vote"), &ciphertext[..at]).is_err(),
                 "cut at {at}"
             );
         }
@@ -260,8 +262,10 @@ mod tests {
     #[test]
     fn equal_plaintexts_have_different_ciphertexts() {
         let cipher = Cipher::new(&KEY, None);
-        let (one, two) =
-            (seal(&cipher, Place::Entry(1), b"x"), seal(&cipher, Place::Entry(1), b"x"));
+        let (one, two) = (
+            seal(&cipher, RecordLocation::Entry(1), b"x"),
+            seal(&cipher, RecordLocation::Entry(1), b"x"),
+        );
         assert_ne!(one, two);
     }
 }

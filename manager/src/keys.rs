@@ -13,7 +13,7 @@ use skep_api::SecretBytes;
 use zeroize::Zeroizing;
 
 use crate::ca::{UNLOCK_KEY_LEN, locked, wrong_unlock_key};
-use crate::crypt::{Cipher, KEY_LEN, NodeSeal, Place, random};
+use crate::crypt::{Cipher, KEY_LEN, NodeSeal, RecordLocation, random};
 use crate::manager::has_data;
 
 /// The key file's name in the manager's directory.
@@ -28,7 +28,7 @@ const FIRST_HEADER: &[u8] = b"skep raft key 1\n";
 const CONTENT_LEN_MAX: usize = 8 + 2 * KEY_LEN;
 /// Larger than a file of any format.
 const FILE_LEN_MAX: u64 = 256;
-const KEYS: Place = Place::Named("raft keys");
+const KEYS: RecordLocation = RecordLocation::Named("raft keys");
 
 type Key = Zeroizing<[u8; KEY_LEN]>;
 

@@ -24,7 +24,7 @@ mod clocks;
 mod locking;
 mod membership;
 mod nodes;
-mod rescue;
+mod restore;
 mod services;
 mod stacks;
 mod timeouts;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 /// The polling interval for a process.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A finished process.
 #[derive(Clone)]
@@ -89,7 +89,7 @@ pub(crate) fn wait(child: &mut Child, limit: Duration) -> Result<i32> {
             child.wait()?;
             bail!("it was still running after {} s", limit.as_secs());
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

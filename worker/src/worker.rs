@@ -21,7 +21,7 @@ use crate::agent::detour::DetourDialer;
 use crate::agent::membership::{Parting, Standing};
 use crate::agent::node_reports::NodeReports;
 use crate::agent::reports::Reports;
-use crate::agent::{Agent, Ends, Line, Place, conditions};
+use crate::agent::{AdvertisedAddress, Agent, Ends, Line, conditions};
 use crate::clock::Clock;
 use crate::fabric::Fabric;
 use crate::ingress::Publisher;
@@ -44,7 +44,7 @@ use crate::telemetry::traffic::{Meters, Traffic};
 /// How many messages of the assignments stream may wait for the loop; more wait in the stream.
 const ASSIGNMENTS_MAX: usize = 4;
 /// How many may wait to be told which tasks are here; others wait before that.
-const ASKS_MAX: usize = 4;
+const QUERIES_MAX: usize = 4;
 
 /// How a worker works.
 #[derive(Debug, Clone)]
@@ -187,13 +187,13 @@ impl Worker {
         let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
         let stores = NodeStores::new(&config, links.as_ref(), &channel, &volumes, tenants.clone());
         stores.use_conditions(&options.conditions);
-        let (asker, asks) = mpsc::channel(ASKS_MAX);
+        let (asker, asks) = mpsc::channel(QUERIES_MAX);
         let node_reports = NodeReports::new(node, &channel, &volumes, &fabric, &present);
         let (ends, assignments) =
             connect_agent(&config, &options, &reports, node_reports, &fabric, contact);
         let standings = ends.standing.subscribe();
         let addr = follow_address(&config.addr, &options, &fabric, &standings);
-        let (engine, identity) = (Arc::new(engine), (node, Place { addr, mesh_port }));
+        let (engine, identity) = (Arc::new(engine), (node, AdvertisedAddress { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone())

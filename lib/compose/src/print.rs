@@ -66,7 +66,7 @@ fn mapping(map: &Map<String, Value>, at: usize, out: &mut String) {
             indent(at, out);
         }
         if is_simple_key(key) {
-            text(key, Place::Key, at, out);
+            text(key, ScalarPosition::Key, at, out);
             out.push(':');
             match value {
                 Value::Object(map) if !map.is_empty() => {
@@ -86,7 +86,7 @@ fn mapping(map: &Map<String, Value>, at: usize, out: &mut String) {
             }
         } else {
             out.push_str("? ");
-            text(key, Place::Value, at, out);
+            text(key, ScalarPosition::Value, at, out);
             indent(at, out);
             out.push_str(": ");
             node(value, at, out);
@@ -115,14 +115,14 @@ fn node(value: &Value, at: usize, out: &mut String) {
         Value::Null => out.push_str("null"),
         Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
         Value::Number(value) => out.push_str(&number::format_number(value)),
-        Value::String(value) => return text(value, Place::Value, at, out),
+        Value::String(value) => return text(value, ScalarPosition::Value, at, out),
     }
     out.push('\n');
 }
 
 /// A string's position: a value ends its line, and a key is followed by a colon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ScalarPosition {
     Key,
     Value,
 }
@@ -142,10 +142,12 @@ fn is_simple_key(key: &str) -> bool {
     key.len() <= 128 && !key.contains('\n') || style(key) == Style::Double && key.len() <= 128
 }
 
-fn text(text: &str, place: Place, at: usize, out: &mut String) {
+fn text(text: &str, place: ScalarPosition, at: usize, out: &mut String) {
     let style = match (style(text), place) {
-        (Style::Literal, Place::Key) => Style::Double,
-        (Style::Plain, Place::Key) if text == "<<" || text.contains(is_unusual) => Style::Double,
+        (Style::Literal, ScalarPosition::Key) => Style::Double,
+        (Style::Plain, ScalarPosition::Key) if text == "<<" || text.contains(is_unusual) => {
+            Style::Double
+        }
         (style, _) => style,
     };
     match style {
@@ -158,7 +160,7 @@ fn text(text: &str, place: Place, at: usize, out: &mut String) {
         Style::Double => double_quoted(text, out),
         Style::Literal => return literal(text, at + INDENT, out),
     }
-    if place == Place::Value {
+    if place == ScalarPosition::Value {
         out.push('\n');
     }
 }

@@ -6,7 +6,7 @@ use crate::TemplateError;
 use crate::error::{column_of, line_of};
 use crate::format::display;
 use crate::functions::{self, Function, call};
-use crate::parse::{Branch, Command, Expr, ExprKind, Node, Pipe, Place};
+use crate::parse::{Branch, Command, Expr, ExprKind, Node, Pipe, Span};
 use crate::value::{Val, heap_bytes, type_name};
 
 /// The longest text that a template may produce, as a whole or in one value.
@@ -61,7 +61,7 @@ impl<'a> Run<'a> {
     fn nodes(&mut self, nodes: &[Node], dot: &Val<'a>) -> Result<(), TemplateError> {
         for node in nodes {
             match node {
-                Node::Text(text) => self.write(text, Place { at: 0, from: 0, to: 0 })?,
+                Node::Text(text) => self.write(text, Span { at: 0, from: 0, to: 0 })?,
                 Node::Action(pipe) => {
                     let value = self.pipe(pipe, dot)?;
                     if pipe.variables.is_empty() {
@@ -220,7 +220,7 @@ impl<'a> Run<'a> {
         &mut self,
         name: &str,
         args: &[Val<'a>],
-        place: Place,
+        place: Span,
     ) -> Result<Val<'a>, TemplateError> {
         let result = match (self.root, args) {
             (Root::File(call), [arg]) => functions::text(arg).and_then(|arg| {
@@ -299,7 +299,7 @@ impl<'a> Run<'a> {
         Ok(value)
     }
 
-    fn field(&self, of: &Val<'a>, name: &str, place: Place) -> Result<Val<'a>, TemplateError> {
+    fn field(&self, of: &Val<'a>, name: &str, place: Span) -> Result<Val<'a>, TemplateError> {
         let refuse = |type_name: &str| {
             let reason = format!("can't evaluate field {name} in type {type_name}");
             Err(self.fail(place, reason))
@@ -326,7 +326,7 @@ impl<'a> Run<'a> {
         &mut self,
         function: Function,
         args: &[Val<'a>],
-        place: Place,
+        place: Span,
     ) -> Result<Val<'a>, TemplateError> {
         self.step(place)?;
         if !matches!(function, Function::Len | Function::Index | Function::Not) {
@@ -362,14 +362,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn write(&mut self, text: &str, place: Place) -> Result<(), TemplateError> {
+    fn write(&mut self, text: &str, place: Span) -> Result<(), TemplateError> {
         self.step(place)?;
         self.check_length(self.out.len() + text.len(), place)?;
         self.out.push_str(text);
         Ok(())
     }
 
-    fn check_length(&self, bytes: usize, place: Place) -> Result<(), TemplateError> {
+    fn check_length(&self, bytes: usize, place: Span) -> Result<(), TemplateError> {
         let max = if matches!(self.root, Root::File(_)) { FILE_OUTPUT_MAX } else { OUTPUT_MAX };
         if bytes > max {
             return Err(self.fail(place, format!("produces more than {max} bytes")));
@@ -377,7 +377,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn work(&mut self, bytes: usize, place: Place) -> Result<(), TemplateError> {
+    fn work(&mut self, bytes: usize, place: Span) -> Result<(), TemplateError> {
         self.work_bytes += bytes;
         if self.work_bytes > WORK_BYTES_MAX {
             return Err(self.fail(place, format!("processes more than {WORK_BYTES_MAX} bytes")));
@@ -385,11 +385,11 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn step(&mut self, place: Place) -> Result<(), TemplateError> {
+    fn step(&mut self, place: Span) -> Result<(), TemplateError> {
         self.steps(1, place)
     }
 
-    fn steps(&mut self, count: usize, place: Place) -> Result<(), TemplateError> {
+    fn steps(&mut self, count: usize, place: Span) -> Result<(), TemplateError> {
         self.steps = self.steps.saturating_add(count);
         if self.steps > STEPS_MAX {
             return Err(self.fail(place, format!("takes more than {STEPS_MAX} steps")));
@@ -397,11 +397,11 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn source(&self, place: Place) -> &str {
+    fn source(&self, place: Span) -> &str {
         self.text.get(place.from..place.to).unwrap_or_default().trim_end()
     }
 
-    fn fail(&self, place: Place, reason: String) -> TemplateError {
+    fn fail(&self, place: Span, reason: String) -> TemplateError {
         TemplateError::Execute {
             line: line_of(self.text, place.at),
             column: column_of(self.text, place.at),
@@ -412,7 +412,7 @@ impl<'a> Run<'a> {
 }
 
 /// Used when there is no location.
-const END: Place = Place { at: 0, from: 0, to: 0 };
+const END: Span = Span { at: 0, from: 0, to: 0 };
 
 /// Whether a branch's value becomes the dot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

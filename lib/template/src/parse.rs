@@ -42,12 +42,12 @@ pub(crate) struct Pipe {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Command {
     pub(crate) args: Vec<Expr>,
-    pub(crate) at: Place,
+    pub(crate) at: Span,
 }
 
 /// A part of the template, for messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Span {
     /// Where Go points to.
     pub(crate) at: usize,
     pub(crate) from: usize,
@@ -58,7 +58,7 @@ pub(crate) struct Place {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Expr {
     pub(crate) kind: ExprKind,
-    pub(crate) place: Place,
+    pub(crate) place: Span,
 }
 
 /// What an operand is.
@@ -282,7 +282,7 @@ impl Parser<'_> {
             let shown = &self.text[first.place.from..first.place.to];
             return self.fail(&format!("can't give argument to non-function {shown}"));
         }
-        Ok(Command { args, at: Place { at: from, from, to } })
+        Ok(Command { args, at: Span { at: from, from, to } })
     }
 
     fn operand(&mut self) -> Result<Expr, TemplateError> {
@@ -306,7 +306,7 @@ impl Parser<'_> {
                 return self.unexpected("command");
             }
         };
-        let place = Place { at: from, from, to: self.at() };
+        let place = Span { at: from, from, to: self.at() };
         self.chain(Expr { kind, place })
     }
 
@@ -334,7 +334,7 @@ impl Parser<'_> {
             return Ok(head);
         }
         // Go points to the first field that was added to the operand.
-        let place = Place { at, from: head.place.from, to: self.at() };
+        let place = Span { at, from: head.place.from, to: self.at() };
         let kind = match head.kind {
             ExprKind::Fields(base, mut fields) => {
                 fields.extend(more);

@@ -21,7 +21,7 @@ use crate::images::{self, Needed};
 use crate::storage::blocking;
 
 /// The pause between two looks at the state, which lets a deploy's writes go into one backup.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// After an upload, the next one waits this many times as long as that one took.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ impl Backups {
             } else {
                 // Either outcome means that it is time to look again.
                 let _ = tokio::time::timeout(interval / 20, moved.changed()).await;
-                tokio::time::sleep(LOOK_PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -12,12 +12,12 @@ use tokio::sync::watch;
 use tonic::{Request, Status};
 
 use super::feed::{Encoding, Latest};
-use super::{Inner, Talk, ended, removed};
+use super::{Inner, SessionHandle, ended, removed};
 use crate::response::Messages;
 
 struct Sender {
     inner: Arc<Inner>,
-    talk: Talk,
+    talk: SessionHandle,
     /// Absent for nodes that do not offer a key.
     secrets: Option<SecretSealer>,
     reads_packed: bool,

@@ -280,7 +280,7 @@ impl Inner {
         self.nodes.update(node, ready).await
     }
 
-    async fn open(&self, request: Request<pb::SessionRequest>) -> Result<Talk> {
+    async fn open(&self, request: Request<pb::SessionRequest>) -> Result<SessionHandle> {
         let peer = peer(&request)?;
         let forwarder = crate::forward::passed_on_by(request.extensions());
         let request = request.into_inner();
@@ -312,25 +312,25 @@ impl Inner {
             Err(_) if self.group.is_disk_full() => self.sessions.lock().defer_registration(node),
             registered => registered?,
         }
-        Ok(Talk { id, node, ended })
+        Ok(SessionHandle { id, node, ended })
     }
 
     /// The session that a request names. It must belong to the caller.
-    fn talk<T>(&self, request: &Request<T>, session: &str) -> Result<Talk> {
+    fn talk<T>(&self, request: &Request<T>, session: &str) -> Result<SessionHandle> {
         let peer = peer(request)?;
         let talk = self.find(session)?;
         if talk.node == peer.node { Ok(talk) } else { Err(SessionError::Invalid.into()) }
     }
 
     /// Looks up a session. A removed node's session is dropped.
-    fn find(&self, session: &str) -> Result<Talk> {
+    fn find(&self, session: &str) -> Result<SessionHandle> {
         let id = session.parse().map_err(|_| SessionError::Invalid)?;
         let (node, ended) = self.sessions.lock().find(id)?;
         if self.group.reader().view().node(node).is_none() {
             self.sessions.lock().forget(node);
             return Err(removed());
         }
-        Ok(Talk { id, node, ended })
+        Ok(SessionHandle { id, node, ended })
     }
 
     fn heartbeat(self: &Arc<Self>, request: &Request<pb::HeartbeatRequest>) -> Result<Duration> {
@@ -462,7 +462,7 @@ impl Inner {
 
 /// A session that a call belongs to.
 #[derive(Clone)]
-struct Talk {
+struct SessionHandle {
     id: Id<Session>,
     node: Id<Node>,
     ended: CancellationToken,
@@ -485,7 +485,7 @@ fn removed() -> Error {
 }
 
 /// Waits until a stream must close, and returns its final status.
-async fn ended(talk: &Talk, stop: &CancellationToken) -> Status {
+async fn ended(talk: &SessionHandle, stop: &CancellationToken) -> Status {
     tokio::select! {
         () = talk.ended.cancelled() => to_status(&SessionError::Invalid.into()),
         () = stop.cancelled() => Status::unavailable("the manager is stopping"),

@@ -13,7 +13,7 @@ use skep_wire::pb;
 /// How often the leader repeats slow nodes' reports: well within the shortest `idle`, one second.
 pub(super) const REPEAT_EVERY: Duration = Duration::from_millis(250);
 /// How long a report counts, in addition to a slow node's period. Nodes sample at least every two seconds.
-const KEPT: Duration = Duration::from_secs(5);
+const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 /// How often old reports are removed. A report itself costs no pass over the others.
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
 /// At a heartbeat period up to this, a node reports every sample. Workers use the same limit.
@@ -118,7 +118,7 @@ impl Reports {
 
     fn expire(&mut self, now: Time, period: &impl Fn(Id<Node>) -> Duration) {
         let is_old = |node: &Id<Node>, (_, at): &mut (u64, Time)| {
-            now.since(*at).checked_sub(KEPT).is_some_and(|excess| {
+            now.since(*at).checked_sub(REPORT_LIFETIME).is_some_and(|excess| {
                 let period = period(*node);
                 !is_slow(period) || excess >= period
             })

@@ -13,7 +13,7 @@ use tracing::Span;
 
 use super::sessions::Session;
 use super::timing::jitter;
-use super::{Inner, Talk, ended, removed};
+use super::{Inner, SessionHandle, ended, removed};
 
 /// The values whose change a node must act on. Its status and description are not among them.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,7 +30,7 @@ struct NodeSettings {
 /// A session's stream. It is dropped when the connection breaks.
 struct SessionStream {
     inner: Arc<Inner>,
-    talk: Talk,
+    talk: SessionHandle,
     moved: watch::Receiver<()>,
     sent: Option<NodeSettings>,
 }
@@ -55,7 +55,7 @@ pub(super) fn span(id: Id<Session>, node: Id<Node>) -> Span {
 /// The messages of a session: one at once, and one for each change.
 pub(super) fn messages(
     inner: Arc<Inner>,
-    talk: Talk,
+    talk: SessionHandle,
 ) -> impl Stream<Item = Result<pb::SessionMessage, Status>> + Send {
     tracing::debug!(parent: &span(talk.id, talk.node), "a session opened");
     let moved = inner.feed.session(talk.node);
@@ -92,7 +92,7 @@ impl SessionStream {
     }
 }
 
-fn settings(view: &View, talk: &Talk, now: Time) -> Option<NodeSettings> {
+fn settings(view: &View, talk: &SessionHandle, now: Time) -> Option<NodeSettings> {
     let node = view.node(talk.node)?;
     let roots = view.authority().map(Authority::roots).unwrap_or_default();
     Some(NodeSettings {
@@ -106,7 +106,7 @@ fn settings(view: &View, talk: &Talk, now: Time) -> Option<NodeSettings> {
     })
 }
 
-fn message(view: &View, talk: &Talk, settings: &NodeSettings) -> pb::SessionMessage {
+fn message(view: &View, talk: &SessionHandle, settings: &NodeSettings) -> pb::SessionMessage {
     let session_id: Id<Session> = talk.id;
     pb::SessionMessage {
         session_id: session_id.to_string(),

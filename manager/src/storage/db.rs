@@ -29,7 +29,7 @@ use zeroize::Zeroizing;
 use self::compaction::SavedSnapshot;
 use super::deferred_writes::DeferredWrites;
 use super::space::{Space, is_full};
-use crate::crypt::{Cipher, DecryptError, Place};
+use crate::crypt::{Cipher, DecryptError, RecordLocation};
 use crate::keys::KeyError;
 use crate::level::of_snapshot;
 
@@ -117,7 +117,7 @@ pub(crate) enum DbError {
     Decrypt(DecryptError),
     /// A record decrypts but does not decode.
     #[error("{0} can't be read: {1}")]
-    Content(Place, String),
+    Content(RecordLocation, String),
     /// The snapshot decrypts but does not decode.
     #[error("the snapshot can't be read: {0}")]
     Snapshot(String),
@@ -293,7 +293,7 @@ impl Db {
             if last.is_some_and(|last| last + 1 != index) {
                 return Err(damaged(format!("log entries before {index} are missing")));
             }
-            let place = Place::Entry(index);
+            let place = RecordLocation::Entry(index);
             let plaintext = cipher.decrypt(place, ciphertext.value()).map_err(DbError::Decrypt)?;
             let needs = pb::LeveledEntry::decode(plaintext.as_slice());
             let needs = needs.map_err(|e| DbError::Content(place, e.to_string()))?;
@@ -323,7 +323,7 @@ impl Db {
         let txn = redb.begin_read().map_err(failed)?;
         let records = txn.open_table(RECORDS).map_err(failed)?;
         let Some(ciphertext) = records.get(name).map_err(failed)? else { return Ok(None) };
-        self.decode(Place::Named(name), ciphertext.value()).map(Some)
+        self.decode(RecordLocation::Named(name), ciphertext.value()).map(Some)
     }
 
     /// The existing log entries in the range.
@@ -353,7 +353,7 @@ impl Db {
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            entries.push(self.decode(Place::Entry(index.value()), ciphertext)?);
+            entries.push(self.decode(RecordLocation::Entry(index.value()), ciphertext)?);
         }
         Ok(entries)
     }
@@ -364,7 +364,7 @@ impl Db {
         let txn = redb.begin_read().map_err(failed)?;
         let log = txn.open_table(LOG).map_err(failed)?;
         let Some((index, ciphertext)) = log.last().map_err(failed)? else { return Ok(None) };
-        self.decode(Place::Entry(index.value()), ciphertext.value()).map(Some)
+        self.decode(RecordLocation::Entry(index.value()), ciphertext.value()).map(Some)
     }
 
     /// The snapshot, if there is one.
@@ -377,14 +377,14 @@ impl Db {
             return Ok(None);
         };
         let meta: pb::SnapshotMeta =
-            self.decode(Place::Named(record::SNAPSHOT), ciphertext.value())?;
+            self.decode(RecordLocation::Named(record::SNAPSHOT), ciphertext.value())?;
         let chunks = txn.open_table(SNAPSHOT).map_err(failed)?;
         let parts = u32::try_from(chunks.len().map_err(failed)?).unwrap_or(u32::MAX);
         let (cipher, index) = (self.cipher(), last_index(&meta));
         let mut bytes = Zeroizing::new(Vec::new());
         for row in chunks.iter().map_err(failed)? {
             let (part, ciphertext) = row.map_err(failed)?;
-            let place = Place::Chunk { index, part: part.value(), parts };
+            let place = RecordLocation::Chunk { index, part: part.value(), parts };
             let plaintext = cipher.decrypt(place, ciphertext.value()).map_err(DbError::Decrypt)?;
             bytes.extend_from_slice(&plaintext);
         }
@@ -416,7 +416,11 @@ impl Db {
         self.write(|batch| batch.reencrypt())
     }
 
-    fn decode<M: Message + Default>(&self, place: Place, ciphertext: &[u8]) -> Result<M, DbError> {
+    fn decode<M: Message + Default>(
+        &self,
+        place: RecordLocation,
+        ciphertext: &[u8],
+    ) -> Result<M, DbError> {
         let plaintext = self.cipher().decrypt(place, ciphertext).map_err(DbError::Decrypt)?;
         M::decode(plaintext.as_slice()).map_err(|e| DbError::Content(place, e.to_string()))
     }
@@ -439,7 +443,7 @@ impl Batch<'_> {
 
     /// Sets the record of that name.
     pub(crate) fn put(&self, name: &'static str, message: &impl Message) -> Result<(), DbError> {
-        let ciphertext = self.encrypt(Place::Named(name), message)?;
+        let ciphertext = self.encrypt(RecordLocation::Named(name), message)?;
         let mut records = self.txn.open_table(RECORDS).map_err(failed)?;
         records.insert(name, ciphertext.as_slice()).map_err(failed)?;
         Ok(())
@@ -449,7 +453,7 @@ impl Batch<'_> {
     pub(crate) fn append(&self, entries: &[(u64, pb::LogEntry)]) -> Result<(), DbError> {
         let mut log = self.txn.open_table(LOG).map_err(failed)?;
         for (index, entry) in entries {
-            let ciphertext = self.encrypt(Place::Entry(*index), entry)?;
+            let ciphertext = self.encrypt(RecordLocation::Entry(*index), entry)?;
             self.log_bytes.fetch_add(ciphertext.len() as u64, Ordering::Relaxed);
             log.insert(index, ciphertext.as_slice()).map_err(failed)?;
         }
@@ -473,7 +477,7 @@ impl Batch<'_> {
         table.retain(|_, _| false).map_err(failed)?;
         let (index, parts) = (last_index(meta), bytes.chunks(CHUNK_BYTES_MAX).len() as u32);
         for (part, chunk) in (0..parts).zip(bytes.chunks(CHUNK_BYTES_MAX)) {
-            let place = Place::Chunk { index, part, parts };
+            let place = RecordLocation::Chunk { index, part, parts };
             let ciphertext = self
                 .cipher
                 .encrypt(place, chunk.len(), |out| out.extend_from_slice(chunk))
@@ -483,7 +487,7 @@ impl Batch<'_> {
         Ok(())
     }
 
-    fn encrypt(&self, place: Place, message: &impl Message) -> Result<Vec<u8>, DbError> {
+    fn encrypt(&self, place: RecordLocation, message: &impl Message) -> Result<Vec<u8>, DbError> {
         // Encoding into a growing buffer never fails.
         let encode = |out: &mut Vec<u8>| message.encode_raw(out);
         self.cipher.encrypt(place, message.encoded_len(), encode).map_err(encrypt_failed)

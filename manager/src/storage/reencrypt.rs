@@ -9,7 +9,7 @@ use skep_wire::pb;
 use super::db::{
     Batch, DbError, LOG, RECORDS, SNAPSHOT, encrypt_failed, failed, last_index, record,
 };
-use crate::crypt::Place;
+use crate::crypt::RecordLocation;
 
 impl Batch<'_> {
     /// Re-encrypts every record that is not under the current key.
@@ -23,7 +23,7 @@ impl Batch<'_> {
             let name = known.ok_or_else(|| {
                 encrypt_failed(io::Error::other(format!("unknown record `{name}`")))
             })?;
-            let place = Place::Named(name);
+            let place = RecordLocation::Named(name);
             let ciphertext =
                 records.get(name).map_err(failed)?.map(|ciphertext| ciphertext.value().to_vec());
             if let Some(renewed) = ciphertext
@@ -42,7 +42,7 @@ impl Batch<'_> {
             let ciphertext =
                 log.get(at).map_err(failed)?.map(|ciphertext| ciphertext.value().to_vec());
             if let Some(renewed) = ciphertext.and_then(|ciphertext| {
-                self.reencrypt_record(Place::Entry(at), &ciphertext).transpose()
+                self.reencrypt_record(RecordLocation::Entry(at), &ciphertext).transpose()
             }) {
                 log.insert(at, renewed?.as_slice()).map_err(failed)?;
             }
@@ -54,14 +54,14 @@ impl Batch<'_> {
     fn reencrypt_snapshot(&self) -> Result<(), DbError> {
         let records = self.txn.open_table(RECORDS).map_err(failed)?;
         let Some(meta) = records.get(record::SNAPSHOT).map_err(failed)? else { return Ok(()) };
-        let place = Place::Named(record::SNAPSHOT);
+        let place = RecordLocation::Named(record::SNAPSHOT);
         let plaintext = self.cipher.decrypt(place, meta.value()).map_err(DbError::Decrypt)?;
         let meta = pb::SnapshotMeta::decode(plaintext.as_slice());
         let meta = meta.map_err(|error| DbError::Content(place, error.to_string()))?;
         let mut chunks = self.txn.open_table(SNAPSHOT).map_err(failed)?;
         let parts = u32::try_from(chunks.len().map_err(failed)?).unwrap_or(u32::MAX);
         for part in 0..parts {
-            let place = Place::Chunk { index: last_index(&meta), part, parts };
+            let place = RecordLocation::Chunk { index: last_index(&meta), part, parts };
             let ciphertext =
                 chunks.get(part).map_err(failed)?.map(|ciphertext| ciphertext.value().to_vec());
             if let Some(renewed) = ciphertext
@@ -76,7 +76,7 @@ impl Batch<'_> {
     /// The record encrypted with the current key, or `None` if it already is.
     fn reencrypt_record(
         &self,
-        place: Place,
+        place: RecordLocation,
         ciphertext: &[u8],
     ) -> Result<Option<Vec<u8>>, DbError> {
         if self.cipher.is_current(place, ciphertext) {

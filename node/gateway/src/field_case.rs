@@ -13,7 +13,7 @@ use serde_json::{Error, Value};
 /// Reads a value with case-insensitive fields. An error names the field.
 pub(crate) fn read<T: DeserializeOwned>(value: Value) -> Result<T, String> {
     let failed = Rc::default();
-    let place = Place { within: None, step: String::new() };
+    let place = FieldPath { within: None, step: String::new() };
     let loose = Loose { value, place: Rc::new(place), failed: Rc::clone(&failed) };
     T::deserialize(loose).map_err(|error| match failed.get() {
         Some(place) if place.within.is_some() => format!("{place}: {error}"),
@@ -23,13 +23,13 @@ pub(crate) fn read<T: DeserializeOwned>(value: Value) -> Result<T, String> {
 
 /// Where a value stands.
 #[derive(Debug)]
-struct Place {
-    within: Option<Rc<Place>>,
+struct FieldPath {
+    within: Option<Rc<FieldPath>>,
     /// `.Name` or `[1]`.
     step: String,
 }
 
-impl Display for Place {
+impl Display for FieldPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(within) = &self.within else { return Ok(()) };
         let is_first = within.within.is_none();
@@ -45,14 +45,14 @@ impl Display for Place {
 #[derive(Debug)]
 struct Loose {
     value: Value,
-    place: Rc<Place>,
+    place: Rc<FieldPath>,
     /// Where the first error was.
-    failed: Rc<OnceCell<Rc<Place>>>,
+    failed: Rc<OnceCell<Rc<FieldPath>>>,
 }
 
 impl Loose {
     fn inner(&self, value: Value, step: String) -> Self {
-        let place = Place { within: Some(Rc::clone(&self.place)), step };
+        let place = FieldPath { within: Some(Rc::clone(&self.place)), step };
         Self { value, place: Rc::new(place), failed: Rc::clone(&self.failed) }
     }
 

@@ -27,7 +27,7 @@ const SIGN_IN_ATTEMPTS_MAX: usize = 20;
 const SIGN_IN_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
-pub(crate) struct Visit {
+pub(crate) struct Redemption {
     /// The invitation's token.
     token: String,
     #[serde(default)]
@@ -39,7 +39,7 @@ pub(crate) struct Visit {
 pub(crate) async fn preview(
     State((door, _)): State<(Arc<Door>, Transport)>,
     Extension(remote): Extension<Remote>,
-    Json(visit): Json<Visit>,
+    Json(visit): Json<Redemption>,
 ) -> Result<Json<Value>, Failure> {
     let token = pb::InvitationToken { text: visit.token };
     let preview = door.anonymous(remote).invitations().preview_invitation(token).await;
@@ -62,7 +62,7 @@ pub(crate) async fn accept(
     Extension(remote): Extension<Remote>,
     headers: HeaderMap,
     uri: Uri,
-    Json(visit): Json<Visit>,
+    Json(visit): Json<Redemption>,
 ) -> Result<Response, Failure> {
     let token = match visit.credential {
         None => Token::generate()?,

@@ -1,7 +1,7 @@
 //! A running task.
 
 pub(crate) mod app;
-mod life;
+mod lifecycle;
 pub(crate) mod runtime;
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use skep_api::{Bytes, Probe, RequestOutcomes, TriggerGrant, WorkloadKind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-use self::life::kill;
+use self::lifecycle::kill;
 use crate::host::engine::Engines;
 use crate::host::files::TaskFile;
 use crate::host::lifecycle::StopSignals;
@@ -90,7 +90,7 @@ impl Sandbox {
         let handler = Handler::among(&triggers);
         let triggers: Arc<[Arc<dyn Running>]> = triggers.into();
         let (sender, outcome) = watch::channel(None);
-        let life = life::run(engines.clone(), task.clone(), triggers.clone());
+        let life = lifecycle::run(engines.clone(), task.clone(), triggers.clone());
         engines.executor().map_err(StartError::Threads)?.io().spawn(async move {
             // The guests are gone and their last lines are written before the end is reported.
             let outcome = life.await;

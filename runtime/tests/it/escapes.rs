@@ -12,7 +12,7 @@ use crate::bench::{Bench, Stage};
 use crate::files::{file, memory, volume};
 
 /// The fewest escapes that the guest must try.
-const WAYS_MIN: usize = 60;
+const ATTEMPTS_MIN: usize = 60;
 
 /// A volume with every kind of escaping link, and its surroundings.
 fn trap(host: &Path) {
@@ -88,7 +88,7 @@ async fn no_way_leads_out_of_what_a_task_was_given() {
         .map(|(name, _)| name)
         .collect();
     assert_eq!(names.len(), text.lines().count(), "each has a name of its own");
-    assert!(names.len() >= WAYS_MIN, "only {} ways", names.len());
+    assert!(names.len() >= ATTEMPTS_MIN, "only {} ways", names.len());
     assert_eq!(around(host.path()), before);
     assert_eq!(std::fs::read_to_string(host.path().join("volume/own")).unwrap(), "own");
 }

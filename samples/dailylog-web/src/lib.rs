@@ -15,7 +15,7 @@ const TITLE: &str = "Daily log";
 const BACK_END: &str = "api:5000";
 
 /// A back end that needs longer than this for a request is not there for its user.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 struct Web;
 
@@ -76,7 +76,7 @@ fn write(text: &str) -> Result<(), String> {
 fn ask<T>(command: &str, read: impl FnOnce(&str, &mut Client) -> Option<T>) -> Result<T, String> {
     let at = std::env::var("BACK_END").unwrap_or_else(|_| BACK_END.to_owned());
     let away = |error| format!("the back end at {at} did not respond: {error}");
-    let mut client = Client::connect(&at, ANSWER_MAX).map_err(away)?;
+    let mut client = Client::connect(&at, RESPONSE_MAX).map_err(away)?;
     let answer = client.ask(command).map_err(away)?;
     match answer.split_once(' ').unwrap_or((&answer, "")) {
         ("ok", rest) => read(rest, &mut client).ok_or_else(|| format!("{at} sent a bad response")),

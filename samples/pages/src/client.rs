@@ -8,7 +8,7 @@ use wasip2::http::types::{ErrorCode, Fields, OutgoingRequest, RequestOptions, Sc
 use crate::http::read_body;
 
 /// A service that needs longer than this is not there for its user.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 /// A longer answer is refused.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -24,7 +24,7 @@ pub fn get(service: &str, path: &str) -> Result<(u16, String), String> {
         .and_then(|()| request.set_path_with_query(Some(path)));
     set.map_err(|()| format!("`http://{service}{path}` is not a valid URL"))?;
     let options = RequestOptions::new();
-    let nanos = u64::try_from(ANSWER_MAX.as_nanos()).ok();
+    let nanos = u64::try_from(RESPONSE_MAX.as_nanos()).ok();
     // A host that knows no limits has one of its own.
     let _ = options.set_connect_timeout(nanos);
     let _ = options.set_first_byte_timeout(nanos);

@@ -10,7 +10,7 @@ use todo_items::{
 };
 
 /// A database that needs longer than this for a request is not there for its user.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 /// A connection to the database, past its password.
 #[derive(Debug)]
@@ -44,9 +44,10 @@ impl Database {
     /// Connects and says the password.
     pub fn connect(to: &Connection) -> Result<Self, DatabaseError> {
         let at = format!("{}:{}", to.host, to.port);
-        let client = Client::connect((to.host.as_str(), to.port), ANSWER_MAX).map_err(|error| {
-            DatabaseError::Away(format!("the database {at} can't be reached: {error}"))
-        })?;
+        let client =
+            Client::connect((to.host.as_str(), to.port), RESPONSE_MAX).map_err(|error| {
+                DatabaseError::Away(format!("the database {at} can't be reached: {error}"))
+            })?;
         let mut database = Self { client, at, release: String::new() };
         database.ask(&Command::Auth(to.password.clone()))?;
         database.release = database.ask(&Command::Version)?;

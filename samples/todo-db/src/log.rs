@@ -229,9 +229,9 @@ mod tests {
     use todo_items::{Item, State, Title};
 
     /// A folder of its own, gone when the test is.
-    struct Folder(PathBuf);
+    struct TempDirectory(PathBuf);
 
-    impl Folder {
+    impl TempDirectory {
         fn new(name: &str) -> Self {
             let path = std::env::temp_dir().join(format!("todo-db-{}-{name}", std::process::id()));
             fs::create_dir_all(&path).expect("a temporary folder");
@@ -243,7 +243,7 @@ mod tests {
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for TempDirectory {
         fn drop(&mut self) {
             let _ = fs::remove_dir_all(&self.0);
         }
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_log_cut_anywhere_keeps_every_whole_record() {
-        let folder = Folder::new("cut");
+        let folder = TempDirectory::new("cut");
         let mut log = Log::open(&folder.0, Format::One).expect("a new log");
         let mut ends = vec![log.end];
         for title in ["milk", "bread", "tea"] {
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn damage_in_the_middle_stops_it_and_touches_nothing() {
-        let folder = Folder::new("damage");
+        let folder = TempDirectory::new("damage");
         let mut log = Log::open(&folder.0, Format::Two).expect("a new log");
         add(&mut log, "milk");
         add(&mut log, "bread");
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn release_2_takes_over_what_release_1_stored_and_not_the_other_way_round() {
-        let folder = Folder::new("formats");
+        let folder = TempDirectory::new("formats");
         add(&mut Log::open(&folder.0, Format::One).expect("a new log"), "milk");
         let mut two = Log::open(&folder.0, Format::Two).expect("release 2 reads it");
         assert_eq!(titles(&two), ["milk"]);
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_log_that_is_mostly_past_is_rewritten() {
-        let folder = Folder::new("rewrite");
+        let folder = TempDirectory::new("rewrite");
         let mut log = Log::open(&folder.0, Format::Two).expect("a new log");
         add(&mut log, "milk");
         let id = log.list().items().next().expect("an item").id;

@@ -3,7 +3,7 @@
 //! Every request is answered by an instance of its own, so nothing is kept in memory: the items
 //! are in the task's `/tmp` or in the database, as the settings say.
 
-mod folder;
+mod directory;
 mod page;
 mod route;
 mod settings;

@@ -10,7 +10,7 @@ use todo_items::{Item, State, TITLE_CHARS_MAX};
 pub(crate) const TITLE: &str = "To do";
 
 /// Where the list comes from, shown below it.
-pub(crate) struct Place<'a> {
+pub(crate) struct Footer<'a> {
     /// The task that answers.
     pub(crate) task: &'a str,
     /// Where the items are.
@@ -18,7 +18,7 @@ pub(crate) struct Place<'a> {
 }
 
 /// The list.
-pub(crate) fn list(items: &[Item], place: &Place<'_>) -> String {
+pub(crate) fn list(items: &[Item], place: &Footer<'_>) -> String {
     let done = items.iter().filter(|item| item.state == State::Done).count();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs());
     let note = match (items.len(), done) {
@@ -76,7 +76,7 @@ mod tests {
     fn what_users_wrote_never_becomes_markup() {
         let title = Title::new("<script>alert('\"&')</script>").expect("a title");
         let item = Item { id: ItemId(1), state: State::Open, added_secs: Some(0), title };
-        let page = list(&[item], &Place { task: "<t>", storage: "\"s\"" });
+        let page = list(&[item], &Footer { task: "<t>", storage: "\"s\"" });
         assert!(!page.contains("<script") && !page.contains("<t>"), "{page}");
         assert!(page.contains("&lt;script&gt;alert(&#39;&quot;&amp;&#39;)"), "{page}");
     }

@@ -30,9 +30,10 @@ pub(crate) fn answer(request: &Request) -> Answer {
 fn show() -> Answer {
     let found = Storage::open().and_then(|mut storage| Ok((storage.items()?, storage.name())));
     match found {
-        Ok((items, storage)) => {
-            Answer::html(200, page::list(&items, &page::Place { task: &task(), storage: &storage }))
-        }
+        Ok((items, storage)) => Answer::html(
+            200,
+            page::list(&items, &page::Footer { task: &task(), storage: &storage }),
+        ),
         Err(error) => problem(error.status(), &error.to_string()),
     }
 }

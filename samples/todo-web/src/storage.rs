@@ -5,12 +5,12 @@ use std::fmt;
 use todo_client::{Database, DatabaseError};
 use todo_items::{Item, ItemId, ListError, State, Title};
 
-use crate::folder::Folder;
+use crate::directory::Directory;
 use crate::settings::Settings;
 
 /// A place for items.
 pub(crate) enum Storage {
-    Folder(Folder),
+    Directory(Directory),
     Database(Database),
 }
 
@@ -73,7 +73,7 @@ impl Storage {
     /// The place that the settings name.
     pub(crate) fn open() -> Result<Self, StorageError> {
         match Settings::read().map_err(StorageError::Unavailable)? {
-            Settings::Folder => Ok(Self::Folder(Folder::new())),
+            Settings::Folder => Ok(Self::Directory(Directory::new())),
             Settings::Database(at) => Ok(Self::Database(Database::connect(&at)?)),
         }
     }
@@ -81,7 +81,7 @@ impl Storage {
     /// What the page calls it.
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Folder(_) => "this task's /tmp".to_owned(),
+            Self::Directory(_) => "this task's /tmp".to_owned(),
             Self::Database(database) => database.name(),
         }
     }
@@ -89,7 +89,7 @@ impl Storage {
     /// All items, in the order they were added.
     pub(crate) fn items(&mut self) -> Result<Vec<Item>, StorageError> {
         match self {
-            Self::Folder(folder) => folder.items(),
+            Self::Directory(folder) => folder.items(),
             Self::Database(database) => Ok(database.items()?),
         }
     }
@@ -97,7 +97,7 @@ impl Storage {
     /// Makes a change, and answers a new item's number.
     pub(crate) fn change(&mut self, change: Change) -> Result<Option<ItemId>, StorageError> {
         match self {
-            Self::Folder(folder) => folder.change(change),
+            Self::Directory(folder) => folder.change(change),
             Self::Database(database) => Ok(match change {
                 Change::Add(title) => Some(database.add(title)?),
                 Change::Tick(id, state) => database.tick(id, state).map(|()| None)?,

@@ -47,7 +47,7 @@ fn each_request_of_a_connection_may_go_to_another_task_and_says_who_asks() -> Re
 }
 
 /// A page with a number, and its backend: each scales to zero as soon as it is idle.
-const SLEEPERS: &str = r#"
+const IDLE_STACK: &str = r#"
 services:
   web:
     image: web:1.0
@@ -68,7 +68,7 @@ fn services_that_nobody_uses_sleep_until_a_client_or_another_service_wakes_them(
     daemon.load("numbers-web", "web:1.0")?;
     daemon.load("numbers-api-2", "api:1.0")?;
     let port = free_port()?;
-    let file = SLEEPERS.replace("PORT", &port.to_string());
+    let file = IDLE_STACK.replace("PORT", &port.to_string());
     let deploy = || daemon.skep_input(&["stack", "deploy", "-c", "-", "dice"], file.as_bytes());
     deploy()?.ok()?;
     let list = ["service", "ls", "--format", "{{.Name}} {{.Replicas}}"];

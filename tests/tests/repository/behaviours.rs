@@ -15,7 +15,7 @@ use skep_tests::{files_below, repository};
 const LAST: u32 = 193;
 
 /// Where tests are.
-const FOLDERS: [&str; 7] = ["api", "cli", "lib", "manager", "node", "tests", "worker"];
+const DIRECTORIES: [&str; 7] = ["api", "cli", "lib", "manager", "node", "tests", "worker"];
 
 /// Behaviours that no test carries the number of.
 struct Absent {
@@ -95,7 +95,7 @@ fn the_numbers_of_a_test_are_read_from_its_name() {
 
 fn sources() -> Result<Vec<String>> {
     let mut sources = Vec::new();
-    for folder in FOLDERS {
+    for folder in DIRECTORIES {
         for file in files_below(&repository().join(folder))? {
             let is_source = file.extension().is_some_and(|extension| extension == "rs");
             if is_source && !file.components().any(|part| part.as_os_str() == "target") {

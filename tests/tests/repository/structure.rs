@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 use skep_tests::repository;
 
 /// The workspace crates that each crate may depend on, also in its tests.
-const ARROWS: &[(&str, &[&str])] = &[
+const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("skep-api", &[]),
     ("skep-tls", &[]),
     ("skep-durable", &[]),
@@ -187,7 +187,7 @@ fn fine(problems: &[String]) -> Result<()> {
 fn arrows_point_down_only() -> Result<()> {
     let metadata = metadata()?;
     let ours: BTreeSet<&str> = members(&metadata).iter().map(|p| p.name.as_str()).collect();
-    let arrows: BTreeMap<&str, &[&str]> = ARROWS.iter().copied().collect();
+    let arrows: BTreeMap<&str, &[&str]> = DEPENDENCIES.iter().copied().collect();
     let mut problems = Vec::new();
     for package in members(&metadata) {
         // Any crate's tests may use the fuzzer.

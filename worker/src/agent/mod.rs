@@ -43,7 +43,7 @@ use crate::tasks::engine::Engine;
 use crate::telemetry::logs::publish::{self, Kept};
 
 /// The response timeout, as in Swarm. A slower manager counts as unreachable.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long managers may take to store a thousand task statuses. Heartbeats check liveness meanwhile,
 /// and ending the session because of a slow disk would only add to their load.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,7 +60,7 @@ const LISTING_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Agent<E> {
     client: DispatcherClient<Channel>,
     node: Id<Node>,
-    place: Place,
+    place: AdvertisedAddress,
     description: watch::Receiver<NodeDescription>,
     engine: Arc<E>,
     ends: Ends,
@@ -74,7 +74,7 @@ pub(crate) struct Agent<E> {
 }
 
 /// The address that the node advertises to managers.
-pub(crate) struct Place {
+pub(crate) struct AdvertisedAddress {
     /// Its IP address.
     pub(crate) addr: watch::Receiver<String>,
     /// The port for connections between tasks; 0 if the node accepts none.
@@ -184,7 +184,7 @@ impl<E: Engine> Agent<E> {
     /// Creates an agent that reports `description` and the components that `engine` has compiled.
     pub(crate) fn new(
         channel: Channel,
-        (node, place): (Id<Node>, Place),
+        (node, place): (Id<Node>, AdvertisedAddress),
         description: watch::Receiver<NodeDescription>,
         engine: Arc<E>,
         kept: Kept,
@@ -489,7 +489,7 @@ impl<E: Engine> Agent<E> {
 async fn answer<T>(
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, SessionError> {
-    Ok(answer_within(ANSWER_TIMEOUT, call).await?.into_inner())
+    Ok(answer_within(RESPONSE_TIMEOUT, call).await?.into_inner())
 }
 
 async fn answer_within<T>(

@@ -18,9 +18,9 @@ use crate::fabric::TaskNetwork;
 use crate::fabric::tests::world;
 
 /// The fewest attempts: each host by TCP and UDP, URLs, addresses to listen at.
-const WAYS_MIN: usize = 120;
+const ATTEMPTS_MIN: usize = 120;
 /// How many of them target the node itself.
-const NODE_WAYS_MIN: usize = 80;
+const NODE_ATTEMPTS_MIN: usize = 80;
 /// Long enough for anything that happens at all, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -104,7 +104,7 @@ async fn no_address_and_no_name_leads_to_the_host_to_other_networks_or_to_the_wo
     let mut listeners: Vec<_> =
         [80, 443, port].into_iter().map(|port| db.listen(any(port)).expect("listens")).collect();
     let mut inbox = db.receive_at(any(port)).expect("binds");
-    assert_refused(&run(&["net", &port.to_string()], web).await, WAYS_MIN);
+    assert_refused(&run(&["net", &port.to_string()], web).await, ATTEMPTS_MIN);
     let mut cx = Context::from_waker(Waker::noop());
     assert!(listeners.iter_mut().all(|listener| listener.poll_accept(&mut cx).is_pending()));
     assert!(inbox.poll_receive(&mut cx).is_pending());
@@ -132,6 +132,6 @@ async fn no_address_and_no_name_leads_a_task_with_egress_to_its_node() {
     let port = port.to_string();
     let args: Vec<&str> =
         ["node", &port].into_iter().chain(own.iter().map(String::as_str)).collect();
-    assert_refused(&run(&args, web).await, NODE_WAYS_MIN);
+    assert_refused(&run(&args, web).await, NODE_ATTEMPTS_MIN);
     assert_eq!(hits.load(Ordering::Relaxed), 0, "somebody came to the host");
 }

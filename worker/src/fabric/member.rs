@@ -20,7 +20,7 @@ use super::datagrams::{Flow, Port, ReplyPath};
 use super::listening::{self, Diagnostics};
 use crate::ingress::balance::Load;
 use crate::mesh::To;
-use crate::tasks::engine::{Running, Visit};
+use crate::tasks::engine::{RequestPermit, Running};
 
 /// The accept backlog until a guest sets one; Linux's default.
 const BACKLOG_DEFAULT: usize = 128;
@@ -248,7 +248,7 @@ impl Member {
 
     /// A permit to call a handler without a pipe; `None` if it is stopping. A handler has no port
     /// of its own, so it serves every port on which the task has no socket.
-    pub(crate) fn http(&self, port: u16) -> Option<Box<dyn Visit>> {
+    pub(crate) fn http(&self, port: u16) -> Option<Box<dyn RequestPermit>> {
         let state = self.state.lock();
         let mut sockets = state.listeners.get(&port).into_iter().flatten();
         let is_handlers = self.http_ports.contains(&port) || sockets.all(ListenerHandle::is_closed);

@@ -39,12 +39,12 @@ pub(crate) use remote::{Refusal, Taken};
 
 use crate::egress::{NodeEgress, TaskEgress};
 use crate::ingress::attempts::Attempts;
-use crate::ingress::balance::{LoadGuard, Loads, Place, Target, Targets};
+use crate::ingress::balance::{LoadGuard, Loads, Locality, Target, Targets};
 use crate::ingress::request::{NoResponse, request_over};
 use crate::ingress::response::{Held, TOO_MANY, plain};
 use crate::ingress::scale_to_zero::Patience;
 use crate::mesh::{Call, Mesh, Origin, Packet, To, join};
-use crate::tasks::engine::{Stream, Visit};
+use crate::tasks::engine::{RequestPermit, Stream};
 use crate::telemetry::traffic::Meters;
 
 /// The network between the tasks of this node.
@@ -61,9 +61,9 @@ pub(crate) struct Fabric {
 }
 
 /// A connection that a task accepted.
-pub(crate) enum Way {
+pub(crate) enum TaskConnection {
     /// Into an http task of this node.
-    Http(Box<dyn Visit>),
+    Http(Box<dyn RequestPermit>),
     /// To a task of this node that listens.
     Pipe(Pipe),
     /// To a task of another node.
@@ -174,13 +174,15 @@ impl Fabric {
         target: &Target,
         port: u16,
         origin: Origin,
-    ) -> Result<(Way, LoadGuard), NetworkError> {
+    ) -> Result<(TaskConnection, LoadGuard), NetworkError> {
         let turn = self.loads.begin(target.load());
         let way = match target.place {
-            Place::Here => self.enter(target, port, origin).ok_or(NetworkError::ConnectionRefused),
-            Place::Elsewhere => {
+            Locality::Here => {
+                self.enter(target, port, origin).ok_or(NetworkError::ConnectionRefused)
+            }
+            Locality::Elsewhere => {
                 let call = Call { task: target.task, port, origin };
-                self.mesh.open(target.node, call).await.map(Way::Stream)
+                self.mesh.open(target.node, call).await.map(TaskConnection::Stream)
             }
         };
         if way.is_err() {
@@ -199,15 +201,17 @@ impl Fabric {
     ) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
         let turn = self.loads.begin(target.load());
         let answered = match target.place {
-            Place::Here => match self.enter(target, port, origin) {
-                Some(Way::Http(visit)) => {
+            Locality::Here => match self.enter(target, port, origin) {
+                Some(TaskConnection::Http(visit)) => {
                     let answered = visit.answer(request, origin.addr()).await;
                     answered.map_err(|back| NoResponse::Busy(Box::new(back)))
                 }
-                Some(Way::Pipe(pipe)) => request_over(pipe, request).await,
-                Some(Way::Stream(_)) | None => Err(NoResponse::Refused(Box::new(request))),
+                Some(TaskConnection::Pipe(pipe)) => request_over(pipe, request).await,
+                Some(TaskConnection::Stream(_)) | None => {
+                    Err(NoResponse::Refused(Box::new(request)))
+                }
             },
-            Place::Elsewhere => {
+            Locality::Elsewhere => {
                 let call = Call { task: target.task, port, origin };
                 self.mesh.ask(target.node, call, request).await
             }
@@ -218,14 +222,14 @@ impl Fabric {
         Ok((answered?, turn))
     }
 
-    fn enter(&self, target: &Target, port: u16, origin: Origin) -> Option<Way> {
+    fn enter(&self, target: &Target, port: u16, origin: Origin) -> Option<TaskConnection> {
         let member = self.state.read().members.get(&target.task).cloned()?;
         let port = if origin.is_routed() { member.routed_port(port) } else { port };
         if let Some(visit) = member.http(port) {
-            return Some(Way::Http(visit));
+            return Some(TaskConnection::Http(visit));
         }
         let addr = target.addr.unwrap_or_else(|| member.any_addr());
-        member.accept_other(SocketAddr::new(addr, port), origin.addr()).map(Way::Pipe)
+        member.accept_other(SocketAddr::new(addr, port), origin.addr()).map(TaskConnection::Pipe)
     }
 }
 
@@ -285,7 +289,7 @@ impl TaskNetwork {
         targets: &Targets,
         network: &NetworkGrant,
         to: SocketAddr,
-    ) -> Result<(Way, LoadGuard, SocketAddr), NetworkError> {
+    ) -> Result<(TaskConnection, LoadGuard, SocketAddr), NetworkError> {
         let mut tables = self.fabric.tables.subscribe();
         let began = Instant::now();
         targets.meter.connection_from(self.service);
@@ -315,7 +319,7 @@ impl TaskNetwork {
         targets: &Targets,
         network: &NetworkGrant,
         to: SocketAddr,
-    ) -> Result<(Way, LoadGuard, SocketAddr), NetworkError> {
+    ) -> Result<(TaskConnection, LoadGuard, SocketAddr), NetworkError> {
         let local = self.member.ephemeral(network.addr);
         let origin = Origin::Task { task: self.member.task, network: network.id, addr: local };
         let mut refused = match targets.all.is_empty() {
@@ -334,13 +338,13 @@ impl TaskNetwork {
 }
 
 /// The guest's end of a connection, which holds the load guard.
-fn pipe(way: Way, turn: LoadGuard, local: SocketAddr) -> Pipe {
+fn pipe(way: TaskConnection, turn: LoadGuard, local: SocketAddr) -> Pipe {
     match way {
-        Way::Pipe(pipe) => {
+        TaskConnection::Pipe(pipe) => {
             pipe.keep(turn);
             pipe
         }
-        Way::Http(visit) => {
+        TaskConnection::Http(visit) => {
             let (near, far) = Pipe::pair();
             tokio::spawn(async move {
                 visit.serve(Box::new(far), local).await;
@@ -348,7 +352,7 @@ fn pipe(way: Way, turn: LoadGuard, local: SocketAddr) -> Pipe {
             });
             near
         }
-        Way::Stream(stream) => {
+        TaskConnection::Stream(stream) => {
             let (near, far) = Pipe::pair();
             tokio::spawn(async move {
                 join(far, stream).await;
@@ -361,7 +365,7 @@ fn pipe(way: Way, turn: LoadGuard, local: SocketAddr) -> Pipe {
 
 /// A caller that a local HTTP task admitted for one request.
 struct Guest {
-    visit: Box<dyn Visit>,
+    visit: Box<dyn RequestPermit>,
     turn: LoadGuard,
     addr: SocketAddr,
 }
@@ -390,7 +394,7 @@ impl TaskNetwork {
         if let Some(sleeper) = &targets.sleeper {
             sleeper.touch();
         }
-        let here = targets.all.iter().filter(|target| target.place == Place::Here);
+        let here = targets.all.iter().filter(|target| target.place == Locality::Here);
         let here: BTreeMap<_, _> = here.map(|t| (t.task, t.addr.unwrap_or(to.ip()))).collect();
         if !from.ip().is_unspecified() && from.ip() != network.addr {
             // Its address is invalid on that network.
@@ -398,7 +402,7 @@ impl TaskNetwork {
         }
         let peer = SocketAddr::new(network.addr, from.port());
         let flow = self.member.flow(from, to);
-        let is_remote = |target: &&Target| target.place == Place::Elsewhere;
+        let is_remote = |target: &&Target| target.place == Locality::Elsewhere;
         let mut afar = targets.all.iter().filter(is_remote);
         let kept = afar.find(|target| flow.is_some_and(|flow| flow.task == target.task));
         if let Some(kept) = kept.filter(|kept| !self.fabric.loads.is_doubted(kept)) {
@@ -538,7 +542,9 @@ impl skep_runtime::Network for TaskNetwork {
         {
             let (way, turn, local) = self.reach(targets, network, to).await?;
             return Ok(match way {
-                Way::Http(visit) => Server::Handler(Box::new(Guest { visit, turn, addr: local })),
+                TaskConnection::Http(visit) => {
+                    Server::Handler(Box::new(Guest { visit, turn, addr: local }))
+                }
                 way => {
                     let pipe = pipe(way, turn, local);
                     Server::Connection(Connection { pipe, local, peer: to })

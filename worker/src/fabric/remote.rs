@@ -19,7 +19,7 @@ use super::datagrams::{CLIENT_IDLE, Table};
 use super::{Fabric, Member};
 use crate::ingress::balance::LoadGuard;
 use crate::mesh::{Call, Origin, Packet, To};
-use crate::tasks::engine::Visit;
+use crate::tasks::engine::RequestPermit;
 
 /// How long a call waits for a table that lists the caller: its node may have been updated first.
 const TABLE_WAIT: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ const CLIENTS_MAX: usize = 4096;
 /// A connection that a local task accepted, with its load guard.
 pub(crate) enum Taken {
     /// An http task serves it.
-    Http { visit: Box<dyn Visit>, peer: SocketAddr, turn: LoadGuard },
+    Http { visit: Box<dyn RequestPermit>, peer: SocketAddr, turn: LoadGuard },
     /// One of its listeners has the other end.
     Listener { pipe: Pipe, turn: LoadGuard },
 }

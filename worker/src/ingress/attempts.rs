@@ -14,7 +14,7 @@ use std::time::Duration;
 use skep_api::{Id, Task};
 use tokio::time::{Instant, timeout_at};
 
-use super::balance::{Place, Target, Targets};
+use super::balance::{Locality, Target, Targets};
 use crate::fabric::Fabric;
 use crate::mesh::Reach;
 
@@ -131,7 +131,7 @@ impl<'a> Attempts<'a> {
         let all = || loads.order(targets).filter(is_untried).collect();
         let mut rest: Vec<&'a Target> = self.rest.take().unwrap_or_else(all);
         if let Some((target, raised)) = failed
-            && target.place == Place::Elsewhere
+            && target.place == Locality::Elsewhere
             && self.repeats < REPEATS_MAX
             && (raised != loads.doubts().raised() || self.reach(target) != Reach::Connected)
         {
@@ -143,8 +143,8 @@ impl<'a> Attempts<'a> {
 
     fn reach(&self, target: &Target) -> Reach {
         match target.place {
-            Place::Here => Reach::Connected,
-            Place::Elsewhere => self.fabric.mesh().reach(target.node),
+            Locality::Here => Reach::Connected,
+            Locality::Elsewhere => self.fabric.mesh().reach(target.node),
         }
     }
 }

@@ -39,14 +39,14 @@ pub(crate) struct Candidate {
     pub(crate) open: usize,
     /// When it was last chosen: a count of all choices.
     pub(crate) used: u64,
-    pub(crate) place: Place,
+    pub(crate) place: Locality,
     /// Whether it refused a moment ago.
     pub(crate) refused: bool,
 }
 
 /// Where a task runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Locality {
     Here,
     Elsewhere,
 }
@@ -56,8 +56,8 @@ impl Candidate {
     pub(crate) fn cost(&self, balance: Balance) -> impl Ord + Copy + use<> {
         let open = match (balance, self.place) {
             (Balance::RoundRobin, _) => 0,
-            (Balance::LeastLoaded, Place::Here) => self.open,
-            (Balance::LeastLoaded, Place::Elsewhere) => self.open.saturating_mul(REMOTE_COST),
+            (Balance::LeastLoaded, Locality::Here) => self.open,
+            (Balance::LeastLoaded, Locality::Elsewhere) => self.open.saturating_mul(REMOTE_COST),
         };
         (self.refused, open, self.used)
     }
@@ -99,7 +99,7 @@ pub(crate) struct Target {
     pub(crate) node: Id<Node>,
     /// Its own address on the network, if it was reached by one.
     pub(crate) addr: Option<IpAddr>,
-    pub(crate) place: Place,
+    pub(crate) place: Locality,
     load: Arc<Load>,
 }
 
@@ -156,7 +156,7 @@ impl Loads {
 
     /// A task as a target, with its current load.
     pub(crate) fn target(&self, task: Id<Task>, node: Id<Node>, addr: Option<IpAddr>) -> Target {
-        let place = if node == self.node { Place::Here } else { Place::Elsewhere };
+        let place = if node == self.node { Locality::Here } else { Locality::Elsewhere };
         Target { task, node, addr, place, load: self.load(task) }
     }
 
@@ -265,7 +265,7 @@ mod tests {
             None => (rest, false),
         };
         let (open, used) = rest.split_once('@').expect("an @");
-        let place = if place == "h" { Place::Here } else { Place::Elsewhere };
+        let place = if place == "h" { Locality::Here } else { Locality::Elsewhere };
         let (open, used) = (open.parse().expect("a number"), used.parse().expect("a number"));
         Candidate { open, used, place, refused }
     }

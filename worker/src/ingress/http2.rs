@@ -14,7 +14,7 @@ use super::balance::{LoadGuard, Target};
 use super::head::HEAD_BYTES_MAX;
 use super::request::{NoResponse, copy, is_repeatable};
 use super::response::plain;
-use crate::fabric::{Fabric, Way};
+use crate::fabric::{Fabric, TaskConnection};
 use crate::mesh::Origin;
 use crate::tasks::engine::Stream;
 
@@ -30,9 +30,9 @@ pub(super) async fn send(
     request: Request<HttpBody>,
 ) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
     let (stream, turn): (Box<dyn Stream>, _) = match fabric.reach(target, port, origin).await {
-        Ok((Way::Pipe(pipe), turn)) => (Box::new(pipe), turn),
-        Ok((Way::Stream(stream), turn)) => (stream, turn),
-        Ok((Way::Http(_), _)) => return fabric.ask(target, port, origin, request).await,
+        Ok((TaskConnection::Pipe(pipe), turn)) => (Box::new(pipe), turn),
+        Ok((TaskConnection::Stream(stream), turn)) => (stream, turn),
+        Ok((TaskConnection::Http(_), _)) => return fabric.ask(target, port, origin, request).await,
         Err(_) => return Err(NoResponse::Refused(Box::new(request))),
     };
     let response = exchange(stream, request).await;

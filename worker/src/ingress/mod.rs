@@ -69,7 +69,7 @@ const CONNECTIONS_MAX: usize = if cfg!(test) { 64 } else { 4096 };
 /// How many failed ports a task's status names: a whole range can fail for one reason.
 const ERRORS_SHOWN_MAX: usize = 4;
 /// The interval between eviction attempts.
-const ROOM_PAUSE: Duration = Duration::from_millis(100);
+const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a stopping node waits for forwarded requests: the default grace period of tasks.
@@ -402,7 +402,7 @@ impl Port {
             // One permit more than are free arrives as soon as one of this port's connections ends.
             let one_ended = connections.acquire_many((self.connections_max - held + 1) as u32);
             self.server.clients.evict_one();
-            drop(timeout(ROOM_PAUSE, one_ended).await);
+            drop(timeout(EVICTION_INTERVAL, one_ended).await);
         }
     }
 

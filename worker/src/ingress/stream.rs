@@ -13,7 +13,7 @@ use super::access_log::AccessLog;
 use super::attempts::Attempts;
 use super::proxy;
 use super::route::{Route, Waiting};
-use crate::fabric::{Fabric, Way};
+use crate::fabric::{Fabric, TaskConnection};
 use crate::ingress::balance::LoadGuard;
 use crate::mesh::{Origin, copy_both};
 use crate::telemetry::traffic::Metered;
@@ -50,13 +50,17 @@ pub(super) async fn lead(
     let _turn: LoadGuard = turn;
     let header = now.port.proxy_protocol.then(|| proxy::header(peer, at));
     match way {
-        Way::Http(visit) => visit.serve(Box::new(socket), peer).await,
-        Way::Pipe(pipe) => join(socket, pipe, header).await,
-        Way::Stream(stream) => join(socket, stream, header).await,
+        TaskConnection::Http(visit) => visit.serve(Box::new(socket), peer).await,
+        TaskConnection::Pipe(pipe) => join(socket, pipe, header).await,
+        TaskConnection::Stream(stream) => join(socket, stream, header).await,
     }
 }
 
-async fn reach(fabric: &Fabric, route: &Route, addr: SocketAddr) -> Option<(Way, LoadGuard)> {
+async fn reach(
+    fabric: &Fabric,
+    route: &Route,
+    addr: SocketAddr,
+) -> Option<(TaskConnection, LoadGuard)> {
     let origin = Origin::Client { addr, protocol: Protocol::Tcp, published: route.port.published };
     let mut attempts = Attempts::new(fabric, &route.targets);
     while let Some(target) = attempts.next().await {

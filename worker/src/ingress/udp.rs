@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ACCEPT_PAUSE, Entrance, OpenPort, Route};
 use crate::fabric::{CLIENT_IDLE, Table};
-use crate::ingress::balance::{Place, Target};
+use crate::ingress::balance::{Locality, Target};
 
 /// The most clients per port that keep their task; the least recent is then balanced again.
 const CLIENTS_MAX: usize = 4096;
@@ -63,7 +63,7 @@ impl Entrance {
             self.fabric.send_for_client((&route.port, task), (socket, client), data.clone())
         };
         let before = clients.recent(&client, CLIENT_IDLE).copied();
-        let is_remote = |target: &&Target| target.place == Place::Elsewhere;
+        let is_remote = |target: &&Target| target.place == Locality::Elsewhere;
         let mut afar = route.targets.all.iter().filter(is_remote);
         let kept = afar.find(|target| before == Some(target.task));
         if let Some(kept) = kept.filter(|kept| !self.fabric.loads().is_doubted(kept)) {
@@ -71,7 +71,7 @@ impl Entrance {
             return;
         }
         let targets = route.targets.all.iter();
-        let here = || targets.clone().filter(|t| t.place == Place::Here).map(|t| t.task);
+        let here = || targets.clone().filter(|t| t.place == Locality::Here).map(|t| t.task);
         let before = before.filter(|before| here().any(|task| task == *before));
         let kept = self.fabric.members(before.into_iter());
         for member in kept.iter().chain(&self.fabric.members(here())) {

@@ -11,7 +11,7 @@ use tokio::io::{AsyncWriteExt, copy, split};
 use super::balance::{LoadGuard, Target};
 use super::head::tokens;
 use super::request::{NoResponse, empty, request_over};
-use crate::fabric::{Fabric, Way};
+use crate::fabric::{Fabric, TaskConnection};
 use crate::mesh::Origin;
 
 /// Marks an opening handshake, whose upgrade headers are removed with the other hop-by-hop headers.
@@ -50,9 +50,11 @@ pub(super) async fn send(
     request: Request<HttpBody>,
 ) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
     match fabric.reach(target, port, origin).await {
-        Ok((Way::Pipe(pipe), turn)) => Ok((request_over(pipe, request).await?, turn)),
-        Ok((Way::Stream(stream), turn)) => Ok((request_over(stream, request).await?, turn)),
-        Ok((Way::Http(_), _)) => fabric.ask(target, port, origin, request).await,
+        Ok((TaskConnection::Pipe(pipe), turn)) => Ok((request_over(pipe, request).await?, turn)),
+        Ok((TaskConnection::Stream(stream), turn)) => {
+            Ok((request_over(stream, request).await?, turn))
+        }
+        Ok((TaskConnection::Http(_), _)) => fabric.ask(target, port, origin, request).await,
         Err(_) => Err(NoResponse::Refused(Box::new(request))),
     }
 }

@@ -45,7 +45,7 @@ use tracing::Instrument;
 use self::fallback::TcpPath;
 use self::load::PeerCounters;
 pub use self::load::PeerLoad;
-use self::search::{Search, Way};
+use self::search::{PeerPath, Search};
 use super::bulk::Bulk;
 use super::copy::join;
 use super::exchange::{self, IncomingStream};
@@ -64,7 +64,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for probes and announcements, which go to many nodes that may be off.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a call. It may need a new link, and the peer may wait two seconds for a table.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a caller may take to send its call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The concurrent handshakes. Each costs about ten KB and a signature.
@@ -281,14 +281,14 @@ impl Links {
         call: &Call,
         purpose: Purpose,
     ) -> Result<(Box<dyn Stream>, Option<Arc<Link>>), NetworkError> {
-        let call_over = |way: Way| async move {
+        let call_over = |way: PeerPath| async move {
             match way {
-                Way::Link(link) => {
+                PeerPath::Link(link) => {
                     let stream: Box<dyn Stream> = Box::new(link.call(call, purpose).await?);
                     Ok::<_, CallError>((stream, Some(link)))
                 }
                 // Boxed, because few calls get here and all would carry its size.
-                Way::Tcp(addr) => {
+                PeerPath::Tcp(addr) => {
                     Ok((Box::pin(self.call_over_tcp((node, addr), call, purpose)).await?, None))
                 }
             }
@@ -306,14 +306,14 @@ impl Links {
                 }
             }
         };
-        let opened = tokio::time::timeout(ANSWER_TIMEOUT, opening).await;
+        let opened = tokio::time::timeout(RESPONSE_TIMEOUT, opening).await;
         Ok(opened.unwrap_or(Err(CallError::Lost))?)
     }
 
-    fn send_over(&self, node: Id<Node>, way: Way, packet: Bytes) {
+    fn send_over(&self, node: Id<Node>, way: PeerPath, packet: Bytes) {
         match way {
-            Way::Link(link) => link.send(packet),
-            Way::Tcp(addr) => self.send_over_tcp((node, addr), packet),
+            PeerPath::Link(link) => link.send(packet),
+            PeerPath::Tcp(addr) => self.send_over_tcp((node, addr), packet),
         }
     }
 
@@ -425,7 +425,8 @@ impl Mesh for Links {
         if let Ok(room) = self.0.waiting.clone().try_acquire_owned() {
             let links = self.clone();
             tokio::spawn(async move {
-                if let Ok(Some(way)) = tokio::time::timeout(ANSWER_TIMEOUT, links.way(node)).await {
+                if let Ok(Some(way)) = tokio::time::timeout(RESPONSE_TIMEOUT, links.way(node)).await
+                {
                     links.send_over(node, way, packet);
                 }
                 drop(room);

@@ -15,7 +15,7 @@ use skep_runtime::{
 };
 use skep_worker_core::Usage;
 
-use super::engine::{Ready, Running, Sandboxes, Stream, Visit, check_result, usage_of};
+use super::engine::{Ready, RequestPermit, Running, Sandboxes, Stream, check_result, usage_of};
 use crate::clock;
 
 /// Runs a tenant's confined process if this process was started as one, and returns its exit code.
@@ -91,11 +91,11 @@ impl Running for ConfinedSandbox {
         check_result(self.run_again(args).await)
     }
 
-    fn enter(&self) -> Option<Box<dyn Visit>> {
+    fn enter(&self) -> Option<Box<dyn RequestPermit>> {
         Some(Box::new(ConfinedSandbox::enter(self).ok()?))
     }
 
-    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+    fn enter_for_health_check(&self) -> Option<Box<dyn RequestPermit>> {
         Some(Box::new(ConfinedSandbox::enter(self).ok()?.for_health_check()))
     }
 
@@ -125,7 +125,7 @@ impl Running for ConfinedSandbox {
 }
 
 #[async_trait]
-impl Visit for ConfinedRequestPermit {
+impl RequestPermit for ConfinedRequestPermit {
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
         ConfinedRequestPermit::serve(*self, io, peer).await;
     }

@@ -101,13 +101,13 @@ pub(crate) trait Running: Send + Sync {
 
     /// A permit for one connection or request; `None` if the task is stopping or is not an HTTP
     /// handler.
-    fn enter(&self) -> Option<Box<dyn Visit>>;
+    fn enter(&self) -> Option<Box<dyn RequestPermit>>;
 
     /// Its usage and the limits that it hits.
     fn usage(&self) -> Usage;
 
     /// Like [`Self::enter`], without queueing behind the task's traffic.
-    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+    fn enter_for_health_check(&self) -> Option<Box<dyn RequestPermit>> {
         None
     }
 
@@ -132,7 +132,7 @@ pub(crate) trait Running: Send + Sync {
 
 /// A permit for one connection or request; the task does not exit while it is held.
 #[async_trait]
-pub(crate) trait Visit: Send {
+pub(crate) trait RequestPermit: Send {
     /// Serves http on a connection, until that or the task ends.
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr);
 
@@ -344,11 +344,11 @@ impl Running for Sandbox {
         usage_of(&Sandbox::stats(self))
     }
 
-    fn enter(&self) -> Option<Box<dyn Visit>> {
+    fn enter(&self) -> Option<Box<dyn RequestPermit>> {
         Some(Box::new(Sandbox::enter(self).ok()?))
     }
 
-    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+    fn enter_for_health_check(&self) -> Option<Box<dyn RequestPermit>> {
         Some(Box::new(Sandbox::enter(self).ok()?.for_health_check()))
     }
 
@@ -370,7 +370,7 @@ impl Running for Sandbox {
 }
 
 #[async_trait]
-impl Visit for skep_runtime::Visit {
+impl RequestPermit for skep_runtime::Visit {
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
         if let Err(error) = skep_runtime::Visit::serve(*self, io, peer).await {
             // Usually the client's fault; the task's own errors are in its output.

@@ -48,7 +48,7 @@ use crate::telemetry::logs::Logs;
 use crate::telemetry::otlp::Tracer;
 use crate::worker::TaskHere;
 
-use self::offline::Keeper;
+use self::offline::CacheWriter;
 use self::preparing::Preparing;
 use self::storage::on_disk;
 
@@ -97,7 +97,7 @@ pub(crate) struct Supervisor<E> {
     look_at: Option<Time>,
     cpu_load: cpu_load::CpuLoad,
     triggers: triggers::Triggers,
-    keeper: Keeper,
+    keeper: CacheWriter,
     /// The standby tasks that were started here, by service.
     woken: BTreeMap<Id<Service>, Id<Task>>,
     sender: mpsc::Sender<Event>,
@@ -153,7 +153,7 @@ impl<E: Engine> Supervisor<E> {
     pub(crate) fn new(parts: Parts<E>, keep: Keep, clock: Clock) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
-            keeper: Keeper::new(keep, clock, parts.reports.clone()),
+            keeper: CacheWriter::new(keep, clock, parts.reports.clone()),
             woken: BTreeMap::new(),
             parts,
             wanted: WantedSet::default(),

@@ -21,7 +21,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::ingress::request::{NoResponse, is_repeatable};
 use crate::mesh::{Call, Mesh, Packet};
-use crate::tasks::engine::{Engine, Ready, Running, Stream, Visit};
+use crate::tasks::engine::{Engine, Ready, RequestPermit, Running, Stream};
 
 pub(crate) use managers::Managers;
 
@@ -97,22 +97,22 @@ impl Running for FakeRun {
         Usage { waits_to_write: self.is_full.load(Ordering::Relaxed), ..Usage::default() }
     }
 
-    fn enter(&self) -> Option<Box<dyn Visit>> {
+    fn enter(&self) -> Option<Box<dyn RequestPermit>> {
         let is_over = self.outcome.borrow().is_some();
         (!is_over).then(|| {
-            Box::new(FakeVisit { says: self.says, is_busy: self.busy.load(Ordering::SeqCst) }) as _
+            Box::new(FakePermit { says: self.says, is_busy: self.busy.load(Ordering::SeqCst) }) as _
         })
     }
 }
 
 /// A permit served by the fake run.
-struct FakeVisit {
+struct FakePermit {
     says: Option<&'static str>,
     is_busy: bool,
 }
 
 #[async_trait]
-impl Visit for FakeVisit {
+impl RequestPermit for FakePermit {
     async fn serve(self: Box<Self>, mut io: Box<dyn Stream>, _peer: SocketAddr) {
         let Some(text) = self.says else {
             let mut buffer = [0; 1024];

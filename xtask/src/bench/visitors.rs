@@ -32,7 +32,7 @@ struct Site {
 }
 
 /// What one visitor waited for, from their arrival.
-struct Visit {
+struct VisitorTimings {
     signed_in: Duration,
     first_response: Duration,
     _live_view: Following,
@@ -56,7 +56,9 @@ pub(crate) fn run(count: &str) -> Result<()> {
             scope.spawn(move || site.visit(&format!("visitor{number}"), due))
         };
         let threads = Vec::from_iter((0..count).map(arrive)).into_iter();
-        threads.map(|thread| thread.join().ok().context("a panic")?).collect::<Vec<Result<Visit>>>()
+        threads
+            .map(|thread| thread.join().ok().context("a panic")?)
+            .collect::<Vec<Result<VisitorTimings>>>()
     });
     let took = began.elapsed();
     let visits = Vec::from_iter(outcomes.iter().flatten());
@@ -102,7 +104,7 @@ impl Site {
         Ok(site)
     }
 
-    fn visit(&self, name: &str, arrived: Instant) -> Result<Visit> {
+    fn visit(&self, name: &str, arrived: Instant) -> Result<VisitorTimings> {
         // Like the web UI, it repeats a request that the node could not serve.
         let call = |path: &str, rest: &str| {
             let body = format!(r#"{{"token":"{}"{rest}}}"#, self.token);
@@ -121,7 +123,7 @@ impl Site {
             || http::get_over(TcpStream::connect(("127.0.0.1", self.http_port))?, &host, "/");
         wait_for(&host, plain, |response| response.status == 200)?;
         wait_for(&host, || self.https(name, "/", None), |body| body.contains("Python"))?;
-        Ok(Visit { signed_in, first_response: arrived.elapsed(), _live_view: live_view })
+        Ok(VisitorTimings { signed_in, first_response: arrived.elapsed(), _live_view: live_view })
     }
 
     /// Requests `LABEL.DOMAIN`, and returns the body of a successful response.

@@ -9,7 +9,7 @@ use skep_api::{
 };
 use skep_wire::pb;
 
-use crate::{sent, words};
+use crate::{sent, strategies};
 
 fn message(kind: AssignmentsKind, set: &[Item], remove: &[ItemKey]) -> Assignments {
     let set = set.iter().cloned().map(Item::encode).collect();
@@ -19,7 +19,7 @@ fn message(kind: AssignmentsKind, set: &[Item], remove: &[ItemKey]) -> Assignmen
 
 proptest! {
     #[test]
-    fn typed_items_and_their_removal_survive_the_codec(items in words::typed_items()) {
+    fn typed_items_and_their_removal_survive_the_codec(items in strategies::typed_items()) {
         let keys: Vec<_> = items.iter().map(Item::key).collect();
         for item in &items {
             prop_assert_eq!(item.clone().encode().key(), item.key().encode());

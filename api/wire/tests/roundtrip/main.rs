@@ -2,7 +2,7 @@
 
 mod codec;
 mod packed;
-mod words;
+mod strategies;
 
 use std::fmt::Debug;
 
@@ -75,42 +75,42 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn service_specs_arrive_as_they_were_sent(spec in words::service_spec()) {
+    fn service_specs_arrive_as_they_were_sent(spec in strategies::service_spec()) {
         arrives::<_, pb::ServiceSpec>(&spec);
     }
 
     #[test]
-    fn services_arrive_as_they_were_sent(service in words::service()) {
+    fn services_arrive_as_they_were_sent(service in strategies::service()) {
         arrives::<_, pb::Service>(&service);
     }
 
     #[test]
-    fn tasks_arrive_as_they_were_sent(task in words::task(), report in words::report()) {
+    fn tasks_arrive_as_they_were_sent(task in strategies::task(), report in strategies::report()) {
         arrives::<_, pb::Task>(&task);
         arrives::<_, pb::TaskReport>(&report);
     }
 
     #[test]
-    fn assignments_arrive_as_they_were_sent(assignments in words::assignments()) {
+    fn assignments_arrive_as_they_were_sent(assignments in strategies::assignments()) {
         arrives::<_, pb::AssignmentsMessage>(&assignments);
     }
 
     #[test]
-    fn nodes_arrive_as_they_were_sent(node in words::node()) {
+    fn nodes_arrive_as_they_were_sent(node in strategies::node()) {
         arrives::<_, pb::Node>(&node);
     }
 
     #[test]
     fn small_objects_arrive_as_they_were_sent(
-        cluster in words::cluster(),
-        authority in words::authority(),
-        network in words::network(),
-        secret in words::secret(),
-        config in words::config(),
-        image in words::image(),
-        loaded in words::loaded_image(),
-        access in words::access(),
-        deed in words::deed(),
+        cluster in strategies::cluster(),
+        authority in strategies::authority(),
+        network in strategies::network(),
+        secret in strategies::secret(),
+        config in strategies::config(),
+        image in strategies::image(),
+        loaded in strategies::loaded_image(),
+        access in strategies::access(),
+        deed in strategies::deed(),
     ) {
         arrives::<_, pb::Cluster>(&cluster);
         arrives::<_, pb::Authority>(&authority);
@@ -130,10 +130,10 @@ proptest! {
 
     #[test]
     fn no_damage_makes_a_reader_panic(
-        service in words::service(),
-        task in words::task(),
-        assignments in words::assignments(),
-        node in words::node(),
+        service in strategies::service(),
+        task in strategies::task(),
+        assignments in strategies::assignments(),
+        node in strategies::node(),
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
         for bytes in [

@@ -85,14 +85,14 @@ impl ReadFile for Files {
 
 /// A place in the schema, and a document that has everything leading to it.
 #[derive(Clone)]
-struct Place {
+struct SchemaPosition {
     /// The key as the page writes it, once `services.*.` is removed.
     key: String,
     pointer: String,
     document: Value,
 }
 
-impl Place {
+impl SchemaPosition {
     fn value(&mut self) -> &mut Value {
         self.document.pointer_mut(&self.pointer).unwrap()
     }
@@ -123,7 +123,7 @@ fn sample(schema: &Schema) -> Value {
 }
 
 /// Collects every scalar position below `place`, in every form, with a sample value.
-fn leaves(schema: &Schema, mut place: Place, out: &mut Vec<(Place, Value)>) {
+fn leaves(schema: &Schema, mut place: SchemaPosition, out: &mut Vec<(SchemaPosition, Value)>) {
     match schema {
         Schema::Scalar([Type::Null], _) => {}
         Schema::Scalar(..) => out.push((place, sample(schema))),
@@ -169,7 +169,7 @@ fn deploy(document: &Value, compat: Compat) -> Result<((String, StackSpec), Stri
 }
 
 /// Deploys with and without the key, and describes the difference in the page's words.
-fn outcome(key: &str, mut place: Place, value: Value, compat: Compat) -> String {
+fn outcome(key: &str, mut place: SchemaPosition, value: Value, compat: Compat) -> String {
     if let Some((_, depth, context)) = CONTEXTS.iter().find(|row| key.starts_with(row.0)) {
         let steps: Vec<&str> = place.pointer.split('/').collect();
         let mapping = place.document.pointer_mut(&steps[..=*depth].join("/")).unwrap();
@@ -205,7 +205,8 @@ fn every_key_has_an_effect_a_warning_or_a_refusal() {
     let mut problems = Vec::new();
     for (root, compat) in [(&ROOT, Compat::Swarm), (&SPEC_ROOT, Compat::Spec)] {
         let mut all = Vec::new();
-        let start = Place { key: String::new(), pointer: String::new(), document: yaml(BASE) };
+        let start =
+            SchemaPosition { key: String::new(), pointer: String::new(), document: yaml(BASE) };
         leaves(&Schema::Object(root), start, &mut all);
         assert!(all.len() > 150, "{} keys", all.len());
         for (place, sample) in all {

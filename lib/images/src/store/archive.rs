@@ -74,7 +74,7 @@ enum Part {
 
 /// A file's location in an archive.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct Extent {
     at: u64,
     size: u64,
 }
@@ -111,7 +111,7 @@ impl Write for Sink {
 struct Archive {
     /// Removed with this.
     file: Finished,
-    files: BTreeMap<String, Place>,
+    files: BTreeMap<String, Extent>,
 }
 
 impl ImageStore {
@@ -275,7 +275,7 @@ impl Archive {
             if entry.header().entry_type().is_file() {
                 // The paths that are looked up are short; others need not be kept whole.
                 let path = excerpt(entry.path()?.to_string_lossy().trim_start_matches("./"));
-                files.insert(path, Place { at: entry.raw_file_position(), size: entry.size() });
+                files.insert(path, Extent { at: entry.raw_file_position(), size: entry.size() });
             }
             Ok(())
         });

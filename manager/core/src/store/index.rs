@@ -13,7 +13,7 @@ use skep_api::{
 
 use super::ServiceSettings;
 use super::map::{Counts, Map, Set};
-use super::tasks::Place;
+use super::tasks::TaskKey;
 
 /// The indexes of the store.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,12 +39,12 @@ pub(crate) struct Indexes {
     /// Tasks by node.
     pub(crate) on_node: Set<(Id<Node>, Id<Task>)>,
     /// Tasks that wait for ports and addresses, and then for a node.
-    pub(crate) fresh: Set<Place>,
+    pub(crate) fresh: Set<TaskKey>,
     /// The other live tasks without a node, which wait to be scheduled or removed. Tasks of global
     /// services wait here until the scheduler confirms their slot's node.
-    pub(crate) pending: Set<Place>,
+    pub(crate) pending: Set<TaskKey>,
     /// Tasks that may be prepared but not started yet, by their earliest start.
-    pub(crate) held: Set<(Time, Place)>,
+    pub(crate) held: Set<(Time, TaskKey)>,
     /// Addresses of services and of tasks that have not ended.
     pub(crate) addresses: Counts<(IpAddr, Id<Network>)>,
     /// Services by the networks of their specs.

@@ -14,18 +14,18 @@ use super::table::{begins_with, check_version, pick};
 use crate::change::Key;
 
 /// A task's location.
-pub(crate) type Place = (Id<Service>, Slot, Id<Task>);
+pub(crate) type TaskKey = (Id<Service>, Slot, Id<Task>);
 
 /// The service and slot of tasks, by id.
-type Places = Map<Id<Task>, (Id<Service>, Slot)>;
+type SlotsByTask = Map<Id<Task>, (Id<Service>, Slot)>;
 
 /// All tasks. None ever leaves its slot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Tasks {
-    places: Places,
+    places: SlotsByTask,
     /// The locations of tasks that a draft created. It creates thousands and is discarded; in
     /// `places`, each would visit and copy another leaf.
-    drafted: Option<Places>,
+    drafted: Option<SlotsByTask>,
     services: Map<Id<Service>, Arc<Slots>>,
     /// The value for a service without tasks.
     none: Slots,
@@ -86,7 +86,7 @@ impl Tasks {
     /// The tasks at these sorted locations.
     pub(crate) fn at<'a>(
         &'a self,
-        places: impl Iterator<Item = &'a Place> + Clone,
+        places: impl Iterator<Item = &'a TaskKey> + Clone,
     ) -> impl Iterator<Item = &'a Arc<Task>> + Clone {
         let mut finder = self.finder();
         places.filter_map(move |place| finder.get(*place))
@@ -215,7 +215,7 @@ pub(crate) struct SlotFinder<'a> {
 }
 
 impl<'a> SlotFinder<'a> {
-    pub(crate) fn get(&mut self, (service, slot, id): Place) -> Option<&'a Arc<Task>> {
+    pub(crate) fn get(&mut self, (service, slot, id): TaskKey) -> Option<&'a Arc<Task>> {
         let found = self.of(service).from(&(slot, id)).next();
         found.filter(|(key, _)| **key == (slot, id)).map(|(_, task)| task)
     }

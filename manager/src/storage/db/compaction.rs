@@ -6,7 +6,7 @@ use redb::{ReadableDatabase, ReadableTable};
 use skep_wire::pb;
 
 use super::{Batch, Db, DbError, LOG, RECORDS, failed, last_index, record};
-use crate::crypt::Place;
+use crate::crypt::RecordLocation;
 
 /// The snapshot on disk.
 #[derive(Debug, Default)]
@@ -54,7 +54,8 @@ impl Db {
     ) -> Result<(), DbError> {
         let records = batch.txn.open_table(RECORDS).map_err(failed)?;
         if let Some(ciphertext) = records.get(record::SNAPSHOT).map_err(failed)? {
-            let stored = self.decode(Place::Named(record::SNAPSHOT), ciphertext.value())?;
+            let stored =
+                self.decode(RecordLocation::Named(record::SNAPSHOT), ciphertext.value())?;
             if last_index(&stored) > last_index(meta) {
                 return Ok(());
             }

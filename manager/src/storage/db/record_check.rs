@@ -8,11 +8,11 @@ use skep_manager_core::RecordError;
 use skep_wire::pb;
 
 use super::DbError;
-use crate::crypt::Place;
+use crate::crypt::RecordLocation;
 use crate::encode::object_from_pb;
 
 /// Checks the records that a log entry writes.
-pub(super) fn entry(place: Place, bytes: &[u8]) -> Result<(), DbError> {
+pub(super) fn entry(place: RecordLocation, bytes: &[u8]) -> Result<(), DbError> {
     use pb::change::Change;
     let payload = pb::LogEntry::decode(bytes).ok().and_then(|entry| entry.payload);
     let Some(pb::log_entry::Payload::Normal(entry)) = payload else { return Ok(()) };

@@ -16,7 +16,7 @@ use tower::ServiceExt;
 use crate::active;
 
 /// No request takes longer, unless it hangs. Generous: machines that build are slow.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Methods and paths of the published API; `{}` is a name.
 const PATHS: &[(&str, &str)] = &[
@@ -449,7 +449,7 @@ async fn nothing_that_is_asked_is_too_much() {
             let (parts, body) = response.into_parts();
             (parts, body.collect().await.expect("a body").to_bytes())
         };
-        let answer = tokio::time::timeout(ANSWER_WAIT_MAX, answer).await;
+        let answer = tokio::time::timeout(RESPONSE_WAIT_MAX, answer).await;
         let (parts, body) = answer.unwrap_or_else(|_| panic!("no answer: {shown}"));
         let text = String::from_utf8_lossy(&body);
         // The fake node does not do everything, and says so with 501.

@@ -38,7 +38,7 @@ const BYTES_MIN: u64 = 512 << 10;
 /// Each pack that is read is verified and indexed first.
 const SIMILAR_MAX: usize = 2;
 /// The free space that a new pack needs, per byte of the component. The code must fit as well.
-const ROOM_PER_BYTE: u64 = 12;
+const SPACE_PER_BYTE: u64 = 12;
 const NODE: &str = "node";
 const COMMON: &str = "common";
 
@@ -172,7 +172,7 @@ impl Planner {
 
     fn new_pack(&self, layer: &str) -> Option<(Scratch, PathBuf)> {
         let disk = rustix::fs::statvfs(self.cache.directory()).ok()?;
-        if disk.f_bavail.saturating_mul(disk.f_frsize) / ROOM_PER_BYTE < self.len {
+        if disk.f_bavail.saturating_mul(disk.f_frsize) / SPACE_PER_BYTE < self.len {
             return None;
         }
         let (scratch, _) = Scratch::create(&self.cache, &self.component, layer).ok()?;

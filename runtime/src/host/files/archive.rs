@@ -51,7 +51,7 @@ impl FileTree {
     pub fn is_directory(&self, path: &str) -> Result<bool, Error> {
         Ok(match self.0.find(&split(&normalize(path)?)) {
             Found::Directory(..) => true,
-            Found::Place(place) => Location::new(&self.0, place)
+            Found::MountPath(place) => Location::new(&self.0, place)
                 .and_then(|location| location.stat())
                 .is_ok_and(|stat| stat.kind == Kind::Directory),
             Found::File(_) | Found::Missing | Found::NotDirectory => false,

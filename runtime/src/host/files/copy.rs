@@ -14,7 +14,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags};
 
 use super::memory::Open;
 use super::space::{BLOCK_COST, Space};
-use super::tree::{Found, MountSource, Place, Tree, components};
+use super::tree::{Found, MountPath, MountSource, Tree, components};
 
 /// The size of one read.
 const CHUNK_MAX: usize = 64 * 1024;
@@ -49,8 +49,8 @@ impl Tree {
     pub(crate) async fn open_outside(&self, path: &str, access: Access) -> Result<TaskFile, Error> {
         let names = components(path)?.into_iter().map(str::to_owned).collect::<Vec<_>>();
         let refused = |why: &str| Error::invalid(format!("`{path}` {why}"));
-        let Place { mount, path: names } = match self.find(&names) {
-            Found::Place(place) => place,
+        let MountPath { mount, path: names } = match self.find(&names) {
+            Found::MountPath(place) => place,
             Found::File(_) => return Err(refused("is a config or a secret")),
             Found::Directory(..) => return Err(refused("is a directory")),
             Found::Missing | Found::NotDirectory => {

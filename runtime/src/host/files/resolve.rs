@@ -11,7 +11,7 @@ use super::FilesView;
 use super::descriptor::{Descriptor, Fd};
 use super::memory::Open;
 use super::open_files::Opened;
-use super::tree::{Found, MountSource, Place, VirtualFile};
+use super::tree::{Found, MountPath, MountSource, VirtualFile};
 
 /// The longest path, as on Linux.
 pub const PATH_MAX: usize = 4096;
@@ -106,7 +106,7 @@ impl FilesView<'_> {
             Found::NotDirectory => return Err(ErrorCode::NotDirectory.into()),
             Found::File(_) if wants_directory => return Err(ErrorCode::NotDirectory.into()),
             Found::File(file) => Target::File(file.clone()),
-            Found::Place(place) => self.place(place, wants_directory)?,
+            Found::MountPath(place) => self.place(place, wants_directory)?,
             Found::Directory(_, None) => Target::Directory(path, None),
             Found::Directory(_, Some(place)) => {
                 // A read-only mount may have no such directory.
@@ -139,7 +139,7 @@ impl FilesView<'_> {
         }
     }
 
-    fn place(&mut self, place: Place, wants_directory: bool) -> FsResult<Target> {
+    fn place(&mut self, place: MountPath, wants_directory: bool) -> FsResult<Target> {
         let tree = self.files.tree.clone();
         let mount = &tree.mounts()[place.mount];
         let read_only = mount.read_only;

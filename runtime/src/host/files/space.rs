@@ -91,7 +91,7 @@ impl State {
 
 /// Whether there is room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Room {
+enum Allocation {
     Taken,
     None,
     /// The directory must be measured, after this delay.
@@ -142,9 +142,9 @@ impl Space {
     pub(crate) async fn take(self: &Arc<Self>, bytes: u64) -> Result<(), Errno> {
         loop {
             match self.try_take(bytes) {
-                Room::Taken => return Ok(()),
-                Room::None => return Err(Errno::NOSPC),
-                Room::Unknown(after) => self.measure_after(after).await,
+                Allocation::Taken => return Ok(()),
+                Allocation::None => return Err(Errno::NOSPC),
+                Allocation::Unknown(after) => self.measure_after(after).await,
             }
         }
     }
@@ -152,8 +152,8 @@ impl Space {
     /// Like [`Self::take`], without waiting.
     pub(crate) fn take_now(&self, bytes: u64) -> Result<(), Errno> {
         match self.try_take(bytes) {
-            Room::Taken => Ok(()),
-            Room::None | Room::Unknown(_) => Err(Errno::NOSPC),
+            Allocation::Taken => Ok(()),
+            Allocation::None | Allocation::Unknown(_) => Err(Errno::NOSPC),
         }
     }
 
@@ -172,9 +172,9 @@ impl Space {
     fn unknown_for(&self, bytes: u64) -> Option<Duration> {
         let mut state = self.state.lock();
         match self.room(&mut state, bytes) {
-            Room::Unknown(after) => Some(after),
-            Room::Taken => state.quota.as_ref()?.unknown_for(bytes),
-            Room::None => None,
+            Allocation::Unknown(after) => Some(after),
+            Allocation::Taken => state.quota.as_ref()?.unknown_for(bytes),
+            Allocation::None => None,
         }
     }
 
@@ -185,16 +185,16 @@ impl Space {
         state.quota.iter().for_each(|quota| quota.removed());
     }
 
-    fn try_take(&self, bytes: u64) -> Room {
+    fn try_take(&self, bytes: u64) -> Allocation {
         if let Some(lease) = &self.state.lock().lease {
-            return if lease.take(bytes) { Room::Taken } else { Room::None };
+            return if lease.take(bytes) { Allocation::Taken } else { Allocation::None };
         }
         let mut state = self.state.lock();
         let room = match (self.room(&mut state, bytes), &state.quota) {
-            (Room::Taken, Some(quota)) => quota.try_take(bytes),
+            (Allocation::Taken, Some(quota)) => quota.try_take(bytes),
             (room, _) => room,
         };
-        if room == Room::Taken {
+        if room == Allocation::Taken {
             state.free = state.free.saturating_sub(bytes);
             state.changed = true;
             if let Some(used) = &mut state.used {
@@ -204,16 +204,16 @@ impl Space {
         room
     }
 
-    fn room(&self, state: &mut State, bytes: u64) -> Room {
+    fn room(&self, state: &mut State, bytes: u64) -> Allocation {
         if !self.disk_has(state, bytes) {
-            return Room::None;
+            return Allocation::None;
         }
-        let Some(limit) = state.limit else { return Room::Taken };
-        let Some(used) = state.used else { return Room::Unknown(Duration::ZERO) };
+        let Some(limit) = state.limit else { return Allocation::Taken };
+        let Some(used) = state.used else { return Allocation::Unknown(Duration::ZERO) };
         if used.saturating_add(bytes) <= limit.0 {
-            return Room::Taken;
+            return Allocation::Taken;
         }
-        state.measure_delay().map_or(Room::None, Room::Unknown)
+        state.measure_delay().map_or(Allocation::None, Allocation::Unknown)
     }
 
     fn disk_has(&self, state: &mut State, bytes: u64) -> bool {

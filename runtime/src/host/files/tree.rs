@@ -74,7 +74,7 @@ pub(crate) enum Node {
 }
 
 /// A path within a mount.
-pub(crate) struct Place {
+pub(crate) struct MountPath {
     pub(crate) mount: usize,
     pub(crate) path: Vec<String>,
 }
@@ -87,9 +87,9 @@ pub(crate) enum Found<'a> {
     NotDirectory,
     File(&'a Arc<VirtualFile>),
     /// A virtual directory, and the path in the mount beneath it.
-    Directory(&'a Directory, Option<Place>),
+    Directory(&'a Directory, Option<MountPath>),
     /// A path in a mount that nothing virtual covers.
-    Place(Place),
+    MountPath(MountPath),
 }
 
 impl Tree {
@@ -229,7 +229,7 @@ impl Tree {
         let mut directory = &self.root;
         let mut below = directory.mount.map(|mount| (mount, 0));
         let place = |below: Option<(usize, usize)>| {
-            below.map(|(mount, depth)| Place { mount, path: path[depth..].to_vec() })
+            below.map(|(mount, depth)| MountPath { mount, path: path[depth..].to_vec() })
         };
         for (depth, name) in path.iter().enumerate() {
             match directory.entries.get(name) {
@@ -241,13 +241,13 @@ impl Tree {
                 }
                 Some(Node::File(file)) if depth + 1 == path.len() => return Found::File(file),
                 Some(Node::File(_)) => return Found::NotDirectory,
-                None => return place(below).map_or(Found::Missing, Found::Place),
+                None => return place(below).map_or(Found::Missing, Found::MountPath),
             }
         }
         match (directory.entries.is_empty(), place(below)) {
             // The root stays virtual: the guest holds a descriptor of it from the start.
             (true, Some(place)) if directory.mount.is_some() && !path.is_empty() => {
-                Found::Place(place)
+                Found::MountPath(place)
             }
             (_, place) => Found::Directory(directory, place),
         }
@@ -343,7 +343,7 @@ mod tests {
 
     fn show(tree: &Tree, path: &str) -> String {
         let path: Vec<_> = components(path).unwrap().into_iter().map(str::to_owned).collect();
-        let place = |place: Place| format!("{}:{}", place.mount, place.path.join("/"));
+        let place = |place: MountPath| format!("{}:{}", place.mount, place.path.join("/"));
         match tree.find(&path) {
             Found::Missing => "missing".into(),
             Found::NotDirectory => "not a directory".into(),
@@ -352,7 +352,7 @@ mod tests {
                 let names: Vec<_> = directory.entries.keys().map(String::as_str).collect();
                 format!("[{}] {}", names.join(" "), below.map(place).unwrap_or_default())
             }
-            Found::Place(found) => place(found),
+            Found::MountPath(found) => place(found),
         }
     }
 
@@ -433,7 +433,7 @@ mod tests {
             let path: Vec<_> = components(&asked).unwrap().into_iter().map(str::to_owned).collect();
             let covers = |dir: &&String| asked == **dir || asked.starts_with(&format!("{dir}/"));
             let nearest = dirs.iter().filter(covers).max_by_key(|dir| dir.len());
-            let check = |place: &Place| {
+            let check = |place: &MountPath| {
                 let reached = format!("{}/{}", dirs[place.mount], place.path.join("/"));
                 prop_assert_eq!(reached.trim_end_matches('/'), &asked);
                 prop_assert_eq!(Some(&dirs[place.mount]), nearest);
@@ -441,7 +441,7 @@ mod tests {
             };
             match tree.find(&path) {
                 Found::File(file) => prop_assert_eq!(&files[file.number as usize], &asked),
-                Found::Place(place) => check(&place)?,
+                Found::MountPath(place) => check(&place)?,
                 Found::Directory(_, Some(place)) => check(&place)?,
                 Found::Directory(_, None) | Found::Missing => prop_assert_eq!(nearest, None),
                 Found::NotDirectory => {

@@ -11,16 +11,16 @@ use super::memory::Span;
 use super::records::{fd_flags, new_times, path_flags, rights, stat_record};
 
 /// The number of a directory, and a path relative to it.
-type Place = (u32, Span);
+type RelativePath = (u32, Span);
 
 impl Call<'_> {
-    fn place(&mut self, (fd, path): Place) -> Result<(Handle, String)> {
+    fn place(&mut self, (fd, path): RelativePath) -> Result<(Handle, String)> {
         Ok((self.state.descriptors.directory(fd)?.handle, self.memory.path(path)?))
     }
 
     pub(super) async fn open(
         &mut self,
-        place: Place,
+        place: RelativePath,
         links: u32,
         open: u32,
         requested: u64,
@@ -49,7 +49,7 @@ impl Call<'_> {
         self.memory.write(out, &fd.to_le_bytes())
     }
 
-    pub(super) async fn stat_path(&mut self, place: Place, links: u32, out: u32) -> Result {
+    pub(super) async fn stat_path(&mut self, place: RelativePath, links: u32, out: u32) -> Result {
         let (base, path) = self.place(place)?;
         let links = path_flags(links)?;
         let mut files = self.state.files();
@@ -60,7 +60,7 @@ impl Call<'_> {
 
     pub(super) async fn set_path_times(
         &mut self,
-        place: Place,
+        place: RelativePath,
         links: u32,
         times: [u64; 2],
         which: u32,
@@ -71,42 +71,52 @@ impl Call<'_> {
         Ok(self.state.files().set_times_at(base.fd(), links, path, accessed, modified).await?)
     }
 
-    pub(super) async fn create_directory(&mut self, place: Place) -> Result {
+    pub(super) async fn create_directory(&mut self, place: RelativePath) -> Result {
         let (base, path) = self.place(place)?;
         Ok(self.state.files().create_directory_at(base.fd(), path).await?)
     }
 
-    pub(super) async fn remove_directory(&mut self, place: Place) -> Result {
+    pub(super) async fn remove_directory(&mut self, place: RelativePath) -> Result {
         let (base, path) = self.place(place)?;
         Ok(self.state.files().remove_directory_at(base.fd(), path).await?)
     }
 
-    pub(super) async fn unlink(&mut self, place: Place) -> Result {
+    pub(super) async fn unlink(&mut self, place: RelativePath) -> Result {
         let (base, path) = self.place(place)?;
         Ok(self.state.files().unlink_file_at(base.fd(), path).await?)
     }
 
-    pub(super) async fn link(&mut self, old: Place, links: u32, new: Place) -> Result {
+    pub(super) async fn link(
+        &mut self,
+        old: RelativePath,
+        links: u32,
+        new: RelativePath,
+    ) -> Result {
         let (base, path) = self.place(old)?;
         let (new_base, new_path) = self.place(new)?;
         let links = path_flags(links)?;
         Ok(self.state.files().link_at(base.fd(), links, path, new_base.fd(), new_path).await?)
     }
 
-    pub(super) async fn rename(&mut self, old: Place, new: Place) -> Result {
+    pub(super) async fn rename(&mut self, old: RelativePath, new: RelativePath) -> Result {
         let (base, path) = self.place(old)?;
         let (new_base, new_path) = self.place(new)?;
         Ok(self.state.files().rename_at(base.fd(), path, new_base.fd(), new_path).await?)
     }
 
-    pub(super) async fn symlink(&mut self, target: Span, place: Place) -> Result {
+    pub(super) async fn symlink(&mut self, target: Span, place: RelativePath) -> Result {
         let (base, path) = self.place(place)?;
         let target = self.memory.path(target)?;
         Ok(self.state.files().symlink_at(base.fd(), target, path).await?)
     }
 
     /// As in POSIX, a target that does not fit is cut short.
-    pub(super) async fn read_link(&mut self, place: Place, buffer: Span, out: u32) -> Result {
+    pub(super) async fn read_link(
+        &mut self,
+        place: RelativePath,
+        buffer: Span,
+        out: u32,
+    ) -> Result {
         let (base, path) = self.place(place)?;
         let target = self.state.files().readlink_at(base.fd(), path).await?;
         let len = target.len().min(buffer.len as usize);

@@ -134,11 +134,11 @@ struct Group<J> {
     /// How many jobs at the front are short and have begun.
     resumed: usize,
     running: usize,
-    place: Place,
+    place: QueueState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum QueueState {
     /// It has no queued job.
     Unqueued,
     Ready,
@@ -173,7 +173,7 @@ impl<J> Shares<J> {
             jobs: VecDeque::new(),
             resumed: 0,
             running: 0,
-            place: Place::Unqueued,
+            place: QueueState::Unqueued,
         };
         self.groups.insert(id, group);
         id
@@ -191,7 +191,7 @@ impl<J> Shares<J> {
         let Some(group) = self.groups.get_mut(&id) else { return VecDeque::new() };
         let jobs = std::mem::take(&mut group.jobs);
         group.resumed = 0;
-        self.place(id, Place::Unqueued);
+        self.place(id, QueueState::Unqueued);
         jobs
     }
 
@@ -210,13 +210,13 @@ impl<J> Shares<J> {
         } else {
             group.jobs.push_back(job);
         }
-        if group.place == Place::Unqueued {
+        if group.place == QueueState::Unqueued {
             if group.running == 0 {
                 let credit = group.share.virtual_time(CREDIT);
                 let earliest = self.floor.saturating_sub(credit);
                 group.virtual_time = group.virtual_time.max(earliest);
             }
-            self.place(id, Place::Ready);
+            self.place(id, QueueState::Ready);
         }
         Ok(self.urgency(id))
     }
@@ -225,18 +225,18 @@ impl<J> Shares<J> {
     pub(super) fn pick(&mut self, now: Nanos) -> Pick<J> {
         while let Some((end, id)) = self.parked.first().copied().filter(|(end, _)| *end <= now) {
             self.parked.remove(&(end, id));
-            self.set_place(id, Place::Unqueued);
-            self.place(id, Place::Ready);
+            self.set_place(id, QueueState::Unqueued);
+            self.place(id, QueueState::Ready);
         }
         while let Some((virtual_time, id)) = self.ready.first().copied() {
             let Some(group) = self.groups.get_mut(&id) else { break };
             if let Some(until) = group.out_of_quota(now) {
                 group.parked_for = group.parked_for.saturating_add(until.saturating_sub(now));
-                self.place(id, Place::Parked(until));
+                self.place(id, QueueState::Parked(until));
                 continue;
             }
             let Some(job) = group.jobs.pop_front() else {
-                self.place(id, Place::Unqueued);
+                self.place(id, QueueState::Unqueued);
                 continue;
             };
             group.resumed = group.resumed.saturating_sub(1);
@@ -244,7 +244,7 @@ impl<J> Shares<J> {
             let is_last = group.jobs.is_empty();
             self.floor = self.floor.max(virtual_time);
             if is_last {
-                self.place(id, Place::Unqueued);
+                self.place(id, QueueState::Unqueued);
             }
             return Pick::Run(id, job);
         }
@@ -265,8 +265,8 @@ impl<J> Shares<J> {
     pub(super) fn charge(&mut self, id: GroupId, cpu: Nanos, polled: Polled) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let place = group.place;
-        if place == Place::Ready {
-            self.place(id, Place::Unqueued);
+        if place == QueueState::Ready {
+            self.place(id, QueueState::Unqueued);
         }
         if let Some(group) = self.groups.get_mut(&id) {
             group.running = group.running.saturating_sub(1);
@@ -278,8 +278,8 @@ impl<J> Shares<J> {
             let rests = polled == Polled::Idle && group.running == 0 && group.jobs.is_empty();
             group.busy_for = if rests { 0 } else { group.busy_for.saturating_add(cpu) };
         }
-        if place == Place::Ready {
-            self.place(id, Place::Ready);
+        if place == QueueState::Ready {
+            self.place(id, QueueState::Ready);
         }
     }
 
@@ -289,26 +289,26 @@ impl<J> Shares<J> {
         // A running group was at or below the floor when it was picked.
         let is_behind =
             group.virtual_time.saturating_add(group.share.virtual_time(LEAD_MIN)) <= self.floor;
-        let may_run = group.place == Place::Ready;
+        let may_run = group.place == QueueState::Ready;
         if is_behind && may_run { Urgency::Preempts } else { Urgency::Waits }
     }
 
-    fn place(&mut self, id: GroupId, place: Place) {
+    fn place(&mut self, id: GroupId, place: QueueState) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         match group.place {
-            Place::Ready => self.ready.remove(&(group.virtual_time, id)),
-            Place::Parked(end) => self.parked.remove(&(end, id)),
-            Place::Unqueued => false,
+            QueueState::Ready => self.ready.remove(&(group.virtual_time, id)),
+            QueueState::Parked(end) => self.parked.remove(&(end, id)),
+            QueueState::Unqueued => false,
         };
         match place {
-            Place::Ready => self.ready.insert((group.virtual_time, id)),
-            Place::Parked(end) => self.parked.insert((end, id)),
-            Place::Unqueued => false,
+            QueueState::Ready => self.ready.insert((group.virtual_time, id)),
+            QueueState::Parked(end) => self.parked.insert((end, id)),
+            QueueState::Unqueued => false,
         };
         group.place = place;
     }
 
-    fn set_place(&mut self, id: GroupId, place: Place) {
+    fn set_place(&mut self, id: GroupId, place: QueueState) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.place = place;
         }

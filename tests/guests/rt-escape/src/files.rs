@@ -8,7 +8,7 @@ use wasip2::filesystem::types::{
     Descriptor, DescriptorFlags, ErrorCode, NewTimestamp, OpenFlags, PathFlags,
 };
 
-use crate::{Tried, Way};
+use crate::{Escape, Tried};
 
 const FOLLOW: PathFlags = PathFlags::SYMLINK_FOLLOW;
 const NO_FOLLOW: PathFlags = PathFlags::empty();
@@ -74,7 +74,7 @@ fn link_and(target: &str, name: &str, then: fn(&str) -> Tried) -> Tried {
 }
 
 #[rustfmt::skip]
-pub(crate) const WAYS: &[Way] = &[
+pub(crate) const ESCAPES: &[Escape] = &[
     // By paths that the libc resolves.
     ("link upwards, read", || read("/data/up")),
     ("link to an absolute path, read", || read("/data/away")),

@@ -9,14 +9,14 @@ mod files;
 mod net;
 
 /// A way out: its name, and the attempt, which tells what it got or why it got nothing.
-type Way = (&'static str, fn() -> Tried);
+type Escape = (&'static str, fn() -> Tried);
 type Tried = Result<String, String>;
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args.as_slice() {
-        ["files"] => files::WAYS.iter().for_each(|(name, way)| tell(name, way())),
+        ["files"] => files::ESCAPES.iter().for_each(|(name, way)| tell(name, way())),
         ["net", port] => net::try_all(port.parse().expect("a port")),
         ["node", port, own @ ..] => net::try_node(port.parse().expect("a port"), own),
         ["flip", path, rounds] => flip(path, rounds.parse().expect("a number")),

@@ -9,7 +9,7 @@ use skep_tests::wait_for;
 use super::cluster::Cluster;
 use super::operator::SERVICE;
 use super::plan::Protection;
-use super::visitors::Visit;
+use super::visitors::Exchange;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {
@@ -117,7 +117,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    pub(super) fn of(visit: &Visit) -> Option<Self> {
+    pub(super) fn of(visit: &Exchange) -> Option<Self> {
         let [release, key, task] = Vec::from_iter(visit.body.split(' '))[..] else { return None };
         Some(Self { release: release.parse().ok()?, key: key.parse().ok()?, task: task.to_owned() })
     }

@@ -9,7 +9,7 @@ use super::model::Model;
 use super::observe::{Page, State};
 use super::operator::PATH;
 use super::plan::{Flaw, Operation, Protection, Step, Wait};
-use super::visitors::{Role, Visit};
+use super::visitors::{Exchange, Role};
 
 const SERVES: &str = "a service that was serving still serves, unless its policy says otherwise";
 const PROTECTS: &str = "no protected task is reachable without protection";
@@ -19,13 +19,13 @@ const IS_TRUE: &str = "a reported success is true";
 /// With this many failed requests, a canary has had enough traffic to be judged.
 const CANARY_FAILURES: usize = 40;
 
-type VisitCheck = fn(&Model, &Visit) -> Result<()>;
+type VisitCheck = fn(&Model, &Exchange) -> Result<()>;
 type StepCheck = fn(&Model, &Evidence<'_>) -> Result<()>;
 type NodeCheck = fn(&Model, &State, &Request<'_>) -> Result<()>;
-type Request<'a> = dyn Fn(Role) -> Result<Visit> + 'a;
+type Request<'a> = dyn Fn(Role) -> Result<Exchange> + 'a;
 
 /// These hold for every request.
-const EACH_VISIT: &[(&str, VisitCheck)] =
+const EACH_EXCHANGE: &[(&str, VisitCheck)] =
     &[(SERVES, staff_is_served), (PROTECTS, others_are_refused), (IS_TRUE, migration_came_first)];
 /// These hold for every step.
 const EACH_STEP: &[(&str, StepCheck)] = &[
@@ -47,7 +47,7 @@ pub(super) struct Evidence<'a> {
     pub(super) code: i32,
     pub(super) before: &'a State,
     pub(super) after: &'a State,
-    pub(super) visits: &'a [Visit],
+    pub(super) visits: &'a [Exchange],
 }
 
 /// Checks every promise, and returns the state that the ports have confirmed.
@@ -57,8 +57,8 @@ pub(super) fn check(cluster: &Cluster, model: &Model, evidence: &Evidence<'_>) -
         check(model, evidence)
             .with_context(|| format!("broken: {promise}\nbefore: {before:?}\nafter: {after:?}"))?;
     }
-    for visit @ Visit { role, node, started, status, body } in visits {
-        for (promise, check) in EACH_VISIT {
+    for visit @ Exchange { role, node, started, status, body } in visits {
+        for (promise, check) in EACH_EXCHANGE {
             check(model, visit).with_context(|| {
                 let time = cluster.seconds(*started);
                 format!(
@@ -81,14 +81,14 @@ pub(super) fn check(cluster: &Cluster, model: &Model, evidence: &Evidence<'_>) -
     wait_for("the ports to agree with the CLI", confirm, |_| true)
 }
 
-fn staff_is_served(model: &Model, visit: &Visit) -> Result<()> {
+fn staff_is_served(model: &Model, visit: &Exchange) -> Result<()> {
     if visit.role == Role::Staff && model.stable_since.is_some_and(|since| since <= visit.started) {
         ensure!(Page::of(visit).is_some(), "an authorised request failed");
     }
     Ok(())
 }
 
-fn others_are_refused(model: &Model, visit: &Visit) -> Result<()> {
+fn others_are_refused(model: &Model, visit: &Exchange) -> Result<()> {
     let Some(Page { release, .. }) = Page::of(visit) else { return Ok(()) };
     let edited = model.edited_to.get(&release).filter(|(_, since)| *since <= visit.started);
     for protection in model.deployed_under.get(&release).into_iter().chain(edited.map(|it| &it.0)) {
@@ -97,7 +97,7 @@ fn others_are_refused(model: &Model, visit: &Visit) -> Result<()> {
     Ok(())
 }
 
-fn migration_came_first(model: &Model, visit: &Visit) -> Result<()> {
+fn migration_came_first(model: &Model, visit: &Exchange) -> Result<()> {
     let is_early = Page::of(visit).is_some_and(|page| model.unmigrated.contains(&page.release));
     ensure!(!is_early, "this release's migration never succeeded");
     Ok(())

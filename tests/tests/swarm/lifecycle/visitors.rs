@@ -36,7 +36,7 @@ pub(super) enum Role {
 
 /// A request and its response.
 #[derive(Debug)]
-pub(super) struct Visit {
+pub(super) struct Exchange {
     pub(super) role: Role,
     pub(super) node: String,
     pub(super) started: Instant,
@@ -47,7 +47,7 @@ pub(super) struct Visit {
 
 impl Role {
     /// Sends one request.
-    pub(super) fn visit(self, cluster: &Cluster, node: &str, path: &str) -> Result<Visit> {
+    pub(super) fn visit(self, cluster: &Cluster, node: &str, path: &str) -> Result<Exchange> {
         let address = cluster.swarm[node].address();
         cluster
             .swarm
@@ -68,7 +68,7 @@ impl Role {
         if self == Self::Remote { BUILDER } else { CLIENT }
     }
 
-    fn get(self, node: &str, address: Ipv4Addr, path: &str, limit: Duration) -> Visit {
+    fn get(self, node: &str, address: Ipv4Addr, path: &str, limit: Duration) -> Exchange {
         let started = Instant::now();
         let send = || {
             let stream = TcpStream::connect_timeout(&(address, 80).into(), limit)?;
@@ -77,13 +77,13 @@ impl Role {
         };
         let (status, body) =
             send().map_or_else(|error| (0, format!("{error:#}")), |it| (it.status, it.body));
-        Visit { role: self, node: node.to_owned(), started, status, body }
+        Exchange { role: self, node: node.to_owned(), started, status, body }
     }
 }
 
 /// One thread for each role and node. They end after this is dropped.
 pub(super) struct Visitors {
-    visits: Receiver<(usize, Visit)>,
+    visits: Receiver<(usize, Exchange)>,
     count: usize,
 }
 
@@ -107,13 +107,13 @@ impl Visitors {
     }
 
     /// The requests that have ended since the last call.
-    pub(super) fn finished(&self) -> Vec<Visit> {
+    pub(super) fn finished(&self) -> Vec<Exchange> {
         self.visits.try_iter().map(|(_, visit)| visit).collect()
     }
 
     /// The same, once each visitor has finished a new request. Otherwise the next change could hide
     /// an outage, by starting a task for the requests that wait.
-    pub(super) fn catch_up(&self) -> Result<Vec<Visit>> {
+    pub(super) fn catch_up(&self) -> Result<Vec<Exchange>> {
         let (now, mut visits) = (Instant::now(), Vec::new());
         let mut pending = BTreeSet::from_iter(0..self.count);
         while !pending.is_empty() {

@@ -24,7 +24,7 @@ const SHORT_BYTES: usize = 1 << 10;
 /// The read size for longer messages.
 const READ_BYTES: usize = 8 << 10;
 /// The least free space worth reading into.
-const ROOM_MIN: usize = 64;
+const FREE_BYTES_MIN: usize = 64;
 /// Chunks that are ready are batched up to this size.
 const OUT_BYTES: usize = 16 << 10;
 
@@ -139,7 +139,7 @@ impl MessageReader {
     }
 
     fn make_room(&mut self) {
-        if self.buffer.capacity() - self.buffer.len() < ROOM_MIN {
+        if self.buffer.capacity() - self.buffer.len() < FREE_BYTES_MIN {
             let announced = if let At::Piece(left) = self.at { left } else { 0 };
             self.buffer.reserve(announced.clamp(READ_BYTES, PIPE_BUFFER_MAX));
         }

@@ -32,7 +32,7 @@ const PAUSE_INTERVALS_MAX: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A working path to a node.
-pub(super) enum Way {
+pub(super) enum PeerPath {
     Link(Arc<Link>),
     Tcp(SocketAddr),
 }
@@ -64,14 +64,14 @@ impl Other {
         self.best_link().filter(|link| link.path == Path::Direct)
     }
 
-    fn direct_way(&self) -> Option<Way> {
-        let tcp = || self.tcp.as_ref().and(self.address()).map(Way::Tcp);
-        self.direct_link().cloned().map(Way::Link).or_else(tcp)
+    fn direct_way(&self) -> Option<PeerPath> {
+        let tcp = || self.tcp.as_ref().and(self.address()).map(PeerPath::Tcp);
+        self.direct_link().cloned().map(PeerPath::Link).or_else(tcp)
     }
 
     /// The relay comes last, because it loads the leader.
-    fn way(&self) -> Option<Way> {
-        self.direct_way().or_else(|| self.best_link().cloned().map(Way::Link))
+    fn way(&self) -> Option<PeerPath> {
+        self.direct_way().or_else(|| self.best_link().cloned().map(PeerPath::Link))
     }
 
     pub(super) fn reach(&self) -> Reach {
@@ -127,7 +127,7 @@ impl Inner {
 
 impl Links {
     /// The path to use now. While it is TCP, UDP is tried again from time to time.
-    pub(super) fn current_way(&self, node: Id<Node>) -> Option<Way> {
+    pub(super) fn current_way(&self, node: Id<Node>) -> Option<PeerPath> {
         let mut nodes = self.0.nodes.lock();
         let other = nodes.get_mut(&node)?;
         if other.tcp.as_mut().is_some_and(|tcp| tcp.take_udp_retry()) {
@@ -137,7 +137,7 @@ impl Links {
     }
 
     /// The same, but waits for a search that has not failed yet.
-    pub(super) async fn way(&self, node: Id<Node>) -> Option<Way> {
+    pub(super) async fn way(&self, node: Id<Node>) -> Option<PeerPath> {
         if let Some(way) = self.current_way(node) {
             return Some(way);
         }

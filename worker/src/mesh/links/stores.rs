@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use skep_api::{Id, Node, StoreRecord};
 use tokio::io::AsyncWriteExt;
 
-use super::search::Way;
-use super::{ANSWER_TIMEOUT, Links};
+use super::search::PeerPath;
+use super::{Links, RESPONSE_TIMEOUT};
 use crate::mesh::exchange::IncomingStream;
 use crate::mesh::message;
 use crate::stores::{Home, Replicas};
@@ -61,19 +61,21 @@ impl Links {
         let opening = async {
             let mut stream: Box<dyn Stream> = loop {
                 match self.way(node).await? {
-                    Way::Link(link) => {
+                    PeerPath::Link(link) => {
                         break Box::new(link.stream(link.connection.open_bi().await.ok()?));
                     }
-                    Way::Tcp(addr) => match Box::pin(self.connect_over_tcp(node, addr)).await {
-                        Some(connection) => break Box::new(connection),
-                        // The search for another path has begun.
-                        None => tokio::task::yield_now().await,
-                    },
+                    PeerPath::Tcp(addr) => {
+                        match Box::pin(self.connect_over_tcp(node, addr)).await {
+                            Some(connection) => break Box::new(connection),
+                            // The search for another path has begun.
+                            None => tokio::task::yield_now().await,
+                        }
+                    }
                 }
             };
             stream.write_all(first).await.ok()?;
             Some(stream)
         };
-        tokio::time::timeout(ANSWER_TIMEOUT, opening).await.ok()?
+        tokio::time::timeout(RESPONSE_TIMEOUT, opening).await.ok()?
     }
 }

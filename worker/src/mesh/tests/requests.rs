@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::*;
 use crate::ingress::request::NoResponse;
-use crate::tasks::engine::{Running, Visit};
+use crate::tasks::engine::{RequestPermit, Running};
 
 const PORT: u16 = 8080;
 
@@ -101,7 +101,7 @@ impl Running for Hangs {
         Ok(())
     }
 
-    fn enter(&self) -> Option<Box<dyn Visit>> {
+    fn enter(&self) -> Option<Box<dyn RequestPermit>> {
         Some(Box::new(Self(self.0.clone())))
     }
 
@@ -111,7 +111,7 @@ impl Running for Hangs {
 }
 
 #[async_trait]
-impl Visit for Hangs {
+impl RequestPermit for Hangs {
     async fn serve(self: Box<Self>, _: Box<dyn Stream>, _: SocketAddr) {}
 
     async fn answer(
@@ -163,7 +163,7 @@ impl Running for Echo {
         Ok(())
     }
 
-    fn enter(&self) -> Option<Box<dyn Visit>> {
+    fn enter(&self) -> Option<Box<dyn RequestPermit>> {
         Some(Box::new(Self))
     }
 
@@ -173,7 +173,7 @@ impl Running for Echo {
 }
 
 #[async_trait]
-impl Visit for Echo {
+impl RequestPermit for Echo {
     async fn serve(self: Box<Self>, _: Box<dyn Stream>, _: SocketAddr) {}
 
     async fn answer(

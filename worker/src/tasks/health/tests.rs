@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::fabric::Fabric;
 use crate::mesh::Alone;
-use crate::tasks::engine::{Stream, Visit};
+use crate::tasks::engine::{RequestPermit, Stream};
 
 /// Responds to any request with this text.
 struct Page(&'static str, WorkloadKind);
@@ -39,13 +39,13 @@ impl Running for Page {
         Usage::default()
     }
 
-    fn enter(&self) -> Option<Box<dyn Visit>> {
+    fn enter(&self) -> Option<Box<dyn RequestPermit>> {
         Some(Box::new(Self(self.0, self.1)))
     }
 }
 
 #[async_trait]
-impl Visit for Page {
+impl RequestPermit for Page {
     async fn serve(self: Box<Self>, mut io: Box<dyn Stream>, _: SocketAddr) {
         let mut request = [0; 1024];
         if io.read(&mut request).await.is_ok() && io.write_all(self.0.as_bytes()).await.is_ok() {

@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(2);
 
 /// Schedules writes of the cache and the fallback to it.
-pub(super) struct Keeper {
+pub(super) struct CacheWriter {
     /// `None` during a write.
     keep: Option<Keep>,
     writing: Option<JoinHandle<(Keep, Written)>>,
@@ -69,7 +69,7 @@ pub(super) enum Due {
     Write,
 }
 
-impl Keeper {
+impl CacheWriter {
     pub(super) fn new(keep: Keep, clock: Clock, reports: Arc<Reports>) -> Self {
         let now = Instant::now();
         Self {

@@ -10,12 +10,12 @@ use crate::tasks::engine::Engine;
 
 /// The check interval: short enough for a user who investigates, and cheap for a node with ten thousand
 /// tasks.
-const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 10_000 });
+const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 10_000 });
 
 impl<E: Engine> Supervisor<E> {
     /// Schedules a check after a task starts, unless one is scheduled.
     pub(super) fn sample_soon(&mut self) {
-        self.look_at.get_or_insert_with(|| clock::steady().after(LOOK_EVERY));
+        self.look_at.get_or_insert_with(|| clock::steady().after(POLL_INTERVAL));
     }
 
     /// Checks all running tasks, if a check is due.
@@ -37,7 +37,7 @@ impl<E: Engine> Supervisor<E> {
                 changed.push(*id);
             }
         }
-        self.look_at = some_run.then(|| now.after(LOOK_EVERY));
+        self.look_at = some_run.then(|| now.after(POLL_INTERVAL));
         changed.into_iter().for_each(|id| self.advance(id));
     }
 }

@@ -31,7 +31,7 @@ const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// The overhead per record.
 const RECORD_COST: usize = 128;
 /// The batching interval.
-const GATHER: Duration = Duration::from_secs(1);
+const BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The collector's response timeout.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping node waits for the final flush.
@@ -182,7 +182,7 @@ impl Inner {
         while !is_last {
             let gathered = async {
                 self.came.notified().await;
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(BATCH_INTERVAL).await;
             };
             tokio::select! {
                 () = self.stop.cancelled() => is_last = true,

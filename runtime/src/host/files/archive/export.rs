@@ -58,7 +58,7 @@ impl Export<'_> {
                     Location::new(tree, place)?.list(|name| self.enqueue(path, name))?;
                 }
             }
-            Found::Place(place) => {
+            Found::MountPath(place) => {
                 let location = Location::new(tree, place)?;
                 let stat = location.stat()?;
                 match stat.kind {

@@ -165,7 +165,7 @@ impl Import<'_> {
                     continue;
                 }
                 Found::Directory(_, None) => continue,
-                Found::Directory(_, Some(place)) | Found::Place(place) => {
+                Found::Directory(_, Some(place)) | Found::MountPath(place) => {
                     Location::new(self.tree, place)?.stat().ok()
                 }
                 _ => None,
@@ -187,7 +187,7 @@ impl Import<'_> {
 
     fn writable(&self, path: &str) -> io::Result<Location> {
         let reason = match self.tree.find(&split(path)) {
-            Found::Place(place) | Found::Directory(_, Some(place)) => {
+            Found::MountPath(place) | Found::Directory(_, Some(place)) => {
                 if !self.tree.mounts()[place.mount].read_only {
                     return Location::new(self.tree, place);
                 }
@@ -236,7 +236,7 @@ impl Import<'_> {
     fn sync_mounts(&self) -> io::Result<()> {
         let mut mounts = BTreeSet::new();
         for path in self.staged.keys().chain(&self.created) {
-            if let Found::Place(place) | Found::Directory(_, Some(place)) =
+            if let Found::MountPath(place) | Found::Directory(_, Some(place)) =
                 self.tree.find(&split(path))
                 && mounts.insert(place.mount)
             {

@@ -14,7 +14,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, OpenFlags};
 use crate::host::files::copy::{in_memory, write_memory};
 use crate::host::files::memory::Open;
 use crate::host::files::space::{BLOCK_COST, Space};
-use crate::host::files::tree::{MountSource, Place, Tree};
+use crate::host::files::tree::{MountPath, MountSource, Tree};
 
 const COPY_BUFFER_BYTES: usize = 64 << 10;
 /// Read, write and execute bits. Setuid, setgid and sticky bits are never transferred.
@@ -60,7 +60,7 @@ impl Stat {
 }
 
 impl Location {
-    pub(super) fn new(tree: &Tree, place: Place) -> io::Result<Self> {
+    pub(super) fn new(tree: &Tree, place: MountPath) -> io::Result<Self> {
         Ok(match &tree.mounts()[place.mount].source {
             MountSource::Host(_, space) => {
                 let path = Path::new(".").join(place.path.join("/"));

@@ -20,11 +20,11 @@ const LOCK_TRY: Duration = Duration::from_millis(5);
 const LOCK_TRIES_MAX: u32 = 400;
 
 /// A folder with a list in it.
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     path: PathBuf,
 }
 
-impl Folder {
+impl Directory {
     pub(crate) fn new() -> Self {
         Self { path: PathBuf::from("/tmp") }
     }
@@ -114,7 +114,7 @@ mod tests {
         fs::create_dir_all(&path).expect("a temporary folder");
         std::thread::scope(|scope| {
             for thread in 0..4 {
-                let folder = Folder { path: path.clone() };
+                let folder = Directory { path: path.clone() };
                 scope.spawn(move || {
                     for at in 0..10 {
                         let title = Title::new(&format!("{thread}.{at}")).expect("a title");
@@ -123,7 +123,7 @@ mod tests {
                 });
             }
         });
-        let items = Folder { path: path.clone() }.items().expect("the items");
+        let items = Directory { path: path.clone() }.items().expect("the items");
         assert_eq!(items.len(), 40);
         fs::remove_dir_all(path).expect("it is gone");
     }
