@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_parts_of_segments_are_told_apart() {
+    fn only_parts_of_segments_are_distinguished() {
         let split = ["/:a.json", "/a.:b", "/a.*"].map(|text| pattern(text).splits_segments());
         let whole = ["/a.json", "/:a/...", "/.a/:b"].map(|text| pattern(text).splits_segments());
         assert_eq!((split, whole), ([true; 3], [false; 3]));

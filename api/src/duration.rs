@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused_in_gos_words() {
+    fn an_invalid_duration_is_refused_with_gos_message() {
         for (text, message) in [
             ("5", "time: missing unit in duration \"5\""),
             ("", "time: invalid duration \"\""),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_told_in_dockers_words() {
+    fn durations_are_formatted_as_in_docker() {
         for (seconds, words) in [
             (0, "Less than a second"),
             (1, "1 second"),

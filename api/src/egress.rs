@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_destination_is_refused_and_named() {
+    fn an_invalid_destination_is_refused_and_named() {
         for (text, rule) in [
             ("example.com", "the port is missing"),
             ("example.com:0", "a port is a number"),

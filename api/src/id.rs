@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_id_is_refused() {
+    fn an_invalid_id_is_refused() {
         for bad in ["", "short", "ZZZZZZZZZZZZZZZZZZZZZZZZZ", "zzzzzzzzzzzzzzzzzzzzzzzzz"] {
             assert!(bad.parse::<Id<()>>().is_err(), "{bad}");
         }

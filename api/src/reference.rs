@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_grammar_does_not_have_is_no_name() {
+    fn a_name_outside_the_grammar_is_refused() {
         let long = format!("web:{}", "a".repeat(129));
         for text in [
             "",

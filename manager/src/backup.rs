@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_key_a_damaged_file_and_something_else_are_told_apart() {
+    async fn a_wrong_key_a_damaged_file_and_something_else_are_distinguished() {
         let (key, other) = (BackupKey::fresh().expect("a key"), BackupKey::fresh().expect("a key"));
         let (file, text) = (written(&key), key.reveal());
         assert_eq!(refused(&file, &other.reveal()).await, "the key cannot decrypt this backup");

@@ -324,7 +324,7 @@ async fn a_snapshot_is_made_when_due_and_a_start_from_it_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_node_gets_only_what_its_tasks_use_and_answers_carry_no_secret() {
+async fn a_node_gets_only_what_its_tasks_use_and_responses_carry_no_secret() {
     let world = World::new().await;
     let mut control = world.control();
     for name in ["used", "unused"] {
@@ -470,7 +470,7 @@ async fn a_stack_is_one_request_and_one_entry() {
 }
 
 #[tokio::test]
-async fn a_folder_is_founded_once_and_opened_by_one() {
+async fn a_directory_is_initialised_once_and_opened_by_one() {
     let world = World::new().await;
     let founded = Manager::bootstrap(config(world.dir.path()), Genesis::default()).await;
     let error = founded.err().expect("refused");

@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_read_in_either_form() -> Result<()> {
+    fn responses_are_read_in_either_form() -> Result<()> {
         let plain = parse(b"HTTP/1.1 201 Created\r\nX-A:  b \r\ncontent-length: 2\r\n\r\nhi")?;
         assert_eq!(
             (plain.status, plain.header("x-a"), plain.body.as_str()),

@@ -27,7 +27,7 @@ const NEEDS: &[(&str, &[&str])] = &[
             "the_disk_holds",
             "removing_objects_makes_room",
             "a_full_disk_and_recovers",
-            "a_full_disk_is_told",
+            "a_full_disk_is_reported",
         ],
     ),
     // Part of a test: `runtime/tests/compiler/confinement.rs` looks for this name in its arguments.

@@ -122,7 +122,7 @@ fn behaviour_182_the_default_network_comes_first() {
 }
 
 #[test]
-fn behaviour_180_what_a_task_is_told_is_converted() {
+fn behaviour_180_a_tasks_settings_are_converted() {
     let web = service(
         "entrypoint: run, command: [a, b c], environment: {B: 1, A: , C: ''}, working_dir: /w, \
          hostname: '{{.Node.Hostname}}', read_only: true, stop_grace_period: 1m, \

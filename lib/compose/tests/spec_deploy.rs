@@ -172,7 +172,7 @@ fn the_file_of_a_running_stack_describes_it() {
 }
 
 #[test]
-fn what_nobody_could_keep_is_refused_when_it_is_deployed() {
+fn an_unsupported_setting_is_refused_when_it_is_deployed() {
     for (key, value) in [
         ("volumes_from", "[b]"),
         ("provider", "{type: x}"),

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_without_exports_does_not_tell_what_a_component_is() {
+    fn a_config_without_exports_does_not_determine_the_components_kind() {
         let (_, mut config, _) = written();
         for exports in [json!([]), json!(["my:own/thing@1.0.0"])] {
             *config.pointer_mut("/component/exports").expect("there") = exports;

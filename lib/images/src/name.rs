@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_refused_with_the_reason() {
+    fn an_invalid_name_is_refused_with_the_reason() {
         let long = "a".repeat(300);
         let longer = "a".repeat(3000);
         for (text, reason) in [

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_that_change_are_told_with_what_changed() {
+    fn objects_that_change_are_reported_with_what_changed() {
         let scaled = told(|view| {
             let mut service = web(view);
             service.spec_version = skep_api::SpecVersion(service.meta.version);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_are_told_as_containers() {
+    fn tasks_are_reported_as_containers() {
         let find = |view: &View, slot: u64| {
             let tasks = view.tasks().find(|task| task.slot.number() == slot);
             tasks.expect("a task").clone()

@@ -127,7 +127,7 @@ async fn behaviour_149_a_join_token_makes_a_stranger_a_node_of_its_role() {
 }
 
 #[tokio::test]
-async fn behaviour_149_without_a_token_that_is_good_nobody_joins() {
+async fn behaviour_149_no_node_joins_without_a_valid_token() {
     let world = World::new().await;
     let good = world.token(NodeRole::Worker);
     let rotated = {

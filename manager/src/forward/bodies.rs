@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_breaks_off_with_a_status_when_its_leader_is_lost() {
+    async fn a_response_breaks_off_with_a_status_when_its_leader_is_lost() {
         let (end, ended) = tokio::sync::oneshot::channel::<()>();
         let (part, rest) = tokio::sync::mpsc::channel::<Result<Frame<bytes::Bytes>, Status>>(1);
         let stream = futures_util::stream::unfold(rest, |mut rest| async move {

@@ -93,7 +93,7 @@ fn taken(reading: &mut Reading) -> (Vec<String>, bool) {
 }
 
 #[test]
-fn who_reads_what_no_node_keeps_is_told_so() {
+fn a_reader_is_notified_of_logs_that_no_node_keeps() {
     let mut swarm = Swarm::new();
     let mut spec = ServiceSpec { name: "silent".to_owned(), ..ServiceSpec::default() };
     spec.task.log_driver = Some(LogDriver { name: "none".to_owned(), ..Default::default() });
@@ -139,7 +139,7 @@ async fn the_nodes_that_have_it_are_asked_once_and_the_reading_ends_with_them() 
 }
 
 #[tokio::test]
-async fn who_follows_gets_the_later_tasks_of_other_nodes_too() {
+async fn a_subscriber_gets_the_later_tasks_of_other_nodes_too() {
     let (mut swarm, broker) = (Swarm::new(), Broker::default());
     let mut reading = broker.open(&swarm.view(), request(true)).expect("opened");
     let mut told = Vec::new();
@@ -184,7 +184,7 @@ async fn a_reading_of_nothing_ends_at_once_and_one_of_no_stream_is_refused() {
 }
 
 #[tokio::test]
-async fn who_follows_what_nodes_use_gets_it_of_one_that_comes_back_too() {
+async fn a_usage_stream_includes_a_node_that_returns() {
     let (mut swarm, broker) = (Swarm::new(), Broker::default());
     let request = pb::LogsRequest { follow: true, ..Default::default() };
     assert!(broker.open(&swarm.view(), request.clone()).is_err(), "neither usage nor lines");
@@ -208,7 +208,7 @@ async fn who_follows_what_nodes_use_gets_it_of_one_that_comes_back_too() {
 }
 
 #[test]
-fn people_of_a_stack_see_what_its_tasks_use_and_nothing_else() {
+fn stack_users_see_what_its_tasks_use_and_nothing_else() {
     let mut swarm = Swarm::new();
     let spec = ServiceSpec { name: "shop_web".to_owned(), ..ServiceSpec::default() };
     let mut other = Service::new(Id::from_u128(SERVICE + 1), spec);

@@ -239,7 +239,7 @@ async fn purged_and_truncated_entries_are_gone() {
 }
 
 #[tokio::test]
-async fn no_byte_of_a_secret_is_in_the_folder() {
+async fn no_byte_of_a_secret_is_in_the_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let db = create(dir.path());
     let mut log = LogStore::open(db.clone()).expect("a log");

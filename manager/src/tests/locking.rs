@@ -113,7 +113,7 @@ async fn a_manager_that_starts_does_not_fall_back_to_what_it_goes_through_again(
 }
 
 #[tokio::test]
-async fn a_locked_folder_shows_no_key_and_no_token() {
+async fn a_locked_directory_shows_no_key_and_no_token() {
     let cluster = ClusterSpec { autolock: true, ..ClusterSpec::default() };
     let world = World::with(Genesis { cluster, ..Genesis::default() }).await;
     let spec = pb::SecretSpec {
@@ -158,7 +158,7 @@ async fn a_locked_folder_shows_no_key_and_no_token() {
 }
 
 #[tokio::test]
-async fn a_founding_that_was_cut_off_after_its_key_was_sealed_can_be_done_again() {
+async fn an_init_interrupted_after_its_key_was_encrypted_can_be_repeated() {
     let cluster = ClusterSpec { autolock: true, ..ClusterSpec::default() };
     let genesis = Genesis { cluster, ..Genesis::default() };
     let world = World::with(genesis.clone()).await;

@@ -68,7 +68,7 @@ async fn a_second_session_ends_the_first_and_a_report_of_an_unknown_task_is_igno
 }
 
 #[tokio::test]
-async fn behaviour_119_and_126_assignments_are_told_in_full_then_as_batches_of_changes() {
+async fn behaviour_119_and_126_assignments_are_sent_in_full_then_as_batches_of_changes() {
     const TASKS: usize = 100;
     let world = World::new().await;
     let (session, _messages) = world.session().await.expect("a session");

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn null_is_nothing_and_what_nobody_knows_is_passed_over() {
+    fn nulls_and_unknown_fields_are_ignored() {
         let read = decode::<Thing>(br#"{"Name":null,"Ports":null,"Init":{"a":1}}"#);
         assert_eq!(read, Ok(Thing::default()));
     }

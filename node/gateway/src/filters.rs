@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_that_nobody_knows_are_refused() {
+    fn unknown_filters_are_refused() {
         assert_eq!(
             read(r#"{"bogus":{"x":true}}"#),
             Err(Failure::invalid("invalid filter 'bogus'"))

@@ -130,7 +130,7 @@ ra3GF1MgHijZOzlMkiADIGv24B+E3xLeVSiQMAgN
     }
 
     #[test]
-    fn nodes_are_told_apart_by_their_issuer() {
+    fn nodes_are_distinguished_by_their_issuer() {
         let root = root();
         assert_eq!(root.of_node(Some(root.digest)), root.info);
         assert_eq!(root.of_node(None), TlsInfo::default());
@@ -139,7 +139,7 @@ ra3GF1MgHijZOzlMkiADIGv24B+E3xLeVSiQMAgN
     }
 
     #[test]
-    fn what_is_no_certificate_is_no_root() {
+    fn an_invalid_certificate_is_not_a_root() {
         let not_der = "-----BEGIN CERTIFICATE-----\nYWJj\n-----END CERTIFICATE-----\n";
         for cert in ["", "x", not_der] {
             let state = pb::RootCaState { cert: cert.to_owned(), ..Default::default() };

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_docker_knows_is_told_from_what_nobody_knows() {
+    fn dockers_paths_are_distinguished_from_unknown_ones() {
         for (method, path, command) in [
             ("POST", "/containers/create", "skep service create"),
             ("POST", "/containers/web/pause", "skep service scale"),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_on_compatibility_says_what_is_refused() {
+    fn the_compatibility_reference_says_what_is_refused() {
         let page = include_str!("../../../docs/docker-compatibility.md");
         for Endpoint { method, path, .. } in &KNOWN {
             let row = format!("`{method} {path}`");

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_are_too_new_or_too_old_are_told() {
+    fn clients_that_are_too_new_or_too_old_are_refused() {
         for (path, message) in [
             (
                 "/v1.99/info",

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_page_sends_is_understood() {
+    fn the_web_uis_requests_are_understood() {
         let read = |text: &str| serde_json::from_str::<Act>(text);
         for text in [
             r#"{"act":"scale","service":"a","replicas":3}"#,

@@ -88,7 +88,7 @@ mod tests {
     const PAGE_BYTES_MAX: usize = 80 << 10;
 
     #[test]
-    fn the_page_is_small_and_names_no_other_host() {
+    fn the_web_ui_is_small_and_names_no_other_host() {
         let all: usize = ASSETS.iter().map(|(_, _, content)| gzip(content).unwrap().len()).sum();
         assert!(all <= PAGE_BYTES_MAX, "{all} bytes");
         for (path, _, content) in ASSETS {

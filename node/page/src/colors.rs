@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn two_services_have_colours_that_can_be_told_apart() {
+    fn two_services_have_colours_that_can_be_distinguished() {
         assert_eq!(colours(&[0, 24, 1, 12]), [0, 105, 225, 285]);
         let apart = |count: u128| {
             let all = colours(&(0..count).map(|n| n * 24 + n % 3).collect::<Vec<_>>());

@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn viewers_are_told_what_changed_and_nothing_else() {
+    fn viewers_receive_what_changed_and_nothing_else() {
         let rows = |pairs: &[(&str, u64)]| -> Rows {
             let row =
                 |(key, value): &(&str, u64)| row(&Rows::new(), (*key).to_owned(), json!(value));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_says_the_same_is_not_written_anew() {
+    fn an_unchanged_row_is_not_rewritten() {
         let before: Rows = [row(&Rows::new(), "a".to_owned(), json!({ "b": 1 }))].into();
         let (_, same) = row(&before, "a".to_owned(), json!({ "b": 1 }));
         assert!(Arc::ptr_eq(&before["a"], &same));

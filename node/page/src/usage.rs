@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn services_are_added_up_over_nodes_and_nobody_is_counted_twice() {
+    fn services_are_added_up_over_nodes_and_nothing_is_counted_twice() {
         let (mut hour, now) = (Hour::default(), Time::from_secs(6000));
         for (node, requests) in [("n1", 10), ("n2", 20), ("n1", 10)] {
             hour.add(now, told(node, 100, requests));

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         what_can_not_be_compiled_is_refused_as_it_is_inside,
         a_small_component_that_needs_much_memory_is_refused,
         a_small_component_that_needs_much_time_is_refused_at_once_the_next_time,
-        who_does_not_wait_for_a_component_ends_its_compiler,
+        cancelling_a_preparation_stops_its_compiler,
         reuse::reused_functions_give_the_same_code_and_a_damaged_pack_is_replaced,
         reuse::tenants_share_only_the_functions_of_a_skeleton,
         reuse::code_from_a_tenants_own_functions_is_private,
@@ -186,7 +186,7 @@ async fn a_small_component_that_needs_much_time_is_refused_at_once_the_next_time
     assert_eq!(node.kept(), [""; 0]);
 }
 
-async fn who_does_not_wait_for_a_component_ends_its_compiler() {
+async fn cancelling_a_preparation_stops_its_compiler() {
     let node = Node::new(ENOUGH);
     let started = async {
         while !std::fs::read_dir(node.folder.path().join("cache"))

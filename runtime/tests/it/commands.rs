@@ -10,7 +10,7 @@ use crate::bench::{Bench, LIMIT, Stage};
 const MULTI: &str = "rt-acts";
 
 #[tokio::test]
-async fn a_command_gets_its_arguments_variables_and_folder_and_nothing_else() {
+async fn a_command_gets_its_arguments_variables_and_directory_and_nothing_else() {
     let mut stage = Stage::default();
     stage.grant.env = vec![("GREETING".into(), "hello".into())];
     stage.grant.cwd = "/srv/app".into();
@@ -56,7 +56,7 @@ async fn lines_come_out_whole_and_by_stream() {
 }
 
 #[tokio::test]
-async fn a_trap_is_told_with_its_reason() {
+async fn a_trap_is_reported_with_its_reason() {
     let (outcome, text) = Bench::new().run("trap", &[], Stage::default()).await;
     assert!(text.contains("trapped on purpose"), "{text}");
     assert_eq!(outcome.exit_code(), 134);
@@ -88,7 +88,7 @@ async fn memory_over_the_limit_is_refused_and_named_if_the_guest_dies_of_it() {
 }
 
 #[tokio::test]
-async fn a_busy_loop_stops_when_its_grace_is_over_and_starves_nobody() {
+async fn a_busy_loop_stops_when_its_grace_is_over_and_starves_no_task() {
     let bench = Bench::new();
     let stage = Stage::default();
     let output = stage.output.clone();
@@ -118,7 +118,7 @@ async fn dropping_a_sandbox_ends_its_guest() {
 }
 
 #[tokio::test]
-async fn a_command_is_no_http_task() {
+async fn a_command_is_not_an_http_task() {
     let bench = Bench::new();
     let component = bench.component("spin").await;
     assert_eq!(component.kind(), WorkloadKind::Command);

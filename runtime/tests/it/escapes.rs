@@ -94,7 +94,7 @@ async fn no_way_leads_out_of_what_a_task_was_given() {
 }
 
 #[tokio::test]
-async fn a_folder_that_the_host_replaces_meanwhile_never_leads_out() {
+async fn a_directory_that_the_host_replaces_meanwhile_never_leads_out() {
     let host = tempfile::tempdir().unwrap();
     let root = host.path().join("volume");
     for (folder, text) in [("volume/real", "inside"), ("out", "not for you")] {

@@ -79,7 +79,7 @@ async fn configs_and_secrets_are_files_that_can_only_be_read() {
 }
 
 #[tokio::test]
-async fn a_folder_in_memory_does_what_a_file_system_does() {
+async fn a_directory_in_memory_does_what_a_file_system_does() {
     let stage = Stage {
         dirs: vec![memory("/tmp", Bytes::mib(1)), memory("/run/shm", Bytes::mib(1))],
         files: vec![file("/tmp/conf/app", 0o444, "from above")],
@@ -121,7 +121,7 @@ async fn a_folder_in_memory_does_what_a_file_system_does() {
 }
 
 #[tokio::test]
-async fn a_folder_in_memory_has_its_size_and_no_more() {
+async fn a_directory_in_memory_has_its_size_and_no_more() {
     let stage = Stage { dirs: vec![memory("/tmp", Bytes::kib(65))], ..Stage::default() };
     check(
         stage,
@@ -143,7 +143,7 @@ async fn a_folder_in_memory_has_its_size_and_no_more() {
 }
 
 #[tokio::test]
-async fn a_volume_is_a_folder_of_the_host_that_nothing_leads_out_of() {
+async fn a_volume_is_a_directory_of_the_host_that_nothing_leads_out_of() {
     let host = tempfile::tempdir().unwrap();
     let root = host.path().join("volume");
     std::fs::create_dir_all(root.join("sub")).unwrap();
@@ -234,7 +234,7 @@ async fn the_disks_reserve_is_kept_from_guests() {
 }
 
 #[tokio::test]
-async fn a_task_has_so_many_files_open_and_lists_folders_of_any_size() {
+async fn a_task_has_so_many_files_open_and_lists_directories_of_any_size() {
     let host = tempfile::tempdir().unwrap();
     for n in 0..2000 {
         std::fs::write(host.path().join(format!("{n:04}")), "").unwrap();

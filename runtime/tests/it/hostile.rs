@@ -37,7 +37,7 @@ async fn answers(neighbour: &Arc<Sandbox>) {
 }
 
 #[tokio::test]
-async fn beside_busy_loops_a_service_answers() {
+async fn beside_busy_loops_a_service_responds() {
     let bench = Bench::new();
     let service = neighbour(&bench).await;
     let mut loops = Vec::new();
@@ -50,7 +50,7 @@ async fn beside_busy_loops_a_service_answers() {
 }
 
 #[tokio::test]
-async fn beside_guests_that_only_wake_themselves_a_service_answers_and_a_loop_gets_on() {
+async fn beside_guests_that_only_wake_themselves_a_service_responds_and_a_loop_gets_on() {
     let bench = Bench::new();
     let service = neighbour(&bench).await;
     let spin = start(&bench, "spin", "", Stage::default(), "spins").await;
@@ -86,7 +86,7 @@ async fn a_quota_is_kept_by_a_loop() {
 }
 
 #[tokio::test]
-async fn who_grows_to_its_limit_and_holds_takes_no_more() {
+async fn a_guest_that_grows_to_its_limit_and_holds_takes_no_more() {
     let bench = Bench::new();
     let limit = Bytes::mib(32);
     let stage = Stage::with_limits(limits(limit));
@@ -146,7 +146,7 @@ fn grows_everything(step: u32) -> String {
 }
 
 #[tokio::test]
-async fn who_grows_several_memories_and_tables_in_steps_meets_one_limit() {
+async fn a_guest_that_grows_several_memories_and_tables_in_steps_meets_one_limit() {
     let bench = Bench::new();
     for step in [1, 7, 100] {
         let wat = grows_everything(step);
@@ -198,7 +198,7 @@ async fn no_more_requests_run_at_once_than_are_stated() {
 }
 
 #[tokio::test]
-async fn who_writes_without_end_is_made_to_wait() {
+async fn a_guest_that_writes_without_end_is_made_to_wait() {
     let bench = Bench::new();
     let stage = Stage::default();
     let output = stage.output.clone();
@@ -215,7 +215,7 @@ async fn who_writes_without_end_is_made_to_wait() {
 }
 
 #[tokio::test]
-async fn who_waits_for_too_many_things_is_refused() {
+async fn a_guest_that_waits_for_too_many_things_is_refused() {
     let bench = Bench::new();
     let (outcome, text) = bench.run("hostile", &["pollables"], Stage::default()).await;
     // There are 8,192 handles: the next one is a trap, and the end of this guest alone.

@@ -83,7 +83,7 @@ async fn http2_is_spoken_without_being_asked_for() {
 }
 
 #[tokio::test]
-async fn a_handler_is_told_who_asks_whatever_the_client_says() {
+async fn a_handler_gets_the_clients_address_whatever_its_headers_say() {
     let (_bench, sandbox) = start(stage()).await;
     let request = Request::get("/headers")
         .header("host", "web")
@@ -114,7 +114,7 @@ async fn bodies_stream_both_ways() {
 }
 
 #[tokio::test]
-async fn a_request_that_fails_is_answered_told_and_counted_and_the_task_lives() {
+async fn a_request_that_fails_gets_a_response_is_logged_and_counted_and_the_task_lives() {
     let mut stage = stage();
     stage.grant.limits = Limits { memory: Size::mib(24), ..Limits::default() };
     let output = stage.output.clone();
@@ -134,7 +134,7 @@ async fn a_request_that_fails_is_answered_told_and_counted_and_the_task_lives() 
 }
 
 #[tokio::test]
-async fn an_answer_that_was_cut_short_does_not_look_complete() {
+async fn a_response_that_was_cut_short_does_not_look_complete() {
     let (_bench, sandbox) = start(stage()).await;
     let request = Request::get("/cut").header("host", "web").body(Full::default()).unwrap();
     // The server may find out before it has sent the answer's head.
@@ -146,7 +146,7 @@ async fn an_answer_that_was_cut_short_does_not_look_complete() {
 }
 
 #[tokio::test]
-async fn a_handler_may_go_on_after_its_answer() {
+async fn a_handler_may_go_on_after_its_response() {
     let (_bench, sandbox) = start(stage()).await;
     assert_eq!(get(&sandbox, "/late").await.1, "early");
     // Draining waits for it.
@@ -212,7 +212,7 @@ async fn a_stop_drains_what_runs_and_refuses_what_comes() {
 }
 
 #[tokio::test]
-async fn a_request_that_never_ends_is_cut_off_when_the_grace_is_over() {
+async fn a_request_that_never_ends_is_aborted_when_the_grace_is_over() {
     let (_bench, sandbox) = start(stage()).await;
     let asking = tokio::spawn({
         let sandbox = sandbox.clone();

@@ -7,7 +7,7 @@ use skep_runtime::Outcome;
 use crate::bench::{Bench, LIMIT, Stage};
 
 #[tokio::test]
-async fn who_wants_to_be_told_that_it_is_to_end_is_told() {
+async fn a_guest_that_subscribes_is_notified_of_its_stop() {
     let bench = Bench::new();
     for how in ["notice", "stdin"] {
         let mut stage = Stage::default();
@@ -28,7 +28,7 @@ async fn without_being_opened_standard_input_is_at_its_end() {
 }
 
 #[tokio::test]
-async fn who_sleeps_on_is_ended_when_its_grace_is_over() {
+async fn a_sleeping_guest_is_stopped_when_its_grace_is_over() {
     let bench = Bench::new();
     let stage = Stage::default();
     let output = stage.output.clone();

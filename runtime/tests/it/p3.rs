@@ -165,7 +165,7 @@ async fn what_fails_fails_alone_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_request_that_never_ends_is_cut_off_when_the_grace_is_over() {
+async fn a_request_that_never_ends_is_aborted_when_the_grace_is_over() {
     let (_bench, sandbox) = start(stage()).await;
     let asked = sandbox.clone();
     let request = tokio::spawn(async move { get(&asked, "/spin").await });
@@ -178,7 +178,7 @@ async fn a_request_that_never_ends_is_cut_off_when_the_grace_is_over() {
 }
 
 #[tokio::test]
-async fn a_guest_goes_on_after_its_answer() {
+async fn a_guest_goes_on_after_its_response() {
     let (_bench, sandbox) = start(stage()).await;
     assert_eq!(get(&sandbox, "/late").await.1, "early");
     assert_eq!(sandbox.stop(LIMIT).await, Outcome::Stopped);

@@ -86,7 +86,7 @@ impl CompileElsewhere for Forger {
 }
 
 #[tokio::test]
-async fn code_that_nobody_vouches_for_is_not_kept() {
+async fn untrusted_code_is_not_kept() {
     let (there, here) = (Bench::new(), tempfile::tempdir().unwrap());
     let (digest, wasm) = guest_file("exit-code");
     let forger = Arc::new(Forger(Friend::new(&there, wasm)));
@@ -97,7 +97,7 @@ async fn code_that_nobody_vouches_for_is_not_kept() {
 }
 
 #[tokio::test]
-async fn code_for_an_engine_that_nobody_here_knows_is_not_made() {
+async fn code_for_an_unknown_engine_is_not_compiled() {
     let bench = Bench::new();
     let (digest, wasm) = guest_file("exit-code");
     let made = bench.runtime.compile_for("wasmtime-1.0.0-1-x86_64", digest, &wasm).await;

@@ -114,7 +114,7 @@ async fn a_task_holds_as_many_sockets_as_it_may() {
 }
 
 #[tokio::test]
-async fn a_guest_that_is_cut_off_takes_its_connections_with_it() {
+async fn a_killed_guest_takes_its_connections_with_it() {
     let bench = Bench::new();
     let stage = Stage::default();
     let (network, output) = (stage.network.clone(), stage.output.clone());

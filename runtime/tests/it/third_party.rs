@@ -31,7 +31,7 @@ async fn run(bench: &Bench, name: &str, args: &[&str], stage: Stage) -> (Outcome
 }
 
 #[tokio::test]
-async fn a_web_server_of_others_answers() {
+async fn a_third_party_web_server_responds() {
     let bench = Bench::new();
     let component = prepare(&bench, "http.wasm").await;
     assert_eq!(component.kind(), WorkloadKind::Http);

@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_write_and_too_few_writes_are_told() {
+    fn a_lost_write_and_too_few_writes_are_reported() {
         let recording = recording();
         for number in 0..WRITES_MIN as u64 {
             let mut known = recording.known.lock();

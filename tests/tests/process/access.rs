@@ -166,7 +166,7 @@ fn visit(daemon: &Daemon, token: &str) -> Result<Visitor> {
 }
 
 #[test]
-fn each_role_may_call_what_it_is_for_over_grpc_and_dockers_api_and_on_the_page() -> Result<()> {
+fn each_role_may_call_what_it_is_for_over_grpc_and_dockers_api_and_in_the_web_ui() -> Result<()> {
     let (daemon, port, tokens) = swarm()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -242,7 +242,7 @@ fn what_somebody_follows_ends_with_their_access() -> Result<()> {
 }
 
 #[test]
-fn a_token_works_until_it_runs_out_or_is_taken_away() -> Result<()> {
+fn a_token_works_until_it_expires_or_is_revoked() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let token =
         daemon.skep(&["access", "create", "--role", "config", "--expires", "30d", "ann"])?;
@@ -276,7 +276,7 @@ fn a_token_works_until_it_runs_out_or_is_taken_away() -> Result<()> {
 }
 
 #[test]
-fn people_of_a_stack_see_and_use_what_is_theirs_by_every_way() -> Result<()> {
+fn stack_users_see_and_use_their_own_objects_through_every_api() -> Result<()> {
     let (daemon, port, _) = swarm()?;
     for stack in ["shop", "blog"] {
         let (name, label) = (format!("{stack}_key"), format!("com.docker.stack.namespace={stack}"));

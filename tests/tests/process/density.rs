@@ -14,7 +14,7 @@ const TASKS: usize = 200;
 const LIMIT: Duration = Duration::from_secs(180);
 
 #[test]
-fn many_tasks_run_at_once_are_listed_answer_and_stop() -> Result<()> {
+fn many_tasks_run_at_once_are_listed_respond_and_stop() -> Result<()> {
     let count = std::env::var("SKEP_TASKS").ok().and_then(|count| count.parse().ok());
     let count = count.unwrap_or(TASKS);
     let (servers, services) = (count / 2, count / 10);

@@ -35,7 +35,7 @@ fn nothing_was_made(daemon: &Daemon) -> Result<()> {
 }
 
 #[test]
-fn without_a_swarm_or_a_daemon_the_way_out_is_told() -> Result<()> {
+fn without_a_swarm_or_a_daemon_the_error_gives_the_fix() -> Result<()> {
     let mut daemon = Daemon::start()?;
     for args in [&["node", "ls"][..], &["service", "ls"], &["stack", "ls"], &["config", "ls"]] {
         refused(&daemon, args, 1, "This node is not a swarm manager.")?;
@@ -80,7 +80,7 @@ fn compose_files_are_refused_before_anything_is_made() -> Result<()> {
 }
 
 #[test]
-fn names_and_objects_in_use_are_told_with_their_users() -> Result<()> {
+fn names_and_objects_in_use_are_reported_with_their_users() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("hello-http", "web:1")?;
     for kind in ["config", "secret"] {
@@ -109,7 +109,7 @@ fn names_and_objects_in_use_are_told_with_their_users() -> Result<()> {
 }
 
 #[test]
-fn what_is_too_large_empty_or_missing_is_told_with_the_rule() -> Result<()> {
+fn what_is_too_large_empty_or_missing_is_reported_with_the_rule() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let large = vec![b'x'; 1_100_000];
     let secret = "secret data must be larger than 0 and less than 512000 bytes";
@@ -141,7 +141,7 @@ fn what_is_too_large_empty_or_missing_is_told_with_the_rule() -> Result<()> {
 }
 
 #[test]
-fn a_trap_a_missing_image_and_a_port_that_is_taken_are_told_by_service_ps() -> Result<()> {
+fn a_trap_a_missing_image_and_a_port_that_is_taken_are_reported_by_service_ps() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("trap", "trap:1")?;
     daemon.load("hello-http", "web:1")?;
@@ -169,7 +169,7 @@ fn a_trap_a_missing_image_and_a_port_that_is_taken_are_told_by_service_ps() -> R
 }
 
 #[test]
-fn a_folder_that_is_not_ours_is_not_touched() -> Result<()> {
+fn a_directory_that_is_not_ours_is_not_touched() -> Result<()> {
     let mut daemon = Daemon::start_swarm()?;
     let second = daemon.start_refused()?;
     assert_ne!(second.code, 0, "{second:?}");
@@ -211,7 +211,7 @@ fn an_image_can_be_removed_from_a_full_disk() -> Result<()> {
 }
 
 #[test]
-fn a_full_disk_is_told_and_loses_nothing() -> Result<()> {
+fn a_full_disk_is_reported_and_loses_nothing() -> Result<()> {
     let disk = SmallDisk::new(16)?;
     fs::write(disk.path("ballast"), vec![0; 4 << 20])?;
     let mut daemon = Daemon::start_with(disk.setup())?;

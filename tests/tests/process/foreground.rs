@@ -52,7 +52,7 @@ fn a_signal_to_the_client_ends_and_removes_its_job() -> Result<()> {
 }
 
 #[test]
-fn files_go_into_a_tasks_folders_and_out_of_them() -> Result<()> {
+fn files_go_into_a_tasks_directories_and_out_of_them() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("files", "files:1")?;
     daemon.skep_input(&["secret", "create", "key", "-"], b"hunter2")?.ok()?;

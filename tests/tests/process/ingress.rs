@@ -24,7 +24,7 @@ fn publish(daemon: &Daemon, name: &str, more: &[&str]) -> Result<u16> {
 }
 
 #[test]
-fn each_request_of_a_connection_may_go_to_another_task_and_says_who_asks() -> Result<()> {
+fn each_request_of_a_connection_may_go_to_another_task_and_names_its_client() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("hello-http", "web:1")?;
     let port = publish(&daemon, "web", &["--replicas", "4"])?;
@@ -63,7 +63,7 @@ services:
 "#;
 
 #[test]
-fn services_that_nobody_uses_sleep_until_a_client_or_another_service_wakes_them() -> Result<()> {
+fn idle_services_scale_to_zero_until_a_client_or_another_service_wakes_them() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("numbers-web", "web:1.0")?;
     daemon.load("numbers-api-2", "api:1.0")?;
@@ -137,7 +137,7 @@ const CONNECTIONS: usize = 2_000;
 const GROWTH_MAX_KB: usize = 48 << 10;
 
 #[test]
-fn connections_that_come_and_go_by_the_thousand_cost_nobody_anything() -> Result<()> {
+fn connections_that_come_and_go_by_the_thousand_affect_no_other_client() -> Result<()> {
     let count = std::env::var("SKEP_CONNECTIONS").ok().and_then(|count| count.parse().ok());
     let count = count.unwrap_or(CONNECTIONS);
     let daemon = Daemon::start_swarm()?;

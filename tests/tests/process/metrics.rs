@@ -27,7 +27,7 @@ fn promtool(args: &[&str], stdin: &str) -> Result<()> {
 }
 
 #[test]
-fn a_node_tells_every_metric_and_promtool_finds_no_fault() -> Result<()> {
+fn a_node_reports_every_metric_and_promtool_finds_no_fault() -> Result<()> {
     let port = free_port()?;
     let address = format!("127.0.0.1:{port}");
     let args = vec!["--metrics-addr".to_owned(), address];

@@ -150,7 +150,7 @@ fn tenants_and_routes_are_used_in_a_browser() -> Result<()> {
 }
 
 #[test]
-fn only_who_has_a_code_sees_the_swarm_and_other_pages_get_nothing() -> Result<()> {
+fn only_a_user_with_a_code_sees_the_swarm_and_other_sites_get_nothing() -> Result<()> {
     let daemon = Daemon::start()?;
     let refused = daemon.skep(&["ui"])?.refused()?;
     assert!(refused.contains("This node is not a swarm manager"), "{refused}");

@@ -84,7 +84,7 @@ fn a_node_with_an_empty_store_pulls_by_tag_and_by_digest_and_runs_it() -> Result
 }
 
 #[test]
-fn a_registry_with_a_password_serves_those_who_have_it() -> Result<()> {
+fn a_registry_with_a_password_serves_clients_that_have_it() -> Result<()> {
     let registry = Registry::start(Access::Password)?;
     let daemon = Daemon::start()?;
     let image = registry.image("demo/hello:1.0");

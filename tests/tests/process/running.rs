@@ -55,7 +55,7 @@ fn a_client_that_waits_returns_once_all_tasks_run() -> Result<()> {
 }
 
 #[test]
-fn a_watched_list_of_tasks_is_told_again_when_one_changes() -> Result<()> {
+fn a_watched_list_of_tasks_is_sent_again_when_one_changes() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("echo", "echo:1")?;
     daemon.skep(&["service", "create", "-d", "--name", "e", "echo:1"])?.ok()?;
@@ -82,7 +82,7 @@ fn ended(daemon: &Daemon, service: &str) -> Result<Value> {
 }
 
 #[test]
-fn each_way_to_end_is_told_apart() -> Result<()> {
+fn each_way_to_end_is_distinguished() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("exit-code", "exit:1")?;
     daemon.load("trap", "trap:1")?;
@@ -122,7 +122,7 @@ fn a_task_that_fails_is_replaced_as_often_as_it_may() -> Result<()> {
 }
 
 #[test]
-fn a_busy_loop_is_stopped_and_keeps_nobody_waiting() -> Result<()> {
+fn a_busy_loop_is_stopped_and_delays_no_task() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("spin", "spin:1")?;
     daemon.load("echo", "echo:1")?;
@@ -208,7 +208,7 @@ fn a_task_sees_its_grant_and_nothing_else() -> Result<()> {
 }
 
 #[test]
-fn a_daemon_starts_anew_with_the_program_that_is_there_then() -> Result<()> {
+fn a_daemon_restarts_with_the_current_binary() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let program = folder.path().join("skep");
     let real = skep_tests::binary()?;

@@ -167,7 +167,7 @@ fn stuck_ones_are_replaced(numbers: &Numbers<'_>, before: &BTreeSet<String>) -> 
 }
 
 #[test]
-fn the_daily_logs_networks_say_who_reaches_whom_and_restarts_heal_it() -> Result<()> {
+fn the_daily_logs_networks_limit_reachability_and_restarts_heal_it() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     for (guest, tag) in [
         ("dailylog-web", "dailylog-web:1.0"),

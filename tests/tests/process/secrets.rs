@@ -26,7 +26,7 @@ fn logs(daemon: &Daemon, service: &str, line: &str) -> Result<String> {
 }
 
 #[test]
-fn no_byte_of_a_secret_is_on_the_disk_in_a_log_or_in_an_answer() -> Result<()> {
+fn no_byte_of_a_secret_is_on_the_disk_in_a_log_or_in_a_response() -> Result<()> {
     let mut daemon = Daemon::start_swarm()?;
     daemon.load("files", "files:1")?;
     daemon.load("trap", "trap:1")?;

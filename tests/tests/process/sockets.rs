@@ -13,7 +13,7 @@ fn with_args(args: &[&str]) -> Setup {
 }
 
 #[test]
-fn loopback_in_clear_serves_programs_and_no_pages() -> Result<()> {
+fn plaintext_loopback_serves_programs_but_not_browsers() -> Result<()> {
     let port = free_port()?;
     let address = format!("tcp://127.0.0.1:{port}");
     let daemon = Daemon::start_with(with_args(&["-H", &address, "--insecure-loopback"]))?;
@@ -57,7 +57,7 @@ fn authority(folder: &Path, name: &str) -> Result<Issuer<'static, KeyPair>> {
 }
 
 #[test]
-fn tcp_lets_in_who_has_a_certificate_of_its_authority() -> Result<()> {
+fn tcp_admits_clients_with_a_certificate_of_its_authority() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let ours = authority(folder.path(), "ca")?;
     let other = authority(folder.path(), "other")?;
@@ -134,7 +134,7 @@ fn settings_come_from_a_file_too() -> Result<()> {
 }
 
 #[test]
-fn headers_without_end_are_cut_off_and_others_are_served_meanwhile() -> Result<()> {
+fn endless_headers_are_refused_and_others_are_served_meanwhile() -> Result<()> {
     use std::io::{Read, Write};
     let daemon = Daemon::start()?;
     let mut endless = std::os::unix::net::UnixStream::connect(daemon.socket())?;

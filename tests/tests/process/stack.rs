@@ -108,7 +108,7 @@ fn a_deploy_that_does_not_work_says_so_with_its_exit_code() -> Result<()> {
 }
 
 #[test]
-fn what_people_paste_gets_a_hint() -> Result<()> {
+fn pasted_input_gets_a_hint() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let nameless = deploy(&daemon, "services: {a: {image: 'x:1'}}", &[])?;
     ends(&nameless, 1, "requires the stack's name, or `name:` in the file")?;

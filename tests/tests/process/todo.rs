@@ -235,7 +235,7 @@ fn a_config_is_shown_exactly_as_it_is() -> Result<()> {
 }
 
 #[test]
-fn the_page_refuses_what_other_sites_send() -> Result<()> {
+fn the_web_ui_refuses_what_other_sites_send() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let port = free_port()?;
     let todo = Todo::new(&daemon, port);

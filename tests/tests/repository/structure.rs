@@ -184,7 +184,7 @@ fn fine(problems: &[String]) -> Result<()> {
 }
 
 #[test]
-fn arrows_point_down_only() -> Result<()> {
+fn dependencies_point_down_only() -> Result<()> {
     let metadata = metadata()?;
     let ours: BTreeSet<&str> = members(&metadata).iter().map(|p| p.name.as_str()).collect();
     let arrows: BTreeMap<&str, &[&str]> = DEPENDENCIES.iter().copied().collect();

@@ -88,7 +88,7 @@ fn behaviour_159_the_leader_is_killed_and_the_others_go_on() -> Result<()> {
 }
 
 #[test]
-fn the_leader_is_cut_off_and_comes_back_as_a_follower() -> Result<()> {
+fn the_leader_is_partitioned_and_comes_back_as_a_follower() -> Result<()> {
     rounds(|_, swarm, recording| {
         let (leader, others) = leader_and_others(swarm)?;
         let rest = [&words(&others)[..], &["w1"]].concat();
@@ -233,7 +233,7 @@ fn let_pass(time: Duration) -> Result<()> {
 }
 
 #[test]
-fn a_follower_that_was_cut_off_for_a_while_changes_no_leader() -> Result<()> {
+fn a_follower_that_was_partitioned_for_a_while_changes_no_leader() -> Result<()> {
     let mut swarm = Swarm::form(3, 1)?;
     prepare(&swarm, "m1")?;
     let (leader, others) = leader_and_others(&swarm)?;

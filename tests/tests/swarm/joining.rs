@@ -91,7 +91,7 @@ fn tables(swarm: &Swarm) -> Result<()> {
 }
 
 #[test]
-fn behaviour_149_and_151_tokens_decide_who_joins_as_what() -> Result<()> {
+fn behaviour_149_and_151_tokens_decide_which_nodes_join_in_which_role() -> Result<()> {
     let mut swarm = Swarm::form(1, 0)?;
     for name in ["w1", "m2", "other"] {
         swarm.add(name)?;
@@ -129,7 +129,7 @@ fn behaviour_149_and_151_tokens_decide_who_joins_as_what() -> Result<()> {
 }
 
 #[test]
-fn an_address_where_no_manager_answers_is_named_with_its_port_and_the_way_out() -> Result<()> {
+fn an_address_where_no_manager_responds_is_named_with_its_port_and_the_fix() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
     swarm.add("new")?;
     let token = swarm.token("worker", "m1")?;
@@ -190,7 +190,7 @@ fn behaviour_160_a_manager_that_cant_be_reached_back_is_not_taken() -> Result<()
 }
 
 #[test]
-fn two_nodes_may_have_one_name_and_are_told_apart_by_their_ids() -> Result<()> {
+fn two_nodes_may_have_one_name_and_are_distinguished_by_their_ids() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
     let setup = Setup { args: vec!["--node-name".to_owned(), "w1".to_owned()], ..Setup::default() };
     swarm.add_unnamed("twin", setup)?;

@@ -83,7 +83,7 @@ fn managers(swarm: &Swarm, by: &str) -> Result<Vec<String>> {
 }
 
 #[test]
-fn behaviour_105_a_majority_is_kept_and_who_is_unreachable_is_told() -> Result<()> {
+fn behaviour_105_a_majority_is_kept_and_an_unreachable_manager_is_reported() -> Result<()> {
     let mut swarm = Swarm::form(3, 0)?;
     let leader = swarm.wait_leader(&["m1", "m2", "m3"])?;
     let others = swarm.managers_but(&[&leader]);
@@ -189,7 +189,7 @@ fn a_follower_passes_on_any_number_of_calls() -> Result<()> {
 }
 
 #[test]
-fn behaviour_102_and_103_a_removed_node_is_shown_the_door() -> Result<()> {
+fn behaviour_102_and_103_a_removed_node_is_rejected() -> Result<()> {
     let mut swarm = Swarm::form(1, 2)?;
     swarm["m1"].load("echo", "echo:1")?;
     let create = ["service", "create", "-d", "--name", "s", "--replicas", "2"];

@@ -150,7 +150,7 @@ fn some_packets_are_lost_and_streams_get_through() -> Result<()> {
 }
 
 #[test]
-fn packets_are_late_by_as_much_as_was_said() -> Result<()> {
+fn packets_are_delayed_as_configured() -> Result<()> {
     const DELAY: Duration = Duration::from_millis(100);
     let network = Network::new()?;
     let echo = Echo::start(&network, "b")?;

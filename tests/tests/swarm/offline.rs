@@ -121,7 +121,7 @@ fn answers_for_itself(swarm: &Swarm) -> Result<()> {
 }
 
 #[test]
-fn a_node_that_is_started_anew_keeps_its_tasks() -> Result<()> {
+fn a_node_that_is_restarted_keeps_its_tasks() -> Result<()> {
     let swarm = Swarm::form(1, 1)?;
     swarm["m1"].load("echo", "echo:1")?;
     swarm["m1"]

@@ -166,7 +166,7 @@ fn is_the_swarm_of_before(swarm: &Swarm, manager: &str, before: &[Task]) -> Resu
 }
 
 #[test]
-fn a_worker_leaves_a_manager_that_is_cut_off_from_the_others() -> Result<()> {
+fn a_worker_leaves_a_manager_that_is_partitioned_from_the_others() -> Result<()> {
     let swarm = Swarm::form(3, 1)?;
     serve(&swarm, "1")?;
     swarm.wait_tasks("m1", "s", 1, |node| node == "w1")?;

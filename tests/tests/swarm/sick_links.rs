@@ -32,7 +32,7 @@ fn wait_moved(swarm: &Swarm, leader: &str, service: &str, nodes: &[&str]) -> Res
 }
 
 #[test]
-fn a_cut_off_or_frozen_follower_takes_no_healthy_node_down() -> Result<()> {
+fn a_partitioned_or_frozen_follower_takes_no_healthy_node_down() -> Result<()> {
     let mut swarm = Swarm::form(3, 0)?;
     let leader = swarm.wait_leader(&["m1", "m2", "m3"])?;
     let followers = swarm.managers_but(&[&leader]);

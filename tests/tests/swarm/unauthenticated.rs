@@ -37,7 +37,7 @@ fn is_well(swarm: &mut Swarm, new: &str) -> Result<()> {
 }
 
 #[test]
-fn garbage_on_the_port_lets_nobody_in_and_harms_nobody() -> Result<()> {
+fn garbage_on_the_port_grants_no_access_and_does_no_harm() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
     let noise: Vec<u8> =
         (0..4096_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();

@@ -102,7 +102,7 @@ fn behaviour_142_and_146_tasks_stay_when_managers_go_and_come() -> Result<()> {
 }
 
 #[test]
-fn behaviour_141_what_a_worker_tells_of_itself_follows_it() -> Result<()> {
+fn behaviour_141_a_workers_description_follows_it() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
     let has = |seen: &Seen, kind: &str| seen.all["Description"].to_string().contains(kind);
     ensure!(!has(&swarm["m1"].seen("w1")?, "bees"), "not yet");

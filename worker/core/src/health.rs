@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_make_a_task_healthy_or_unhealthy() {
+    fn responses_make_a_task_healthy_or_unhealthy() {
         for (start_period, answers, expected) in [
             (0, "++", "30 healthy 0, 61 healthy 0"),
             (0, "---+", "30 starting 1, 61 starting 2, 92 unhealthy 3, no more"),

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_seen_twice_is_said_until_it_is_not_seen_twice() {
+    fn a_condition_is_set_and_cleared_after_two_observations() {
         let looks = [0.0, 5.0, 9.6, 14.5, 14.6, 19.5, 19.6, 19.7].map(cpu);
         let held = "throttled by its limit of 0.5 CPUs";
         assert_eq!(said(500_000_000, &looks), ["", "", held, held, held, held, held, ""]);

@@ -524,7 +524,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_that_ended_is_told_from_a_refusal() {
+    fn a_connection_that_ended_is_distinguished_from_a_refusal() {
         let closed = io::Error::new(io::ErrorKind::UnexpectedEof, "no close_notify: https://...");
         let refused = io::Error::from_raw_os_error(111);
         for (status, text) in [

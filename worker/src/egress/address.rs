@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_place_of_the_world_is_known() {
+    fn reserved_addresses_are_recognised() {
         for reserved in [
             "0.0.0.0",
             "0.1.2.3",

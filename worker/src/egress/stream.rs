@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_breaks_is_no_end_of_the_stream() {
+    async fn a_connection_that_breaks_is_not_a_clean_end_of_stream() {
         let (mut task, far, _carrying) = connected().await;
         task.write_all(b"never read").await.expect("written");
         far.peek(&mut [0]).await.expect("it came");

@@ -26,7 +26,7 @@ fn any(port: u16) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn an_answer_comes_from_the_address_that_was_asked() {
+async fn a_response_comes_from_the_address_that_was_asked() {
     let (_fabric, tasks) = world();
     let (web, api) = (&tasks[0], &tasks[1]);
     let mut client = web.receive_at(any(0)).expect("binds");

@@ -133,7 +133,7 @@ async fn names_resolve_on_shared_networks_alone() {
 }
 
 #[tokio::test]
-async fn a_network_without_its_names_is_said_to_be_so() {
+async fn a_network_without_its_names_is_reported() {
     let (fabric, tasks) = world();
     fabric.set_names(&table(FRONT, Vec::new()));
     fabric.remove_names(Id::from_u128(u128::from(BACK)));
@@ -202,7 +202,7 @@ async fn connections_to_a_service_go_to_its_listening_tasks_in_turn() {
 }
 
 #[tokio::test]
-async fn connections_are_counted_by_who_opened_them() {
+async fn connections_are_counted_by_their_caller() {
     let fabric = Fabric::new(Id::from_u128(NODE), Arc::new(Alone));
     let [web, db] = [1, 2].map(Id::from_u128);
     let service = |service, name, vip, task| NamedService {
@@ -273,7 +273,7 @@ async fn a_loopback_listener_hears_its_own_task_alone() {
 }
 
 #[tokio::test]
-async fn a_handler_answers_others_on_any_port_and_itself_only_on_its_own() {
+async fn a_handler_serves_others_on_any_port_and_itself_only_on_its_own() {
     let fabric = Fabric::new(Id::from_u128(NODE), Arc::new(Alone));
     let services = vec![
         named(FRONT, "web", Some(10), &[(11, NODE)]),

@@ -211,7 +211,7 @@ async fn a_kept_connection_ends_with_its_port() {
 }
 
 #[tokio::test]
-async fn clients_that_say_nothing_keep_nobody_out() {
+async fn silent_clients_block_no_others() {
     let mut world = world();
     let port = free_port().await;
     world.start(1, "one");

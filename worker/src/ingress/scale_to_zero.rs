@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn managers_are_told_of_who_waits_as_long_as_they_do() {
+    async fn clients_are_reported_to_managers_while_they_wait() {
         let sleepers = Sleepers::default();
         let web = Id::from_u128(1);
         let sleeper = sleepers.of(web, sleeps());

@@ -147,7 +147,7 @@ async fn connections_go_to_the_running_tasks_in_turn() {
 }
 
 #[tokio::test]
-async fn a_command_is_reached_where_it_listens_and_sees_who_came() {
+async fn a_command_is_reached_where_it_listens_and_sees_the_clients_address() {
     let mut world = world();
     let port = free_port().await;
     let task = world.join(1);
@@ -197,7 +197,7 @@ async fn a_client_waits_for_a_task_that_takes_its_connection() {
 }
 
 #[tokio::test]
-async fn a_command_that_asks_for_it_is_told_first_who_connects() {
+async fn a_command_that_asks_for_it_first_gets_the_clients_address() {
     let mut world = world();
     let port = free_port().await;
     let task = world.join(1);

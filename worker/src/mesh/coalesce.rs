@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn what_is_said_at_once_is_there_when_it_is_sent() {
+    async fn concurrent_writes_are_sent_together() {
         const WRITERS: usize = 8;
         let (written, word) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
         let (sent, sending) = oneshot::channel();

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_are_read_as_they_were_said() {
+    async fn calls_are_read_as_they_were_written() {
         let purposes = [Purpose::Request, Purpose::RequestAtOnce];
         for (call, purpose) in calls().into_iter().zip(purposes) {
             let bytes = call_bytes(&call, purpose);

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_read_again_and_is_nowhere_in_clear() {
+    fn the_cache_is_read_back_and_holds_no_plaintext() {
         let root = tempfile::tempdir().expect("a folder");
         let mut keep = Keep::new(root.path().join("kept"), key(1));
         assert_eq!(keep.read(), None);

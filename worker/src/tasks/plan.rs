@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_volumes_or_memory_and_never_the_hosts() {
+    fn directories_are_volumes_or_memory_and_never_the_hosts() {
         let root = tempfile::tempdir().expect("a folder");
         let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
         let granted = vec![

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_hour_is_kept_and_who_follows_gets_each_later_minute_once() {
+    async fn an_hour_is_kept_and_a_subscriber_gets_each_later_minute_once() {
         let history = history();
         let minute = |until_ns| pb::NodeUsage { until_ns, ..Default::default() };
         let add = |until| history.hour.send_modify(|hour| hour.add(minute(until)));

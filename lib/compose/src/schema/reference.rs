@@ -32,7 +32,7 @@ fn object_keys(object: &Object, path: &str, out: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn the_page_names_every_key() {
+fn the_reference_names_every_key() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compose-reference.md");
     let page = std::fs::read_to_string(page).unwrap();
     let mut all = BTreeSet::new();

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_with_their_line() {
+    fn mistakes_are_reported_with_their_line() {
         let message = |text: &str| parse(text, &BTreeMap::new()).expect_err("wrong").message;
         assert_eq!(message("A=1\n\nB C=2"), "line 3: key cannot contain a space");
         assert_eq!(message("A=\"x\ny"), "line 1: unterminated quoted value \"x");

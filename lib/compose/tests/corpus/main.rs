@@ -254,7 +254,7 @@ const HELD_ELSEWHERE: usize = 67 + 47 + 8 + 13 + 60;
 
 #[test]
 #[ignore = "needs SKEP_COMPOSE_CORPUS"]
-fn corpus_every_case_of_the_specification_is_as_stated_but_for_one_in_twenty() {
+fn corpus_every_case_of_the_specification_is_as_stated_except_one_in_twenty() {
     let departs = |file: &str| DEPARTURES.iter().any(|(departure, _)| *departure == file);
     for (file, stated) in FILES {
         let (folder, name) = file.rsplit_once('/').unwrap();

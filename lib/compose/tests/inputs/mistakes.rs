@@ -64,7 +64,7 @@ fn a_refusal_by_the_managers_gets_the_line_of_its_key() {
 }
 
 #[test]
-fn the_user_is_told_where_compose_and_swarm_differ() {
+fn the_user_is_warned_where_compose_and_swarm_differ() {
     let files = [("a.env", &b"PASSWORD=\"hunter2\"\nSAME=1"[..])];
     let warning = advice("    env_file: a.env", &files);
     assert!(warning.contains(": PASSWORD (service web).") && !warning.contains("hunter2"));

@@ -210,7 +210,7 @@ async fn what_a_registry_says_is_repeated_without_its_control_characters() {
 }
 
 #[tokio::test]
-async fn what_is_no_registry_is_unreachable() {
+async fn a_server_that_is_not_a_registry_is_unreachable() {
     refused(|_| status("503 Service Unavailable", ""), "it responded with 503").await;
     refused(|_| b"SSH-2.0-OpenSSH_9.2\r\n".to_vec(), "Unavailable: registry `127.0.0.1:").await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -51,7 +51,7 @@ async fn the_same_component_has_the_same_digest_in_every_store_and_after_a_resta
 }
 
 #[tokio::test]
-async fn a_name_without_a_tag_means_latest_and_an_unknown_one_is_no_such_image() {
+async fn a_name_without_a_tag_means_latest_and_an_unknown_one_is_not_found() {
     let test = TestStore::new(plain());
     test.store.load("web", command("a").as_slice()).await.expect("load");
     assert_eq!(test.store.inspect("web:latest").expect("there").tags, ["web:latest"]);
@@ -91,7 +91,7 @@ async fn an_image_goes_with_its_last_name_and_its_blobs_with_it() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_given_away_leaves_the_old_image_to_those_who_run_it() {
+async fn a_reassigned_name_leaves_the_old_image_to_its_tasks() {
     let test = TestStore::new(plain());
     let old = test.store.load("web:1", command("old").as_slice()).await.expect("load");
     let new = test.store.load("web:1", command("new").as_slice()).await.expect("load");
@@ -222,7 +222,7 @@ async fn an_image_has_the_names_that_it_is_given() {
 }
 
 #[tokio::test]
-async fn images_are_pruned_that_nobody_uses() {
+async fn unused_images_are_pruned() {
     let test = TestStore::new(plain());
     let store = &test.store;
     let used = store.load("used:1", command("a").as_slice()).await.expect("a component").digest;

@@ -158,7 +158,7 @@ async fn what_skopeo_copies_elsewhere_is_still_the_same_image() {
 }
 
 #[tokio::test]
-async fn what_the_registry_does_not_have_is_no_such_image() {
+async fn an_image_that_the_registry_lacks_is_not_found() {
     let registry = Registry::open();
     let name = registry.name("web:1");
     let test = TestStore::new(plain());
@@ -215,7 +215,7 @@ async fn a_registry_with_passwords_takes_the_right_one_from_wherever_it_comes() 
 }
 
 #[tokio::test]
-async fn a_registry_with_an_authority_of_its_own_is_trusted_when_told_so() {
+async fn a_registry_with_an_authority_of_its_own_is_trusted_when_configured() {
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("keys");
     let keys = tempfile::tempdir().expect("a folder");
     let file = |name: &str| keys.path().join(name);

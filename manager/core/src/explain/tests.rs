@@ -31,7 +31,7 @@ fn explains(script: &str, expected: Expect) {
 }
 
 #[test]
-fn a_task_without_a_node_is_told_what_each_node_lacks() {
+fn an_unplaced_task_shows_what_each_node_lacks() {
     explains(
         "node down down
          node drained drain
@@ -118,7 +118,7 @@ fn a_task_for_which_there_is_no_node_at_all_says_so() {
 }
 
 #[test]
-fn only_so_many_nodes_are_told_of() {
+fn the_number_of_explained_nodes_is_limited() {
     let nodes: String = (1..=12).map(|n| format!("node n{n:02} pause\n")).collect();
     let text = said(&cluster(&format!("{nodes}svc web replicas=2\nrun")));
     let of_first: Vec<_> = text.lines().filter(|line| line.starts_with("web.1")).collect();
@@ -130,7 +130,7 @@ fn only_so_many_nodes_are_told_of() {
 }
 
 #[test]
-fn only_so_many_tasks_are_told_of_and_those_without_a_place_first() {
+fn explained_tasks_are_limited_and_unplaced_ones_come_first() {
     let cluster = cluster(
         "node n1 label.a=1
          svc web replicas=1100 reserve-memory=8m constraint=node.labels.a==1

@@ -55,7 +55,7 @@ fn an_entry_is_applied_all_or_not_at_all() {
 }
 
 #[test]
-fn behaviour_158_an_object_is_written_by_who_read_it_last() {
+fn behaviour_158_an_object_is_written_only_at_its_current_version() {
     let mut store = Store::new();
     apply(&mut store, vec![Change::Create(network(1, "front", 0))]).expect("a network");
     apply(&mut store, vec![Change::Update(network(1, "back", 1))]).expect("it was read");

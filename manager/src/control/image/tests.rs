@@ -163,7 +163,7 @@ async fn a_service_says_what_its_image_is_as_long_as_that_is_known() {
 }
 
 #[test]
-fn an_image_that_asks_for_more_than_the_one_before_is_told() {
+fn an_image_that_asks_for_more_than_the_one_before_is_reported() {
     use Need::{HttpRequests, Sockets};
     let workload =
         |needs: &[Need]| Workload { needs: needs.into(), ..workload(WorkloadKind::Http) };

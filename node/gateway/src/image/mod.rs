@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_told_from_ports() {
+    fn tags_are_distinguished_from_ports() {
         for (name, expected) in [
             ("web", "web"),
             ("web:1.0", "web"),

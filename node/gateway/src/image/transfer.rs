@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pull_is_told_as_docker_tells_it() {
+    fn a_pull_is_reported_as_docker_reports_it() {
         let pull = Transfer::Pull { image: "127.0.0.1:5000/web:1.0".to_owned() };
         assert_eq!(
             text(line(&pull.opening())),

@@ -135,7 +135,7 @@ async fn get(fake: Fake, path: &str) -> (StatusCode, Value) {
 }
 
 #[tokio::test]
-async fn a_ping_says_who_is_there() {
+async fn a_ping_identifies_the_daemon() {
     for (fake, swarm) in [(inactive(), "inactive"), (active(), "active/manager")] {
         for (method, path, body) in
             [("GET", "/_ping", "OK"), ("HEAD", "/_ping", ""), ("GET", "/v1.49/_ping", "OK")]
@@ -191,7 +191,7 @@ async fn in_a_swarm_info_shows_it() {
 }
 
 #[tokio::test]
-async fn a_swarm_that_does_not_answer_is_an_error_within_info() {
+async fn a_swarm_that_does_not_respond_is_an_error_within_info() {
     let mut fake = active();
     fake.nodes[0].status = None;
     let (status, info) = get(fake, "/info").await;
@@ -230,7 +230,7 @@ async fn objects_are_listed_and_shown() {
 }
 
 #[tokio::test]
-async fn no_answer_shows_a_secret() {
+async fn no_response_shows_a_secret() {
     let response = ask(active(), "GET", "/secrets").await;
     let shown = text(response).await;
     assert!(shown.contains("db_pw"), "{shown}");
@@ -329,7 +329,7 @@ async fn a_refused_request_is_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn what_a_task_uses_is_told_once_or_again_and_again() {
+async fn task_usage_is_reported_once_or_streamed() {
     let fake = active();
     let digits = format!("{:032x}", task().id.as_u128());
     let path = format!("/containers/{digits}{digits}/stats");

@@ -82,7 +82,7 @@ async fn a_services_container_is_killed_by_its_id() {
 }
 
 #[tokio::test]
-async fn what_would_break_a_promise_is_refused_and_what_has_no_effect_is_told() {
+async fn what_would_break_a_promise_is_refused_and_what_has_no_effect_is_reported() {
     let with = |field: &str, value: Value| {
         let mut spec = spec();
         spec["TaskTemplate"]["ContainerSpec"][field] = value;

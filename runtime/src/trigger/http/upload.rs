@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trickle_runs_out_unless_it_is_a_two_way_stream() {
+    fn a_trickle_times_out_unless_it_is_a_two_way_stream() {
         let second = Duration::from_secs(1);
         for (bytes, is_two_way, expected) in
             [(1, false, Some(60)), (250, false, Some(119)), (500, false, None), (1, true, None)]

@@ -305,7 +305,7 @@ fn a_task_that_ran_before_the_node_restarted_runs_again_and_counts_it() {
 }
 
 #[test]
-fn a_passing_trouble_after_a_restart_is_told_and_retried() {
+fn a_transient_error_after_a_restart_is_reported_and_retried() {
     use TaskState::*;
     let told = |at| {
         let mut seen = resumed(Running, refusal(Cause::Passing, at));
@@ -330,7 +330,7 @@ fn a_passing_trouble_after_a_restart_is_told_and_retried() {
 }
 
 #[test]
-fn trouble_around_a_running_task_is_told_until_it_is_over() {
+fn trouble_around_a_running_task_is_reported_until_it_is_over() {
     let mut troubled = seen(TaskState::Running, Run::Running);
     troubled.notice = "port 8080 is in use by another process on this node".to_owned();
     let mut told = troubled.clone();

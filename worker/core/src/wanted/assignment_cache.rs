@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_what_is_waited_for() {
+    fn the_reason_for_waiting_is_reported() {
         for (why, said) in [
             (Withheld::InMemory, "its secrets are kept in memory only"),
             (Withheld::Over(AGE), "its secrets may be used offline only for 1m40s"),

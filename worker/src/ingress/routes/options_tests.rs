@@ -102,7 +102,7 @@ async fn no_spelling_of_a_path_gets_around_its_rate_limit_or_maintenance() {
 }
 
 #[tokio::test]
-async fn passwords_follow_their_secret_and_nobody_passes_without_it() {
+async fn passwords_follow_their_secret_and_no_request_passes_without_it() {
     let label = r#"{"host": "a.test", "basic_auth": {"secret": "users", "realm": "Staff"}}"#;
     let version = |id: u128, hash: &str| {
         let mut item = ServiceRoutes::new(Id::from_u128(1), RouteSpec::parse_list(label).unwrap());

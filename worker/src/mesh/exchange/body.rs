@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_breaks_off_is_no_end() {
+    async fn a_truncation_is_not_a_clean_end() {
         let (mut near, far) = tokio::io::duplex(64);
         let said = vec![data("one"), Err(HttpError::ConnectionTerminated)];
         // The stream stays open, as it does while a handler holds the request's body.

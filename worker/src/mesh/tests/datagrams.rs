@@ -12,7 +12,7 @@ async fn receive(inbox: &mut Inbox) -> Datagram {
 }
 
 #[tokio::test]
-async fn a_question_to_a_virtual_address_is_answered_from_there() {
+async fn a_request_to_a_virtual_address_is_answered_from_there() {
     let world = World::new();
     let (web, api) = world.tasks();
     let mut client = web.receive_at(any(0)).expect("binds");

@@ -64,7 +64,7 @@ async fn where_udp_is_blocked_connections_and_datagrams_go_over_tcp() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_removed_is_cut_off_over_tcp_too() {
+async fn a_node_that_was_removed_is_rejected_over_tcp_too() {
     let world = World::new();
     let (web, api) = world.tasks();
     let mut listener = api.listen(any(80)).expect("listens");

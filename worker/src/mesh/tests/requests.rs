@@ -126,7 +126,7 @@ impl RequestPermit for Hangs {
 }
 
 #[tokio::test]
-async fn a_task_is_told_when_its_caller_gives_up_and_a_caller_when_its_task_is_lost() {
+async fn a_task_is_notified_when_its_caller_gives_up_and_a_caller_when_its_task_is_lost() {
     let world = World::new();
     let news = Arc::<Notify>::default();
     serve(&world, Arc::new(Hangs(news.clone())));

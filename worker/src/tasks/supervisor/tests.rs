@@ -247,7 +247,7 @@ async fn a_secret_that_did_not_come_rejects_the_task() {
 }
 
 #[tokio::test]
-async fn how_a_run_ends_is_told() {
+async fn how_a_run_ends_is_reported() {
     let swarm = Swarm::start();
     for (id, outcome, state, err, code) in [
         (1, Outcome::Exited(0), TaskState::Complete, "", 0),
@@ -314,8 +314,7 @@ async fn a_preparation_is_given_up_when_the_task_is_not_wanted_any_more() {
 }
 
 #[tokio::test]
-async fn behaviour_128_and_140_what_the_node_says_of_itself_is_told_anew_and_what_it_is_told_is_known()
- {
+async fn behaviour_128_and_140_the_node_resends_its_description_and_applies_session_updates() {
     let swarm = Swarm::start();
     swarm.managers.opened(1).await;
     swarm.description.send_modify(|description| description.hostname = "renamed".to_owned());
@@ -334,7 +333,7 @@ async fn behaviour_128_and_140_what_the_node_says_of_itself_is_told_anew_and_wha
 }
 
 #[tokio::test]
-async fn stopping_the_node_ends_all_and_tells_of_no_end_and_the_next_start_counts() {
+async fn stopping_the_node_ends_all_and_reports_no_end_and_the_next_start_counts() {
     let swarm = Swarm::start();
     let port = free_port().await;
     swarm.assign(published(1, port).into());
@@ -358,7 +357,7 @@ async fn stopping_the_node_ends_all_and_tells_of_no_end_and_the_next_start_count
 }
 
 #[tokio::test]
-async fn tasks_run_on_without_managers_and_what_became_of_them_is_told_later() {
+async fn tasks_run_on_without_managers_and_what_became_of_them_is_reported_later() {
     let swarm = Swarm::start();
     swarm.assign(vec![wanted(1), wanted(2)]);
     swarm.reaches(1, TaskState::Running).await;
@@ -382,7 +381,7 @@ async fn tasks_run_on_without_managers_and_what_became_of_them_is_told_later() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_cut_off_starts_failed_tasks_again_and_tells_of_it_later() {
+async fn a_node_that_is_partitioned_starts_failed_tasks_again_and_reports_it_later() {
     let swarm = Swarm::start();
     let policy = RestartPolicy { delay: Duration::ZERO, ..RestartPolicy::default() };
     let first = Assignment { restart: Some(policy), ..assignment(1, TaskState::Running) };
@@ -453,7 +452,7 @@ async fn assignments_that_do_not_follow_each_other_begin_a_new_session() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_told_by_its_task_which_runs() {
+async fn a_port_in_use_is_reported_by_its_task_which_runs() {
     let swarm = Swarm::start();
     let other = TcpListener::bind(("127.0.0.1", 0)).await.expect("listens");
     let port = other.local_addr().expect("an address").port();

@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_torn_is_no_record() {
+    fn a_torn_record_is_ignored() {
         let mut file = Vec::new();
         encode(&mut file, Time::from_secs(1), LogStream::Stdout, b"");
         for len in 0..HEADER_LEN {
