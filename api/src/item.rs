@@ -2,6 +2,9 @@
 //!
 //! Managers compute these items and workers act on them. In between, the codec (`codec/`) converts
 //! them to and from [`AssignmentItem`](crate::AssignmentItem), which every release can read.
+//!
+//! A worker decodes each item once, and caches the bytes that it received. If an item does not
+//! decode, its previous version stays in force.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

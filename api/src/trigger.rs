@@ -3,6 +3,9 @@
 //! [`WorkloadKind`] is stored and sent to released nodes, so it keeps its two variants. It says only
 //! how the swarm reaches a task. A further trigger is a variant of [`TriggerKind`] that maps to one of
 //! the two, and an [`App`](crate::App) says which of its components the trigger invokes.
+//!
+//! A task is `Http` if the node hands it requests, and `Command` otherwise. The triggers' exports
+//! are named here because the image store classifies components without an engine.
 
 use crate::{Workload, WorkloadKind};
 

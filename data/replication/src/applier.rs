@@ -2,6 +2,8 @@
 //!
 //! A checkpoint is a log ID up to which the state machine is durable. It is openraft's snapshot, and
 //! a restart replays the entries after it.
+//!
+//! Entries are loaded from the log in bounded chunks.
 
 use std::io::{self, Cursor};
 use std::sync::Arc;

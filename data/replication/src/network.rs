@@ -1,4 +1,6 @@
 //! The client side of the group's requests, for openraft and for the shell.
+//!
+//! News of a commit may wait to travel with the next entry.
 
 use std::sync::Arc;
 use std::time::Duration;

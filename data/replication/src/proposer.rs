@@ -4,6 +4,8 @@
 //! proposed earlier, even if it only lost and regained its lease within one of Raft's terms.
 //!
 //! No timer delays a proposal. A batch is whatever accumulated during the previous commit.
+//!
+//! Batches exist because openraft syncs each entry separately.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

@@ -2,6 +2,8 @@
 //!
 //! Only the first document of a text counts, as with Go's `Unmarshal`. Anchors are expanded and
 //! merge keys (`<<`) are merged here, so that later stages see neither.
+//!
+//! The parser is saphyr-parser, which reports lines and distinguishes `0444` from `"0444"`.
 
 pub(crate) mod spaces;
 

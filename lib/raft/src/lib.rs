@@ -6,6 +6,13 @@
 //!
 //! The managers' group and the stores' group each bring their own storage and transport, which the
 //! shell reaches through a [`Host`]. It knows nothing of the content of entries.
+//!
+//! | Modules | Responsibility |
+//! |---|---|
+//! | `heartbeat`, `timing`, `peer_state`, `ping`, `requests` | Failure detection and elections |
+//! | `read`, `leader_transfer`, `membership` | Linearizable reads, and changes to the group |
+//! | `disk` | Detecting a log write that stalls or is refused |
+//! | `rollback_detection` | Rejecting a member whose disk is older than its peers remember |
 
 mod addresses;
 pub mod codec;

@@ -1,6 +1,9 @@
 //! The images that tenants own, and the deletion of a removed tenant's data.
 //!
 //! A loaded image belongs to the stack in its `meta`, which is set when its name is written.
+//!
+//! Removing a tenant leaves a tombstone, which has each node delete the tenant's images and
+//! volumes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,6 +2,8 @@
 //!
 //! A write of a service records the triggers of its image in [`ServiceTriggers`]. The reconciler in
 //! `decide/triggers.rs` writes [`TriggerStatus`]. Both are stored under the service's ID.
+//!
+//! A task's share is a `TriggerGrant`, which changes while the task runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! The leader's loop that obtains and renews the certificates of routes, as the core plans it.
+//!
+//! Certificates and challenges reach every node as assignment items.
 
 mod acme;
 mod dns;

@@ -12,6 +12,10 @@
 //!
 //! Nothing about single backups is written to Raft. A new leader lists the target, and the nodes'
 //! next reports tell it the rest.
+//!
+//! The leader authorises, names and dates each object that a node streams to it. A restored swarm
+//! always starts a new set, and deletes from an earlier one only after an administrator has retired
+//! the original.
 
 mod coverage;
 mod peers;

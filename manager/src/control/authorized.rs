@@ -2,6 +2,9 @@
 //!
 //! Each call gets its own service, whose view and writes are limited to the caller's rights, so no
 //! handler can forget the check.
+//!
+//! After the role check, `View::of_stack` limits what a stack-scoped caller sees, and `admit_owner`
+//! checks its changes. The audit entry is part of the same Raft entry.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! A node's stream has a slot for its newest assignments instead of a queue, so a slow node skips
 //! versions.
+//!
+//! In a large swarm, the loop pauses between passes to coalesce bursts. It wakes streams in small
+//! batches, so that Raft and heartbeats do not wait behind them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

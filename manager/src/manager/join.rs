@@ -2,6 +2,8 @@
 //!
 //! The leader makes a new member a voter before that member learns of it. An interrupted join is
 //! therefore resumed with the same Raft id and log: the group may need its vote for a majority.
+//!
+//! A joining manager fetches the unlock key before it stores anything.
 
 use std::fs;
 use std::path::Path;

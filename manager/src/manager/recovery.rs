@@ -2,6 +2,8 @@
 //!
 //! Either way this becomes the only manager, with a new Raft ID that the rest of the old group
 //! cannot address.
+//!
+//! The new leader announces its address to the nodes over the mesh.
 
 use std::sync::Arc;
 

@@ -4,6 +4,8 @@
 //! rejected before the disk is full. Another process can still take the last byte; a write then
 //! uses the reserve file, and after that waits until space returns. It also waits while the file
 //! system is read-only.
+//!
+//! A follower uses its reserve only if there is no majority without it.
 
 use std::fs::{self, File};
 use std::io;

@@ -3,6 +3,8 @@
 //! Every manager compares its clock with the calendar once a second. While the leader's clock or
 //! another manager's disagrees, the leader reads them all, and records the date that they agree on.
 //! Otherwise nothing is sent or written.
+//!
+//! A step of the calendar needs a majority of the managers' clocks.
 
 mod peers;
 

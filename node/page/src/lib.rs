@@ -6,6 +6,9 @@
 //!
 //! `auth` keeps the sessions, and `guard` refuses requests from other sites by their `Host` and
 //! `Origin`. This crate keeps no state of the swarm and must not depend on the store.
+//!
+//! In the browser, `web/swarm.js` holds the rows and `web/dom.js` patches the document. A session's
+//! end cancels its requests and streams, and `web/session.js` then replaces the document.
 
 mod actions;
 mod api;

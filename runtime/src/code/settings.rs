@@ -1,4 +1,7 @@
 //! The engine settings that compiled code depends on.
+//!
+//! They follow from the `Target`, never from cargo features, so that managers can compile for other
+//! builds.
 
 use std::num::NonZeroUsize;
 

@@ -10,6 +10,9 @@
 //!
 //! Landlock rules cannot be widened, so a tenant has one process for each set of host directories
 //! that its tasks use. Quotas apply to all of them together.
+//!
+//! Each open store of a tenant also has a process. These and the compiler's processes run the
+//! daemon's binary, so `main` must first call `skep_node::compile_if_asked`.
 
 mod child;
 mod daemon;

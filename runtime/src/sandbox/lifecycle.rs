@@ -1,4 +1,6 @@
 //! Runs the triggers of a task side by side, and decides the task's outcome.
+//!
+//! A trigger that ends by itself ends its task.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,4 +1,6 @@
 //! The agent's timeouts and retry delays, which follow the node's heartbeat period.
+//!
+//! Heartbeats also detect a dead connection, at both ends, so an idle worker sends nothing else.
 
 use std::time::Duration;
 

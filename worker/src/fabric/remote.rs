@@ -3,6 +3,8 @@
 //! This node's tables authorize each call, whatever the caller claims. A calling task must run on
 //! the calling node and share a network with its target; a client must have used a published port
 //! or route of the target's service. A compromised node thus reaches only what its own tasks can.
+//!
+//! A call waits for a task that the tables do not list yet.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

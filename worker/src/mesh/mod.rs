@@ -8,6 +8,16 @@
 //! Two nodes share one QUIC connection with mutual TLS, a *link*. It has a stream for each connection
 //! and HTTP request ([`exchange`]), and carries datagrams. Where UDP is blocked, nodes use TCP
 //! ([`tcp_fallback`]). The node interprets certificates ([`Passport`]).
+//!
+//! Half-closes, resets and backpressure apply to each connection separately.
+//!
+//! | Situation | Path | File |
+//! |---|---|---|
+//! | The node accepts UDP | Direct QUIC | `links.rs` |
+//! | Only the caller accepts UDP | The node connects back, invited through the leader | `links/relay.rs` |
+//! | UDP is blocked | TLS over TCP | `tcp_fallback.rs` |
+//! | Neither node is reachable | End-to-end QUIC, tunnelled through the leader | `tunnel.rs` |
+//! | A stream is fast | That direction moves to its own TLS connection | `bulk.rs` |
 
 mod bulk;
 mod coalesce;

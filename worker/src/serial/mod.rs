@@ -7,6 +7,8 @@
 //! - one task has a port at a time, from its start until the port is closed after its end;
 //! - the port is opened by its path for the first connection, and again after each failure;
 //! - no thread of the runtime waits for a port.
+//!
+//! The node advertises its ports in an engine label.
 
 mod line;
 mod relay;

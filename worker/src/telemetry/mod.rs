@@ -1,4 +1,6 @@
 //! Logs, usage history, traffic counters and their export.
+//!
+//! Counters are lock-free and read on demand. Only workers export OTLP.
 
 pub(crate) mod history;
 pub(crate) mod logs;

@@ -7,6 +7,9 @@
 //!
 //! Swarm time *skips* forward over a period in which no manager ran. Only a calendar clock can tell
 //! the length of that period, so it does not count as *elapsed*.
+//!
+//! Every `now` in the cores and every stored timestamp is swarm time. `View::date` gives the date.
+//! Deletions use `View::deadline` and `View::deletion_cutoff`, which count no skips.
 
 mod agreement;
 pub(crate) mod expiry;

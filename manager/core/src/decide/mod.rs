@@ -4,6 +4,32 @@
 //! changes and keeps no state. The reconcilers run in a fixed order over a draft, so one pass turns
 //! a new service into tasks with addresses and nodes. It is idempotent: after its changes are
 //! applied, another pass returns none.
+//!
+//! Each reconciler sees the changes before it. A pass makes a limited number of changes, and leaves
+//! the rest dirty.
+//!
+//! | Modules | Decide |
+//! |---|---|
+//! | `subnet`, `endpoint` | Subnets, published ports, virtual IPs and task addresses |
+//! | `rotation`, `role`, `level` | Root rotation, node roles and the feature level |
+//! | `update`, `update_progress`, `order_fallback` | The next step of an update or rollback |
+//! | `proof` | Whether an update's version has run, without which it does not complete |
+//! | `refresh` | Which tasks of earlier versions restart for a rotated secret or config |
+//! | `stages`, `stage_survey` | Which slots an update with stages reaches, and when a stage passes or fails. A `Rollout` record holds the open stage and keeps the previous spec. |
+//! | `prefetch` | Whether an old task runs on while its successor, held at READY, fetches the image |
+//! | `scale_to_zero`, `autoscale` | The task count in `Service.demand`, from the nodes' load reports; a new leader first waits for those |
+//! | `schedule` | When a job runs. The run is written to its `ScheduleStatus` record first, and the job's iteration follows. |
+//! | `replicated`, `global`, `job`, `backlog` | Which slots exist and run, and how many tasks may wait for a node |
+//! | `nodes`, `disconnect`, `drain` | What happens to the tasks of a changed node, and which stay on one that is down or drained |
+//! | `restart`, `backoff`, `gate` | Which tasks are replaced, after what delay, and when a held task starts |
+//! | `migration` | Whether a migration has completed or failed. `gate` holds the update until then, and `admit::migration` starts the runs. |
+//! | `triggers` | Which task holds each MQTT session, and which gets each cron run |
+//! | `place`, `affinity`, `filter`, `rank`, `candidate`, `generic`, `devices` | Which node gets a task |
+//! | `reap`, `rebalance` | Which tasks are deleted or moved |
+//!
+//! Update progress comes from two indexes (`View::heads`, `View::made`), restart attempts from
+//! `Task.origin`, and the back-off from a task's `start_after`. The leader keeps in memory which
+//! tasks are busy and passes that to [`decide_with`], where it only orders a scale-down.
 
 pub(crate) mod affinity;
 pub(crate) mod autoscale;

@@ -10,6 +10,8 @@
 //! | is listed in [`kinds`] | is decoded into that kind's table, which is what decisions read |
 //! | ... and does not decode | fails with a [`RecordError`], and changes nothing |
 //! | is unknown | is kept as bytes, and affects nothing |
+//!
+//! A record that does not decode makes its whole entry, snapshot or backup unreadable.
 
 mod kinds;
 mod shell;

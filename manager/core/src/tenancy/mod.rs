@@ -2,6 +2,9 @@
 //!
 //! Policy and quotas follow an object's recorded owner, so they also bind an administrator who
 //! writes to a tenant's stack.
+//!
+//! Both are checked at admission, and quotas again when a task is allocated. The policy also
+//! narrows grants. `View::is_in_scope` decides what a tenant's credentials cover.
 
 mod conceal;
 pub(crate) mod grant;

@@ -11,6 +11,9 @@
 //! | a stated domain that overlaps another owner's route | a warning | a warning |
 //!
 //! Managers do not know the volumes on nodes, so [`Tenant::fresh_stacks`] protects those.
+//!
+//! Nodes record the volumes of such a stack under `STACK@TENANT-ID` ([`Tenant::volume_stack`]),
+//! which also works on released workers.
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! The DNS messages that DNS-01 needs: queries (RFC 1035), updates (RFC 2136) and their signatures
 //! (RFC 8945). Names are in lower case and have no final dot.
+//!
+//! They are encoded here because a library would add a resolver and DNSSEC.
 
 use std::net::IpAddr;
 

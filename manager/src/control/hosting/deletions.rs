@@ -1,5 +1,7 @@
 //! The leader's loop that deletes expired tenants and stacks. It has a timer only while a deletion
 //! is scheduled.
+//!
+//! It uses the write path and is not a reconciler, so that it is serialised with users' writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,6 +2,8 @@
 //!
 //! It uses the kernel's counters and signals, so it needs neither cgroups nor the cooperation of a
 //! process. Only this thread reaps, so it never signals a reused process ID.
+//!
+//! `SIGSTOP` and `SIGCONT` enforce the CPU quota.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -12,6 +12,9 @@
 //! | `allowance` | limits and charges the memory of a result |
 //! | `pool` | keeps a task's idle connections |
 //! | `shared` | lets a guest's concurrent calls take turns on one connection |
+//!
+//! Only the codecs of the database crates are used: `mysql_async` opens its own sockets, and the
+//! clients of `tokio-postgres` and `redis` buffer a reply of any size.
 
 #![cfg_attr(
     not(all(

@@ -14,6 +14,8 @@
 //!
 //! An environment variable that sets a variable is visible if the component reads that variable,
 //! or lists the name in its own `environment`.
+//!
+//! The worker records what each template read, so a rendered file is hidden along with its inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

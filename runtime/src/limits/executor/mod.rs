@@ -9,6 +9,9 @@
 //! Guests' I/O and timers use a small tokio runtime that belongs to the executor ([`io`]), so slow
 //! files or busy connections do not delay the node's work either.
 //!
+//! A guest never runs on the node's own threads, not even briefly: one `memory.fill` cannot be
+//! interrupted, and could outlast an election timeout.
+//!
 //! [`io`]: Executor::io
 
 mod deferred;

@@ -1,4 +1,6 @@
 //! The HTTP trigger: calls a component for each request.
+//!
+//! WAGI commands and Spin's unversioned handlers get whole bodies, which are charged to the task.
 
 mod body;
 mod buffered;

@@ -11,6 +11,8 @@
 //! | `download` | the node's side: ranges, retries and decoding |
 //! | `pacer` | the length of the next range |
 //! | `peer` | the gRPC calls |
+//!
+//! The ranges are paced, to leave room for heartbeats.
 
 mod codec;
 mod download;
