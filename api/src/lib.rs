@@ -146,7 +146,7 @@ pub use spec::{
 };
 pub use storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
 pub use store::{
-    HostedStore, NodeStoreGrant, RedisServer, STORES_MAX, StoreIdentity, StoreLocation,
+    HostedStore, NodeStoreGrant, RedisServer, STORES_MAX, StoreHome, StoreIdentity, StoreLocation,
     StoreRecord, StoreScope, StoreSpec, StoreTable,
 };
 pub use store_group::{

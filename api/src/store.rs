@@ -208,12 +208,32 @@ impl RedisServer {
 pub struct StoreRecord {
     /// Names the data on the home node. An import gives the store a new id.
     pub id: Id<StoreRecord>,
-    /// The home node.
+    /// The encoded [`StoreHome`]. Read it with [`home`](Self::home()).
     pub home: Id<Node>,
 }
 
 impl Record for StoreRecord {
     const KIND: &'static str = "store";
+}
+
+/// What holds a store's data and accepts its writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "Id<Node>", into = "Id<Node>")]
+pub enum StoreHome {
+    /// The [store group](crate::StoreGroup), which replicates it.
+    Group,
+    /// One node.
+    Node(Id<Node>),
+}
+
+impl StoreHome {
+    /// The home node, unless the store is replicated.
+    pub fn node(self) -> Option<Id<Node>> {
+        match self {
+            Self::Group => None,
+            Self::Node(node) => Some(node),
+        }
+    }
 }
 
 /// What one node knows about stores.

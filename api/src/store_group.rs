@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Id, Node, Record, StoreRecord, StoreTable};
+use crate::{Id, Node, Record, StoreTable};
 
 /// The state of the group, as far as managers know it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,19 +173,10 @@ impl StoreGroupLeader {
     }
 }
 
-impl StoreRecord {
-    /// The `home` of a replicated store, which names the group. No node has this ID.
-    pub const GROUP: Id<Node> = Id::from_u128(1 << 64);
-
-    /// Whether the group holds the store.
-    pub fn is_replicated(&self) -> bool {
-        self.home == Self::GROUP
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::StoreRecord;
 
     const A: Id<Node> = Id::from_u128(1);
     const B: Id<Node> = Id::from_u128(2);

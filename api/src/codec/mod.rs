@@ -14,6 +14,7 @@
 //! | A node's engine and compiler | Engine labels | `engine` |
 //! | A node's route ports and their error | Engine labels | `fields` |
 //! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
+//! | The store group as a store's home | A reserved node ID | `store_home` |
 //! | A restart delay without back-off | One more nanosecond | `fields` |
 //! | A provisioner's rights | The stack of a viewer's credential | `provisioner` |
 //! | The cause of an error or a status | Its text | `texts` |
@@ -31,6 +32,7 @@ mod items;
 mod provisioner;
 mod released;
 mod routes;
+mod store_home;
 mod texts;
 
 pub use self::decoder::ItemDecoder;
