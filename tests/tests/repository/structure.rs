@@ -23,6 +23,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("skep-compose", &["skep-api"]),
     ("skep-template", &["skep-api"]),
     ("skep-images", &["skep-api", "skep-durable", "skep-tls", "skep-wire"]),
+    ("skep-data-core", &["skep-api"]),
     ("skep-manager-core", &["skep-api", "skep-template"]),
     ("skep-worker-core", &["skep-api"]),
     ("skep-runtime", &["skep-api", "skep-durable", "skep-tls"]),
@@ -112,8 +113,14 @@ const HARNESS: &str = "skep-tests";
 
 /// What pure crates must not touch, by the crate that would bring it: clocks, randomness and I/O are
 /// the shells' matter.
-const PURE: &[&str] =
-    &["skep-api", "skep-compose", "skep-template", "skep-manager-core", "skep-worker-core"];
+const PURE: &[&str] = &[
+    "skep-api",
+    "skep-compose",
+    "skep-template",
+    "skep-data-core",
+    "skep-manager-core",
+    "skep-worker-core",
+];
 const IMPURE: &[&str] = &["tokio", "tonic", "openraft", "redb", "hyper", "rustix", "getrandom"];
 
 /// Licences that code under Apache-2.0 can be shipped with. All but two are permissive. MPL-2.0's
