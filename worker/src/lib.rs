@@ -12,8 +12,6 @@
 //! | `egress` | connections that leave the swarm, and the rules that deny them |
 //! | `serial` | the serial ports that the node offers, and tasks' connections to them |
 //! | `storage` | volumes, bind mounts and cached assignments |
-//! | `stores` | key-value and SQLite stores, on this node and over the mesh |
-//! | `backup` | encrypted uploads of stores and volumes, through the leader |
 //! | `telemetry` | logs, usage history, traffic counters and OTLP export |
 //!
 //! Invariants:
@@ -29,7 +27,6 @@
 //! as cheaply as it can: an idle worker is three futures that wait, and no open file.
 
 mod agent;
-mod backup;
 mod certificates;
 mod clock;
 mod egress;
@@ -39,7 +36,6 @@ mod mesh;
 mod serial;
 pub mod sockets;
 mod storage;
-mod stores;
 mod tasks;
 mod telemetry;
 #[cfg(test)]
@@ -53,10 +49,10 @@ pub use egress::is_dual_stack;
 pub use ingress::routes::{AccessLog, RouteTraffic};
 pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad, RelayDialer};
 pub use skep_runtime::{TaskFile, TenantLoad};
+pub use skep_store::{check_store_export, holds_replicated_stores, pack_store, stores_on_disk};
 pub use storage::assignment_cache::SealKey;
 pub use storage::binds::Binds;
 pub use storage::volumes::{VolumeError, VolumeInfo, Volumes};
-pub use stores::{check_store_export, holds_replicated_stores, pack_store, stores_on_disk};
 pub use tasks::confined::run_tenant_if_asked;
 pub use tasks::inventory::{ServiceLoad, Usage};
 pub use telemetry::history::process_use;

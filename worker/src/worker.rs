@@ -11,6 +11,7 @@ use skep_api::{
 };
 use skep_images::ImageStore;
 use skep_runtime::{DiskReserve, Runtime, TaskFile, TenantLoad, Tenants};
+use skep_store::NodeStores;
 use skep_worker_core::Contact;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -30,7 +31,6 @@ use crate::mesh::{Alone, Links, MeshConfig, PeerLoad, RelayDialer};
 use crate::storage::assignment_cache::{Keep, SealKey};
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
-use crate::stores::NodeStores;
 use crate::tasks::engine::{Engine, Sandboxes};
 use crate::tasks::fetch::Fetcher;
 use crate::tasks::inventory::{Present, ServiceLoad, Usage};
@@ -185,8 +185,8 @@ impl Worker {
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
         let (contact, contacts) = watch::channel(Contact::default());
         let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
-        let stores = NodeStores::new(&config, links.as_ref(), &channel, &volumes, tenants.clone());
-        stores.use_conditions(&options.conditions);
+        let stores =
+            start_stores(&config, &options, &channel, links.as_ref(), &volumes, tenants.clone());
         let (asker, asks) = mpsc::channel(QUERIES_MAX);
         let node_reports = NodeReports::new(node, &channel, &volumes, &fabric, &present);
         let (ends, assignments) =
@@ -508,4 +508,29 @@ fn host_ports(options: &WorkerOptions, mesh_port: u16) -> BTreeSet<u16> {
         }
     }
     ports
+}
+
+fn start_stores(
+    config: &WorkerConfig,
+    options: &WorkerOptions,
+    managers: &Channel,
+    links: Option<&Links>,
+    volumes: &Volumes,
+    tenants: Option<skep_runtime::Tenants>,
+) -> Arc<NodeStores> {
+    let host = skep_store::Host {
+        node: config.node_id,
+        root: config.root.clone(),
+        disk_reserve: config.disk_reserve,
+        managers: managers.clone(),
+        mesh: links.map(|links| Arc::new(links.clone()) as _),
+        volumes: Arc::new(volumes.clone()),
+        tenants,
+        conditions: options.conditions.clone(),
+    };
+    NodeStores::start(host, |server| {
+        if let Some(links) = links {
+            links.serve_stores(server);
+        }
+    })
 }

@@ -1,4 +1,4 @@
-//! The runtime's layers import only from the layers below them. Tests may use any layer.
+//! The layers of the runtime and of the stores import only from those below. Tests may use any.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,22 +7,44 @@ use anyhow::{Result, ensure};
 use skep_tests::{files_below, repository};
 
 /// The directories of `runtime/src`, from the bottom.
-const LAYERS: &[&str] = &["os", "limits", "code", "host", "trigger", "sandbox", "confined"];
+const RUNTIME: &[&str] = &["os", "limits", "code", "host", "trigger", "sandbox", "confined"];
+/// The same for `data/store/src`.
+const STORE: &[&str] = &[
+    "host",
+    "call",
+    "sqlite",
+    "store",
+    "home",
+    "capture",
+    "transfer",
+    "replicated",
+    "backup",
+    "node",
+];
 
 #[test]
 fn the_runtimes_layers_point_one_way() -> Result<()> {
-    let root = repository().join("runtime/src");
-    let names = names_at_root(&fs::read_to_string(root.join("lib.rs"))?);
+    check("runtime/src", RUNTIME)
+}
+
+#[test]
+fn the_stores_layers_point_one_way() -> Result<()> {
+    check("data/store/src", STORE)
+}
+
+fn check(directory: &str, layers: &[&str]) -> Result<()> {
+    let root = repository().join(directory);
+    let names = names_at_root(layers, &fs::read_to_string(root.join("lib.rs"))?);
     let mut problems = Vec::new();
     for file in files_below(&root)? {
         let path = file.strip_prefix(&root)?.display().to_string();
-        if path != "lib.rs" && !path.ends_with("tests.rs") {
-            problems.extend(violations(&path, &fs::read_to_string(&file)?, &names));
+        if path != "lib.rs" && !path.ends_with("tests.rs") && !path.starts_with("tests/") {
+            problems.extend(violations(layers, &path, &fs::read_to_string(&file)?, &names));
         }
     }
     ensure!(
         problems.is_empty(),
-        "the layers of runtime/src are {LAYERS:?}, and each imports only from those before it. \
+        "the layers of {directory} are {layers:?}, and each imports only from those before it. \
          Move the item down, or pass it in as a value or a trait:\n{}",
         problems.join("\n")
     );
@@ -31,8 +53,10 @@ fn the_runtimes_layers_point_one_way() -> Result<()> {
 
 #[test]
 fn an_upward_import_is_found_however_it_is_written() {
-    let names =
-        names_at_root("pub use sandbox::{\n    Sandbox, app::AppPart,\n};\npub use os::Heap;");
+    let names = names_at_root(
+        RUNTIME,
+        "pub use sandbox::{\n    Sandbox, app::AppPart,\n};\npub use os::Heap;",
+    );
     for (path, text, count) in [
         ("host/a.rs", "use crate::sandbox::Sandbox;", 1),
         ("host/a.rs", "use crate::{\n    Heap, AppPart, os::{a, b},\n    trigger::c,\n};", 2),
@@ -45,14 +69,14 @@ fn an_upward_import_is_found_however_it_is_written() {
         ("host/a.rs", "/// See [`crate::Sandbox`].\npub(crate) fn f() {}", 0),
         ("host/a.rs", "#[cfg(test)]\nmod tests {\n    use crate::Sandbox;\n}", 0),
     ] {
-        assert_eq!(violations(path, text, &names).len(), count, "{path}: {text}");
+        assert_eq!(violations(RUNTIME, path, text, &names).len(), count, "{path}: {text}");
     }
 }
 
 /// The layer of each name that follows `crate::`: the layers themselves, and the re-exports.
-fn names_at_root(lib: &str) -> BTreeMap<String, usize> {
+fn names_at_root(layers: &[&str], lib: &str) -> BTreeMap<String, usize> {
     let mut names = BTreeMap::new();
-    for (layer, directory) in LAYERS.iter().enumerate() {
+    for (layer, directory) in layers.iter().enumerate() {
         names.insert((*directory).to_owned(), layer);
         for rest in lib.split(&format!("pub use {directory}::")).skip(1) {
             let items = rest.split(';').next().unwrap_or_default().split(',');
@@ -63,8 +87,13 @@ fn names_at_root(lib: &str) -> BTreeMap<String, usize> {
     names
 }
 
-fn violations(path: &str, text: &str, names: &BTreeMap<String, usize>) -> Vec<String> {
-    let Some(layer) = LAYERS.iter().position(|layer| path.starts_with(&format!("{layer}/"))) else {
+fn violations(
+    layers: &[&str],
+    path: &str,
+    text: &str,
+    names: &BTreeMap<String, usize>,
+) -> Vec<String> {
+    let Some(layer) = layers.iter().position(|layer| path.starts_with(&format!("{layer}/"))) else {
         return vec![format!("{path} is in no layer")];
     };
     let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));

@@ -41,10 +41,21 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "skep-worker",
+        "skep-store",
         &[
             "skep-api",
             "skep-backup",
+            "skep-durable",
+            "skep-replication",
+            "skep-runtime",
+            "skep-wal",
+            "skep-wire",
+        ],
+    ),
+    (
+        "skep-worker",
+        &[
+            "skep-api",
             "skep-durable",
             "skep-worker-core",
             "skep-tls",
@@ -52,8 +63,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "skep-images",
             "skep-wire",
             "skep-template",
-            "skep-replication",
-            "skep-wal",
+            "skep-store",
         ],
     ),
     ("skep-gateway", &["skep-api", "skep-wire", "skep-template"]),

@@ -17,7 +17,7 @@ fn line(swarm: &Swarm, node: &str, message: &str) -> Result<String> {
 
 #[test]
 fn log_lines_carry_the_ids_of_their_session_task_and_link() -> Result<()> {
-    let filter = "info,openraft=off,skep_manager=debug,skep_worker=debug";
+    let filter = "info,openraft=off,skep_manager=debug,skep_store=debug,skep_worker=debug";
     let env = vec![("SKEP_LOG".to_owned(), filter.to_owned())];
     let text = Setup { env, ..Setup::default() };
     let json = Setup { args: vec!["--log-format=json".to_owned()], ..text.clone() };

@@ -76,9 +76,9 @@ pub(super) struct Link {
 #[derive(Default)]
 pub(crate) struct PathWatch(pub(super) Option<Arc<Link>>);
 
-impl PathWatch {
-    /// Returns once the path is lost, which is seconds before the link is closed.
-    pub(crate) async fn until_lost(&self) {
+#[async_trait::async_trait]
+impl skep_store::PathWatch for PathWatch {
+    async fn until_lost(&self) {
         match &self.0 {
             Some(link) => link.until(Health::Lost).await,
             None => std::future::pending().await,

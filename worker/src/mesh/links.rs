@@ -36,6 +36,7 @@ use quinn::{Connection, Endpoint, Incoming};
 use rustls::pki_types::CertificateDer;
 use skep_api::{Id, Node, PeerNode, PeerPlace};
 use skep_runtime::{HttpBody, NetworkError};
+use skep_store::StoreServer;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
@@ -56,7 +57,6 @@ use super::tcp_fallback::{self, Lifeline};
 use super::{Call, Doubts, Mesh, MeshConfig, Packet, Passport, Reach, transport};
 use crate::fabric::{Fabric, Refusal, Taken};
 use crate::ingress::request::{NoResponse, Repeated};
-use crate::stores::{Home, Replicas};
 use crate::tasks::engine::Stream;
 
 /// How long a handshake may take: several retransmissions on a slow link.
@@ -96,8 +96,7 @@ struct Inner {
     hear_of: Arc<dyn Fn(SocketAddr) + Send + Sync>,
     /// Receives the calls of other nodes.
     fabric: OnceLock<Weak<Fabric>>,
-    stores: OnceLock<Weak<Home>>,
-    replicas: OnceLock<Weak<Replicas>>,
+    stores: OnceLock<StoreServer>,
     nodes: Mutex<BTreeMap<Id<Node>, Other>>,
     relay: OnceLock<relay::Relay>,
     bulk: Arc<Bulk>,
@@ -146,7 +145,6 @@ impl Links {
             hear_of: config.hear_of,
             fabric: OnceLock::new(),
             stores: OnceLock::new(),
-            replicas: OnceLock::new(),
             nodes: Mutex::default(),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
         })))
@@ -323,10 +321,15 @@ impl Links {
         let Ok(Ok(asked)) = tokio::time::timeout(CALL_TIMEOUT, read).await else { return };
         let (call, purpose) = match asked {
             Opening::Task(call, purpose) => (call, purpose),
-            Opening::Store(store) => return Box::pin(self.serve_store(node, store, stream)).await,
+            Opening::Store(store) => {
+                let Some(stores) = self.0.stores.get() else { return };
+                let path = stream.path();
+                return Box::pin(stores.serve_store(node, store, &path, Box::new(stream))).await;
+            }
             Opening::Replicas => {
-                let Some(replicas) = self.0.replicas.get().and_then(Weak::upgrade) else { return };
-                return Box::pin(replicas.serve(node, stream.path(), stream)).await;
+                let Some(stores) = self.0.stores.get() else { return };
+                return Box::pin(stores.serve_replicas(node, &stream.path(), Box::new(stream)))
+                    .await;
             }
             Opening::Continues(key) => {
                 self.close_if_broken(node, key);

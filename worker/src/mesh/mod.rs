@@ -50,7 +50,6 @@ use skep_runtime::{HttpBody, NetworkError};
 use tonic::transport::Channel;
 
 pub(crate) use self::copy::{copy_both, join};
-pub(crate) use self::link::PathWatch;
 pub(crate) use self::links::Links;
 pub use self::links::PeerLoad;
 pub(crate) use self::reach::{Doubts, Reach};

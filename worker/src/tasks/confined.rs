@@ -21,7 +21,7 @@ use crate::clock;
 /// Runs a tenant's confined process if this process was started as one, and returns its exit code.
 /// A program whose worker runs tenants must call this first in `main`.
 pub fn run_tenant_if_asked() -> Option<ExitCode> {
-    skep_runtime::run_confined_if_asked(crate::stores::serve_confined)
+    skep_runtime::run_confined_if_asked(skep_store::serve_confined)
 }
 
 struct Prepared {

@@ -18,8 +18,8 @@ use skep_runtime::{
     AppPart, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime,
     Sandbox, SandboxStats, Tenants,
 };
+pub(crate) use skep_store::Stream;
 use skep_worker_core::Usage;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::fetch::Fetcher;
 use crate::clock;
@@ -143,11 +143,6 @@ pub(crate) trait RequestPermit: Send {
         peer: SocketAddr,
     ) -> Result<Response<HttpBody>, Request<HttpBody>>;
 }
-
-/// A connection of whatever kind.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// Components from the image store, run in the runtime's sandboxes.
 pub(crate) struct Sandboxes {

@@ -24,6 +24,7 @@ use skep_api::{
     WorkloadKind,
 };
 use skep_runtime::{Outcome, PlanDir, lock_secret};
+use skep_store::NodeStores;
 use skep_worker_core::{
     Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet, step,
 };
@@ -39,7 +40,6 @@ use crate::ingress::{Publisher, Troubles};
 use crate::storage::assignment_cache::Keep;
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
-use crate::stores::NodeStores;
 use crate::tasks::engine::{Engine, Ready, Running};
 use crate::tasks::health::{self, Patient};
 use crate::tasks::inventory::Present;

@@ -1,55 +1,30 @@
 //! Streams to the home node of a store, and to the members of the group of replicated stores.
 
-use std::sync::{Arc, Weak};
-
+use async_trait::async_trait;
 use skep_api::{Id, Node, StoreRecord};
+use skep_store::{Mesh, StoreServer};
 use tokio::io::AsyncWriteExt;
 
 use super::search::PeerPath;
 use super::{Links, RESPONSE_TIMEOUT};
-use crate::mesh::exchange::IncomingStream;
 use crate::mesh::message;
-use crate::stores::{Home, Replicas};
 use crate::tasks::engine::Stream;
 
-impl Links {
-    /// Passes the store requests of other nodes to `home` from now on.
-    pub(crate) fn serve_stores(&self, home: &Arc<Home>) {
-        self.0.stores.get_or_init(|| Arc::downgrade(home));
+#[async_trait]
+impl Mesh for Links {
+    async fn open_store(&self, node: Id<Node>, id: Id<StoreRecord>) -> Option<Box<dyn Stream>> {
+        self.open_stream(node, &message::store_bytes(id)).await
     }
 
-    /// Passes other nodes' streams for the group to `replicas` from now on.
-    pub(crate) fn serve_replicas(&self, replicas: &Arc<Replicas>) {
-        self.0.replicas.get_or_init(|| Arc::downgrade(replicas));
-    }
-
-    /// Serves the requests of `node` for a store. Older nodes call replicated stores this way too.
-    pub(super) async fn serve_store(
-        &self,
-        node: Id<Node>,
-        id: Id<StoreRecord>,
-        stream: impl IncomingStream,
-    ) {
-        let replicas = self.0.replicas.get().and_then(Weak::upgrade);
-        if let Some(replicas) = replicas.filter(|replicas| replicas.lists(id)) {
-            Box::pin(replicas.serve_store(node, None, id, stream.path(), stream)).await;
-        } else if let Some(home) = self.0.stores.get().and_then(Weak::upgrade) {
-            home.serve(node, id, stream).await;
-        }
-    }
-
-    /// Opens a stream to a member of the group, and writes `hello`.
-    pub(crate) async fn open_replicas(
-        &self,
-        node: Id<Node>,
-        hello: &[u8],
-    ) -> Option<Box<dyn Stream>> {
+    async fn open_replicas(&self, node: Id<Node>, hello: &[u8]) -> Option<Box<dyn Stream>> {
         self.open_stream(node, &[&message::replicas_bytes()[..], hello].concat()).await
     }
+}
 
-    /// Opens a stream to a store, without waiting for a response. `None` if its home is unreachable.
-    pub(crate) async fn open_store(&self, store: StoreRecord) -> Option<Box<dyn Stream>> {
-        self.open_stream(store.home, &message::store_bytes(store.id)).await
+impl Links {
+    /// Passes the store requests of other nodes to `server` from now on.
+    pub(crate) fn serve_stores(&self, server: StoreServer) {
+        self.0.stores.get_or_init(|| server);
     }
 
     /// Opens a stream to a node and writes `first`. `None` if the node is unreachable.

@@ -84,31 +84,6 @@ impl Volumes {
         }
     }
 
-    /// The quota that a tenant's volumes share with its stores in these directories.
-    pub(crate) fn quota(
-        &self,
-        tenant: &TenantStorage,
-        stores: Vec<PathBuf>,
-    ) -> Result<Arc<Space>, Error> {
-        let mut state = self.0.state.lock();
-        self.refresh_quota(&mut state, &tenant.id)?.set_limit(Bytes(tenant.disk_bytes));
-        state.tenants.quotas.entry(tenant.id.clone()).and_modify(|(_, known)| *known = stores);
-        Ok(self.refresh_quota(&mut state, &tenant.id)?)
-    }
-
-    /// Like [`Self::quota`], for the directories of the tenant's copies of replicated stores.
-    pub(crate) fn quota_with_copies(
-        &self,
-        tenant: &TenantStorage,
-        copies: Vec<PathBuf>,
-    ) -> Result<Arc<Space>, Error> {
-        let mut state = self.0.state.lock();
-        state.tenants.copies.insert(tenant.id.clone(), copies);
-        let quota = self.refresh_quota(&mut state, &tenant.id)?;
-        quota.set_limit(Bytes(tenant.disk_bytes));
-        Ok(quota)
-    }
-
     /// Deletes the volumes of a removed tenant, even if its last tasks are still stopping.
     pub(crate) fn purge(&self, tombstone: &Tombstone) {
         let mut state = self.0.state.lock();
@@ -179,6 +154,45 @@ impl Volumes {
 impl Tenants {
     pub(super) fn quota(&self, id: &str) -> Option<Arc<Space>> {
         self.quotas.get(id).map(|(quota, _)| quota.clone())
+    }
+}
+
+impl skep_store::Volumes for Volumes {
+    fn quota(&self, tenant: &TenantStorage, stores: Vec<PathBuf>) -> Result<Arc<Space>, Error> {
+        let mut state = self.0.state.lock();
+        self.refresh_quota(&mut state, &tenant.id)?.set_limit(Bytes(tenant.disk_bytes));
+        state.tenants.quotas.entry(tenant.id.clone()).and_modify(|(_, known)| *known = stores);
+        Ok(self.refresh_quota(&mut state, &tenant.id)?)
+    }
+
+    fn quota_with_copies(
+        &self,
+        tenant: &TenantStorage,
+        copies: Vec<PathBuf>,
+    ) -> Result<Arc<Space>, Error> {
+        let mut state = self.0.state.lock();
+        state.tenants.copies.insert(tenant.id.clone(), copies);
+        let quota = self.refresh_quota(&mut state, &tenant.id)?;
+        quota.set_limit(Bytes(tenant.disk_bytes));
+        Ok(quota)
+    }
+
+    fn named(&self) -> Vec<String> {
+        let named = self.list().into_iter().filter(|it| it.anonymous_of.is_none());
+        named.map(|volume| volume.name).collect()
+    }
+
+    fn files(&self, name: &str) -> Result<skep_runtime::FileTree, Error> {
+        Volumes::files(self, name)
+    }
+
+    fn claim_unused(&self, name: &str, grant: &StorageGrant) -> Result<(), Error> {
+        self.claim_one(name, None, grant)?;
+        if let Some(task) = self.inspect(name)?.used_by.first() {
+            let message = format!("volume {name} is in use by task {task}");
+            return Err(Error::new(ErrorKind::FailedPrecondition, message));
+        }
+        Ok(())
     }
 }
 

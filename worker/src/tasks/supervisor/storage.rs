@@ -22,7 +22,10 @@ impl<E: Engine> Supervisor<E> {
     /// Deletes removed tenants' data and applies quotas. It must precede the steps of the `changed`
     /// tasks, which may belong to a new tenant with the same name.
     pub(super) fn update_storage(&mut self, changed: &BTreeSet<Id<Task>>) {
-        self.parts.stores.update(&self.wanted, &self.parts.volumes);
+        if let Ok(extension) = self.wanted.node_extension() {
+            self.parts.stores.set_backup_plan(extension.backup);
+        }
+        self.parts.stores.assign(self.wanted.stores());
         for extension in changed.iter().filter_map(|task| self.wanted.extension(*task).ok()) {
             if let Some(tenant) = &extension.storage.tenant {
                 on_disk(|| self.parts.volumes.set_quota(tenant));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use skep_api::PeerNode;
+use skep_store::NodeStores;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
 use skep_wire::{LOG_REFUSAL_KEY, from_status, pb};
 use tokio_util::task::AbortOnDropHandle;
@@ -17,7 +18,6 @@ use tonic::{Code, Request, Status};
 use super::{Logs, server};
 use crate::mesh::Links;
 use crate::storage::volumes::Volumes;
-use crate::stores::NodeStores;
 use crate::telemetry::history::History;
 
 /// How many subscriptions one node serves at once: all that the leader admits, so that tenants

@@ -1,0 +1,66 @@
+//! What stores need from the worker that hosts them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use skep_api::{Id, Node, NodeConditions, Result, StorageGrant, StoreRecord, TenantStorage};
+use skep_runtime::{DiskReserve, FileTree, Space, Tenants};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::transport::Channel;
+
+/// The node on which stores run.
+pub struct Host {
+    /// Its ID.
+    pub node: Id<Node>,
+    /// The worker's directory.
+    pub root: PathBuf,
+    /// The disk space that stores leave free.
+    pub disk_reserve: DiskReserve,
+    /// The agent's channel to the managers.
+    pub managers: Channel,
+    /// `None` if it cannot reach other nodes.
+    pub mesh: Option<Arc<dyn Mesh>>,
+    /// Its volumes.
+    pub volumes: Arc<dyn Volumes>,
+    /// `None` if it cannot run tenants.
+    pub tenants: Option<Tenants>,
+    /// Its conditions, which explain the errors that they cause.
+    pub conditions: NodeConditions,
+}
+
+/// A reliable byte stream.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// Opens streams without waiting for a response. `None` means that the node is unreachable.
+#[async_trait]
+pub trait Mesh: Send + Sync {
+    /// Opens a stream to a store on its home node.
+    async fn open_store(&self, node: Id<Node>, id: Id<StoreRecord>) -> Option<Box<dyn Stream>>;
+    /// Opens a stream to a member of the group of replicated stores, and writes `hello`.
+    async fn open_replicas(&self, node: Id<Node>, hello: &[u8]) -> Option<Box<dyn Stream>>;
+}
+
+/// The health of the network path under a stream.
+#[async_trait]
+pub trait PathWatch: Send + Sync {
+    /// Returns once the path is lost, which is seconds before the stream fails.
+    async fn until_lost(&self);
+}
+
+/// The node's volumes, which share tenants' disk quotas and backups with stores. Calls may block.
+pub trait Volumes: Send + Sync {
+    /// The quota that a tenant's volumes share with its stores in these directories.
+    fn quota(&self, tenant: &TenantStorage, stores: Vec<PathBuf>) -> Result<Arc<Space>>;
+    /// Like [`Self::quota`], for the directories of the tenant's copies of replicated stores.
+    fn quota_with_copies(&self, tenant: &TenantStorage, copies: Vec<PathBuf>)
+    -> Result<Arc<Space>>;
+    /// The names of those that are not anonymous.
+    fn named(&self) -> Vec<String>;
+    /// The files of a volume.
+    fn files(&self, name: &str) -> Result<FileTree>;
+    /// Claims a volume for a restore. Fails if a task uses it.
+    fn claim_unused(&self, name: &str, grant: &StorageGrant) -> Result<()>;
+}

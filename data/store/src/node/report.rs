@@ -1,0 +1,87 @@
+//! Reports this node's store directories to the leader, and acts on the response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_runtime::StoreResult;
+use skep_wire::from_status;
+use tonic::Code;
+
+use super::NodeStores;
+use crate::call::failed;
+
+/// The first and the longest pause before an unsettled report is repeated.
+const RETRY_MIN: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reported {
+    Settled,
+    /// The leader waits for another node.
+    Undecided,
+    /// A manager of the swarm runs an earlier release.
+    Unsupported,
+}
+
+impl NodeStores {
+    /// Reports now and after each change, for as long as it is polled. Runs once per session.
+    pub async fn keep_reporting(self: Arc<Self>) {
+        let mut changed = self.catalog.changed.subscribe();
+        let mut pause = RETRY_MIN;
+        // First, because after a restore the node's own report lets stores be created.
+        while !Box::pin(self.replicas.report_copy()).await {
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(RETRY_MAX);
+        }
+        loop {
+            changed.mark_unchanged();
+            let retry = match self.report().await {
+                Ok(Reported::Settled) => None,
+                Ok(Reported::Unsupported) => Some(6 * RETRY_MAX),
+                Ok(Reported::Undecided) => Some(pause),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot report the stores of this node");
+                    Some(pause)
+                }
+            };
+            pause = retry.map_or(RETRY_MIN, |pause| (2 * pause).min(RETRY_MAX));
+            // The catalog, which has the sender, outlives this loop.
+            let change = changed.changed();
+            match retry {
+                Some(pause) => drop(tokio::time::timeout(pause, change).await),
+                None => drop(change.await),
+            }
+        }
+    }
+
+    /// Reports one at a time, so that the leader never judges an older state after a newer one.
+    pub(crate) async fn report(&self) -> StoreResult<Reported> {
+        let mut leader = self.reports.lock().await;
+        let Some(report) = self.catalog.report().await? else { return Ok(Reported::Settled) };
+        let answer = match Box::pin(leader.report_stores(report)).await {
+            Ok(answer) => answer.into_inner(),
+            // A released manager denies a method that it does not know.
+            Err(status)
+                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+            {
+                return Ok(Reported::Unsupported);
+            }
+            Err(status) => {
+                let error = from_status(&status);
+                if status.code() == Code::InvalidArgument {
+                    tracing::warn!(%error, "the managers refuse this node's report of its stores");
+                }
+                return Err(failed(error));
+            }
+        };
+        let mut outcome =
+            Ok(if answer.undecided { Reported::Undecided } else { Reported::Settled });
+        for successor in answer.resume.iter().filter_map(|id| id.parse().ok()) {
+            outcome = self.catalog.resume(successor).await.and(outcome);
+        }
+        for id in answer.delete.iter().filter_map(|id| id.parse().ok()) {
+            outcome = self.catalog.delete(id).await.and(outcome);
+        }
+        outcome
+    }
+}

@@ -1,0 +1,367 @@
+//! Starts and stops this node's membership, and looks after its directory.
+//!
+//! | the node's table | the directory holds | step |
+//! |---|---|---|
+//! | retires it from the group | that group | delete |
+//! | does not list it as a member | anything | keep it closed |
+//! | lists it | nothing, or this group | run |
+//! | names it as the survivor of a recovery | the group to recover | recover |
+//! | lists it, and a leader has called | this group, damaged | delete, and catch up as a new member |
+//! | lists it, and a leader has called or it is the founder | another group or node | set aside |
+//! | lists it | anything else | keep it closed, for `skep store recover` |
+//!
+//! So a copy gives way only to a group that works without it.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use std::{fs, io};
+
+use skep_api::{Id, Node, StoreGroup};
+use skep_replication::{Group, GroupConfig, GroupError};
+
+use super::index::{Index, Owner, create_directory, remove_directory, store_directory};
+use super::machine::Machine;
+use super::member::Member;
+use super::wire::MeshTransport;
+use super::{Doomed, Replicas, on_disk};
+
+/// The pause after a step has failed, for example on a full disk.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// What the member's directory holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Disk {
+    /// It was not read yet.
+    #[default]
+    Unknown,
+    Empty,
+    Intact(Owner),
+    /// The owner is `None` if the index is unreadable.
+    Damaged(Option<Owner>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Close,
+    Run(Owner),
+    Recover(Owner),
+    Delete,
+    SetAside,
+}
+
+impl Disk {
+    pub(super) fn owner(self) -> Option<Owner> {
+        match self {
+            Self::Intact(owner) | Self::Damaged(Some(owner)) => Some(owner),
+            _ => None,
+        }
+    }
+}
+
+/// `caller` is the group whose leader has tried to reach this node while it was closed.
+fn next_step(
+    node: Id<Node>,
+    group: Option<&StoreGroup>,
+    disk: Disk,
+    caller: Option<Id<StoreGroup>>,
+) -> Step {
+    let Some(group) = group else { return Step::Close };
+    let own = Owner { group: group.id, node };
+    let retired = group.retired.get(&node).map(|group| Owner { group: *group, node });
+    let recovers = group.founder.filter(|it| it.node == node).map(|founder| founder.recovers);
+    let is_called = caller == Some(group.id);
+    match (disk, recovers) {
+        _ if retired.is_some() && retired == disk.owner() => Step::Delete,
+        _ if !group.members.contains(&node) => Step::Close,
+        (Disk::Unknown, _) | (Disk::Empty, Some(Some(_))) => Step::Close,
+        (Disk::Empty, _) => Step::Run(own),
+        (Disk::Intact(owner), _) if owner == own => Step::Run(own),
+        (Disk::Intact(owner), Some(Some(old))) if owner.group == old => Step::Recover(own),
+        (Disk::Damaged(Some(owner)), _) if owner == own && is_called => Step::Delete,
+        _ if is_called || recovers == Some(None) => Step::SetAside,
+        _ => Step::Close,
+    }
+}
+
+impl Replicas {
+    /// Follows the table until the node stops.
+    pub(super) async fn keep_directory(self: Arc<Self>) {
+        let mut table = self.table.subscribe();
+        let mut doomed = self.doomed.subscribe();
+        while !self.stopping.is_cancelled() {
+            let current = table.borrow_and_update().clone();
+            doomed.mark_unchanged();
+            let turn = self.directory_turn.lock().await;
+            let outcome = Box::pin(self.take_steps(current.as_ref().map(|it| &it.group))).await;
+            drop(turn);
+            if let Err(error) = &outcome {
+                tracing::warn!(%error, "cannot prepare this node's copy of the replicated stores");
+            }
+            let member = self.member();
+            tokio::select! {
+                () = self.stopping.cancelled() => {}
+                _ = table.changed() => {}
+                _ = doomed.changed() => {}
+                () = self.called.notified() => {}
+                () = tokio::time::sleep(RETRY_AFTER), if outcome.is_err() => {}
+                (owner, error) = failure(member) => {
+                    tracing::warn!(%error, "this node has stopped replicating stores");
+                    self.close().await;
+                    match error {
+                        GroupError::Removed | GroupError::Damaged(_) => {
+                            self.disk.send_replace(Disk::Damaged(Some(owner)));
+                        }
+                        _ => tokio::time::sleep(RETRY_AFTER).await,
+                    }
+                }
+            }
+        }
+        self.close().await;
+    }
+
+    async fn take_steps(self: &Arc<Self>, group: Option<&StoreGroup>) -> io::Result<()> {
+        let directory = self.member_directory();
+        if *self.disk.borrow() == Disk::Unknown {
+            let (directory, serving) = (directory.clone(), self.home.root.clone());
+            let disk = on_disk(move || remove_directory(&serving).and_then(|()| read(&directory)));
+            self.disk.send_replace(disk.await?);
+        }
+        loop {
+            let disk = *self.disk.borrow();
+            let step = next_step(self.node, group, disk, self.caller.lock().take());
+            if self.member().is_some_and(|member| step == Step::Run(member.owner)) {
+                return self.purge_closed(Vec::new()).await;
+            }
+            self.close().await;
+            let (from, aside) = (directory.clone(), self.root.join("set-aside"));
+            match step {
+                Step::Close => return self.purge_closed(vec![directory]).await,
+                Step::Run(owner) | Step::Recover(owner) => {
+                    match self.open(owner, step).await {
+                        Err(error) if is_damage(&error) => {
+                            tracing::error!(%error, "this node's replicated stores are damaged");
+                            self.disk.send_replace(Disk::Damaged(disk.owner()));
+                        }
+                        outcome => outcome?,
+                    }
+                    continue;
+                }
+                Step::Delete => on_disk(move || delete(&from)).await?,
+                Step::SetAside => on_disk(move || set_aside(&from, &aside)).await?,
+            }
+            self.disk.send_replace(Disk::Empty);
+        }
+    }
+
+    async fn open(self: &Arc<Self>, owner: Owner, step: Step) -> io::Result<()> {
+        let directory = self.member_directory();
+        let machine = on_disk(move || {
+            let index = Index::read(&directory)?;
+            let index = index.map_or_else(|| Index::create(&directory, owner), Ok)?;
+            if !index.stores().is_empty() {
+                // Without its log, a member cannot tell others which stores they lack.
+                directory.join("log").metadata()?;
+            }
+            Machine::open(index)
+        });
+        let machine = machine.await?;
+        let config = self.config(owner, &machine, Arc::downgrade(self));
+        let group = match step {
+            Step::Recover(_) => Box::pin(Group::recover(config)).await,
+            _ => Box::pin(Group::open(config)).await,
+        };
+        let group = group.map_err(|error| match error {
+            GroupError::Damaged(_) | GroupError::OtherGroup(_) => {
+                io::Error::new(io::ErrorKind::InvalidData, error)
+            }
+            error => io::Error::other(error),
+        })?;
+        if step == Step::Recover(owner) {
+            let saved = machine.run(move |copies| copies.index.set_owner(owner)).await;
+            if saved.is_err() {
+                group.stop().await;
+                return saved;
+            }
+            tracing::warn!("recovered the replicated stores from this node's copy");
+        }
+        let member = Member::new(owner, group, machine, self.home.clone());
+        self.disk.send_replace(Disk::Intact(owner));
+        self.running.send_replace(Some(member.clone()));
+        self.apply_table();
+        tokio::spawn(skep_api::abort_on_panic(self.clone().lead(member)));
+        Ok(())
+    }
+
+    fn config(&self, owner: Owner, machine: &Machine, replicas: Weak<Self>) -> GroupConfig {
+        let transport = MeshTransport { replicas, group: owner.group };
+        let reserve = self.home.reserve;
+        GroupConfig::new(
+            self.member_directory().join("log"),
+            owner.group.as_u128(),
+            owner.node.to_string(),
+            Arc::new(transport),
+            Arc::new(machine.clone()),
+        )
+        .with_reserve(move |total| reserve.of(total))
+    }
+
+    async fn close(&self) {
+        if let Some(member) = self.member() {
+            member.stop().await;
+            self.running.send_replace(None);
+            // So that the index lists every store. If it fails, the log still does.
+            let _ = member.machine.run(|copies| copies.sync()).await;
+            self.apply_table();
+        }
+    }
+
+    /// The group of which this node has a usable copy, and how far its log reaches.
+    pub(super) async fn survivor(&self) -> io::Result<Option<(Owner, u64)>> {
+        let _turn = self.directory_turn.lock().await;
+        if let Some(member) = self.member() {
+            return Ok(Some((member.owner, member.group.status().log_position)));
+        }
+        let Disk::Intact(owner) = *self.disk.borrow() else { return Ok(None) };
+        let directory = self.member_directory();
+        let machine = on_disk(move || Index::read(&directory)?.map(Machine::open).transpose());
+        let Some(machine) = machine.await? else { return Ok(None) };
+        // It reaches no other node.
+        let group = Box::pin(Group::open(self.config(owner, &machine, Weak::new()))).await;
+        let group = group.map_err(io::Error::other)?;
+        let position = group.status().log_position;
+        group.stop().await;
+        Ok(Some((owner, position)))
+    }
+
+    /// Deletes removed tenants' stores from `directories` and from those that were set aside.
+    async fn purge_closed(&self, mut directories: Vec<PathBuf>) -> io::Result<()> {
+        let doomed = self.doomed.borrow().clone();
+        if doomed.tenants.is_empty() {
+            return Ok(());
+        }
+        let aside = self.root.join("set-aside");
+        on_disk(move || {
+            let set_aside = fs::read_dir(aside).into_iter().flatten().flatten();
+            directories.extend(set_aside.map(|entry| entry.path()));
+            directories.iter().try_for_each(|directory| purge(directory, &doomed))
+        })
+        .await
+    }
+
+    pub(super) fn member_directory(&self) -> PathBuf {
+        self.root.join("member")
+    }
+}
+
+/// Whether the worker with this directory has a copy of the replicated stores.
+pub fn holds_replicated_stores(root: &Path) -> bool {
+    // The saved index may not list the newest stores yet.
+    matches!(read(&root.join("replicas/member")), Ok(Disk::Intact(_)))
+}
+
+/// Returns when the member cannot continue with its files.
+async fn failure(member: Option<Arc<Member>>) -> (Owner, GroupError) {
+    let Some(member) = member else { return std::future::pending().await };
+    tokio::select! {
+        error = member.group.failed() => (member.owner, error),
+        () = member.machine.0.damaged.cancelled() => {
+            (member.owner, GroupError::Damaged("a store's data is missing".to_owned()))
+        }
+    }
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
+}
+
+fn read(directory: &Path) -> io::Result<Disk> {
+    match Index::read(directory) {
+        Ok(index) => Ok(index.map_or(Disk::Empty, |index| Disk::Intact(index.owner()))),
+        Err(error) if is_damage(&error) => Ok(Disk::Damaged(None)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Renames first, so that an interruption leaves no member with half of its files.
+fn delete(directory: &Path) -> io::Result<()> {
+    let deleted = directory.with_extension("deleted");
+    remove_directory(&deleted)?;
+    if directory.exists() {
+        skep_durable::rename(directory, &deleted)?;
+    }
+    remove_directory(&deleted)
+}
+
+fn set_aside(directory: &Path, parent: &Path) -> io::Result<()> {
+    if Index::read(directory).is_ok_and(|index| index.is_none()) {
+        return delete(directory);
+    }
+    create_directory(parent)?;
+    let mut names = (1_u64..).map(|number| parent.join(number.to_string()));
+    let to = names.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+    skep_durable::rename(directory, &to)?;
+    skep_durable::sync_parent(directory)?;
+    let path = to.display();
+    tracing::warn!(%path, "set aside a copy of the replicated stores; delete it if no data is missing");
+    Ok(())
+}
+
+fn purge(directory: &Path, doomed: &Doomed) -> io::Result<()> {
+    if let Ok(Some(index)) = Index::read(directory) {
+        let mut stores = index.stores();
+        stores.retain(|id, saved| doomed.covers(*id, saved.description.as_ref()));
+        if !stores.is_empty() {
+            stores.into_keys().for_each(|id| index.set(id, None));
+            index.save()?;
+        }
+    }
+    doomed.stores.iter().try_for_each(|id| remove_directory(&store_directory(directory, *id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::StoreGroupFounder;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_gives_way_only_to_a_group_that_works_without_it() {
+        let node = Id::from_u128(1);
+        let own = Owner { group: Id::from_u128(7), node };
+        let earlier = Owner { group: Id::from_u128(6), node };
+        let rejoined = Owner { node: Id::from_u128(2), ..own };
+        let outside = StoreGroup::new(own.group);
+        let with = |edit: &dyn Fn(&mut StoreGroup)| {
+            let mut group = outside.clone();
+            group.members.insert(node);
+            edit(&mut group);
+            group
+        };
+        let member = with(&|_| {});
+        let founder = with(&|group| group.founder = Some(StoreGroupFounder::new(node, None)));
+        let survivor =
+            with(&|group| group.founder = Some(StoreGroupFounder::new(node, Some(earlier.group))));
+        let retired = with(&|group| group.retired = [(node, earlier.group)].into());
+        // Before and after a leader has called.
+        for (group, disk, expected) in [
+            (None, Disk::Intact(own), [Step::Close; 2]),
+            (Some(&outside), Disk::Intact(own), [Step::Close; 2]),
+            (Some(&member), Disk::Empty, [Step::Run(own); 2]),
+            (Some(&member), Disk::Intact(own), [Step::Run(own); 2]),
+            (Some(&member), Disk::Damaged(Some(own)), [Step::Close, Step::Delete]),
+            (Some(&member), Disk::Damaged(None), [Step::Close, Step::SetAside]),
+            (Some(&member), Disk::Intact(earlier), [Step::Close, Step::SetAside]),
+            (Some(&member), Disk::Intact(rejoined), [Step::Close, Step::SetAside]),
+            (Some(&founder), Disk::Intact(earlier), [Step::SetAside; 2]),
+            (Some(&survivor), Disk::Intact(earlier), [Step::Recover(own); 2]),
+            (Some(&survivor), Disk::Empty, [Step::Close; 2]),
+            (Some(&retired), Disk::Intact(earlier), [Step::Delete; 2]),
+            (Some(&retired), Disk::Intact(own), [Step::Run(own); 2]),
+        ] {
+            let steps = [None, Some(own.group)].map(|caller| next_step(node, group, disk, caller));
+            assert_eq!(steps, expected, "{group:?} with {disk:?}");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Tells managers what their record of the group lacks.
+//!
+//! A node compares its own state with the record in its table, and reports only a difference. So a
+//! new manager, a restored state and a lost report need no handling of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_api::{Id, StoreGroup, StoreGroupLeader, StoreGroupReport};
+use skep_wire::pb;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use super::directory::Disk;
+use super::index::{Index, Owner};
+use super::member::{Member, describe_files};
+use super::{Replicas, on_disk};
+
+/// How long managers may take to respond.
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the leader looks at its followers, and a report is repeated until it shows.
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
+/// A follower that lacks more entries than a busy group commits in a second is behind.
+const LAG_MAX: u64 = 10_000;
+
+impl Replicas {
+    pub(super) async fn keep_managers_informed(self: Arc<Self>) {
+        let mut table = self.table.subscribe();
+        let mut disk = self.disk.subscribe();
+        let mut running = self.running.subscribe();
+        let inform = async {
+            loop {
+                let group = table.borrow_and_update().as_ref().map(|table| table.group.clone());
+                let held = *disk.borrow_and_update();
+                let member = running.borrow_and_update().clone();
+                let mut leadership = member.as_ref().map(|member| member.group.leadership());
+                let leads = member.as_ref().is_some_and(|member| member.term().is_some());
+                let is_pending = match &group {
+                    Some(group) => Box::pin(self.inform(group, held, member.as_deref())).await,
+                    None => false,
+                };
+                let member_changed = async {
+                    let Some((member, leadership)) = member.as_ref().zip(leadership.as_mut())
+                    else {
+                        return std::future::pending().await;
+                    };
+                    tokio::select! {
+                        Ok(()) = leadership.changed() => {}
+                        () = member.changed.notified() => {}
+                    }
+                };
+                tokio::select! {
+                    _ = table.changed() => {}
+                    _ = disk.changed() => {}
+                    _ = running.changed() => {}
+                    () = member_changed => {}
+                    () = sleep(CHECK_PERIOD), if leads || is_pending => {}
+                }
+            }
+        };
+        self.stopping.run_until_cancelled(inform).await;
+    }
+
+    /// Starts the group if this node is its founder. Returns whether anything was left to do.
+    async fn inform(&self, group: &StoreGroup, disk: Disk, member: Option<&Member>) -> bool {
+        let member = member.filter(|member| member.owner.group == group.id);
+        let founder = group.founder.filter(|it| it.node == self.node && it.recovers.is_none());
+        let founder = founder.zip(member).filter(|(_, member)| member.term().is_none());
+        let retired = group.retired.get(&self.node).copied().filter(|old| {
+            disk != Disk::Unknown && disk.owner() != Some(Owner { group: *old, node: self.node })
+        });
+        let (id, report) = match (retired, founder) {
+            (Some(old), _) => (old, StoreGroupReport::Retired),
+            (_, Some((founder, member))) if founder.raft_id == Some(member.group.id()) => {
+                if let Err(error) = member.group.bootstrap().await {
+                    tracing::warn!(%error, "cannot start the group of replicated stores");
+                }
+                return true;
+            }
+            (_, Some((_, member))) => (group.id, StoreGroupReport::Founder(member.group.id())),
+            _ => match member.and_then(leader_report).or_else(|| self.resignation(group)) {
+                Some(leader) => (group.id, StoreGroupReport::Leader(leader)),
+                None => return false,
+            },
+        };
+        if group.after(self.node, id, &report).is_none() {
+            return false;
+        }
+        self.report(id, Some(&report)).await;
+        true
+    }
+
+    /// The end of the term in which managers believe that this node serves.
+    fn resignation(&self, group: &StoreGroup) -> Option<StoreGroupLeader> {
+        let mut leader = group.leader.clone().filter(|leader| leader.node == self.node)?;
+        leader.is_serving = false;
+        Some(leader)
+    }
+
+    /// Whether managers confirm that `group` has the latest wanted members.
+    pub(super) async fn is_current(&self, group: &StoreGroup) -> bool {
+        let current = self.report(group.id, None).await;
+        current.is_some_and(|it| it.group == group.id.to_string() && it.revision == group.revision)
+    }
+
+    async fn report(
+        &self,
+        group: Id<StoreGroup>,
+        report: Option<&StoreGroupReport>,
+    ) -> Option<pb::StoreGroupRevision> {
+        let report = report.map_or(Ok(Vec::new()), serde_json::to_vec).ok()?;
+        let status = pb::StoreGroupStatus { group: group.to_string(), report };
+        let mut managers = self.managers.clone();
+        let answer = timeout(REPORT_TIMEOUT, Box::pin(managers.report_store_group(status))).await;
+        let answer = answer.ok()?.inspect_err(|status| {
+            tracing::debug!(%status, "cannot report the state of the replicated stores");
+        });
+        answer.ok().map(tonic::Response::into_inner)
+    }
+
+    /// Reports the stores in this node's copy, in case managers were restored to a state without
+    /// the group, so that no empty store takes their place. Returns false if it must be repeated.
+    pub(crate) async fn report_copy(&self) -> bool {
+        if *self.disk.borrow() == Disk::Empty {
+            return true;
+        }
+        // The node's table may still be that of the previous managers.
+        let turn = self.directory_turn.lock().await;
+        let directory = self.member_directory();
+        let mut stores = match self.member() {
+            Some(member) => member.list(),
+            None => {
+                let index = on_disk(move || Index::read(&directory)).await.ok().flatten();
+                let stores = index.into_iter().flat_map(|index| index.stores());
+                stores.map(|(id, saved)| describe_files(id, saved.description)).collect()
+            }
+        };
+        drop(turn);
+        stores.retain(|files| !files.incomplete);
+        if stores.is_empty() {
+            return true;
+        }
+        let report = pb::StoreReport { disk_key: Vec::new(), stores };
+        let mut managers = self.managers.clone();
+        match timeout(REPORT_TIMEOUT, Box::pin(managers.report_group_copy(report))).await {
+            // A released manager denies a method that it does not know.
+            Ok(Err(status)) => {
+                matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
+            }
+            answer => answer.is_ok(),
+        }
+    }
+}
+
+fn leader_report(member: &Member) -> Option<StoreGroupLeader> {
+    let term = member.term()?;
+    let mut leader = StoreGroupLeader::new(member.owner.node, term.number);
+    for peer in member.group.status().members.into_iter().filter(|peer| peer.is_voter) {
+        let Ok(node) = peer.addr.parse() else { continue };
+        leader.voters.insert(node);
+        let keeps_up = !peer.is_refusing && peer.lag.is_some_and(|lag| lag <= LAG_MAX);
+        if node == leader.node || (peer.is_reachable && keeps_up) {
+            leader.current.insert(node);
+        }
+    }
+    let settled = *member.settled.lock();
+    leader.settled = settled.filter(|(of, _)| *of == term).map(|(_, revision)| revision);
+    leader.is_empty = member.machine.0.catalog.borrow().is_empty();
+    Some(leader)
+}

@@ -1,0 +1,84 @@
+//! Judges a connection's state by the text of its calls, where the other node runs 0.3.0 or older
+//! and neither reports nor restores a [`SessionState`].
+
+use skep_runtime::StoreResult;
+
+use super::state::STATE_LOST;
+use super::{Session, SessionState};
+use crate::call::{Response, failed};
+use crate::sqlite::confine::{CONNECTION_PRAGMAS, TRUE};
+use crate::sqlite::script::{Statement, Statements};
+
+impl SessionState {
+    /// Whether a call would go wrong in a session that lacks this state.
+    pub(crate) fn is_needed_by(&self, text: &str) -> bool {
+        let reads = |function: &str, is_set_by: fn(&Statement<'_>) -> bool| {
+            let first = Statements::new(text).find(|it| it.calls(function) || is_set_by(it));
+            first.is_some_and(|it| it.calls(function))
+        };
+        self.affects_statements()
+            || (self.counters.row_id != 0 && reads("last_insert_rowid", inserts))
+            || (self.counters.changes != 0 && reads("changes", changes_rows))
+            || (self.counters.total_changes != 0 && reads("total_changes", |_| false))
+    }
+
+    /// Follows a call to an older node, and removes what it has overwritten from `missing`.
+    pub(crate) fn infer(&mut self, missing: &mut Self, text: &str, response: &Response) {
+        self.is_pinned |= Statements::new(text).any(|it| leaves_state(&it));
+        if response.error.is_some() {
+            return;
+        }
+        let counters = &mut self.counters;
+        if response.number != 0
+            || (missing.counters.row_id == 0 && Statements::new(text).any(|it| inserts(&it)))
+        {
+            (counters.row_id, missing.counters.row_id) = (response.number, 0);
+        }
+        if response.changes != 0 {
+            counters.changes = response.changes;
+        }
+        if Statements::new(text).any(|it| changes_rows(&it)) {
+            (counters.changes, missing.counters.changes) = (response.changes, 0);
+            counters.total_changes = counters.total_changes.saturating_add(response.changes);
+        }
+    }
+}
+
+impl Session {
+    /// Refuses to store `last_insert_rowid()` for an older node that has inserted nothing in this
+    /// session. Such a node does not say that it has reconnected.
+    pub(crate) fn check_released_call(&mut self, text: &str) -> StoreResult<()> {
+        for statement in Statements::new(text) {
+            if self.has_inserted || self.state.counters.row_id != 0 {
+                break;
+            }
+            let is_stored = changes_rows(&statement) && !statement.contains(&[&["RETURNING"]]);
+            if is_stored && statement.calls("last_insert_rowid") {
+                return Err(failed(STATE_LOST));
+            }
+            self.has_inserted = inserts(&statement);
+        }
+        Ok(())
+    }
+}
+
+fn inserts(statement: &Statement<'_>) -> bool {
+    statement.may_change_rows() && statement.contains(&[&["INTO"]])
+}
+
+fn changes_rows(statement: &Statement<'_>) -> bool {
+    statement.may_change_rows() && statement.contains(&[&["INTO", "UPDATE", "DELETE"]])
+}
+
+fn leaves_state(statement: &Statement<'_>) -> bool {
+    let sets_pragma = || {
+        statement.contains(&[CONNECTION_PRAGMAS, &["=", "("]])
+            && !statement.contains(&[&["foreign_keys"], &["=", "("], TRUE])
+    };
+    statement.begins_with(&["ATTACH"])
+        || statement.reads_data_version()
+        || (statement.begins_with(&["PRAGMA"]) && sets_pragma())
+        || (statement.begins_with(&["CREATE"])
+            && (statement.contains(&[&["CREATE"], &["TEMP", "TEMPORARY"]])
+                || statement.contains(&[&["temp"], &["."]])))
+}

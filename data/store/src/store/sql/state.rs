@@ -1,0 +1,93 @@
+//! What a guest's connection carries from one session to the next.
+//!
+//! The task's node sends it with each call and gets it back with each response, so it outlives any
+//! session, process or node.
+//!
+//! | a connection has | in a new session |
+//! |---|---|
+//! | counters or pragmas | they are restored |
+//! | a temporary object or an attached database, or has read `data_version` | every call fails |
+
+use prost::Message;
+use rusqlite::Connection;
+
+use super::counters::Counters;
+
+pub(crate) const STATE_LOST: &str = "the store was moved or reopened, or a call was interrupted, and this connection has lost \
+     state that cannot be restored, such as a temporary table; the call had no effect; \
+     open a new connection";
+
+/// The pragmas that are restored, with their defaults. Their order is part of the protocol.
+const PRAGMAS: [(&str, bool); 8] = [
+    ("defer_foreign_keys", false),
+    ("case_sensitive_like", false),
+    ("foreign_keys", true),
+    ("ignore_check_constraints", false),
+    ("legacy_alter_table", false),
+    ("query_only", false),
+    ("read_uncommitted", false),
+    ("recursive_triggers", false),
+];
+/// The bit of `defer_foreign_keys`, which SQLite clears at the end of each transaction.
+const DEFERS: u32 = 1;
+
+#[derive(Clone, Copy, Message)]
+pub(crate) struct SessionState {
+    #[prost(message, required, tag = "1")]
+    pub(crate) counters: Counters,
+    /// A bit for each of [`PRAGMAS`] that differs from its default.
+    #[prost(uint32, tag = "2")]
+    pragmas: u32,
+    /// Whether it has anything that a new session cannot restore.
+    #[prost(bool, tag = "3")]
+    pub(super) is_pinned: bool,
+}
+
+impl SessionState {
+    /// Whether any statement could behave differently on a new connection.
+    pub(crate) fn affects_statements(&self) -> bool {
+        self.pragmas != 0 || self.is_pinned
+    }
+
+    pub(super) fn defers_foreign_keys(&self) -> bool {
+        self.pragmas & DEFERS != 0
+    }
+
+    /// The statements that give a new connection these pragmas.
+    pub(super) fn pragma_statements(&self) -> Vec<String> {
+        let changed = PRAGMAS.iter().enumerate().filter(|(bit, _)| self.pragmas & (1 << bit) != 0);
+        changed.map(|(_, (name, default))| format!("PRAGMA {name} = {}", !default)).collect()
+    }
+
+    /// Asks SQLite, since a statement can fail halfway, have no effect or undo an earlier one.
+    pub(super) fn read(&mut self, sqlite: &Connection) -> rusqlite::Result<()> {
+        let ask = |query: &str| sqlite.query_row(query, [], |row| row.get::<_, bool>(0));
+        self.pragmas = 0;
+        for (bit, (name, default)) in PRAGMAS.into_iter().enumerate() {
+            let value = match name {
+                "case_sensitive_like" => ask("SELECT 'a' NOT LIKE 'A'")?,
+                "defer_foreign_keys" if !sqlite.is_autocommit() => default,
+                _ => ask(&format!("PRAGMA {name}"))?,
+            };
+            self.pragmas |= u32::from(value != default) << bit;
+        }
+        // A rollback can bring a dropped table back.
+        self.is_pinned &= !sqlite.is_autocommit();
+        sqlite.pragma_query(None, "database_list", |database| {
+            self.is_pinned |= match database.get::<_, String>(1)?.as_str() {
+                "main" => false,
+                "temp" => {
+                    ask("SELECT count(*) FROM temp.sqlite_schema")?
+                        || ask("PRAGMA temp.user_version")?
+                }
+                _ => true,
+            };
+            Ok(())
+        })?;
+        if self.defers_foreign_keys() {
+            // Reading the schema was a transaction.
+            sqlite.execute_batch("PRAGMA defer_foreign_keys = true")?;
+        }
+        Ok(())
+    }
+}
