@@ -41,7 +41,7 @@
 //!
 //! A store's directory says which store it is, and nodes report their directories. A node serves
 //! an *effective* table: the managers', plus the per-node stores that it created itself, minus those
-//! that it has fenced.
+//! that it has fenced. `skep-data-core` decides that, and what happens to a copy of the group.
 //!
 //! Only a job or the first use of a per-node store creates a store's files, and only the leader or
 //! a tenant's removal deletes them. A store whose files are missing is an error, and one that

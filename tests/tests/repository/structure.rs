@@ -45,6 +45,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "skep-api",
             "skep-backup",
+            "skep-data-core",
             "skep-durable",
             "skep-replication",
             "skep-runtime",

@@ -7,15 +7,15 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skep_api::{Id, Node, NodeStoreGrant, StoreIdentity, StoreRecord, StoreTable, Tombstone};
+use skep_api::{Id, Node, NodeStoreGrant, StoreRecord, StoreTable, Tombstone};
+use skep_data_core::{IdentityFile, Inventory};
 use skep_runtime::StoreResult;
 use skep_wire::pb;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::Home;
-use super::directory::{IdentityFile, Root, new_id};
-use super::inventory::Inventory;
+use super::directory::{Root, encode_successor, new_id};
 use super::scratch::Scratch;
 use crate::call::failed;
 use crate::host::Volumes;
@@ -113,7 +113,8 @@ impl Catalog {
         let scratch = self.home.scratch(id).await?;
         let create = self.change(move |catalog| {
             catalog.rescan()?;
-            if catalog.has_data_of(&grant)? {
+            let exists = catalog.inventory.lock().has_data_of(&grant);
+            if exists.map_err(|error| io::Error::other(error.message))? {
                 return Ok(());
             }
             archive::create(scratch.path()).map_err(|error| io::Error::other(error.to_string()))?;
@@ -161,23 +162,14 @@ impl Catalog {
 
     /// Admits one move of a store at a time.
     pub(crate) fn begin_sending(self: &Arc<Self>, id: Id<StoreRecord>) -> StoreResult<Sending> {
-        let mut inventory = self.inventory.lock();
-        let is_fenced = inventory.directories.get(&id).is_some_and(|file| file.fence.is_some());
-        match is_fenced || !inventory.sending.insert(id) {
-            true => Err(failed("the store is already being moved")),
-            false => Ok(Sending { catalog: self.clone(), id }),
-        }
+        self.inventory.lock().begin_sending(id).map_err(|error| failed(error.message))?;
+        Ok(Sending { catalog: self.clone(), id })
     }
 
     /// Serves a store again whose move to `successor` can no longer complete.
     pub(crate) async fn resume(self: &Arc<Self>, successor: Id<StoreRecord>) -> StoreResult<()> {
         let resume = self.change(move |catalog| {
-            let is_meant = |file: &IdentityFile| file.fence.is_some_and(|to| to.id == successor);
-            let found = {
-                let inventory = catalog.inventory.lock();
-                let found = inventory.directories.iter().find(|(_, file)| is_meant(file));
-                found.map(|(id, file)| (*id, IdentityFile { fence: None, ..file.clone() }))
-            };
+            let found = catalog.inventory.lock().resumed(successor);
             let Some((id, file)) = found else { return Ok(()) };
             // A fence that stays on the disk is lifted again after the next restart.
             let written = catalog.root.write_fence(id, &file);
@@ -204,12 +196,11 @@ impl Catalog {
         let report = self.change(|catalog| {
             let mut stores = catalog.describe()?;
             let disk_key = catalog.root.disk_keys((!stores.is_empty()).then_some(catalog.node))?;
-            // Reporting a fence cancels its move.
-            let sending = catalog.inventory.lock().sending.clone();
-            let is_sent = |files: &&mut pb::StoreFiles| {
-                files.id.parse().is_ok_and(|id| sending.contains(&id))
-            };
-            stores.iter_mut().filter(is_sent).for_each(|files| files.fence = None);
+            let inventory = catalog.inventory.lock();
+            for files in &mut stores {
+                let fence = files.id.parse().ok().and_then(|id| inventory.reported_fence(id));
+                files.fence = fence.map(encode_successor);
+            }
             Ok(Some(pb::StoreReport { disk_key, stores }))
         });
         report.await
@@ -217,11 +208,7 @@ impl Catalog {
 
     /// Whether a directory has a name that managers do not list for this node.
     pub(crate) fn has_unlisted(&self) -> bool {
-        let inventory = self.inventory.lock();
-        let is_unlisted = |(id, file): (&Id<StoreRecord>, &IdentityFile)| {
-            !file.identity.name.is_empty() && !inventory.assigned.hosted.contains_key(id)
-        };
-        inventory.directories.iter().any(is_unlisted)
+        self.inventory.lock().has_unlisted()
     }
 
     /// Starts `work` on a store thread.
@@ -293,29 +280,6 @@ impl Catalog {
             |(id, file, fresh)| pb::StoreFiles { fresh, ..self.root.describe(id, &file) };
         Ok(found.into_iter().map(describe).collect())
     }
-
-    /// Fails if there is data that the node cannot serve by itself.
-    fn has_data_of(&self, grant: &NodeStoreGrant) -> io::Result<bool> {
-        let inventory = self.inventory.lock();
-        let wanted = &grant.identity;
-        let shared = StoreIdentity::split_name(&wanted.name).0;
-        let is_related = |found: &StoreIdentity| {
-            let (name, node) = StoreIdentity::split_name(&found.name);
-            name == shared && node.is_some() && found.tenant == wanted.tenant
-        };
-        let related = inventory.directories.iter().filter(|(_, file)| is_related(&file.identity));
-        let related = Vec::from_iter(related.map(|(id, _)| id.to_string()));
-        match inventory.candidates(grant).len() {
-            1 => Ok(true),
-            _ if related.is_empty() => Ok(false),
-            _ => Err(io::Error::other(format!(
-                "store {shared} has unclaimed data on this node: {}; choose a copy with \
-                 `skep store adopt {} --from ID`",
-                related.join(", "),
-                wanted.name
-            ))),
-        }
-    }
 }
 
 impl Sending {
@@ -323,8 +287,7 @@ impl Sending {
     pub(crate) async fn fence(&self, successor: StoreRecord) -> StoreResult<()> {
         let id = self.id;
         let fence = self.catalog.change(move |catalog| {
-            let known = catalog.inventory.lock().directories.get(&id).cloned();
-            let file = IdentityFile { fence: Some(successor), ..known.unwrap_or_default() };
+            let file = catalog.inventory.lock().fenced(id, successor);
             catalog.root.write_fence(id, &file).map_err(|error| {
                 io::Error::other(format!(
                     "the store's home node cannot record the move: {error}; free some space there, \
@@ -342,7 +305,7 @@ impl Sending {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        self.catalog.inventory.lock().sending.remove(&self.id);
+        self.catalog.inventory.lock().end_sending(self.id);
         self.catalog.changed.send_replace(());
     }
 }

@@ -12,8 +12,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
-use serde::{Deserialize, Serialize};
 use skep_api::{Id, IdGen, Node, StoreIdentity, StoreRecord};
+use skep_data_core::IdentityFile;
 use skep_durable::PRIVATE;
 use skep_wire::pb;
 
@@ -27,19 +27,6 @@ const IDENTITY_BYTES_MAX: u64 = 16 << 10;
 const EARLIER_IDS_MAX: usize = 8;
 /// The secrets that the disk remembers, for the same reason.
 const DISK_KEYS_MAX: usize = 8;
-
-/// The content of `store.json`. The default stands for a directory without one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IdentityFile {
-    #[serde(flatten)]
-    pub(crate) identity: StoreIdentity,
-    /// Where the store is moving. The node does not serve it meanwhile.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) fence: Option<StoreRecord>,
-    /// Most recent first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) earlier_ids: Vec<Id<StoreRecord>>,
-}
 
 /// The directory of all stores.
 #[derive(Debug, Clone)]
@@ -178,10 +165,6 @@ impl Root {
         let directory = self.directory(id);
         let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
         let files = entries.filter_map(|entry| entry.metadata().ok()).filter(|it| it.is_file());
-        let successor = |to: StoreRecord| pb::StoreSuccessor {
-            id: to.id.to_string(),
-            node: to.home.to_string(),
-        };
         pb::StoreFiles {
             id: id.to_string(),
             name: file.identity.name.clone(),
@@ -191,7 +174,7 @@ impl Root {
             incomplete: [KEY_VALUE_FILE, SQL_FILE]
                 .iter()
                 .any(|it| existing(&directory, it).is_err()),
-            fence: file.fence.map(successor),
+            fence: file.fence.map(encode_successor),
             earlier_ids: file.earlier_ids.iter().map(ToString::to_string).collect(),
             ..Default::default()
         }
@@ -219,6 +202,10 @@ impl Root {
     fn protected(&self, id: Id<StoreRecord>) -> PathBuf {
         self.0.join("tenants").join(format!("{id}.json"))
     }
+}
+
+pub(crate) fn encode_successor(to: StoreRecord) -> pb::StoreSuccessor {
+    pb::StoreSuccessor { id: to.id.to_string(), node: to.home().encode().to_string() }
 }
 
 pub(super) fn new_id() -> io::Result<Id<StoreRecord>> {

@@ -10,7 +10,6 @@
 pub(crate) mod catalog;
 pub(crate) mod confined;
 pub(crate) mod directory;
-mod inventory;
 mod quota;
 pub(crate) mod scratch;
 mod server;

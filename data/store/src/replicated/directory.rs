@@ -1,26 +1,15 @@
-//! Starts and stops this node's membership, and looks after its directory.
-//!
-//! | the node's table | the directory holds | step |
-//! |---|---|---|
-//! | retires it from the group | that group | delete |
-//! | does not list it as a member | anything | keep it closed |
-//! | lists it | nothing, or this group | run |
-//! | names it as the survivor of a recovery | the group to recover | recover |
-//! | lists it, and a leader has called | this group, damaged | delete, and catch up as a new member |
-//! | lists it, and a leader has called or it is the founder | another group or node | set aside |
-//! | lists it | anything else | keep it closed, for `skep store recover` |
-//!
-//! So a copy gives way only to a group that works without it.
+//! Starts and stops this node's membership and changes its directory, as [`next_step`] decides.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fs, io};
 
-use skep_api::{Id, Node, StoreGroup};
+use skep_api::StoreGroup;
+use skep_data_core::member::{Disk, Owner, Step, next_step};
 use skep_replication::{Group, GroupConfig, GroupError};
 
-use super::index::{Index, Owner, create_directory, remove_directory, store_directory};
+use super::index::{Index, create_directory, remove_directory, store_directory};
 use super::machine::Machine;
 use super::member::Member;
 use super::wire::MeshTransport;
@@ -28,61 +17,6 @@ use super::{Doomed, Replicas, on_disk};
 
 /// The pause after a step has failed, for example on a full disk.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-
-/// What the member's directory holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Disk {
-    /// It was not read yet.
-    #[default]
-    Unknown,
-    Empty,
-    Intact(Owner),
-    /// The owner is `None` if the index is unreadable.
-    Damaged(Option<Owner>),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
-    Close,
-    Run(Owner),
-    Recover(Owner),
-    Delete,
-    SetAside,
-}
-
-impl Disk {
-    pub(super) fn owner(self) -> Option<Owner> {
-        match self {
-            Self::Intact(owner) | Self::Damaged(Some(owner)) => Some(owner),
-            _ => None,
-        }
-    }
-}
-
-/// `caller` is the group whose leader has tried to reach this node while it was closed.
-fn next_step(
-    node: Id<Node>,
-    group: Option<&StoreGroup>,
-    disk: Disk,
-    caller: Option<Id<StoreGroup>>,
-) -> Step {
-    let Some(group) = group else { return Step::Close };
-    let own = Owner { group: group.id, node };
-    let retired = group.retired.get(&node).map(|group| Owner { group: *group, node });
-    let recovers = group.founder.filter(|it| it.node == node).map(|founder| founder.recovers);
-    let is_called = caller == Some(group.id);
-    match (disk, recovers) {
-        _ if retired.is_some() && retired == disk.owner() => Step::Delete,
-        _ if !group.members.contains(&node) => Step::Close,
-        (Disk::Unknown, _) | (Disk::Empty, Some(Some(_))) => Step::Close,
-        (Disk::Empty, _) => Step::Run(own),
-        (Disk::Intact(owner), _) if owner == own => Step::Run(own),
-        (Disk::Intact(owner), Some(Some(old))) if owner.group == old => Step::Recover(own),
-        (Disk::Damaged(Some(owner)), _) if owner == own && is_called => Step::Delete,
-        _ if is_called || recovers == Some(None) => Step::SetAside,
-        _ => Step::Close,
-    }
-}
 
 impl Replicas {
     /// Follows the table until the node stops.
@@ -318,50 +252,4 @@ fn purge(directory: &Path, doomed: &Doomed) -> io::Result<()> {
         }
     }
     doomed.stores.iter().try_for_each(|id| remove_directory(&store_directory(directory, *id)))
-}
-
-#[cfg(test)]
-mod tests {
-    use skep_api::StoreGroupFounder;
-
-    use super::*;
-
-    #[test]
-    fn a_copy_gives_way_only_to_a_group_that_works_without_it() {
-        let node = Id::from_u128(1);
-        let own = Owner { group: Id::from_u128(7), node };
-        let earlier = Owner { group: Id::from_u128(6), node };
-        let rejoined = Owner { node: Id::from_u128(2), ..own };
-        let outside = StoreGroup::new(own.group);
-        let with = |edit: &dyn Fn(&mut StoreGroup)| {
-            let mut group = outside.clone();
-            group.members.insert(node);
-            edit(&mut group);
-            group
-        };
-        let member = with(&|_| {});
-        let founder = with(&|group| group.founder = Some(StoreGroupFounder::new(node, None)));
-        let survivor =
-            with(&|group| group.founder = Some(StoreGroupFounder::new(node, Some(earlier.group))));
-        let retired = with(&|group| group.retired = [(node, earlier.group)].into());
-        // Before and after a leader has called.
-        for (group, disk, expected) in [
-            (None, Disk::Intact(own), [Step::Close; 2]),
-            (Some(&outside), Disk::Intact(own), [Step::Close; 2]),
-            (Some(&member), Disk::Empty, [Step::Run(own); 2]),
-            (Some(&member), Disk::Intact(own), [Step::Run(own); 2]),
-            (Some(&member), Disk::Damaged(Some(own)), [Step::Close, Step::Delete]),
-            (Some(&member), Disk::Damaged(None), [Step::Close, Step::SetAside]),
-            (Some(&member), Disk::Intact(earlier), [Step::Close, Step::SetAside]),
-            (Some(&member), Disk::Intact(rejoined), [Step::Close, Step::SetAside]),
-            (Some(&founder), Disk::Intact(earlier), [Step::SetAside; 2]),
-            (Some(&survivor), Disk::Intact(earlier), [Step::Recover(own); 2]),
-            (Some(&survivor), Disk::Empty, [Step::Close; 2]),
-            (Some(&retired), Disk::Intact(earlier), [Step::Delete; 2]),
-            (Some(&retired), Disk::Intact(own), [Step::Run(own); 2]),
-        ] {
-            let steps = [None, Some(own.group)].map(|caller| next_step(node, group, disk, caller));
-            assert_eq!(steps, expected, "{group:?} with {disk:?}");
-        }
-    }
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use skep_api::{Id, Node, StoreGroup};
+use skep_data_core::member::Owner;
 
 use super::StoreId;
 use super::entry::Description;
@@ -38,13 +38,6 @@ struct Content {
     /// The directories to delete once the index no longer names them.
     #[serde(skip)]
     obsolete: Vec<PathBuf>,
-}
-
-/// The member that a directory belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Owner {
-    pub(super) group: Id<StoreGroup>,
-    pub(super) node: Id<Node>,
 }
 
 /// The state of a copy.

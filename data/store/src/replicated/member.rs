@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use skep_api::{StoreTable, abort_on_panic};
+use skep_data_core::member::Owner;
 use skep_replication::{Group, GroupError, Leadership, Proposal, Term};
 use skep_runtime::{StoreError, StoreResult};
 use skep_wal::StoreFile;
@@ -16,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::StoreId;
 use super::entry::{Change, Description, Entry};
-use super::index::Owner;
 use super::machine::Machine;
 use super::mount::Mount;
 use crate::call::failed;
 use crate::capture::{CheckpointGate, Follower};
+use crate::home::directory::encode_successor;
 use crate::home::{Home, TABLE_WAIT};
 
 pub(super) struct Member {
@@ -303,15 +304,13 @@ impl Drop for Following {
 pub(super) fn describe_files(id: StoreId, description: Option<Description>) -> pb::StoreFiles {
     let incomplete = description.is_none();
     let Description { identity, successor } = description.unwrap_or_default();
-    let fence =
-        successor.map(|to| pb::StoreSuccessor { id: to.id.to_string(), node: to.home.to_string() });
     pb::StoreFiles {
         id: id.to_string(),
         name: identity.name,
         swarm: identity.swarm,
         tenant: identity.tenant,
         incomplete,
-        fence,
+        fence: successor.map(encode_successor),
         ..Default::default()
     }
 }

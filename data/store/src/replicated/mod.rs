@@ -40,6 +40,7 @@ use parking_lot::Mutex;
 use skep_api::{
     Id, Node, StoreGroup, StoreGroupTable, StoreRecord, StoreTable, Tombstone, abort_on_panic,
 };
+use skep_data_core::member::Disk;
 use skep_replication::Term;
 use skep_runtime::StoreResult;
 use skep_wire::pb::store_group_reports_client::StoreGroupReportsClient;
@@ -50,7 +51,6 @@ use tonic::transport::Channel;
 
 pub(crate) use self::client::GroupSession;
 use self::client::LeaderCache;
-use self::directory::Disk;
 pub use self::directory::holds_replicated_stores;
 use self::entry::Description;
 use self::member::{Member, not_serving};

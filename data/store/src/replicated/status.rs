@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Id, StoreGroup, StoreGroupLeader, StoreGroupReport};
+use skep_data_core::member::{Disk, Owner};
 use skep_wire::pb;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use super::directory::Disk;
-use super::index::{Index, Owner};
+use super::index::Index;
 use super::member::{Member, describe_files};
 use super::{Replicas, on_disk};
 

@@ -7,12 +7,13 @@ use skep_api::{
     HostedStore, NodeStoreGrant, Result, StorageGrant, StoreIdentity, StoreRecord, TenantStorage,
     Tombstone,
 };
+use skep_data_core::IdentityFile;
 use skep_runtime::{DiskReserve, FileTree, Space};
 
 use super::*;
 use crate::call::MOVING;
 use crate::home::catalog::Catalog;
-use crate::home::directory::{IdentityFile, Root};
+use crate::home::directory::Root;
 use crate::host::Volumes;
 use crate::store::sql::Session;
 

@@ -4,9 +4,9 @@ mod copies;
 mod group;
 
 use skep_api::Id;
+use skep_data_core::member::Owner;
 
 use super::StoreId;
-use super::index::Owner;
 
 const STORE: StoreId = Id::from_u128(9);
 
