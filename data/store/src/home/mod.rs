@@ -16,6 +16,7 @@ mod server;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use skep_api::{HostedStore, Id, NodeConditions, StoreRecord, StoreTable, TenantGrant};
 use skep_runtime::{DiskReserve, StoreError, StoreResult, TenantRuntime, Tenants};
 use tokio::sync::{OnceCell, Semaphore, watch};
+use tokio::time::timeout;
 
 use crate::call::conditions::explain;
 use crate::call::{MOVING, Request, Response, failed};
@@ -160,6 +162,12 @@ impl Home {
     pub(crate) fn tenant(&self, grant: &TenantGrant) -> StoreResult<TenantRuntime> {
         let tenants = self.tenants.as_ref().ok_or_else(|| failed("this node cannot run tenants"));
         Ok(tenants?.get(grant))
+    }
+
+    /// Waits briefly until the table lists a store. Using an unlisted one fails with its own error.
+    pub(crate) async fn await_listing(&self, id: Id<StoreRecord>) {
+        let mut table = self.table.subscribe();
+        let _ = timeout(TABLE_WAIT, table.wait_for(|it| it.hosted.contains_key(&id))).await.is_ok();
     }
 
     /// A store, whether or not a task may use it.

@@ -11,18 +11,17 @@
 //! It stops at the first error. Results are sent afterwards, so a slow reader holds no lock.
 
 use prost::Message;
-use skep_api::{Bytes, Id, StoreRecord};
+use skep_api::{Bytes, Id, StoreHome, StoreRecord};
 use skep_runtime::{StoreError, StoreResult};
 use skep_wire::pb::access_store::Access;
 use skep_wire::{STORE_DATA_BYTES_MAX, pb};
-use tokio::time::timeout;
 
 use super::NodeStores;
 use crate::call::time_limit::in_time;
 use crate::call::{
     MESSAGE_BYTES_MAX, Request, Response, VALUE_BYTES_MAX, check_limits, check_size, failed,
 };
-use crate::home::{Home, TABLE_WAIT};
+use crate::home::Home;
 use crate::replicated::{Replicas, ServedSession};
 use crate::sqlite::script::{Statement, Statements};
 use crate::store::sql::Session;
@@ -59,21 +58,22 @@ pub(crate) struct Output {
 impl NodeStores {
     pub(super) async fn access_store(
         &self,
-        job: pb::AccessStore,
+        store: StoreRecord,
+        access: Access,
         streams: &mut JobStreams<'_>,
     ) -> StoreResult<()> {
-        let id: Id<StoreRecord> = job.id.parse().map_err(failed)?;
-        let (home, route) = match job.replicated {
-            true => (&self.replicas.home, Route::Group(&self.replicas, ServedSession::default())),
-            false => (&self.home, Route::Home(&self.home, Session::default())),
+        let id = store.id;
+        let (home, route) = match store.home() {
+            StoreHome::Group => {
+                (&self.replicas.home, Route::Group(&self.replicas, ServedSession::default()))
+            }
+            StoreHome::Node(_) => (&self.home, Route::Home(&self.home, Session::default())),
         };
-        let mut table = home.table.subscribe();
-        // A call to an unlisted store fails with its own error.
-        let _ = timeout(TABLE_WAIT, table.wait_for(|it| it.hosted.contains_key(&id))).await.is_ok();
+        home.await_listing(id).await;
         let visit = home.visit(id);
         let _turn = streams.unless_cancelled(visit.turns.acquire()).await?;
         let mut connection = Connection::new(id, route);
-        match job.access.ok_or_else(|| failed("the node needs an upgrade"))? {
+        match access {
             Access::Sql(script) => {
                 let mut output = Output::default();
                 let run = Box::pin(connection.run_script(&script, &mut output));

@@ -4,12 +4,13 @@
 //! |---|---|
 //! | `task` | what a sandbox calls: checks its grant and routes each request |
 //! | `server` | routes other nodes' streams |
-//! | `jobs`, `commands` | the leader's jobs, and users' SQL and key-value commands among them |
+//! | `job`, `runner`, `commands` | the leader's jobs, and users' SQL and key-value commands among them |
 //! | `report` | tells the leader about this node's store directories |
 
 pub(crate) mod commands;
-mod jobs;
+mod job;
 mod report;
+mod runner;
 mod server;
 mod task;
 

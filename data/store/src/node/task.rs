@@ -10,7 +10,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use skep_api::{
-    Assignment, Id, Service, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task, excerpt,
+    Assignment, Id, Service, StoreHome, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
+    excerpt,
 };
 use skep_runtime::{
     KeyPage, KeyValueStore, Output, OutputStream, PlanExtension, SqlConnection, SqlRows, SqlValue,
@@ -216,13 +217,13 @@ impl Handle {
     }
 
     async fn connect(&self, record: StoreRecord) -> StoreResult<Route> {
-        let stream = match &self.client.node.mesh {
-            _ if record.is_replicated() => return Ok(Route::Group(GroupSession::default())),
-            _ if record.home == self.client.node.node => {
+        let stream = match (record.home(), &self.client.node.mesh) {
+            (StoreHome::Group, _) => return Ok(Route::Group(GroupSession::default())),
+            (StoreHome::Node(node), _) if node == self.client.node.node => {
                 return Ok(Route::Local(Session::with_inline_reads()));
             }
-            Some(mesh) => mesh.open_store(record.home, record.id).await,
-            None => None,
+            (StoreHome::Node(node), Some(mesh)) => mesh.open_store(node, record.id).await,
+            (StoreHome::Node(_), None) => None,
         };
         let session = stream.map(RemoteSession::new);
         session.map(Route::Remote).ok_or_else(|| self.unavailable("is unreachable"))

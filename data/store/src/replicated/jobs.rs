@@ -11,16 +11,16 @@ use skep_replication::Term;
 use skep_runtime::StoreResult;
 use skep_wal::{Segment, Snapshot, StoreFile};
 use skep_wire::pb;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::entry::{Batch, Change, Description};
 use super::member::{Member, not_replicated, not_serving};
 use super::{Replicas, StoreId, on_disk};
 use crate::call::failed;
-use crate::home::{Home, TABLE_WAIT};
+use crate::home::Home;
 use crate::sqlite::database::{blocking, check_space, free_bytes};
 use crate::transfer::streams::JobStreams;
-use crate::transfer::{await_swap, send_round, send_until_frozen};
+use crate::transfer::{send_and_fence, send_round};
 
 /// How long after a store has arrived its record may still be written.
 const FRESH_TIME: Duration = Duration::from_secs(60);
@@ -61,7 +61,7 @@ impl Replicas {
         T: Send + 'static,
         F: Future<Output = StoreResult<T>> + Send + 'static,
     {
-        self.await_listing(id).await;
+        self.home.await_listing(id).await;
         let (member, _) = self.leading()?;
         let lease = member.lease(id).await?.ok_or_else(not_serving)?;
         let began = lease.0.begin();
@@ -93,12 +93,6 @@ impl Replicas {
         Ok((member, term))
     }
 
-    /// Managers may be faster than the node's table.
-    async fn await_listing(&self, id: StoreId) {
-        let mut table = self.home.table.subscribe();
-        let _ = timeout(TABLE_WAIT, table.wait_for(|it| it.hosted.contains_key(&id))).await.is_ok();
-    }
-
     pub(crate) async fn list(&self) -> StoreResult<pb::StoreFilesList> {
         let (member, term) = self.leading()?;
         member.group.read_barrier(term).await.map_err(not_replicated)?;
@@ -119,39 +113,38 @@ impl Replicas {
 
     pub(crate) async fn send_store(
         &self,
-        job: pb::SendStore,
+        id: StoreId,
+        successor: Option<StoreRecord>,
         streams: &mut JobStreams<'_>,
     ) -> StoreResult<()> {
-        let id: StoreId = job.id.parse().map_err(failed)?;
-        self.await_listing(id).await;
-        let Some(successor) = job.successor else {
+        self.home.await_listing(id).await;
+        let Some(successor) = successor else {
             return send_round(&mut self.follow(id).await?, streams).await.map(drop);
         };
-        let home = successor.node.parse().map_err(failed)?;
-        let successor = StoreRecord { id: successor.id.parse().map_err(failed)?, home };
         let job = Running::begin(self.leading()?, id)?;
-        let mut follower = job.member.follow(id).await?;
-        let frozen = send_until_frozen(&self.home, id, &mut follower, streams).await?;
         // It is bound to the term, so no other leader has served the store since the follower began.
-        job.member.describe(job.term, id, |it| it.successor = Some(successor)).await?;
-        self.apply_table();
-        drop((frozen, follower));
-        await_swap(streams).await;
-        Ok(())
+        let fence = async {
+            job.member.describe(job.term, id, |it| it.successor = Some(successor)).await?;
+            self.apply_table();
+            Ok(())
+        };
+        send_and_fence(&self.home, id, job.member.follow(id).await?, fence, streams).await
     }
 
     pub(crate) async fn receive_store(
         &self,
-        job: pb::ReceiveStore,
+        id: StoreId,
+        tenant: String,
+        bytes_max: u64,
         streams: &mut JobStreams<'_>,
     ) -> StoreResult<()> {
-        let mut loader = Loader::begin(self.leading()?, job.id.parse().map_err(failed)?).await?;
+        let mut loader = Loader::begin(self.leading()?, id).await?;
         loop {
             let chunk = streams.receive().await?;
             if chunk.end {
-                return loader.finish(job.tenant).await;
+                return loader.finish(tenant).await;
             }
-            loader.write(Segment::from_bytes(chunk.data).map_err(failed)?, job.bytes_max).await?;
+            loader.write(Segment::from_bytes(chunk.data).map_err(failed)?, bytes_max).await?;
         }
     }
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
+use rusqlite::{Connection, OptionalExtension};
 use skep_api::{Bytes, Error, ErrorKind, StoreSpec};
 use skep_runtime::{SqlMemory, StoreResult};
 use skep_wire::pb;

@@ -4,6 +4,7 @@
 //! run is never sent again.
 
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use prost::Message;

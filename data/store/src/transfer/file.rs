@@ -1,11 +1,10 @@
-//! Exports and imports a store as one SQLite file.
+//! Creates and measures a store, and exports and imports it as one SQLite file.
 
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::Bytes;
+use skep_api::{Bytes, Id, StoreRecord};
 use skep_runtime::{StoreResult, TenantRuntime};
 use skep_wire::pb;
 use tokio::io::AsyncWriteExt;
@@ -28,22 +27,39 @@ const UNPACK_TIME_MAX: Duration = Duration::from_secs(3600);
 const SCANS_MAX: usize = 4;
 
 impl Home {
+    pub(crate) async fn create(&self, id: Id<StoreRecord>) -> StoreResult<Scratch> {
+        let scratch = self.scratch(id).await?;
+        blocking(move || archive::create(scratch.path()).map(|()| scratch)).await
+    }
+
+    pub(crate) async fn measure(
+        self: Arc<Self>,
+        id: Id<StoreRecord>,
+        tenant: Option<TenantRuntime>,
+    ) -> StoreResult<pb::StoreUsage> {
+        let directory = self.directory(id);
+        match &tenant {
+            Some(tenant) => TenantStore { tenant, directory: &directory }.run(Job::Measure).await,
+            None => scan(move || archive::measure(&directory)).await,
+        }
+    }
+
     /// Serves clients of release 0.2.0, which expect the finished file. It needs room for a copy.
     pub(crate) async fn export(
-        &self,
-        job: &pb::StoreJob,
-        directory: PathBuf,
+        self: Arc<Self>,
+        id: Id<StoreRecord>,
         tenant: Option<TenantRuntime>,
+        job: u64,
     ) -> StoreResult<File> {
-        let reserve = self.reserve;
+        let (directory, reserve) = (self.directory(id), self.reserve);
         if let Some(tenant) = &tenant {
             let store = TenantStore { tenant, directory: &directory };
             let usage = store.run(Job::Measure).await?;
             let bytes = usage.key_value_bytes.saturating_add(usage.sqlite_bytes);
             check_space(bytes, free_bytes(&directory, reserve)?)?;
-            return store.export(job.id).await;
+            return store.export(job).await;
         }
-        let scratch = self.scratch(job.id).await?;
+        let scratch = self.scratch(job).await?;
         scan(move || {
             let usage = archive::measure(&directory)?;
             let bytes = usage.key_value_bytes + usage.sqlite_bytes;
@@ -57,10 +73,11 @@ impl Home {
 
     pub(crate) async fn import(
         &self,
-        scratch: Scratch,
+        id: Id<StoreRecord>,
         tenant: Option<TenantRuntime>,
         upload: &mut Streaming<pb::StoreChunk>,
     ) -> StoreResult<Scratch> {
+        let scratch = self.scratch(id).await?;
         let mut file =
             tokio::fs::File::create(scratch.path().join(SQL_FILE)).await.map_err(failed)?;
         let (mut bytes, mut is_complete) = (0, false);
@@ -98,7 +115,7 @@ impl Home {
     }
 }
 
-pub(crate) async fn scan<T: Send + 'static>(
+async fn scan<T: Send + 'static>(
     work: impl FnOnce() -> StoreResult<T> + Send + 'static,
 ) -> StoreResult<T> {
     static SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);

@@ -1,22 +1,20 @@
 //! Streams a store's pages out of and into a node, for exports and moves.
 
-pub(crate) mod file;
+mod file;
 pub(crate) mod streams;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Bytes, Id, StoreRecord};
 use skep_runtime::StoreResult;
 use skep_wal::{Segment, StoreFile, Writer};
-use skep_wire::pb;
 use tokio::time::timeout;
 
 use self::streams::JobStreams;
 use crate::call::failed;
 use crate::capture::Follower;
 use crate::home::Home;
-use crate::home::catalog::Catalog;
+use crate::home::scratch::Scratch;
 use crate::sqlite::database::{blocking, check_space, free_bytes};
 use crate::store::Frozen;
 
@@ -34,14 +32,13 @@ const FENCE_TIME_MAX: Duration = Duration::from_secs(20);
 const UNSYNCED_BYTES_MAX: usize = 8 << 20;
 
 impl Home {
-    /// Builds a store from segments, and keeps it once the last one is a commit and is on the disk.
-    pub(crate) async fn receive_store(
+    /// Builds a store from segments, of which the last must be a commit, and syncs it.
+    pub(crate) async fn receive(
         &self,
-        catalog: &Arc<Catalog>,
-        job: pb::ReceiveStore,
+        id: Id<StoreRecord>,
+        bytes_max: u64,
         streams: &mut JobStreams<'_>,
-    ) -> StoreResult<()> {
-        let id: Id<StoreRecord> = job.id.parse().map_err(failed)?;
+    ) -> StoreResult<Scratch> {
         let scratch = self.scratch(id).await?;
         let mut writer = Writer::new(scratch.path());
         let mut lengths = [0; StoreFile::ALL.len()];
@@ -56,8 +53,8 @@ impl Home {
             let length = u64::from(segment.file_pages()) * u64::from(segment.page_size());
             let file = usize::from(segment.file() == StoreFile::Sql);
             let growth = length.saturating_sub(std::mem::replace(&mut lengths[file], length));
-            if lengths.iter().sum::<u64>() > job.bytes_max {
-                let left = Bytes(job.bytes_max);
+            if lengths.iter().sum::<u64>() > bytes_max {
+                let left = Bytes(bytes_max);
                 return Err(failed(format!(
                     "the tenant's disk quota leaves {left} on the new node"
                 )));
@@ -83,12 +80,12 @@ impl Home {
             return Err(failed("the store arrived incomplete"));
         }
         blocking(move || writer.sync().map_err(failed)).await?;
-        catalog.keep(scratch, id, job.tenant).await
+        Ok(scratch)
     }
 }
 
 /// Sends a snapshot and the later changes, then holds the store's calls and sends the rest.
-pub(crate) async fn send_until_frozen(
+async fn send_until_frozen(
     home: &Home,
     id: Id<StoreRecord>,
     follower: &mut Follower,
@@ -110,14 +107,25 @@ pub(crate) async fn send_until_frozen(
     })?
 }
 
-/// Tells the leader that the store is fenced, and waits until it has settled the move.
-pub(crate) async fn await_swap(streams: &mut JobStreams<'_>) {
+/// The old home's part of a move: sends everything, and runs `fence` while calls are held. Then it
+/// tells the leader, and waits until that has settled the move.
+pub(crate) async fn send_and_fence(
+    home: &Home,
+    id: Id<StoreRecord>,
+    mut follower: Follower,
+    fence: impl Future<Output = StoreResult<()>>,
+    streams: &mut JobStreams<'_>,
+) -> StoreResult<()> {
+    let frozen = send_until_frozen(home, id, &mut follower, streams).await?;
+    fence.await?;
+    drop((frozen, follower));
     let finish = async {
         streams.send_piece(Vec::new()).await?;
         streams.receive().await
     };
     // However this ends, the next report settles the fence.
     let _ = timeout(FENCE_TIME_MAX, finish).await;
+    Ok(())
 }
 
 /// Sends the pages that have changed since the last round, and returns their size.

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 
+use prost::Message;
 use skep_runtime::StoreResult;
 use skep_wire::pb;
 use skep_wire::pb::store_job_reply::Reply;
@@ -16,6 +17,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// A node's end of a job.
 pub(crate) struct JobStreams<'a> {
+    /// The leader's number for the job.
+    pub(crate) id: u64,
     pub(crate) upload: &'a mut Streaming<pb::StoreChunk>,
     pub(crate) replies: &'a mpsc::Sender<Reply>,
 }
@@ -27,12 +30,31 @@ impl JobStreams<'_> {
         chunk.ok_or_else(|| failed("the job was cancelled"))
     }
 
-    /// Sends data to the leader, in pieces. Takes `&mut self` because `Streaming` is not `Sync`.
-    pub(crate) async fn send(&mut self, data: &[u8]) -> StoreResult<()> {
-        for piece in data.chunks(CHUNK_BYTES) {
+    /// Sends a message in pieces. Takes `&mut self` because `Streaming` is not `Sync`.
+    pub(crate) async fn send(&mut self, message: impl Message) -> StoreResult<()> {
+        for piece in message.encode_to_vec().chunks(CHUNK_BYTES) {
             self.send_piece(piece.to_vec()).await?;
         }
         Ok(())
+    }
+
+    /// Sends the file that `export` makes, unless the leader drops the job.
+    pub(crate) async fn send_file(
+        &mut self,
+        export: impl Future<Output = StoreResult<File>>,
+    ) -> StoreResult<()> {
+        let replies = self.replies;
+        let send = async {
+            let mut file = tokio::fs::File::from_std(export.await?);
+            loop {
+                let mut data = Vec::with_capacity(CHUNK_BYTES);
+                if file.read_buf(&mut data).await.map_err(failed)? == 0 {
+                    return Ok(());
+                }
+                replies.send(Reply::Data(data)).await.map_err(failed)?;
+            }
+        };
+        self.unless_cancelled(Box::pin(send)).await?
     }
 
     /// Runs `work` until the leader drops a job that sends no further chunk.
@@ -49,16 +71,5 @@ impl JobStreams<'_> {
     /// Sends data that the leader receives as one chunk.
     pub(crate) async fn send_piece(&mut self, data: Vec<u8>) -> StoreResult<()> {
         self.replies.send(Reply::Data(data)).await.map_err(|_| failed("the job was cancelled"))
-    }
-}
-
-pub(crate) async fn send(file: File, replies: &mpsc::Sender<Reply>) -> StoreResult<()> {
-    let mut file = tokio::fs::File::from_std(file);
-    loop {
-        let mut data = Vec::with_capacity(CHUNK_BYTES);
-        if file.read_buf(&mut data).await.map_err(failed)? == 0 {
-            return Ok(());
-        }
-        replies.send(Reply::Data(data)).await.map_err(failed)?;
     }
 }

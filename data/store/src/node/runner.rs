@@ -1,0 +1,136 @@
+//! Runs the leader's jobs.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use skep_api::{Id, StoreHome, StoreRecord, TenantGrant};
+use skep_runtime::StoreResult;
+use skep_wire::pb::store_job_reply::Reply;
+use skep_wire::{STORE_DATA_BYTES_MAX, pb};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::NodeStores;
+use super::job::Job;
+use crate::backup::restore_volume;
+use crate::call::conditions::explain_job;
+use crate::call::failed;
+use crate::home::Home;
+use crate::transfer::streams::JobStreams;
+use crate::transfer::{send_and_fence, send_round};
+
+impl NodeStores {
+    /// Runs a job, if the leader still waits for it.
+    pub async fn run_job(self: Arc<Self>, offer: pb::StoreJob) {
+        let (replies, queued) = mpsc::channel(1);
+        let sent = stream::iter([Reply::Job(offer.id)]).chain(ReceiverStream::new(queued));
+        let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });
+        // A job adds a few fields to a user's request.
+        let mut leader = self.managers.clone().max_decoding_message_size(2 * STORE_DATA_BYTES_MAX);
+        let mut upload = match leader.run_job(sent).await {
+            Ok(upload) => upload.into_inner(),
+            Err(status) => return tracing::debug!(%status, "a store job was withdrawn"),
+        };
+        let run = async {
+            let mut streams = JobStreams { id: offer.id, upload: &mut upload, replies: &replies };
+            let job = match Job::from_offer(&offer)? {
+                Some(job) => job,
+                None => Job::from_chunk(self.node, &streams.receive().await?.data)?,
+            };
+            Box::pin(self.run(job, &mut streams)).await
+        };
+        let outcome = explain_job(self.home.conditions.get(), Box::pin(run)).await;
+        let last = outcome.map_or_else(|error| Reply::Error(error.to_string()), Reply::Done);
+        if replies.send(last).await.is_ok() {
+            drop(replies);
+            // Dropping the call earlier could discard the last reply.
+            while let Ok(Some(_)) = upload.message().await {}
+        }
+    }
+
+    async fn run(&self, job: Job, streams: &mut JobStreams<'_>) -> StoreResult<pb::StoreUsage> {
+        let Self { home, replicas, catalog, .. } = self;
+        let runtime =
+            |grant: &Option<TenantGrant>| grant.as_ref().map(|it| home.tenant(it)).transpose();
+        let owner = |grant: Option<TenantGrant>| grant.map(|it| it.id).unwrap_or_default();
+        match job {
+            Job::Create(id, grant) => {
+                // A node that cannot run the tenant must not become the store's home.
+                runtime(&grant)?;
+                catalog.keep(home.create(id).await?, id, owner(grant)).await
+            }
+            Job::Measure(id, grant) => {
+                let tenant = runtime(&grant)?;
+                return self.with_files(id, |home| home.measure(id, tenant)).await;
+            }
+            Job::Export(id, grant) => {
+                let (tenant, name) = (runtime(&grant)?, streams.id);
+                streams.send_file(self.with_files(id, |home| home.export(id, tenant, name))).await
+            }
+            Job::Import(id, grant) => {
+                let scratch = home.import(id, runtime(&grant)?, streams.upload).await?;
+                catalog.keep(scratch, id, owner(grant)).await
+            }
+            Job::Delete(id) if replicas.holds(id) => replicas.delete(id).await,
+            Job::Delete(id) => catalog.delete(id).await,
+            Job::List(StoreHome::Group) => streams.send(replicas.list().await?).await,
+            Job::List(StoreHome::Node(_)) => {
+                streams.send(pb::StoreFilesList { stores: catalog.list().await? }).await
+            }
+            Job::Send { store, successor } => {
+                Box::pin(self.send_store(store, successor, streams)).await
+            }
+            Job::Receive { store, tenant, bytes_max } => match store.home() {
+                StoreHome::Group => {
+                    Box::pin(replicas.receive_store(store.id, tenant, bytes_max, streams)).await
+                }
+                StoreHome::Node(_) => {
+                    let scratch = Box::pin(home.receive(store.id, bytes_max, streams)).await?;
+                    catalog.keep(scratch, store.id, tenant).await
+                }
+            },
+            Job::Load { id, tenant } => {
+                let loaded = Box::pin(replicas.load_store(id, home, tenant)).await;
+                catalog.delete(id).await.and(loaded)
+            }
+            Job::FindCopy => streams.send(replicas.find_copy().await?).await,
+            Job::Access(store, access) => Box::pin(self.access_store(store, access, streams)).await,
+            Job::RestoreVolume(job) => {
+                Box::pin(restore_volume(&self.volumes, job, streams)).await.map_err(failed)
+            }
+        }?;
+        Ok(pb::StoreUsage::default())
+    }
+
+    /// Sends a snapshot. For a move, it continues until the store is fenced and everything is sent.
+    async fn send_store(
+        &self,
+        store: StoreRecord,
+        successor: Option<StoreRecord>,
+        streams: &mut JobStreams<'_>,
+    ) -> StoreResult<()> {
+        let id = store.id;
+        if store.home() == StoreHome::Group {
+            return Box::pin(self.replicas.send_store(id, successor, streams)).await;
+        }
+        self.home.await_listing(id).await;
+        let follow = self.replicas.follow_or(&self.home, id);
+        let Some(successor) = successor else {
+            return send_round(&mut follow.await?, streams).await.map(drop);
+        };
+        let sending = self.catalog.begin_sending(id)?;
+        send_and_fence(&self.home, id, follow.await?, sending.fence(successor), streams).await
+    }
+
+    /// Runs `job` with the home that has the files of the store.
+    async fn with_files<T: Send + 'static, F: Future<Output = StoreResult<T>> + Send + 'static>(
+        &self,
+        id: Id<StoreRecord>,
+        job: impl FnOnce(Arc<Home>) -> F,
+    ) -> StoreResult<T> {
+        match self.replicas.holds(id) || self.replicas.lists(id) {
+            true => Box::pin(self.replicas.with_files(id, job)).await,
+            false => job(self.home.clone()).await,
+        }
+    }
+}
