@@ -20,9 +20,6 @@ pub(crate) const CALL_TIME_MAX: Duration = StoreSpec::CALL_TIME_MAX;
 pub(crate) const SQL_BYTES_MAX: usize = 1 << 20;
 const _: () = assert!(PAGE_KEYS_MAX * KEY_BYTES_MAX < MESSAGE_BYTES_MAX);
 
-/// The error of a call that did not run because its store is withheld. Callers repeat the call.
-pub(crate) const MOVING: &str = "the store is moving to another node; the call had no effect";
-
 pub(crate) type Request = pb::store_request::Request;
 
 pub(crate) type Response = pb::StoreResponse;

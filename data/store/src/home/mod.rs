@@ -28,7 +28,7 @@ use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::call::conditions::explain;
-use crate::call::{MOVING, Request, Response, failed};
+use crate::call::{Request, Response, failed};
 use crate::sqlite::Durability;
 use crate::store::sql::Session;
 use crate::store::tenant::{self, CallLimits};
@@ -229,7 +229,7 @@ impl Home {
         outcome
     }
 
-    /// Like [`Self::call`], but fails with [`MOVING`] if the store is withheld.
+    /// Like [`Self::call`], but fails with [`StoreError::Moving`] if the store is withheld.
     pub(crate) async fn call_unless_moving(
         &self,
         id: Id<StoreRecord>,
@@ -238,11 +238,11 @@ impl Home {
     ) -> StoreResult<Response> {
         let is_withheld = || self.table.borrow().withheld.contains(&id);
         if is_withheld() {
-            return Err(failed(MOVING));
+            return Err(StoreError::Moving);
         }
         let call = pin!(self.call(id, session, request));
         match explain(self.conditions.get(), call).await {
-            Err(StoreError::AccessDenied) if is_withheld() => Err(failed(MOVING)),
+            Err(StoreError::AccessDenied) if is_withheld() => Err(StoreError::Moving),
             outcome => outcome,
         }
     }

@@ -8,7 +8,7 @@ use skep_runtime::StoreError;
 use tokio::io::AsyncWriteExt;
 
 use super::{Home, TABLE_WAIT};
-use crate::call::{MOVING, Response, failed};
+use crate::call::Response;
 use crate::host::Stream;
 use crate::store::remote::{read_request, run_for_caller, to_wire, write, write_response};
 use crate::store::sql::Session;
@@ -24,7 +24,7 @@ impl Home {
         let mut table = self.table.subscribe();
         let refusal = match tokio::time::timeout(TABLE_WAIT, table.wait_for(is_answered)).await {
             Ok(Ok(table)) if is_granted(&table) => None,
-            Ok(Ok(_)) => Some(failed(MOVING)),
+            Ok(Ok(_)) => Some(StoreError::Moving),
             _ => Some(StoreError::AccessDenied),
         };
         if let Some(refusal) = refusal {

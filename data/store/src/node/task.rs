@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use super::NodeStores;
 use crate::call::time_limit::in_time;
 use crate::call::{
-    KEY_BYTES_MAX, MESSAGE_BYTES_MAX, MOVING, Request, Response, check_limits, check_size, failed,
+    KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Request, Response, check_limits, check_size, failed,
 };
 use crate::replicated::GroupSession;
 use crate::store::remote::{RemoteSession, from_wire};
@@ -204,7 +204,7 @@ impl Handle {
         let is_elsewhere =
             |table: &StoreTable| self.location(table).is_none_or(|it| it.record != record);
         let is_moving = match error {
-            StoreError::Other(text) => text.starts_with(MOVING),
+            StoreError::Moving => true,
             StoreError::AccessDenied => self.record().is_some_and(|current| current != record),
             _ => false,
         };
@@ -387,11 +387,7 @@ impl SqlHandle {
                 continue;
             }
             // A home that refuses a call does not know of the transaction, and may have hung up.
-            let is_refused = match &outcome {
-                Err(StoreError::Other(text)) => text.starts_with(MOVING),
-                other => matches!(other, Err(StoreError::AccessDenied)),
-            };
-            if !is_refused {
+            if !matches!(outcome, Err(StoreError::Moving | StoreError::AccessDenied)) {
                 // An async handler can have hundreds of requests that each wait with a connection.
                 let is_idle = matches!(&route, Route::Local(session) if session.holds_nothing());
                 let permit = (!is_idle).then_some(permit);

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skep_api::{Id, Node, StoreGroup};
-use skep_runtime::StoreResult;
+use skep_runtime::{StoreError, StoreResult};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::server::{Outcome, ServedSession, is_read};
 use super::wire::Hello;
 use super::{Replicas, StoreId};
-use crate::call::{CALL_TIME_MAX, MOVING, Request, Response, failed};
+use crate::call::{CALL_TIME_MAX, Request, Response, failed};
 use crate::store::remote::RemoteSession;
 use crate::store::sql::{INTERRUPTED, SessionState, is_rollback};
 
@@ -84,7 +84,7 @@ impl Failure {
     /// The outcome of a call to the store `label`, in the form that [`Replicas::send`] has.
     pub(crate) fn into_outcome(self, label: &str) -> StoreResult<(StoreResult<Response>, bool)> {
         Err(failed(match self {
-            Self::Moved => return Ok((Err(failed(MOVING)), false)),
+            Self::Moved => return Ok((Err(StoreError::Moving), false)),
             Self::Interrupted => INTERRUPTED.to_owned(),
             Self::NoLeader => format!(
                 "store `{label}` is unavailable: no node with a majority of its copies serves it; \

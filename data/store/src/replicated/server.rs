@@ -3,7 +3,6 @@
 //! A node trusts only the caller's certificate and its own table: members may exchange Raft
 //! messages, and the nodes that run a store's tasks may call it.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +18,9 @@ use super::{Replicas, StoreId};
 use crate::call::conditions::explain_error;
 use crate::call::{Request, Response, failed};
 use crate::host::{PathWatch, Stream};
-use crate::store::remote::{from_wire, read_request, run_for_caller, to_wire, write_response};
+use crate::store::remote::{
+    LOST, REFUSED, from_wire, read_request, run_for_caller, to_wire, write_response,
+};
 use crate::store::sql::Session;
 
 /// How long a caller may take to say what it wants.
@@ -28,10 +29,6 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const REVOCATION_TIME: Duration = Duration::from_secs(5);
 /// The duration from which a call may be waiting for a stalled disk.
 const PROBE_DISK_AFTER: Duration = Duration::from_millis(200);
-/// With an error, these values of a response's `number` say that the store did not respond. Older
-/// nodes just report the error.
-const REFUSED: i64 = 1;
-const LOST: i64 = 2;
 
 /// The leader's end of one guest connection.
 #[derive(Default)]

@@ -32,6 +32,14 @@ const EXTENDED_TIME_MAX: Duration = CALL_TIME_MAX.saturating_add(Duration::from_
 
 /// The error for a request that a node does not understand, in every release.
 const UNKNOWN_REQUEST: &str = "the home node needs an upgrade";
+/// The text by which release 0.3.0 sends and recognises [`StoreError::Moving`].
+const RELEASED_MOVING: &str = "the store is moving to another node; the call had no effect";
+
+/// With an error, these values of a response's `number` give its cause. A node that does not know
+/// one just reports the error. The first two say that a replicated store did not respond.
+pub(crate) const REFUSED: i64 = 1;
+pub(crate) const LOST: i64 = 2;
+const MOVING: i64 = 3;
 
 /// Further fields of a request or a response, which older nodes skip.
 #[derive(Clone, Message)]
@@ -80,10 +88,14 @@ impl RemoteSession {
         let is_dependent = dependent.is_some();
         let options = Options { dependent, ..Options::with_state(*state) };
         let (mut response, reported) = exchange(&mut self.stream, request, options).await?;
+        // Nodes up to 0.3.0 report no state, and give a cause only as text.
         match (reported, &mut response.error) {
             (Some(reported), _) => (*state, *missing) = (reported, SessionState::default()),
             (None, Some(WireError::Other(why))) if is_dependent && why == UNKNOWN_REQUEST => {
                 STATE_LOST.clone_into(why);
+            }
+            (None, Some(WireError::Other(why))) if why.starts_with(RELEASED_MOVING) => {
+                response.number = MOVING;
             }
             (None, _) => state.infer(missing, &text, &response),
         }
@@ -167,18 +179,20 @@ pub(crate) fn from_wire(mut response: Response) -> StoreResult<Response> {
         None => Ok(response),
         Some(WireError::Denied(_)) => Err(StoreError::AccessDenied),
         Some(WireError::Full(message)) => Err(StoreError::Full(message)),
+        Some(WireError::Other(_)) if response.number == MOVING => Err(StoreError::Moving),
         Some(WireError::Other(message)) => Err(StoreError::Other(message)),
     }
 }
 
 pub(crate) fn to_wire(outcome: StoreResult<Response>) -> Response {
+    let number = if matches!(outcome, Err(StoreError::Moving)) { MOVING } else { 0 };
     let error = match outcome {
         Ok(response) => return response,
         Err(StoreError::AccessDenied) => WireError::Denied(true),
         Err(StoreError::Full(message)) => WireError::Full(message),
         Err(other) => WireError::Other(other.to_string()),
     };
-    Response { error: Some(error), ..Response::default() }
+    Response { error: Some(error), number, ..Response::default() }
 }
 
 pub(crate) async fn write(stream: &mut impl Stream, message: impl Message) -> io::Result<()> {

@@ -11,7 +11,6 @@ use skep_data_core::IdentityFile;
 use skep_runtime::{DiskReserve, FileTree, Space};
 
 use super::*;
-use crate::call::MOVING;
 use crate::home::catalog::Catalog;
 use crate::home::directory::Root;
 use crate::host::Volumes;
@@ -112,13 +111,13 @@ async fn a_directory_learns_its_name_and_a_fence_outlasts_a_restart() {
     assert!(catalog.report().await.unwrap().unwrap().stores[0].fence.is_some());
     assert!(catalog.begin_sending(STORE).is_err());
     catalog.resume(Id::from_u128(5)).await.unwrap();
-    assert_eq!(increment(&home, STORE).await, Err(failed(MOVING)));
+    assert_eq!(increment(&home, STORE).await, Err(StoreError::Moving));
     catalog.resume(successor.id).await.unwrap();
     assert_eq!(increment(&home, STORE).await, Ok(2));
 
     catalog.delete(STORE).await.unwrap();
     assert!(!directory.exists());
-    assert_eq!(increment(&home, STORE).await, Err(failed(MOVING)));
+    assert_eq!(increment(&home, STORE).await, Err(StoreError::Moving));
 }
 
 #[tokio::test]

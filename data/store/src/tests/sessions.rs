@@ -23,6 +23,10 @@ fn released(home: &Arc<Home>) -> RemoteSession {
                 Some(request) => client.call(request).await,
                 None => Err(failed("the home node needs an upgrade")),
             };
+            let outcome = outcome.map_err(|error| match error {
+                StoreError::Moving => failed(error),
+                error => error,
+            });
             remote::write(&mut far, remote::to_wire(outcome)).await.unwrap();
         }
     });
@@ -161,4 +165,25 @@ async fn a_write_with_rows_reports_its_commit_and_an_oversized_result() {
         format!("{ENDLESS} INSERT INTO t SELECT i, i FROM n LIMIT 200 RETURNING zeroblob(99999)");
     let error = client.sql(&large).await;
     assert!(error.contains("may have taken effect"), "{error:.200}");
+}
+
+#[tokio::test]
+async fn a_move_is_recognised_by_its_code_and_by_its_text_only_from_a_released_node() {
+    let (home, _root) = home();
+    let text = StoreError::Moving.to_string();
+    let trigger = format!("CREATE TRIGGER x INSERT ON t BEGIN SELECT RAISE(ABORT, '{text}'); END");
+    assert_eq!(Local::new(&home).sql(&format!("{SCHEMA}; {trigger}")).await, "[]");
+    let insert = async |session: &mut RemoteSession| {
+        let request = statement("INSERT INTO t VALUES (1)");
+        remote::from_wire(session.call(request, &mut SessionState::default()).await.unwrap())
+    };
+    let mut open = current(&home);
+    assert_eq!(insert(&mut open).await, Err(failed(text)));
+
+    let mut table = StoreTable::default();
+    table.withheld.insert(STORE);
+    home.set_table(table);
+    for mut session in [open, current(&home), released(&home)] {
+        assert_eq!(insert(&mut session).await, Err(StoreError::Moving));
+    }
 }

@@ -127,4 +127,7 @@ pub enum StoreError {
     /// Any other failure, such as invalid SQL or an unreachable home node.
     #[error("{0}")]
     Other(String),
+    /// The store is changing its home. The call did not run, and can be repeated.
+    #[error("the store is moving to another node; the call had no effect")]
+    Moving,
 }
