@@ -72,14 +72,14 @@ impl Catalog {
 
     /// Follows the managers' table.
     pub(crate) fn assign(self: &Arc<Self>, table: Arc<StoreTable>) {
-        let (is_news, is_outdated) =
+        let (needs_report, is_outdated) =
             self.edit(|inventory| (inventory.assign(table), !inventory.outdated().is_empty()));
         if is_outdated {
             drop(self.change(|catalog| {
                 catalog.write_identities();
                 Ok(())
             }));
-        } else if is_news {
+        } else if needs_report {
             self.changed.send_replace(());
         }
     }

@@ -85,7 +85,7 @@ fn locate(directory: &Path) -> io::Result<(&Path, Id<StoreRecord>)> {
     Ok(directory.parent().zip(id).ok_or(io::ErrorKind::InvalidInput)?)
 }
 
-/// Closes the pipe without an answer if the database is not open.
+/// Closes the pipe without a response if the database is not open.
 async fn serve_pause(directory: &Path, file: StoreFile, mut pipe: Pipe) -> io::Result<()> {
     let (_, id) = locate(directory)?;
     let Some(Ok(entry)) = HOME.get().and_then(|home| home.store(id).try_enter()) else {

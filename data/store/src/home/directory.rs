@@ -152,12 +152,12 @@ impl Root {
     /// Deletes a store. By way of `scratch`, it is complete or absent after a crash.
     pub(crate) fn remove(&self, id: Id<StoreRecord>, scratch: Option<&Path>) -> io::Result<()> {
         let directory = self.directory(id);
-        let doomed = scratch.map(|scratch| scratch.join("removed"));
-        let doomed = doomed.filter(|doomed| fs::rename(&directory, doomed).is_ok());
-        if doomed.is_some() {
+        let renamed = scratch.map(|scratch| scratch.join("removed"));
+        let renamed = renamed.filter(|renamed| fs::rename(&directory, renamed).is_ok());
+        if renamed.is_some() {
             skep_durable::sync_parent(&directory)?;
         }
-        remove_directory(doomed.as_ref().unwrap_or(&directory))?;
+        remove_directory(renamed.as_ref().unwrap_or(&directory))?;
         remove_file(&self.protected(id))
     }
 

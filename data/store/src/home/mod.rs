@@ -49,7 +49,7 @@ pub(crate) struct Home {
     pub(crate) scratch: OnceCell<PathBuf>,
     tenants: Option<Tenants>,
     durability: Durability,
-    /// Whether only a [`Visit`] has a store served, so that the others cost no memory here.
+    /// Whether a store is served only while it is pinned, so that the others cost no memory here.
     is_on_demand: bool,
     pub(crate) quotas: Mutex<quota::Quotas>,
     stores: Mutex<Stores>,
@@ -63,12 +63,12 @@ struct Stores {
     served: BTreeMap<Id<StoreRecord>, Arc<Store>>,
     /// Also those that are captured, frozen or closing.
     all: BTreeMap<Id<StoreRecord>, Weak<Store>>,
-    /// Those with a [`Visit`], each of which holds a copy of the semaphore.
-    visited: BTreeMap<Id<StoreRecord>, Arc<Semaphore>>,
+    /// Those with a [`StorePin`], each of which holds a copy of the semaphore.
+    pinned: BTreeMap<Id<StoreRecord>, Arc<Semaphore>>,
 }
 
 /// Keeps a store served for a mount, or for a user's command even if no task may use the store.
-pub(crate) struct Visit {
+pub(crate) struct StorePin {
     home: Arc<Home>,
     id: Id<StoreRecord>,
     /// Limits the store's concurrent commands.
@@ -125,30 +125,30 @@ impl Home {
         let mut stores = self.stores.lock();
         let mut unused = std::mem::take(&mut stores.served);
         for (id, hosted) in &table.hosted {
-            if self.serves_unvisited(hosted) || stores.visited.contains_key(id) {
+            if self.serves_unpinned(hosted) || stores.pinned.contains_key(id) {
                 self.start_serving(&mut stores, *id, hosted);
                 unused.remove(id);
             }
         }
         unused.into_values().for_each(|store| store.stop_serving());
         stores.all.retain(|_, store| store.strong_count() > 0);
-        // Under the lock, so that a visit sees the table that is in force.
+        // Under the lock, so that a pin sees the table that is in force.
         self.table.send_replace(table);
     }
 
     /// Serves a store whenever the table lists it, until the result is dropped.
-    pub(crate) fn visit(self: &Arc<Self>, id: Id<StoreRecord>) -> Visit {
+    pub(crate) fn pin(self: &Arc<Self>, id: Id<StoreRecord>) -> StorePin {
         let mut stores = self.stores.lock();
         let new = || Arc::new(Semaphore::new(COMMANDS_MAX));
-        let turns = stores.visited.entry(id).or_insert_with(new).clone();
+        let turns = stores.pinned.entry(id).or_insert_with(new).clone();
         let hosted = self.table.borrow().hosted.get(&id).cloned();
         if let Some(hosted) = hosted {
             self.start_serving(&mut stores, id, &hosted);
         }
-        Visit { home: self.clone(), id, turns }
+        StorePin { home: self.clone(), id, turns }
     }
 
-    fn serves_unvisited(&self, hosted: &HostedStore) -> bool {
+    fn serves_unpinned(&self, hosted: &HostedStore) -> bool {
         !self.is_on_demand && !hosted.clients.is_empty()
     }
 
@@ -288,18 +288,18 @@ impl Home {
     }
 }
 
-impl Drop for Visit {
+impl Drop for StorePin {
     fn drop(&mut self) {
         let mut stores = self.home.stores.lock();
-        // Given up under the lock, so that exactly one visit finds that it was the last.
+        // Given up under the lock, so that exactly one pin finds that it was the last.
         self.turns = Arc::new(Semaphore::new(0));
-        if stores.visited.get(&self.id).is_some_and(|turns| Arc::strong_count(turns) > 1) {
+        if stores.pinned.get(&self.id).is_some_and(|turns| Arc::strong_count(turns) > 1) {
             return;
         }
-        stores.visited.remove(&self.id);
+        stores.pinned.remove(&self.id);
         stores.all.retain(|_, store| store.strong_count() > 0);
         let table = self.home.table.borrow();
-        if !table.hosted.get(&self.id).is_some_and(|hosted| self.home.serves_unvisited(hosted))
+        if !table.hosted.get(&self.id).is_some_and(|hosted| self.home.serves_unpinned(hosted))
             && let Some(store) = stores.served.remove(&self.id)
         {
             store.stop_serving();

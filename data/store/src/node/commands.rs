@@ -70,8 +70,8 @@ impl NodeStores {
             StoreHome::Node(_) => (&self.home, Route::Home(&self.home, Session::default())),
         };
         home.await_listing(id).await;
-        let visit = home.visit(id);
-        let _turn = streams.unless_cancelled(visit.turns.acquire()).await?;
+        let pin = home.pin(id);
+        let _turn = streams.unless_cancelled(pin.turns.acquire()).await?;
         let mut connection = Connection::new(id, route);
         match access {
             Access::Sql(script) => {

@@ -58,8 +58,8 @@ impl NodeStores {
     pub(crate) async fn report(&self) -> StoreResult<Reported> {
         let mut leader = self.reports.lock().await;
         let Some(report) = self.catalog.report().await? else { return Ok(Reported::Settled) };
-        let answer = match Box::pin(leader.report_stores(report)).await {
-            Ok(answer) => answer.into_inner(),
+        let response = match Box::pin(leader.report_stores(report)).await {
+            Ok(response) => response.into_inner(),
             // A released manager denies a method that it does not know.
             Err(status)
                 if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
@@ -75,11 +75,11 @@ impl NodeStores {
             }
         };
         let mut outcome =
-            Ok(if answer.undecided { Reported::Undecided } else { Reported::Settled });
-        for successor in answer.resume.iter().filter_map(|id| id.parse().ok()) {
+            Ok(if response.undecided { Reported::Undecided } else { Reported::Settled });
+        for successor in response.resume.iter().filter_map(|id| id.parse().ok()) {
             outcome = self.catalog.resume(successor).await.and(outcome);
         }
-        for id in answer.delete.iter().filter_map(|id| id.parse().ok()) {
+        for id in response.delete.iter().filter_map(|id| id.parse().ok()) {
             outcome = self.catalog.delete(id).await.and(outcome);
         }
         outcome

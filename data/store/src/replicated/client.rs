@@ -251,13 +251,13 @@ impl Replicas {
             sleep(POLL_PERIOD).await;
         }
         loop {
-            let ask = async {
+            let request = async {
                 if node == self.node {
                     return self.serving_term(group).map(|term| term.number);
                 }
                 self.dial(node, group, Hello::Locate).await?.read_u64().await.ok()
             };
-            if let Ok(Some(term @ 1..)) = timeout(POLL_TIMEOUT, ask).await {
+            if let Ok(Some(term @ 1..)) = timeout(POLL_TIMEOUT, request).await {
                 self.leaders.announce(Leader { group, node, term });
             }
             sleep(POLL_PERIOD).await;

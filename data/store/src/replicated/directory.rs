@@ -13,7 +13,7 @@ use super::index::{Index, create_directory, remove_directory, store_directory};
 use super::machine::Machine;
 use super::member::Member;
 use super::wire::MeshTransport;
-use super::{Doomed, Replicas, on_disk};
+use super::{Replicas, Tombstoned, on_disk};
 
 /// The pause after a step has failed, for example on a full disk.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -22,10 +22,10 @@ impl Replicas {
     /// Follows the table until the node stops.
     pub(super) async fn keep_directory(self: Arc<Self>) {
         let mut table = self.table.subscribe();
-        let mut doomed = self.doomed.subscribe();
+        let mut tombstoned = self.tombstoned.subscribe();
         while !self.stopping.is_cancelled() {
             let current = table.borrow_and_update().clone();
-            doomed.mark_unchanged();
+            tombstoned.mark_unchanged();
             let turn = self.directory_turn.lock().await;
             let outcome = Box::pin(self.take_steps(current.as_ref().map(|it| &it.group))).await;
             drop(turn);
@@ -36,7 +36,7 @@ impl Replicas {
             tokio::select! {
                 () = self.stopping.cancelled() => {}
                 _ = table.changed() => {}
-                _ = doomed.changed() => {}
+                _ = tombstoned.changed() => {}
                 () = self.called.notified() => {}
                 () = tokio::time::sleep(RETRY_AFTER), if outcome.is_err() => {}
                 (owner, error) = failure(member) => {
@@ -170,15 +170,15 @@ impl Replicas {
 
     /// Deletes removed tenants' stores from `directories` and from those that were set aside.
     async fn purge_closed(&self, mut directories: Vec<PathBuf>) -> io::Result<()> {
-        let doomed = self.doomed.borrow().clone();
-        if doomed.tenants.is_empty() {
+        let tombstoned = self.tombstoned.borrow().clone();
+        if tombstoned.tenants.is_empty() {
             return Ok(());
         }
         let aside = self.root.join("set-aside");
         on_disk(move || {
             let set_aside = fs::read_dir(aside).into_iter().flatten().flatten();
             directories.extend(set_aside.map(|entry| entry.path()));
-            directories.iter().try_for_each(|directory| purge(directory, &doomed))
+            directories.iter().try_for_each(|directory| purge(directory, &tombstoned))
         })
         .await
     }
@@ -242,14 +242,14 @@ fn set_aside(directory: &Path, parent: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn purge(directory: &Path, doomed: &Doomed) -> io::Result<()> {
+fn purge(directory: &Path, tombstoned: &Tombstoned) -> io::Result<()> {
     if let Ok(Some(index)) = Index::read(directory) {
         let mut stores = index.stores();
-        stores.retain(|id, saved| doomed.covers(*id, saved.description.as_ref()));
+        stores.retain(|id, saved| tombstoned.covers(*id, saved.description.as_ref()));
         if !stores.is_empty() {
             stores.into_keys().for_each(|id| index.set(id, None));
             index.save()?;
         }
     }
-    doomed.stores.iter().try_for_each(|id| remove_directory(&store_directory(directory, *id)))
+    tombstoned.stores.iter().try_for_each(|id| remove_directory(&store_directory(directory, *id)))
 }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::entry::Description;
 use super::member::Member;
 use super::status::REPORT_TIMEOUT;
-use super::{Doomed, Replicas, StoreId};
+use super::{Replicas, StoreId, Tombstoned};
 use crate::call::failed;
 
 /// How often the leader compares the membership with its table, and repeats what has failed.
@@ -128,7 +128,9 @@ impl Replicas {
         let mut unwanted = Vec::new();
         for (id, description) in member.machine.0.catalog.borrow().iter() {
             match (description, identities.get(id)) {
-                _ if self.doomed.borrow().covers(*id, description.as_ref()) => unwanted.push(*id),
+                _ if self.tombstoned.borrow().covers(*id, description.as_ref()) => {
+                    unwanted.push(*id)
+                }
                 // A job cannot complete its store while the catalog is borrowed.
                 (None, _) if !member.jobs.borrow().contains_key(id) => unwanted.push(*id),
                 (Some(description), Some(identity)) => {
@@ -197,18 +199,18 @@ impl Replicas {
         member.group.read_barrier(term).await.map_err(failed)?;
         let mut managers = self.managers.clone();
         let report = pb::StoreReport { disk_key: Vec::new(), stores };
-        let answer = timeout(REPORT_TIMEOUT, Box::pin(managers.report_replicated_stores(report)));
-        let answer =
-            answer.await.map_err(failed)?.map_err(|status| failed(from_status(&status)))?;
-        let answer = answer.into_inner();
-        for successor in answer.resume.iter().filter_map(|id| id.parse::<StoreId>().ok()) {
+        let response = timeout(REPORT_TIMEOUT, Box::pin(managers.report_replicated_stores(report)));
+        let response =
+            response.await.map_err(failed)?.map_err(|status| failed(from_status(&status)))?;
+        let response = response.into_inner();
+        for successor in response.resume.iter().filter_map(|id| id.parse::<StoreId>().ok()) {
             member.resume(term, successor).await?;
             self.apply_table();
         }
-        for id in answer.delete.iter().filter_map(|id| id.parse().ok()) {
+        for id in response.delete.iter().filter_map(|id| id.parse().ok()) {
             member.remove(term, id).await?;
         }
-        Ok(!answer.undecided)
+        Ok(!response.undecided)
     }
 }
 
@@ -225,7 +227,7 @@ fn unsettled(member: &Member, table: &StoreTable) -> Unsettled {
 /// Everything on which the stores' upkeep depends.
 struct Changes {
     table: watch::Receiver<Option<Arc<StoreGroupTable>>>,
-    doomed: watch::Receiver<Doomed>,
+    tombstoned: watch::Receiver<Tombstoned>,
     catalog: watch::Receiver<BTreeMap<StoreId, Option<Description>>>,
     jobs: watch::Receiver<BTreeMap<StoreId, Option<Instant>>>,
 }
@@ -234,7 +236,7 @@ impl Changes {
     fn new(replicas: &Replicas, member: &Member) -> Self {
         Self {
             table: replicas.table.subscribe(),
-            doomed: replicas.doomed.subscribe(),
+            tombstoned: replicas.tombstoned.subscribe(),
             catalog: member.machine.0.catalog.subscribe(),
             jobs: member.jobs.subscribe(),
         }
@@ -244,7 +246,7 @@ impl Changes {
     async fn next(&mut self, deadline: Option<Instant>) {
         tokio::select! {
             _ = self.table.changed() => {}
-            _ = self.doomed.changed() => {}
+            _ = self.tombstoned.changed() => {}
             _ = self.catalog.changed() => {}
             _ = self.jobs.changed() => {}
             () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}

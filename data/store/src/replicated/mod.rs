@@ -77,7 +77,7 @@ pub(crate) struct Replicas {
     applying: Mutex<()>,
     /// The replicated stores of the node's tasks.
     used: watch::Sender<BTreeSet<StoreId>>,
-    doomed: watch::Sender<Doomed>,
+    tombstoned: watch::Sender<Tombstoned>,
     leaders: LeaderCache,
     running: watch::Sender<Option<Arc<Member>>>,
     disk: watch::Sender<Disk>,
@@ -94,7 +94,7 @@ pub(crate) struct Replicas {
 
 /// The data of removed tenants.
 #[derive(Debug, Clone, Default)]
-struct Doomed {
+struct Tombstoned {
     tenants: BTreeSet<String>,
     stores: BTreeSet<StoreId>,
 }
@@ -112,7 +112,7 @@ impl Replicas {
             table: watch::Sender::default(),
             applying: Mutex::default(),
             used: watch::Sender::default(),
-            doomed: watch::Sender::default(),
+            tombstoned: watch::Sender::default(),
             leaders: LeaderCache::default(),
             running: watch::Sender::default(),
             disk: watch::Sender::default(),
@@ -153,9 +153,9 @@ impl Replicas {
 
     /// Deletes a removed tenant's stores: through the log if this node is a member, else by itself.
     pub(crate) fn purge(&self, tombstone: &Tombstone) {
-        self.doomed.send_if_modified(|doomed| {
-            doomed.stores.extend(&tombstone.stores);
-            doomed.tenants.insert(tombstone.tenant.clone())
+        self.tombstoned.send_if_modified(|tombstoned| {
+            tombstoned.stores.extend(&tombstone.stores);
+            tombstoned.tenants.insert(tombstone.tenant.clone())
         });
     }
 
@@ -232,7 +232,7 @@ impl Replicas {
     }
 }
 
-impl Doomed {
+impl Tombstoned {
     fn covers(&self, id: StoreId, description: Option<&Description>) -> bool {
         let tenant = description.map(|it| &it.identity.tenant).filter(|id| !id.is_empty());
         self.stores.contains(&id) || tenant.is_some_and(|tenant| self.tenants.contains(tenant))

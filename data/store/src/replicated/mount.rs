@@ -132,7 +132,7 @@ impl Mount {
 
     /// Opens the store, replicates its writes until the mount ends, and closes it.
     pub(super) async fn run(self: Arc<Self>) {
-        let visit = self.member.home.visit(self.id);
+        let pin = self.member.home.pin(self.id);
         let mut opened = self.open().await;
         let outcome = match &mut opened {
             Ok((base, tail)) => tokio::select! {
@@ -150,7 +150,7 @@ impl Mount {
         if let Err(error) = self.close().await {
             tracing::warn!(store = %self.id, %error, "a replicated store's files were not updated");
         }
-        drop(visit);
+        drop(pin);
         self.member.forget(self.id);
         self.closed.cancel();
     }

@@ -193,7 +193,7 @@ impl Replicas {
                 let next = tokio::select! {
                     biased;
                     next = read_request(&mut stream, &mut session.session) => next,
-                    // The transaction of a node that was cut off holds up all other writers.
+                    // The transaction of a partitioned node holds up all other writers.
                     () = async { path.until_lost().await }, if was_in_transaction => return,
                 };
                 let Ok((request, options)) = next else { return };

@@ -111,11 +111,11 @@ impl Replicas {
         let report = report.map_or(Ok(Vec::new()), serde_json::to_vec).ok()?;
         let status = pb::StoreGroupStatus { group: group.to_string(), report };
         let mut managers = self.managers.clone();
-        let answer = timeout(REPORT_TIMEOUT, Box::pin(managers.report_store_group(status))).await;
-        let answer = answer.ok()?.inspect_err(|status| {
+        let response = timeout(REPORT_TIMEOUT, Box::pin(managers.report_store_group(status))).await;
+        let response = response.ok()?.inspect_err(|status| {
             tracing::debug!(%status, "cannot report the state of the replicated stores");
         });
-        answer.ok().map(tonic::Response::into_inner)
+        response.ok().map(tonic::Response::into_inner)
     }
 
     /// Reports the stores in this node's copy, in case managers were restored to a state without
@@ -147,7 +147,7 @@ impl Replicas {
             Ok(Err(status)) => {
                 matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
             }
-            answer => answer.is_ok(),
+            response => response.is_ok(),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Who runs the checkpoints of a store.
+//! Decides whether SQLite or a capture runs a store's checkpoints.
 //!
-//! Normally SQLite does, after a commit. A checkpoint lets it overwrite the log, so while the store
+//! Normally SQLite runs one, after a commit. A checkpoint lets it overwrite the log, so while the store
 //! is captured they are *held*, and only `capture` runs them. A tenant's process follows the
 //! daemon's setting, which it receives with each request.
 

@@ -149,7 +149,7 @@ async fn a_working_copy_is_checkpointed_only_through_its_gate() {
     let (durable, root) = home_of_size(64 << 20);
     let home = Home::disposable(root.path().to_owned(), durable.reserve, None);
     home.set_table(durable.table.borrow().clone());
-    let _mounted = home.visit(STORE);
+    let _mounted = home.pin(STORE);
     let empty = file_bytes(&home, "sqlite.db");
     let gate = Arc::new(Gate::default());
     let mut tail = home.tail(STORE, gate.clone()).await.unwrap();

@@ -20,8 +20,8 @@ async fn a_script_is_atomic_unless_it_has_transactions_and_its_error_names_the_l
     let (home, _root) = home();
     let mut table = home.table.borrow().clone();
     table.hosted.values_mut().for_each(|hosted| hosted.clients.clear());
-    let visit = home.visit(STORE);
-    drop(home.visit(STORE));
+    let pin = home.pin(STORE);
+    drop(home.pin(STORE));
     home.set_table(table);
     let schema = "CREATE TABLE p(id INTEGER PRIMARY KEY); INSERT INTO p VALUES (1), (2);
                   CREATE TABLE c(p REFERENCES p ON DELETE CASCADE); INSERT INTO c VALUES (1)";
@@ -43,6 +43,6 @@ async fn a_script_is_atomic_unless_it_has_transactions_and_its_error_names_the_l
         let outcome = run(&home, script).await;
         assert!(outcome.starts_with(expected), "{script}: {outcome}");
     }
-    drop(visit);
+    drop(pin);
     assert!(run(&home, "SELECT 1").await.contains("does not serve the store"));
 }

@@ -1,5 +1,5 @@
 //! A guest's connection. It borrows one of SQLite's for each call, and keeps that only during a
-//! transaction, or for good once it has a temporary object, an attached database or a pragma.
+//! transaction, or permanently once it has a temporary object, an attached database or a pragma.
 //!
 //! | a call | runs |
 //! |---|---|
@@ -86,7 +86,7 @@ impl Session {
         }
     }
 
-    /// Answers a request in an interrupted transaction. A new connection would commit the rest of
+    /// Handles a request in an interrupted transaction. A new connection would commit the rest of
     /// the transaction statement by statement.
     pub(crate) fn interrupted(&mut self, request: &Request) -> StoreResult<Response> {
         self.disconnect();

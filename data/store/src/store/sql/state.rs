@@ -61,13 +61,13 @@ impl SessionState {
 
     /// Asks SQLite, since a statement can fail halfway, have no effect or undo an earlier one.
     pub(super) fn read(&mut self, sqlite: &Connection) -> rusqlite::Result<()> {
-        let ask = |query: &str| sqlite.query_row(query, [], |row| row.get::<_, bool>(0));
+        let read_flag = |query: &str| sqlite.query_row(query, [], |row| row.get::<_, bool>(0));
         self.pragmas = 0;
         for (bit, (name, default)) in PRAGMAS.into_iter().enumerate() {
             let value = match name {
-                "case_sensitive_like" => ask("SELECT 'a' NOT LIKE 'A'")?,
+                "case_sensitive_like" => read_flag("SELECT 'a' NOT LIKE 'A'")?,
                 "defer_foreign_keys" if !sqlite.is_autocommit() => default,
-                _ => ask(&format!("PRAGMA {name}"))?,
+                _ => read_flag(&format!("PRAGMA {name}"))?,
             };
             self.pragmas |= u32::from(value != default) << bit;
         }
@@ -77,8 +77,8 @@ impl SessionState {
             self.is_pinned |= match database.get::<_, String>(1)?.as_str() {
                 "main" => false,
                 "temp" => {
-                    ask("SELECT count(*) FROM temp.sqlite_schema")?
-                        || ask("PRAGMA temp.user_version")?
+                    read_flag("SELECT count(*) FROM temp.sqlite_schema")?
+                        || read_flag("PRAGMA temp.user_version")?
                 }
                 _ => true,
             };
