@@ -5,10 +5,8 @@
 mod access;
 mod backup;
 mod context;
-mod daemon;
 mod dropped;
 mod invite;
-mod join;
 mod local;
 #[cfg(test)]
 mod manual_tests;
@@ -29,13 +27,12 @@ mod up;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+pub(crate) use skep_cli_base::args::{Connect, Daemon, FormatOnly, Place, SwarmJoin};
 
 pub(crate) use access::{Access, AccessCreate, AccessRole};
 pub(crate) use backup::{BackupEnable, BackupExportVolume, BackupRestore, Backups};
 pub(crate) use context::{Context, ContextSettings};
-pub(crate) use daemon::{Connect, Daemon, FormatOnly};
 pub(crate) use invite::{Invite, InviteCreate};
-pub(crate) use join::{JoinFlags, Place, SwarmJoin};
 pub(crate) use local::{Build, Cp, Language, New, Run};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};

@@ -18,7 +18,7 @@ use crate::args::{self, Cli, Connect, ContextSettings};
 use crate::client::Address;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
-use crate::{inspect, node_api, pretty};
+use crate::{connection, inspect, pretty};
 
 /// The built-in context: `SKEP_HOST` or the local socket.
 const DEFAULT: &str = "default";
@@ -53,7 +53,7 @@ pub(crate) fn resolve(connect: Connect) -> CliResult<Connect> {
 /// system's.
 pub(crate) fn local(mut connect: Connect) -> Connect {
     const SYSTEM_SOCKET: &str = "/run/skep/skep.sock";
-    let has_own = !connect.hosts.is_empty() || node_api::default_socket().exists();
+    let has_own = !connect.hosts.is_empty() || connection::default_socket().exists();
     if !has_own && std::path::Path::new(SYSTEM_SOCKET).exists() {
         connect.hosts.push(format!("unix://{SYSTEM_SOCKET}"));
     }

@@ -6,7 +6,7 @@
 //! Only modules behind the `node` feature may use `skep_node` or Linux's own system calls. The
 //! others also make up the client-only build, and take what they need from `node_api`.
 //!
-//! `node/edge/src/main.rs` builds the worker-only binary from some of these modules, and lists them.
+//! `cli/base` has the modules that the worker-only binary shares.
 
 mod access;
 mod ago;
@@ -14,40 +14,30 @@ mod all_nodes;
 mod archive;
 mod args;
 mod backup;
-mod client;
 mod context;
 mod cp;
-#[cfg(feature = "node")]
-mod daemon;
-mod error;
-mod escape;
 mod events;
 mod filter;
 mod flags;
 mod habits;
 mod image;
-mod info;
 mod inspect;
 mod invite;
 mod local_tasks;
 mod logs;
-mod membership;
 mod network;
 mod new;
 mod node;
 mod node_api;
 mod objects;
-mod out;
 mod output_file;
 mod pretty;
 mod progress;
 mod registry_auth;
-mod restart;
 mod route;
 mod run;
 mod service;
 mod spec;
-mod ssh;
 mod stack;
 mod store;
 mod swarm;
@@ -55,7 +45,6 @@ mod system;
 mod task;
 mod tasks;
 mod tenant;
-mod tls;
 mod toolchain;
 mod top;
 mod ui;
@@ -67,6 +56,9 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
+#[cfg(feature = "node")]
+use skep_cli_base::daemon;
+use skep_cli_base::{client, connection, error, escape, info, membership, out, relay, restart};
 
 use args::{Cli, Verb};
 use client::Client;
@@ -124,7 +116,9 @@ fn run(cli: Cli) -> CliResult<()> {
     let Cli { connect, verb } = cli;
     match verb {
         #[cfg(feature = "node")]
-        Verb::Daemon(args) if args.verb.is_none() => return daemon::run(&connect, *args),
+        Verb::Daemon(args) if args.verb.is_none() => {
+            return daemon::run(skep_node::EDITION, &connect, *args);
+        }
         #[cfg(feature = "node")]
         Verb::Up(args) => return stack::up::run(&connect, &args),
         #[cfg(feature = "node")]

@@ -4,12 +4,9 @@
 mod client_only;
 
 #[cfg(not(feature = "node"))]
-pub(crate) use client_only::{
-    Connection, cannot_run_a_node, channel, check_store_export, default_socket, needs_sqlite,
-    pack_store,
-};
+pub(crate) use client_only::{cannot_run_a_node, check_store_export, needs_sqlite, pack_store};
 #[cfg(feature = "node")]
-pub(crate) use skep_node::{Connection, channel, check_store_export, default_socket, pack_store};
+pub(crate) use skep_node::{check_store_export, pack_store};
 
 /// Whether [`pack_store`] and [`check_store_export`] work.
 pub(crate) const HAS_SQLITE: bool = cfg!(feature = "node");

@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client, verb: System) -> CliResult<()> {
                 false => print_sums(&usage, &stores, format.as_deref()),
             }
         }
-        System::DialStdio { announce } => crate::ssh::dial_stdio(client, announce).await,
+        System::DialStdio { announce } => crate::relay::dial_stdio(client, announce).await,
         System::Events(args) => events::run(client, &args).await,
         System::Info(args) => info::info(client, &args).await,
         System::Prune { all, volumes, force } => {

@@ -2,10 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
+use skep_daemon::plugin::Identity;
 use skep_manager::Dial;
 use tonic::transport::{Channel, Endpoint};
-
-use crate::identity::Identity;
 
 /// Creates channels to other managers. They cannot connect until the node has a certificate; a
 /// swarm's first manager has no peers before it issues its own.

@@ -1,78 +1,46 @@
-//! One machine in the swarm: its data folder, its sockets, and the parts that run on it.
+//! A full node: the daemon of `skep-daemon` with a manager, Docker's API and the web UI.
 //!
-//! A node is a worker, and a manager too while managers want it to be one. All that its users say goes
-//! through one socket: HTTP/2 with prior knowledge is gRPC, HTTP/1.1 is Docker's API. Nodes reach each
-//! other over TLS, at one port of the managers; the worker reaches its own node's manager by gRPC as
-//! well, over an in-memory transport.
-//!
-//! The package `skep-edge` compiles these sources without `cfg(manager)`, which `build.rs` sets here.
-//! Only code behind it may use the manager's crates, the gateway or the web UI.
+//! A node is always a worker, and also a manager while its certificate has that role. Other nodes
+//! reach its manager over TLS at the swarm's port. Its own worker uses the same gRPC services over
+//! an in-memory transport.
 
-#![cfg_attr(
-    not(manager),
-    allow(
-        dead_code,
-        unreachable_code,
-        unused_assignments,
-        unused_imports,
-        unused_mut,
-        unused_variables,
-        reason = "only managers use these, and the full build has the same lints"
-    )
-)]
-
-mod addr;
-mod archives;
-mod catch_panic;
-mod child_process;
-mod clock;
-mod config;
-mod connection;
-mod control;
-mod data_directory;
-#[cfg(manager)]
+mod cipher;
 mod dialer;
-mod disk_probe;
-mod disk_usage;
-mod garbage_collection;
-mod generic;
-mod host_ports;
-mod identity;
-mod images;
-mod info;
-mod listen;
-mod local_stores;
-mod local_tasks;
-mod member;
-mod memory;
+mod local_manager;
+mod membership;
 mod metrics;
+mod plugin;
 mod port;
-#[cfg(manager)]
 mod rebuild;
-pub mod reload;
-mod remotes;
-mod restart;
-#[cfg(manager)]
+mod resolver;
 mod restore;
-mod routes;
-mod run;
-mod seal_key;
-mod serial_ports;
-mod swarm;
-mod system;
-mod tasks;
-mod tls;
-#[cfg(manager)]
+mod running;
+mod tenant;
 mod ui;
-mod validate;
-#[cfg(not(manager))]
-mod worker_only;
 
-pub use child_process::compile_if_asked;
-pub use config::{Listen, NodeConfig, NodeOptions, TlsFiles, default_data_root, default_socket};
-pub use connection::{Connection, channel};
-pub use generic::generic_resources;
-pub use restart::{Ending, start_anew};
-pub use run::{run, run_with, stop_signal};
-pub use skep_runtime::{DiskReserve, configure_heap, use_built_in_resolvers};
-pub use skep_worker::{AccessLog, check_store_export, pack_store};
+use skep_api::Result;
+use skep_daemon::Edition;
+pub use skep_daemon::{
+    AccessLog, Connection, DiskReserve, Ending, Listen, NodeConfig, NodeOptions, TlsFiles, channel,
+    check_store_export, compile_if_asked, configure_heap, default_data_root, default_socket,
+    generic_resources, pack_store, reload, start_anew, stop_signal, use_built_in_resolvers,
+};
+
+/// The edition that [`run`] runs.
+pub const EDITION: Edition = Edition::Full(plugin::install);
+
+/// Runs a node until `stop` completes or a restart is requested. Nothing is served until its state
+/// is restored. The binary's `main` must first call [`compile_if_asked`],
+/// because its subprocesses compile components.
+pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<Ending> {
+    run_with(config, NodeOptions::default(), stop).await
+}
+
+/// Like [`run`], with further settings.
+pub async fn run_with(
+    config: NodeConfig,
+    options: NodeOptions,
+    stop: impl Future<Output = ()>,
+) -> Result<Ending> {
+    EDITION.run(config, options, stop).await
+}

@@ -4,28 +4,25 @@
 //! timeout and a concurrency limit. At the limit the oldest are dropped, so silent connections
 //! cannot lock others out.
 
-#[cfg(manager)]
 mod serve;
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use parking_lot::Mutex;
-use skep_api::{Caller, Error, ErrorKind, Result};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use skep_api::Caller;
+use skep_daemon::Connection;
+use skep_daemon::plugin::{Bound, Identity};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-#[cfg(manager)]
 pub(crate) use self::serve::serve;
-use crate::connection::Connection;
-use crate::identity::Identity;
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,8 +34,6 @@ const NODES_MAX: usize = 20_000;
 const STRANGERS_MAX: usize = 128;
 /// The lifetime of an anonymous connection: a join makes two calls.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections that wait in the kernel to be accepted.
-const BACKLOG: u32 = 1024;
 /// How long to wait when no more files can be opened.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -48,28 +43,9 @@ pub(crate) struct Port {
     _accepting: AbortOnDropHandle<()>,
 }
 
-/// The port, bound but not served yet.
-pub(crate) struct Bound {
-    listener: TcpListener,
-    addr: SocketAddr,
-}
-
-impl Bound {
-    /// Binds the port; 0 picks a free one.
-    pub(crate) fn new(addr: SocketAddr) -> Result<Self> {
-        let listener = listen(addr).map_err(|error| not_opened(addr, &error))?;
-        let addr = listener.local_addr().map_err(|error| not_opened(addr, &error))?;
-        Ok(Self { listener, addr })
-    }
-
-    /// Where it listens.
-    pub(crate) fn addr(&self) -> SocketAddr {
-        self.addr
-    }
-
-    /// Serves `router` on it.
-    #[cfg(manager)]
-    pub(crate) fn serve(self, identity: Arc<Identity>, router: Router) -> Port {
+impl Port {
+    /// Serves `router` on a bound port.
+    pub(crate) fn open(bound: Bound, identity: Arc<Identity>, router: Router) -> Self {
         let stop = CancellationToken::new();
         let door = Acceptor {
             identity,
@@ -80,9 +56,9 @@ impl Bound {
             strangers: Arc::new(BoundedTasks::new(STRANGERS_MAX)),
         };
         let accepting = AbortOnDropHandle::new(tokio::spawn(skep_api::abort_on_panic(
-            door.accept(self.listener),
+            door.accept(bound.listener),
         )));
-        Port { stop, _accepting: accepting }
+        Self { stop, _accepting: accepting }
     }
 }
 
@@ -90,19 +66,6 @@ impl Drop for Port {
     fn drop(&mut self) {
         self.stop.cancel();
     }
-}
-
-fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    socket.set_reuseaddr(true)?;
-    socket.bind(addr)?;
-    socket.listen(BACKLOG)
-}
-
-fn not_opened(addr: SocketAddr, error: &io::Error) -> Error {
-    let message = format!("can't listen on {addr} for the swarm's nodes: {error}");
-    Error::new(ErrorKind::Unavailable, message)
-        .hint("free the port, or choose another with --listen-addr IP:PORT")
 }
 
 /// State shared by connections.
@@ -116,7 +79,6 @@ struct Acceptor {
     strangers: Arc<BoundedTasks>,
 }
 
-#[cfg(manager)]
 impl Acceptor {
     async fn accept(self, listener: TcpListener) {
         loop {

@@ -1,21 +1,19 @@
 //! The `Rebuild` service: the first step of `skep backup restore`, on a node that is in no swarm.
 
-use std::sync::Arc;
-
 use futures_util::TryStreamExt;
+use skep_daemon::plugin::{availability, sent};
 use skep_wire::pb::rebuild_server::{Rebuild, RebuildServer};
 use skep_wire::{pb, to_status};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::control::{availability, sent};
+use crate::membership::FullNode;
 use crate::restore::Restore;
-use crate::swarm::Swarm;
 
-pub(crate) fn server(swarm: Arc<Swarm>) -> RebuildServer<Service> {
-    RebuildServer::new(Service(swarm))
+pub(crate) fn server(node: FullNode) -> RebuildServer<Service> {
+    RebuildServer::new(Service(node))
 }
 
-pub(crate) struct Service(Arc<Swarm>);
+pub(crate) struct Service(FullNode);
 
 #[tonic::async_trait]
 impl Rebuild for Service {
@@ -37,8 +35,8 @@ impl Rebuild for Service {
             rebuild: Some((source, keep_workers)),
         };
         // Spawned, so that a client that is interrupted does not leave half a manager.
-        let swarm = self.0.clone();
-        let restored = tokio::spawn(async move { Box::pin(swarm.restore(restore)).await }).await;
+        let node = self.0.clone();
+        let restored = tokio::spawn(async move { Box::pin(node.restore(restore)).await }).await;
         let restored = restored.map_err(|panic| Status::internal(panic.to_string()))?;
         let node_id = restored.map_err(|error| to_status(&error))?.to_string();
         Ok(Response::new(pb::RebuildSwarmResponse { node_id }))

@@ -1,27 +1,25 @@
 //! Restores a swarm from a backup, with this node as its only manager. Other nodes find it at a
 //! former manager's address or through an announcement.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skep_api::{Availability, Error, ErrorKind, Id, Node, Result};
+use skep_daemon::plugin::{Identity, Place, Upload};
 use skep_manager::{Backup, Genesis, Manager};
-use tokio::io::AsyncRead;
 
 use crate::dialer::Dialer;
-use crate::identity::Identity;
-use crate::swarm::Swarm;
-use crate::swarm::addressing::Place;
+use crate::membership::FullNode;
+use crate::running::manager_config;
 
 /// How long to wait for the backup's managers to show that they are alive. Live ones are nearby;
 /// most are gone and never respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The arguments of `swarm init --restore`.
-pub(crate) struct Restore<F> {
-    pub(crate) file: F,
+pub(crate) struct Restore {
+    pub(crate) file: Upload,
     pub(crate) key: String,
     pub(crate) advertise_addr: String,
     pub(crate) listen_addr: String,
@@ -30,18 +28,14 @@ pub(crate) struct Restore<F> {
     pub(crate) rebuild: Option<(String, bool)>,
 }
 
-impl Swarm {
+impl FullNode {
     /// Restores a swarm.
-    pub(crate) async fn restore(
-        self: &Arc<Self>,
-        restore: Restore<impl AsyncRead + Send + Unpin + 'static>,
-    ) -> Result<Id<Node>> {
-        let mut state = self.change_state().await;
+    pub(crate) async fn restore(&self, restore: Restore) -> Result<Id<Node>> {
+        let mut state = self.swarm.change_state().await;
         state.refuse_member()?;
+        let machine = self.swarm.machine();
         let (bound, mut place) =
-            Place::new(&restore.advertise_addr, &restore.listen_addr, &self.machine().options)
-                .await?;
-        let machine = self.machine();
+            Place::new(&restore.advertise_addr, &restore.listen_addr, &machine.options).await?;
         let level = machine.config.feature_level;
         let mut backup = Backup::open(restore.file, &restore.key, level).await?;
         backup.load_images(&machine.images).await?;
@@ -54,13 +48,13 @@ impl Swarm {
         others.retain(|manager| *manager != place.advertise_addr);
         machine.folder.forget()?;
         let genesis = Genesis {
-            description: self.description().clone(),
+            description: self.swarm.description().clone(),
             advertise_addr: place.advertise_addr.clone(),
             availability: restore.availability,
             ..Genesis::default()
         };
         let dialer = Dialer::default();
-        let config = machine.manager_config(place.node_id, &dialer, None);
+        let config = manager_config(machine, place.node_id, &dialer, None);
         let manager = Manager::restore(config, backup, genesis).await?;
         let identity = match self.certify(&manager) {
             Ok(identity) => refuse_live_swarm(&identity, others).await.map(|()| identity),

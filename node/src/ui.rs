@@ -5,19 +5,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use skep_api::{Caller, Error, ErrorKind, Result, Role};
+use skep_daemon::NodeConfig;
+use skep_daemon::plugin::{Guard, Routes, Tls, UI_PORT, host_of, memory_channel, serve_tcp};
+use skep_manager::{Manager, WebUi};
 use skep_page::{Door, Guest, Place, Transport};
 use skep_wire::pb;
 use skep_worker::sockets::Listener;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
-
-use crate::addr::host_of;
-use crate::config::NodeConfig;
-use crate::listen::{Guard, serve_tcp};
-use crate::memory;
-use crate::routes::{Routes, locked, no_manager, no_swarm};
-use crate::swarm::{State, Swarm};
-use crate::tls::Tls;
 
 /// The web UI's socket and access control.
 pub(crate) struct Ui {
@@ -25,6 +20,9 @@ pub(crate) struct Ui {
     stated: Option<String>,
     acceptor: Option<Tls>,
     door: Arc<Door>,
+    pub(crate) hosted: Arc<dyn WebUi>,
+    /// The pages on its own socket.
+    pub(crate) pages: axum::Router,
     routes: Routes,
     stop: CancellationToken,
     bound: OnceCell<SocketAddr>,
@@ -43,13 +41,13 @@ impl Ui {
         let transport = if acceptor.is_some() { Transport::Tls } else { Transport::Clear };
         let services = routes.clone();
         let door = Arc::new(Door::with_remote(move |caller, remote| {
-            memory::channel(services.grpc_for(caller, remote))
+            memory_channel(services.grpc_for(caller, remote))
         }));
         let place = Place { name: stated.as_deref().and_then(name), transport };
         let hosted = Hosted { door: door.clone(), pages: skep_page::hosted_router(door.clone()) };
-        routes.set_page(skep_page::router(door.clone(), place), Arc::new(hosted));
+        let pages = skep_page::router(door.clone(), place);
         let (routes, stop, bound) = (routes.clone(), stop.clone(), OnceCell::new());
-        Ok(Self { stated, acceptor, door, routes, stop, bound })
+        Ok(Self { stated, acceptor, door, hosted: Arc::new(hosted), pages, routes, stop, bound })
     }
 
     /// Opens the socket if an address is configured.
@@ -65,6 +63,19 @@ impl Ui {
             );
         }
         Ok(())
+    }
+
+    /// Grants access with the rights of `caller`.
+    pub(crate) async fn sign_in(
+        &self,
+        manager: &Manager,
+        caller: Caller,
+        advertise_addr: &str,
+    ) -> Result<pb::OpenPageResponse> {
+        let (role, stack) = manager.rights_of(caller)?;
+        let url = self.url(self.open().await?, &host_of(advertise_addr));
+        let code = self.door.scoped_code(Guest { caller, role }, stack)?;
+        Ok(pb::OpenPageResponse { url, code })
     }
 
     async fn open(&self) -> Result<SocketAddr> {
@@ -91,7 +102,7 @@ impl Ui {
             return Listener::bind_host(stated).await;
         }
         let bind = |port| Listener::bind((Ipv4Addr::LOCALHOST, port).into());
-        bind(crate::host_ports::UI_PORT).or_else(|_| bind(0))
+        bind(UI_PORT).or_else(|_| bind(0))
     }
 
     /// The URL for browsers. A wildcard listener uses `node`, the advertised address.
@@ -113,7 +124,7 @@ struct Hosted {
     pages: axum::Router,
 }
 
-impl skep_manager::WebUi for Hosted {
+impl WebUi for Hosted {
     fn pages(&self) -> axum::Router {
         self.pages.clone()
     }
@@ -128,22 +139,4 @@ fn name(stated: &str) -> Option<String> {
     let (host, _) = stated.rsplit_once(':')?;
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     (!is_address).then(|| host.to_owned())
-}
-
-impl Swarm {
-    /// Grants access to the web UI, if this node has one, with the rights of `caller`.
-    pub(crate) async fn open_page(&self, caller: Caller) -> Result<pb::OpenPageResponse> {
-        let state = self.state().await;
-        let member = match &*state {
-            State::Outside => return Err(no_swarm()),
-            State::Locked(_) => return Err(locked()),
-            State::Member(member) => member,
-        };
-        let manager = member.manager().await.ok_or_else(no_manager)?;
-        let (role, stack) = manager.rights_of(caller)?;
-        let ui = &self.machine().ui;
-        let bound = ui.open().await?;
-        let url = ui.url(bound, &host_of(&member.place().advertise_addr));
-        Ok(pb::OpenPageResponse { url, code: ui.door.scoped_code(Guest { caller, role }, stack)? })
-    }
 }

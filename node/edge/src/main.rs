@@ -1,47 +1,15 @@
 //! The worker-only binary: the daemon, `join`, `leave` and `info`.
 //!
-//! Packages install it as `skep`. Its flags and commands are the full binary's own modules, and its
-//! node is `skep-node` without the manager, the compiler, Docker's API and the web UI.
-
-extern crate skep_edge_node as skep_node;
-
-#[path = "../../../cli/src"]
-#[allow(
-    dead_code,
-    reason = "the other commands use the rest, and the full build has the same lint"
-)]
-mod shared {
-    pub(crate) mod args {
-        mod daemon;
-        mod join;
-
-        pub(crate) use daemon::{Connect, Daemon, FormatOnly};
-        pub(crate) use join::{JoinFlags, Place, SwarmJoin};
-    }
-    pub(crate) mod client;
-    pub(crate) mod daemon;
-    pub(crate) mod error;
-    pub(crate) mod escape;
-    pub(crate) mod info;
-    pub(crate) mod membership;
-    pub(crate) mod out;
-    pub(crate) mod restart;
-    pub(crate) mod ssh;
-    pub(crate) mod tls;
-}
-
-mod node_api {
-    pub(crate) use skep_node::{Connection, channel, default_socket};
-}
+//! Packages install it as `skep`. Its node has no manager, compiler, Docker API or web UI.
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-
-use self::args::{Connect, Daemon, FormatOnly, SwarmJoin};
-use self::client::Client;
-use self::error::{CliError, CliResult};
-use self::shared::{args, client, daemon, error, escape, info, membership, out, restart, ssh, tls};
+use skep_cli_base::args::{Connect, Daemon, FormatOnly, SwarmJoin};
+use skep_cli_base::client::Client;
+use skep_cli_base::error::{CliError, CliResult};
+use skep_cli_base::{daemon, info, membership, relay, restart};
+use skep_daemon::Edition;
 
 /// Run a worker of a Skep swarm (worker-only build)
 #[derive(Debug, Parser)]
@@ -103,11 +71,11 @@ enum System {
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = skep_node::compile_if_asked() {
+    if let Some(code) = skep_daemon::compile_if_asked() {
         return code;
     }
-    skep_node::configure_heap();
-    skep_node::use_built_in_resolvers();
+    skep_daemon::configure_heap();
+    skep_daemon::use_built_in_resolvers();
     match run(Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -122,7 +90,9 @@ fn run(Cli { connect, verb }: Cli) -> CliResult<()> {
         return Err(unsupported(&format!("--context {context}")));
     }
     match verb {
-        Verb::Daemon(args) if args.verb.is_none() => daemon::run(&connect, *args),
+        Verb::Daemon(args) if args.verb.is_none() => {
+            daemon::run(Edition::WorkerOnly, &connect, *args)
+        }
         verb => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(request(&connect, verb))
@@ -146,7 +116,7 @@ async fn request(connect: &Connect, verb: Verb) -> CliResult<()> {
         },
         Verb::Info(args) => info::info(client, &args).await,
         Verb::Version(args) => info::version(client, &args).await,
-        Verb::System(System::DialStdio { announce }) => ssh::dial_stdio(client, announce).await,
+        Verb::System(System::DialStdio { announce }) => relay::dial_stdio(client, announce).await,
         Verb::Other(words) => Err(unsupported(words.first().map_or("", String::as_str))),
         Verb::Swarm(Swarm::Other(words)) => {
             Err(unsupported(&format!("swarm {}", words.first().map_or("", String::as_str))))

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_daemon::plugin::{NAMED_MAX, Page, table};
 use skep_wire::pb;
-
-use super::page::Page;
-use super::{NAMED_MAX, table};
 
 pub(super) fn collect(page: &mut Page, status: &pb::BackupStatus) {
     // Ages cannot be summed, so the items beyond the limit are those that matter least.

@@ -1,10 +1,8 @@
 //! Tenants' quotas, which the leader reports.
 
 use skep_api::Quota;
+use skep_daemon::plugin::{Page, table};
 use skep_manager_core::{View, quota_use};
-
-use super::page::Page;
-use super::table;
 
 pub(super) fn collect(page: &mut Page, view: &View) {
     let mut family = page.family(&table::QUOTA_USED);

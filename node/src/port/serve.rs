@@ -9,12 +9,12 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use skep_api::{Caller, NodeRole, Peer};
+use skep_daemon::{Connection, plugin};
 use skep_manager::Heartbeats;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::NODES_MAX;
-use crate::connection::Connection;
 
 /// How often an idle connection is pinged, and how long the response may take: four retransmissions
 /// in a row on a slow link. Raft and the agents detect a dead peer long before.
@@ -42,7 +42,7 @@ pub(crate) async fn serve(stream: Connection, router: Router, caller: Caller) {
         async move {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(caller);
-            let mut response = crate::catch_panic::call(router, request).await;
+            let mut response = plugin::call(router, request).await;
             if let Some(heartbeats) = response.extensions_mut().remove::<Heartbeats>() {
                 heard.send_replace(Some(heartbeats));
             }

@@ -6,12 +6,13 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use skep_tests::repository;
 
-const NODE_ONLY: [&str; 10] = [
+const NODE_ONLY: [&str; 11] = [
     "wasmtime",
     "cranelift-codegen",
     "openraft",
     "redb",
     "rusqlite",
+    "skep-daemon",
     "skep-manager",
     "skep-manager-core",
     "skep-node",

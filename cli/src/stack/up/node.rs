@@ -178,7 +178,7 @@ pub(super) fn serve(project: &Project) -> CliResult<()> {
             let _ = kill_process(getpid(), Signal::TERM);
         })?;
     }
-    daemon::run_with_settings(record.host(), settings(project, &record)?)
+    daemon::run_with_settings(skep_node::EDITION, record.host(), settings(project, &record)?)
 }
 
 fn settings(project: &Project, record: &Record) -> CliResult<serde_json::Value> {

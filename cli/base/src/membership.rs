@@ -1,0 +1,77 @@
+//! `skep swarm join` and `skep swarm leave`.
+
+use skep_wire::pb;
+
+use crate::args::{Place, SwarmJoin};
+use crate::client::Client;
+use crate::error::{CliError, CliResult};
+use crate::out;
+
+pub async fn join(client: &Client, args: SwarmJoin) -> CliResult<()> {
+    let request = join_request(args)?;
+    let joined = client.node().join_swarm(request).await?.into_inner();
+    out::line(match joined.role() {
+        pb::NodeRole::Manager => "This node joined a swarm as a manager.",
+        pb::NodeRole::Worker => "This node joined a swarm as a worker.",
+    })
+}
+
+pub fn join_request(args: SwarmJoin) -> CliResult<pb::JoinSwarmRequest> {
+    let availability = availability(&args.place.availability)?;
+    without_effect(&args.place);
+    Ok(pb::JoinSwarmRequest {
+        remote_addr: args.remote,
+        token: args.token.unwrap_or_default(),
+        advertise_addr: args.place.advertise_addr.unwrap_or_default(),
+        listen_addr: args.place.listen_addr.unwrap_or_default(),
+        availability: availability.into(),
+    })
+}
+
+/// Warns about Docker flags that are accepted without effect.
+pub fn without_effect(place: &Place) {
+    if place.data_path_addr.is_some() {
+        out::note(
+            "note: --data-path-addr has no effect: tasks reach each other at --advertise-addr, over \
+             port 7946/udp",
+        );
+    }
+}
+
+/// In the words of Docker's client, which ignores case here.
+pub fn availability(word: &str) -> CliResult<pb::Availability> {
+    match word.to_lowercase().as_str() {
+        "active" => Ok(pb::Availability::Active),
+        "pause" => Ok(pb::Availability::Pause),
+        "drain" => Ok(pb::Availability::Drain),
+        _ => Err(CliError::new(format!(
+            "invalid availability {word:?}, only active, pause and drain are supported"
+        ))),
+    }
+}
+
+pub async fn leave(client: &Client, force: bool, nodes: &[String]) -> CliResult<()> {
+    if let Some(name) = nodes.first() {
+        return Err(not_from_here(name));
+    }
+    out::warnings(&client.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?);
+    out::line("Node left the swarm.")?;
+    out::note(LEFT);
+    Ok(())
+}
+
+/// What becomes of a node's data.
+const LEFT: &str = "Erased from this node: the Raft log, keys, certificates and secrets.\nKept: \
+             stores, volumes (`skep volume ls`) and images (`skep image ls`).\nThe remaining \
+             managers list the node as down until you run `skep node rm`.";
+
+pub fn not_from_here(name: &str) -> CliError {
+    CliError::new(format!(
+        "\"skep swarm leave\" applies to the connected node and accepts no arguments, \
+             got {name:?}"
+    ))
+    .hint(format!(
+        "run `skep swarm leave` on {name}; if it is permanently lost, run `skep node rm \
+             --force {name}` on a manager"
+    ))
+}

@@ -1,0 +1,375 @@
+//! Requests to this node itself: its membership, images and volumes.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use skep_api::{Availability, Caller, Error};
+use skep_images::{Auth, Force};
+use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
+use skep_wire::{pb, to_status};
+use tokio_util::io::StreamReader;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::plugin::{Plugin, Upload};
+use crate::swarm::{Force as Leaving, Join, Swarm};
+use crate::{disk_usage, images, local_tasks, tasks};
+
+/// The service for one node.
+pub(crate) struct Service {
+    swarm: Arc<Swarm>,
+}
+
+impl Service {
+    /// Its tonic server.
+    pub(crate) fn server(swarm: Arc<Swarm>) -> NodeControlServer<Self> {
+        NodeControlServer::new(Self { swarm })
+    }
+
+    fn plugin(&self) -> std::result::Result<&dyn Plugin, Status> {
+        self.swarm.machine().plugin().map_err(status)
+    }
+}
+
+type Answer<T> = std::result::Result<Response<T>, Status>;
+type ProgressStream =
+    Pin<Box<dyn Stream<Item = std::result::Result<pb::ImageProgress, Status>> + Send>>;
+
+fn status(error: impl Into<Error>) -> Status {
+    to_status(&error.into())
+}
+
+/// The caller, on whose behalf the request runs.
+fn caller<T>(request: &Request<T>) -> Caller {
+    request.extensions().get().copied().unwrap_or(Caller::Stranger)
+}
+
+/// A client's chunks as one byte stream.
+pub fn sent<S>(first: Vec<u8>, more: S) -> Upload
+where
+    S: Stream<Item = std::result::Result<Vec<u8>, Status>> + Send + Unpin + 'static,
+{
+    let pieces = futures_util::stream::iter([Ok(first)]).chain(more);
+    Box::new(StreamReader::new(pieces.map_ok(bytes::Bytes::from).map_err(std::io::Error::other)))
+}
+
+/// Decodes a request's availability.
+pub fn availability(number: i32) -> std::result::Result<Availability, Status> {
+    let known = pb::Availability::try_from(number).map(Availability::from);
+    known.map_err(|_| status(Error::invalid(format!("unknown availability {number}"))))
+}
+
+#[tonic::async_trait]
+impl NodeControl for Service {
+    async fn info(&self, request: Request<pb::InfoRequest>) -> Answer<pb::InfoResponse> {
+        Ok(Response::new(self.swarm.info(caller(&request)).await))
+    }
+
+    async fn init_swarm(
+        &self,
+        request: Request<pb::InitSwarmRequest>,
+    ) -> Answer<pb::InitSwarmResponse> {
+        let node_id = self.plugin()?.init(&self.swarm, request.into_inner()).await?.to_string();
+        Ok(Response::new(pb::InitSwarmResponse { node_id }))
+    }
+
+    async fn restore_swarm(
+        &self,
+        request: Request<Streaming<pb::RestoreSwarmRequest>>,
+    ) -> Answer<pb::InitSwarmResponse> {
+        let node_id = self.plugin()?.restore(&self.swarm, request.into_inner()).await?.to_string();
+        Ok(Response::new(pb::InitSwarmResponse { node_id }))
+    }
+
+    async fn join_swarm(
+        &self,
+        request: Request<pb::JoinSwarmRequest>,
+    ) -> Answer<pb::JoinSwarmResponse> {
+        let request = request.into_inner();
+        let join = Join {
+            availability: availability(request.availability)?,
+            remote_addr: request.remote_addr,
+            token: request.token,
+            advertise_addr: request.advertise_addr,
+            listen_addr: request.listen_addr,
+        };
+        let (node, role) = self.swarm.join(join).await.map_err(status)?;
+        let role = pb::NodeRole::from(role).into();
+        Ok(Response::new(pb::JoinSwarmResponse { node_id: node.to_string(), role }))
+    }
+
+    async fn leave_swarm(
+        &self,
+        request: Request<pb::LeaveSwarmRequest>,
+    ) -> Answer<pb::LeaveSwarmResponse> {
+        let force = if request.get_ref().force { Leaving::Yes } else { Leaving::No };
+        let warnings = crate::local_stores::leave_warnings(&self.swarm).await;
+        self.swarm.leave(force).await.map_err(status)?;
+        Ok(skep_wire::with_warnings(pb::LeaveSwarmResponse {}, &warnings))
+    }
+
+    async fn unlock_swarm(
+        &self,
+        request: Request<pb::UnlockSwarmRequest>,
+    ) -> Answer<pb::UnlockSwarmResponse> {
+        self.plugin()?.unlock(&self.swarm, &request.get_ref().key).await.map_err(status)?;
+        Ok(Response::new(pb::UnlockSwarmResponse {}))
+    }
+
+    async fn restart(&self, _: Request<pb::RestartRequest>) -> Answer<pb::RestartResponse> {
+        self.swarm.restart().ask().await.map_err(status)?;
+        Ok(Response::new(pb::RestartResponse {}))
+    }
+
+    async fn open_page(
+        &self,
+        request: Request<pb::OpenPageRequest>,
+    ) -> Answer<pb::OpenPageResponse> {
+        self.swarm.open_page(caller(&request)).await.map(Response::new).map_err(status)
+    }
+
+    async fn list_tasks_here(
+        &self,
+        _: Request<pb::ListTasksHereRequest>,
+    ) -> Answer<pb::ListTasksHereResponse> {
+        let tasks = self.swarm.tasks_here().await.iter().map(local_tasks::task).collect();
+        Ok(Response::new(pb::ListTasksHereResponse { tasks }))
+    }
+
+    type ReadLogsHereStream = local_tasks::Lines;
+
+    async fn read_logs_here(
+        &self,
+        request: Request<pb::LogsRequest>,
+    ) -> Answer<local_tasks::Lines> {
+        let logs = self.swarm.logs_here().await.map_err(status)?;
+        Ok(Response::new(Box::pin(logs.messages(request.into_inner())?)))
+    }
+
+    async fn load_image(
+        &self,
+        request: Request<Streaming<pb::LoadImageRequest>>,
+    ) -> Answer<pb::LoadImageResponse> {
+        let by = caller(&request);
+        let mut stream = request.into_inner();
+        let first = stream.message().await?.unwrap_or_default();
+        let source = sent(first.data, stream.map_ok(|message| message.data));
+        if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
+            let image = tenant.load(&first.tag, first.files_size, source).await.map_err(status)?;
+            return Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }));
+        }
+        let loaded =
+            self.swarm.images().load_with_files(&first.tag, first.files_size, source).await;
+        let image = loaded.map_err(status)?;
+        self.swarm.publish_image(&first.tag, &image, by).await.map_err(status)?;
+        #[cfg(feature = "compiler")]
+        images::precompile::start(self.swarm.machine(), image.digest);
+        Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }))
+    }
+
+    type PullImageStream = ProgressStream;
+
+    async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Answer<ProgressStream> {
+        let pb::PullImageRequest { image, registry_auth } = request.into_inner();
+        let auth = images::auth(registry_auth).map_err(status)?;
+        let swarm = self.swarm.clone();
+        Ok(Response::new(images::with_progress(move |progress| async move {
+            let pulled = swarm.images().pull(&image, &auth, &progress).await?;
+            #[cfg(feature = "compiler")]
+            images::precompile::start(swarm.machine(), pulled.digest);
+            Ok(pulled)
+        })))
+    }
+
+    type PushImageStream = ProgressStream;
+
+    async fn push_image(&self, request: Request<pb::PushImageRequest>) -> Answer<ProgressStream> {
+        let pb::PushImageRequest { image, registry_auth } = request.into_inner();
+        let auth: Auth = images::auth(registry_auth).map_err(status)?;
+        let store = self.swarm.images().clone();
+        Ok(Response::new(images::with_progress(move |progress| async move {
+            store.push(&image, &auth, &progress).await?;
+            store.inspect(&image)
+        })))
+    }
+
+    async fn list_images(
+        &self,
+        request: Request<pb::ListImagesRequest>,
+    ) -> Answer<pb::ListImagesResponse> {
+        let images = self.swarm.images_of(caller(&request)).await.map_err(status)?;
+        let references = request.into_inner().references;
+        let wanted = images.iter().filter(|image| images::matches(image, &references));
+        Ok(Response::new(pb::ListImagesResponse { images: wanted.map(Into::into).collect() }))
+    }
+
+    async fn get_image(&self, request: Request<pb::ImageByName>) -> Answer<pb::Image> {
+        let name = &request.get_ref().name;
+        if let Some(tenant) = self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
+            return Ok(Response::new((&tenant.image(name).map_err(status)?).into()));
+        }
+        let image = self.swarm.images().inspect(name).map_err(status)?;
+        Ok(Response::new((&image).into()))
+    }
+
+    async fn remove_image(
+        &self,
+        request: Request<pb::ImageByName>,
+    ) -> Answer<pb::RemoveImageResponse> {
+        let by = caller(&request);
+        let pb::ImageByName { name, force } = request.into_inner();
+        if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
+            let untagged = vec![tenant.remove_image(&name).await.map_err(status)?];
+            return Ok(Response::new(pb::RemoveImageResponse { untagged, deleted: Vec::new() }));
+        }
+        self.swarm.refuse_used_image(&name).await.map_err(status)?;
+        let force = if force { Force::Yes } else { Force::No };
+        let removed = self.swarm.images().remove(&name, force).await.map_err(status)?;
+        // Afterwards, since all managers, including this one, drop unlisted images.
+        for name in &removed.untagged {
+            self.swarm.unlist_image(name, by).await.map_err(status)?;
+        }
+        let deleted = removed.deleted.iter().map(ToString::to_string).collect();
+        Ok(Response::new(pb::RemoveImageResponse { untagged: removed.untagged, deleted }))
+    }
+
+    async fn list_volumes(
+        &self,
+        request: Request<pb::ListVolumesRequest>,
+    ) -> Answer<pb::ListVolumesResponse> {
+        let by = caller(&request);
+        let pb::ListVolumesRequest { name_parts, labels } = request.into_inner();
+        let mut volumes = self.swarm.volumes_of(by).await.map_err(status)?;
+        volumes.retain(|volume| {
+            let named =
+                name_parts.is_empty() || name_parts.iter().any(|part| volume.name.contains(part));
+            let labelled = skep_api::has_labels(&volume.labels, &labels);
+            named && labelled
+        });
+        Ok(Response::new(pb::ListVolumesResponse { volumes }))
+    }
+
+    async fn get_volume(&self, request: Request<pb::VolumeByName>) -> Answer<pb::Volume> {
+        let (by, name) = (caller(&request), request.into_inner().name);
+        let volumes = self.swarm.volumes_of(by).await.map_err(status)?;
+        let found = volumes.into_iter().find(|volume| volume.name == name);
+        let missing = || status(Error::not_found(format!("get {name}: no such volume")));
+        found.map(Response::new).ok_or_else(missing)
+    }
+
+    async fn remove_volume(
+        &self,
+        request: Request<pb::VolumeByName>,
+    ) -> Answer<pb::RemoveVolumeResponse> {
+        let by = caller(&request);
+        let request = request.into_inner();
+        match self.swarm.remove_volume_of(by, &request).await {
+            Err(error) if request.force && error.kind == skep_api::ErrorKind::NotFound => {}
+            other => other.map_err(status)?,
+        }
+        Ok(Response::new(pb::RemoveVolumeResponse {}))
+    }
+
+    async fn create_volume(&self, request: Request<pb::CreateVolumeRequest>) -> Answer<pb::Volume> {
+        let made = disk_usage::create_volume(&self.swarm, request.into_inner()).await;
+        made.map(Response::new).map_err(status)
+    }
+
+    async fn prune_volumes(
+        &self,
+        request: Request<pb::PruneVolumesRequest>,
+    ) -> Answer<pb::PruneVolumesResponse> {
+        let pruned = disk_usage::prune_volumes(&self.swarm, request.into_inner()).await;
+        pruned.map(Response::new).map_err(status)
+    }
+
+    async fn prune_images(
+        &self,
+        request: Request<pb::PruneImagesRequest>,
+    ) -> Answer<pb::PruneImagesResponse> {
+        let pruned = disk_usage::prune_images(&self.swarm, request.into_inner()).await;
+        pruned.map(Response::new).map_err(status)
+    }
+
+    async fn disk_usage(&self, _: Request<pb::DiskUsageRequest>) -> Answer<pb::DiskUsageResponse> {
+        let usage = disk_usage::disk_usage(&self.swarm, self.swarm.cache()).await;
+        usage.map(Response::new).map_err(status)
+    }
+
+    async fn resolve_image(
+        &self,
+        request: Request<pb::PullImageRequest>,
+    ) -> Answer<pb::ResolveImageResponse> {
+        let by = caller(&request);
+        let pb::PullImageRequest { image, registry_auth } = request.into_inner();
+        let auth = images::auth(registry_auth).map_err(status)?;
+        let found = self.swarm.resolve_for(by, &image, &auth).await.map_err(status)?;
+        let size = self.swarm.images().inspect(&found.digest.to_string());
+        Ok(Response::new(pb::ResolveImageResponse {
+            pinned: found.pinned,
+            digest: found.digest.to_string(),
+            // Not known before it is fetched.
+            size: size.map_or(0, |image| image.size.0),
+            media_type: images::MANIFEST_TYPE.to_owned(),
+        }))
+    }
+
+    async fn tag_image(
+        &self,
+        request: Request<pb::TagImageRequest>,
+    ) -> Answer<pb::TagImageResponse> {
+        let pb::TagImageRequest { source, target } = request.into_inner();
+        self.swarm.images().tag(&source, &target).await.map_err(status)?;
+        Ok(Response::new(pb::TagImageResponse {}))
+    }
+
+    type SaveImagesStream = disk_usage::Archive;
+
+    async fn save_images(
+        &self,
+        request: Request<pb::SaveImagesRequest>,
+    ) -> Answer<disk_usage::Archive> {
+        let chunks = disk_usage::save_images(self.swarm.images(), request.into_inner().names);
+        chunks.map(Response::new).map_err(status)
+    }
+
+    async fn load_images(
+        &self,
+        request: Request<Streaming<pb::Chunk>>,
+    ) -> Answer<pb::LoadImagesResponse> {
+        let loaded =
+            disk_usage::load_images(&self.swarm, caller(&request), request.into_inner()).await;
+        loaded.map(Response::new).map_err(status)
+    }
+
+    async fn check_login(
+        &self,
+        request: Request<pb::CheckLoginRequest>,
+    ) -> Answer<pb::CheckLoginResponse> {
+        let store = self.swarm.store_of(caller(&request)).await.map_err(status)?;
+        let pb::CheckLoginRequest { registry, registry_auth } = request.into_inner();
+        let auth = images::auth(Some(registry_auth)).map_err(status)?;
+        store.check_login(&registry, &auth).await.map_err(status)?;
+        Ok(Response::new(pb::CheckLoginResponse {}))
+    }
+
+    async fn task_usage(&self, request: Request<pb::TaskById>) -> Answer<pb::TaskUsageResponse> {
+        let usage = tasks::usage(&self.swarm, &request.into_inner().task).await;
+        usage.map(Response::new).map_err(status)
+    }
+
+    async fn put_file(
+        &self,
+        request: Request<Streaming<pb::PutFileRequest>>,
+    ) -> Answer<pb::PutFileResponse> {
+        let bytes = tasks::put_file(&self.swarm, request.into_inner()).await?;
+        Ok(Response::new(pb::PutFileResponse { bytes }))
+    }
+
+    type GetFileStream = tasks::Chunks;
+
+    async fn get_file(&self, request: Request<pb::GetFileRequest>) -> Answer<tasks::Chunks> {
+        let chunks = tasks::get_file(&self.swarm, request.into_inner()).await;
+        chunks.map(Response::new).map_err(status)
+    }
+}

@@ -1,0 +1,162 @@
+//! A node's disk usage, pruning, and image archives.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt};
+use skep_api::{Caller, Digest, Error, Result};
+use skep_images::{ImageStore, Prune};
+use skep_wire::{pb, to_status};
+use tokio_util::io::StreamReader;
+use tonic::Status;
+
+use crate::swarm::Swarm;
+
+/// Removes images that no service runs and that are not shared with tenants.
+pub(crate) async fn prune_images(
+    swarm: &Swarm,
+    request: pb::PruneImagesRequest,
+) -> Result<pb::PruneImagesResponse> {
+    let names = swarm.images_in_use().await;
+    let which = if request.all { Prune::All } else { Prune::Unnamed };
+    let store = swarm.images();
+    let mut used = Vec::<Digest>::new();
+    // A starter has no service until its first visitor.
+    if let Some(manager) = swarm.manager().await {
+        used.extend(manager.shared_images());
+    }
+    // A service whose image was not pinned uses whatever that name stands for here.
+    used.extend(names.iter().filter_map(|name| Some(store.inspect(name).ok()?.digest)));
+    let pruned = store.prune(which, move |digest| used.contains(&digest)).await?;
+    Ok(pb::PruneImagesResponse {
+        untagged: pruned.untagged,
+        deleted: pruned.deleted.iter().map(ToString::to_string).collect(),
+        freed_bytes: pruned.freed.0,
+    })
+}
+
+/// Removes volumes that no task uses.
+pub(crate) async fn prune_volumes(
+    swarm: &Swarm,
+    request: pb::PruneVolumesRequest,
+) -> Result<pb::PruneVolumesResponse> {
+    let volumes = swarm.volume_store().await?;
+    let mut pruned = pb::PruneVolumesResponse::default();
+    for volume in volumes.list() {
+        let labelled = skep_api::has_labels(&volume.labels, &request.labels);
+        let wanted = request.all || volume.anonymous_of.is_some();
+        if !wanted || !labelled || !volume.used_by.is_empty() {
+            continue;
+        }
+        let bytes = size_of(volume.mountpoint.clone()).await;
+        let removal = pb::VolumeByName { name: volume.name.clone(), force: false };
+        match swarm.remove_volume(&removal).await {
+            Ok(()) => {
+                pruned.removed.push(volume.name);
+                pruned.freed_bytes += bytes;
+            }
+            // Each further volume would wait for the managers in vain.
+            Err(error) if request.all && error.kind == skep_api::ErrorKind::Unavailable => {
+                return Err(error);
+            }
+            // A task has started using it, or an update may return to it.
+            Err(error) => {
+                tracing::debug!(volume = volume.name, %error, "cannot prune a volume");
+            }
+        }
+    }
+    Ok(pruned)
+}
+
+/// Creates a volume; an unnamed one gets 64 random digits, as in Docker.
+pub(crate) async fn create_volume(
+    swarm: &Swarm,
+    request: pb::CreateVolumeRequest,
+) -> Result<pb::Volume> {
+    let pb::CreateVolumeRequest { mut name, labels } = request;
+    if name.is_empty() {
+        let mut random = [0; 32];
+        getrandom::fill(&mut random)
+            .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
+        name = Digest(random).hex();
+    }
+    let volumes = swarm.volume_store().await?;
+    let made = tokio::task::spawn_blocking(move || volumes.create(&name, labels)).await;
+    let made = made.map_err(|error| Error::internal(format!("creating a volume: {error}")))??;
+    Ok(made.into())
+}
+
+/// Disk usage by kind.
+pub(crate) async fn disk_usage(swarm: &Swarm, cache: PathBuf) -> Result<pb::DiskUsageResponse> {
+    let (store, used) = (swarm.images(), swarm.images_in_use().await);
+    let used: Vec<Digest> =
+        used.iter().filter_map(|name| Some(store.inspect(name).ok()?.digest)).collect();
+    let images = store.list().into_iter().map(|image| {
+        let services = used.iter().filter(|digest| **digest == image.digest).count() as u64;
+        pb::ImageUsage { image: Some((&image).into()), services }
+    });
+    let images = images.collect();
+    let mut volumes = Vec::new();
+    for volume in swarm.volumes().await? {
+        let bytes = size_of(volume.mountpoint.clone().into()).await;
+        volumes.push(pb::VolumeUsage { volume: Some(volume), bytes });
+    }
+    Ok(pb::DiskUsageResponse {
+        images,
+        volumes,
+        cache_bytes: size_of(cache).await,
+        images_bytes: store.size().await?.0,
+    })
+}
+
+/// The size of all files in a directory tree. Skips inaccessible entries and follows no links.
+async fn size_of(folder: PathBuf) -> u64 {
+    fn walk(folder: &Path) -> u64 {
+        let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
+        let sizes = entries.flatten().map(|entry| match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => walk(&entry.path()),
+            Ok(metadata) if metadata.is_file() => metadata.len(),
+            _ => 0,
+        });
+        sizes.sum()
+    }
+    tokio::task::spawn_blocking(move || walk(&folder)).await.unwrap_or(0)
+}
+
+/// The chunks of an archive.
+pub(crate) type Archive = BoxStream<'static, std::result::Result<pb::Chunk, Status>>;
+
+/// Images as an archive, written while it is read.
+pub(crate) fn save_images(store: &ImageStore, names: Vec<String>) -> Result<Archive> {
+    if names.is_empty() {
+        return Err(Error::invalid("no image specified").hint("use `skep image save IMAGE`"));
+    }
+    let pieces = store.save(names)?.map(|piece| match piece {
+        Ok(data) => Ok(pb::Chunk { data: data.into() }),
+        Err(error) => Err(to_status(&error.into())),
+    });
+    Ok(pieces.boxed())
+}
+
+/// Loads the images of a streamed archive.
+pub(crate) async fn load_images(
+    swarm: &Arc<Swarm>,
+    by: Caller,
+    chunks: impl Stream<Item = std::result::Result<pb::Chunk, Status>> + Send + Unpin,
+) -> Result<pb::LoadImagesResponse> {
+    let data = chunks.map(|chunk| match chunk {
+        Ok(chunk) => Ok(bytes::Bytes::from(chunk.data)),
+        Err(status) => Err(io::Error::other(status)),
+    });
+    let images = swarm.images().load_archive(StreamReader::new(data)).await?;
+    for image in &images {
+        for name in &image.tags {
+            swarm.publish_image(name, image, by).await?;
+        }
+        #[cfg(feature = "compiler")]
+        crate::images::precompile::start(swarm.machine(), image.digest);
+    }
+    Ok(pb::LoadImagesResponse { images: images.iter().map(Into::into).collect() })
+}

@@ -1,0 +1,101 @@
+//! Reclaims unused images, compiled code and process memory.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use skep_api::{Digest, Result};
+use skep_images::{Pruned, Tidy};
+
+use crate::clock::{Steps, wall};
+use crate::swarm::{State, Swarm};
+
+/// An image unused for this long is unlikely to be needed soon.
+const UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The time from startup to a steady state.
+const STARTED_AFTER: Duration = Duration::from_secs(20);
+/// The further delay before the first image collection: the node has its tasks by then.
+const FIRST_AFTER: Duration = Duration::from_secs(40);
+/// How often images are checked and freed memory is returned. Tasks fragment the heap.
+const EVERY: Duration = Duration::from_secs(60);
+/// How long no image is removed after the clock has stepped, because new ones may look old.
+const PAUSE_AFTER_STEP: Duration = Duration::from_secs(600);
+/// How often the node checks for the images of removed tenants.
+const ABANDONED_EVERY: Duration = Duration::from_secs(5);
+
+/// Collects periodically, for as long as it is polled.
+pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
+    let mut steps = Steps::new(wall(), Instant::now());
+    let mut resume_at = Instant::now();
+    pause(swarm, STARTED_AFTER).await;
+    skep_runtime::give_back_memory();
+    pause(swarm, FIRST_AFTER).await;
+    loop {
+        let now = Instant::now();
+        if steps.read(wall(), now) {
+            resume_at = now + PAUSE_AFTER_STEP;
+        }
+        swarm.images().set_clock_steady_for(steps.steady_for());
+        match if now < resume_at { Ok(Pruned::default()) } else { once(swarm).await } {
+            Ok(pruned) if pruned.deleted.is_empty() => {}
+            Ok(pruned) => tracing::info!(
+                images = pruned.deleted.len(),
+                freed = %pruned.freed,
+                "removed unused images"
+            ),
+            Err(error) => tracing::warn!(%error, "unused images could not be removed"),
+        }
+        skep_runtime::give_back_memory();
+        pause(swarm, EVERY).await;
+    }
+}
+
+/// Waits, but deletes the images of removed tenants meanwhile.
+async fn pause(swarm: &Swarm, duration: Duration) {
+    for _ in 0..duration.as_secs() / ABANDONED_EVERY.as_secs() {
+        tokio::time::sleep(ABANDONED_EVERY).await;
+        if swarm.images().has_abandoned() {
+            match swarm.images().remove_abandoned(used_images(swarm).await).await {
+                Ok(_) => remove_unused_code(swarm).await,
+                Err(error) => tracing::warn!(%error, "cannot delete a removed tenant's images"),
+            }
+        }
+    }
+}
+
+/// The images of this node's tasks and, on a manager, those of all services and their rollbacks.
+async fn used_images(swarm: &Swarm) -> BTreeSet<Digest> {
+    let mut used = swarm.manager().await.map(|manager| manager.needed_images()).unwrap_or_default();
+    let names = BTreeSet::from_iter(swarm.images_in_use().await);
+    used.extend(names.iter().filter_map(|name| Some(swarm.images().inspect(name).ok()?.digest)));
+    used
+}
+
+async fn once(swarm: &Swarm) -> Result<Pruned> {
+    // While the node is not an active member, its tasks are unknown.
+    match &*swarm.state().await {
+        State::Member(member) if member.trouble().is_none() && !member.is_pending() => {}
+        _ => return Ok(Pruned::default()),
+    }
+    let store = swarm.images().clone();
+    let used = used_images(swarm).await;
+    let machine = swarm.machine();
+    let rule = Tidy { unused_max: UNUSED_MAX, bytes_max: machine.config.image_cache_max };
+    let sizes = machine.runtime.clone();
+    let sizes = tokio::task::spawn_blocking(move || sizes.code_sizes()).await.unwrap_or_default();
+    let is_used = move |image| used.contains(&image);
+    let code_bytes = move |component| sizes.get(&component).copied().unwrap_or_default();
+    let pruned = store.tidy(rule, is_used, code_bytes).await?;
+    remove_unused_code(swarm).await;
+    Ok(pruned)
+}
+
+async fn remove_unused_code(swarm: &Swarm) {
+    let (store, runtime) = (swarm.images(), swarm.machine().runtime.clone());
+    let components: BTreeSet<Digest> =
+        store.list().iter().flat_map(|image| store.components(&image.digest)).collect();
+    let retain = move || runtime.retain_code(|component| components.contains(component));
+    if let Err(panic) = tokio::task::spawn_blocking(retain).await {
+        tracing::error!(%panic, "cannot remove unused compiled code");
+    }
+}

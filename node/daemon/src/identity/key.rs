@@ -1,0 +1,51 @@
+//! The node's private key, which is generated on the node and never leaves it.
+
+use std::fmt;
+
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use skep_api::{Error, Result, SecretBytes};
+
+/// An ECDSA P-256 key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct NodeKey(SecretBytes);
+
+impl NodeKey {
+    /// Generates a key.
+    pub fn generate() -> Result<Self> {
+        let made = KeyPair::generate();
+        let made =
+            made.map_err(|error| Error::internal(format!("cannot generate a key: {error}")))?;
+        Ok(Self::from_pkcs8(made.serialize_der()))
+    }
+
+    /// Wraps a stored key in PKCS #8 DER. It is validated only when it is used.
+    pub(super) fn from_pkcs8(der: Vec<u8>) -> Self {
+        Self(SecretBytes::new(der))
+    }
+
+    /// The key as it is stored, PKCS #8 DER.
+    pub(super) fn pkcs8(&self) -> &[u8] {
+        self.0.expose()
+    }
+
+    /// A CSR in PKCS #10 DER. Its subject is empty, because the CA sets that.
+    pub fn request(&self) -> Result<Vec<u8>> {
+        let unusable = |error| Error::internal(format!("can't use the node's key: {error}"));
+        let key = KeyPair::try_from(self.pkcs8()).map_err(unusable)?;
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        Ok(params.serialize_request(&key).map_err(unusable)?.der().to_vec())
+    }
+
+    /// A copy of the key for rustls.
+    pub(super) fn for_tls(&self) -> PrivateKeyDer<'static> {
+        PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.pkcs8().to_vec()))
+    }
+}
+
+impl fmt::Debug for NodeKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("NodeKey")
+    }
+}

@@ -1,0 +1,184 @@
+use super::*;
+use crate::identity::join::Joined;
+
+const FULL: crate::Edition = crate::Edition::Full(|_, _, _| unreachable!("no node runs"));
+
+/// The swarm's port of a manager, on loopback.
+struct Port {
+    addr: String,
+    stop: CancellationToken,
+}
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+impl Port {
+    async fn open(swarm: &Swarm, identity: Arc<Identity>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let addr = listener.local_addr().expect("an address").to_string();
+        let stop = CancellationToken::new();
+        let ca = tonic::service::Routes::new(swarm.manager.ca_server());
+        let serving = stop.clone();
+        tokio::spawn(async move {
+            loop {
+                let (stream, _) = tokio::select! {
+                    () = serving.cancelled() => break,
+                    accepted = listener.accept() => accepted.expect("accepted"),
+                };
+                let (identity, ca) = (identity.clone(), ca.clone());
+                tokio::spawn(async move {
+                    let Ok((stream, caller)) = identity.accept(stream).await else { return };
+                    let service =
+                        hyper_util::service::TowerToHyperService::new(as_from(caller, ca));
+                    let io = hyper_util::rt::TokioIo::new(stream);
+                    let executor = hyper_util::rt::TokioExecutor::new();
+                    let server = hyper::server::conn::http2::Builder::new(executor);
+                    // The client checks how the connection ends.
+                    let _ = server.serve_connection(io, service).await;
+                });
+            }
+        });
+        Self { addr, stop }
+    }
+}
+
+#[tokio::test]
+async fn behaviour_149_a_machine_joins_over_the_port_and_renews_what_it_got() {
+    let swarm = Swarm::new().await;
+    let port = Port::open(&swarm, swarm.first()).await;
+    let token = swarm.token(NodeRole::Worker).await;
+    let root = download_root(&port.addr, &token).await.expect("the root");
+    assert_eq!(root, swarm.roots()[0]);
+    let joined = request_certificate(&port.addr, root, &token, Availability::Drain, FULL).await;
+    let Joined { key, issued } = joined.expect("a certificate");
+    let dir = swarm.folder("joined");
+    let node = swarm.stored("joined", key, issued);
+    let peer = node.current().peer;
+    assert_eq!(peer.role, NodeRole::Worker);
+    let made = swarm.manager.view().node(peer.node).expect("made").clone();
+    assert_eq!(made.spec.availability, Availability::Drain);
+
+    let before = node.current();
+    node.renew(node.channel(&port.addr)).await.expect("renewed");
+    let after = node.current();
+    assert_eq!(after.peer, peer);
+    assert!(after.chain != before.chain && after.key != before.key);
+    let stored = load(&dir, &[]).expect("read").expect("there");
+    assert_eq!(stored.current().chain, after.chain, "it is on the disk");
+    // A connection to a specific node accepts no other.
+    let wrong =
+        node.renew(node.dial(&port.addr, peer.node.to_string())).await.expect_err("refused");
+    assert_eq!(wrong.kind, ErrorKind::Unavailable, "{wrong:?}");
+    let first = founder().to_string();
+    node.renew(node.dial(&port.addr, first)).await.expect("renewed by the one meant");
+    swarm.manager.shutdown().await;
+}
+
+#[tokio::test]
+async fn behaviour_151_a_root_that_is_not_the_tokens_is_refused() {
+    let (swarm, other) = (Swarm::new().await, Swarm::new().await);
+    let port = Port::open(&swarm, swarm.first()).await;
+    let token = other.token(NodeRole::Worker).await;
+    let error = download_root(&port.addr, &token).await.expect_err("refused");
+    let expected = format!("remote CA does not match fingerprint. Expected: {}", token.root.hex());
+    assert_eq!(error.message, expected);
+    assert!(error.hint.is_some_and(|hint| hint.contains(&port.addr)));
+    // A man in the middle serves the right root, but has no certificate under it.
+    let root = other.roots().remove(0);
+    let error = request_certificate(&port.addr, root, &token, Availability::Active, FULL).await;
+    let error = error.expect_err("refused");
+    assert_eq!(error.kind, ErrorKind::PermissionDenied);
+    assert!(error.message.contains("cannot prove that it is a manager of that swarm"), "{error}");
+    swarm.manager.shutdown().await;
+    other.manager.shutdown().await;
+}
+
+#[tokio::test]
+async fn behaviour_149_a_token_that_was_rotated_is_told_so() {
+    let swarm = Swarm::new().await;
+    let port = Port::open(&swarm, swarm.first()).await;
+    let token = swarm.token(NodeRole::Worker).await;
+    let mut text = token.reveal();
+    let last = if text.pop() == Some('0') { '1' } else { '0' };
+    text.push(last);
+    let wrong: JoinToken = text.parse().expect("a token all the same");
+    let root = download_root(&port.addr, &wrong).await.expect("the digest is right");
+    let error = request_certificate(&port.addr, root, &wrong, Availability::Active, FULL).await;
+    let error = error.expect_err("refused");
+    assert_eq!(error.message, "A valid join token is necessary to join this cluster");
+    assert!(error.hint.is_some_and(|hint| hint.contains("join-token")));
+    swarm.manager.shutdown().await;
+}
+
+/// The error of joining at `addr`. A join fails within ten seconds; the assertion allows for a slow
+/// machine.
+async fn said(addr: &str) -> Error {
+    let token =
+        "SWMTKN-1-164muye7bhggf4jwi5wgi8ys87acqjg5eiqfgi5nao7rn9d0x8-alcin225g06dxobbd9vt5f6m0";
+    let token = token.parse().expect("a token");
+    let asked = tokio::time::timeout(LIMIT, download_root(addr, &token)).await;
+    let error = asked.expect("it ends").expect_err("refused");
+    let hint = error.hint.clone().unwrap_or_default();
+    let port = addr.rsplit_once(':').map(|(_, port)| port).expect("a port");
+    assert!(error.message.contains(addr) && hint.contains(port), "{error:?}");
+    error
+}
+
+#[tokio::test]
+async fn an_address_that_is_closed_or_wrong_is_named_with_what_to_open() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+    let addr = listener.local_addr().expect("an address").to_string();
+    drop(listener);
+    let closed = said(&addr).await;
+    assert!(closed.message.ends_with("nothing is listening on that port"), "{closed}");
+    assert!(closed.hint.is_some_and(|hint| hint.contains("/tcp on 127.0.0.1")));
+
+    // Servers that speak another protocol, disconnect, and stay silent.
+    for answer in [Some(&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..]), Some(b""), None] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let addr = listener.local_addr().expect("an address").to_string();
+        let serving = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.expect("accepted");
+            match answer {
+                Some(b"") => drop(stream),
+                Some(answer) => {
+                    stream.write_all(answer).await.expect("written");
+                    let mut ignored = Vec::new();
+                    let _ = stream.read_to_end(&mut ignored).await;
+                }
+                None => std::future::pending().await,
+            }
+        });
+        let error = said(&addr).await;
+        match answer {
+            Some(_) => assert!(error.message.starts_with("the server at"), "{error}"),
+            None => assert!(error.message.ends_with("no response within 5 s"), "{error}"),
+        }
+        serving.abort();
+    }
+}
+
+#[test]
+fn addresses_to_join_at_are_read() {
+    for (text, address) in [
+        ("192.0.2.1", "192.0.2.1:2377"),
+        ("192.0.2.1:99", "192.0.2.1:99"),
+        ("manager.example", "manager.example:2377"),
+        ("manager-1.example:2378", "manager-1.example:2378"),
+        ("::1", "[::1]:2377"),
+        ("[fd00::7]", "[fd00::7]:2377"),
+        ("[fd00::7]:99", "[fd00::7]:99"),
+        (" 192.0.2.1 ", "192.0.2.1:2377"),
+    ] {
+        assert_eq!(remote_address(text), Ok(address.to_owned()), "{text}");
+    }
+    for bad in
+        ["", ":2377", "host:", "host:0", "host:99999", "http://host", "a b", "[host]:1", "host/x"]
+    {
+        let error = remote_address(bad).expect_err(bad);
+        assert!(error.hint.is_some(), "{bad}");
+    }
+}

@@ -1,0 +1,227 @@
+//! Reports the node's state, images and volumes to users.
+
+use std::collections::BTreeSet;
+
+use axum::Extension;
+use skep_api::membership::{RELOAD_FAILED, is_clock_set};
+use skep_api::{Caller, Error, ErrorKind, Id, ImageInfo, Result, Service};
+use skep_images::ImageStore;
+use skep_wire::pb::control_client::ControlClient;
+use skep_wire::{from_status, pb};
+use skep_worker::{TaskHere, Volumes};
+use tonic::transport::Channel;
+
+use crate::routes::{locked, no_manager, no_swarm};
+use crate::swarm::{State, Swarm};
+use crate::{disk_probe, memory, system};
+
+const DISCONNECTED: &str =
+    "WARNING: no manager is reachable; this node keeps trying, and its log has the reason";
+const CLOCK_UNSET: &str = "WARNING: this machine's clock is not set; set it, or enable NTP";
+
+impl Swarm {
+    /// The node's status.
+    pub(crate) async fn info(&self, caller: Caller) -> pb::InfoResponse {
+        // Clients take a response with a new `start` as the success of a restart.
+        self.restart().started.cancelled().await;
+        let machine = self.machine();
+        let mut info = pb::InfoResponse {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            node_name: self.description().hostname.clone(),
+            data_root: machine.folder.root().display().to_string(),
+            listening: self.listening(),
+            cpus: self.description().cpus.0 / 1_000_000_000,
+            memory_bytes: system::memory().0,
+            os: self.description().os.clone(),
+            arch: self.description().arch.clone(),
+            kernel: system::kernel(),
+            confinement: skep_runtime::Confinement::available().names(),
+            images: machine.images.list().len() as u64,
+            warnings: [system::warnings(), disk_probe::warnings(&machine.conditions)].concat(),
+            insecure_registries: machine.config.insecure_registries.clone(),
+            start: self.restart().start.clone(),
+            ..Default::default()
+        };
+        info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
+        info.warnings.extend(crate::serial_ports::warnings(&machine.options.serial_ports));
+        info.warnings.extend(crate::reload::failure().map(|why| format!("{RELOAD_FAILED}{why}")));
+        let state = self.state().await;
+        info.state = match &*state {
+            State::Outside => "inactive",
+            State::Locked(_) => "locked",
+            State::Member(member) if member.trouble().is_some() => "error",
+            State::Member(member) if member.is_pending() => "pending",
+            State::Member(_) => "active",
+        }
+        .to_owned();
+        let State::Member(member) = &*state else {
+            if let Some(text) = self.join_warning.borrow().as_ref() {
+                // Docker's client shows the warnings of an inactive node, but not its error.
+                info.warnings.push(format!("WARNING: {text}"));
+                info.error.clone_from(text);
+            }
+            return info;
+        };
+        let place = member.place();
+        info.error = member.trouble().map(|error| error.to_string()).unwrap_or_default();
+        info.node_id = Some(place.node_id.to_string());
+        info.cluster_id = Some(member.peer().cluster.to_string());
+        info.node_addr = place.ip().to_string();
+        info.warnings.extend(member.expiry_hint().map(|text| format!("WARNING: {text}")));
+        info.managers = member.managers();
+        info.tasks_running = member.worker().running() as u64;
+        if let Some(manager) = member.manager().await {
+            info.listening.push(format!("tcp://{} (the swarm's nodes)", place.listen_addr));
+            manager.add_info(&mut info, caller, &machine.config);
+            return info;
+        }
+        info.warnings.extend((!member.worker().is_managed()).then(|| DISCONNECTED.into()));
+        info
+    }
+
+    /// Grants access to the web UI, if this node has one, with the rights of `caller`.
+    pub(crate) async fn open_page(&self, caller: Caller) -> Result<pb::OpenPageResponse> {
+        self.machine().plugin()?;
+        match &*self.state().await {
+            State::Outside => Err(no_swarm()),
+            State::Locked(_) => Err(locked()),
+            State::Member(member) => {
+                let manager = member.manager().await.ok_or_else(no_manager)?;
+                manager.open_page(caller, &member.place()).await
+            }
+        }
+    }
+
+    /// The node's images.
+    pub fn images(&self) -> &ImageStore {
+        &self.machine().images
+    }
+
+    /// On a manager, replicates a locally loaded image to the swarm's managers.
+    pub async fn publish_image(&self, tag: &str, image: &ImageInfo, by: Caller) -> Result<()> {
+        let Some(mut control) = self.control(by).await else { return Ok(()) };
+        let name = self.images().loaded(tag).map_or_else(|| tag.to_owned(), |(name, _)| name);
+        let from = match &*self.state().await {
+            State::Member(member) => member.place().advertise_addr,
+            _ => return Ok(()),
+        };
+        let request = pb::PutImageRequest { name, image: Some(image.into()), from };
+        control.put_image(request).await.map_err(|status| from_status(&status))?;
+        Ok(())
+    }
+
+    /// Removes a name from the swarm's list of loaded images, if present.
+    pub async fn unlist_image(&self, name: &str, by: Caller) -> Result<()> {
+        let Some(mut control) = self.control(by).await else { return Ok(()) };
+        match control.remove_image(pb::ByName { name: name.to_owned() }).await {
+            Err(status) if status.code() != tonic::Code::NotFound => Err(from_status(&status)),
+            _ => Ok(()),
+        }
+    }
+
+    /// On a manager, a control client that acts as the caller.
+    async fn control(&self, by: Caller) -> Option<ControlClient<Channel>> {
+        let router = self.manager().await?.router().layer(Extension(by));
+        Some(ControlClient::new(memory::channel(router)))
+    }
+
+    /// Refuses to remove an image used by a local task or by a service known to this node.
+    pub(crate) async fn refuse_used_image(&self, name: &str) -> Result<()> {
+        let Ok(image) = self.images().inspect(name) else { return Ok(()) };
+        let by_digest = image.digest.hex().starts_with(name.trim_start_matches("sha256:"));
+        if image.tags.len() > 1 && !by_digest {
+            // It keeps other names.
+            return Ok(());
+        }
+        let digest = image.digest.to_string();
+        let tasks = self.tasks_here().await;
+        if let Some(manager) = self.manager().await {
+            manager.check_image_removal(name, &digest)?;
+        }
+        let runs = |here: &&TaskHere| {
+            !here.state.is_terminal() && here.task.grant.image.ends_with(&digest)
+        };
+        match tasks.iter().find(runs) {
+            None => Ok(()),
+            Some(here) => {
+                let message = format!("conflict: image {name} is used by task {}", here.task.name);
+                Err(Error::new(ErrorKind::AlreadyExists, message)
+                    .hint("move or remove its service first"))
+            }
+        }
+    }
+
+    /// The node's volumes; there are none before it is in a swarm.
+    pub(crate) async fn volumes(&self) -> Result<Vec<pb::Volume>> {
+        let state = self.state().await;
+        let State::Member(member) = &*state else { return Ok(Vec::new()) };
+        Ok(member.worker().volumes().list().into_iter().map(Into::into).collect())
+    }
+
+    /// The node's volume store.
+    pub async fn volume_store(&self) -> Result<Volumes> {
+        let state = self.state().await;
+        let State::Member(member) = &*state else { return Err(no_swarm()) };
+        Ok(member.worker().volumes().clone())
+    }
+
+    /// The images that services run, as their specs name them: those of the tasks here, and on a
+    /// manager those of all live versions. Each service once for each image.
+    pub(crate) async fn images_in_use(&self) -> Vec<String> {
+        let here = self.tasks_here().await.into_iter();
+        let here = here.filter(|here| !here.state.is_terminal());
+        let mut used: BTreeSet<(Id<Service>, String)> =
+            here.map(|here| (here.task.service, here.task.grant.image)).collect();
+        if let Some(manager) = self.manager().await {
+            used.extend(manager.live_images());
+        }
+        used.into_iter().map(|(_, image)| image).collect()
+    }
+
+    /// The compiled code cache.
+    pub(crate) fn cache(&self) -> std::path::PathBuf {
+        self.machine().folder.cache()
+    }
+
+    /// Removes a volume that no task uses and no update may return to.
+    pub(crate) async fn remove_volume(&self, request: &pb::VolumeByName) -> Result<()> {
+        let (volumes, name) = (self.volume_store().await?, &request.name);
+        let volume = volumes.inspect(name)?;
+        if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
+            match self.check_volume_removal(name).await {
+                Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}
+                checked => checked?,
+            }
+        }
+        Ok(volumes.remove(name).await?)
+    }
+
+    async fn check_volume_removal(&self, name: &str) -> Result<()> {
+        use tonic::Code::{FailedPrecondition, PermissionDenied, Unimplemented};
+        /// Long enough for an election.
+        const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
+        if let Some(manager) = self.manager().await {
+            return manager.check_volume_removal(name);
+        }
+        let channel = match &*self.state().await {
+            State::Member(member) => member.channel.clone(),
+            _ => return Err(no_swarm()),
+        };
+        let mut leader = pb::volume_removals_client::VolumeRemovalsClient::new(channel);
+        let call = leader.check_volume_removal(pb::CheckVolumeRemovalRequest { name: name.into() });
+        match tokio::time::timeout(WAIT_MAX, Box::pin(call)).await {
+            Ok(Ok(_)) => Ok(()),
+            // The managers predate live versions, or have removed this node.
+            Ok(Err(status)) if matches!(status.code(), Unimplemented | PermissionDenied) => Ok(()),
+            Ok(Err(status)) if status.code() == FailedPrecondition => Err(from_status(&status)),
+            _ => {
+                let message =
+                    format!("remove {name}: no manager confirms that the volume is unused");
+                Err(Error::new(ErrorKind::Unavailable, message).hint(format!(
+                    "a rollback may need it; try again, or run `skep volume rm --force {name}`"
+                )))
+            }
+        }
+    }
+}

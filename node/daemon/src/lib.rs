@@ -1,0 +1,61 @@
+//! The daemon that every node runs: its data directory, sockets, identity and worker.
+//!
+//! Clients use one socket, on which HTTP/2 with prior knowledge is gRPC and HTTP/1.1 is Docker's
+//! API. Nodes reach the managers over TLS.
+//!
+//! Alone, this is the node of `skep-edge`. `skep-node` adds the manager, Docker's API and the web UI
+//! through `plugin`, so only this crate's tests may depend on those. Programs that embed a node use
+//! one of these two crates, and first call [`compile_if_asked`] in `main`. The manager is not a
+//! cargo feature, because the released `skep-node` has one even without its default features.
+//!
+//! A restart executes the next release, so `SKEP_SOCKETS`, `SKEP_RELOAD`, the warning
+//! `RELOAD_FAILED`, `--check-socket-handover` and `--validate` are contracts with it.
+
+mod addr;
+mod archives;
+mod catch_panic;
+mod child_process;
+mod clock;
+mod config;
+mod connection;
+mod control;
+mod data_directory;
+mod disk_probe;
+mod disk_usage;
+mod garbage_collection;
+mod generic;
+mod host_ports;
+mod identity;
+mod images;
+mod info;
+mod listen;
+mod local_stores;
+mod local_tasks;
+mod member;
+mod memory;
+mod metrics;
+#[doc(hidden)]
+pub mod plugin;
+mod port;
+pub mod reload;
+mod remotes;
+mod restart;
+mod routes;
+mod run;
+mod seal_key;
+mod serial_ports;
+mod swarm;
+mod system;
+mod tasks;
+mod tls;
+mod validate;
+mod worker_only;
+
+pub use child_process::compile_if_asked;
+pub use config::{Listen, NodeConfig, NodeOptions, TlsFiles, default_data_root, default_socket};
+pub use connection::{Connection, channel};
+pub use generic::generic_resources;
+pub use restart::{Ending, start_anew};
+pub use run::{Edition, stop_signal};
+pub use skep_runtime::{DiskReserve, configure_heap, use_built_in_resolvers};
+pub use skep_worker::{AccessLog, check_store_export, pack_store};

@@ -1,0 +1,457 @@
+//! The node as a swarm member: its worker, its manager if it has one, and its reactions to the
+//! managers' updates.
+//!
+//! | event | the node |
+//! |---|---|
+//! | the managers or roots change | saves them |
+//! | its role changes, or the root is rotated | renews its certificate |
+//! | it has a manager certificate but no manager | opens the port and joins the Raft group |
+//! | it has a worker certificate and a manager | stops the manager and erases the Raft log |
+//! | its manager was removed from the group | continues as a worker until managers update it |
+//! | nodes are lost, and its manager is the leader | announces its address to them |
+//! | it was removed from the swarm | stops its tasks and reports this until it leaves |
+
+mod reconnect;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_api::{
+    Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, SecretBytes, Time, abort_on_panic,
+};
+use skep_worker::{
+    Clock, DetourDialer, MESH_PORT, Membership, MeshConfig, Parting, RelayDialer, Standing, Worker,
+    WorkerConfig,
+};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::service::Routes as Services;
+use tonic::transport::Channel;
+
+use crate::identity::{DesiredCertificate, Identity, keep_renewed};
+use crate::plugin::{LocalManager, OwnManager, RunningManager};
+use crate::remotes::{self, Remotes};
+use crate::routes::Part;
+use crate::swarm::Machine;
+use crate::swarm::addressing::Place;
+use crate::{seal_key, worker_only};
+
+/// The initial delay before retrying a managers' update.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+/// The longest such delay.
+pub const RETRY_MAX: Duration = Duration::from_secs(30);
+/// How long a join waits for the node to be ready, as in Swarm.
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often the leader contacts lost nodes and probes new ones. A node that is off costs a packet.
+const CONTACT_EVERY: Duration = Duration::from_secs(5);
+
+/// Switches the node's request routes.
+pub(crate) type Show = Box<dyn Fn(Part) + Send + Sync>;
+
+/// An active member.
+pub struct Member {
+    common: Arc<MemberContext>,
+    /// To the managers.
+    pub(crate) channel: Channel,
+    /// Renews the certificate and applies managers' updates.
+    following: [AbortOnDropHandle<()>; 5],
+}
+
+/// The state that a member's background tasks share.
+pub struct MemberContext {
+    /// The node's resources.
+    pub machine: Arc<Machine>,
+    place: watch::Sender<Place>,
+    /// The IP address that the worker registers.
+    addr: watch::Sender<String>,
+    /// Its key and certificates.
+    pub identity: Arc<Identity>,
+    /// The managers that it knows.
+    pub remotes: Arc<Remotes>,
+    description: watch::Sender<NodeDescription>,
+    show: Show,
+    /// The key that unlocked the node, until an interrupted join is complete.
+    pub unlock_key: Mutex<Option<SecretBytes>>,
+    /// Its worker.
+    pub worker: Worker,
+    seat: Mutex<Option<RunningManager>>,
+    seated: watch::Sender<bool>,
+    /// Why the node does not have its certificate's role yet.
+    delayed: watch::Sender<Option<Error>>,
+    trouble: watch::Sender<Option<Error>>,
+}
+
+/// A member's parts.
+pub(crate) struct Parts {
+    pub(crate) machine: Arc<Machine>,
+    pub(crate) place: Place,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) remotes: Arc<Remotes>,
+    pub(crate) description: NodeDescription,
+    pub(crate) show: Show,
+}
+
+fn load_seal_key(machine: &Machine) -> Result<skep_worker::SealKey> {
+    seal_key::load(machine.config.seal_key_file.as_deref(), &machine.folder.seal_key())
+}
+
+fn relay_dialer(remotes: Arc<Remotes>, identity: Arc<Identity>) -> RelayDialer {
+    RelayDialer::new(move || remotes::separate_channel(remotes.clone(), identity.clone()))
+}
+
+fn detour_dialer(remotes: Arc<Remotes>, identity: Arc<Identity>) -> DetourDialer {
+    DetourDialer::new(move |index| Some(identity.channel(remotes.detours().get(index)?)))
+}
+
+/// The addresses under which the managers' list may name this node.
+fn own_addresses(place: &Place) -> Vec<String> {
+    vec![place.advertise_addr.clone(), place.addressing.resolved.to_string()]
+}
+
+impl Member {
+    /// Starts the member. A manager's port opens first, since the worker connects to it.
+    pub(crate) async fn start(parts: Parts, manager: Option<OwnManager>) -> Result<Self> {
+        let Parts { machine, place, identity, remotes, mut description, show } = parts;
+        description.issuer = identity.current().issuer;
+        let description = watch::Sender::new(description);
+        let seat = manager.map(|serve| serve(&machine, &identity, &remotes));
+        let channel = remotes::channel(remotes.clone(), identity.clone());
+        let seal_key = load_seal_key(&machine)?;
+        let (judge, known) = (identity.clone(), remotes.clone());
+        let unserved = Arc::new(Notify::new());
+        let addr = watch::Sender::new(place.ip().to_string());
+        let mut options =
+            crate::host_ports::worker_options(&machine.options, place.listen_addr.port());
+        options.addr = Some(addr.subscribe());
+        options.conditions = machine.conditions.clone();
+        options.relay = Some(relay_dialer(remotes.clone(), identity.clone()));
+        options.detours = Some(detour_dialer(remotes.clone(), identity.clone()));
+        options.web_ui = Some(remotes::web_ui_channel(remotes.clone(), identity.clone()));
+        remotes.set_own_addresses(own_addresses(&place));
+        let worker = Worker::start_with(
+            WorkerConfig {
+                root: machine.folder.worker(),
+                node_id: place.node_id,
+                addr: place.ip().to_string(),
+                description: description.subscribe(),
+                ingress_addr: machine.config.ingress_addr,
+                log_max: machine.config.log_max,
+                binds: machine.binds.clone(),
+                disk_reserve: machine.config.disk_reserve,
+                seal_key,
+                clock: Clock::new(move || judge.now()),
+                mesh: Some(MeshConfig {
+                    addr: place.listen_addr.ip(),
+                    port: MESH_PORT,
+                    passport: identity.clone(),
+                    hear_of: Arc::new(move |manager| known.hear_of(manager.to_string())),
+                }),
+                unserved: unserved.clone(),
+                otlp: machine.otlp.clone(),
+            },
+            options,
+            machine.images.clone(),
+            machine.runtime.clone(),
+            channel.clone(),
+        )?;
+        let (trouble, delayed) = (watch::Sender::new(None), watch::Sender::new(None));
+        let (seat, seated) = (Mutex::new(seat), watch::Sender::new(false));
+        let common = Arc::new(MemberContext {
+            machine,
+            place: watch::Sender::new(place),
+            addr,
+            identity,
+            remotes,
+            description,
+            show,
+            unlock_key: Mutex::default(),
+            worker,
+            seat,
+            seated,
+            delayed,
+            trouble,
+        });
+        common.show_part(common.seat.lock().await.as_ref());
+        Ok(Self::run(common, channel, unserved))
+    }
+
+    /// Starts the member's background tasks.
+    fn run(common: Arc<MemberContext>, channel: Channel, unserved: Arc<Notify>) -> Self {
+        let standing = common.worker.standing();
+        let (told, renewals) = (watch::Sender::new(None), channel.clone());
+        let renewing = tokio::spawn(abort_on_panic(keep_renewed(
+            common.identity.clone(),
+            told.subscribe(),
+            move || Some(renewals.clone()),
+            CancellationToken::new(),
+        )));
+        let following = tokio::spawn(abort_on_panic(follow(common.clone(), standing, told)));
+        let changing =
+            tokio::spawn(abort_on_panic(change_managers(common.remotes.clone(), unserved)));
+        let calling = tokio::spawn(abort_on_panic(contact_nodes(common.clone())));
+        let returning = tokio::spawn(abort_on_panic(reconnect::seek_readmission(common.clone())));
+        let following =
+            [renewing, following, changing, calling, returning].map(AbortOnDropHandle::new);
+        Self { common, channel, following }
+    }
+
+    /// Its membership.
+    pub fn place(&self) -> Place {
+        self.common.place()
+    }
+
+    /// Provides the key that opens the database of an interrupted join.
+    pub async fn resume_join_with(&self, unlock_key: Option<&SecretBytes>) {
+        *self.common.unlock_key.lock().await = unlock_key.cloned();
+    }
+
+    /// The manager in this process.
+    pub async fn manager(&self) -> Option<Arc<dyn LocalManager>> {
+        self.common.manager().await
+    }
+
+    /// Its worker.
+    pub(crate) fn worker(&self) -> &Worker {
+        &self.common.worker
+    }
+
+    /// Its certified identity.
+    pub(crate) fn peer(&self) -> Peer {
+        self.common.identity.current().peer
+    }
+
+    /// Its certificate's expiry.
+    pub(crate) fn certificate_until(&self) -> Time {
+        self.common.identity.current().validity.until
+    }
+
+    /// Whether no manager was reached yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        *self.common.worker.standing().borrow() == Standing::Unknown
+    }
+
+    /// Waits until the node is registered, and is a manager if `role` requires it.
+    pub(crate) async fn ready(&self, role: NodeRole) -> Result<()> {
+        let mut standing = self.common.worker.standing();
+        let mut seated = self.common.seated.subscribe();
+        let mut delayed = self.common.delayed.subscribe();
+        let ready = async {
+            let _ = standing.wait_for(|standing| *standing != Standing::Unknown).await;
+            if role == NodeRole::Manager {
+                let _ = seated.wait_for(|seated| *seated).await;
+            }
+        };
+        // Waiting does not help after a refusal.
+        let refused = |error: &Option<Error>| {
+            error.as_ref().is_some_and(|error| error.kind == ErrorKind::FailedPrecondition)
+        };
+        let refused = async {
+            let error = delayed.wait_for(refused).await.ok().and_then(|error| error.clone());
+            match error {
+                Some(error) => error,
+                None => std::future::pending().await,
+            }
+        };
+        let late = tokio::time::sleep(READY_TIMEOUT);
+        tokio::select! {
+            () = ready => Ok(()),
+            error = refused => Err(error),
+            () = late => {
+                let message = "Timeout was reached before node joined. The attempt to join the swarm \
+                               will continue in the background. Use the \"skep info\" command to see \
+                               the current swarm status of your node.";
+                let late = Error::new(ErrorKind::Unavailable, message);
+                Err(match &*self.common.delayed.borrow() {
+                    Some(why) => late.hint(format!("the last attempt failed: {why}")),
+                    None => late,
+                })
+            }
+        }
+    }
+
+    /// The managers it knows.
+    pub(crate) fn managers(&self) -> Vec<String> {
+        self.common.remotes.list()
+    }
+
+    /// Why it no longer participates.
+    pub(crate) fn trouble(&self) -> Option<Error> {
+        self.common.trouble.borrow().clone().or_else(|| self.common.identity.check_expiry().err())
+    }
+
+    /// Notifies any remaining managers, transfers leadership and stops the tasks.
+    pub async fn stop(&self, parting: Parting) {
+        self.following.iter().for_each(AbortOnDropHandle::abort);
+        let seat = self.common.seat.lock().await.take();
+        let alone = seat.as_ref().is_some_and(|seat| seat.manager.is_only_manager());
+        self.common.worker.stop(if alone { Parting::Silent } else { parting }).await;
+        if let Some(seat) = seat {
+            seat.stop.await;
+        }
+    }
+}
+
+/// The first round starts before lost nodes' tasks are rescheduled.
+async fn contact_nodes(common: Arc<MemberContext>) {
+    let mut seated = common.seated.subscribe();
+    while seated.wait_for(|seated| *seated).await.is_ok() {
+        if let Some(manager) = common.manager().await {
+            manager.contact_nodes(&common).await;
+        }
+        tokio::time::sleep(CONTACT_EVERY).await;
+    }
+}
+
+/// Switches the worker to another manager whenever one cannot serve it.
+async fn change_managers(remotes: Arc<Remotes>, unserved: Arc<Notify>) {
+    loop {
+        unserved.notified().await;
+        remotes.switch_manager();
+    }
+}
+
+impl MemberContext {
+    /// Its current addresses.
+    pub fn place(&self) -> Place {
+        self.place.borrow().clone()
+    }
+
+    async fn manager(&self) -> Option<Arc<dyn LocalManager>> {
+        self.seat.lock().await.as_ref().map(|seat| seat.manager.clone())
+    }
+
+    /// Returns when the manager stops participating.
+    async fn manager_failed(&self) -> Error {
+        match self.manager().await {
+            Some(manager) => manager.failed().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn show_part(&self, seat: Option<&RunningManager>) {
+        self.seated.send_replace(seat.is_some());
+        (self.show)(match seat {
+            Some(seat) => Part::Manager(seat.manager.clone()),
+            None => Part::Worker {
+                logs: Services::new(self.worker.logs().server()),
+                delayed: self.delayed.subscribe(),
+            },
+        });
+    }
+
+    /// Starts or stops the manager to match the certificate.
+    async fn follow_role(&self) -> Result<()> {
+        let credentials = self.identity.current();
+        let issuer = credentials.issuer;
+        self.description.send_if_modified(|description| {
+            std::mem::replace(&mut description.issuer, issuer) != issuer
+        });
+        let mut seat = self.seat.lock().await;
+        match (credentials.peer.role, seat.is_some()) {
+            (NodeRole::Manager, false) => {
+                // Its data is of no use to the others, and is erased only on request.
+                if let Some(trouble) = self.trouble.borrow().clone() {
+                    return Err(trouble);
+                }
+                let plugin = self.machine.plugin.as_ref().ok_or_else(worker_only::promoted)?;
+                *seat = Some(plugin.promote(self).await?);
+                tracing::info!("this node is a manager now");
+                self.show_part(seat.as_ref());
+            }
+            (NodeRole::Worker, true) => {
+                if let Some(seat) = seat.take() {
+                    self.show_part(None);
+                    seat.stop.await;
+                    tracing::info!("this node is no longer a manager");
+                }
+                self.machine.folder.erase_manager()?;
+            }
+            (NodeRole::Worker, false) => self.machine.folder.erase_manager()?,
+            (NodeRole::Manager, true) => {}
+        }
+        self.trouble.send_replace(None);
+        Ok(())
+    }
+}
+
+/// Applies managers' updates, and starts or stops the manager when the certificate changes.
+async fn follow(
+    common: Arc<MemberContext>,
+    mut standing: watch::Receiver<Standing>,
+    told: watch::Sender<Option<DesiredCertificate>>,
+) {
+    let (mut retry, mut credentials) = (RETRY_MIN, common.identity.watch());
+    loop {
+        let said = standing.borrow_and_update().clone();
+        match said {
+            Standing::Unknown => {}
+            Standing::Removed => return common.end(was_removed()).await,
+            Standing::Member(Membership { role, managers, roots, renew }) => {
+                common.remotes.set(managers);
+                told.send_if_modified(|told| {
+                    let new = Some(DesiredCertificate { role, roots, renew });
+                    let differs = *told != new;
+                    *told = new;
+                    differs
+                });
+            }
+        }
+        credentials.borrow_and_update();
+        let again = match common.follow_role().await {
+            Ok(()) => {
+                retry = RETRY_MIN;
+                common.delayed.send_replace(None);
+                None
+            }
+            Err(error) => {
+                tracing::warn!(%error, ?retry, "cannot apply this node's new role");
+                common.delayed.send_replace(Some(error));
+                retry = retry.saturating_mul(2).min(RETRY_MAX);
+                Some(retry)
+            }
+        };
+        tokio::select! {
+            changed = standing.changed() => if changed.is_err() { return },
+            _ = credentials.changed() => {}
+            error = common.manager_failed() => common.on_manager_failure(error).await,
+            () = sleep(again) => {}
+        }
+    }
+}
+
+async fn sleep(wait: Option<Duration>) {
+    match wait {
+        Some(wait) => tokio::time::sleep(wait).await,
+        None => std::future::pending().await,
+    }
+}
+
+impl MemberContext {
+    /// The manager has left the swarm with `error`. The worker continues with other managers, and a
+    /// demotion from them clears the error.
+    async fn on_manager_failure(&self, error: Error) {
+        tracing::error!(%error, "this node's manager no longer participates in the swarm");
+        self.trouble.send_replace(Some(error));
+        let seat = self.seat.lock().await.take();
+        self.show_part(None);
+        if let Some(seat) = seat {
+            seat.stop.await;
+        }
+    }
+
+    /// The node was removed: stops everything.
+    async fn end(&self, error: Error) {
+        tracing::error!(%error, "this node no longer participates in the swarm");
+        self.trouble.send_replace(Some(error));
+        self.worker.stop(Parting::Silent).await;
+        if let Err(error) = self.machine.folder.erase_assignment_cache() {
+            tracing::error!(%error, "cannot delete the cached assignments");
+        }
+    }
+}
+
+fn was_removed() -> Error {
+    Error::new(ErrorKind::PermissionDenied, "this node was removed from its swarm")
+        .hint("leave it (`skep swarm leave --force`), then join again with a token")
+}

@@ -1,0 +1,277 @@
+//! Node lifecycle: start, serve, stop.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures_util::FutureExt;
+use skep_api::Result;
+use skep_api::membership::RELOAD_FAILED;
+use skep_images::{ImageStore, ImagesConfig, RegistryOptions, default_docker_config};
+use skep_runtime::{Runtime, RuntimeConfig};
+use skep_worker::{Binds, Exporter, Parting, sockets};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+use crate::config::{NodeConfig, NodeOptions};
+use crate::data_directory::Folder;
+use crate::plugin::{Install, Plugin};
+use crate::restart::Ending;
+use crate::routes::Routes;
+use crate::swarm::{Machine, Swarm, addressing, auto_join};
+use crate::{disk_probe, garbage_collection, listen, metrics, reload, system, worker_only};
+
+/// Completes when the process receives SIGTERM or SIGINT.
+pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
+
+/// The roles that a node can have.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Edition {
+    /// Only a worker.
+    WorkerOnly,
+    /// Also a manager, with Docker's API and the web UI: `skep_node::EDITION`.
+    #[doc(hidden)]
+    Full(Install),
+}
+
+impl Edition {
+    /// Refuses the settings and the data that this edition cannot use.
+    pub fn check(self, config: &NodeConfig) -> Result<()> {
+        match self {
+            Self::WorkerOnly => worker_only::check(config),
+            Self::Full(_) => Ok(()),
+        }
+    }
+
+    /// Runs a node until `stop` completes or a restart is requested.
+    pub async fn run(
+        self,
+        config: NodeConfig,
+        options: NodeOptions,
+        stop: impl Future<Output = ()>,
+    ) -> Result<Ending> {
+        Box::pin(run(self, config, options, stop)).await
+    }
+
+    fn install(
+        self,
+        config: &NodeConfig,
+        routes: &Routes,
+        stop: &CancellationToken,
+    ) -> Result<Option<Box<dyn Plugin>>> {
+        let Self::Full(install) = self else { return Ok(None) };
+        install(config, routes, stop).map(Some)
+    }
+
+    pub(crate) fn is_worker_only(self) -> bool {
+        matches!(self, Self::WorkerOnly)
+    }
+}
+
+async fn run(
+    edition: Edition,
+    mut config: NodeConfig,
+    mut options: NodeOptions,
+    stop: impl Future<Output = ()>,
+) -> Result<Ending> {
+    sockets::inherit();
+    let hangups = crate::restart::hangups()?;
+    edition.check(&config)?;
+    reload::omit_vanished(&mut config, &mut options);
+    options.check_consistency(&config)?;
+    metrics::panics::install_hook();
+    system::set_limits();
+    for warning in system::warnings() {
+        tracing::warn!("{}", warning.trim_start_matches("WARNING: "));
+    }
+    let folder = Folder::open(&config.data_root)?;
+    let binds = Binds::new(&config.allow_binds, &config.data_root)?;
+    let images = open_images(&config, &options, &folder)?;
+    let runtime = runtime(&config, &folder);
+    let routes = Routes::new();
+    let serving = CancellationToken::new();
+    let plugin = edition.install(&config, &routes, &serving)?;
+    let otlp = config.otlp.as_deref().map(Exporter::start).transpose()?;
+    let machine = Machine {
+        folder,
+        images,
+        runtime,
+        binds,
+        edition,
+        plugin,
+        otlp,
+        options,
+        conditions: skep_api::NodeConditions::default(),
+        config: config.clone(),
+    };
+    // It is polled again after it completes.
+    let stop = stop.fuse();
+    tokio::pin!(stop);
+    let swarm = match Box::pin(start(machine, &routes, &serving)).await {
+        Err(error) if reload::can_fall_back() && stop.as_mut().now_or_never().is_some() => {
+            tracing::error!(%error, "the reload failed, and the daemon was told to stop");
+            return Ok(Ending::Stopped);
+        }
+        started => started?,
+    };
+    announce_start(&swarm);
+    tokio::spawn(sockets::expire_unclaimed());
+    let mut ending = tokio::select! {
+        () = &mut stop => Ending::Stopped,
+        () = swarm.restart().asked() => Ending::Returns,
+        never = swarm.restart().ask_on(hangups) => match never {},
+        never = auto_join::run(&swarm) => match never {},
+        error = addressing::follow_machine(&swarm) => return Err(error),
+        never = crate::clock::report_unset(&swarm.machine().conditions) => match never {},
+        never = disk_probe::watch(swarm.machine()) => match never {},
+        never = garbage_collection::keep(&swarm) => match never {},
+    };
+    let parting = prepare_stop(&swarm, ending).await;
+    serving.cancel();
+    swarm.stop(parting).await;
+    if let Some(otlp) = &swarm.machine().otlp {
+        otlp.finish().await;
+    }
+    // A final stop was requested meanwhile.
+    if stop.now_or_never().is_some() {
+        ending = Ending::Stopped;
+    }
+    remove_sockets(&config, ending);
+    Ok(ending)
+}
+
+/// Resumes the membership and opens the listeners. A failed restart leaves the sockets open and the
+/// stored addresses as they were.
+async fn start(
+    machine: Machine,
+    routes: &Routes,
+    serving: &CancellationToken,
+) -> Result<Arc<Swarm>> {
+    let stored = machine.folder.place()?;
+    let swarm = Swarm::new(machine, routes.clone())?;
+    let Err(error) = resume_and_listen(&swarm, routes, serving).await else { return Ok(swarm) };
+    if reload::can_fall_back() {
+        sockets::begin_handover();
+        sockets::finish_connections().await;
+        serving.cancel();
+        swarm.stop(Parting::Returns).await;
+        if let (Ok(Some(moved)), Some(stored)) = (swarm.machine().folder.place(), stored) {
+            swarm.store_move(&moved, &stored);
+        }
+    }
+    Err(error)
+}
+
+async fn resume_and_listen(
+    swarm: &Arc<Swarm>,
+    routes: &Routes,
+    serving: &CancellationToken,
+) -> Result<()> {
+    swarm.start().await?;
+    routes.set_metrics(metrics::router(swarm.clone()));
+    let config = &swarm.machine().config;
+    let mut places = listen::open(config, routes, serving).await?;
+    if let Some(address) = config.metrics_addr {
+        places.push(listen::open_metrics(address, routes, serving).await?);
+    }
+    if let Some(plugin) = &swarm.machine().plugin {
+        plugin.listen().await?;
+    }
+    for place in &places {
+        tracing::info!("listening on {place}");
+    }
+    swarm.set_listening(places);
+    Ok(())
+}
+
+fn announce_start(swarm: &Swarm) {
+    if let Some(reason) = reload::failure() {
+        tracing::error!("{}{reason}", RELOAD_FAILED.trim_start_matches("WARNING: "));
+    }
+    reload::HAS_STARTED.store(true, Ordering::Relaxed);
+    drop(reload::take_previous_binary());
+    swarm.restart().started.cancel();
+    system::notify("READY=1");
+}
+
+/// Notifies the service manager, and hands the sockets over before a restart.
+async fn prepare_stop(swarm: &Swarm, ending: Ending) -> Parting {
+    match ending {
+        Ending::Stopped => {
+            tracing::info!("stopping");
+            system::notify("STOPPING=1");
+            Parting::Stops
+        }
+        Ending::Returns => {
+            tracing::info!("stopping for a restart");
+            system::notify_reloading();
+            swarm.restart().hand_over().await;
+            Parting::Returns
+        }
+    }
+}
+
+fn remove_sockets(config: &NodeConfig, ending: Ending) {
+    if ending == Ending::Returns && sockets::is_draining() {
+        return;
+    }
+    for listen in &config.listen {
+        if let crate::config::Listen::Unix(path) = listen
+            && !sockets::is_activated(path)
+        {
+            // Errors are harmless: the file is already gone, or has another owner by now.
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}
+
+pub(crate) fn image_settings(
+    config: &NodeConfig,
+    options: &NodeOptions,
+) -> (ImagesConfig, RegistryOptions) {
+    let images = ImagesConfig {
+        host_offers: skep_runtime::host_links,
+        default_registry: config.default_registry.clone(),
+        insecure_registries: config.insecure_registries.clone(),
+        ca_files: config.registry_cas.clone(),
+        docker_config: default_docker_config(),
+    };
+    let mut registries = RegistryOptions::default();
+    registries.mirrors.clone_from(&options.registry_mirrors);
+    registries.certificate_dirs = vec!["/etc/skep/certs.d".into(), "/etc/docker/certs.d".into()];
+    let of_user = default_docker_config().map(|file| file.with_file_name("certs.d"));
+    registries.certificate_dirs.extend(of_user);
+    (images, registries)
+}
+
+fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> Result<ImageStore> {
+    let (images, registries) = image_settings(config, options);
+    let store = ImageStore::open_with(&folder.images(), images, &registries)?;
+    let disk = rustix::fs::statvfs(folder.images());
+    let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+    store.set_disk_reserve(skep_api::Bytes(config.disk_reserve.of(disk_bytes)));
+    Ok(store)
+}
+
+fn runtime(config: &NodeConfig, folder: &Folder) -> Runtime {
+    let guest_memory = config.guest_memory.unwrap_or_else(system::guest_memory);
+    Runtime::new(RuntimeConfig {
+        default_task_memory: config.default_task_memory,
+        guest_memory,
+        #[cfg(feature = "compiler")]
+        compiler: skep_runtime::Compiler::Aside(skep_runtime::CompileLimits::new(
+            config.compile_memory.unwrap_or_else(system::compile_memory),
+        )),
+        ..RuntimeConfig::new(folder.cache())
+    })
+}

@@ -1,0 +1,348 @@
+//! The node's swarm state: not in a swarm, a member, or a manager waiting for its unlock key.
+
+pub(crate) mod addressing;
+pub(crate) mod auto_join;
+
+use std::sync::{Arc, OnceLock};
+
+use skep_api::membership::JoinToken;
+use skep_api::{
+    Availability, Error, ErrorKind, Id, Node, NodeDescription, NodeRole, Result, SecretBytes,
+};
+use skep_images::ImageStore;
+use skep_runtime::Runtime;
+use skep_worker::{Binds, Exporter, Parting};
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
+use tonic::service::Routes as Services;
+
+use self::addressing::Place;
+use crate::config::NodeConfig;
+use crate::control::Service;
+use crate::data_directory::Folder;
+use crate::identity::{Identity, download_root, remote_address, request_certificate};
+use crate::member::{Member, Parts};
+use crate::plugin::{LocalManager, OwnManager, Plugin};
+use crate::remotes::Remotes;
+use crate::restart::Restart;
+use crate::routes::{Part, Routes};
+use crate::{Edition, system, worker_only};
+
+/// A node's resources before it joins a swarm.
+pub struct Machine {
+    /// Its data directory.
+    pub folder: Folder,
+    /// Its image store.
+    pub images: ImageStore,
+    /// Runs and compiles components.
+    pub runtime: Runtime,
+    pub(crate) binds: Binds,
+    pub(crate) edition: Edition,
+    pub(crate) plugin: Option<Box<dyn Plugin>>,
+    pub(crate) otlp: Option<Exporter>,
+    /// Its settings.
+    pub config: NodeConfig,
+    /// Its further settings.
+    pub options: crate::NodeOptions,
+    /// Its current faults.
+    pub conditions: skep_api::NodeConditions,
+}
+
+impl Machine {
+    /// Fails on a worker-only node.
+    pub(crate) fn plugin(&self) -> Result<&dyn Plugin> {
+        self.plugin.as_deref().ok_or_else(worker_only::no_manager)
+    }
+}
+
+/// The node's swarm state.
+pub struct Swarm {
+    machine: Arc<Machine>,
+    description: NodeDescription,
+    routes: Routes,
+    listening: OnceLock<Vec<String>>,
+    state: RwLock<State>,
+    restart: Restart,
+    /// Why the join from the daemon's settings has not succeeded yet.
+    pub(crate) join_warning: watch::Sender<Option<String>>,
+}
+
+/// See [`Swarm`].
+#[expect(clippy::large_enum_variant, reason = "a daemon has one")]
+pub enum State {
+    /// Not in a swarm.
+    Outside,
+    /// Its keys are encrypted: it waits for `swarm unlock`.
+    Locked(Place),
+    /// It is a member.
+    Member(Member),
+}
+
+impl Swarm {
+    pub(crate) fn new(machine: Machine, routes: Routes) -> Result<Arc<Self>> {
+        let mut description = system::describe(&machine.config);
+        if machine.edition.is_worker_only() {
+            description.add_capability(skep_api::capability::WORKER_ONLY);
+        }
+        description.offer_serial_ports(&crate::serial_ports::paths(&machine.options.serial_ports));
+        let swarm = Arc::new(Self {
+            machine: Arc::new(machine),
+            description,
+            routes,
+            listening: OnceLock::new(),
+            state: RwLock::new(State::Outside),
+            restart: Restart::new()?,
+            join_warning: watch::Sender::default(),
+        });
+        swarm.show(Part::None);
+        Ok(swarm)
+    }
+
+    /// Resumes the state that the node stopped in.
+    pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
+        if let Some(place) = self.machine.folder.place()? {
+            let mut state = self.state.write().await;
+            *state = self.go_on(place, None).await?;
+        }
+        Ok(())
+    }
+}
+
+/// `swarm join` parameters.
+pub(crate) struct Join {
+    pub(crate) remote_addr: String,
+    pub(crate) token: String,
+    pub(crate) advertise_addr: String,
+    pub(crate) listen_addr: String,
+    pub(crate) availability: Availability,
+}
+
+impl Swarm {
+    /// Joins a swarm through the manager at the given address.
+    pub(crate) async fn join(self: &Arc<Self>, join: Join) -> Result<(Id<Node>, NodeRole)> {
+        let mut state = self.state.write().await;
+        state.refuse_member()?;
+        let token: JoinToken = join.token.parse()?;
+        let remote = remote_address(&join.remote_addr)?;
+        let (bound, place) =
+            Place::new(&join.advertise_addr, &join.listen_addr, &self.machine.options).await?;
+        // Bound again when the node starts its manager.
+        drop(bound);
+        self.machine.folder.forget()?;
+        let root = download_root(&remote, &token).await?;
+        let edition = self.machine.edition;
+        let joined = request_certificate(&remote, root, &token, join.availability, edition).await?;
+        let certificates = self.machine.folder.certificates();
+        let identity = Arc::new(Identity::found(&certificates, joined.key, joined.issued)?);
+        let peer = identity.current().peer;
+        match (peer.role, &self.machine.plugin) {
+            (NodeRole::Worker, _) => identity.seal(None)?,
+            (NodeRole::Manager, Some(plugin)) => {
+                let parse = |key: &str| plugin.parse_unlock_key(key);
+                identity.seal_to_join(identity.channel(&remote), parse).await?;
+            }
+            // Only a released manager issues such a certificate.
+            (NodeRole::Manager, None) => return Err(skep_api::membership::manager_token_refused()),
+        }
+        let mut place = Place { node_id: peer.node, ..place };
+        place.addressing.joined_at = Some(remote.clone());
+        // The marker is written last: a member that knows no manager could never connect.
+        self.remotes()?.set(vec![remote]);
+        self.machine.folder.remember(&place)?;
+        let member = self.member(place, identity, None).await?;
+        let ready = member.ready(peer.role).await;
+        *state = State::Member(member);
+        ready.map(|()| (peer.node, peer.role))
+    }
+
+    /// Leaves the swarm and erases this node's swarm state.
+    pub(crate) async fn leave(self: &Arc<Self>, force: Force) -> Result<()> {
+        let mut state = self.state.write().await;
+        if force == Force::No {
+            state.refuse_leaving().await?;
+        }
+        match std::mem::replace(&mut *state, State::Outside) {
+            State::Outside => {
+                return Err(Error::new(ErrorKind::Unavailable, "This node is not part of a swarm"));
+            }
+            State::Locked(_) => {}
+            State::Member(member) => member.stop(Parting::Stops).await,
+        }
+        self.show(Part::None);
+        self.machine.folder.forget()
+    }
+
+    /// Stops everything and waits for completion.
+    pub(crate) async fn stop(&self, parting: Parting) {
+        let mut state = self.state.write().await;
+        if let State::Member(member) = std::mem::replace(&mut *state, State::Outside) {
+            member.stop(parting).await;
+        }
+    }
+
+    /// Resumes the membership that is on disk.
+    pub async fn go_on(
+        self: &Arc<Self>,
+        stored: Place,
+        unlock_key: Option<&SecretBytes>,
+    ) -> Result<State> {
+        let place = stored.at_start(&self.machine.options).await?;
+        self.store_move(&stored, &place);
+        if let Some(plugin) = &self.machine.plugin {
+            return plugin.resume(self, place, unlock_key).await;
+        }
+        let certificates = self.machine.folder.certificates();
+        let identity = Identity::load(&certificates, &[], worker_only::managers_data)?;
+        self.member(place, self.require_identity(identity)?, None).await.map(State::Member)
+    }
+
+    /// Refuses cluster commands until the node is unlocked.
+    pub fn locked(self: &Arc<Self>, place: Place) -> State {
+        tracing::warn!("the swarm is locked: this manager waits for `skep swarm unlock`");
+        self.show(Part::Locked);
+        State::Locked(place)
+    }
+
+    /// Starts the member.
+    pub async fn member(
+        self: &Arc<Self>,
+        place: Place,
+        identity: Arc<Identity>,
+        manager: Option<OwnManager>,
+    ) -> Result<Member> {
+        let swarm = Arc::downgrade(self);
+        let show = Box::new(move |part| {
+            if let Some(swarm) = swarm.upgrade() {
+                swarm.show(part);
+            }
+        });
+        let (machine, description) = (self.machine.clone(), self.description.clone());
+        let remotes = self.remotes()?;
+        let configured = machine.options.join.iter().filter_map(|addr| remote_address(addr).ok());
+        remotes.set_fallbacks(configured.chain(place.addressing.joined_at.clone()).collect());
+        let parts = Parts { machine, place, identity, remotes, description, show };
+        Member::start(parts, manager).await
+    }
+
+    /// The identity that was loaded from disk, which a member must have.
+    pub fn require_identity(&self, identity: Option<Identity>) -> Result<Arc<Identity>> {
+        let folder = &self.machine.folder;
+        identity.map(Arc::new).ok_or_else(|| {
+            let path = folder.certificates();
+            Error::new(ErrorKind::FailedPrecondition, format!("`{}` is missing", path.display()))
+                .hint("leave the swarm (`skep swarm leave --force`), then join again")
+        })
+    }
+
+    /// Loads the list of managers.
+    pub fn remotes(&self) -> Result<Arc<Remotes>> {
+        let file = self.machine.folder.managers();
+        let loaded = Remotes::load(file.clone());
+        loaded.map(Arc::new).map_err(|error| {
+            Error::new(
+                ErrorKind::FailedPrecondition,
+                format!("{} is damaged: {error}", file.display()),
+            )
+            .hint("leave the swarm and join again, or restore the file")
+        })
+    }
+
+    fn show(self: &Arc<Self>, part: Part) {
+        let mut services = Services::new(Service::server(self.clone()))
+            .add_service(crate::archives::server(self.clone()))
+            .add_service(crate::local_stores::server(self.clone()));
+        if let Some(plugin) = &self.machine.plugin {
+            services = plugin.add_services(self, services);
+        }
+        self.routes.set_grpc(
+            services,
+            part,
+            self.machine.conditions.clone(),
+            self.join_warning.subscribe(),
+        );
+    }
+
+    /// The host machine.
+    pub fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    /// The node description.
+    pub fn description(&self) -> &NodeDescription {
+        &self.description
+    }
+
+    /// The restart handle.
+    pub(crate) fn restart(&self) -> &Restart {
+        &self.restart
+    }
+
+    /// Write-locks the state.
+    pub async fn change_state(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().await
+    }
+
+    /// The current state.
+    pub(crate) async fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().await
+    }
+
+    /// The manager in this process.
+    pub(crate) async fn manager(&self) -> Option<Arc<dyn LocalManager>> {
+        let State::Member(member) = &*self.state().await else { return None };
+        member.manager().await
+    }
+
+    /// The node's listen addresses.
+    pub(crate) fn listening(&self) -> Vec<String> {
+        self.listening.get().cloned().unwrap_or_default()
+    }
+
+    /// Records the listen addresses once they are bound.
+    pub(crate) fn set_listening(&self, places: Vec<String>) {
+        // Set only once; a second call has no effect.
+        let _ = self.listening.set(places);
+    }
+}
+
+impl State {
+    /// Fails if the node is in a swarm.
+    pub fn refuse_member(&self) -> Result<()> {
+        match self {
+            Self::Outside => Ok(()),
+            Self::Locked(_) | Self::Member(_) => Err(Error::new(
+                ErrorKind::Unavailable,
+                "This node is already part of a swarm. Use \"skep swarm leave\" to leave this swarm \
+                 and join another one.",
+            )
+            .hint("a node with another --data-root can be a member of another swarm")),
+        }
+    }
+
+    /// Refuses to leave if that would break the swarm (semantics part 9).
+    async fn refuse_leaving(&self) -> Result<()> {
+        let member = match self {
+            Self::Outside => return Ok(()),
+            Self::Locked(_) => {
+                return Err(Error::new(
+                    ErrorKind::Unavailable,
+                    "Swarm is encrypted and locked. Please unlock it first or use `--force` to \
+                     ignore this message.",
+                ));
+            }
+            Self::Member(member) => member,
+        };
+        if let Some(manager) = member.manager().await {
+            return Err(manager.refuse_leaving());
+        }
+        Ok(())
+    }
+}
+
+/// Whether a node leaves although its swarm needs it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Force {
+    /// It does.
+    Yes,
+    /// It does not.
+    No,
+}

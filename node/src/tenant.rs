@@ -1,0 +1,126 @@
+//! A node's images and volumes as a tenant sees and changes them.
+//!
+//! The image store is shared, so responses come from the swarm's list of the tenant's images.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use skep_api::{Caller, Digest, Error, ErrorKind, Image, ImageInfo, Result, Tenant, excerpt};
+use skep_daemon::plugin::{Scope, Swarm, TenantScope, Upload};
+use skep_images::{Auth, ImageStore, Resolved};
+use skep_manager::Manager;
+use skep_manager_core::View;
+use skep_wire::pb;
+
+/// A call by a tenant.
+struct TenantCall<'a> {
+    swarm: &'a Swarm,
+    manager: Weak<Manager>,
+    caller: Caller,
+    tenant: Tenant,
+    view: View,
+}
+
+pub(crate) fn scope<'a>(
+    manager: &Arc<Manager>,
+    swarm: &'a Swarm,
+    proof: Digest,
+) -> Option<Scope<'a>> {
+    let view = manager.view();
+    let stack = view.access_of(proof)?.spec.stack.as_ref();
+    let tenant = stack.and_then(|stack| view.tenant_of_stack(stack)).cloned();
+    let (manager, caller) = (Arc::downgrade(manager), Caller::User(proof));
+    Some(tenant.map(|tenant| Box::new(TenantCall { swarm, manager, caller, tenant, view }) as _))
+}
+
+#[tonic::async_trait]
+impl TenantScope for TenantCall<'_> {
+    async fn store(&self) -> Result<ImageStore> {
+        skep_manager::tenant_store(&self.view, self.swarm.images(), &self.tenant).await
+    }
+
+    fn images(&self) -> Vec<ImageInfo> {
+        let mut images = BTreeMap::new();
+        for Image { name, info, .. } in self.visible() {
+            let image = images.entry(info.digest).or_insert_with(|| info.clone());
+            image.tags.push(name.clone());
+            image.tags.sort();
+        }
+        let mut images = Vec::from_iter(images.into_values());
+        images.sort_by(|a, b| a.tags.cmp(&b.tags));
+        images
+    }
+
+    fn image(&self, name: &str) -> Result<ImageInfo> {
+        let digest = self.find(name)?.info.digest;
+        self.images().into_iter().find(|image| image.digest == digest).ok_or_else(|| missing(name))
+    }
+
+    async fn load(&self, tag: &str, files_size: u64, source: Upload) -> Result<ImageInfo> {
+        self.view.image_stack(&self.tenant, tag)?;
+        let store = self.store().await?;
+        let mut image = store.load_with_files(tag, files_size, source).await?;
+        if let Err(refused) = self.swarm.publish_image(tag, &image, self.caller).await {
+            match self.view.image_of(&self.tenant, tag) {
+                Some(listed) => store.tag(&listed.info.digest.to_string(), tag).await?,
+                None => store.remove_name(tag, self.view.images_needed(None)).await?,
+            }
+            return Err(refused);
+        }
+        // Other tenants may have loaded the same content.
+        image.tags = Vec::from_iter(store.loaded(tag).map(|(name, _)| name));
+        Ok(image)
+    }
+
+    async fn remove_image(&self, name: &str) -> Result<String> {
+        let Image { name, meta, .. } = self.find(name)?;
+        if !self.tenant.stacks.contains(&meta.stack) {
+            let message = format!("Permission denied: image {name} is shared by an administrator");
+            return Err(Error::new(ErrorKind::PermissionDenied, message)
+                .hint("it does not count against your quota"));
+        }
+        let name = name.clone();
+        self.swarm.unlist_image(&name, self.caller).await?;
+        // Other managers follow the list. Here, the quota must be free for the next command.
+        let view = self.manager.upgrade().map_or_else(|| self.view.clone(), |it| it.view());
+        self.swarm.images().remove_name(&name, view.images_needed(None)).await?;
+        Ok(name)
+    }
+
+    async fn resolve(&self, name: &str, auth: &Auth) -> Result<Resolved> {
+        if let Some(Image { name, info, .. }) = self.view.image_for(&self.tenant, name) {
+            return Ok(Resolved {
+                pinned: format!("{name}@{}", info.digest),
+                digest: info.digest,
+                workload: None,
+            });
+        }
+        let pinned = self.store().await?.prove_access(name, auth).await?;
+        let digest = skep_manager_core::pinned_digest(&pinned).ok_or_else(|| missing(name))?;
+        Ok(Resolved { pinned, digest, workload: None })
+    }
+
+    async fn volumes(&self) -> Result<Vec<pb::Volume>> {
+        let own = self.swarm.volume_store().await?.list_of(&self.tenant).into_iter();
+        let without_path = |volume| pb::Volume { mountpoint: String::new(), ..volume };
+        Ok(own.map(pb::Volume::from).map(without_path).collect())
+    }
+}
+
+impl TenantCall<'_> {
+    /// The tenant's own images, then the shared ones.
+    fn visible(&self) -> impl Iterator<Item = &Image> {
+        self.view.images_of(&self.tenant).chain(self.view.shared_images())
+    }
+
+    /// By name, digest or short ID.
+    fn find(&self, name: &str) -> Result<&Image> {
+        let has_id = |image: &&Image| name.len() >= 12 && image.info.digest.hex().starts_with(name);
+        let by_id = || self.visible().find(has_id);
+        self.view.image_for(&self.tenant, name).or_else(by_id).ok_or_else(|| missing(name))
+    }
+}
+
+fn missing(name: &str) -> Error {
+    Error::not_found(format!("No such image: {}", excerpt(name)))
+}
