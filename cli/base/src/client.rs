@@ -92,6 +92,8 @@ impl Address {
 /// A client of one daemon. Connects when first used.
 #[derive(Clone)]
 pub struct Client {
+    /// Whether hints must leave out the commands that `skep-edge` lacks.
+    pub(crate) is_worker_only: bool,
     address: Address,
     tls: Option<Arc<rustls::ClientConfig>>,
     token: Token,
@@ -138,7 +140,12 @@ impl Client {
             let (address, tls) = way.clone();
             async move { open(&address, tls).await }
         });
-        Ok(Self { address, tls, token: Token::new(connect.access_token.as_deref())?, channel })
+        let token = Token::new(connect.access_token.as_deref())?;
+        Ok(Self { is_worker_only: false, address, tls, token, channel })
+    }
+
+    pub fn in_worker_only_build(self) -> Self {
+        Self { is_worker_only: true, ..self }
     }
 
     pub fn control(&self) -> ControlClient<Way> {
@@ -295,6 +302,10 @@ impl Client {
             std::io::ErrorKind::InvalidData => {
                 "pass the client certificate with --tlscert and --tlskey, and the CA with \
              --tlscacert"
+                    .to_owned()
+            }
+            _ if self.is_worker_only => {
+                "start the daemon with `skep daemon`, or select another with -H or SKEP_HOST"
                     .to_owned()
             }
             _ => "start the daemon with `skep daemon`, or select another with -H, SKEP_HOST or \

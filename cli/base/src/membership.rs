@@ -56,14 +56,14 @@ pub async fn leave(client: &Client, force: bool, nodes: &[String]) -> CliResult<
     }
     out::warnings(&client.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?);
     out::line("Node left the swarm.")?;
-    out::note(LEFT);
+    out::note("Erased from this node: the Raft log, keys, certificates and secrets.");
+    out::note(match client.is_worker_only {
+        true => "Kept: stores, volumes and images.",
+        false => "Kept: stores, volumes (`skep volume ls`) and images (`skep image ls`).",
+    });
+    out::note("The swarm lists the node as down until you run `skep node rm` on a manager.");
     Ok(())
 }
-
-/// What becomes of a node's data.
-const LEFT: &str = "Erased from this node: the Raft log, keys, certificates and secrets.\nKept: \
-             stores, volumes (`skep volume ls`) and images (`skep image ls`).\nThe remaining \
-             managers list the node as down until you run `skep node rm`.";
 
 pub fn not_from_here(name: &str) -> CliError {
     CliError::new(format!(

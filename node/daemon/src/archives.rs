@@ -13,7 +13,6 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
 use crate::tasks::task_id;
 
@@ -97,7 +96,7 @@ impl Archives for Service {
 impl Service {
     async fn open(&self, location: &pb::ArchiveLocation) -> Result<(FileTree, String)> {
         let state = self.swarm.state().await;
-        let State::Member(member) = &*state else { return Err(no_swarm()) };
+        let State::Member(member) = &*state else { return Err(self.swarm.no_swarm()) };
         Ok(match location.volume.as_str() {
             "" => (member.worker().files(task_id(&location.task)?)?, location.path.clone()),
             volume => (member.worker().volumes().files(volume)?, "/".to_owned()),

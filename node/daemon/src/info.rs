@@ -11,7 +11,7 @@ use skep_wire::{from_status, pb};
 use skep_worker::{TaskHere, Volumes};
 use tonic::transport::Channel;
 
-use crate::routes::{locked, no_manager, no_swarm};
+use crate::routes::{locked, no_manager};
 use crate::swarm::{State, Swarm};
 use crate::{disk_probe, memory, system};
 
@@ -83,7 +83,7 @@ impl Swarm {
     pub(crate) async fn open_page(&self, caller: Caller) -> Result<pb::OpenPageResponse> {
         self.machine().plugin()?;
         match &*self.state().await {
-            State::Outside => Err(no_swarm()),
+            State::Outside => Err(self.no_swarm()),
             State::Locked(_) => Err(locked()),
             State::Member(member) => {
                 let manager = member.manager().await.ok_or_else(no_manager)?;
@@ -161,7 +161,7 @@ impl Swarm {
     /// The node's volume store.
     pub async fn volume_store(&self) -> Result<Volumes> {
         let state = self.state().await;
-        let State::Member(member) = &*state else { return Err(no_swarm()) };
+        let State::Member(member) = &*state else { return Err(self.no_swarm()) };
         Ok(member.worker().volumes().clone())
     }
 
@@ -206,7 +206,7 @@ impl Swarm {
         }
         let channel = match &*self.state().await {
             State::Member(member) => member.channel.clone(),
-            _ => return Err(no_swarm()),
+            _ => return Err(self.no_swarm()),
         };
         let mut leader = pb::volume_removals_client::VolumeRemovalsClient::new(channel);
         let call = leader.check_volume_removal(pb::CheckVolumeRemovalRequest { name: name.into() });

@@ -8,7 +8,6 @@ use skep_wire::pb;
 use skep_worker::{Logs, TaskHere};
 use tonic::Status;
 
-use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
 
 /// Task log lines.
@@ -28,7 +27,7 @@ impl Swarm {
     pub(crate) async fn logs_here(&self) -> Result<Logs> {
         match &*self.state().await {
             State::Member(member) => Ok(member.worker().logs().clone()),
-            _ => Err(no_swarm()),
+            _ => Err(self.no_swarm()),
         }
     }
 }

@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use crate::catch_panic::call;
 use crate::listen::{Guard, refused};
 use crate::plugin::LocalManager;
-use crate::{memory, worker_only};
+use crate::{Edition, memory, worker_only};
 
 /// The node's swarm role, for routing.
 pub(crate) enum Part {
@@ -79,6 +79,7 @@ impl Routes {
         &self,
         own: Services,
         part: Part,
+        edition: Edition,
         conditions: skep_api::NodeConditions,
         join_warning: watch::Receiver<Option<String>>,
     ) {
@@ -89,7 +90,7 @@ impl Routes {
             Part::None => {
                 let refusal = move || {
                     let hint = Option::clone(&join_warning.borrow());
-                    refuse(Error { hint, ..no_swarm() })
+                    refuse(Error { hint, ..edition.adapt(no_swarm()) })
                 };
                 own.fallback(refusal).layer(from_fn(local))
             }
@@ -100,7 +101,7 @@ impl Routes {
                         Some(hint) => format!("{}; {hint}", cause.message.trim_end_matches('.')),
                         None => cause.to_string(),
                     });
-                    refuse(Error { hint, ..no_manager() })
+                    refuse(Error { hint, ..edition.adapt(no_manager()) })
                 };
                 let logs = logs.into_axum_router().reset_fallback();
                 own.merge(logs).fallback(refusal).layer(from_fn(local))
@@ -190,7 +191,7 @@ impl Routes {
 }
 
 const NOBODY: &str = "Permission denied: a client certificate or a token (`SKEP_TOKEN`) is required; an administrator \
- creates one with `skep access create`";
+ creates one with `skep access create` on a manager";
 
 /// The caller that a request's token names. It replaces the connection's, so a token never gains
 /// extra rights. An unreadable token has none.

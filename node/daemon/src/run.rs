@@ -15,11 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, NodeOptions};
 use crate::data_directory::Folder;
-use crate::plugin::{Install, Plugin};
 use crate::restart::Ending;
 use crate::routes::Routes;
 use crate::swarm::{Machine, Swarm, addressing, auto_join};
-use crate::{disk_probe, garbage_collection, listen, metrics, reload, system, worker_only};
+use crate::{Edition, disk_probe, garbage_collection, listen, metrics, reload, system};
 
 /// Completes when the process receives SIGTERM or SIGINT.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
@@ -33,26 +32,7 @@ pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// The roles that a node can have.
-#[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
-pub enum Edition {
-    /// Only a worker.
-    WorkerOnly,
-    /// Also a manager, with Docker's API and the web UI: `skep_node::EDITION`.
-    #[doc(hidden)]
-    Full(Install),
-}
-
 impl Edition {
-    /// Refuses the settings and the data that this edition cannot use.
-    pub fn check(self, config: &NodeConfig) -> Result<()> {
-        match self {
-            Self::WorkerOnly => worker_only::check(config),
-            Self::Full(_) => Ok(()),
-        }
-    }
-
     /// Runs a node until `stop` completes or a restart is requested.
     pub async fn run(
         self,
@@ -61,20 +41,6 @@ impl Edition {
         stop: impl Future<Output = ()>,
     ) -> Result<Ending> {
         Box::pin(run(self, config, options, stop)).await
-    }
-
-    fn install(
-        self,
-        config: &NodeConfig,
-        routes: &Routes,
-        stop: &CancellationToken,
-    ) -> Result<Option<Box<dyn Plugin>>> {
-        let Self::Full(install) = self else { return Ok(None) };
-        install(config, routes, stop).map(Some)
-    }
-
-    pub(crate) fn is_worker_only(self) -> bool {
-        matches!(self, Self::WorkerOnly)
     }
 }
 

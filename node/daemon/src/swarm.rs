@@ -24,7 +24,7 @@ use crate::member::{Member, Parts};
 use crate::plugin::{LocalManager, OwnManager, Plugin};
 use crate::remotes::Remotes;
 use crate::restart::Restart;
-use crate::routes::{Part, Routes};
+use crate::routes::{Part, Routes, no_swarm};
 use crate::{Edition, system, worker_only};
 
 /// A node's resources before it joins a swarm.
@@ -256,9 +256,15 @@ impl Swarm {
         self.routes.set_grpc(
             services,
             part,
+            self.machine.edition,
             self.machine.conditions.clone(),
             self.join_warning.subscribe(),
         );
+    }
+
+    /// The error of a request that needs a swarm.
+    pub(crate) fn no_swarm(&self) -> Error {
+        self.machine.edition.adapt(no_swarm())
     }
 
     /// The host machine.

@@ -7,7 +7,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
 
 /// The chunks queued for a slow client before reading pauses.
@@ -17,7 +16,7 @@ const PIECES_WAITING_MAX: usize = 4;
 pub(crate) async fn usage(swarm: &Swarm, task: &str) -> Result<pb::TaskUsageResponse> {
     let id = task_id(task)?;
     let state = swarm.state().await;
-    let State::Member(member) = &*state else { return Err(no_swarm()) };
+    let State::Member(member) = &*state else { return Err(swarm.no_swarm()) };
     let usage = member.worker().usage(id)?;
     Ok(pb::TaskUsageResponse {
         cpu_ns: u64::try_from(usage.cpu.as_nanos()).unwrap_or(u64::MAX),
@@ -86,7 +85,7 @@ enum OpenMode {
 async fn open(swarm: &Swarm, task: &str, path: &str, how: OpenMode) -> Result<TaskFile> {
     let id = task_id(task)?;
     let state = swarm.state().await;
-    let State::Member(member) = &*state else { return Err(no_swarm()) };
+    let State::Member(member) = &*state else { return Err(swarm.no_swarm()) };
     match how {
         OpenMode::Open => member.worker().open_file(id, path).await,
         OpenMode::Create => member.worker().create_file(id, path).await,

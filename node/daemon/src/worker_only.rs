@@ -24,7 +24,7 @@ pub(crate) fn no_manager() -> Error {
 
 /// Only a released manager promotes this node, which then continues as a worker.
 pub(crate) fn promoted() -> Error {
-    no_manager().hint("demote this node with `skep node demote`, or install the `skep` package")
+    no_manager().hint("run `skep node demote` on a manager, or install the `skep` package")
 }
 
 pub(crate) fn managers_data() -> Error {

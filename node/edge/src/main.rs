@@ -1,10 +1,10 @@
-//! The worker-only binary: the daemon, `join`, `leave` and `info`.
+//! The worker-only binary: the daemon, `join`, `leave`, `info` and `version`.
 //!
 //! Packages install it as `skep`. Its node has no manager, compiler, Docker API or web UI.
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use skep_cli_base::args::{Connect, Daemon, FormatOnly, SwarmJoin};
 use skep_cli_base::client::Client;
 use skep_cli_base::error::{CliError, CliResult};
@@ -30,7 +30,6 @@ enum Verb {
     /// Show node and swarm information
     Info(FormatOnly),
     /// Show the versions of the client and the daemon
-    #[command(hide = true)]
     Version(FormatOnly),
     /// `swarm join` is the command that managers print
     #[command(subcommand, hide = true)]
@@ -49,7 +48,7 @@ enum Membership {
     /// Leave the swarm
     Leave {
         /// Accepted for compatibility; a worker can always leave
-        #[arg(short, long)]
+        #[arg(short, long, hide = true)]
         force: bool,
     },
 }
@@ -68,6 +67,8 @@ enum System {
         #[arg(long)]
         announce: bool,
     },
+    #[command(external_subcommand)]
+    Other(Vec<String>),
 }
 
 fn main() -> ExitCode {
@@ -76,13 +77,24 @@ fn main() -> ExitCode {
     }
     skep_daemon::configure_heap();
     skep_daemon::use_built_in_resolvers();
-    match run(Cli::parse()) {
+    let cli = Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit());
+    match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             error.print();
             ExitCode::from(error.code)
         }
     }
+}
+
+/// Hides the flags that only the full binary has a use for. They are still parsed.
+fn command() -> Command {
+    let hide = |arg: Arg| {
+        let of_full_build =
+            ["context", "access_token", "ui_addr", "compile_memory", "acme_dns_hook"];
+        if of_full_build.contains(&arg.get_id().as_str()) { arg.hide(true) } else { arg }
+    };
+    Cli::command().mut_args(hide).mut_subcommand("daemon", |daemon| daemon.mut_args(hide))
 }
 
 fn run(Cli { connect, verb }: Cli) -> CliResult<()> {
@@ -101,7 +113,7 @@ fn run(Cli { connect, verb }: Cli) -> CliResult<()> {
 }
 
 async fn request(connect: &Connect, verb: Verb) -> CliResult<()> {
-    let client = &Client::new(connect)?;
+    let client = &Client::new(connect)?.in_worker_only_build();
     if !matches!(
         verb,
         Verb::Version(_) | Verb::System(_) | Verb::Other(_) | Verb::Swarm(Swarm::Other(_))
@@ -117,14 +129,17 @@ async fn request(connect: &Connect, verb: Verb) -> CliResult<()> {
         Verb::Info(args) => info::info(client, &args).await,
         Verb::Version(args) => info::version(client, &args).await,
         Verb::System(System::DialStdio { announce }) => relay::dial_stdio(client, announce).await,
-        Verb::Other(words) => Err(unsupported(words.first().map_or("", String::as_str))),
-        Verb::Swarm(Swarm::Other(words)) => {
-            Err(unsupported(&format!("swarm {}", words.first().map_or("", String::as_str))))
-        }
+        Verb::Other(words) => missing("", &words),
+        Verb::Swarm(Swarm::Other(words)) => missing("swarm ", &words),
+        Verb::System(System::Other(words)) => missing("system ", &words),
     }
+}
+
+fn missing(group: &str, words: &[String]) -> CliResult<()> {
+    Err(unsupported(&format!("{group}{}", words.first().map_or("", String::as_str))))
 }
 
 fn unsupported(word: &str) -> CliError {
     CliError::new(format!("the worker-only build of Skep does not have `{word}`"))
-        .hint("it has daemon, join, leave and info; run other commands on a manager")
+        .hint("it has daemon, join, leave, info and version; run other commands on a manager")
 }

@@ -19,6 +19,7 @@ mod density;
 mod deploying;
 mod disk;
 mod docker;
+mod edge;
 mod errors;
 mod exposure;
 mod fleet;

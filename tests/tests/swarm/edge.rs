@@ -93,7 +93,13 @@ fn the_worker_only_binary_keeps_modbus_readings_offline_and_sends_them_to_mosqui
     // Built with the workspace, it shares the runtime's compiler.
     let swarm = join("skep-edge", &cable)?;
     meter(&swarm, &mut cable)?;
-    swarm["w1"].skep(&["leave"])?.ok()?;
+    let mut full_client = Command::new(binary()?);
+    full_client.args(["-H", &swarm["w1"].host(), "node", "ls"]);
+    let refused = swarm["w1"].run(&mut full_client)?.refused()?;
+    ensure!(refused.contains("run this command on a manager node."), "{refused}");
+    let left = swarm["w1"].skep(&["leave"])?;
+    ensure!(left.stderr.contains("Kept: stores, volumes and images."), "{}", left.stderr);
+    left.ok()?;
     ensure!(swarm["w1"].skep(&["info"])?.ok()?.contains("Swarm: inactive"));
     Ok(())
 }

@@ -45,7 +45,7 @@ pub struct Place {
 pub struct SwarmJoin {
     #[command(flatten)]
     pub place: Place,
-    /// Join token from `skep swarm join-token`
+    /// Join token from `skep swarm join-token` on a manager
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<String>,
     /// Address of a manager

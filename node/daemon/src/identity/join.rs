@@ -45,7 +45,7 @@ pub(crate) struct Joined {
 pub(crate) fn remote_address(text: &str) -> Result<String> {
     let bad = || {
         Error::invalid(format!("`{text}` is not the address of a manager"))
-            .hint("specify HOST or HOST:PORT, as `skep swarm join-token` prints it")
+            .hint("specify HOST or HOST:PORT, as `skep swarm join-token` prints it on a manager")
     };
     let text = text.trim();
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<std::net::IpAddr>() {
@@ -142,7 +142,7 @@ fn unreachable(addr: &str, error: &io::Error) -> Error {
             "nothing is listening on that port".to_owned(),
             format!(
                 "check that the manager is running at the address that `skep swarm join-token` \
-                 prints; {open}"
+                 prints there; {open}"
             ),
         ),
         io::ErrorKind::TimedOut => {
@@ -196,7 +196,7 @@ fn not_a_manager(addr: &str, why: &dyn std::fmt::Display) -> Error {
     let port = addr.rsplit_once(':').map_or("2377", |(_, port)| port);
     Error::new(ErrorKind::Unavailable, format!("the server at {addr} is not a manager: {why}"))
         .hint(format!(
-            "use a manager's swarm address, as `skep swarm join-token` prints it; managers listen \
-             on 2377/tcp by default, and this address has port {port}"
+            "use a manager's swarm address, as `skep swarm join-token` prints it there; managers \
+             listen on 2377/tcp by default, and this address has port {port}"
         ))
 }
