@@ -3,12 +3,14 @@
 //! The tool compares rustdoc's JSON of each library crate. Left to generate that by itself, it
 //! would check all dependencies again for each crate and version.
 
+mod moved;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use cargo_metadata::{MetadataCommand, Package};
+use cargo_metadata::{MetadataCommand, Package, Target};
 
 use crate::command::{self, cargo, repository, target_folder};
 use crate::released;
@@ -16,8 +18,10 @@ use crate::released;
 const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
 
-/// The crate in which a function's removal is simulated, and its library's path.
-const PLANTED_IN: (&str, &str) = ("skep-template", "lib/template/src/lib.rs");
+/// A released crate, and a method of a type that it now re-exports.
+const MOVED_METHOD: (&str, &str) = ("skep_node", "default_ingress_addr");
+/// The crate in which a function's removal is simulated.
+const PLANTED_IN: &str = "skep-template";
 const PLANTED_FUNCTION: &str = "planted_function";
 
 /// The flags with which the tool itself runs rustdoc.
@@ -30,18 +34,29 @@ pub(crate) fn run() -> Result<()> {
     // With today's versions wherever they fit, most dependencies are checked only once.
     fs::copy(repository().join("Cargo.lock"), source.join("Cargo.lock"))?;
     let crates = libraries(&source)?;
-    check_features(&crates, &libraries(&repository())?)?;
-    let names: Vec<&str> = crates.iter().map(|package| package.name.as_str()).collect();
-    let baseline = document(&source, &names, "baseline")?;
-    let current = document(&repository(), &names, "current")?;
+    let today = libraries(&repository())?;
+    check_features(&crates, &today)?;
+    let baseline = document(&source, &crates, "baseline")?;
+    let current = document(&repository(), &today, "current")?;
+    let names = Vec::from_iter(targets(&crates).map(|library| library.name.as_str()));
+    let mut new_crates = Vec::new();
+    for library in targets(&today).filter(|library| !names.contains(&library.name.as_str())) {
+        new_crates.push(serde_json::from_slice(&fs::read(json(&current, &library.name))?)?);
+    }
     let mut broken = Vec::new();
     for name in names.iter().copied() {
+        let mut api = serde_json::from_slice(&fs::read(json(&current, name))?)?;
+        moved::inline(&mut api, &new_crates);
+        fs::write(json(&current, name), api.to_string())?;
         println!("== {name}");
         if !compare(&tool, name, &baseline, &current).status()?.success() {
             broken.push(name);
         }
     }
-    check_detection(&tool, &source, &current)?;
+    let planted = plant_function(&source, &crates)?;
+    check_detection(&tool, PLANTED_IN, &planted, &current)?;
+    plant_method(&baseline, &planted)?;
+    check_detection(&tool, MOVED_METHOD.0, &planted, &current)?;
     ensure!(broken.is_empty(), "the released API is broken in {}", broken.join(", "));
     println!("{} crates are compatible with {}", names.len(), released::LATEST);
     Ok(())
@@ -71,6 +86,11 @@ fn libraries(source: &Path) -> Result<Vec<Package>> {
     Ok(metadata.packages.into_iter().filter(is_library).collect())
 }
 
+/// Their libraries, whose names may differ from the packages'.
+fn targets(crates: &[Package]) -> impl Iterator<Item = &Target> {
+    crates.iter().flat_map(|package| &package.targets).filter(|target| target.is_lib())
+}
+
 /// Rustdoc's JSON does not list cargo features.
 fn check_features(released: &[Package], current: &[Package]) -> Result<()> {
     for Package { name, features, .. } in released {
@@ -84,7 +104,7 @@ fn check_features(released: &[Package], current: &[Package]) -> Result<()> {
 }
 
 /// Writes the crates' JSON into a directory called `label`, and returns that.
-fn document(source: &Path, names: &[&str], label: &str) -> Result<PathBuf> {
+fn document(source: &Path, crates: &[Package], label: &str) -> Result<PathBuf> {
     println!("documenting the {label} API");
     let target = target_folder()?.join("api");
     let mut doc = cargo();
@@ -92,10 +112,10 @@ fn document(source: &Path, names: &[&str], label: &str) -> Result<PathBuf> {
     // JSON output is unstable.
     doc.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     doc.args(["doc", "--quiet", "--lib", "--no-deps"]);
-    command::run(doc.args(names.iter().flat_map(|name| ["-p", name])))?;
+    command::run(doc.args(crates.iter().flat_map(|it| ["-p", it.name.as_str()])))?;
     let directory = target.join(label);
     fs::create_dir_all(&directory)?;
-    for name in names {
+    for Target { name, .. } in targets(crates) {
         fs::rename(json(&target.join("doc"), name), json(&directory, name))?;
     }
     Ok(directory)
@@ -114,16 +134,27 @@ fn compare(tool: &Path, name: &str, baseline: &Path, current: &Path) -> Command 
     command
 }
 
-/// Adds a function to the released source, and requires the tool to report it as removed.
-fn check_detection(tool: &Path, source: &Path, current: &Path) -> Result<()> {
-    let (name, library) = PLANTED_IN;
-    let library = source.join(library);
-    let text = fs::read_to_string(&library)?;
-    fs::write(&library, format!("{text}\npub fn {PLANTED_FUNCTION}() {{}}\n"))?;
-    let planted = document(source, &[name], "planted")?;
-    let output = compare(tool, name, &planted, current).output()?;
+/// Adds a function to the released source, and documents that.
+fn plant_function(source: &Path, crates: &[Package]) -> Result<PathBuf> {
+    let crates = Vec::from_iter(crates.iter().filter(|it| it.name == PLANTED_IN).cloned());
+    let library = &targets(&crates).next().context("no crate to plant a function in")?.src_path;
+    let text = fs::read_to_string(library)?;
+    fs::write(library, format!("{text}\npub fn {PLANTED_FUNCTION}() {{}}\n"))?;
+    document(source, &crates, "planted")
+}
+
+/// Renames a method in the released API, so that a moved type seems to have lost one.
+fn plant_method(baseline: &Path, planted: &Path) -> Result<()> {
+    let (name, method) = MOVED_METHOD;
+    let text = fs::read_to_string(json(baseline, name))?;
+    Ok(fs::write(json(planted, name), text.replace(method, PLANTED_FUNCTION))?)
+}
+
+/// Requires the tool to report the planted function as removed.
+fn check_detection(tool: &Path, name: &str, planted: &Path, current: &Path) -> Result<()> {
+    let output = compare(tool, name, planted, current).output()?;
     let is_reported = String::from_utf8_lossy(&output.stdout).contains(PLANTED_FUNCTION);
-    ensure!(!output.status.success() && is_reported, "a removed function went unnoticed");
-    println!("a function that was removed on purpose is reported");
+    ensure!(!output.status.success() && is_reported, "a removal from {name} went unnoticed");
+    println!("a function that was removed from {name} on purpose is reported");
     Ok(())
 }
