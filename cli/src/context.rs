@@ -27,12 +27,16 @@ const UP: &str = "up";
 const COLUMNS: &[Column] = &[("Name", "NAME"), ("Description", "DESCRIPTION"), ("Host", "HOST")];
 
 /// Fills in `connect` from the selected context.
-pub(crate) fn resolve(connect: Connect) -> CliResult<Connect> {
+pub(crate) fn resolve(connect: Connect, is_outside_project: fn() -> bool) -> CliResult<Connect> {
     let name = selected(&connect)?;
     if name == DEFAULT {
         let is_implicit = connect.hosts.is_empty() && connect.context.is_none();
         let connect = local(connect);
-        return if is_implicit { up::unless_daemon_runs(connect) } else { Ok(connect) };
+        return if is_implicit {
+            up::unless_daemon_runs(connect, is_outside_project)
+        } else {
+            Ok(connect)
+        };
     }
     let store = Store::read()?;
     if name == UP && !store.contexts.contains_key(UP) {

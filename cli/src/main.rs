@@ -14,6 +14,7 @@ mod all_nodes;
 mod archive;
 mod args;
 mod backup;
+mod backup_source;
 mod context;
 mod cp;
 mod events;
@@ -33,6 +34,8 @@ mod objects;
 mod output_file;
 mod pretty;
 mod progress;
+#[cfg(feature = "node")]
+mod project;
 mod registry_auth;
 mod route;
 mod run;
@@ -47,6 +50,7 @@ mod tasks;
 mod tenant;
 mod toolchain;
 mod top;
+mod transfer;
 mod ui;
 mod user_file;
 mod volume;
@@ -155,7 +159,7 @@ fn run(cli: Cli) -> CliResult<()> {
     let connect = match verb {
         Verb::System(args::System::DialStdio { .. })
         | Verb::Stack(args::Stack::Config { stack: None, .. }) => context::local(connect),
-        _ => context::resolve(connect)?,
+        _ => context::resolve(connect, || matches!(stack::name_from_files(), Ok(None)))?,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {

@@ -11,7 +11,6 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 use crate::progress::{self, After};
-use crate::stack::print_actions;
 use crate::{filter, flags, inspect, pretty};
 
 /// More is refused by the managers in any case (a config holds less than 1,024,000 bytes); reading
@@ -180,4 +179,16 @@ async fn rm(client: &Client, kind: Kind, names: &[String]) -> CliResult<()> {
         Kind::Secret => client.control().remove_secret(pb::ByName { name }).await,
     })
     .await
+}
+
+/// Prints the actions.
+pub(crate) fn print_actions(actions: &[pb::Action]) -> CliResult<()> {
+    for pb::Action { verb, kind, name, id, .. } in actions {
+        if verb == "Updating" {
+            out::line(&format!("{verb} {kind} {name} (id: {id})"))?;
+        } else {
+            out::line(&format!("{verb} {kind} {name}"))?;
+        }
+    }
+    Ok(())
 }

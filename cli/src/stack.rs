@@ -21,6 +21,7 @@ use skep_wire::pb;
 use crate::args::{self, ComposeFiles, FormatOnly, ListArgs, LogFlags, TaskListArgs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
+use crate::objects::print_actions;
 use crate::out::{self, Column, List, row};
 use crate::{context, filter, habits, logs, service, tasks};
 
@@ -81,18 +82,6 @@ fn config(files: &ComposeFiles, interpolation: Interpolation) -> CliResult<()> {
         Dialect::Spec => skep_compose::print_spec(&loaded.project),
     };
     out::raw(text.as_bytes())
-}
-
-/// Prints the actions.
-pub(crate) fn print_actions(actions: &[pb::Action]) -> CliResult<()> {
-    for pb::Action { verb, kind, name, id, .. } in actions {
-        if verb == "Updating" {
-            out::line(&format!("{verb} {kind} {name} (id: {id})"))?;
-        } else {
-            out::line(&format!("{verb} {kind} {name}"))?;
-        }
-    }
-    Ok(())
 }
 
 fn check_name(stack: &str) -> CliResult<()> {

@@ -1,9 +1,7 @@
 //! `skep backup`: continuous backups. The secret key is used here, and never sent to a daemon.
 
 mod rebuild;
-mod source;
 mod status;
-mod transfer;
 mod verify;
 
 use std::fs::File;
@@ -16,13 +14,13 @@ use skep_api::Time;
 use skep_backup::{PublicKey, SecretKey};
 use skep_wire::pb;
 
-pub(crate) use self::source::{Objects, Source};
 use crate::args::{BackupEnable, BackupExportVolume, Backups};
+use crate::backup_source::{Source, in_file, is_key, read_key, read_text};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::output_file::OutputFile;
 use crate::swarm::duration;
-use crate::{out, user_file};
+use crate::{out, transfer};
 
 pub(crate) async fn run(client: &Client, verb: Backups) -> CliResult<()> {
     match verb {
@@ -121,11 +119,6 @@ fn time(text: Option<&str>) -> CliResult<Option<Time>> {
     text.map(|text| crate::logs::moment(text, "--to").map(Time::from_nanos)).transpose()
 }
 
-fn read_text(path: &Path) -> CliResult<String> {
-    let bytes = File::open(path).and_then(user_file::read_bounded);
-    user_file::decode(&path.display(), &bytes.map_err(|error| CliError::io("open", path, &error))?)
-}
-
 /// The value of `--recipient`. Errors do not repeat a value that could be a key.
 fn read_recipient(value: &str) -> CliResult<PublicKey> {
     let path = Path::new(value);
@@ -137,25 +130,4 @@ fn read_recipient(value: &str) -> CliResult<PublicKey> {
     }
     Err(CliError::new(format!("--recipient {value:?} is neither a public key nor a file"))
         .hint("give the key `age1pq1...` that `skep backup keygen` printed, or a file with it"))
-}
-
-fn read_key(path: &Path) -> CliResult<SecretKey> {
-    if !path.exists() && is_key(&path.to_string_lossy()) {
-        return Err(CliError::new("--key-file takes the name of a file, not the key itself")
-            .hint("use the file that `skep backup keygen` wrote"));
-    }
-    SecretKey::parse(&read_text(path)?).map_err(|error| in_file("key", path, error))
-}
-
-/// Whether a value looks like a key, perhaps a mistyped one, and not like a file's name.
-fn is_key(value: &str) -> bool {
-    let is_random = |word: &str| word.len() > 40 && word.bytes().all(|b| b.is_ascii_alphanumeric());
-    value.contains("AGE-SECRET-KEY-")
-        || (!value.contains(['/', '.'])
-            && (value.starts_with("age1") || value.split([' ', '\n', '-']).any(is_random)))
-}
-
-fn in_file(kind: &str, path: &Path, error: skep_api::Error) -> CliError {
-    let message = format!("{kind} file {}: {}", path.display(), error.message);
-    CliError { message, ..CliError::from(error) }
 }

@@ -9,11 +9,11 @@ use skep_api::Digest;
 use skep_backup::layout::Subject;
 use skep_backup::{StateHeader, StateImage};
 
-use super::source::{Source, not_found};
-use super::transfer::blocking;
+use crate::backup_source::{Source, not_found};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::transfer::blocking;
 
 pub(super) async fn run(client: &Client, key_file: &Path) -> CliResult<()> {
     let source = Source::of_swarm(client, key_file).await?;

@@ -23,7 +23,10 @@ pub(super) fn host() -> CliResult<String> {
 }
 
 /// Replaces the local socket in `connect` if no daemon accepts this user there and `skep up` runs.
-pub(super) fn unless_daemon_runs(connect: Connect) -> CliResult<Connect> {
+pub(super) fn unless_daemon_runs(
+    connect: Connect,
+    is_outside_project: fn() -> bool,
+) -> CliResult<Connect> {
     let nodes = running();
     let Address::Unix(socket) = Address::of(&connect)? else { return Ok(connect) };
     if nodes.is_empty() {
@@ -34,8 +37,7 @@ pub(super) fn unless_daemon_runs(connect: Connect) -> CliResult<Connect> {
     // Elsewhere, the command may be meant for a daemon that is down or needs root, or for another
     // project.
     let is_meant = nodes.iter().any(|node| here.starts_with(&node.directory))
-        || (error.kind() == ErrorKind::NotFound
-            && matches!(crate::stack::name_from_files(), Ok(None)));
+        || (error.kind() == ErrorKind::NotFound && is_outside_project());
     if !is_meant {
         return Ok(connect);
     }
@@ -82,8 +84,8 @@ fn current_directory() -> PathBuf {
 
 #[cfg(feature = "node")]
 fn running() -> Vec<Running> {
-    let records = crate::stack::up::running().into_iter();
-    let node = |record: crate::stack::up::Record| Running {
+    let records = crate::project::running().into_iter();
+    let node = |record: crate::project::Record| Running {
         host: record.host(),
         stack: record.stack,
         directory: record.directory,

@@ -12,7 +12,6 @@
 pub(crate) mod down;
 mod external;
 mod node;
-mod project;
 mod show;
 mod status;
 mod watch;
@@ -27,8 +26,6 @@ use skep_wire::pb;
 
 use self::external::Supplied;
 use self::node::Node;
-use self::project::{Lock, Project};
-pub(crate) use self::project::{Record, running};
 use self::show::Display;
 use self::status::Listeners;
 use self::watch::Watcher;
@@ -38,6 +35,7 @@ use crate::args::{self, Connect, Waiting};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::progress::{self, After};
+use crate::project::{self, Lock, Project, Record};
 use crate::{logs, out, registry_auth};
 
 /// The shell's exit code after Ctrl-C.

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::export::temporary_directory;
 use super::import_directory;
 use crate::args::RestoreStore;
-use crate::backup::{Objects, Source};
+use crate::backup_source::{Objects, Source};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::{logs, out};

@@ -17,12 +17,12 @@ use skep_backup::{Credentials, Location, SecretKey, StateHeader, Target};
 use skep_wire::pb;
 use tokio::time::Instant;
 
-use super::source::Source;
-use super::transfer::upload;
 use crate::args::BackupRestore;
+use crate::backup_source::Source;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::transfer::upload;
 
 /// The interval for polling the nodes that have joined.
 const POLL: Duration = Duration::from_millis(500);

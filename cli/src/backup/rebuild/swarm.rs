@@ -12,11 +12,11 @@ use skep_wire::pb;
 
 use super::Chosen;
 use crate::args::BackupRestore;
-use crate::backup::source::{Object, Source, not_found};
-use crate::backup::transfer::{blocking, explained, upload};
+use crate::backup_source::{Object, Source, not_found};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::transfer::{blocking, explained, upload};
 
 /// Finds the one set that the key opens. Among several, only the administrator knows which is the
 /// real swarm and which a drill.

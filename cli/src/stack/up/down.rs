@@ -3,10 +3,10 @@
 use std::path::{Path, absolute};
 
 use super::node::{self, Node};
-use super::project::{Lock, Project};
 use crate::args::{ComposeFiles, Down};
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::project::{Lock, Project};
 use crate::stack::{files, name};
 
 pub(crate) fn run(args: &Down) -> CliResult<()> {

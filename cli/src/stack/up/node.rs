@@ -12,10 +12,10 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setsid};
 use skep_api::RoutePorts;
 use skep_wire::pb;
 
-use super::project::{Lock, Project, Record};
 use crate::args::{Connect, NodeFlags};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
+use crate::project::{Lock, Project, Record};
 use crate::stack::{list_services, remove};
 use crate::{daemon, out};
 

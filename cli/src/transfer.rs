@@ -21,14 +21,14 @@ const PIECES_MAX: usize = 16;
 const FAILURE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Runs blocking work beside the transfers that feed it.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> CliResult<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?.map_err(explained)
 }
 
 /// Keeps the hint of an error that came through a reader.
-pub(super) fn explained(error: io::Error) -> CliError {
+pub(crate) fn explained(error: io::Error) -> CliError {
     match error.downcast::<skep_api::Error>() {
         Ok(error) => error.into(),
         Err(error) => error.into(),
@@ -36,13 +36,13 @@ pub(super) fn explained(error: io::Error) -> CliError {
 }
 
 /// A blocking reader of an object whose download has begun.
-pub(super) struct Download {
+pub(crate) struct Download {
     pieces: mpsc::Receiver<skep_api::Result<Bytes>>,
     piece: Bytes,
 }
 
 impl Download {
-    pub(super) fn start(
+    pub(crate) fn start(
         tokio: &Handle,
         open: impl Future<Output = skep_api::Result<ObjectStream>> + Send + 'static,
     ) -> Self {
@@ -88,7 +88,7 @@ impl Read for Download {
 }
 
 /// Streams what `produce` writes into `call`. An empty piece marks the end of a complete stream.
-pub(super) async fn upload<T, F>(
+pub(crate) async fn upload<T, F>(
     produce: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     call: impl FnOnce(BoxStream<'static, Vec<u8>>) -> F,
 ) -> CliResult<T>

@@ -1,6 +1,7 @@
 //! Finds, downloads and decrypts backups, through the leader or straight from the target.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
@@ -12,9 +13,10 @@ use skep_backup::{Catalog, ObjectStream, SecretKey, StateHeader, Target};
 use skep_wire::{from_status, pb};
 use tokio::runtime::Handle;
 
-use super::transfer::{Download, blocking};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
+use crate::transfer::{Download, blocking};
+use crate::user_file;
 
 /// The logs that are downloaded at once. Most are small, so each costs one round trip.
 const PREFETCHED_MAX: usize = 8;
@@ -36,7 +38,7 @@ enum Origin {
 }
 
 /// An object that has not been opened.
-pub(super) struct Object {
+pub(crate) struct Object {
     origin: Origin,
     key: SecretKey,
     tokio: Handle,
@@ -57,7 +59,7 @@ pub(crate) struct Objects {
 impl Source {
     /// The backups of the swarm that `client` is connected to.
     pub(crate) async fn of_swarm(client: &Client, key_file: &Path) -> CliResult<Self> {
-        let key = super::read_key(key_file)?;
+        let key = read_key(key_file)?;
         let request = pb::GetBackupStatusRequest::default();
         let status = client.backups().get_backup_status(request).await?.into_inner();
         if status.set.is_empty() {
@@ -71,7 +73,7 @@ impl Source {
     }
 
     /// One set of a target. [`Self::follow`] adds what its state says.
-    pub(super) async fn of_target(target: &Target, key: &SecretKey, set: &str) -> CliResult<Self> {
+    pub(crate) async fn of_target(target: &Target, key: &SecretKey, set: &str) -> CliResult<Self> {
         target.check_set(set).await?;
         let (origin, key) = (Origin::Target(target.clone()), key.clone());
         let mut source = Self { origin, key, sets: Vec::new(), tenants: BTreeSet::new() };
@@ -80,7 +82,7 @@ impl Source {
     }
 
     /// Adopts the tenants and the earlier sets of a state.
-    pub(super) async fn follow(&mut self, header: &StateHeader) -> CliResult<()> {
+    pub(crate) async fn follow(&mut self, header: &StateHeader) -> CliResult<()> {
         self.tenants.clone_from(&header.tenants);
         self.add_sets(header.earlier_sets.clone()).await
     }
@@ -94,18 +96,18 @@ impl Source {
     }
 
     /// The swarm's own set.
-    pub(super) fn own(&self) -> (&str, &Catalog) {
+    pub(crate) fn own(&self) -> (&str, &Catalog) {
         (&self.sets[0].0, &self.sets[0].1)
     }
 
     /// The newest snapshot of a subject that began by `at`, and its set.
-    pub(super) fn find(&self, subject: &Subject, at: Option<Time>) -> Option<(&str, &Snapshot)> {
+    pub(crate) fn find(&self, subject: &Subject, at: Option<Time>) -> Option<(&str, &Snapshot)> {
         let mut all = self.snapshots().filter(|(_, snapshot)| snapshot.subject == *subject);
         all.find(|(_, snapshot)| at.is_none_or(|at| snapshot.time <= at))
     }
 
     /// The usable snapshots. Those of one subject come newest first.
-    pub(super) fn snapshots(&self) -> impl Iterator<Item = (&str, &Snapshot)> {
+    pub(crate) fn snapshots(&self) -> impl Iterator<Item = (&str, &Snapshot)> {
         let all = self.sets.iter().flat_map(|(set, catalog)| {
             catalog.all().flat_map(|series| series.iter().rev()).map(move |it| (set.as_str(), it))
         });
@@ -152,7 +154,7 @@ impl Source {
     }
 
     /// The name of the object with a volume's archive. `node` is a host name or an ID.
-    pub(super) fn volume(
+    pub(crate) fn volume(
         &self,
         name: &str,
         node: Option<&str>,
@@ -177,24 +179,24 @@ impl Source {
     }
 
     /// The names of the objects with the blobs of a set.
-    pub(super) async fn blobs(&self, set: &str) -> CliResult<BTreeMap<Digest, String>> {
+    pub(crate) async fn blobs(&self, set: &str) -> CliResult<BTreeMap<Digest, String>> {
         let names = self.origin.list(layout::blobs(set)).await?.into_iter();
         Ok(names.filter_map(|name| Some((Blob::parse(set, &name)?.digest, name))).collect())
     }
 
     /// The header of the state in the object `name`.
-    pub(super) async fn header(&self, name: String) -> CliResult<StateHeader> {
+    pub(crate) async fn header(&self, name: String) -> CliResult<StateHeader> {
         let object = self.object(name);
         blocking(move || Ok(object.open_state()?.0)).await
     }
 
-    pub(super) fn object(&self, name: String) -> Object {
+    pub(crate) fn object(&self, name: String) -> Object {
         let (origin, key) = (self.origin.clone(), self.key.clone());
         Object { origin, key, tokio: Handle::current(), name, download: None }
     }
 }
 
-pub(super) fn not_found(what: &str, oldest: Option<Time>) -> CliError {
+pub(crate) fn not_found(what: &str, oldest: Option<Time>) -> CliError {
     match oldest {
         Some(oldest) => CliError::new(format!("{what} has no backup from that time"))
             .hint(format!("its oldest backup is from {oldest}")),
@@ -244,7 +246,7 @@ impl Origin {
 
 impl Object {
     /// The plaintext. It blocks, and so does the reader.
-    pub(super) fn open(mut self) -> io::Result<Box<dyn Read + Send>> {
+    pub(crate) fn open(mut self) -> io::Result<Box<dyn Read + Send>> {
         let download = self.download.take().unwrap_or_else(|| self.start());
         let opened = self.key.decrypt(Box::new(download)).map_err(|error| {
             let message = format!("cannot read {}: {}", self.name, error.message);
@@ -254,7 +256,7 @@ impl Object {
     }
 
     /// The header of a state, and the file that follows it.
-    pub(super) fn open_state(self) -> io::Result<(StateHeader, impl BufRead)> {
+    pub(crate) fn open_state(self) -> io::Result<(StateHeader, impl BufRead)> {
         let mut plaintext = BufReader::new(self.open()?);
         Ok((StateHeader::read(&mut plaintext).map_err(io::Error::other)?, plaintext))
     }
@@ -299,4 +301,30 @@ impl Iterator for Objects {
             None => self.gap.take().map(|gap| Err(io::Error::other(gap))),
         }
     }
+}
+
+pub(crate) fn read_text(path: &Path) -> CliResult<String> {
+    let bytes = File::open(path).and_then(user_file::read_bounded);
+    user_file::decode(&path.display(), &bytes.map_err(|error| CliError::io("open", path, &error))?)
+}
+
+pub(crate) fn read_key(path: &Path) -> CliResult<SecretKey> {
+    if !path.exists() && is_key(&path.to_string_lossy()) {
+        return Err(CliError::new("--key-file takes the name of a file, not the key itself")
+            .hint("use the file that `skep backup keygen` wrote"));
+    }
+    SecretKey::parse(&read_text(path)?).map_err(|error| in_file("key", path, error))
+}
+
+/// Whether a value looks like a key, perhaps a mistyped one, and not like a file's name.
+pub(crate) fn is_key(value: &str) -> bool {
+    let is_random = |word: &str| word.len() > 40 && word.bytes().all(|b| b.is_ascii_alphanumeric());
+    value.contains("AGE-SECRET-KEY-")
+        || (!value.contains(['/', '.'])
+            && (value.starts_with("age1") || value.split([' ', '\n', '-']).any(is_random)))
+}
+
+pub(crate) fn in_file(kind: &str, path: &Path, error: skep_api::Error) -> CliError {
+    let message = format!("{kind} file {}: {}", path.display(), error.message);
+    CliError { message, ..CliError::from(error) }
 }

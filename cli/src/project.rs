@@ -27,7 +27,7 @@ const RECORD: &str = "node.json";
 
 /// The state of one stack from one directory. Two checkouts of a project do not share data.
 #[derive(Debug, Clone)]
-pub(super) struct Project {
+pub(crate) struct Project {
     state: PathBuf,
 }
 
@@ -38,19 +38,19 @@ pub(crate) struct Record {
     pub(crate) stack: String,
     /// The directory of the compose file.
     pub(crate) directory: PathBuf,
-    pub(super) version: String,
+    pub(crate) version: String,
     /// Whether the node outlives the `skep up` that started it.
-    pub(super) detached: bool,
-    pub(super) socket: PathBuf,
+    pub(crate) detached: bool,
+    pub(crate) socket: PathBuf,
     /// The address of its swarm port, once it has created its swarm.
-    pub(super) listen_addr: Option<String>,
-    pub(super) flags: NodeFlags,
+    pub(crate) listen_addr: Option<String>,
+    pub(crate) flags: NodeFlags,
 }
 
 /// POSIX record locks, because the kernel names the process that holds one. That process must not
 /// open the file again: closing any descriptor releases the lock.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Lock {
+pub(crate) enum Lock {
     /// Held by the node.
     Node,
     /// Held by the one `skep up` or `skep down` that may start or stop the node.
@@ -66,7 +66,7 @@ impl Record {
 
 impl Project {
     /// The project of `stack` in the canonical `directory`. Its state may not exist yet.
-    pub(super) fn new(directory: &Path, stack: &str) -> CliResult<Self> {
+    pub(crate) fn new(directory: &Path, stack: &str) -> CliResult<Self> {
         let root = root().ok_or_else(|| {
             CliError::new("cannot locate a directory for the data of `skep up`")
                 .hint("set HOME or XDG_STATE_HOME to an absolute path")
@@ -74,12 +74,12 @@ impl Project {
         Ok(Self::at(root.join(directory_name(directory, stack))))
     }
 
-    pub(super) const fn at(state: PathBuf) -> Self {
+    pub(crate) const fn at(state: PathBuf) -> Self {
         Self { state }
     }
 
     /// This user's projects.
-    pub(super) fn all() -> Vec<(Self, Record)> {
+    pub(crate) fn all() -> Vec<(Self, Record)> {
         let entries = root().and_then(|root| fs::read_dir(root).ok()).into_iter().flatten();
         let projects = entries.flatten().map(|entry| Self::at(entry.path()));
         let mut all: Vec<_> =
@@ -88,11 +88,11 @@ impl Project {
         all
     }
 
-    pub(super) fn state(&self) -> &Path {
+    pub(crate) fn state(&self) -> &Path {
         &self.state
     }
 
-    pub(super) fn create(&self) -> CliResult<()> {
+    pub(crate) fn create(&self) -> CliResult<()> {
         let created = skep_durable::create_directories(&self.state)
             .and_then(|()| fs::set_permissions(&self.state, Permissions::from_mode(0o700)));
         created.map_err(|error| {
@@ -102,7 +102,7 @@ impl Project {
     }
 
     /// Deletes the state. The node must have stopped.
-    pub(super) fn remove(&self) -> CliResult<()> {
+    pub(crate) fn remove(&self) -> CliResult<()> {
         let remove = || {
             // Renamed first, so that an interruption does not leave a node half of its data.
             let data = self.state.join("data");
@@ -116,11 +116,11 @@ impl Project {
     }
 
     /// A damaged record counts as missing, because the next start writes a new one.
-    pub(super) fn record(&self) -> Option<Record> {
+    pub(crate) fn record(&self) -> Option<Record> {
         serde_json::from_slice(&fs::read(self.state.join(RECORD)).ok()?).ok()
     }
 
-    pub(super) fn save(&self, record: &Record) -> CliResult<()> {
+    pub(crate) fn save(&self, record: &Record) -> CliResult<()> {
         let path = self.state.join(RECORD);
         let text = serde_json::to_vec_pretty(record).map_err(io::Error::from);
         text.and_then(|text| skep_durable::replace(&path, &text, skep_durable::PRIVATE))
@@ -128,7 +128,7 @@ impl Project {
     }
 
     /// Takes a lock until the file is dropped.
-    pub(super) fn lock(&self, lock: Lock) -> CliResult<File> {
+    pub(crate) fn lock(&self, lock: Lock) -> CliResult<File> {
         let path = self.lock_path(lock);
         let file = File::create(&path).map_err(|error| CliError::io("create", &path, &error))?;
         let Err(error) = fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) else {
@@ -145,7 +145,7 @@ impl Project {
     }
 
     /// The other process that holds a lock.
-    pub(super) fn holder(&self, lock: Lock) -> Option<Pid> {
+    pub(crate) fn holder(&self, lock: Lock) -> Option<Pid> {
         let file = File::open(self.lock_path(lock)).ok()?;
         fcntl_getlk(&file, &FlockType::WriteLock.into()).ok()??.pid
     }
@@ -165,7 +165,7 @@ pub(crate) fn running() -> Vec<Record> {
 }
 
 /// The directory of all projects. It is not below `~/.local/share/skep`, which belongs to a daemon.
-pub(super) fn root() -> Option<PathBuf> {
+pub(crate) fn root() -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
     let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
     Some(base?.join("skep/up"))
