@@ -51,5 +51,5 @@ pub fn readmission_challenge(csr: &[u8]) -> Vec<u8> {
 pub fn manager_token_refused() -> Error {
     let message = "this is a manager's join token, and the worker-only build cannot be a manager";
     Error::new(ErrorKind::FailedPrecondition, message)
-        .hint("use the token from `skep swarm join-token worker`, or install the `skep` package")
+        .hint("run `skep swarm join-token worker` on a manager, or install the `skep` package")
 }
