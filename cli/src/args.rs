@@ -27,7 +27,7 @@ mod up;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
-pub(crate) use skep_cli_base::args::{Connect, Daemon, FormatOnly, Place, SwarmJoin};
+pub(crate) use skep_cli_base::args::{AddressFlags, Connect, Daemon, FormatOnly, SwarmJoin};
 
 pub(crate) use access::{Access, AccessCreate, AccessRole};
 pub(crate) use backup::{BackupEnable, BackupExportVolume, BackupRestore, Backups};

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_is_told_from_a_file() {
+    fn a_task_is_distinguished_from_a_file() {
         let task = |task, path| Side::Task { task, path };
         for (text, side) in [
             ("web.1:/data/x", task("web.1", "/data/x")),

@@ -103,7 +103,7 @@ fn usage(error: &clap::Error) -> ExitCode {
         known.print();
         return ExitCode::from(known.code);
     }
-    // Nothing is left to be done when the terminal is gone.
+    // A failure cannot be reported when the terminal is gone.
     let _ = error.print();
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,

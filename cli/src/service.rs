@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_told_by_mode() {
+    fn replicas_are_shown_by_mode() {
         let told = |mode, max_replicas, running, desired, completed| {
             let mut spec = ServiceSpec { mode, ..ServiceSpec::default() };
             spec.task.placement.max_replicas = max_replicas;

@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_used_can_not_be_reclaimed() {
+    fn used_space_is_not_reclaimable() {
         let image = |size, services| pb::ImageUsage {
             image: Some(pb::Image { size, ..Default::default() }),
             services,

@@ -15,12 +15,12 @@ impl Dialer {
     /// A dialer with `identity`'s certificate.
     pub(crate) fn to(identity: &Arc<Identity>) -> Self {
         let dialer = Self::default();
-        dialer.show(identity);
+        dialer.set_identity(identity);
         dialer
     }
 
     /// Sets the identity to present, once.
-    pub(crate) fn show(&self, identity: &Arc<Identity>) {
+    pub(crate) fn set_identity(&self, identity: &Arc<Identity>) {
         let _ = self.0.set(identity.clone());
     }
 

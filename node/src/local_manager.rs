@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use skep_api::{Caller, Digest, Error, ErrorKind, Id, Result, SecretBytes, Service};
 use skep_daemon::NodeConfig;
-use skep_daemon::plugin::{LocalManager, MemberContext, Page, Place, Scope, Swarm};
+use skep_daemon::plugin::{LocalManager, MemberContext, NodeAddresses, Page, Scope, Swarm};
 use skep_manager::Manager;
 use skep_wire::pb;
 
@@ -65,7 +65,11 @@ impl LocalManager for Local {
         manager.record_mesh_probes(&member.worker.probe_mesh(manager.mesh_probes_due()).await);
     }
 
-    async fn open_page(&self, caller: Caller, place: &Place) -> Result<pb::OpenPageResponse> {
+    async fn open_page(
+        &self,
+        caller: Caller,
+        place: &NodeAddresses,
+    ) -> Result<pb::OpenPageResponse> {
         self.ui.sign_in(&self.manager, caller, &place.advertise_addr).await
     }
 

@@ -6,7 +6,7 @@ use skep_api::{
     Availability, ClusterSpec, Error, ErrorKind, Id, Node, NodeRole, Result, SecretBytes,
 };
 use skep_daemon::plugin::{
-    Bound, Identity, NodeKey, OwnManager, Place, State, Swarm, locked, no_swarm,
+    Bound, Identity, NodeAddresses, NodeKey, OwnManager, State, Swarm, locked, no_swarm,
 };
 use skep_manager::{Genesis, Manager};
 use skep_worker::Parting;
@@ -37,9 +37,12 @@ impl FullNode {
     pub(crate) async fn init(&self, init: Init) -> Result<Id<Node>> {
         let mut state = self.swarm.change_state().await;
         state.refuse_member()?;
-        let (bound, place) =
-            Place::new(&init.advertise_addr, &init.listen_addr, &self.swarm.machine().options)
-                .await?;
+        let (bound, place) = NodeAddresses::new(
+            &init.advertise_addr,
+            &init.listen_addr,
+            &self.swarm.machine().options,
+        )
+        .await?;
         // Clear any interrupted init: that swarm was never reported.
         self.swarm.machine().folder.forget()?;
         let genesis = Genesis {
@@ -53,7 +56,7 @@ impl FullNode {
         let config = manager_config(self.swarm.machine(), place.node_id, &dialer, None);
         let manager = Manager::bootstrap(config, genesis).await?;
         let identity = self.certify(&manager)?;
-        dialer.show(&identity);
+        dialer.set_identity(&identity);
         let node_id = place.node_id;
         *state = self.lead(place, identity, (manager, bound)).await?;
         Ok(node_id)
@@ -71,7 +74,7 @@ impl FullNode {
     /// Joins the swarm whose only manager is its own.
     pub(crate) async fn lead(
         &self,
-        place: Place,
+        place: NodeAddresses,
         identity: Arc<Identity>,
         manager: (Manager, Bound),
     ) -> Result<State> {
@@ -107,7 +110,7 @@ impl FullNode {
         {
             Ok(bound) => bound,
             Err(error) => {
-                *state = self.swarm.go_on(old, unlock_key.as_ref()).await?;
+                *state = self.swarm.resume(old, unlock_key.as_ref()).await?;
                 return Err(error);
             }
         };
@@ -129,7 +132,7 @@ impl FullNode {
             return Err(Error::new(ErrorKind::AlreadyExists, "swarm is not locked"));
         };
         let key = skep_manager::parse_unlock_key(key)?;
-        match self.swarm.go_on(place.clone(), Some(&key)).await? {
+        match self.swarm.resume(place.clone(), Some(&key)).await? {
             State::Locked(_) => Err(skep_manager::wrong_unlock_key()),
             opened => {
                 *state = opened;
@@ -141,7 +144,7 @@ impl FullNode {
     /// Starts the member, with its manager if it has one.
     pub(crate) async fn resume(
         &self,
-        place: Place,
+        place: NodeAddresses,
         unlock_key: Option<&SecretBytes>,
     ) -> Result<State> {
         let identity = match self.known(unlock_key) {

@@ -6,7 +6,7 @@ use futures_util::TryStreamExt;
 use skep_api::{ClusterSpec, Result, SecretBytes};
 use skep_daemon::NodeConfig;
 use skep_daemon::plugin::{
-    Created, MemberContext, NodeSeal, Place, Plugin, Routes, RunningManager, State, Swarm,
+    Created, MemberContext, NodeAddresses, NodeSeal, Plugin, Routes, RunningManager, State, Swarm,
     availability, sent,
 };
 use skep_wire::{pb, to_status};
@@ -42,7 +42,7 @@ impl Full {
 #[tonic::async_trait]
 impl Plugin for Full {
     async fn listen(&self) -> Result<()> {
-        self.ui.open_stated().await
+        self.ui.open_configured().await
     }
 
     fn add_services(&self, swarm: &Arc<Swarm>, services: Services) -> Services {
@@ -85,7 +85,7 @@ impl Plugin for Full {
     async fn resume(
         &self,
         swarm: &Arc<Swarm>,
-        place: Place,
+        place: NodeAddresses,
         unlock_key: Option<&SecretBytes>,
     ) -> Result<State> {
         self.node(swarm).resume(place, unlock_key).await

@@ -47,7 +47,7 @@ impl Port {
     /// Serves `router` on a bound port.
     pub(crate) fn open(bound: Bound, identity: Arc<Identity>, router: Router) -> Self {
         let stop = CancellationToken::new();
-        let door = Acceptor {
+        let acceptor = Acceptor {
             identity,
             router,
             stop: stop.clone(),
@@ -56,7 +56,7 @@ impl Port {
             strangers: Arc::new(BoundedTasks::new(STRANGERS_MAX)),
         };
         let accepting = AbortOnDropHandle::new(tokio::spawn(skep_api::abort_on_panic(
-            door.accept(bound.listener),
+            acceptor.accept(bound.listener),
         )));
         Self { stop, _accepting: accepting }
     }
@@ -84,10 +84,12 @@ impl Acceptor {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
-                    let door = self.clone();
+                    let acceptor = self.clone();
                     self.handshakes.receive(async move {
-                        match tokio::time::timeout(HANDSHAKE_TIMEOUT, door.meet(stream)).await {
-                            Ok(Ok((stream, caller))) => door.spawn_connection(stream, caller),
+                        match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.handshake(stream))
+                            .await
+                        {
+                            Ok(Ok((stream, caller))) => acceptor.spawn_connection(stream, caller),
                             Ok(Err(error)) => {
                                 tracing::debug!(%peer, %error, "rejected a connection")
                             }
@@ -103,7 +105,7 @@ impl Acceptor {
         }
     }
 
-    async fn meet(&self, stream: TcpStream) -> io::Result<(Connection, Caller)> {
+    async fn handshake(&self, stream: TcpStream) -> io::Result<(Connection, Caller)> {
         stream.set_nodelay(true)?;
         let (stream, caller) = self.identity.accept(stream).await?;
         Ok((Box::new(stream), caller))
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn for_one_more_the_first_to_come_goes_and_who_left_counts_no_more() {
+    async fn the_oldest_task_is_evicted_and_finished_ones_do_not_count() {
         let guests = BoundedTasks::new(2);
         let (leave, mut left) = mpsc::unbounded_channel();
         let stays = |name| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skep_api::{Availability, Error, ErrorKind, Id, Node, Result};
-use skep_daemon::plugin::{Identity, Place, Upload};
+use skep_daemon::plugin::{Identity, NodeAddresses, Upload};
 use skep_manager::{Backup, Genesis, Manager};
 
 use crate::dialer::Dialer;
@@ -35,7 +35,8 @@ impl FullNode {
         state.refuse_member()?;
         let machine = self.swarm.machine();
         let (bound, mut place) =
-            Place::new(&restore.advertise_addr, &restore.listen_addr, &machine.options).await?;
+            NodeAddresses::new(&restore.advertise_addr, &restore.listen_addr, &machine.options)
+                .await?;
         let level = machine.config.feature_level;
         let mut backup = Backup::open(restore.file, &restore.key, level).await?;
         backup.load_images(&machine.images).await?;
@@ -68,7 +69,7 @@ impl FullNode {
                 return Err(error);
             }
         };
-        dialer.show(&identity);
+        dialer.set_identity(&identity);
         let node_id = place.node_id;
         *state = self.lead(place, identity, (manager, bound)).await?;
         Ok(node_id)

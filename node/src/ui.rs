@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 /// The web UI's socket and access control.
 pub(crate) struct Ui {
     /// The configured `host:port`.
-    stated: Option<String>,
+    configured: Option<String>,
     acceptor: Option<Tls>,
     door: Arc<Door>,
     pub(crate) hosted: Arc<dyn WebUi>,
@@ -35,24 +35,33 @@ impl Ui {
         routes: &Routes,
         stop: &CancellationToken,
     ) -> Result<Self> {
-        let stated = config.ui_addr.clone();
-        let files = config.tls.as_ref().filter(|_| stated.is_some());
+        let configured = config.ui_addr.clone();
+        let files = config.tls.as_ref().filter(|_| configured.is_some());
         let acceptor = files.map(Tls::for_browsers).transpose()?;
         let transport = if acceptor.is_some() { Transport::Tls } else { Transport::Clear };
         let services = routes.clone();
         let door = Arc::new(Door::with_remote(move |caller, remote| {
             memory_channel(services.grpc_for(caller, remote))
         }));
-        let place = Place { name: stated.as_deref().and_then(name), transport };
+        let place = Place { name: configured.as_deref().and_then(name), transport };
         let hosted = Hosted { door: door.clone(), pages: skep_page::hosted_router(door.clone()) };
         let pages = skep_page::router(door.clone(), place);
         let (routes, stop, bound) = (routes.clone(), stop.clone(), OnceCell::new());
-        Ok(Self { stated, acceptor, door, hosted: Arc::new(hosted), pages, routes, stop, bound })
+        Ok(Self {
+            configured,
+            acceptor,
+            door,
+            hosted: Arc::new(hosted),
+            pages,
+            routes,
+            stop,
+            bound,
+        })
     }
 
     /// Opens the socket if an address is configured.
-    pub(crate) async fn open_stated(&self) -> Result<()> {
-        if self.stated.is_none() {
+    pub(crate) async fn open_configured(&self) -> Result<()> {
+        if self.configured.is_none() {
             return Ok(());
         }
         let bound = self.open().await?;
@@ -88,7 +97,7 @@ impl Ui {
             io::Result::Ok(bound)
         };
         self.bound.get_or_try_init(open).await.copied().map_err(|error| {
-            let place = self.stated.as_deref().unwrap_or("loopback");
+            let place = self.configured.as_deref().unwrap_or("loopback");
             Error::new(
                 ErrorKind::Unavailable,
                 format!("cannot serve the web UI on {place}: {error}"),
@@ -98,8 +107,8 @@ impl Ui {
     }
 
     async fn bind(&self) -> io::Result<Listener> {
-        if let Some(stated) = &self.stated {
-            return Listener::bind_host(stated).await;
+        if let Some(configured) = &self.configured {
+            return Listener::bind_host(configured).await;
         }
         let bind = |port| Listener::bind((Ipv4Addr::LOCALHOST, port).into());
         bind(UI_PORT).or_else(|_| bind(0))
@@ -108,7 +117,7 @@ impl Ui {
     /// The URL for browsers. A wildcard listener uses `node`, the advertised address.
     fn url(&self, bound: SocketAddr, node: &str) -> String {
         let scheme = if self.acceptor.is_some() { "https" } else { "http" };
-        let host = match self.stated.as_deref().and_then(name) {
+        let host = match self.configured.as_deref().and_then(name) {
             Some(name) => name,
             None if bound.ip().is_unspecified() => node.to_owned(),
             None => bound.ip().to_string(),
@@ -135,8 +144,8 @@ impl WebUi for Hosted {
 }
 
 /// The host in `host:port`, if it is a name.
-fn name(stated: &str) -> Option<String> {
-    let (host, _) = stated.rsplit_once(':')?;
+fn name(configured: &str) -> Option<String> {
+    let (host, _) = configured.rsplit_once(':')?;
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     (!is_address).then(|| host.to_owned())
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-pub use self::join::{JoinFlags, Place, SwarmJoin};
+pub use self::join::{AddressFlags, JoinFlags, SwarmJoin};
 
 /// How to reach the daemon.
 #[derive(Debug, Clone, Args)]

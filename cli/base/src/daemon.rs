@@ -141,7 +141,7 @@ fn start(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
     let file = load_settings(&args)?;
     let in_force = file.to_json();
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
-    // openraft tells of a member that can't be reached fifty times a second: the manager tells it once.
+    // openraft logs an unreachable member fifty times a second, and the manager logs it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
     let options = node_options(&args, &file)?;
     let validates = args.validate;
@@ -181,7 +181,7 @@ fn run_node(
     restart: impl FnOnce() -> std::io::Error,
 ) -> CliResult<()> {
     // For the node's own work, and the connections of http tasks: guests have threads of their own.
-    // Files are read and compiled code is made on threads that come and go.
+    // Files are read and components are compiled on temporary threads.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .event_interval(7)

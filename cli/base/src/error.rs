@@ -63,7 +63,7 @@ impl CliError {
             return;
         }
         let mut err = std::io::stderr().lock();
-        // Nothing is left to be done when standard error is closed.
+        // A failure cannot be reported when standard error is closed.
         let _ = writeln!(err, "{}", escape::block(&self.message));
         if let Some(hint) = &self.hint {
             let _ = writeln!(err, "\nhint: {}", escape::block(hint));

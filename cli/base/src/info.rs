@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_cannot_tell_is_left_out() {
+    fn unknown_fields_are_omitted() {
         let mut lost = manager();
         lost["Error"] = json!("The swarm does not have a leader.");
         let of_worker = json!({

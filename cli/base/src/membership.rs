@@ -2,7 +2,7 @@
 
 use skep_wire::pb;
 
-use crate::args::{Place, SwarmJoin};
+use crate::args::{AddressFlags, SwarmJoin};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
@@ -29,7 +29,7 @@ pub fn join_request(args: SwarmJoin) -> CliResult<pb::JoinSwarmRequest> {
 }
 
 /// Warns about Docker flags that are accepted without effect.
-pub fn without_effect(place: &Place) {
+pub fn without_effect(place: &AddressFlags) {
     if place.data_path_addr.is_some() {
         out::note(
             "note: --data-path-addr has no effect: tasks reach each other at --advertise-addr, over \
@@ -52,7 +52,7 @@ pub fn availability(word: &str) -> CliResult<pb::Availability> {
 
 pub async fn leave(client: &Client, force: bool, nodes: &[String]) -> CliResult<()> {
     if let Some(name) = nodes.first() {
-        return Err(not_from_here(name));
+        return Err(leave_takes_no_node(name));
     }
     out::warnings(&client.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?);
     out::line("Node left the swarm.")?;
@@ -65,7 +65,7 @@ pub async fn leave(client: &Client, force: bool, nodes: &[String]) -> CliResult<
     Ok(())
 }
 
-pub fn not_from_here(name: &str) -> CliError {
+pub fn leave_takes_no_node(name: &str) -> CliError {
     CliError::new(format!(
         "\"skep swarm leave\" applies to the connected node and accepts no arguments, \
              got {name:?}"

@@ -27,7 +27,7 @@ pub fn raw(bytes: &[u8]) -> CliResult<()> {
 
 /// Writes a line to standard error.
 pub fn note(text: &str) {
-    // Nothing is left to be done when standard error is closed.
+    // A failure cannot be reported when standard error is closed.
     let _ = writeln!(std::io::stderr().lock(), "{}", escape::block(text));
 }
 
@@ -40,7 +40,7 @@ pub fn warnings<T>(response: &tonic::Response<T>) {
 
 /// Writes bytes to standard error as they are.
 pub fn raw_note(bytes: &[u8]) {
-    // Nothing is left to be done when standard error is closed.
+    // A failure cannot be reported when standard error is closed.
     let _ = std::io::stderr().lock().write_all(bytes);
 }
 

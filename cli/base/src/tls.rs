@@ -64,7 +64,7 @@ fn unusable(path: &Path, why: &dyn std::fmt::Display) -> CliError {
     )
 }
 
-/// Shakes hands with the daemon at `address` over `stream`.
+/// Performs the TLS handshake with the daemon at `address` over `stream`.
 pub(crate) async fn connect(
     config: Arc<ClientConfig>,
     address: &str,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::Place;
+use super::AddressFlags;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Backups {
@@ -130,5 +130,5 @@ pub(crate) struct BackupRestore {
     #[arg(long)]
     pub(crate) keep_workers: bool,
     #[command(flatten)]
-    pub(crate) place: Place,
+    pub(crate) place: AddressFlags,
 }

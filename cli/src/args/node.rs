@@ -50,7 +50,7 @@ pub(crate) enum Node {
     },
 }
 
-/// What can be changed of a node.
+/// A node's changeable settings.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeUpdate {
     /// Node availability: active, pause or drain

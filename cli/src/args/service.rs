@@ -105,7 +105,7 @@ pub(crate) enum ServiceRollout {
     },
 }
 
-/// What `create` and `update` both set, a value each.
+/// The single-valued flags of `create` and `update`.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct ServiceScalars {
     #[command(flatten)]
@@ -173,7 +173,7 @@ pub(crate) struct Counts {
     pub(crate) replicas_max_per_node: Option<u64>,
 }
 
-/// What tasks may use, and what is kept free for them.
+/// Tasks' resource limits and reservations.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Limits {
     /// CPU limit per task
@@ -236,7 +236,7 @@ pub(crate) struct Health {
     pub(crate) no_healthcheck: bool,
 }
 
-/// What Swarm does not have; kept as labels `skep.*` of the service.
+/// Options that Swarm lacks, stored as labels `skep.*` of the service.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Options {
     /// Gradually move tasks to new or recovered nodes

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{Place, SwarmJoin};
+use super::{AddressFlags, SwarmJoin};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Swarm {
@@ -60,11 +60,11 @@ pub(crate) enum Swarm {
     },
 }
 
-/// What a new swarm is made of.
+/// The settings of a new swarm.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SwarmInit {
     #[command(flatten)]
-    pub(crate) place: Place,
+    pub(crate) place: AddressFlags,
     #[command(flatten)]
     pub(crate) settings: Settings,
     /// Encrypt manager keys; a restarted manager then requires `skep swarm unlock`
@@ -198,7 +198,7 @@ pub(crate) struct SwarmUpdate {
     pub(crate) autolock: Option<bool>,
 }
 
-/// What is done with the swarm's root certificate.
+/// The operations on the swarm's root certificate.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Ca {
     /// Rotate the root CA and all node certificates

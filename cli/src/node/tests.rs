@@ -48,7 +48,7 @@ fn flags_change_what_they_name_and_nothing_else() {
 }
 
 #[test]
-fn what_is_no_value_is_refused_in_swarms_words() {
+fn invalid_values_are_refused_in_swarms_words() {
     for (line, message) in [
         ("--availability foo n1", "Error response from daemon: invalid Availability: \"foo\""),
         ("--role foo n1", "Error response from daemon: invalid Role: \"foo\""),
@@ -92,7 +92,7 @@ fn node(number: u128, role: NodeRole) -> Node {
 }
 
 #[test]
-fn behaviour_191_what_became_of_a_role_is_told_in_dockers_words() {
+fn behaviour_191_role_changes_are_reported_in_dockers_words() {
     let (worker, manager) = (node(1, NodeRole::Worker), node(2, NodeRole::Manager));
     for (name, node, role, text) in [
         ("n1", &worker, NodeRole::Manager, "Node n1 promoted to a manager in the swarm."),

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_in_few_words() {
+    fn changes_are_summarised() {
         let old = spec("web:1@sha256:11", 1);
         let mut new = spec("web:1@sha256:12", 1);
         assert_eq!(changed(&old, &new), "image web:1 (another digest)");

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_is_not_made_up() {
+    fn lost_history_is_not_invented() {
         let busy = service("s_a", 1, &[10, 11, 12, 13, 14]);
         assert_eq!(at(&busy, Time::from_nanos(5)), At::Forgotten);
         assert_eq!(at(&busy, Time::from_nanos(10)), At::Version(2));

@@ -5,7 +5,7 @@ use skep_api::{ClusterSpec, Compat};
 
 use super::*;
 use crate::args::{Ca, Cli, Verb};
-use crate::membership::{join_request, not_from_here};
+use crate::membership::{join_request, leave_takes_no_node};
 use crate::progress::Line;
 
 fn parsed(line: &str) -> Swarm {
@@ -63,7 +63,7 @@ fn settings_that_are_not_given_stay() {
 }
 
 #[test]
-fn a_swarm_is_made_as_flags_say() {
+fn a_swarm_is_created_from_its_flags() {
     let spec = |spec: ClusterSpec| Some((&spec).into());
     let default = ClusterSpec::default();
     let plain = || pb::InitSwarmRequest { spec: spec(default.clone()), ..Default::default() };
@@ -105,7 +105,7 @@ fn a_swarm_is_made_as_flags_say() {
 }
 
 #[test]
-fn what_no_swarm_can_be_made_of_is_refused_in_dockers_words() {
+fn invalid_init_flags_are_refused_in_dockers_words() {
     for (line, message, code) in [
         (
             "--availability busy",
@@ -158,7 +158,7 @@ fn a_swarm_is_joined_as_flags_say() {
 fn leaving_is_for_the_node_itself() {
     let Swarm::Leave { force, nodes } = parsed("leave --force node7") else { panic!("not leave") };
     assert!(force);
-    let error = not_from_here(&nodes[0]);
+    let error = leave_takes_no_node(&nodes[0]);
     assert_eq!(
         error.message,
         "\"skep swarm leave\" applies to the connected node and accepts no arguments, got \"node7\""
@@ -168,7 +168,7 @@ fn leaving_is_for_the_node_itself() {
 }
 
 #[test]
-fn behaviour_191_how_to_join_is_told_in_dockers_lines() {
+fn behaviour_191_join_instructions_match_dockers() {
     let expected = "To add a worker to this swarm, run the following command:\n\n    \
         skep swarm join --token SWMTKN-1-a-b 10.99.0.1:2377\n";
     assert_eq!(keys::command(NodeRole::Worker, "SWMTKN-1-a-b", "10.99.0.1:2377"), expected);
@@ -178,7 +178,7 @@ fn behaviour_191_how_to_join_is_told_in_dockers_lines() {
 }
 
 #[test]
-fn behaviour_191_how_to_unlock_is_told_in_dockers_lines() {
+fn behaviour_191_unlock_instructions_match_dockers() {
     let expected = "To unlock a swarm manager after it restarts, run the `skep swarm unlock`\n\
         command and provide the following key:\n\n    \
         SWMKEY-1-xHx3eMyIOJz21jEC62IxOy1cFRfLv8UZ7FaH6yPqcik\n\n\

@@ -63,7 +63,7 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // Nothing is left to be done when the terminal is gone.
+        // A failure cannot be reported when the terminal is gone.
         let _ = self.term.write_str(CLOSE);
         let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.before);
     }

@@ -66,7 +66,7 @@ fn text(lines: &[Line]) -> String {
 }
 
 #[test]
-fn a_page_shows_what_is_used_in_a_second_and_what_is_not_well() {
+fn a_page_shows_rates_and_problems() {
     let page = page(&seen(), Order::Cpu, "", 24);
     expect_test::expect![[r#"
         0.50 CPUs, 64MiB, 125 req/s    sort by [c]pu [m]emory [r]equests [n]ame    [q]uit
@@ -89,7 +89,7 @@ fn a_page_shows_what_is_used_in_a_second_and_what_is_not_well() {
 }
 
 #[test]
-fn what_has_no_room_is_counted_and_no_table_takes_that_of_others() {
+fn hidden_rows_are_counted_and_tables_share_the_screen() {
     let mut seen = seen();
     seen.nodes =
         (0..50).map(|n| node(Id::from_u128(n), &format!("n{n}"), NodeState::Ready)).collect();

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_are_told_is_an_address_they_can_use() {
+    fn the_advertised_address_is_usable_by_other_nodes() {
         assert!(advertised("0.0.0.0").is_err());
         assert!(advertised("10.0.0.1:0").is_err());
         let error = advertised("nosuchif").expect_err("refused");

@@ -20,7 +20,7 @@ pub struct NodeConfig {
     pub metrics_addr: Option<SocketAddr>,
     /// The OpenTelemetry collector, `http://collector:4318`.
     pub otlp: Option<String>,
-    /// Its name; the machine's host name if not stated.
+    /// Its name; the machine's host name if not configured.
     pub node_name: Option<String>,
     /// Where published ports listen.
     pub ingress_addr: IpAddr,

@@ -31,7 +31,7 @@ impl Service {
     }
 }
 
-type Answer<T> = std::result::Result<Response<T>, Status>;
+type Reply<T> = std::result::Result<Response<T>, Status>;
 type ProgressStream =
     Pin<Box<dyn Stream<Item = std::result::Result<pb::ImageProgress, Status>> + Send>>;
 
@@ -61,14 +61,14 @@ pub fn availability(number: i32) -> std::result::Result<Availability, Status> {
 
 #[tonic::async_trait]
 impl NodeControl for Service {
-    async fn info(&self, request: Request<pb::InfoRequest>) -> Answer<pb::InfoResponse> {
+    async fn info(&self, request: Request<pb::InfoRequest>) -> Reply<pb::InfoResponse> {
         Ok(Response::new(self.swarm.info(caller(&request)).await))
     }
 
     async fn init_swarm(
         &self,
         request: Request<pb::InitSwarmRequest>,
-    ) -> Answer<pb::InitSwarmResponse> {
+    ) -> Reply<pb::InitSwarmResponse> {
         let node_id = self.plugin()?.init(&self.swarm, request.into_inner()).await?.to_string();
         Ok(Response::new(pb::InitSwarmResponse { node_id }))
     }
@@ -76,7 +76,7 @@ impl NodeControl for Service {
     async fn restore_swarm(
         &self,
         request: Request<Streaming<pb::RestoreSwarmRequest>>,
-    ) -> Answer<pb::InitSwarmResponse> {
+    ) -> Reply<pb::InitSwarmResponse> {
         let node_id = self.plugin()?.restore(&self.swarm, request.into_inner()).await?.to_string();
         Ok(Response::new(pb::InitSwarmResponse { node_id }))
     }
@@ -84,7 +84,7 @@ impl NodeControl for Service {
     async fn join_swarm(
         &self,
         request: Request<pb::JoinSwarmRequest>,
-    ) -> Answer<pb::JoinSwarmResponse> {
+    ) -> Reply<pb::JoinSwarmResponse> {
         let request = request.into_inner();
         let join = Join {
             availability: availability(request.availability)?,
@@ -101,7 +101,7 @@ impl NodeControl for Service {
     async fn leave_swarm(
         &self,
         request: Request<pb::LeaveSwarmRequest>,
-    ) -> Answer<pb::LeaveSwarmResponse> {
+    ) -> Reply<pb::LeaveSwarmResponse> {
         let force = if request.get_ref().force { Leaving::Yes } else { Leaving::No };
         let warnings = crate::local_stores::leave_warnings(&self.swarm).await;
         self.swarm.leave(force).await.map_err(status)?;
@@ -111,12 +111,12 @@ impl NodeControl for Service {
     async fn unlock_swarm(
         &self,
         request: Request<pb::UnlockSwarmRequest>,
-    ) -> Answer<pb::UnlockSwarmResponse> {
+    ) -> Reply<pb::UnlockSwarmResponse> {
         self.plugin()?.unlock(&self.swarm, &request.get_ref().key).await.map_err(status)?;
         Ok(Response::new(pb::UnlockSwarmResponse {}))
     }
 
-    async fn restart(&self, _: Request<pb::RestartRequest>) -> Answer<pb::RestartResponse> {
+    async fn restart(&self, _: Request<pb::RestartRequest>) -> Reply<pb::RestartResponse> {
         self.swarm.restart().ask().await.map_err(status)?;
         Ok(Response::new(pb::RestartResponse {}))
     }
@@ -124,24 +124,21 @@ impl NodeControl for Service {
     async fn open_page(
         &self,
         request: Request<pb::OpenPageRequest>,
-    ) -> Answer<pb::OpenPageResponse> {
+    ) -> Reply<pb::OpenPageResponse> {
         self.swarm.open_page(caller(&request)).await.map(Response::new).map_err(status)
     }
 
     async fn list_tasks_here(
         &self,
         _: Request<pb::ListTasksHereRequest>,
-    ) -> Answer<pb::ListTasksHereResponse> {
+    ) -> Reply<pb::ListTasksHereResponse> {
         let tasks = self.swarm.tasks_here().await.iter().map(local_tasks::task).collect();
         Ok(Response::new(pb::ListTasksHereResponse { tasks }))
     }
 
     type ReadLogsHereStream = local_tasks::Lines;
 
-    async fn read_logs_here(
-        &self,
-        request: Request<pb::LogsRequest>,
-    ) -> Answer<local_tasks::Lines> {
+    async fn read_logs_here(&self, request: Request<pb::LogsRequest>) -> Reply<local_tasks::Lines> {
         let logs = self.swarm.logs_here().await.map_err(status)?;
         Ok(Response::new(Box::pin(logs.messages(request.into_inner())?)))
     }
@@ -149,7 +146,7 @@ impl NodeControl for Service {
     async fn load_image(
         &self,
         request: Request<Streaming<pb::LoadImageRequest>>,
-    ) -> Answer<pb::LoadImageResponse> {
+    ) -> Reply<pb::LoadImageResponse> {
         let by = caller(&request);
         let mut stream = request.into_inner();
         let first = stream.message().await?.unwrap_or_default();
@@ -169,7 +166,7 @@ impl NodeControl for Service {
 
     type PullImageStream = ProgressStream;
 
-    async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Answer<ProgressStream> {
+    async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Reply<ProgressStream> {
         let pb::PullImageRequest { image, registry_auth } = request.into_inner();
         let auth = images::auth(registry_auth).map_err(status)?;
         let swarm = self.swarm.clone();
@@ -183,7 +180,7 @@ impl NodeControl for Service {
 
     type PushImageStream = ProgressStream;
 
-    async fn push_image(&self, request: Request<pb::PushImageRequest>) -> Answer<ProgressStream> {
+    async fn push_image(&self, request: Request<pb::PushImageRequest>) -> Reply<ProgressStream> {
         let pb::PushImageRequest { image, registry_auth } = request.into_inner();
         let auth: Auth = images::auth(registry_auth).map_err(status)?;
         let store = self.swarm.images().clone();
@@ -196,14 +193,14 @@ impl NodeControl for Service {
     async fn list_images(
         &self,
         request: Request<pb::ListImagesRequest>,
-    ) -> Answer<pb::ListImagesResponse> {
+    ) -> Reply<pb::ListImagesResponse> {
         let images = self.swarm.images_of(caller(&request)).await.map_err(status)?;
         let references = request.into_inner().references;
         let wanted = images.iter().filter(|image| images::matches(image, &references));
         Ok(Response::new(pb::ListImagesResponse { images: wanted.map(Into::into).collect() }))
     }
 
-    async fn get_image(&self, request: Request<pb::ImageByName>) -> Answer<pb::Image> {
+    async fn get_image(&self, request: Request<pb::ImageByName>) -> Reply<pb::Image> {
         let name = &request.get_ref().name;
         if let Some(tenant) = self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
             return Ok(Response::new((&tenant.image(name).map_err(status)?).into()));
@@ -215,7 +212,7 @@ impl NodeControl for Service {
     async fn remove_image(
         &self,
         request: Request<pb::ImageByName>,
-    ) -> Answer<pb::RemoveImageResponse> {
+    ) -> Reply<pb::RemoveImageResponse> {
         let by = caller(&request);
         let pb::ImageByName { name, force } = request.into_inner();
         if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
@@ -236,7 +233,7 @@ impl NodeControl for Service {
     async fn list_volumes(
         &self,
         request: Request<pb::ListVolumesRequest>,
-    ) -> Answer<pb::ListVolumesResponse> {
+    ) -> Reply<pb::ListVolumesResponse> {
         let by = caller(&request);
         let pb::ListVolumesRequest { name_parts, labels } = request.into_inner();
         let mut volumes = self.swarm.volumes_of(by).await.map_err(status)?;
@@ -249,7 +246,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::ListVolumesResponse { volumes }))
     }
 
-    async fn get_volume(&self, request: Request<pb::VolumeByName>) -> Answer<pb::Volume> {
+    async fn get_volume(&self, request: Request<pb::VolumeByName>) -> Reply<pb::Volume> {
         let (by, name) = (caller(&request), request.into_inner().name);
         let volumes = self.swarm.volumes_of(by).await.map_err(status)?;
         let found = volumes.into_iter().find(|volume| volume.name == name);
@@ -260,7 +257,7 @@ impl NodeControl for Service {
     async fn remove_volume(
         &self,
         request: Request<pb::VolumeByName>,
-    ) -> Answer<pb::RemoveVolumeResponse> {
+    ) -> Reply<pb::RemoveVolumeResponse> {
         let by = caller(&request);
         let request = request.into_inner();
         match self.swarm.remove_volume_of(by, &request).await {
@@ -270,7 +267,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::RemoveVolumeResponse {}))
     }
 
-    async fn create_volume(&self, request: Request<pb::CreateVolumeRequest>) -> Answer<pb::Volume> {
+    async fn create_volume(&self, request: Request<pb::CreateVolumeRequest>) -> Reply<pb::Volume> {
         let made = disk_usage::create_volume(&self.swarm, request.into_inner()).await;
         made.map(Response::new).map_err(status)
     }
@@ -278,7 +275,7 @@ impl NodeControl for Service {
     async fn prune_volumes(
         &self,
         request: Request<pb::PruneVolumesRequest>,
-    ) -> Answer<pb::PruneVolumesResponse> {
+    ) -> Reply<pb::PruneVolumesResponse> {
         let pruned = disk_usage::prune_volumes(&self.swarm, request.into_inner()).await;
         pruned.map(Response::new).map_err(status)
     }
@@ -286,12 +283,12 @@ impl NodeControl for Service {
     async fn prune_images(
         &self,
         request: Request<pb::PruneImagesRequest>,
-    ) -> Answer<pb::PruneImagesResponse> {
+    ) -> Reply<pb::PruneImagesResponse> {
         let pruned = disk_usage::prune_images(&self.swarm, request.into_inner()).await;
         pruned.map(Response::new).map_err(status)
     }
 
-    async fn disk_usage(&self, _: Request<pb::DiskUsageRequest>) -> Answer<pb::DiskUsageResponse> {
+    async fn disk_usage(&self, _: Request<pb::DiskUsageRequest>) -> Reply<pb::DiskUsageResponse> {
         let usage = disk_usage::disk_usage(&self.swarm, self.swarm.cache()).await;
         usage.map(Response::new).map_err(status)
     }
@@ -299,7 +296,7 @@ impl NodeControl for Service {
     async fn resolve_image(
         &self,
         request: Request<pb::PullImageRequest>,
-    ) -> Answer<pb::ResolveImageResponse> {
+    ) -> Reply<pb::ResolveImageResponse> {
         let by = caller(&request);
         let pb::PullImageRequest { image, registry_auth } = request.into_inner();
         let auth = images::auth(registry_auth).map_err(status)?;
@@ -317,7 +314,7 @@ impl NodeControl for Service {
     async fn tag_image(
         &self,
         request: Request<pb::TagImageRequest>,
-    ) -> Answer<pb::TagImageResponse> {
+    ) -> Reply<pb::TagImageResponse> {
         let pb::TagImageRequest { source, target } = request.into_inner();
         self.swarm.images().tag(&source, &target).await.map_err(status)?;
         Ok(Response::new(pb::TagImageResponse {}))
@@ -328,7 +325,7 @@ impl NodeControl for Service {
     async fn save_images(
         &self,
         request: Request<pb::SaveImagesRequest>,
-    ) -> Answer<disk_usage::Archive> {
+    ) -> Reply<disk_usage::Archive> {
         let chunks = disk_usage::save_images(self.swarm.images(), request.into_inner().names);
         chunks.map(Response::new).map_err(status)
     }
@@ -336,7 +333,7 @@ impl NodeControl for Service {
     async fn load_images(
         &self,
         request: Request<Streaming<pb::Chunk>>,
-    ) -> Answer<pb::LoadImagesResponse> {
+    ) -> Reply<pb::LoadImagesResponse> {
         let loaded =
             disk_usage::load_images(&self.swarm, caller(&request), request.into_inner()).await;
         loaded.map(Response::new).map_err(status)
@@ -345,7 +342,7 @@ impl NodeControl for Service {
     async fn check_login(
         &self,
         request: Request<pb::CheckLoginRequest>,
-    ) -> Answer<pb::CheckLoginResponse> {
+    ) -> Reply<pb::CheckLoginResponse> {
         let store = self.swarm.store_of(caller(&request)).await.map_err(status)?;
         let pb::CheckLoginRequest { registry, registry_auth } = request.into_inner();
         let auth = images::auth(Some(registry_auth)).map_err(status)?;
@@ -353,7 +350,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::CheckLoginResponse {}))
     }
 
-    async fn task_usage(&self, request: Request<pb::TaskById>) -> Answer<pb::TaskUsageResponse> {
+    async fn task_usage(&self, request: Request<pb::TaskById>) -> Reply<pb::TaskUsageResponse> {
         let usage = tasks::usage(&self.swarm, &request.into_inner().task).await;
         usage.map(Response::new).map_err(status)
     }
@@ -361,14 +358,14 @@ impl NodeControl for Service {
     async fn put_file(
         &self,
         request: Request<Streaming<pb::PutFileRequest>>,
-    ) -> Answer<pb::PutFileResponse> {
+    ) -> Reply<pb::PutFileResponse> {
         let bytes = tasks::put_file(&self.swarm, request.into_inner()).await?;
         Ok(Response::new(pb::PutFileResponse { bytes }))
     }
 
     type GetFileStream = tasks::Chunks;
 
-    async fn get_file(&self, request: Request<pb::GetFileRequest>) -> Answer<tasks::Chunks> {
+    async fn get_file(&self, request: Request<pb::GetFileRequest>) -> Reply<tasks::Chunks> {
         let chunks = tasks::get_file(&self.swarm, request.into_inner()).await;
         chunks.map(Response::new).map_err(status)
     }

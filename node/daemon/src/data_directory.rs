@@ -12,7 +12,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind, Result};
 
-use crate::swarm::addressing::{Addressing, Place};
+use crate::swarm::addressing::{Addressing, NodeAddresses};
 
 /// The layout this version writes and reads. Raised when an older version must not touch it.
 const FORMAT: u32 = 1;
@@ -46,13 +46,13 @@ impl Marker {
 }
 
 /// A locked Skep data directory.
-pub struct Folder {
+pub struct DataDirectory {
     root: PathBuf,
     // Held as long as the node runs; the kernel releases it however the process ends.
     _lock: File,
 }
 
-impl Folder {
+impl DataDirectory {
     /// Opens or creates the directory.
     pub(crate) fn open(root: &Path) -> Result<Self> {
         let failed = |what: &str, error: &io::Error| {
@@ -94,12 +94,12 @@ impl Folder {
     }
 
     /// The node's swarm membership, if any.
-    pub(crate) fn place(&self) -> Result<Option<Place>> {
+    pub(crate) fn place(&self) -> Result<Option<NodeAddresses>> {
         read_place(&self.root)
     }
 
     /// Durably records the node's membership.
-    pub fn remember(&self, place: &Place) -> Result<()> {
+    pub fn remember(&self, place: &NodeAddresses) -> Result<()> {
         self.write(&Marker {
             format: FORMAT,
             node_id: Some(place.node_id.to_string()),
@@ -227,7 +227,7 @@ fn is_empty(root: &Path) -> io::Result<bool> {
 }
 
 /// The membership that a data directory records. This needs no lock, so the node may be running.
-pub(crate) fn read_place(root: &Path) -> Result<Option<Place>> {
+pub(crate) fn read_place(root: &Path) -> Result<Option<NodeAddresses>> {
     let Some(Marker { node_id: Some(id), advertise_addr, listen_addr, addressing, .. }) =
         read_marker(root)?
     else {
@@ -237,7 +237,7 @@ pub(crate) fn read_place(root: &Path) -> Result<Option<Place>> {
     let listen_addr = listen_addr.parse().map_err(|error| damaged(root, &error))?;
     let fixed = || advertise_addr.parse().map(|addr| Addressing::fixed(addr, listen_addr));
     let addressing = addressing.map_or_else(fixed, Ok).map_err(|error| damaged(root, &error))?;
-    Ok(Some(Place { node_id, advertise_addr, listen_addr, addressing }))
+    Ok(Some(NodeAddresses { node_id, advertise_addr, listen_addr, addressing }))
 }
 
 fn read_marker(root: &Path) -> Result<Option<Marker>> {
@@ -278,12 +278,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_remembers_its_node() -> Result<()> {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn a_directory_remembers_its_node() -> Result<()> {
+        let dir = tempfile::tempdir().expect("a directory");
         let root = dir.path().join("a/b");
-        let folder = Folder::open(&root)?;
+        let folder = DataDirectory::open(&root)?;
         assert_eq!(folder.place()?, None);
-        let place = Place {
+        let place = NodeAddresses {
             node_id: skep_api::Id::from_u128(7),
             advertise_addr: "1.2.3.4:2377".into(),
             listen_addr: ([0, 0, 0, 0], 2377).into(),
@@ -291,14 +291,14 @@ mod tests {
         };
         folder.remember(&place)?;
         drop(folder);
-        let folder = Folder::open(&root)?;
+        let folder = DataDirectory::open(&root)?;
         assert_eq!(folder.place()?, Some(place));
 
         let (volume, key) = (folder.worker().join("volumes/v"), folder.manager().join("raft.key"));
         let kept = folder.worker().join("kept/assignments");
         let (certificate, seal) = (folder.certificates().join("node.key"), folder.seal_key());
         for file in [&volume, &key, &certificate, &folder.managers(), &kept, &seal] {
-            fs::create_dir_all(file.parent().expect("a folder")).expect("made");
+            fs::create_dir_all(file.parent().expect("a directory")).expect("made");
             fs::write(file, "x").expect("written");
         }
         folder.forget()?;
@@ -309,13 +309,13 @@ mod tests {
     }
 
     #[test]
-    fn two_nodes_cannot_share_a_folder() -> Result<()> {
-        let dir = tempfile::tempdir().expect("a folder");
-        let first = Folder::open(dir.path())?;
-        let second = Folder::open(dir.path()).map(drop).expect_err("it is locked");
+    fn two_nodes_cannot_share_a_directory() -> Result<()> {
+        let dir = tempfile::tempdir().expect("a directory");
+        let first = DataDirectory::open(dir.path())?;
+        let second = DataDirectory::open(dir.path()).map(drop).expect_err("it is locked");
         assert!(second.message.contains("another node uses"), "{second}");
         drop(first);
-        Folder::open(dir.path()).map(drop)
+        DataDirectory::open(dir.path()).map(drop)
     }
 
     #[test]
@@ -326,9 +326,9 @@ mod tests {
             (MARKER, "{broken"),
             (MARKER, ""),
         ] {
-            let dir = tempfile::tempdir().expect("a folder");
+            let dir = tempfile::tempdir().expect("a directory");
             fs::write(dir.path().join(name), text).expect("written");
-            let error = Folder::open(dir.path()).map(drop).expect_err("refused");
+            let error = DataDirectory::open(dir.path()).map(drop).expect_err("refused");
             assert!(error.hint.is_some(), "{error}");
             let left: Vec<_> = fs::read_dir(dir.path())
                 .expect("read")

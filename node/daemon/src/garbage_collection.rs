@@ -24,7 +24,7 @@ const PAUSE_AFTER_STEP: Duration = Duration::from_secs(600);
 const ABANDONED_EVERY: Duration = Duration::from_secs(5);
 
 /// Collects periodically, for as long as it is polled.
-pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
+pub(crate) async fn run(swarm: &Swarm) -> Infallible {
     let mut steps = Steps::new(wall(), Instant::now());
     let mut resume_at = Instant::now();
     pause(swarm, STARTED_AFTER).await;

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_resource_is_refused_with_the_rule() {
+    fn an_invalid_resource_is_refused_with_the_rule() {
         for (texts, reason) in [
             (&["ssd"][..], "`ssd` expected `name=value`"),
             (&["ssd="], "`ssd=` expected"),

@@ -53,8 +53,8 @@ fn own_ports(config: &NodeConfig) -> BTreeSet<u16> {
         Listen::Tcp(addr) => Some(addr),
         Listen::Unix(_) => None,
     });
-    let stated =
+    let configured =
         api.chain(&config.ui_addr).filter_map(|addr| addr.rsplit_once(':')?.1.parse().ok());
     let metrics = config.metrics_addr.map(|addr| addr.port());
-    stated.chain(metrics).chain(SWARM_PORTS.map(|(_, port)| port)).chain([UI_PORT]).collect()
+    configured.chain(metrics).chain(SWARM_PORTS.map(|(_, port)| port)).chain([UI_PORT]).collect()
 }

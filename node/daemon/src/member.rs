@@ -32,9 +32,9 @@ use tonic::transport::Channel;
 use crate::identity::{DesiredCertificate, Identity, keep_renewed};
 use crate::plugin::{LocalManager, OwnManager, RunningManager};
 use crate::remotes::{self, Remotes};
-use crate::routes::Part;
+use crate::routes::ServedRole;
 use crate::swarm::Machine;
-use crate::swarm::addressing::Place;
+use crate::swarm::addressing::NodeAddresses;
 use crate::{seal_key, worker_only};
 
 /// The initial delay before retrying a managers' update.
@@ -47,7 +47,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 const CONTACT_EVERY: Duration = Duration::from_secs(5);
 
 /// Switches the node's request routes.
-pub(crate) type Show = Box<dyn Fn(Part) + Send + Sync>;
+pub(crate) type SetRoutes = Box<dyn Fn(ServedRole) + Send + Sync>;
 
 /// An active member.
 pub struct Member {
@@ -62,7 +62,7 @@ pub struct Member {
 pub struct MemberContext {
     /// The node's resources.
     pub machine: Arc<Machine>,
-    place: watch::Sender<Place>,
+    place: watch::Sender<NodeAddresses>,
     /// The IP address that the worker registers.
     addr: watch::Sender<String>,
     /// Its key and certificates.
@@ -70,7 +70,7 @@ pub struct MemberContext {
     /// The managers that it knows.
     pub remotes: Arc<Remotes>,
     description: watch::Sender<NodeDescription>,
-    show: Show,
+    show: SetRoutes,
     /// The key that unlocked the node, until an interrupted join is complete.
     pub unlock_key: Mutex<Option<SecretBytes>>,
     /// Its worker.
@@ -85,11 +85,11 @@ pub struct MemberContext {
 /// A member's parts.
 pub(crate) struct Parts {
     pub(crate) machine: Arc<Machine>,
-    pub(crate) place: Place,
+    pub(crate) place: NodeAddresses,
     pub(crate) identity: Arc<Identity>,
     pub(crate) remotes: Arc<Remotes>,
     pub(crate) description: NodeDescription,
-    pub(crate) show: Show,
+    pub(crate) show: SetRoutes,
 }
 
 fn load_seal_key(machine: &Machine) -> Result<skep_worker::SealKey> {
@@ -105,7 +105,7 @@ fn detour_dialer(remotes: Arc<Remotes>, identity: Arc<Identity>) -> DetourDialer
 }
 
 /// The addresses under which the managers' list may name this node.
-fn own_addresses(place: &Place) -> Vec<String> {
+fn own_addresses(place: &NodeAddresses) -> Vec<String> {
     vec![place.advertise_addr.clone(), place.addressing.resolved.to_string()]
 }
 
@@ -172,7 +172,7 @@ impl Member {
             delayed,
             trouble,
         });
-        common.show_part(common.seat.lock().await.as_ref());
+        common.update_routes(common.seat.lock().await.as_ref());
         Ok(Self::run(common, channel, unserved))
     }
 
@@ -197,7 +197,7 @@ impl Member {
     }
 
     /// Its membership.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> NodeAddresses {
         self.common.place()
     }
 
@@ -313,7 +313,7 @@ async fn change_managers(remotes: Arc<Remotes>, unserved: Arc<Notify>) {
 
 impl MemberContext {
     /// Its current addresses.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> NodeAddresses {
         self.place.borrow().clone()
     }
 
@@ -329,11 +329,11 @@ impl MemberContext {
         }
     }
 
-    fn show_part(&self, seat: Option<&RunningManager>) {
+    fn update_routes(&self, seat: Option<&RunningManager>) {
         self.seated.send_replace(seat.is_some());
         (self.show)(match seat {
-            Some(seat) => Part::Manager(seat.manager.clone()),
-            None => Part::Worker {
+            Some(seat) => ServedRole::Manager(seat.manager.clone()),
+            None => ServedRole::Worker {
                 logs: Services::new(self.worker.logs().server()),
                 delayed: self.delayed.subscribe(),
             },
@@ -357,11 +357,11 @@ impl MemberContext {
                 let plugin = self.machine.plugin.as_ref().ok_or_else(worker_only::promoted)?;
                 *seat = Some(plugin.promote(self).await?);
                 tracing::info!("this node is a manager now");
-                self.show_part(seat.as_ref());
+                self.update_routes(seat.as_ref());
             }
             (NodeRole::Worker, true) => {
                 if let Some(seat) = seat.take() {
-                    self.show_part(None);
+                    self.update_routes(None);
                     seat.stop.await;
                     tracing::info!("this node is no longer a manager");
                 }
@@ -434,7 +434,7 @@ impl MemberContext {
         tracing::error!(%error, "this node's manager no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         let seat = self.seat.lock().await.take();
-        self.show_part(None);
+        self.update_routes(None);
         if let Some(seat) = seat {
             seat.stop.await;
         }

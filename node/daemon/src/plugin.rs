@@ -36,7 +36,7 @@ pub use crate::metrics::{NAMED_MAX, bounded, table};
 pub use crate::port::Bound;
 pub use crate::remotes::{Remotes, separate_channel};
 pub use crate::routes::{Routes, locked, no_swarm};
-pub use crate::swarm::addressing::Place;
+pub use crate::swarm::addressing::NodeAddresses;
 pub use crate::swarm::{Machine, State, Swarm};
 pub use crate::tls::Tls;
 
@@ -62,7 +62,7 @@ pub trait Plugin: Send + Sync {
     async fn resume(
         &self,
         swarm: &Arc<Swarm>,
-        place: Place,
+        place: NodeAddresses,
         unlock_key: Option<&SecretBytes>,
     ) -> Result<State>;
     /// Decrypts a manager's keys and resumes.
@@ -107,7 +107,11 @@ pub trait LocalManager: Send + Sync {
     async fn contact_nodes(&self, member: &MemberContext);
 
     /// Grants access to the web UI with the rights of `caller`.
-    async fn open_page(&self, caller: Caller, place: &Place) -> Result<pb::OpenPageResponse>;
+    async fn open_page(
+        &self,
+        caller: Caller,
+        place: &NodeAddresses,
+    ) -> Result<pb::OpenPageResponse>;
     fn add_info(&self, info: &mut pb::InfoResponse, caller: Caller, config: &NodeConfig);
     /// Also returns the name, length and limit of each of its queues.
     fn add_metrics(&self, page: &mut Page) -> [(&'static str, usize, usize); 2];

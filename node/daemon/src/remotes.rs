@@ -370,8 +370,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_one_that_answers_is_found_at_once_and_asked_first_from_then_on() {
-        let dir = tempfile::tempdir().expect("a folder");
+    async fn a_responding_manager_is_found_at_once_and_then_preferred() {
+        let dir = tempfile::tempdir().expect("a directory");
         let remotes = Remotes::load(dir.path().join("managers.json")).expect("loads");
         assert_eq!(reached(&remotes, &[], &[]).await, None);
         remotes.set(named(&["a", "b", "c"]));
@@ -384,7 +384,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_manager_that_cant_serve_is_left_for_the_next_one() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let remotes = Remotes::load(dir.path().join("managers.json")).expect("loads");
         remotes.set(named(&["a", "b", "c"]));
         remotes.switch_manager();
@@ -434,7 +434,7 @@ mod tests {
 
     #[test]
     fn managers_survive_a_restart_and_an_empty_list_changes_nothing() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("managers.json");
         let remotes = Remotes::load(file.clone()).expect("loads");
         remotes.set(named(&["a", "b"]));

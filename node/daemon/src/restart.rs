@@ -22,7 +22,7 @@ use crate::reload;
 /// The time limit for a binary to print its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between a restart request and shutdown, so that the response is sent first.
-const ANSWER_PAUSE: Duration = Duration::from_millis(100);
+const RESPONSE_PAUSE: Duration = Duration::from_millis(100);
 /// Succeeds only with a binary that adopts sockets. Any other would find its ports taken by the
 /// sockets that it inherited.
 const PROBE: [&str; 2] = ["daemon", "--check-socket-handover"];
@@ -127,7 +127,7 @@ impl Restart {
         self.hands_over.store(adopts, Ordering::Relaxed);
         let asked = self.asked.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(ANSWER_PAUSE).await;
+            tokio::time::sleep(RESPONSE_PAUSE).await;
             asked.cancel();
         });
         Ok(())

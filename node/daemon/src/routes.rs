@@ -24,7 +24,7 @@ use crate::plugin::LocalManager;
 use crate::{Edition, memory, worker_only};
 
 /// The node's swarm role, for routing.
-pub(crate) enum Part {
+pub(crate) enum ServedRole {
     /// No swarm.
     None,
     /// A locked manager.
@@ -78,7 +78,7 @@ impl Routes {
     pub(crate) fn set_grpc(
         &self,
         own: Services,
-        part: Part,
+        part: ServedRole,
         edition: Edition,
         conditions: skep_api::NodeConditions,
         join_warning: watch::Receiver<Option<String>>,
@@ -87,15 +87,15 @@ impl Routes {
         let own = own.into_axum_router().reset_fallback();
         let own = own.layer(from_fn_with_state(conditions, crate::disk_probe::explain_errors));
         let routes = match part {
-            Part::None => {
+            ServedRole::None => {
                 let refusal = move || {
                     let hint = Option::clone(&join_warning.borrow());
                     refuse(Error { hint, ..edition.adapt(no_swarm()) })
                 };
                 own.fallback(refusal).layer(from_fn(local))
             }
-            Part::Locked => own.fallback(|| refuse(locked())).layer(from_fn(local)),
-            Part::Worker { logs, delayed } => {
+            ServedRole::Locked => own.fallback(|| refuse(locked())).layer(from_fn(local)),
+            ServedRole::Worker { logs, delayed } => {
                 let refusal = move || {
                     let hint = delayed.borrow().as_ref().map(|cause| match &cause.hint {
                         Some(hint) => format!("{}; {hint}", cause.message.trim_end_matches('.')),
@@ -106,7 +106,7 @@ impl Routes {
                 let logs = logs.into_axum_router().reset_fallback();
                 own.merge(logs).fallback(refusal).layer(from_fn(local))
             }
-            Part::Manager(manager) => manager.routes(own),
+            ServedRole::Manager(manager) => manager.routes(own),
         };
         *self.0.grpc.write() = routes;
     }
@@ -169,7 +169,7 @@ impl Routes {
         let caller = named.unwrap_or(client.caller);
         let is_grpc = request.version() == Version::HTTP_2;
         let refused = refused(client.guard, request.uri(), request.headers());
-        let nobody = || (caller == Caller::Stranger).then(|| NOBODY.to_owned());
+        let nobody = || (caller == Caller::Stranger).then(|| ANONYMOUS.to_owned());
         if let Some(why) = refused.or_else(nobody) {
             if is_grpc {
                 return refuse(Error::new(ErrorKind::PermissionDenied, why)).await;
@@ -190,7 +190,7 @@ impl Routes {
     }
 }
 
-const NOBODY: &str = "Permission denied: a client certificate or a token (`SKEP_TOKEN`) is required; an administrator \
+const ANONYMOUS: &str = "Permission denied: a client certificate or a token (`SKEP_TOKEN`) is required; an administrator \
  creates one with `skep access create` on a manager";
 
 /// The caller that a request's token names. It replaces the connection's, so a token never gains

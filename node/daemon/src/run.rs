@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, NodeOptions};
-use crate::data_directory::Folder;
+use crate::data_directory::DataDirectory;
 use crate::restart::Ending;
 use crate::routes::Routes;
 use crate::swarm::{Machine, Swarm, addressing, auto_join};
@@ -60,7 +60,7 @@ async fn run(
     for warning in system::warnings() {
         tracing::warn!("{}", warning.trim_start_matches("WARNING: "));
     }
-    let folder = Folder::open(&config.data_root)?;
+    let folder = DataDirectory::open(&config.data_root)?;
     let binds = Binds::new(&config.allow_binds, &config.data_root)?;
     let images = open_images(&config, &options, &folder)?;
     let runtime = runtime(&config, &folder);
@@ -100,7 +100,7 @@ async fn run(
         error = addressing::follow_machine(&swarm) => return Err(error),
         never = crate::clock::report_unset(&swarm.machine().conditions) => match never {},
         never = disk_probe::watch(swarm.machine()) => match never {},
-        never = garbage_collection::keep(&swarm) => match never {},
+        never = garbage_collection::run(&swarm) => match never {},
     };
     let parting = prepare_stop(&swarm, ending).await;
     serving.cancel();
@@ -220,7 +220,11 @@ pub(crate) fn image_settings(
     (images, registries)
 }
 
-fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> Result<ImageStore> {
+fn open_images(
+    config: &NodeConfig,
+    options: &NodeOptions,
+    folder: &DataDirectory,
+) -> Result<ImageStore> {
     let (images, registries) = image_settings(config, options);
     let store = ImageStore::open_with(&folder.images(), images, &registries)?;
     let disk = rustix::fs::statvfs(folder.images());
@@ -229,7 +233,7 @@ fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> R
     Ok(store)
 }
 
-fn runtime(config: &NodeConfig, folder: &Folder) -> Runtime {
+fn runtime(config: &NodeConfig, folder: &DataDirectory) -> Runtime {
     let guest_memory = config.guest_memory.unwrap_or_else(system::guest_memory);
     Runtime::new(RuntimeConfig {
         default_task_memory: config.default_task_memory,

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_made_once_and_one_that_is_named_must_be_there() {
+    fn the_default_key_is_created_once_and_a_configured_one_must_exist() {
         let dir = tempfile::tempdir().expect("a directory");
         let own = dir.path().join("seal.key");
         load(None, &own).expect("made");

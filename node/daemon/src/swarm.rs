@@ -15,22 +15,22 @@ use skep_worker::{Binds, Exporter, Parting};
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
 use tonic::service::Routes as Services;
 
-use self::addressing::Place;
+use self::addressing::NodeAddresses;
 use crate::config::NodeConfig;
 use crate::control::Service;
-use crate::data_directory::Folder;
+use crate::data_directory::DataDirectory;
 use crate::identity::{Identity, download_root, remote_address, request_certificate};
 use crate::member::{Member, Parts};
 use crate::plugin::{LocalManager, OwnManager, Plugin};
 use crate::remotes::Remotes;
 use crate::restart::Restart;
-use crate::routes::{Part, Routes, no_swarm};
+use crate::routes::{Routes, ServedRole, no_swarm};
 use crate::{Edition, system, worker_only};
 
 /// A node's resources before it joins a swarm.
 pub struct Machine {
     /// Its data directory.
-    pub folder: Folder,
+    pub folder: DataDirectory,
     /// Its image store.
     pub images: ImageStore,
     /// Runs and compiles components.
@@ -72,7 +72,7 @@ pub enum State {
     /// Not in a swarm.
     Outside,
     /// Its keys are encrypted: it waits for `swarm unlock`.
-    Locked(Place),
+    Locked(NodeAddresses),
     /// It is a member.
     Member(Member),
 }
@@ -93,7 +93,7 @@ impl Swarm {
             restart: Restart::new()?,
             join_warning: watch::Sender::default(),
         });
-        swarm.show(Part::None);
+        swarm.set_routes(ServedRole::None);
         Ok(swarm)
     }
 
@@ -101,7 +101,7 @@ impl Swarm {
     pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
         if let Some(place) = self.machine.folder.place()? {
             let mut state = self.state.write().await;
-            *state = self.go_on(place, None).await?;
+            *state = self.resume(place, None).await?;
         }
         Ok(())
     }
@@ -124,7 +124,8 @@ impl Swarm {
         let token: JoinToken = join.token.parse()?;
         let remote = remote_address(&join.remote_addr)?;
         let (bound, place) =
-            Place::new(&join.advertise_addr, &join.listen_addr, &self.machine.options).await?;
+            NodeAddresses::new(&join.advertise_addr, &join.listen_addr, &self.machine.options)
+                .await?;
         // Bound again when the node starts its manager.
         drop(bound);
         self.machine.folder.forget()?;
@@ -143,7 +144,7 @@ impl Swarm {
             // Only a released manager issues such a certificate.
             (NodeRole::Manager, None) => return Err(skep_api::membership::manager_token_refused()),
         }
-        let mut place = Place { node_id: peer.node, ..place };
+        let mut place = NodeAddresses { node_id: peer.node, ..place };
         place.addressing.joined_at = Some(remote.clone());
         // The marker is written last: a member that knows no manager could never connect.
         self.remotes()?.set(vec![remote]);
@@ -167,7 +168,7 @@ impl Swarm {
             State::Locked(_) => {}
             State::Member(member) => member.stop(Parting::Stops).await,
         }
-        self.show(Part::None);
+        self.set_routes(ServedRole::None);
         self.machine.folder.forget()
     }
 
@@ -180,9 +181,9 @@ impl Swarm {
     }
 
     /// Resumes the membership that is on disk.
-    pub async fn go_on(
+    pub async fn resume(
         self: &Arc<Self>,
-        stored: Place,
+        stored: NodeAddresses,
         unlock_key: Option<&SecretBytes>,
     ) -> Result<State> {
         let place = stored.at_start(&self.machine.options).await?;
@@ -196,23 +197,23 @@ impl Swarm {
     }
 
     /// Refuses cluster commands until the node is unlocked.
-    pub fn locked(self: &Arc<Self>, place: Place) -> State {
+    pub fn locked(self: &Arc<Self>, place: NodeAddresses) -> State {
         tracing::warn!("the swarm is locked: this manager waits for `skep swarm unlock`");
-        self.show(Part::Locked);
+        self.set_routes(ServedRole::Locked);
         State::Locked(place)
     }
 
     /// Starts the member.
     pub async fn member(
         self: &Arc<Self>,
-        place: Place,
+        place: NodeAddresses,
         identity: Arc<Identity>,
         manager: Option<OwnManager>,
     ) -> Result<Member> {
         let swarm = Arc::downgrade(self);
         let show = Box::new(move |part| {
             if let Some(swarm) = swarm.upgrade() {
-                swarm.show(part);
+                swarm.set_routes(part);
             }
         });
         let (machine, description) = (self.machine.clone(), self.description.clone());
@@ -246,7 +247,7 @@ impl Swarm {
         })
     }
 
-    fn show(self: &Arc<Self>, part: Part) {
+    fn set_routes(self: &Arc<Self>, part: ServedRole) {
         let mut services = Services::new(Service::server(self.clone()))
             .add_service(crate::archives::server(self.clone()))
             .add_service(crate::local_stores::server(self.clone()));
@@ -324,7 +325,7 @@ impl State {
         }
     }
 
-    /// Refuses to leave if that would break the swarm (semantics part 9).
+    /// Refuses to leave if that would break the swarm.
     async fn refuse_leaving(&self) -> Result<()> {
         let member = match self {
             Self::Outside => return Ok(()),

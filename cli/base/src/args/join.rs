@@ -25,7 +25,7 @@ pub struct JoinFlags {
 
 /// Where this node is in the swarm.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Place {
+pub struct AddressFlags {
     /// IP address, interface or DNS name to advertise to other nodes
     #[arg(long, value_name = "IP|IF|NAME[:PORT]")]
     pub advertise_addr: Option<String>,
@@ -44,7 +44,7 @@ pub struct Place {
 #[derive(Debug, Clone, Args)]
 pub struct SwarmJoin {
     #[command(flatten)]
-    pub place: Place,
+    pub place: AddressFlags,
     /// Join token from `skep swarm join-token` on a manager
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<String>,

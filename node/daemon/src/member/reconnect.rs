@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{Member, MemberContext};
 use crate::identity::NodeKey;
-use crate::swarm::addressing::Place;
+use crate::swarm::addressing::NodeAddresses;
 
 /// The first and the longest pause between requests for readmission.
 const READMISSION_RETRY_MIN: Duration = Duration::from_secs(1);
@@ -16,7 +16,7 @@ const READMISSION_RETRY_MAX: Duration = Duration::from_secs(60);
 
 impl Member {
     /// Announces a new address to the swarm. Tasks keep running.
-    pub(crate) async fn advertise(&self, place: Place) {
+    pub(crate) async fn advertise(&self, place: NodeAddresses) {
         let old = self.common.place.send_replace(place.clone());
         self.common.remotes.set_own_addresses(super::own_addresses(&place));
         if old.ip() != place.ip() {

@@ -6,7 +6,7 @@ use skep_api::ClusterSpec;
 use super::*;
 
 #[tokio::test]
-async fn nodes_of_a_swarm_know_each_other_and_what_each_may_be_asked() {
+async fn nodes_of_a_swarm_authenticate_each_other_and_their_roles() {
     let swarm = Swarm::new().await;
     let manager = swarm.first();
     let worker = swarm.joined("worker", NodeRole::Worker).await;

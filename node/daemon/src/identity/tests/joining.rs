@@ -97,7 +97,7 @@ async fn behaviour_151_a_root_that_is_not_the_tokens_is_refused() {
 }
 
 #[tokio::test]
-async fn behaviour_149_a_token_that_was_rotated_is_told_so() {
+async fn behaviour_149_a_rotated_token_is_refused_as_such() {
     let swarm = Swarm::new().await;
     let port = Port::open(&swarm, swarm.first()).await;
     let token = swarm.token(NodeRole::Worker).await;

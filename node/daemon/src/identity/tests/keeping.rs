@@ -3,7 +3,7 @@ use futures_util::StreamExt;
 use super::*;
 
 #[tokio::test]
-async fn what_is_stored_is_private_whole_and_read_again() {
+async fn a_stored_identity_is_private_and_loads_again() {
     let swarm = Swarm::new().await;
     let dir = swarm.folder("first");
     assert!(load(&dir, &[]).expect("read").is_none());
@@ -183,7 +183,7 @@ async fn behaviour_153_a_managers_key_is_sealed_while_the_swarm_is_autolocked() 
     let other = Swarm::with(Genesis::default()).await;
     let foreign = skep_manager::node_seals(&other.folder("manager"), None).expect("read");
     assert!(load(&dir, &foreign).is_err());
-    first.seal(None).expect("in clear");
+    first.seal(None).expect("plaintext");
     assert!(!sealed() && load(&dir, &[]).is_ok());
     swarm.manager.shutdown().await;
     other.manager.shutdown().await;
@@ -249,7 +249,7 @@ async fn a_node_that_joins_as_a_manager_has_its_key_sealed_before_it_has_anythin
 }
 
 #[tokio::test]
-async fn behaviour_152_a_certificate_that_ran_out_is_told_with_the_way_out() {
+async fn behaviour_152_an_expired_certificate_is_reported_with_its_fix() {
     let swarm = Swarm::new().await;
     let (dir, first) = (swarm.folder("first"), swarm.first());
     first.check_expiry().expect("it is new");

@@ -15,7 +15,7 @@ use crate::{NodeOptions, addr};
 
 /// The node's swarm membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct NodeAddresses {
     /// Its ID.
     pub node_id: Id<Node>,
     /// Where the others reach it, `192.0.2.7:2377` or `manager.example:2377`.
@@ -48,7 +48,7 @@ impl Addressing {
     }
 }
 
-impl Place {
+impl NodeAddresses {
     /// The place of a new member, and its port. The daemon's flags stand in for empty addresses.
     pub async fn new(
         advertise: &str,
@@ -176,7 +176,7 @@ impl Place {
 }
 
 /// The daemon's `--advertise-addr` and `--listen-addr`; empty where `place` has applied that value.
-pub(crate) fn changed_flags(place: Option<&Place>, options: &NodeOptions) -> [String; 2] {
+pub(crate) fn changed_flags(place: Option<&NodeAddresses>, options: &NodeOptions) -> [String; 2] {
     let mut flags = flags(options);
     for (flag, applied) in flags.iter_mut().zip(place.iter().flat_map(|at| &at.addressing.flags)) {
         if flag == applied {
@@ -207,7 +207,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_listens_on_one_address_advertises_it() {
-        let (_port, place) = Place::new("", "127.0.0.9:0", &NodeOptions::default()).await.unwrap();
+        let (_port, place) =
+            NodeAddresses::new("", "127.0.0.9:0", &NodeOptions::default()).await.unwrap();
         assert_eq!(place.advertise_addr, place.listen_addr.to_string());
     }
 
@@ -215,7 +216,7 @@ mod tests {
     fn only_flags_that_a_member_has_not_applied_count_as_changed() {
         let at = SocketAddr::from(([192, 0, 2, 1], 2377));
         let flags = ["eth0", "wlan0"].map(str::to_owned);
-        let place = Place {
+        let place = NodeAddresses {
             node_id: Id::from_u128(1),
             advertise_addr: at.to_string(),
             listen_addr: at,

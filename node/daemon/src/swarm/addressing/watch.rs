@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use skep_api::{Error, Result};
 use skep_worker::Parting;
 
-use super::{Host, Place};
+use super::{Host, NodeAddresses};
 use crate::swarm::{State, Swarm};
 
 /// Reading the interfaces sends no packets.
@@ -37,7 +37,7 @@ pub(crate) async fn follow_machine(swarm: &Arc<Swarm>) -> Error {
     }
 }
 
-async fn relocate(swarm: &Arc<Swarm>, old: &Place, new: Place) -> Result<()> {
+async fn relocate(swarm: &Arc<Swarm>, old: &NodeAddresses, new: NodeAddresses) -> Result<()> {
     let mut state = swarm.change_state().await;
     let State::Member(member) = &*state else { return Ok(()) };
     // A user's command came first.
@@ -51,14 +51,14 @@ async fn relocate(swarm: &Arc<Swarm>, old: &Place, new: Place) -> Result<()> {
         let unlock_key = member.manager().await.and_then(|manager| manager.unlock_key());
         member.stop(Parting::Returns).await;
         *state = State::Outside;
-        *state = swarm.go_on(new, unlock_key.as_ref()).await?;
+        *state = swarm.resume(new, unlock_key.as_ref()).await?;
     }
     Ok(())
 }
 
 impl Swarm {
     /// Stores a changed place. A full disk does not stop the node: it finds its address again next time.
-    pub(crate) fn store_move(&self, old: &Place, new: &Place) {
+    pub(crate) fn store_move(&self, old: &NodeAddresses, new: &NodeAddresses) {
         if (&old.advertise_addr, old.ip()) != (&new.advertise_addr, new.ip()) {
             tracing::info!(old = old.advertise_addr, new = new.advertise_addr, ip = %new.ip(), "this node has a new address");
         }
