@@ -100,11 +100,11 @@ impl Member {
         listening::mismatch(&targets, &listeners)
     }
 
-    /// Whether every node routes clients from a published port to that port of this task.
-    pub(crate) fn is_published(&self, protocol: Protocol, published: u16, target: u16) -> bool {
-        let of = |port: &PortConfig| (port.protocol, port.published, port.target);
+    /// Whether every node routes clients to that port of this task. An update may have changed the
+    /// published number since the task started.
+    pub(crate) fn is_published(&self, protocol: Protocol, target: u16) -> bool {
         let mut ports = self.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
-        ports.any(|port| of(port) == (protocol, published, target))
+        ports.any(|port| (port.protocol, port.target) == (protocol, target))
     }
 
     /// Connections to its http ports are served by `task` from now on.

@@ -171,8 +171,8 @@ impl Fabric {
                 let at = SocketAddr::new(member.any_addr(), member.routed_port(call.port));
                 return Verdict::Allowed { member: member.clone(), at, peer };
             }
-            Origin::Client { addr, protocol, published } => {
-                if !member.is_published(protocol, published, call.port) {
+            Origin::Client { addr, protocol, .. } => {
+                if !member.is_published(protocol, call.port) {
                     return denied;
                 }
                 (member.any_addr(), addr)

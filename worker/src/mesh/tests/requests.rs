@@ -25,22 +25,22 @@ fn serve(world: &World, run: Arc<dyn Running>) -> TaskNetwork {
 
 async fn ask(
     world: &World,
-    published: u16,
+    port: u16,
     (method, body): (&str, &'static [u8]),
 ) -> Result<Response<HttpBody>, NoResponse> {
     let body = Full::from(body).map_err(|never| match never {}).boxed_unsync();
-    send(world, published, method, body).await
+    send(world, port, method, body).await
 }
 
 async fn send(
     world: &World,
-    published: u16,
+    port: u16,
     method: &str,
     body: HttpBody,
 ) -> Result<Response<HttpBody>, NoResponse> {
     let addr = SocketAddr::from(([203, 0, 113, 7], 999));
-    let origin = Origin::Client { addr, protocol: Protocol::Tcp, published };
-    let call = Call { task: Id::from_u128(21), port: PORT, origin };
+    let origin = Origin::Client { addr, protocol: Protocol::Tcp, published: 80 };
+    let call = Call { task: Id::from_u128(21), port, origin };
     let request = Request::builder().method(method).uri("/a?b").header("host", "api").body(body);
     let links = &world.sides[&ONE].links;
     in_time("an answer", links.ask(Id::from_u128(TWO), call, request.expect("one"))).await
@@ -59,18 +59,18 @@ async fn a_request_is_answered_whole_or_comes_back() {
     serve(&world, run.clone());
     let long = &*Box::leak(vec![b'x'; 3 << 20].into_boxed_slice());
     for (method, body) in [("GET", &b""[..]), ("POST", b""), ("POST", b"body"), ("PUT", long)] {
-        let Ok(answer) = ask(&world, 80, (method, body)).await else { panic!("{method}") };
+        let Ok(answer) = ask(&world, PORT, (method, body)).await else { panic!("{method}") };
         let expected = format!("api {method} /a {}", String::from_utf8_lossy(body));
         assert!(text(answer).await == (StatusCode::OK, expected), "{method}");
-        let refused = ask(&world, 81, (method, body)).await;
+        let refused = ask(&world, PORT + 1, (method, body)).await;
         let Err(NoResponse::Refused(back)) = refused else { panic!("{method} to where nobody is") };
         let back = back.into_body().collect().await.expect("whole").to_bytes();
         assert!(back == body, "{method} is untouched");
     }
     run.busy.store(true, std::sync::atomic::Ordering::SeqCst);
-    let busy = ask(&world, 80, ("GET", b"")).await;
+    let busy = ask(&world, PORT, ("GET", b"")).await;
     assert!(matches!(busy, Err(NoResponse::Busy(_))), "it can go elsewhere");
-    let Ok(answer) = ask(&world, 80, ("POST", b"body")).await else { panic!("it was taken") };
+    let Ok(answer) = ask(&world, PORT, ("POST", b"body")).await else { panic!("it was taken") };
     assert_eq!(answer.status(), StatusCode::SERVICE_UNAVAILABLE);
     let load = world.sides[&ONE].links.peers()[&Id::from_u128(TWO)];
     assert_eq!((load.calls.total(), load.failures), (5, 5));
@@ -132,7 +132,7 @@ async fn a_task_is_notified_when_its_caller_gives_up_and_a_caller_when_its_task_
     serve(&world, Arc::new(Hangs(news.clone())));
     for asked in [("GET", &b""[..]), ("POST", b"body")] {
         tokio::select! {
-            _ = ask(&world, 80, asked) => panic!("it never answers"),
+            _ = ask(&world, PORT, asked) => panic!("it never answers"),
             () = news.notified() => {}
         }
         in_time("the end of the wait", news.notified()).await;
@@ -142,7 +142,7 @@ async fn a_task_is_notified_when_its_caller_gives_up_and_a_caller_when_its_task_
         let removed = PeerNode { node: Id::from_u128(ONE), place: PeerPlace::Removed };
         world.introduce(TWO, &[removed]);
     };
-    let (lost, ()) = tokio::join!(ask(&world, 80, ("GET", b"")), gone);
+    let (lost, ()) = tokio::join!(ask(&world, PORT, ("GET", b"")), gone);
     assert!(matches!(lost, Err(NoResponse::Lost(Some(_)))), "it may be asked again");
 }
 
@@ -193,7 +193,7 @@ async fn a_broken_body_stays_broken_in_both_directions() {
     for length in [4, 8 << 20] {
         let data = Frame::data(bytes::Bytes::from(vec![b'x'; length]));
         let frames = stream::iter([Ok(data), Err(HttpError::ConnectionTerminated)]);
-        let sent = send(&world, 80, "POST", StreamBody::new(frames).boxed_unsync()).await;
+        let sent = send(&world, PORT, "POST", StreamBody::new(frames).boxed_unsync()).await;
         let Ok(response) = sent else { panic!("no response to {length} bytes") };
         assert!(in_time("the echo", response.into_body().collect()).await.is_err(), "{length}");
     }

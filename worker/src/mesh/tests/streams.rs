@@ -54,7 +54,8 @@ async fn an_http_task_serves_the_stream_of_a_task_or_of_a_published_port() {
         Call { task: api.member().task, port, origin }
     };
     assert_eq!(call(&world, client(80, 8080)).await, Ok(()));
-    for (published, port) in [(81, 8080), (80, 80), (8080, 80)] {
+    assert_eq!(call(&world, client(81, 8080)).await, Ok(()), "a renumbered port");
+    for (published, port) in [(80, 80), (8080, 80)] {
         let refused = call(&world, client(published, port)).await;
         assert_eq!(refused, Err(NetworkError::ConnectionRefused), "{published}:{port}");
     }
