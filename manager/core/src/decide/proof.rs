@@ -23,7 +23,7 @@ use super::outdated::{Difference, Outdated};
 use super::restart::{self, Fate};
 use super::scale_to_zero::{reports_due_at, silence_max};
 use super::update::{Next, UpdateReason, UpdateWait, waits_for};
-use super::update_progress::{Flights, Pace, is_failure};
+use super::update_progress::{Flights, UpdatePolicy, is_failure};
 use crate::rollout::Rollout;
 use crate::store::View;
 
@@ -40,7 +40,7 @@ pub(super) fn is_owed(view: &View, service: &Service) -> bool {
 pub(super) fn conclude(
     view: &View,
     service: &Service,
-    pace: &Pace,
+    pace: &UpdatePolicy,
     flights: &Flights<'_>,
     now: Time,
 ) -> Next {
@@ -69,7 +69,7 @@ pub(super) fn conclude(
 pub(super) fn retrial(
     view: &View,
     service: &Service,
-    pace: &Pace,
+    pace: &UpdatePolicy,
     flights: &Flights<'_>,
     now: Time,
 ) -> Option<Next> {
@@ -127,7 +127,7 @@ struct Evidence<'a> {
 }
 
 impl<'a> Evidence<'a> {
-    fn of(view: &'a View, service: &Service, pace: &Pace) -> Self {
+    fn of(view: &'a View, service: &Service, pace: &UpdatePolicy) -> Self {
         let is_owed = is_owed(view, service);
         let status = service.update_status.as_ref().filter(|status| {
             let waits_for_replicas = is_owed && status.state == UpdateState::Updating;
@@ -176,7 +176,7 @@ impl<'a> Evidence<'a> {
     fn add(
         &mut self,
         view: &View,
-        pace: &Pace,
+        pace: &UpdatePolicy,
         tasks: impl Iterator<Item = &'a Task> + Clone,
         reported_at: Option<Time>,
     ) {
@@ -206,7 +206,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// When the version is proven and each substitute has been watched or is late, if nothing happens.
-    fn settled_at(&self, view: &View, pace: &Pace) -> Option<Time> {
+    fn settled_at(&self, view: &View, pace: &UpdatePolicy) -> Option<Time> {
         self.substitutes.iter().try_fold(self.proven_at?, |latest, task| {
             let watched_at = task.status.started_at.map(|at| at.after(pace.watch));
             Some(latest.max(watched_at.or_else(|| pace.stalls_at(view, task))?))
@@ -214,7 +214,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// When there are too many failures if nothing happens, and the last of them.
-    fn failure(&self, pace: &Pace) -> Option<(Time, &'a Task)> {
+    fn failure(&self, pace: &UpdatePolicy) -> Option<(Time, &'a Task)> {
         if self.proven_at.is_none() && self.given_up.len() as u64 == self.slots {
             return self.given_up.last().map(|task| (Time::ZERO, *task));
         }
@@ -242,7 +242,7 @@ fn is_substitute(view: &View, task: &Task) -> bool {
 }
 
 /// When a task proves its version, if nothing happens.
-fn proves_at(view: &View, task: &Task, pace: &Pace) -> Option<Time> {
+fn proves_at(view: &View, task: &Task, pace: &UpdatePolicy) -> Option<Time> {
     let status = &task.status;
     let has_started = status.started_at.is_some() || restart::fate(task) == Fate::Ended;
     if restart::is_finished(view, task)

@@ -24,7 +24,7 @@ use skep_api::{
 
 use super::constraint::Constraint;
 use super::outdated::Outdated;
-use super::update_progress::Pace;
+use super::update_progress::UpdatePolicy;
 use super::{disconnect, global, is_ready, restart, scale_to_zero, update};
 use crate::rollout::Rollout;
 use crate::store::View;
@@ -98,7 +98,7 @@ pub(super) struct Surveyor<'a, 'b> {
     pub(super) view: &'a View,
     pub(super) service: &'b Service,
     pub(super) record: &'b Rollout,
-    pub(super) pace: &'b Pace,
+    pub(super) pace: &'b UpdatePolicy,
     /// The open stages, of which the last is `stage`.
     pub(super) open: &'b [RolloutStage],
     pub(super) stage: &'b RolloutStage,

@@ -20,7 +20,7 @@ use super::order_fallback;
 use super::outdated::Outdated;
 use super::stage_survey::{Survey, Surveyor};
 use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait, disconnected};
-use super::update_progress::Pace;
+use super::update_progress::UpdatePolicy;
 use crate::rollout::{Rollout, failed_requests};
 use crate::store::View;
 
@@ -118,7 +118,7 @@ struct Stage<'a> {
     stages: usize,
     rules: &'a RolloutStage,
     is_last: bool,
-    pace: Pace,
+    pace: UpdatePolicy,
     survey: Survey<'a>,
 }
 
@@ -127,7 +127,7 @@ impl<'a> Stage<'a> {
         let stages = &view.spec_settings(service.id, service.spec_version)?.stages;
         let open = stages.get(..=record.stage).filter(|_| !record.is_ahead_of(service))?;
         let rules = open.last()?;
-        let pace = Pace::new(view, service, service.spec.update.as_ref());
+        let pace = UpdatePolicy::new(view, service, service.spec.update.as_ref());
         let survey =
             Surveyor { view, service, record, pace: &pace, open, stage: rules }.survey(now);
         let is_last = open.len() == stages.len();

@@ -40,7 +40,7 @@ use skep_api::{
 
 use super::outdated::{Difference, Outdated};
 use super::update_failure::{abandon, stop};
-use super::update_progress::{Flights, Pace};
+use super::update_progress::{Flights, UpdatePolicy};
 use super::{
     disconnect, gate, global, migration, order_fallback, prefetch, proof, restart, stages,
 };
@@ -243,7 +243,7 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
 }
 
 fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
-    let Some(pace) = Pace::of(view, service) else { return Next::Nothing };
+    let Some(pace) = UpdatePolicy::of(view, service) else { return Next::Nothing };
     if gate::is_closed(view, service) {
         return behind_gate(view, service);
     }

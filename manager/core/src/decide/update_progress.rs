@@ -28,7 +28,7 @@ use crate::store::{Progress, View};
 
 /// How an update goes on: its config, with what is implied spelt out.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Pace {
+pub(super) struct UpdatePolicy {
     /// How many slots are in flight at once.
     pub(super) parallelism: usize,
     /// How long a slot stays in flight after its new task ran.
@@ -47,7 +47,7 @@ pub(super) struct Pace {
     slots: u64,
 }
 
-impl Pace {
+impl UpdatePolicy {
     /// The pace of the update or rollback that is under way, if one is.
     pub(super) fn of(view: &View, service: &Service) -> Option<Self> {
         let status = service.update_status.as_ref()?;
@@ -153,7 +153,7 @@ pub(super) struct Flights<'a> {
 }
 
 impl<'a> Flights<'a> {
-    pub(super) fn of(view: &'a View, service: &Service, pace: &Pace, now: Time) -> Self {
+    pub(super) fn of(view: &'a View, service: &Service, pace: &UpdatePolicy, now: Time) -> Self {
         let (id, version) = (service.id, service.spec_version);
         let started = view.made(id, version, Progress::Starts, Time::ZERO).map(|(_, task)| task);
         let start = |task: &'a Task| Start { task, gives_up: pace.gives_up(view, task) };
@@ -228,7 +228,7 @@ impl<'a> Flights<'a> {
     }
 
     /// The task with whose failure there are too many.
-    pub(super) fn failed(&self, pace: &Pace, now: Time) -> Option<Id<Task>> {
+    pub(super) fn failed(&self, pace: &UpdatePolicy, now: Time) -> Option<Id<Task>> {
         let late = self.starting.iter().filter(|start| start.is_late(now));
         let late = late.filter_map(|start| start.gives_up.map(|at| (at, start.task.id)));
         let all = self.failures.iter().copied().chain(late);
@@ -236,13 +236,13 @@ impl<'a> Flights<'a> {
     }
 
     /// Whether every new task ran or failed, and was watched for long enough.
-    pub(super) fn is_over(&self, pace: &Pace, now: Time) -> bool {
+    pub(super) fn is_over(&self, pace: &UpdatePolicy, now: Time) -> bool {
         self.all_starting().all(|start| start.is_late(now))
             && self.last.is_none_or(|last| last.after(pace.rest()) <= now)
     }
 
     /// When there will be too many failures if nothing happens.
-    pub(super) fn fails_at(&self, pace: &Pace) -> Option<Time> {
+    pub(super) fn fails_at(&self, pace: &UpdatePolicy) -> Option<Time> {
         let mut late: Vec<_> = self.starting.iter().filter_map(|start| start.gives_up).collect();
         late.sort_unstable();
         let nth = (0..late.len()).find(|n| pace.is_too_much(self.failures.len() + n + 1))?;
@@ -250,12 +250,12 @@ impl<'a> Flights<'a> {
     }
 
     /// When another slot may be taken if nothing happens, given that none may be now.
-    pub(super) fn room_at(&self, pace: &Pace, now: Time) -> Option<Time> {
+    pub(super) fn room_at(&self, pace: &UpdatePolicy, now: Time) -> Option<Time> {
         self.fewer_at(self.all_starting(), pace, now)
     }
 
     /// When another slot may be taken over from an update that was overtaken.
-    pub(super) fn takeover_at(&self, pace: &Pace, now: Time) -> Option<Time> {
+    pub(super) fn takeover_at(&self, pace: &UpdatePolicy, now: Time) -> Option<Time> {
         self.fewer_at(self.starting.iter(), pace, now)
     }
 
@@ -263,7 +263,7 @@ impl<'a> Flights<'a> {
     fn fewer_at<'b>(
         &self,
         starting: impl Iterator<Item = &'b Start<'a>>,
-        pace: &Pace,
+        pace: &UpdatePolicy,
         now: Time,
     ) -> Option<Time>
     where
@@ -279,7 +279,7 @@ impl<'a> Flights<'a> {
     }
 
     /// When [`Self::is_over`] will hold if nothing happens.
-    pub(super) fn over_at(&self, pace: &Pace) -> Option<Time> {
+    pub(super) fn over_at(&self, pace: &UpdatePolicy) -> Option<Time> {
         let mut end = self.last.map(|last| last.after(pace.rest()));
         for start in self.all_starting() {
             end = end.max(Some(start.gives_up?));
@@ -295,7 +295,7 @@ impl Start<'_> {
 }
 
 /// Whether a task that ended speaks against the spec that it was made from.
-pub(super) fn is_failure(view: &View, task: &Task, pace: &Pace) -> bool {
+pub(super) fn is_failure(view: &View, task: &Task, pace: &UpdatePolicy) -> bool {
     let by_managers = fate(task) == Fate::Moved || is_thrown_out(task);
     if (by_managers && view.compat() == Compat::Skep) || is_finished(view, task) {
         return false;
