@@ -14,8 +14,8 @@
 use std::sync::Arc;
 
 use hyper::header::{
-    CACHE_CONTROL, EXPIRES, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH, RETRY_AFTER,
-    STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
+    CACHE_CONTROL, EXPIRES, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH,
+    RETRY_AFTER, STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
 };
 use hyper::{Request, Response, StatusCode};
 use skep_api::{BasicAuth, RouteSpec};
@@ -68,8 +68,12 @@ impl Options {
         let cookie = spec.sticky.then(|| sticky::read(entry, request.headers(), source));
         let preferred = cookie.flatten().flatten();
         // Negotiation edits these, and must see the client's if the request is routed again.
-        let tags = request.headers().get_all(IF_NONE_MATCH).into_iter().filter(|_| spec.compress);
-        let tags = HeaderMap::from_iter(tags.map(|tag| (IF_NONE_MATCH, tag.clone())));
+        let mut tags = HeaderMap::new();
+        for name in [IF_MATCH, IF_NONE_MATCH].into_iter().filter(|_| spec.compress) {
+            tags.extend(
+                request.headers().get_all(&name).iter().map(|tag| (name.clone(), tag.clone())),
+            );
+        }
         let negotiated = spec.compress.then(|| Negotiated::new(&mut request));
         let delivery =
             Delivery { port: spec.port, h2c: spec.h2c, is_sticky: spec.sticky, preferred };
