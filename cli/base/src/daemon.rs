@@ -104,6 +104,7 @@ pub fn run(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
     if args.check_socket_handover {
         return Ok(());
     }
+    reload::install_panic_hook();
     start(edition, connect, args).inspect_err(|error| {
         let hint = error.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
         reload::fall_back(&format!("{}{hint}", error.message));
@@ -364,10 +365,15 @@ fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
     result.map_err(|error| CliError::new(format!("cannot initialize logging: {error}")))
 }
 
-/// Parses `SKEP_LOG`. The targets under which earlier releases logged also select `skep_daemon`.
+/// Parses `SKEP_LOG`. The targets under which earlier releases logged also select the moved code.
 fn log_filter(text: &str) -> Option<Targets> {
     let filter: Targets = text.parse().ok()?;
     let moved = filter.iter().filter_map(|(target, level)| {
+        match target {
+            "skep_worker" | "skep_worker::stores" => return Some(("skep_store".to_owned(), level)),
+            "skep_worker::backup" => return Some(("skep_store::backup".to_owned(), level)),
+            _ => {}
+        }
         let rest = target.strip_prefix("skep_node").or(target.strip_prefix("skep_edge_node"))?;
         Some((format!("skep_daemon{rest}"), level))
     });

@@ -12,8 +12,8 @@
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, OnceLock};
 
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,7 @@ use serde_json::Value;
 use skep_worker::sockets;
 
 use crate::config::{Listen, NodeConfig, NodeOptions};
+pub use crate::metrics::panics::install_hook as install_panic_hook;
 use crate::restart::{OWN_BINARY, command_line, execute};
 pub use crate::validate::check_ingress;
 
@@ -35,6 +36,8 @@ const REASON_CHARS_MAX: usize = 2000;
 pub(crate) static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 /// Whether the next binary reads [`VARIABLE`]. Any other would pass it on when it is out of date.
 pub(crate) static NEXT_FALLS_BACK: AtomicBool = AtomicBool::new(false);
+/// Restores the stored addresses, which the new settings may have changed.
+pub(crate) static UNDO_MOVE: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
 static INHERITED: LazyLock<Option<Fallback>> = LazyLock::new(|| {
     let fallback: Fallback = serde_json::from_str(&std::env::var(VARIABLE).ok()?).ok()?;
@@ -77,6 +80,7 @@ pub fn restart(settings: &Value) -> io::Error {
 /// Starts again with the previous settings if `reason` ended a restart. Returns otherwise.
 pub fn fall_back(reason: &str) {
     let Some(inherited) = INHERITED.as_ref().filter(|_| can_fall_back()) else { return };
+    UNDO_MOVE.get().inspect(|undo| undo());
     sockets::inherit();
     sockets::begin_handover();
     let error = if inherited.failure.is_none() {

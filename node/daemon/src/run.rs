@@ -125,15 +125,23 @@ async fn start(
 ) -> Result<Arc<Swarm>> {
     let stored = machine.folder.place()?;
     let swarm = Swarm::new(machine, routes.clone())?;
+    let weak = Arc::downgrade(&swarm);
+    let undo_move = move || {
+        if let (Some(swarm), Some(stored)) = (weak.upgrade(), &stored)
+            && let Ok(Some(moved)) = swarm.machine().folder.place()
+        {
+            swarm.store_move(&moved, stored);
+        }
+    };
+    // For a panic, which does not return here.
+    reload::UNDO_MOVE.get_or_init(|| Box::new(undo_move.clone()));
     let Err(error) = resume_and_listen(&swarm, routes, serving).await else { return Ok(swarm) };
     if reload::can_fall_back() {
         sockets::begin_handover();
         sockets::finish_connections().await;
         serving.cancel();
         swarm.stop(Parting::Returns).await;
-        if let (Ok(Some(moved)), Some(stored)) = (swarm.machine().folder.place(), stored) {
-            swarm.store_move(&moved, &stored);
-        }
+        undo_move();
     }
     Err(error)
 }

@@ -15,7 +15,7 @@ use skep_tests::{files_below, repository};
 const LAST: u32 = 193;
 
 /// Where tests are.
-const DIRECTORIES: [&str; 7] = ["api", "cli", "lib", "manager", "node", "tests", "worker"];
+const DIRECTORIES: [&str; 8] = ["api", "cli", "data", "lib", "manager", "node", "tests", "worker"];
 
 /// Behaviours that no test carries the number of.
 struct Absent {
