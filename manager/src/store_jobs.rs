@@ -3,19 +3,22 @@
 //! Managers never dial nodes. A node learns of a job through its log subscription and calls back;
 //! the two streams of that call carry the job's data under gRPC's flow control.
 
+mod job;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
 use parking_lot::{Mutex, MutexGuard};
-use prost::Message;
 use skep_api::{Error, ErrorKind, Id, Node, Result, TenantStorage};
 use skep_manager_core::StoreName;
 use skep_wire::pb;
 use skep_wire::pb::store_job_reply::Reply;
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Streaming;
+
+pub(crate) use self::job::Job;
 
 /// How long a ready node may take to call back, reconnecting to a new leader included.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +70,7 @@ impl StoreJobs {
     }
 
     /// Offers a job to `node`. Returns `None` if the node does not accept it in time.
-    pub(crate) async fn start(&self, node: Id<Node>, job: pb::StoreJob) -> Option<RunningJob> {
+    async fn offer(&self, node: Id<Node>, job: pb::StoreJob) -> Option<RunningJob> {
         let (accepted, running) = oneshot::channel();
         self.waiting.send_modify(|jobs| {
             jobs.retain(|_, waiting| !waiting.accepted.is_closed());
@@ -78,23 +81,22 @@ impl StoreJobs {
         tokio::time::timeout(CALLBACK_TIMEOUT, running).await.ok()?.ok()
     }
 
-    /// Starts a job of any later kind on `node`. A released node ends it with an error.
-    pub(crate) async fn begin(&self, node: Id<Node>, job: pb::node_job::Job) -> Result<RunningJob> {
+    /// Starts a job on `node`. A node that does not know its kind ends it with an error.
+    pub(crate) async fn begin(&self, node: Id<Node>, job: Job) -> Result<RunningJob> {
         let id = getrandom::u64().map_err(|error| Error::internal(error.to_string()))?;
-        // A released node parses the store's ID before it looks at the kind.
-        let store = Id::<()>::from_u128(0).to_string();
-        let offer = pb::StoreJob { id, store, ..Default::default() };
-        let running = self.start(node, offer).await.ok_or_else(|| {
+        let (offer, first) = job.encode(id)?;
+        let running = self.offer(node, offer).await.ok_or_else(|| {
             Error::new(ErrorKind::Unavailable, format!("node {node} did not respond"))
         })?;
-        let data = pb::NodeJob { job: Some(job) }.encode_to_vec();
-        // If the node has gone, the next reply says so.
-        let _ = running.upload.send(pb::StoreChunk { data, end: false }).await;
+        if let Some(data) = first {
+            // If the node has gone, the next reply says so.
+            let _ = running.upload.send(pb::StoreChunk { data, end: false }).await;
+        }
         Ok(running)
     }
 
     /// Runs a job on `node`, and returns all the data that it replies.
-    pub(crate) async fn call(&self, node: Id<Node>, job: pb::node_job::Job) -> Result<Vec<u8>> {
+    pub(crate) async fn call(&self, node: Id<Node>, job: Job) -> Result<Vec<u8>> {
         let mut running = self.begin(node, job).await?;
         let mut result = Vec::new();
         while result.len() <= RESULT_BYTES_MAX {

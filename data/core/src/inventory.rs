@@ -94,6 +94,10 @@ impl Inventory {
     /// The file that must be on the disk before the leader hears that the whole store was sent.
     pub fn fenced(&self, id: Id<StoreRecord>, successor: StoreRecord) -> IdentityFile {
         let known = self.directories.get(&id).cloned().unwrap_or_default();
+        #[cfg(feature = "planted-bugs")]
+        if crate::planted::DataBug::SkipsFence.is_planted() {
+            return known;
+        }
         IdentityFile { fence: Some(successor), ..known }
     }
 
@@ -107,6 +111,10 @@ impl Inventory {
 
     /// The fence that a report shows. Reporting it cancels the move, so a running job hides it.
     pub fn reported_fence(&self, id: Id<StoreRecord>) -> Option<StoreRecord> {
+        #[cfg(feature = "planted-bugs")]
+        if crate::planted::DataBug::HidesFence.is_planted() {
+            return None;
+        }
         self.fence(id).filter(|_| !self.sending.contains(&id))
     }
 

@@ -1,7 +1,29 @@
-//! The decisions about stores' data, as pure functions.
+//! The decisions about stores' data, as pure functions: state and observations in, next action out.
+//!
+//! | module | runs on | decides |
+//! |---|---|---|
+//! | [`placement`] | the leader | the steps of a creation, import, move or conversion |
+//! | [`conversion`] | the leader | which stores move into or out of the store group |
+//! | [`membership`] | the leader | the group's creation, members and end |
+//! | [`recovery`] | the leader | how the group continues after a lost majority or a restore |
+//! | [`Inventory`] | each node | which directories it serves, fences and may create empty |
+//! | [`member`] | each node | what becomes of its copy of the group |
+//!
+//! Nodes link this crate too, so it does not know the managers' state. `skep-manager-core` supplies
+//! the observations and turns decisions into changes. It also keeps the rules that read much of that
+//! state: those for nodes' reports and for rebuilds.
+//!
+//! The simulator runs all of them under faults (`sim --only data`). It checks that a store has one
+//! writer, loses no acknowledged write, and never starts empty while its data exists.
 
+pub mod conversion;
 mod inventory;
 pub mod member;
+pub mod membership;
+pub mod placement;
+#[cfg(feature = "planted-bugs")]
+pub mod planted;
+pub mod recovery;
 
 pub use self::inventory::{IdentityFile, Inventory};
 

@@ -101,8 +101,8 @@ pub use store::{
     RecordError, RestoreError, Snapshot, Store, TaskEvent, TaskHappened, View,
 };
 pub use stores::{
-    HeldStore, ReportOutcome, Retirement, STORE_CATALOG_LEVEL, StoreCopy, StoreName, StoreReport,
-    admit_store_scopes, begin_store_survey, sole_data_warnings,
+    HeldStore, ReportOutcome, Retirement, STORE_CATALOG_LEVEL, StoreCopy, StoreName, StorePlan,
+    StoreReport, admit_store_scopes, begin_store_survey, sole_data_warnings,
 };
 pub use tenancy::{
     QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,

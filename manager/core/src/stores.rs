@@ -4,10 +4,16 @@
 //! supplies only the label, so it cannot name another owner's store. A store has no record until
 //! it is first used, and keeps it when its owner is removed. A per-node store is named
 //! `OWNER/LABEL@NODE`.
+//!
+//! On first use, a worker calls `CreateStore`. The leader has the files created and then writes the
+//! record (`plan`). Each node gets a [`StoreTable`] of locations and permitted nodes, which it caches
+//! for offline starts. Nodes report their directories (`report`); after a restore, no store is
+//! created until all have.
 
 mod copies;
 mod lifecycle;
 mod per_node;
+mod plan;
 mod report;
 #[cfg(test)]
 mod report_tests;
@@ -17,13 +23,14 @@ use std::sync::Arc;
 
 use skep_api::{
     Error, ErrorKind, HostedStore, Id, Item, Node, Result, STORES_MAX, Service, ServiceSpec,
-    StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
+    StoreHome, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
 };
 
 pub use self::copies::{STORE_CATALOG_LEVEL, StoreCopy, begin_store_survey};
 pub(crate) use self::copies::{StoreDisk, StoreSurvey};
 pub use self::lifecycle::{Retirement, sole_data_warnings};
 pub use self::per_node::admit_store_scopes;
+pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
 use crate::change::Change;
 use crate::path::{self, SECRETS_DIR};
@@ -211,7 +218,9 @@ impl StoreName {
         let can_host = |node: &Node| node.description.has(skep_api::capability::STORES);
         if record.is_replicated() {
             replication::admit_group_home(view, self)?;
-        } else if view.level() < RECORDS_LEVEL || !view.node(record.home).is_some_and(can_host) {
+        } else if view.level() < RECORDS_LEVEL
+            || !view.home_node(record.home()).is_some_and(can_host)
+        {
             let message = "stores need this release of Skep on all managers and on the home node";
             return Err(refused(message.to_owned()).hint("`skep node ls` shows the versions"));
         }
@@ -231,7 +240,7 @@ impl StoreName {
                 .hint("leave out `--node`, or put the other node's name after the `@`"));
         }
         if let (Some(tenant), Some(home)) =
-            (view.tenant_of_stack(self.stack()), view.node(record.home))
+            (view.tenant_of_stack(self.stack()), view.home_node(record.home()))
             && !crate::tenancy::tasks::allows_node(tenant, home)
         {
             let (tenant, home) = (&tenant.name, &home.description.hostname);
@@ -276,6 +285,18 @@ impl StoreName {
     }
 }
 
+impl View {
+    /// The node that is this home, if it is one and is in the swarm.
+    pub(crate) fn home_node(&self, home: StoreHome) -> Option<&Node> {
+        self.node(home.node()?)
+    }
+
+    /// Whether `home` is a node that is not in the swarm.
+    pub fn is_home_removed(&self, home: StoreHome) -> bool {
+        home.node().is_some_and(|node| self.node(node).is_none())
+    }
+}
+
 impl std::fmt::Display for StoreName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.owner, self.label)?;
@@ -304,7 +325,7 @@ pub(crate) fn check_passwords(spec: &ServiceSpec) -> Result<()> {
 
 /// The store table of `node` and the addresses of the home nodes in it; nothing if it is empty.
 pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<Item> {
-    let mut table = table(view, node);
+    let mut table = table(view, StoreHome::Node(node));
     let own = view.all::<StoreRecord>().filter(|(_, record)| record.home == node);
     let own =
         own.filter_map(|(name, _)| StoreName::parse(name).ok()).filter(|it| it.node.is_some());
@@ -316,31 +337,36 @@ pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<Item> {
     }
     let locations = table.locations.values().flat_map(BTreeMap::values);
     let homes: BTreeSet<_> =
-        locations.map(|location| location.record.home).chain(members).collect();
+        locations.filter_map(|location| location.record.home().node()).chain(members).collect();
     let mut items = crate::assign::places(view, homes.into_iter().filter(|home| *home != node));
     items.push(Item::Stores(Arc::new(table)));
     items
 }
 
-fn table(view: &View, node: Id<Node>) -> StoreTable {
+fn table(view: &View, home: StoreHome) -> StoreTable {
     let mut table = StoreTable::default();
     let stores = Vec::from_iter(StoreName::all_shared(view));
     if stores.is_empty() {
         return table;
     }
-    let replicas = match stores.iter().any(|(_, record)| record.home == node) {
-        true => replicas(view, view.tasks().chain(&crate::standby::tasks(view))),
-        false => replicas(view, view.tasks_on(node).chain(&crate::standby::tasks_on(view, node))),
+    let replicas = match home {
+        _ if stores.iter().any(|(_, record)| record.home() == home) => {
+            replicas(view, view.tasks().chain(&crate::standby::tasks(view)))
+        }
+        StoreHome::Node(node) => {
+            replicas(view, view.tasks_on(node).chain(&crate::standby::tasks_on(view, node)))
+        }
+        StoreHome::Group => return table,
     };
     for (name, record) in stores {
         let replicas = replicas.get(&name.owner).map_or(&[][..], Vec::as_slice);
-        for (service, _) in replicas.iter().filter(|(_, at)| *at == node) {
-            let home = view.node(record.home).map(|home| home.description.hostname.clone());
+        for (service, _) in replicas.iter().filter(|(_, at)| StoreHome::Node(*at) == home) {
+            let home = view.home_node(record.home()).map(|home| home.description.hostname.clone());
             let home_name = home.unwrap_or_else(|| format!("{} (removed)", record.home));
             let locations = table.locations.entry(*service).or_default();
             locations.insert(name.label.clone(), StoreLocation { record, home_name });
         }
-        if record.home == node {
+        if record.home() == home {
             let clients = replicas.iter().map(|(_, at)| *at).collect();
             let size_bytes = name.size_bytes(view);
             let tenant = view.tenant_of_stack(name.stack()).map(|tenant| tenant.grant());

@@ -201,7 +201,7 @@ fn items(
         let age = confirm(age, known.coverage.of_store(view, &name, record, last));
         let node = replication::serving_node(view, record).or(Some(record.home));
         let mut store = item("store", name.display(view), node, age, progress.map(|it| &it.error));
-        if !store.current && !record.is_replicated() && view.node(record.home).is_none() {
+        if !store.current && view.is_home_removed(record.home()) {
             "its node has left the swarm; restore the store, or run `skep store rm --force`"
                 .clone_into(&mut store.error);
         }

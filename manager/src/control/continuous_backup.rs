@@ -13,7 +13,7 @@ use tonic::{Request, Status, Streaming};
 use super::Control;
 use crate::continuous_backup::{Backups, check_managers, disabled, open_target};
 use crate::response::{Answer, Messages, answer};
-use crate::store_jobs::StoreJobs;
+use crate::store_jobs::{Job, StoreJobs};
 
 /// The names in one message of a listing: 1 MB at most.
 const NAMES_PER_MESSAGE: usize = 1000;
@@ -188,7 +188,7 @@ impl BackupService {
         let (node, grant) = backup::volume_destination(&self.control.view(), lost, &name)?;
         let grant = serde_json::to_vec(&grant).map_err(|it| Error::internal(it.to_string()))?;
         let job = pb::RestoreVolumeJob { name: name.clone(), grant };
-        let job = self.jobs.begin(node, pb::node_job::Job::RestoreVolume(job)).await?;
+        let job = self.jobs.begin(node, Job::RestoreVolume(job)).await?;
         let to_node = job.upload.clone();
         let relay = async move {
             loop {

@@ -1,41 +1,30 @@
 //! The services that create and administer key-value and SQLite stores.
-//!
-//! Data is written on the home node before a record points at it, and deleted only after no record
-//! does. A failure in between leaves unused files, never a record without data.
 
 mod catalog;
 mod data;
 mod listing;
-mod relocate;
+mod placement;
 mod replication;
 mod reports;
 
-use std::time::Duration;
-
 use futures_util::{Stream, StreamExt, stream};
 use skep_api::{
-    Availability, Error, ErrorKind, Id, Node, NodeState, Quota, Result, StoreRecord, Tenant,
+    Availability, Error, ErrorKind, Id, Node, NodeState, Result, StoreRecord, Tenant, TenantGrant,
 };
 use skep_manager_core::replication::{
-    LOST_GROUP, disk_condition, first_home, group_outage, host_name, replicate_later, serving_node,
+    LOST_GROUP, disk_condition, host_name, job_node, serving_node,
 };
-use skep_manager_core::{Change, Retirement, StoreCopy, StoreName, View, sole_data_warnings};
+use skep_manager_core::{Retirement, StoreCopy, StoreName, View, sole_data_warnings};
 use skep_wire::pb::store_broker_server::StoreBrokerServer;
-use skep_wire::pb::store_job::Kind;
 use skep_wire::pb::store_job_reply::Reply;
-use skep_wire::{STORE_DATA_BYTES_MAX, from_status, pb, to_status};
+use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tonic::{Request, Status, Streaming};
 
-use self::replication::job_node;
 use super::Control;
 use crate::logs::node;
 use crate::response::{Answer, Messages, answer};
-use crate::store_jobs::{RunningJob, StoreJobs};
-
-/// How long a store's first use waits for the nodes' reports after a restore: half of a call's time.
-const REPORTS_WAIT: Duration = Duration::from_secs(5);
+use crate::store_jobs::{Job, RunningJob, StoreJobs};
 
 /// Serves users and nodes. Cheap to copy.
 #[derive(Clone)]
@@ -67,27 +56,19 @@ impl StoreService {
         Ok((info, record))
     }
 
-    async fn start(&self, kind: Kind, record: StoreRecord) -> Result<RunningJob> {
-        let found = StoreName::all(&self.control.view()).find(|(_, other)| *other == record);
-        self.start_in(found.as_ref().map_or("", |(name, _)| name.stack()), kind, record).await
+    /// Starts a job on the node that serves `record`.
+    async fn start(&self, record: StoreRecord, job: Job) -> Result<RunningJob> {
+        let node = ready_node(&self.control.view(), record)?.id;
+        self.jobs.begin(node, job).await.map_err(|_| unavailable(&self.control.view(), record))
     }
 
-    /// Starts a job for a store of `stack`.
-    async fn start_in(&self, stack: &str, kind: Kind, record: StoreRecord) -> Result<RunningJob> {
-        let tenant = self.control.view().tenant_of_stack(stack).map(|tenant| tenant.grant());
-        let tenant = tenant.map_or(Ok(Vec::new()), |grant| serde_json::to_vec(&grant));
-        let tenant = tenant.map_err(|error| Error::internal(error.to_string()))?;
-        let node = job_node(&self.control.view(), record.home)?;
-        let is_ready = home(&self.control.view(), record).1;
-        let id = self.control.0.ids.lock().next::<pb::StoreJob>().as_u128() as u64;
-        let store = record.id.to_string();
-        let job = pb::StoreJob { id, kind: kind.into(), store, tenant };
-        let running = if is_ready { self.jobs.start(node, job).await } else { None };
-        running.ok_or_else(|| unavailable(&self.control.view(), record))
+    async fn run(&self, record: StoreRecord, job: Job) -> Result<pb::StoreUsage> {
+        self.start(record, job).await?.finish().await
     }
 
-    async fn run(&self, kind: Kind, record: StoreRecord) -> Result<pb::StoreUsage> {
-        self.start(kind, record).await?.finish().await
+    /// The grant of the tenant that owns `stack`.
+    fn grant(&self, stack: &str) -> Option<TenantGrant> {
+        self.control.view().tenant_of_stack(stack).map(Tenant::grant)
     }
 
     /// Deletes data that no record points at. Returns a warning if that fails.
@@ -95,7 +76,7 @@ impl StoreService {
         if record.home == LOST_GROUP {
             return None;
         }
-        let Err(error) = self.run(Kind::Delete, record).await else {
+        let Err(error) = self.run(record, Job::Delete(record.id)).await else {
             let forget = |view: &View| (Vec::from_iter(StoreCopy::forget(view, record)), ());
             // The node's next report has the same effect.
             let _ = self.record(forget).await;
@@ -108,7 +89,7 @@ impl StoreService {
             format!("{error}; its data stays as a copy until `skep store rm {id}`")
         } else if StoreCopy::is_tracked(&view, record) {
             // After a rebuild or a removal, the node is not expected to return.
-            if !record.is_replicated() && view.node(record.home).is_none() {
+            if view.is_home_removed(record.home()) {
                 return None;
             }
             format!("{error}; the swarm takes care of its files when it returns")
@@ -119,171 +100,12 @@ impl StoreService {
         })
     }
 
-    /// Writes the record of data that the home node has written, or else deletes that data.
-    async fn put(
-        &self,
-        record: StoreRecord,
-        admit: impl Fn(&View) -> Result<Vec<Change>>,
-    ) -> Result<()> {
-        let written = self.control.0.write(|view, _| Ok((admit(view)?, ()))).await;
-        if written.as_ref().is_err_and(is_refusal) {
-            self.delete(record).await;
-        }
-        written
-    }
-
-    /// Points `name` at data that a user asked for, and deletes the data that it replaces.
-    async fn replace(
-        &self,
-        name: &StoreName,
-        record: StoreRecord,
-        replaced: Option<StoreRecord>,
-    ) -> Result<pb::StoreInfo> {
-        let admit = |view: &View| {
-            let mut changes = vec![name.admit_put(view, record, replaced)?];
-            // If its node is away, the replaced data may be the newest that exists.
-            changes.extend(name.retire(view, replaced, Retirement::Keep));
-            changes.extend(replicate_later(view, name, record, replaced));
-            Ok(changes)
-        };
-        self.put(record, admit).await?;
-        let warning = match replaced {
-            Some(old) => self.delete(old).await,
-            None => None,
-        };
-        let mut info = info(&self.control.view(), name, record);
-        info.warnings.extend(warning);
-        Ok(info)
-    }
-
-    /// Chooses the ID and the home of a store that a user creates or replaces.
-    fn place(
-        &self,
-        view: &View,
-        name: &StoreName,
-        node: &str,
-        replaced: Option<StoreRecord>,
-    ) -> Result<StoreRecord> {
-        if let Some(stack) =
-            self.control.0.stack.as_ref().filter(|own| !view.is_in_scope(own, name.stack()))
-        {
-            let message = format!("Permission denied: store {name} is not part of stack {stack}");
-            return Err(Error::new(ErrorKind::PermissionDenied, message));
-        }
-        let current = replaced.and_then(|old| view.node(old.home)).map(|node| node.id);
-        let home = match node {
-            "" => match (replaced, name.node().or(current).unwrap_or(self.control.0.node)) {
-                (Some(old), _) if old.is_replicated() => old.home,
-                (Some(_), node) => node,
-                (None, node) => first_home(view, name, node)?,
-            },
-            node => view.find_node(node)?.id,
-        };
-        let record = StoreRecord { id: self.control.0.ids.lock().next(), home };
-        name.admit_put(view, record, replaced)?;
-        Ok(record)
-    }
-
     async fn create(&self, request: Request<pb::CreateStoreRequest>) -> Result<()> {
         let home = node(&request)?;
         let request = request.into_inner();
         let task = request.task.parse().map_err(|_| Error::invalid("invalid task id"))?;
         let name = StoreName::granted(&self.control.view(), home, task, &request.label)?;
         self.create_for_first_use(&name, home).await
-    }
-
-    /// Creates a store on `node`, or in the group, unless its data may exist elsewhere.
-    async fn create_for_first_use(&self, name: &StoreName, node: Id<Node>) -> Result<()> {
-        let home = self.await_home(name, node).await?;
-        let record = StoreRecord { id: self.control.0.ids.lock().next(), home };
-        name.admit_put(&self.control.view(), record, None)?;
-        self.create_files(name, record).await?;
-        let admit = |view: &View| {
-            let refuse = |error| Error { kind: ErrorKind::FailedPrecondition, ..error };
-            name.admit_first_use(view).map_err(refuse)?;
-            let put = name.admit_put(view, record, None)?;
-            Ok([put].into_iter().chain(replicate_later(view, name, record, None)).collect())
-        };
-        self.put(record, admit).await
-    }
-
-    /// Has the home of `record` create an empty store.
-    async fn create_files(&self, name: &StoreName, record: StoreRecord) -> Result<()> {
-        let built = StoreRecord { home: job_node(&self.control.view(), record.home)?, ..record };
-        self.run(Kind::Create, built).await?;
-        self.load(name, built, record).await
-    }
-
-    /// The home of a store that `node` uses first. Waits briefly until it is certain that no node
-    /// holds its data, and for the group if the store is to be replicated.
-    async fn await_home(&self, name: &StoreName, node: Id<Node>) -> Result<Id<Node>> {
-        let deadline = Instant::now() + REPORTS_WAIT;
-        let mut writes = self.control.0.group.reader().watch();
-        loop {
-            writes.mark_unchanged();
-            let view = self.control.view();
-            let error =
-                match name.admit_first_use(&view).and_then(|()| first_home(&view, name, node)) {
-                    Err(error) if error.kind == ErrorKind::Unavailable => error,
-                    outcome => return outcome,
-                };
-            if !matches!(tokio::time::timeout_at(deadline, writes.changed()).await, Ok(Ok(()))) {
-                return Err(error);
-            }
-        }
-    }
-
-    /// The size of the other stores that the tenant of `name` has on a node.
-    async fn sibling_bytes(&self, view: &View, name: &StoreName, home: Id<Node>) -> Result<u64> {
-        let Some(tenant) = view.tenant_of_stack(name.stack()) else { return Ok(0) };
-        let mut stores = Vec::from_iter(StoreName::all(view));
-        stores.retain(|(other, at)| {
-            at.home == home && other != name && tenant.stacks.contains(other.stack())
-        });
-        let mut bytes = 0_u64;
-        for (_, record) in stores {
-            let usage = self.run(Kind::Measure, record).await?;
-            bytes = bytes.saturating_add(usage.key_value_bytes).saturating_add(usage.sqlite_bytes);
-        }
-        Ok(bytes)
-    }
-
-    async fn import(&self, mut upload: Streaming<pb::ImportStoreRequest>) -> Result<pb::StoreInfo> {
-        let first = next(&mut upload).await?;
-        let view = self.control.view();
-        let name = StoreName::resolve(&view, &first.name)?;
-        let replaced = name.record(&view).filter(|_| first.force);
-        let record = self.place(&view, &name, &first.node, replaced)?;
-        let tenant = view.tenant_of_stack(name.stack()).map(Tenant::storage);
-        let _turn = tenant.as_ref().map(|tenant| self.jobs.begin_import(tenant)).transpose()?;
-        let used = self.sibling_bytes(&view, &name, record.home).await?;
-        let hint = "add `--node` to import it on a single node until the group is back";
-        let node = job_node(&view, record.home).map_err(|outage| outage.hint(hint))?;
-        let built = StoreRecord { home: node, ..record };
-        let job = self.start_in(name.stack(), Kind::Import, built).await?;
-        let (to_node, mut chunk) = (job.upload.clone(), first.chunk.unwrap_or_default());
-        let relay = async {
-            let mut wanted = used;
-            loop {
-                let is_last = chunk.end;
-                wanted = wanted.saturating_add(chunk.data.len() as u64);
-                if let Some(tenant) = tenant.as_ref().filter(|tenant| wanted > tenant.disk_bytes) {
-                    return Err(Quota::Disk.exceeded(
-                        &tenant.name,
-                        used,
-                        wanted,
-                        tenant.disk_bytes,
-                    ));
-                }
-                if to_node.send(chunk).await.is_err() || is_last {
-                    return Ok(());
-                }
-                chunk = next(&mut upload).await?.chunk.unwrap_or_default();
-            }
-        };
-        tokio::try_join!(relay, job.finish())?;
-        self.load(&name, built, record).await?;
-        self.replace(&name, record, replaced).await
     }
 
     async fn remove(&self, request: pb::RemoveStoreRequest) -> Result<pb::StoreInfo> {
@@ -331,7 +153,7 @@ impl pb::stores_server::Stores for StoreService {
     async fn inspect_store(&self, request: Request<pb::StoreByName>) -> Answer<pb::StoreInfo> {
         let this = self.called(request.extensions(), "InspectStore").await?;
         let (mut info, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
-        match this.run(Kind::Measure, record).await {
+        match this.run(record, Job::Measure(record.id, this.grant(&info.stack))).await {
             Ok(usage) => info.usage = Some(usage),
             Err(error) => {
                 info.available = false;
@@ -346,8 +168,9 @@ impl pb::stores_server::Stores for StoreService {
         request: Request<pb::StoreByName>,
     ) -> Answer<Self::ExportStoreStream> {
         let this = self.called(request.extensions(), "ExportStore").await?;
-        let (_, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
-        answer(this.start(Kind::Export, record).await.map(|job| chunks(job).boxed()))
+        let (info, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
+        let job = Job::Export(record.id, this.grant(&info.stack));
+        answer(this.start(record, job).await.map(|job| chunks(job).boxed()))
     }
 
     async fn import_store(
@@ -423,21 +246,15 @@ fn chunks(
     stream::try_unfold(Some(job), next)
 }
 
-/// Whether a write has certainly failed. After any other error, it may still be committed.
-fn is_refusal(error: &Error) -> bool {
-    use ErrorKind::{AlreadyExists, FailedPrecondition, NotFound, PermissionDenied};
-    matches!(error.kind, AlreadyExists | FailedPrecondition | NotFound | PermissionDenied)
-}
-
-async fn next(upload: &mut Streaming<pb::ImportStoreRequest>) -> Result<pb::ImportStoreRequest> {
-    let message = upload.message().await.map_err(|status| from_status(&status))?;
-    message.ok_or_else(|| Error::invalid("the upload is incomplete; the store is unchanged"))
+/// The node that serves the store, if it is ready.
+fn ready_node(view: &View, record: StoreRecord) -> Result<&Node> {
+    let node = view.node(job_node(view, record.home())?);
+    node.filter(|it| it.status.state == NodeState::Ready).ok_or_else(|| unavailable(view, record))
 }
 
 /// The name of the node that serves the store, and whether it is ready.
 fn home(view: &View, record: StoreRecord) -> (String, bool) {
-    let is_down = record.is_replicated() && group_outage(view).is_some();
-    match serving_node(view, record).filter(|_| !is_down).and_then(|node| view.node(node)) {
+    match job_node(view, record.home()).ok().and_then(|node| view.node(node)) {
         Some(node) => (node.description.hostname.clone(), node.status.state == NodeState::Ready),
         None => (host_name(view, record.home), false),
     }

@@ -128,6 +128,7 @@ impl Inner {
             &mut self.ids.lock(),
             &mut changes,
         );
+        skep_manager_core::replication::guard_group(&view, &mut changes);
         Ok(changes)
     }
 

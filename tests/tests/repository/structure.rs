@@ -24,7 +24,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("skep-template", &["skep-api"]),
     ("skep-images", &["skep-api", "skep-durable", "skep-tls", "skep-wire"]),
     ("skep-data-core", &["skep-api"]),
-    ("skep-manager-core", &["skep-api", "skep-template"]),
+    ("skep-manager-core", &["skep-api", "skep-data-core", "skep-template"]),
     ("skep-worker-core", &["skep-api"]),
     ("skep-runtime", &["skep-api", "skep-durable", "skep-tls"]),
     (
@@ -32,6 +32,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "skep-api",
             "skep-backup",
+            "skep-data-core",
             "skep-durable",
             "skep-manager-core",
             "skep-raft",
@@ -117,7 +118,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     // Only the cores: the simulator's results must not depend on any shell.
-    ("sim", &["skep-api", "skep-manager-core", "skep-worker-core"]),
+    ("sim", &["skep-api", "skep-data-core", "skep-manager-core", "skep-worker-core"]),
     // The demo and the measurements drive the same processes as the tests.
     ("xtask", &["skep-tests"]),
 ];

@@ -334,8 +334,7 @@ impl<'a> State<'a> {
         StoreName::all(self.view).filter(|(name, record)| {
             let key = name.to_string();
             let meta = self.view.record_meta::<StoreRecord>(&key);
-            !record.is_replicated()
-                && self.view.node(record.home).is_none()
+            self.view.is_home_removed(record.home())
                 && meta.is_some_and(|meta| meta.version <= self.rebuild.version)
                 && name.node().is_none_or(|node| self.lost.contains_key(&node))
                 && !self.rebuild.abandoned.contains(&key)

@@ -1,19 +1,19 @@
 //! What a node is told about the group.
 
 use skep_api::{
-    Id, Node, StoreGroup, StoreGroupTable, StoreLocation, StoreRecord, StoreTable, capability,
+    Id, Node, StoreGroup, StoreGroupTable, StoreHome, StoreLocation, StoreTable, capability,
 };
 
 use super::{group, host_name, is_survey_pending, leader};
 use crate::store::View;
 
 /// Adds the group to the `table` of `node`, and returns the nodes that it must be able to reach.
-/// `hosted` computes the table of a home node.
+/// `hosted` computes the table of a home.
 pub(crate) fn assign_group(
     view: &View,
     node: Id<Node>,
     table: &mut StoreTable,
-    hosted: impl FnOnce(Id<Node>) -> StoreTable,
+    hosted: impl FnOnce(StoreHome) -> StoreTable,
 ) -> Vec<Id<Node>> {
     let locations = table.locations.values_mut().flat_map(|labels| labels.values_mut());
     let mut used: Vec<_> = locations.filter(|location| location.record.is_replicated()).collect();
@@ -24,7 +24,7 @@ pub(crate) fn assign_group(
     let Some(group) = group(view) else { return Vec::new() };
     let is_member = group.members.contains(&node);
     let (told, stores) = if is_member {
-        let mut stores = hosted(StoreRecord::GROUP);
+        let mut stores = hosted(StoreHome::Group);
         stores.wants_report = is_survey_pending(view);
         (group.clone(), stores)
     } else if used.is_empty() && !group.retired.contains_key(&node) {

@@ -1,10 +1,7 @@
 //! Where a new store is created, and which stores move into or out of the group.
 //!
-//! | the store's services declare | a new store | an existing store |
-//! |---|---|---|
-//! | `replicated: true`, at least one | is replicated | moves into the group |
-//! | otherwise, `replicated: false` | is not | moves to one member |
-//! | nothing | follows the swarm's default | stays as it is |
+//! A new store follows its services' declarations, or else the swarm's default.
+//! [`skep_data_core::conversion`] decides about an existing one.
 //!
 //! If too few nodes are left for a group, as after a rebuild on one machine, a store that should be
 //! replicated lives on one node, with a warning, and moves into the group once there is one.
@@ -13,11 +10,12 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use skep_api::{
-    Error, ErrorKind, Id, Node, Record, Result, Service, StoreRecord, Task, capability,
+    Error, ErrorKind, Id, Node, Record, Result, Service, StoreHome, StoreRecord, Task, capability,
 };
+use skep_data_core::conversion::Wanted;
 
 use super::admission::{check_nodes, check_tenant};
-use super::{LEVEL, group, group_outage, is_complete, is_ready, leader};
+use super::{LEVEL, group, group_outage, is_complete, is_ready, job_node};
 use crate::change::Change;
 use crate::store::View;
 use crate::stores::StoreName;
@@ -40,8 +38,13 @@ impl AwaitingReplication {
 /// The home of a store that is about to be created: the group, or else `fallback`. Fails with
 /// [`ErrorKind::Unavailable`] while the group is starting or electing a leader.
 pub fn first_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<Id<Node>> {
+    new_home(view, name, fallback).map(StoreHome::encode)
+}
+
+/// [`first_home`], before its encoding.
+pub(crate) fn new_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<StoreHome> {
     if !is_replicated_when_new(view, name) {
-        return Ok(fallback);
+        return Ok(StoreHome::Node(fallback));
     }
     if let Some(tenant) = view.tenant_of_stack(name.stack()) {
         check_tenant(view, tenant)?;
@@ -52,12 +55,12 @@ pub fn first_home(view: &View, name: &StoreName, fallback: Id<Node>) -> Result<I
         Error::new(ErrorKind::Unavailable, format!("cannot create replicated store {name}: {why}"))
     };
     match group_outage(view) {
-        _ if !has_members && check_nodes(view).is_err() => Ok(fallback),
+        _ if !has_members && check_nodes(view).is_err() => Ok(StoreHome::Node(fallback)),
         Some(outage) => Err(unavailable(outage.message)),
         None if is_forming && !is_complete(view) => {
             Err(unavailable("the group is still adding its members".to_owned()))
         }
-        None => Ok(StoreRecord::GROUP),
+        None => Ok(StoreHome::Group),
     }
 }
 
@@ -77,21 +80,26 @@ pub fn replicate_later(
     (belongs && declared(view, name).is_none()).then(|| AwaitingReplication::mark(view, name))
 }
 
-/// The stores that can be converted now, each with its new home.
+/// [`due_conversions`], with the homes encoded.
 pub fn conversions(view: &View) -> Vec<(StoreName, Id<Node>)> {
-    let Some(leader) = leader(view).filter(|_| group_outage(view).is_none()) else {
-        return Vec::new();
+    due_conversions(view).into_iter().map(|(name, home)| (name, home.encode())).collect()
+}
+
+/// The stores that can be converted now, each with its new home.
+pub fn due_conversions(view: &View) -> Vec<(StoreName, StoreHome)> {
+    let Ok(leader) = job_node(view, StoreHome::Group) else { return Vec::new() };
+    let inward = wanted_stores(view).into_iter().map(|name| (name, Wanted::Replicated));
+    let outward = declaring(view, Some(false)).into_iter().map(|name| (name, Wanted::Single));
+    let due = |(name, wanted): (StoreName, Wanted)| {
+        let record = name.record(view)?;
+        let home = wanted.destination(record.home(), leader)?;
+        let is_due = match home {
+            StoreHome::Group => obstacle(view, &name, record).is_none(),
+            StoreHome::Node(_) => declared(view, &name) == Some(false),
+        };
+        is_due.then_some((name, home))
     };
-    let inward = wanted_stores(view).into_iter().filter(|name| {
-        name.find(view)
-            .is_ok_and(|record| !record.is_replicated() && obstacle(view, name, record).is_none())
-    });
-    let outward = declaring(view, Some(false)).into_iter().filter(|name| {
-        name.find(view).is_ok_and(|record| record.is_replicated())
-            && declared(view, name) == Some(false)
-    });
-    let inward = inward.map(|name| (name, StoreRecord::GROUP));
-    inward.chain(outward.map(|name| (name, leader))).collect()
+    inward.chain(outward).filter_map(due).collect()
 }
 
 /// Why a store on a single node cannot move into the group now.

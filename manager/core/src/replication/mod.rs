@@ -10,7 +10,9 @@
 //! | `recovery` | the way back from a lost majority or a lost group |
 //! | `status` | what users are told |
 //!
-//! A store is replicated if its record's home is [`StoreRecord::GROUP`], so one write converts it.
+//! A store is replicated if its record's home is [`StoreHome::Group`], so one write converts it. The
+//! group's leader acts as its home node, with the same jobs, reports and moves. Managers choose the
+//! members; the group changes its own membership and serves without them.
 
 mod admission;
 mod assignment;
@@ -22,17 +24,19 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use skep_api::{Id, Node, NodeState, StoreGroup, StoreRecord};
+use skep_api::{Id, Node, NodeState, Result, StoreGroup, StoreHome, StoreRecord};
+use skep_data_core::membership::MEMBERS_MIN;
+pub use skep_data_core::recovery::Survivor;
 
 pub(crate) use self::admission::admit_group_home;
 pub use self::admission::admit_replication;
 pub(crate) use self::assignment::assign_group;
-pub(crate) use self::conversion::{AwaitingReplication, requires_replication};
-pub use self::conversion::{conversions, first_home, replicate_later};
-pub use self::members::reconcile_group;
+pub(crate) use self::conversion::{AwaitingReplication, new_home, requires_replication};
+pub use self::conversion::{conversions, due_conversions, first_home, replicate_later};
+pub use self::members::{guard_group, reconcile_group};
 pub(crate) use self::recovery::distrust_group;
 pub use self::recovery::{
-    LOST_GROUP, Survivor, admit_recovery, choose_survivor, forget_group, possible_survivors,
+    LOST_GROUP, admit_recovery, choose_survivor, forget_group, possible_survivors,
 };
 pub(crate) use self::report::is_survey_pending;
 pub use self::report::{admit_report, admit_reporter, end_survey, takes_group_copy};
@@ -43,8 +47,6 @@ use crate::stores::StoreCopy;
 
 /// The feature level from which a swarm replicates stores.
 const LEVEL: u32 = 6;
-/// With fewer members, the loss of one node stops the group.
-const MEMBERS_MIN: usize = 3;
 
 /// The group, if the swarm has ever had one.
 pub fn group(view: &View) -> Option<&StoreGroup> {
@@ -53,17 +55,22 @@ pub fn group(view: &View) -> Option<&StoreGroup> {
 
 /// The node that serves a store: its home, or the group's leader as it was last reported.
 pub fn serving_node(view: &View, record: StoreRecord) -> Option<Id<Node>> {
-    match record.is_replicated() {
-        true => leader(view),
-        false => Some(record.home),
+    record.home().node().or_else(|| leader(view))
+}
+
+/// The node that takes the jobs for `home`. Fails while the group cannot serve.
+pub fn job_node(view: &View, home: StoreHome) -> Result<Id<Node>> {
+    match home {
+        StoreHome::Node(node) => Ok(node),
+        StoreHome::Group => status::serving_leader(view),
     }
 }
 
 /// The nodes that hold a store's data: its home, or the group's members.
 pub fn holders(view: &View, record: StoreRecord) -> Vec<Id<Node>> {
-    match record.is_replicated() {
-        true => members(view).collect(),
-        false => vec![record.home],
+    match record.home() {
+        StoreHome::Group => members(view).collect(),
+        StoreHome::Node(node) => vec![node],
     }
 }
 
@@ -80,7 +87,7 @@ fn leader(view: &View) -> Option<Id<Node>> {
 /// Whether the group holds a store, or data that an administrator may still adopt.
 fn has_replicated_stores(view: &View) -> bool {
     view.all::<StoreRecord>().any(|(_, record)| record.is_replicated())
-        || StoreCopy::listed(view).any(|copy| copy.node == StoreRecord::GROUP)
+        || StoreCopy::listed(view).any(|copy| copy.home() == StoreHome::Group)
 }
 
 fn is_ready(view: &View, node: Id<Node>) -> bool {
@@ -89,10 +96,10 @@ fn is_ready(view: &View, node: Id<Node>) -> bool {
 
 /// The name of a node or of the group, for users.
 pub fn host_name(view: &View, node: Id<Node>) -> String {
-    match view.node(node) {
-        Some(node) => node.description.hostname.clone(),
-        None if node == StoreRecord::GROUP => "(replicated)".to_owned(),
-        None => node.to_string(),
+    match (StoreHome::decode(node), view.node(node)) {
+        (StoreHome::Group, _) => "(replicated)".to_owned(),
+        (StoreHome::Node(_), Some(node)) => node.description.hostname.clone(),
+        (StoreHome::Node(id), None) => id.to_string(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The user-visible status of the group and its stores.
 
-use skep_api::{Error, ErrorKind, Id, Node, NodeCondition, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, NodeCondition, Result, StoreRecord};
 
 use super::admission::{excluded, exclusion};
 use super::conversion::{declared, is_wanted, obstacle};
@@ -10,13 +10,17 @@ use crate::stores::StoreName;
 
 /// Why the group cannot serve its stores, as far as managers know.
 pub fn group_outage(view: &View) -> Option<Error> {
+    serving_leader(view).err()
+}
+
+pub(super) fn serving_leader(view: &View) -> Result<Id<Node>> {
     let unavailable = |why: String| Error::new(ErrorKind::Unavailable, why);
     let recover = "start the nodes; if they are lost or have rejoined, run `skep store recover`";
     let Some(group) = group(view).filter(|group| !group.members.is_empty()) else {
-        return Some(unavailable("no group of nodes holds replicated stores".into()).hint(recover));
+        return Err(unavailable("no group of nodes holds replicated stores".into()).hint(recover));
     };
     let Some(leader) = &group.leader else {
-        return Some(unavailable("the group of replicated stores is starting".into()));
+        return Err(unavailable("the group of replicated stores is starting".into()));
     };
     let down = leader.voters.iter().filter(|node| !is_ready(view, **node));
     let down: Vec<_> = down.map(|node| host_name(view, *node)).collect();
@@ -27,13 +31,13 @@ pub fn group_outage(view: &View) -> Option<Error> {
             leader.voters.len(),
             down.join(", ")
         );
-        return Some(unavailable(why).hint(recover));
+        return Err(unavailable(why).hint(recover));
     }
     if leader.is_serving && is_ready(view, leader.node) {
-        return None;
+        return Ok(leader.node);
     }
     let error = unavailable("the group of replicated stores has no leader".into());
-    Some(match faulty_disks(view).next() {
+    Err(match faulty_disks(view).next() {
         Some((fault, condition)) => {
             unavailable(format!("{}; {fault}", error.message)).hint(condition.remedy())
         }

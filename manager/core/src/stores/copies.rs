@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Id, Node, NodeState, Record, StoreIdentity, StoreRecord, capability};
+use skep_api::{Id, Node, NodeState, Record, StoreHome, StoreIdentity, StoreRecord, capability};
 
 use super::StoreName;
 use crate::change::Change;
@@ -19,7 +19,7 @@ pub const STORE_CATALOG_LEVEL: u32 = 6;
 pub struct StoreCopy {
     /// The directory's name.
     pub id: Id<StoreRecord>,
-    /// The node that holds it.
+    /// The encoded [home](Self::home) that holds it.
     pub node: Id<Node>,
     /// The identity recorded in the directory. The name is empty if there is none.
     pub identity: StoreIdentity,
@@ -103,7 +103,12 @@ impl StoreCopy {
 
     /// Whether its node is in the swarm, or the group of replicated stores holds it.
     pub(super) fn has_holder(&self, view: &View) -> bool {
-        self.location().is_replicated() || view.node(self.node).is_some()
+        !view.is_home_removed(self.home())
+    }
+
+    /// What holds it.
+    pub fn home(&self) -> StoreHome {
+        self.location().home()
     }
 
     /// The store that it claims to be.

@@ -30,6 +30,10 @@ impl StoreName {
             return Ok(());
         }
         self.check_shared_use(view)?;
+        #[cfg(feature = "planted-bugs")]
+        if skep_data_core::planted::DataBug::SkipsSurvey.is_planted() {
+            return Ok(());
+        }
         let mut copies = self.copies(view);
         copies.retain(|copy| copy.state == CopyState::Unclaimed);
         let pending = Vec::from_iter(StoreSurvey::pending(view));
@@ -78,7 +82,7 @@ impl StoreName {
         });
         let spares = copies.iter().map(|copy| copy.with_state(CopyState::Spare));
         let reports = |node: &Node| node.description.has(capability::STORE_CATALOG);
-        let old = old.filter(|old| view.node(old.home).is_none_or(reports));
+        let old = old.filter(|old| view.home_node(old.home()).is_none_or(reports));
         let old = old.filter(|_| view.level() >= STORE_CATALOG_LEVEL).map(|old| StoreCopy {
             id: old.id,
             node: old.home,
@@ -176,7 +180,8 @@ impl StoreName {
     pub fn warnings(&self, view: &View, record: StoreRecord) -> Vec<String> {
         let mut warnings = replication::store_warnings(view, self, record);
         let name = self.display(view);
-        if let Some((tenant, home)) = view.tenant_of_stack(self.stack()).zip(view.node(record.home))
+        if let Some((tenant, home)) =
+            view.tenant_of_stack(self.stack()).zip(view.home_node(record.home()))
             && !crate::tenancy::tasks::policy_allows(tenant, home)
         {
             let fix = match self.node {

@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest as _, Sha256};
-use skep_api::{Digest, Error, Id, Node, NodeState, Result, StoreIdentity, StoreRecord};
+use skep_api::{Digest, Error, Id, Node, NodeState, Result, StoreHome, StoreIdentity, StoreRecord};
 
 use super::StoreName;
 use super::copies::{CopyState, Ownership, StoreCopy, StoreDisk, StoreSurvey};
@@ -57,6 +57,7 @@ pub struct HeldStore {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct StoreReport {
+    /// The encoded home, as the records of copies and disks have it.
     node: Id<Node>,
     key_digests: Vec<String>,
     stores: Vec<HeldStore>,
@@ -90,7 +91,7 @@ enum Verdict {
 
 /// What is known about the data that a record points at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Home {
+enum Presence {
     Holds,
     Lacks,
     Silent,
@@ -102,6 +103,11 @@ impl HeldStore {
     pub fn new(id: Id<StoreRecord>, identity: StoreIdentity) -> Self {
         let earlier_ids = Vec::new();
         Self { id, identity, is_complete: true, is_fresh: false, successor: None, earlier_ids }
+    }
+
+    /// Whether no record points at it, and it lacks the name that it gets when it is first served.
+    pub fn is_unused(&self, view: &View) -> bool {
+        self.identity.name.is_empty() && owner(view, self).is_none()
     }
 }
 
@@ -118,7 +124,7 @@ impl StoreReport {
     /// The stores in the copy that `node` has of a group which the restored state lacks. They add
     /// to what other nodes have reported.
     pub fn of_group_copy(node: Id<Node>, stores: Vec<HeldStore>) -> Self {
-        Self { copy_of: Some(node), ..Self::new(StoreRecord::GROUP, &[], stores) }
+        Self { copy_of: Some(node), ..Self::new(StoreHome::Group.encode(), &[], stores) }
     }
 
     /// Refuses a report that would make the swarm's state grow without bound. It is not cut short,
@@ -154,6 +160,14 @@ impl StoreReport {
         }
         homes.retain(|home| *home != self.node && !view.is_lost(*home));
         homes
+    }
+
+    /// Drops the probes if a record has changed since they began: a store that has moved is absent
+    /// from its old home for a good reason.
+    pub fn expire_probes(&mut self, began: &View, now: &View) {
+        if began.all::<StoreRecord>().ne(now.all::<StoreRecord>()) {
+            self.probed.clear();
+        }
     }
 
     /// Marks the node's earlier identity as down, which a new leader would otherwise wait long for.
@@ -233,6 +247,10 @@ impl StoreReport {
         (changes, outcome)
     }
 
+    fn home(&self) -> StoreHome {
+        StoreHome::decode(self.node)
+    }
+
     fn judge(&self, view: &View, held: &HeldStore) -> Verdict {
         let owner = owner(view, held);
         if let Some((name, _)) = owner.as_ref().filter(|(_, record)| record.home == self.node) {
@@ -260,13 +278,13 @@ impl StoreReport {
         if name.node().is_some() || record.is_replicated() || on_this_disk(CopyState::Spare) {
             return Verdict::Keep(CopyState::Spare);
         }
-        match self.home(view, record, None) {
-            Home::Holds => Verdict::Keep(CopyState::Spare),
-            Home::Silent => Verdict::Undecided,
-            Home::Lacks | Home::Lost if self.may_be_disk_of(view, record.home) => {
+        match self.presence(view, record, None) {
+            Presence::Holds => Verdict::Keep(CopyState::Spare),
+            Presence::Silent => Verdict::Undecided,
+            Presence::Lacks | Presence::Lost if self.may_be_disk_of(view, record.home) => {
                 Verdict::Adopt(name)
             }
-            Home::Lacks | Home::Lost => Verdict::Keep(CopyState::Unclaimed),
+            Presence::Lacks | Presence::Lost => Verdict::Keep(CopyState::Unclaimed),
         }
     }
 
@@ -294,11 +312,11 @@ impl StoreReport {
         if is_spare {
             return unclaimed;
         }
-        match record.map(|record| self.home(view, record, Some(held.id))) {
-            Some(Home::Holds) => return Verdict::Keep(CopyState::Spare),
-            Some(Home::Silent) => return Verdict::Undecided,
-            Some(Home::Lost) => return unclaimed,
-            Some(Home::Lacks) | None => {}
+        match record.map(|record| self.presence(view, record, Some(held.id))) {
+            Some(Presence::Holds) => return Verdict::Keep(CopyState::Spare),
+            Some(Presence::Silent) => return Verdict::Undecided,
+            Some(Presence::Lost) => return unclaimed,
+            Some(Presence::Lacks) | None => {}
         }
         let is_elsewhere = |copy: &&StoreCopy| {
             let is_this_one = copy.id == held.id && self.had_disk_of(view, copy.node);
@@ -323,7 +341,7 @@ impl StoreReport {
     /// Whether the node had answered the last survey without this directory.
     fn is_late(&self, view: &View, held: &HeldStore) -> bool {
         let known = view.get::<StoreCopy>(&StoreCopy::key_of(held.id, self.node));
-        self.node != StoreRecord::GROUP
+        self.home() != StoreHome::Group
             && StoreSurvey::is_answered_by(view, self.node)
             && known.is_none_or(|copy| copy.is_late)
     }
@@ -336,20 +354,27 @@ impl StoreReport {
     }
 
     /// A directory that was fenced for a move to `successor` counts as absent.
-    fn home(&self, view: &View, record: StoreRecord, successor: Option<Id<StoreRecord>>) -> Home {
-        let stores = match self.probed.get(&record.home) {
-            _ if record.is_replicated() && self.copy_of.is_some() => return Home::Lost,
-            _ if record.home == self.node => &self.stores,
-            _ if record.is_replicated() => return Home::Holds,
-            Some(stores) => stores,
-            None if view.is_lost(record.home) => return Home::Lost,
-            None => return Home::Silent,
+    fn presence(
+        &self,
+        view: &View,
+        record: StoreRecord,
+        successor: Option<Id<StoreRecord>>,
+    ) -> Presence {
+        let stores = match record.home() {
+            StoreHome::Group if self.copy_of.is_some() => return Presence::Lost,
+            home if home == self.home() => &self.stores,
+            StoreHome::Group => return Presence::Holds,
+            StoreHome::Node(node) => match self.probed.get(&node) {
+                Some(stores) => stores,
+                None if view.is_lost(node) => return Presence::Lost,
+                None => return Presence::Silent,
+            },
         };
         let has_moved =
             |held: &HeldStore| held.successor.is_some_and(|to| Some(to.id) == successor);
         match stores.iter().any(|held| held.id == record.id && !has_moved(held)) {
-            true => Home::Holds,
-            false => Home::Lacks,
+            true => Presence::Holds,
+            false => Presence::Lacks,
         }
     }
 
@@ -379,11 +404,11 @@ impl StoreReport {
     ) -> Option<Change> {
         let successor = held.successor?;
         let was_served = name.copies(view).iter().any(|copy| copy.id == successor.id);
-        let awaits_group = successor.is_replicated() && replication::is_survey_pending(view);
-        if was_served
-            || awaits_group
-            || StoreSurvey::pending(view).any(|node| node.id == successor.home)
-        {
+        let is_awaited = match successor.home() {
+            StoreHome::Group => replication::is_survey_pending(view),
+            StoreHome::Node(home) => StoreSurvey::pending(view).any(|node| node.id == home),
+        };
+        if was_served || is_awaited {
             outcome.is_undecided = true;
             return None;
         }
@@ -405,9 +430,11 @@ impl StoreReport {
             if old == *name || old.shared() != name.shared() {
                 continue;
             }
-            match self.home(view, record, None) {
-                Home::Lost if self.may_be_disk_of(view, record.home) => names.push(old.to_string()),
-                Home::Silent => outcome.is_undecided = true,
+            match self.presence(view, record, None) {
+                Presence::Lost if self.may_be_disk_of(view, record.home) => {
+                    names.push(old.to_string())
+                }
+                Presence::Silent => outcome.is_undecided = true,
                 _ => {}
             }
         }
@@ -424,7 +451,7 @@ impl StoreReport {
             _ if copy.node == self.node => !kept.contains(&copy.id),
             CopyState::Unclaimed if !copy.has_holder(view) => true,
             CopyState::Removed if kept.contains(&copy.id) => false,
-            _ => !copy.location().is_replicated() && self.had_disk_of(view, copy.node),
+            _ => copy.home().node().is_some_and(|node| self.had_disk_of(view, node)),
         })
     }
 

@@ -1,16 +1,14 @@
 //! The calls that place stores on nodes, beyond those of the released `Stores` service.
 
 use futures_util::StreamExt;
-use skep_api::{Error, ErrorKind, Result, StoreRecord, capability};
+use skep_api::{Error, ErrorKind, Result, StoreHome, StoreRecord, capability};
 use skep_manager_core::{StoreCopy, StoreName};
-use skep_wire::pb::node_job::Job;
 use skep_wire::{pb, to_status};
 use tonic::Request;
 
-use super::replication::{group_job, job_node};
-use super::{StoreService, chunks, home, info, unavailable};
+use super::{StoreService, chunks, home, info, ready_node};
 use crate::response::{Answer, Messages, answer};
-use crate::store_jobs::RunningJob;
+use crate::store_jobs::{Job, RunningJob};
 
 #[tonic::async_trait]
 impl pb::store_catalog_server::StoreCatalog for StoreService {
@@ -60,34 +58,12 @@ impl StoreService {
         successor: Option<StoreRecord>,
     ) -> Result<RunningJob> {
         let view = self.control.view();
-        let (name, is_ready) = home(&view, record);
-        let Some(node) = view.node(job_node(&view, record.home)?).filter(|_| is_ready) else {
-            return Err(unavailable(&view, record));
-        };
-        if !node.description.has(capability::STORE_CATALOG) {
-            let message = format!("node {name} needs an upgrade to stream a store");
+        let node = &ready_node(&view, record)?.description;
+        if !node.has(capability::STORE_CATALOG) {
+            let message = format!("node {} needs an upgrade to stream a store", node.hostname);
             return Err(Error::new(ErrorKind::Unimplemented, message));
         }
-        let successor = successor
-            .map(|to| pb::StoreSuccessor { id: to.id.to_string(), node: to.home.to_string() });
-        let send = pb::SendStore { id: record.id.to_string(), successor };
-        let job = match record.is_replicated() {
-            true => group_job(pb::group_job::Job::Send(send)),
-            false => Job::SendStore(send),
-        };
-        self.jobs.begin(node.id, job).await.map_err(|_| unavailable(&view, record))
-    }
-
-    async fn create_empty(&self, request: pb::PlaceStoreRequest) -> Result<pb::StoreInfo> {
-        let view = self.control.view();
-        let name = StoreName::resolve(&view, &request.name)?;
-        if name.record(&view).is_some() {
-            let message = format!("store {} already exists", request.name);
-            return Err(Error::new(ErrorKind::AlreadyExists, message));
-        }
-        let record = self.place(&view, &name, &request.node, None)?;
-        self.create_files(&name, record).await?;
-        self.replace(&name, record, None).await
+        self.start(record, Job::Send { from: record, successor }).await
     }
 
     async fn move_named(&self, request: pb::PlaceStoreRequest) -> Result<pb::StoreInfo> {
@@ -101,7 +77,7 @@ impl StoreService {
                  `replicated: false` first",
             ));
         }
-        self.relocate(&name, view.find_node(&request.node)?.id).await
+        self.relocate(&name, StoreHome::Node(view.find_node(&request.node)?.id)).await
     }
 
     async fn adopt(&self, request: pb::AdoptStoreRequest) -> Result<pb::StoreInfo> {
@@ -136,7 +112,7 @@ impl StoreService {
     async fn may_have_data(&self, record: StoreRecord) -> bool {
         let id = record.id.to_string();
         let is_whole = |files: &pb::StoreFiles| files.id == id && !files.incomplete;
-        self.probe(record.home).await.is_none_or(|all| all.iter().any(is_whole))
+        self.probe(record.home()).await.is_none_or(|all| all.iter().any(is_whole))
     }
 
     /// Deletes the unclaimed copy `ID` or `ID@NODE`.

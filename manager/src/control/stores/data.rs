@@ -5,15 +5,13 @@ use prost::Message;
 use skep_api::{Error, ErrorKind, Result, StoreRecord, capability};
 use skep_manager_core::{StoreName, View, note_action};
 use skep_wire::pb::access_store::Access;
-use skep_wire::pb::node_job::Job;
 use skep_wire::pb::store_data_server::{StoreData, StoreDataServer};
 use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
 use tonic::{Request, Response, Status};
 
-use super::replication::job_node;
-use super::{StoreService, home, unavailable};
+use super::{StoreService, ready_node};
 use crate::response::{Answer, Messages};
-use crate::store_jobs::RunningJob;
+use crate::store_jobs::{Job, RunningJob};
 
 #[tonic::async_trait]
 impl StoreData for StoreService {
@@ -81,11 +79,9 @@ impl StoreService {
             _ => name.find(&view)?,
         };
         let view = self.control.view();
-        let (host, is_ready) = home(&view, record);
-        let Some(node) = view.node(job_node(&view, record.home)?).filter(|_| is_ready) else {
-            return Err(unavailable(&view, record));
-        };
-        if !node.description.has(capability::STORE_CATALOG) {
+        let node = &ready_node(&view, record)?.description;
+        if !node.has(capability::STORE_CATALOG) {
+            let host = &node.hostname;
             let message =
                 format!("the store's home node {host} runs a release that lacks this command");
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
@@ -94,13 +90,7 @@ impl StoreService {
         if let Some(change) = change {
             self.audit(format!("{change} store {}", name.display(&view))).await?;
         }
-        let job = pb::AccessStore {
-            id: record.id.to_string(),
-            replicated: record.is_replicated(),
-            access: Some(access),
-        };
-        let begun = self.jobs.begin(node.id, Job::AccessStore(job)).await;
-        begun.map_err(|_| unavailable(&view, record))
+        self.start(record, Job::Access(record, access)).await
     }
 
     /// Creates a store that a service may open, as its first use would. A mistyped name is an error.

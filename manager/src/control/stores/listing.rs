@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use skep_api::{Id, Node, NodeState, StoreRecord, capability};
+use skep_api::{Id, Node, NodeState, StoreHome, StoreRecord, capability};
+use skep_manager_core::replication::job_node;
 use skep_manager_core::{StoreCopy, StoreName, View};
 use skep_wire::pb;
-use skep_wire::pb::node_job::Job;
 use skep_wire::pb::store_details::State;
 
-use super::replication::{group_job, job_node};
 use super::{StoreService, home, info};
+use crate::store_jobs::Job;
 
 /// How long a node may take to list its directories before it counts as silent.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The nodes that one call asks at a time.
 const PROBES_MAX: usize = 64;
 
-/// The directories of the nodes that responded.
-pub(super) type Probed = BTreeMap<Id<Node>, Vec<pb::StoreFiles>>;
+/// The directories of the homes that responded.
+pub(super) type Probed = BTreeMap<StoreHome, Vec<pb::StoreFiles>>;
 
 impl StoreService {
     /// The caller's stores and unclaimed copies, by name.
@@ -28,9 +28,9 @@ impl StoreService {
         let view = self.control.view();
         let stores = Vec::from_iter(StoreName::all(&view));
         let copies = self.visible_copies(&view);
-        let homes = stores.iter().map(|(_, record)| record.home);
-        let nodes: BTreeSet<_> = homes.chain(copies.iter().map(|copy| copy.node)).collect();
-        let probed = self.probe_all(nodes).await;
+        let homes = stores.iter().map(|(_, record)| record.home());
+        let homes = homes.chain(copies.iter().map(|copy| copy.home())).collect();
+        let probed = self.probe_all(homes).await;
         let stores = stores.iter().map(|(name, record)| {
             details(&view, (name, *record), &probed, self.conversion_warning(name))
         });
@@ -49,26 +49,27 @@ impl StoreService {
             .collect()
     }
 
-    pub(super) async fn probe_all(&self, nodes: BTreeSet<Id<Node>>) -> Probed {
-        let probe = |node: Id<Node>| {
+    pub(super) async fn probe_all(&self, homes: BTreeSet<StoreHome>) -> Probed {
+        let probe = |home: StoreHome| {
             let this = self.clone();
-            async move { Some((node, this.probe(node).await?)) }
+            async move { Some((home, this.probe(home).await?)) }
         };
-        let probes = Vec::from_iter(nodes.into_iter().map(probe));
+        let probes = Vec::from_iter(homes.into_iter().map(probe));
         let results: Vec<_> = stream::iter(probes).buffer_unordered(PROBES_MAX).collect().await;
         results.into_iter().flatten().collect()
     }
 
-    /// The store directories of `node`, if it is ready, can list them, and responds.
-    pub(super) async fn probe(&self, node: Id<Node>) -> Option<Vec<pb::StoreFiles>> {
+    /// The store directories of `home`, if its node is ready, can list them, and responds soon.
+    pub(super) async fn probe(&self, home: StoreHome) -> Option<Vec<pb::StoreFiles>> {
         let view = self.control.view();
-        let job = match node == StoreRecord::GROUP {
-            true => group_job(pb::group_job::Job::List(pb::ListHeldStores {})),
-            false => Job::ListStores(pb::ListHeldStores {}),
-        };
-        let node = job_node(&view, node).ok().filter(|node| can_list(&view, *node))?;
-        let call = self.jobs.call(node, job);
-        let reply = tokio::time::timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
+        job_node(&view, home).ok().filter(|node| can_list(&view, *node))?;
+        tokio::time::timeout(PROBE_TIMEOUT, self.directories(home)).await.ok()?
+    }
+
+    /// The store directories of `home`. Waits for a node that is about to reconnect.
+    pub(super) async fn directories(&self, home: StoreHome) -> Option<Vec<pb::StoreFiles>> {
+        let node = job_node(&self.control.view(), home).ok()?;
+        let reply = self.jobs.call(node, Job::List(home)).await.ok()?;
         Some(pb::StoreFilesList::decode(&reply[..]).ok()?.stores)
     }
 }
@@ -81,7 +82,7 @@ fn can_list(view: &View, node: Id<Node>) -> bool {
 
 fn find(probed: &Probed, record: StoreRecord) -> Option<&pb::StoreFiles> {
     let id = record.id.to_string();
-    probed.get(&record.home)?.iter().find(|files| files.id == id)
+    probed.get(&record.home())?.iter().find(|files| files.id == id)
 }
 
 fn details(
@@ -97,9 +98,9 @@ fn details(
         Some(files) if files.incomplete => State::Missing,
         Some(files) if files.fence.is_some() => State::Moving,
         Some(_) => State::Available,
-        None if probed.contains_key(&record.home) => State::Missing,
+        None if probed.contains_key(&record.home()) => State::Missing,
         // A released node cannot be asked.
-        None if info.available && !record.is_replicated() && !can_list(view, record.home) => {
+        None if info.available && record.home().node().is_some_and(|it| !can_list(view, it)) => {
             State::Available
         }
         None => State::Unavailable,

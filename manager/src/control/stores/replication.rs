@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use prost::Message;
-use skep_api::{Error, ErrorKind, Id, Node, Result, StoreGroup, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreName, View, replication};
-use skep_wire::pb::group_job::Job as GroupJob;
-use skep_wire::pb::node_job::Job;
 use skep_wire::{pb, to_status};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -21,6 +19,7 @@ use tonic::Request;
 use super::StoreService;
 use crate::logs::node;
 use crate::response::{Answer, answer};
+use crate::store_jobs::Job;
 
 /// The least time between two looks at the state, each of which reads all services.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
@@ -80,7 +79,7 @@ impl StoreService {
         let mut retries = BTreeMap::<StoreName, (Instant, Duration)>::new();
         loop {
             writes.mark_unchanged();
-            let mut due = replication::conversions(&self.control.view());
+            let mut due = replication::due_conversions(&self.control.view());
             retries.retain(|name, _| due.iter().any(|(other, _)| other == name));
             self.jobs.conversion_errors().retain(|name, _| retries.contains_key(name));
             due.retain(|(name, _)| retries.get(name).is_none_or(|(at, _)| *at <= Instant::now()));
@@ -92,7 +91,7 @@ impl StoreService {
                 }
                 continue;
             };
-            let replicated = home == StoreRecord::GROUP;
+            let replicated = home == StoreHome::Group;
             match self.relocate(&name, home).await {
                 Ok(_) => tracing::info!(store = %name, replicated, "converted a store"),
                 Err(error) => {
@@ -110,22 +109,6 @@ impl StoreService {
     pub(super) fn conversion_warning(&self, name: &StoreName) -> Option<String> {
         let errors = self.jobs.conversion_errors();
         Some(format!("store {name} could not be converted, and is retried: {}", errors.get(name)?))
-    }
-
-    /// Moves a store that a job has just built on `built.home` into the group, if `record` says so.
-    pub(super) async fn load(
-        &self,
-        name: &StoreName,
-        built: StoreRecord,
-        record: StoreRecord,
-    ) -> Result<()> {
-        if !record.is_replicated() {
-            return Ok(());
-        }
-        let view = self.control.view();
-        let tenant = view.tenant_of_stack(name.stack()).map(|of| of.id.clone()).unwrap_or_default();
-        let job = group_job(GroupJob::Load(pb::LoadStore { id: record.id.to_string(), tenant }));
-        self.jobs.call(built.home, job).await.map(drop)
     }
 
     async fn recover(&self, from: &str) -> Result<pb::RecoverStoresResponse> {
@@ -158,7 +141,7 @@ impl StoreService {
     }
 
     async fn find_copy(&self, node: Id<Node>) -> Option<replication::Survivor> {
-        let call = self.jobs.call(node, group_job(GroupJob::FindCopy(pb::FindGroupCopy {})));
+        let call = self.jobs.call(node, Job::FindGroupCopy);
         let reply = timeout(SURVEY_TIMEOUT, call).await.ok()?;
         let reply = reply.inspect_err(|error| tracing::warn!(%node, %error, "cannot read a copy"));
         let copy = pb::GroupCopy::decode(&reply.ok()?[..]).ok()?;
@@ -226,7 +209,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         let report = request.into_inner();
         let taken = async {
             replication::admit_reporter(&this.control.view(), node)?;
-            let response = Box::pin(this.take_report(StoreRecord::GROUP, report)).await?;
+            let response = Box::pin(this.take_report(StoreHome::Group, report)).await?;
             this.record(|view| (Vec::from_iter(replication::end_survey(view)), ())).await?;
             Ok(response)
         };
@@ -244,30 +227,6 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         }
         answer(this.take_group_copy(node, request.into_inner()).await)
     }
-}
-
-pub(super) fn group_job(job: GroupJob) -> Job {
-    Job::Group(pb::GroupJob { job: Some(job) })
-}
-
-/// The node that takes the jobs for `home`, which may be the group.
-pub(super) fn job_node(view: &View, home: Id<Node>) -> Result<Id<Node>> {
-    let record = StoreRecord { id: Id::from_u128(0), home };
-    if let Some(outage) = replication::group_outage(view).filter(|_| record.is_replicated()) {
-        return Err(outage);
-    }
-    Ok(replication::serving_node(view, record).unwrap_or(home))
-}
-
-/// Refuses the record of data that was written to a group which has been recovered or replaced since
-/// `before`, and may lack it.
-pub(super) fn check_same_group(before: &View, now: &View, record: StoreRecord) -> Result<()> {
-    let id = |view: &View| replication::group(view).map(|group: &StoreGroup| group.id);
-    if record.is_replicated() && id(before) != id(now) {
-        let message = "the group of replicated stores was recovered meanwhile";
-        return Err(Error::new(ErrorKind::FailedPrecondition, message).hint("try again"));
-    }
-    Ok(())
 }
 
 /// Waits for the next write, and lets a burst of them pass.

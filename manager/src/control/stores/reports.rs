@@ -1,12 +1,12 @@
 //! Receives the nodes' reports of the store directories that they hold.
 
-use prost::Message;
-use skep_api::{Error, ErrorKind, Id, Node, Result, StoreIdentity, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, Result, StoreHome, StoreIdentity, StoreRecord};
+use skep_data_core::placement::is_refusal;
 use skep_manager_core::{Change, HeldStore, STORE_CATALOG_LEVEL, StoreReport, View};
 use skep_wire::{pb, to_status};
 use tonic::Request;
 
-use super::{StoreService, is_refusal};
+use super::StoreService;
 use crate::logs::node;
 use crate::raft::ProposeError;
 use crate::response::{Answer, answer};
@@ -26,19 +26,19 @@ impl pb::store_reports_server::StoreReports for StoreService {
     ) -> Answer<pb::StoreReportResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let this = self.called(request.extensions(), "ReportStores").await?;
-        answer(Box::pin(this.take_report(node, request.into_inner())).await)
+        answer(Box::pin(this.take_report(StoreHome::Node(node), request.into_inner())).await)
     }
 }
 
 impl StoreService {
     pub(super) async fn take_report(
         &self,
-        node: Id<Node>,
+        home: StoreHome,
         report: pb::StoreReport,
     ) -> Result<pb::StoreReportResponse> {
         let stores = decode(report.stores);
-        Box::pin(self.judge_report(node, stores, |it| StoreReport::new(node, &report.disk_key, it)))
-            .await
+        let report = |stores| StoreReport::new(home.encode(), &report.disk_key, stores);
+        Box::pin(self.judge_report(home, stores, report)).await
     }
 
     /// Takes the report of the copy that `node` has of a group which the restored state lacks.
@@ -48,12 +48,13 @@ impl StoreService {
         report: pb::StoreReport,
     ) -> Result<pb::StoreReportResponse> {
         let stores = decode(report.stores);
-        Box::pin(self.judge_report(node, stores, |it| StoreReport::of_group_copy(node, it))).await
+        let report = |stores| StoreReport::of_group_copy(node, stores);
+        Box::pin(self.judge_report(StoreHome::Node(node), stores, report)).await
     }
 
     async fn judge_report(
         &self,
-        node: Id<Node>,
+        home: StoreHome,
         stores: Vec<HeldStore>,
         report: impl FnOnce(Vec<HeldStore>) -> StoreReport + Send,
     ) -> Result<pb::StoreReportResponse> {
@@ -62,7 +63,7 @@ impl StoreService {
             let message = format!("store reports need feature level {STORE_CATALOG_LEVEL}");
             return Err(Error::new(ErrorKind::Unimplemented, message));
         }
-        if view.node(node).is_none() && node != StoreRecord::GROUP {
+        if view.is_home_removed(home) {
             return Err(Error::not_found("node not found"));
         }
         let successors = Vec::from_iter(stores.iter().filter_map(|held| held.successor));
@@ -70,23 +71,20 @@ impl StoreService {
         report.check_limits(&view)?;
         self.record(|view| (report.admit_rejoin(view), ())).await?;
         let view = self.control.view();
-        let probed = self.probe_all(report.rivals(&view)).await;
-        report.probed = probed.into_iter().map(|(node, files)| (node, decode(files))).collect();
-        // A store that moved during the probe is absent from its old home for a good reason.
+        let rivals = report.rivals(&view).into_iter().map(StoreHome::Node).collect();
+        let probed = self.probe_all(rivals).await.into_iter();
+        report.probed = probed.map(|(home, files)| (home.encode(), decode(files))).collect();
         let current = self.control.view();
-        let has_changed = view.all::<StoreRecord>().ne(current.all::<StoreRecord>());
-        if has_changed {
-            report.probed.clear();
-        }
+        report.expire_probes(&view, &current);
         for held in report.adoptions(&current) {
             let write =
                 self.control.0.write(|view, _| Ok((report.admit_adoption(view, held)?, ())));
             match write.await {
                 Ok(()) => {
-                    tracing::info!(store = held.identity.name, id = %held.id, %node, "adopted a store");
+                    tracing::info!(store = held.identity.name, id = %held.id, ?home, "adopted a store");
                 }
                 Err(error) if is_refusal(&error) => {
-                    tracing::warn!(store = held.identity.name, %node, %error, "cannot adopt a store");
+                    tracing::warn!(store = held.identity.name, ?home, %error, "cannot adopt a store");
                 }
                 Err(error) => return Err(error),
             }
@@ -105,15 +103,9 @@ impl StoreService {
     /// Deletes what the target of a cancelled move has received. If the target is away, that stays
     /// as an unclaimed copy.
     async fn discard_unused(self, successor: StoreRecord) {
-        // Not `probe`: after a change of leader, the node may only be about to reconnect.
-        let list = pb::node_job::Job::ListStores(pb::ListHeldStores {});
-        let Ok(reply) = self.jobs.call(successor.home, list).await else { return };
-        let stores = pb::StoreFilesList::decode(&reply[..]).unwrap_or_default().stores;
-        // A directory gets its name when it is first served.
-        let is_unused = |held: &HeldStore| held.id == successor.id && held.identity.name.is_empty();
-        let is_recorded =
-            |view: View| view.all::<StoreRecord>().any(|(_, it)| it.id == successor.id);
-        if decode(stores).iter().any(is_unused) && !is_recorded(self.control.view()) {
+        let stores = decode(self.directories(successor.home()).await.unwrap_or_default());
+        let view = self.control.view();
+        if stores.iter().any(|held| held.id == successor.id && held.is_unused(&view)) {
             self.delete(successor).await;
         }
     }

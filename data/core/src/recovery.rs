@@ -1,0 +1,96 @@
+//! How the store group continues after a lost majority, or after a restore of the managers' state.
+//!
+//! | the nodes' copies | recovery |
+//! |---|---|
+//! | one leads a majority | is refused as unnecessary |
+//! | none is usable, or they are of different groups and none was chosen | is refused |
+//! | otherwise | starts a new group from the chosen or the longest one |
+
+use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreGroupFounder};
+
+use crate::refused;
+
+/// A node's copy of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Survivor {
+    /// The node.
+    pub node: Id<Node>,
+    group: Id<StoreGroup>,
+    position: u64,
+    leads: bool,
+}
+
+impl Survivor {
+    /// The copy of `group` on `node`, whose log ends at `position`. A node `leads` only while a
+    /// majority follows it.
+    pub fn new(node: Id<Node>, group: Id<StoreGroup>, position: u64, leads: bool) -> Self {
+        Self { node, group, position, leads }
+    }
+}
+
+/// The copy from which to recover: that of the `chosen` node, or else the longest.
+pub fn choose_survivor(
+    copies: &[Survivor],
+    chosen: Option<Id<Node>>,
+    host_name: &dyn Fn(Id<Node>) -> String,
+) -> Result<Survivor> {
+    if let Some(leader) = copies.iter().find(|copy| copy.leads) {
+        let leader = host_name(leader.node);
+        return Err(refused(format!("node {leader} serves the replicated stores with a majority"))
+            .hint("no recovery is needed; replace a lost node with `skep node rm` and a new one"));
+    }
+    let mut eligible = Vec::from_iter(copies.iter().copied());
+    eligible.retain(|copy| chosen.is_none_or(|node| node == copy.node));
+    let Some(best) = eligible.iter().copied().max_by_key(|copy| copy.position) else {
+        let holder = chosen.map_or("no available node has a".to_owned(), |node| {
+            format!("node {} has no", host_name(node))
+        });
+        return Err(refused(format!("{holder} usable copy of the replicated stores")).hint(
+            "start a node that has one and name it with `--from`, or restore each store with \
+             `skep store restore` or `skep store import --force --node NODE`",
+        ));
+    };
+    if let Some(other) = eligible.iter().find(|copy| copy.group != best.group) {
+        let [one, other] = [best.node, other.node].map(host_name);
+        let message =
+            format!("the copies on {one} and {other} are separated by an earlier recovery");
+        return Err(refused(message).hint("choose the one that was in use last with `--from`"));
+    }
+    Ok(best)
+}
+
+/// The group that `survivor` starts. `seen` is the group's ID when the copies were compared.
+pub fn recovered(
+    current: Option<&StoreGroup>,
+    survivor: Survivor,
+    seen: Option<Id<StoreGroup>>,
+    ids: &mut IdGen,
+) -> Result<StoreGroup> {
+    if current.map(|group| group.id) != seen {
+        let message = "another recovery of the replicated stores has begun";
+        return Err(refused(message).hint("`skep store ls` shows whether they are available"));
+    }
+    let mut next = StoreGroup::new(ids.next());
+    next.founder = Some(StoreGroupFounder::new(survivor.node, Some(survivor.group)));
+    next.members.insert(survivor.node);
+    next.wanted.insert(survivor.node);
+    Ok(next)
+}
+
+/// Removes from a restored record whatever would have a node delete or set aside its copy. The group
+/// may have gone on since the state was saved, so its leader must confirm that again.
+pub fn distrusted(saved: &StoreGroup) -> StoreGroup {
+    let mut next = saved.clone();
+    let retired = std::mem::take(&mut next.retired);
+    if let Some(leader) = &mut next.leader {
+        leader.settled = None;
+        leader.is_empty = false;
+        let leaving = retired.into_iter().filter(|(_, group)| *group == saved.id);
+        next.members.extend(leaving.map(|(node, _)| node));
+    } else if next.founder.is_none_or(|founder| founder.recovers.is_none()) {
+        // It was about to start. If it did, its members report their copies.
+        next = StoreGroup::new(saved.id);
+    }
+    next
+}
