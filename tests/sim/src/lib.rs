@@ -9,6 +9,8 @@
 //! [`run_operator`] has the same faults and invariants. Its only user keeps changing one application,
 //! and checks the promises that Skep makes about such changes.
 //!
+//! [`run_data`] is a world of its own, in which stores move between nodes while clients write.
+//!
 //! The store is one object that all managers share, with one leader an epoch: raft itself stays
 //! outside. Sandboxes are numbers that end when they do. Everything else is the code that runs in
 //! production: `manager/core` decides, admits and assigns, `worker/core` takes the steps.
@@ -20,6 +22,7 @@ mod agent;
 mod chance;
 mod clients;
 mod converge;
+mod data;
 mod dispatcher;
 mod features;
 mod group;
@@ -36,6 +39,7 @@ mod worker;
 mod world;
 mod write;
 
+pub use data::run_data;
 pub use invariants::Violation;
 #[cfg(feature = "planted-bugs")]
 pub use skep_manager_core::planted;

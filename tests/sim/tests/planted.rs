@@ -4,6 +4,7 @@
 
 use sim::planted::{Bug, plant};
 use sim::{Setting, run, run_operator};
+use skep_data_core::planted::DataBug;
 
 /// How many seeds a bug may stay hidden in.
 const SEEDS: u64 = 200;
@@ -55,6 +56,30 @@ fn the_operator_finds_each_undone_fix_within_200_seeds() {
             // The same seed must pass with the fix.
             found.is_some_and(|it| it.invariant == *promise) && violation(seed).is_none()
         })
+    });
+    assert_eq!(Vec::from_iter(hidden), []);
+}
+
+#[test]
+fn each_check_of_the_data_world_finds_its_bugs_within_200_seeds() {
+    const CHECKS: [&str; 4] = ["one_writer", "durable", "not_empty", "available"];
+    let hidden = [
+        (DataBug::SkipsFence, "one_writer"),
+        (DataBug::SkipsFence, "durable"),
+        (DataBug::DeletesAfterUnknownCommit, "durable"),
+        (DataBug::IgnoresRecovery, "durable"),
+        (DataBug::RacesWithGroup, "durable"),
+        (DataBug::SkipsSurvey, "not_empty"),
+        (DataBug::HidesFence, "available"),
+    ]
+    .into_iter()
+    .filter(|(bug, check)| {
+        let others = CHECKS.into_iter().filter(|other| other != check);
+        let setting =
+            Setting { without: others.map(str::to_owned).collect(), ..Setting::default() };
+        let failed = |seed| sim::run_data(seed, &setting).violation.map(|it| it.invariant);
+        !(1..=SEEDS)
+            .any(|seed| bug.during(|| failed(seed)) == Some(*check) && failed(seed).is_none())
     });
     assert_eq!(Vec::from_iter(hidden), []);
 }

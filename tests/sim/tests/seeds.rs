@@ -57,6 +57,13 @@ fn two_runs_of_one_operator_are_byte_equal() {
 }
 
 #[test]
+fn two_runs_of_one_data_world_are_byte_equal() {
+    let [first, again] = [1, 1].map(|seed| sim::run_data(seed, &Setting::default()).trace);
+    assert!(first.to_string().contains("Transfer"));
+    assert_eq!(first.digest(), again.digest());
+}
+
+#[test]
 fn a_bad_version_stays_in_its_first_stage_and_a_good_one_reaches_a_small_fleet() {
     expect_fleet(1, 45);
 }
