@@ -6,7 +6,7 @@ use skep_api::{Device, Generic, Id, Node, Protocol, Service, Slot, Task};
 
 use super::filter::Want;
 use super::generic::Offer;
-use crate::store::{Load, Room, View};
+use crate::store::{Load, NodeSummary, View};
 
 /// A node's used capacity.
 #[derive(Debug, Clone, Copy, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Candidate {
 /// rare ones are stored separately.
 pub(super) struct Candidates<'a> {
     view: &'a View,
-    rooms: &'a [Room],
+    rooms: &'a [NodeSummary],
     all: Vec<Candidate>,
     /// The service whose tasks are counted in `of_service`, and the nodes that have any.
     service: Option<Id<Service>>,
@@ -41,7 +41,7 @@ impl<'a> Candidates<'a> {
     pub(super) fn new(view: &'a View) -> Self {
         let rooms = view.rooms();
         let mut loads = view.loads().peekable();
-        let seat = |room: &Room| {
+        let seat = |room: &NodeSummary| {
             // Both are sorted by ID; removed nodes may still have loads.
             while loads.next_if(|(id, _)| *id < room.id).is_some() {}
             let load = loads.next_if(|(id, _)| *id == room.id).map(|(_, load)| load);
@@ -66,11 +66,11 @@ impl<'a> Candidates<'a> {
     }
 
     /// The node and its capacity.
-    pub(super) fn room(&self, at: usize) -> &'a Room {
+    pub(super) fn room(&self, at: usize) -> &'a NodeSummary {
         &self.rooms[at]
     }
 
-    pub(super) fn rooms(&self) -> &'a [Room] {
+    pub(super) fn rooms(&self) -> &'a [NodeSummary] {
         self.rooms
     }
 

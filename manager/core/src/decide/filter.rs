@@ -16,7 +16,7 @@ use super::constraint::Constraint;
 use super::{devices, prefetch};
 use crate::backup::Hold;
 use crate::rollout;
-use crate::store::{Room, View, host_ports};
+use crate::store::{NodeSummary, View, host_ports};
 
 /// A reason to reject a node, in the order of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -217,7 +217,7 @@ impl<'a> Want<'a> {
 
     /// A node that nothing compiles for can still run the images whose code it has cached. It lists
     /// those only when it connects, so the images of its tasks count too.
-    fn can_get_code(&self, room: &Room) -> bool {
+    fn can_get_code(&self, room: &NodeSummary) -> bool {
         if !room.lacks_compiler {
             return true;
         }

@@ -125,7 +125,7 @@ fn misfits<'a>(view: &'a View, node: &Node) -> Vec<&'a Task> {
     let wanted = |task: &&Task| task.is_wanted() && !task.status.state.is_terminal();
     let mut tasks: Vec<_> = view.tasks_on(node.id).filter(wanted).collect();
     tasks.sort_by_key(|task| (task.meta.created_at, task.id));
-    let mut room = Room::of(node);
+    let mut room = FreeCapacity::of(node);
     tasks.retain(|task| {
         let Some(spec) = view.spec_of(task) else { return false };
         let fits = suits(view, task, spec, node) && room.fits(task, spec);
@@ -161,7 +161,7 @@ fn is_replaced(view: &View, service: &Service, task: &Task) -> bool {
 }
 
 /// A node's remaining capacity while its tasks are counted.
-struct Room {
+struct FreeCapacity {
     /// None if the node did not say how many tasks it can hold.
     tasks: Option<u64>,
     cpus: NanoCpus,
@@ -169,7 +169,7 @@ struct Room {
     generic: BTreeMap<String, Generic>,
 }
 
-impl Room {
+impl FreeCapacity {
     fn of(node: &Node) -> Self {
         let has = &node.description;
         Self {

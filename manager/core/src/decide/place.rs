@@ -32,7 +32,7 @@ use super::filter::{Filter, Want, is_stranded};
 use super::rank::{Ranking, keeps_failing};
 use super::{devices, prefetch};
 use crate::change::Change;
-use crate::store::{Room, View};
+use crate::store::{NodeSummary, View};
 use crate::volumes::mounts::has_volumes;
 
 /// The most tasks that one pass places or explains, equal to its limit on changes. The rest wait
@@ -361,7 +361,7 @@ pub(crate) fn verdicts<'a>(view: &'a View, task: &Task) -> Vec<(&'a Node, Option
     let mut seats = Candidates::new(view);
     seats.begin(task.service, &want);
     let before = want.predecessor(view, task);
-    let verdict = |(at, room): (usize, &'a Room)| {
+    let verdict = |(at, room): (usize, &'a NodeSummary)| {
         let heir_of = before.filter(|before| before.node == Some(room.id));
         (room.node.as_ref(), want.first_failure(&mut seats, at, heir_of))
     };

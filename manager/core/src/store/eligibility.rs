@@ -49,7 +49,7 @@ pub(crate) struct FieldBranch {
 
 /// A node's capacity, copied out of the node so that a scan of all nodes reads contiguous memory.
 #[derive(Debug, Clone)]
-pub(crate) struct Room {
+pub(crate) struct NodeSummary {
     pub(crate) id: Id<Node>,
     pub(crate) cpus: NanoCpus,
     pub(crate) memory: Bytes,
@@ -68,7 +68,7 @@ pub(crate) struct Fields(Arc<Known>);
 
 #[derive(Default)]
 struct Known {
-    rooms: OnceLock<Vec<Room>>,
+    rooms: OnceLock<Vec<NodeSummary>>,
     fields: Mutex<BTreeMap<FieldKey, Arc<Field>>>,
 }
 
@@ -77,11 +77,11 @@ impl RefUnwindSafe for Known {}
 
 impl Fields {
     /// All nodes, by id.
-    pub(crate) fn rooms<'a>(&self, nodes: impl Iterator<Item = &'a Arc<Node>>) -> &[Room] {
+    pub(crate) fn rooms<'a>(&self, nodes: impl Iterator<Item = &'a Arc<Node>>) -> &[NodeSummary] {
         self.0.rooms.get_or_init(|| {
             let nodes = Vec::from_iter(nodes);
             let managers = Vec::from_iter(nodes.iter().filter(|node| node.seat.is_some()));
-            let room = |node: &&Arc<Node>| Room {
+            let room = |node: &&Arc<Node>| NodeSummary {
                 id: node.id,
                 cpus: node.description.cpus,
                 memory: node.description.memory,

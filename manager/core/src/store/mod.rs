@@ -34,7 +34,7 @@ use skep_api::{
 
 pub use apply::{ApplyError, Event, Happened, TaskEvent, TaskHappened};
 pub(crate) use difference::Difference;
-pub(crate) use eligibility::{Field, FieldBranch, FieldKey, Room};
+pub(crate) use eligibility::{Field, FieldBranch, FieldKey, NodeSummary};
 pub(crate) use heartbeat::check_heartbeat;
 pub(crate) use index::{Load, Progress, held_until, host_ports, networks};
 pub(crate) use map::{Counts, Map};

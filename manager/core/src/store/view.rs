@@ -11,7 +11,7 @@ use skep_api::{
 
 use super::map::Counts;
 use super::table::ambiguous;
-use super::{Field, FieldKey, Load, Progress, Room, Tables};
+use super::{Field, FieldKey, Load, NodeSummary, Progress, Tables};
 use crate::change::Change;
 
 /// An immutable snapshot of the store. It is cheap to clone and to keep.
@@ -492,7 +492,7 @@ impl View {
     }
 
     /// The capacity of each node, by ID.
-    pub(crate) fn rooms(&self) -> &[Room] {
+    pub(crate) fn rooms(&self) -> &[NodeSummary] {
         self.0.fields.rooms(self.0.nodes.iter())
     }
 
