@@ -6,7 +6,7 @@ use skep_api::{
     Availability, ClusterSpec, Error, ErrorKind, Id, Node, NodeRole, Result, SecretBytes,
 };
 use skep_daemon::plugin::{
-    Bound, Identity, NodeAddresses, NodeKey, OwnManager, State, Swarm, locked, no_swarm,
+    Bound, Identity, NodeAddresses, NodeKey, OwnManager, State, Swarm, no_swarm,
 };
 use skep_manager::{Genesis, Manager};
 use skep_worker::Parting;
