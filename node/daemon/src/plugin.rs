@@ -35,7 +35,7 @@ pub use crate::metrics::page::Page;
 pub use crate::metrics::{NAMED_MAX, bounded, table};
 pub use crate::port::Bound;
 pub use crate::remotes::{Remotes, separate_channel};
-pub use crate::routes::{Routes, locked, no_swarm};
+pub use crate::routes::{Routes, no_swarm};
 pub use crate::swarm::addressing::NodeAddresses;
 pub use crate::swarm::{Machine, State, Swarm};
 pub use crate::tls::Tls;

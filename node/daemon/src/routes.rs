@@ -235,6 +235,6 @@ pub(crate) fn no_manager() -> Error {
 }
 
 /// Their error on a locked manager.
-pub fn locked() -> Error {
+pub(crate) fn locked() -> Error {
     skep_api::ErrorCode::Locked.error(&[])
 }
