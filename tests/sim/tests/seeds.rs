@@ -24,9 +24,9 @@ fn rare_sequences_of_the_operator_keep_every_promise() {
         (&[1139, 2123, 3554, 4205][..], "a scale-down while a slot moves or rolls back"),
         (&[2171, 2889, 3680], "a successor that is lost or late beside its old task"),
         (&[2217, 2778, 3875], "a migration during an unfinished update"),
-        (&[2341], "a failover within the write of a rollback"),
-        (&[2801], "a deploy during a rollback without tasks"),
-        (&[3735, 3989, 4376], "a rotation that a task or an update has missed"),
+        (&[164, 2341], "a failover within the write of a rollback"),
+        (&[2801, 3231], "a deploy during a rollback without tasks"),
+        (&[3648, 3735, 3989, 4376], "a rotation that a task or an update has missed"),
         (&[156, 2355, 3880], "other changes during an update"),
     ] {
         for seed in seeds {

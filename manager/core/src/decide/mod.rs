@@ -140,6 +140,7 @@ pub fn decide_with(
     #[cfg(feature = "planted-bugs")]
     let now = planted_now(view, dirty, now);
     let mut pass = Pass {
+        stored: view,
         draft: Draft::new(view, now.max(view.time())),
         dirty: dirty.expanded(view),
         left: Dirty::new(),
@@ -178,7 +179,7 @@ pub fn decide_with(
     pass.step(|view, _, _| place::end(view));
     // After all steps that start or stop tasks, so that a node learns of both together.
     pass.step(|view, now, _| triggers::reconcile(view, now));
-    pass.retained_routes(view, &services);
+    pass.retained_routes(&services);
     let placed = pass.place();
     pass.reap();
     pass.draft.close(placed);
@@ -221,6 +222,7 @@ type SlotKey = (Id<Service>, Slot);
 
 /// One pass: its changes so far, and the objects that it has yet to reconcile.
 struct Pass<'a> {
+    stored: &'a View,
     draft: Draft,
     dirty: Dirty,
     left: Dirty,
@@ -259,6 +261,10 @@ impl Pass<'_> {
     }
 
     fn update(&mut self, id: Id<Service>) {
+        if self.has_rolled_back(id) && update::completes(&self.draft.view(), id, self.draft.now()) {
+            self.left.updates.insert(id);
+            return;
+        }
         let is_held = |view: &View| {
             view.service(id).map(|service| {
                 let state = service.update_status.as_ref().map(|update| update.state);
@@ -293,14 +299,17 @@ impl Pass<'_> {
         }
     }
 
-    /// Prunes the retained routes. Those of a service that this pass has rolled back wait for the next
-    /// one, because the writes of a record are merged into the first, which precedes the rollback.
-    fn retained_routes(&mut self, stored: &View, dirty: &BTreeSet<Id<Service>>) {
-        let view = self.draft.view();
-        let version = |view: &View, id| view.service(id).map(|service| service.spec_version);
+    /// Whether this pass has rolled a service back. All writes of an object are merged into the first,
+    /// so whatever must not precede the rollback's effects waits for the next pass.
+    fn has_rolled_back(&self, id: Id<Service>) -> bool {
+        let version = |view: &View| view.service(id).map(|service| service.spec_version);
+        version(&self.draft.view()) != version(self.stored)
+    }
+
+    /// Prunes the retained routes.
+    fn retained_routes(&mut self, dirty: &BTreeSet<Id<Service>>) {
         let (rolled_back, mut rest): (BTreeSet<_>, _) =
-            retention::recorded(&view).partition(|id| version(&view, *id) != version(stored, *id));
-        drop(view);
+            retention::recorded(&self.draft.view()).partition(|id| self.has_rolled_back(*id));
         rest.extend(dirty.difference(&rolled_back));
         self.left.updates.extend(rolled_back);
         // Twice, because only the routes that result from a pruned record show whether it adds any.

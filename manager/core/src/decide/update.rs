@@ -138,6 +138,11 @@ pub(crate) fn is_due(view: &View, service: &Service, now: Time) -> bool {
     !matches!(next(view, service, now), Next::Nothing | Next::Wait(_))
 }
 
+/// Whether its next step is to complete.
+pub(super) fn completes(view: &View, service: Id<Service>, now: Time) -> bool {
+    view.service(service).is_some_and(|it| matches!(next(view, it, now), Next::Complete))
+}
+
 /// When the next update that waits for a moment goes on.
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     // From the moment of the view on, the first one at which a step would change something.

@@ -69,7 +69,7 @@ pub(super) fn stop(
             slots: outdated_slots(view, &back),
             ..status.clone()
         });
-        // They stop first, because the rollback may complete in this write.
+        // They stop first, because the rollback does not wait for tasks that run.
         let stops = restart::running_beside_heirs(view, &back);
         let changes = vec![Change::Update(Object::Service(back))];
         match admit_rollback(view, service, &changes) {

@@ -124,11 +124,21 @@ pub(crate) fn of_deploy(view: &View, stored: &Service, changes: &mut Vec<Change>
 
 /// The record that keeps a rotation in progress from being undone along with the update `next`.
 pub(crate) fn overtaken(view: &View, stored: &Service, next: &mut Service) -> Option<Change> {
-    let mut kept = between(view, rollout::previous_spec(view, stored)?, &stored.spec)?;
-    // A write that names another version undoes the rotation, or replaces it.
+    let previous = rollout::previous_spec(view, stored)?;
+    let mut kept = between(view, previous, &stored.spec)?;
+    // A write that names another version undoes the rotation, or replaces it. A return to another
+    // release merely brings its older secret along.
+    let is_release = between(view, previous, &next.spec).is_none();
+    let created = |key| match key {
+        Key::Secret(id) if is_release => Some(view.secret(id)?.meta.created_at),
+        _ => None,
+    };
     kept.retain(|it| {
-        let is_rival =
-            |key| key != it.successor() && version::are_versions(view, key, it.successor());
+        let is_rival = |key| {
+            key != it.successor()
+                && version::are_versions(view, key, it.successor())
+                && created(key) >= created(it.successor())
+        };
         !version::references(&next.spec.task.component).any(is_rival)
     });
     // Only a task that ran with the new content can speak against it.

@@ -215,7 +215,9 @@ fn record(view: &View, stored: &Service, next: &Service) -> Option<Rollout> {
         && (!is_replaced || has_run(view, stored));
     let ongoing = Rollout::of(view, stored).filter(|_| !interrupts_rollback);
     let Some((record, previous)) = ongoing.zip(previous_spec(view, stored)) else {
-        let can_return = || has_run(view, stored) && !gate::holds_update(view, stored);
+        let is_restored = is_rolling_back(stored) && stored.workload.is_some();
+        let can_return =
+            || (is_restored || has_run(view, stored)) && !gate::holds_update(view, stored);
         return (is_replaced && !next.spec.mode.is_job() && can_return()).then(|| {
             let workload = stored.workload.clone().map(KeptWorkload);
             Rollout { previous: stored.spec_version.0, workload, first, ..Rollout::default() }
