@@ -425,3 +425,21 @@ fn members_get_the_stores_clients_the_members_and_older_nodes_the_leader() {
     assert_eq!(old.group, None);
     assert!(crate::decide::Filter::needs(&view, &task).contains(&"replicated-stores"));
 }
+
+#[test]
+fn a_write_that_relies_on_the_group_also_rewrites_its_record() {
+    let is_guarded = |swarm: &Cluster, name: &str, home| {
+        let record = StoreRecord::new(Id::from_u128(9), home);
+        let mut changes = vec![swarm.view().put_record(name, "shop", &record)];
+        guard_group(&swarm.view(), &mut changes);
+        matches!(&changes[1..], [Change::Update(group)] if group.is_record::<StoreGroup>())
+    };
+    let mut swarm = three_managers();
+    deploy(&mut swarm, "shop_web", REPLICATED).unwrap();
+    let node = StoreHome::Node(id(&swarm, "w"));
+    assert!(is_guarded(&swarm, "shop/default", StoreHome::Group));
+    assert!(!is_guarded(&swarm, "shop/default", node));
+    put_store(&mut swarm, StoreRecord::GROUP);
+    assert!(is_guarded(&swarm, "shop/default", node));
+    assert!(!is_guarded(&swarm, "shop/other", StoreHome::Group));
+}

@@ -1,6 +1,9 @@
 //! What happens to the swarm: commands, crashes, and disasters with their repairs.
 
-use skep_api::{ClusterSpec, Id, Node, Result, ServiceSpec, StoreGroup, StoreHome, StoreSpec};
+use skep_api::{
+    ClusterSpec, Id, Node, Result, ServiceSpec, StoreGroup, StoreHome, StoreRecord, StoreSpec,
+};
+use skep_data_core::membership::MEMBERS_MIN;
 use skep_data_core::placement::{Source, Step};
 use skep_manager_core::replication::{self, Survivor};
 use skep_manager_core::{
@@ -80,9 +83,14 @@ impl World {
         self.note(format!("{} to {} on {}: {step:?}", plan.name, to.id, self.host(to.home())));
         let homes = [to.home(), plan.placement.replaced().unwrap_or(to).home()];
         let home = self.chance.pick(&homes);
-        if step == Step::Commit && homes.contains(&StoreHome::Group) && self.fails(250) {
+        if step == Step::Reserve {
+            let members =
+                replication::holders(&self.log.view(), StoreRecord::new(to.id, StoreHome::Group));
+            self.lagging = self.chance.any(&members);
+        }
+        if step == Step::Commit && homes.contains(&StoreHome::Group) && self.fails(400) {
             self.send(Self::strike);
-            return self.tick + self.chance.below(30);
+            return self.tick + self.chance.below(12);
         } else if self.fails(25) {
             self.send(Self::crash_leader);
         } else if let Some(link) = self.connect(home).ok().filter(|_| self.fails(50)) {
@@ -125,6 +133,10 @@ impl World {
 
     fn restore(&mut self) -> Result<()> {
         self.crash_leader();
+        if self.would_forget_a_name() {
+            self.note("no restore: only the current state knows the name of a moved store");
+            return Ok(());
+        }
         self.note(format!("the state of {:?} is restored", self.log.saved.time()));
         self.log.restore();
         self.apply(begin_store_survey(&self.log.view()))
@@ -184,7 +196,7 @@ impl Sim {
         // A restore may rightly undo an import.
         let may_import = self.now(|world| world.disaster != Disaster::Restore);
         let plan = match (self.now(|world| world.chance.below(10)), name.record(&view)) {
-            (0..=1, _) => return self.redeclare().await,
+            (0..=1 | 9, _) => return self.redeclare().await,
             (2, _) => return self.nominate(node).await,
             (3, replaced) if may_import => {
                 let home = name.default_home(&view, replaced, node)?;
@@ -212,6 +224,11 @@ impl Sim {
         let write = self.write(|view, _| {
             let mut node = view.find_node(&node.to_string())?.clone();
             toggle_nomination(&mut node);
+            let others = view.nodes().filter(|other| other.id != node.id);
+            let nominees = others.filter(|it| it.spec.labels.contains_key(StoreGroup::NODE_LABEL));
+            if nominees.count() < MEMBERS_MIN && replication::group_outage(view).is_some() {
+                node.spec.labels.insert(StoreGroup::NODE_LABEL.to_owned(), "true".to_owned());
+            }
             Ok(vec![Change::Update(Object::Node(node))])
         });
         write.await
