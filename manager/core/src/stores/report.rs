@@ -209,6 +209,11 @@ impl StoreReport {
         let mut superseded = BTreeSet::new();
         for held in &self.stores {
             let state = match self.judge(view, held) {
+                // Its record as a copy, which is not listed, remembers the fence's age.
+                Verdict::Current(name) if self.may_have_moved_on(view, &name, held) => {
+                    outcome.is_undecided = true;
+                    CopyState::Unclaimed
+                }
                 Verdict::Current(name) => {
                     changes.extend(self.resume(view, &name, held, &mut outcome));
                     superseded.extend(self.superseded(view, &name, held, &mut outcome));
@@ -392,6 +397,20 @@ impl StoreReport {
 
     fn has_key(&self, digest: &str) -> bool {
         self.key_digests.iter().any(|own| own == digest)
+    }
+
+    /// Whether the directory was fenced before the last restore, and the store may be in use
+    /// elsewhere. After a second move, the fence's own successor no longer exists.
+    fn may_have_moved_on(&self, view: &View, name: &StoreName, held: &HeldStore) -> bool {
+        if held.successor.is_none() || StoreSurvey::current(view).is_none() {
+            return false;
+        }
+        let known = view.get::<StoreCopy>(&StoreCopy::key_of(held.id, self.node));
+        let is_old = !StoreSurvey::is_answered_by(view, self.node)
+            || known.is_some_and(|copy| !copy.is_late);
+        let is_awaited = StoreSurvey::pending(view).any(|node| node.id != self.node)
+            || replication::is_survey_pending(view);
+        is_old && (is_awaited || !name.copies(view).is_empty())
     }
 
     /// Cancels the move that a store was fenced for, unless a restore may have hidden its success.

@@ -297,6 +297,22 @@ fn a_restore_that_forgot_a_move_finds_the_new_home_and_does_not_lift_the_fence()
 }
 
 #[test]
+fn a_fence_from_before_a_restore_is_lifted_only_if_no_node_has_the_store() {
+    for has_moved_twice in [true, false] {
+        let (mut swarm, mut old) = Swarm::with_store();
+        let newest = swarm.held(NAME);
+        old.successor = Some(StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2") });
+        swarm.restore();
+        swarm.report("n2", "disk2", &[], &[]);
+        assert_eq!(swarm.report("n1", "disk1", &[&old], &[]).resume, []);
+        let held = Vec::from_iter(has_moved_twice.then_some(&newest));
+        swarm.report("n3", "disk3", &held, &[("n1", &[&old])]);
+        assert_eq!(swarm.report("n1", "disk1", &[&old], &[]).resume.is_empty(), has_moved_twice);
+        assert_eq!(name().copies(&swarm.view()).len(), held.len());
+    }
+}
+
+#[test]
 fn a_per_node_store_is_granted_then_recorded_and_follows_a_rejoin() {
     let mut swarm = Swarm::new();
     swarm.declare("shop_agent", r#"{"default": {"scope": "node"}}"#).unwrap();
