@@ -483,7 +483,7 @@ mod tests {
         swarm.apply(vec![view.put_record("shop/default", "shop", &record)]);
         for script in ["wait 1", "rm shop_web"] {
             swarm.run(script);
-            let [client, home] = [n1, n2].map(|node| table(&swarm.view(), node));
+            let [client, home] = [n1, n2].map(|node| table(&swarm.view(), StoreHome::Node(node)));
             assert_eq!(client.locations[&web.service]["default"].record, record);
             assert_eq!(home.hosted[&record.id].clients, [n1].into());
             assert!(home.locations.is_empty() && client.hosted.is_empty());

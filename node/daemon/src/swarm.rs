@@ -67,7 +67,6 @@ pub struct Swarm {
 }
 
 /// See [`Swarm`].
-#[expect(clippy::large_enum_variant, reason = "a daemon has one")]
 pub enum State {
     /// Not in a swarm.
     Outside,

@@ -3,6 +3,7 @@
 use futures_util::FutureExt;
 
 use super::*;
+use crate::sqlite::database;
 
 const COUNTERS: &str = "SELECT last_insert_rowid(), changes(), total_changes()";
 
