@@ -129,17 +129,18 @@ pub(crate) fn overtaken(view: &View, stored: &Service, next: &mut Service) -> Op
     // A write that names another version undoes the rotation, or replaces it. A return to another
     // release merely brings its older secret along.
     let is_release = between(view, previous, &next.spec).is_none();
-    let created = |key| match key {
-        Key::Secret(id) if is_release => Some(view.secret(id)?.meta.created_at),
-        _ => None,
-    };
+    let created = |id| view.secret(id).map(|secret| secret.meta.created_at);
+    let is_older =
+        |a, b| matches!((a, b), (Key::Secret(a), Key::Secret(b)) if created(a) < created(b));
     kept.retain(|it| {
         let is_rival = |key| {
             key != it.successor()
                 && version::are_versions(view, key, it.successor())
-                && created(key) >= created(it.successor())
+                && !(is_release && is_older(key, it.successor()))
         };
-        !version::references(&next.spec.task.component).any(is_rival)
+        let is_undoing =
+            matches!(it, Replacement::Secret { old, new, .. } if created(*new) < created(*old));
+        !is_undoing && !version::references(&next.spec.task.component).any(is_rival)
     });
     // Only a task that ran with the new content can speak against it.
     let (record, outdated) = (Rollout::of(view, stored)?, Outdated::new(view, stored));
