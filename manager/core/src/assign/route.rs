@@ -58,15 +58,17 @@ pub(super) fn ingress_routes(
     let ports = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
     ports.filter(move |port| is_selected(port)).map(move |port| {
         // A task of an older spec may not listen on that port.
-        let leads_to = |own: &&PortConfig| {
-            *own == port || (view.compat() == Compat::Skep && rollout::succeeds(service, own, port))
+        let target_of = |task: &Task| {
+            let mut earlier = task.ports.iter().filter(|old| {
+                view.compat() == Compat::Skep && rollout::succeeds(service, &task.ports, old, port)
+            });
+            task.ports.contains(port).then_some(port).or_else(|| earlier.next()).map(|it| it.target)
         };
-        let own = serving(view, service.id).flat_map(|task| &task.ports).filter(leads_to);
         // The port keeps its earlier target until a task has the new one.
-        let target = own.min_by_key(|own| own.target != port.target).unwrap_or(port).target;
-        let listens =
-            |task: &&Task| task.ports.iter().filter(leads_to).any(|it| it.target == target);
-        let tasks = serving(view, service.id).filter(listens).filter_map(routed).collect();
+        let targets = serving(view, service.id).filter_map(target_of);
+        let target = targets.min_by_key(|target| *target != port.target).unwrap_or(port.target);
+        let listening = serving(view, service.id).filter(|task| target_of(task) == Some(target));
+        let tasks = listening.filter_map(routed).collect();
         let port = &PortConfig { target, ..port.clone() };
         Item::Port(port_route(view, service, port, tasks))
     })

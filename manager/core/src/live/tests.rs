@@ -273,9 +273,11 @@ fn a_version_keeps_its_port_names_and_stores_while_its_successor_fails() {
 
 #[test]
 fn a_renumbered_port_leads_to_the_previous_version_and_an_added_one_does_not() {
-    for (ports, expected) in
-        [("port=81:80", vec![(81, 1)]), ("port=80:80 port=81:80", vec![(80, 1), (81, 0)])]
-    {
+    for (ports, expected) in [
+        ("port=81:80", vec![(81, 1)]),
+        ("port=81:82", vec![(81, 1)]),
+        ("port=80:80 port=81:80", vec![(80, 1), (81, 0)]),
+    ] {
         let mut swarm = deployed("port=80:80");
         replace(&mut swarm, &format!("image=web:2 {ports}"));
         swarm.run("decide\nstate web.1 rejected\ndecide");

@@ -314,23 +314,28 @@ pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<V
         PublishMode::Host => Some(port.clone()),
         PublishMode::Ingress => {
             let mut current = service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
-            let (_, given) =
-                current.find(|(stated, _)| *stated == port || succeeds(service, port, stated))?;
+            let (_, given) = current.find(|(stated, _)| {
+                *stated == port || succeeds(service, &spec.endpoint.ports, port, stated)
+            })?;
             Some(PortConfig { target: port.target, ..given.clone() })
         }
     };
     is_previous(view, task).then(|| spec.endpoint.ports.iter().filter_map(given).collect())
 }
 
-/// Whether the port `new` of a service takes the place of `old`: only its target differs, or `old`
-/// is no longer published and only its number differs.
-pub(crate) fn succeeds(service: &Service, old: &PortConfig, new: &PortConfig) -> bool {
-    let is_retargeted =
-        old.published != 0 && PortConfig { target: new.target, ..old.clone() } == *new;
-    let mut all = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
-    is_retargeted
-        || (PortConfig { published: new.published, ..old.clone() } == *new
-            && all.all(|port| port != old))
+/// Whether the port `new` of a service takes the place of `old`, which is one of an earlier version's
+/// `ports`. It has another target or number, or both if each version has only that port.
+pub(crate) fn succeeds(
+    service: &Service,
+    ports: &[PortConfig],
+    old: &PortConfig,
+    new: &PortConfig,
+) -> bool {
+    let mut current = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
+    let is_only = ports.len() == 1 && service.spec.endpoint.ports.len() == 1;
+    PortConfig { published: new.published, target: new.target, ..old.clone() } == *new
+        && ((old.published != 0 && old.published == new.published)
+            || ((old.target == new.target || is_only) && current.all(|port| port != old)))
 }
 
 /// The constraints of which the node of a replica with the new version must meet one. `None` once
