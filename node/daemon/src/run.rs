@@ -67,7 +67,6 @@ async fn run(
     let routes = Routes::new();
     let serving = CancellationToken::new();
     let plugin = edition.install(&config, &routes, &serving)?;
-    let otlp = config.otlp.as_deref().map(Exporter::start).transpose()?;
     let machine = Machine {
         folder,
         images,
@@ -75,7 +74,7 @@ async fn run(
         binds,
         edition,
         plugin,
-        otlp,
+        otlp: config.otlp.as_deref().map(Exporter::start).transpose()?,
         options,
         conditions: skep_api::NodeConditions::default(),
         config: config.clone(),

@@ -145,6 +145,7 @@ fn a_restart_that_fails_after_validation_returns_to_the_previous_settings() -> R
         // The last step of the start fails, when the node has stored its new address.
         format!("listen-addr = '127.0.0.1:{moved}'\nui-addr = '127.0.0.1:{moved}'"),
         format!("http-port = {}", taken.local_addr()?.port()),
+        format!("http-port = {port}"),
     ] {
         fs::write(&file, settings)?;
         let failure = daemon.skep(&["daemon", "restart"])?.refused()?;
@@ -153,7 +154,7 @@ fn a_restart_that_fails_after_validation_returns_to_the_previous_settings() -> R
         wait_for("the previous address", join_command, |now| *now == before)?;
         load.go_on()?;
     }
-    assert_eq!(daemon.log().matches("the reload failed").count(), 2);
+    assert_eq!(daemon.log().matches("the reload failed").count(), 3);
 
     fs::write(&file, format!("{working}\nnode-name = 'reloaded'"))?;
     kill_process(Pid::from_raw(daemon.pid()?.try_into()?).context("a PID")?, Signal::HUP)?;

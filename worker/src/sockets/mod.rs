@@ -118,6 +118,15 @@ pub fn activated_paths() -> Vec<PathBuf> {
     table().activated.iter().filter_map(path).collect()
 }
 
+/// The ports of the TCP sockets that the previous binary opened, and no listener has claimed yet.
+pub fn unclaimed_ports() -> Vec<u16> {
+    let port = |(address, _): &(Address, OwnedFd)| match address {
+        Address::Ip(kind, at) if *kind == SocketType::STREAM => Some(at.port()),
+        _ => None,
+    };
+    table().unclaimed.iter().filter_map(port).collect()
+}
+
 /// Whether the Unix socket at `path` belongs to systemd.
 pub fn is_activated(path: &Path) -> bool {
     let address = Address::Unix(path.to_owned());

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use rustix::fs::{Access, access};
 use skep_api::{Error, Result, RoutePorts};
+use skep_worker::sockets;
 use tokio::net::TcpSocket;
 
 use crate::config::{Listen, NodeConfig, NodeOptions};
@@ -23,6 +24,15 @@ pub fn check_ingress(
     (ip, ports): (IpAddr, RoutePorts),
 ) -> Result<()> {
     let new = ports.enabled().filter(|port| !before.1.enabled().any(|old| old == *port));
+    let new = Vec::from_iter(new);
+    sockets::inherit();
+    let own = sockets::unclaimed_ports();
+    if let Some((port, flag)) = new.iter().find(|(port, _)| own.contains(port)) {
+        return Err(Error::invalid(format!(
+            "port {port} is in use by a service or another listener of this node"
+        ))
+        .hint(format!("free that port first, or change {flag}")));
+    }
     let changed = (ip != before.0).then_some((0, "--ingress-addr")).into_iter().chain(new);
     check_free(std::process::id(), changed.map(|(port, flag)| (flag, (ip, port).into())).collect())
 }
