@@ -3,6 +3,7 @@
 //! A node trusts only the caller's certificate and its own table: members may exchange Raft
 //! messages, and the nodes that run a store's tasks may call it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
