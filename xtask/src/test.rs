@@ -29,9 +29,16 @@ const CORPUS: &str = "SKEP_COMPOSE_CORPUS";
 pub(crate) const WORKER_BUILD: [&str; 6] =
     ["--workspace", "--bin", "skep", "--no-default-features", "--features", "skep-cli/worker"];
 
-/// Selects the client-only build in the same way.
-const CLIENT_BUILD: [&str; 6] =
-    ["--workspace", "--bin", "skep", "--no-default-features", "--features", "skep-cli/client"];
+/// Selects the client-only build in the same way. `skep-edge` would add the daemon to it.
+const CLIENT_BUILD: [&str; 7] = [
+    "--workspace",
+    "--exclude=skep-edge",
+    "--bin",
+    "skep",
+    "--no-default-features",
+    "--features",
+    "skep-cli/client",
+];
 
 /// The niceness of the checks that run beside the tests.
 const LOWEST_PRIORITY: i32 = 19;
