@@ -63,25 +63,22 @@ fn the_operator_finds_each_undone_fix_within_200_seeds() {
 #[test]
 fn each_check_of_the_data_world_finds_its_bugs_within_200_seeds() {
     const CHECKS: [&str; 4] = ["one_writer", "durable", "not_empty", "available"];
-    // Every fourth seed has the same disaster.
-    let [plain, lost_majority, restore] = [4, 1, 2];
     let hidden = [
-        (DataBug::SkipsFence, "one_writer", plain),
-        (DataBug::SkipsFence, "durable", plain),
-        (DataBug::DeletesAfterUnknownCommit, "durable", plain),
-        (DataBug::IgnoresRecovery, "durable", lost_majority),
-        (DataBug::RacesWithGroup, "durable", lost_majority),
-        (DataBug::SkipsSurvey, "not_empty", restore),
-        (DataBug::HidesFence, "available", plain),
+        (DataBug::SkipsFence, "one_writer"),
+        (DataBug::SkipsFence, "durable"),
+        (DataBug::DeletesAfterUnknownCommit, "durable"),
+        (DataBug::IgnoresRecovery, "durable"),
+        (DataBug::RacesWithGroup, "durable"),
+        (DataBug::SkipsSurvey, "not_empty"),
+        (DataBug::HidesFence, "available"),
     ]
     .into_iter()
-    .filter(|(bug, check, first)| {
+    .filter(|(bug, check)| {
         let others = CHECKS.into_iter().filter(|other| other != check);
         let setting =
             Setting { without: others.map(str::to_owned).collect(), ..Setting::default() };
         let failed = |seed| sim::run_data(seed, &setting).violation.map(|it| it.invariant);
-        !(*first..=SEEDS)
-            .step_by(4)
+        !(1..=SEEDS)
             .any(|seed| bug.during(|| failed(seed)) == Some(*check) && failed(seed).is_none())
     });
     assert_eq!(Vec::from_iter(hidden), []);

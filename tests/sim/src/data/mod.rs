@@ -40,8 +40,6 @@ use crate::{Report, Setting, Trace, Violation};
 const HEAL_TICKS_MAX: u64 = 1000;
 
 /// Runs the data world of a seed: so many ticks with faults, then until every store serves.
-///
-/// The seed modulo four selects the disaster: none, a lost majority, a restore or a rebuild.
 pub fn run_data(seed: u64, setting: &Setting) -> Report {
     let sim = Sim(RefCell::new(World::new(seed)));
     let violation = sim.live(setting).err();
@@ -153,7 +151,7 @@ impl World {
             ids: chance.ids(),
             trace: Trace::new(Time::ZERO),
             has_faults: true,
-            disaster: Disaster::ALL[seed as usize % Disaster::ALL.len()],
+            disaster: chance.pick(&Disaster::ALL),
             log: Log::new(),
             machines: BTreeMap::new(),
             lagging: None,
@@ -173,7 +171,7 @@ impl World {
         self.commit_until(tick);
         self.run_replicas();
         let mut all = vec![(Activity::KeepGroup, 150), (Activity::Convert, 150)];
-        all.extend([(Activity::Repair, 600), (Activity::Report(StoreHome::Group), 50)]);
+        all.extend([(Activity::Repair, 200), (Activity::Report(StoreHome::Group), 50)]);
         all.extend((0..2).filter(|_| self.has_faults).map(|user| (Activity::Command(user), 60)));
         for node in self.machines.keys().copied() {
             all.extend([

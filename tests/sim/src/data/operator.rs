@@ -90,7 +90,7 @@ impl World {
         }
         if step == Step::Commit && homes.contains(&StoreHome::Group) && self.fails(400) {
             self.send(Self::strike);
-            return self.tick + self.chance.below(9);
+            return self.tick + self.chance.below(12);
         } else if self.fails(25) {
             self.send(Self::crash_leader);
         } else if let Some(link) = self.connect(home).ok().filter(|_| self.fails(50)) {
