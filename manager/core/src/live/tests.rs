@@ -293,8 +293,9 @@ fn a_renumbered_port_leads_to_the_previous_version_and_an_added_one_does_not() {
 
 #[test]
 fn a_scale_down_keeps_a_task_that_runs() {
-    let mut swarm = deployed("replicas=2");
-    swarm.run("node n2\nnode n1 pause\nstate web.1 failed\ndecide");
+    let mut swarm = deployed("replicas=1");
+    // The lost task still shows as running, and its successor has yet to start.
+    swarm.run("node n2\nupdate web replicas=2\nrun\nnode n1 down\ndecide");
     let running = swarm.find("web.2").id;
     swarm.run("update web replicas=1\ndecide");
     assert!(swarm.view().task(running).unwrap().is_wanted());
