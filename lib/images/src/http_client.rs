@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::header::LOCATION;
-use reqwest::redirect::{Action, Attempt, Policy};
-use reqwest::{Client, Response, Url};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Response, StatusCode, Url};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
@@ -56,7 +56,7 @@ pub enum Redirects {
     /// The redirect is the response.
     #[default]
     Never,
-    /// A redirect to another origin is an error.
+    /// A redirect to another origin is an error, and so is one that may turn a POST into a GET.
     WithinOrigin,
     /// Only for requests without credentials.
     Anywhere,
@@ -120,11 +120,7 @@ impl HttpOptions {
             .tls_backend_preconfigured(tls)
             .referer(false)
             .https_only(self.redirects != Redirects::Never)
-            .redirect(match self.redirects {
-                Redirects::Never => Policy::none(),
-                Redirects::WithinOrigin => Policy::custom(within_origin),
-                Redirects::Anywhere => Policy::limited(REDIRECTS_MAX),
-            });
+            .redirect(self.redirects.policy(proxies.clone()));
         if let Some(limit) = self.connect_timeout {
             builder = builder.connect_timeout(limit);
         }
@@ -141,6 +137,40 @@ impl HttpOptions {
                 http_error_cause(error)
             ))
         })
+    }
+}
+
+impl Redirects {
+    fn policy(self, proxies: Proxies) -> Policy {
+        if self == Self::Never {
+            return Policy::none();
+        }
+        Policy::custom(move |hop| {
+            match self.refusal(&proxies, hop.status(), hop.previous(), hop.url()) {
+                Some(reason) => hop.error(reason),
+                None => Policy::limited(REDIRECTS_MAX).redirect(hop),
+            }
+        })
+    }
+
+    fn refusal(
+        self,
+        proxies: &Proxies,
+        status: StatusCode,
+        from: &[Url],
+        to: &Url,
+    ) -> Option<String> {
+        match self {
+            Self::WithinOrigin if from.iter().any(|url| url.origin() != to.origin()) => {
+                let origin = to.origin().ascii_serialization();
+                Some(format!("the server redirects the request to another origin, {origin}"))
+            }
+            Self::WithinOrigin if !matches!(status.as_u16(), 307 | 308) => {
+                Some(format!("the server redirects with {status}, which drops the request's body"))
+            }
+            // The client would connect directly.
+            _ => proxies.for_url(to).err().map(|error| error.to_string()),
+        }
     }
 }
 
@@ -180,11 +210,31 @@ fn trusting(roots: RootCertStore) -> ClientConfig {
     tls_builder().with_root_certificates(roots).with_no_client_auth()
 }
 
-fn within_origin(attempt: Attempt<'_>) -> Action {
-    let origin = attempt.url().origin();
-    if attempt.previous().iter().all(|url| url.origin() == origin) {
-        return Policy::limited(REDIRECTS_MAX).redirect(attempt);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_neither_drops_a_body_nor_bypasses_an_unusable_proxy() {
+        let proxies = Proxies::from_variables(|name| match name {
+            "HTTPS_PROXY" => Some("socks5://p.example".to_owned()),
+            "NO_PROXY" => Some("a.example".to_owned()),
+            _ => None,
+        });
+        let url = |host: &str| Url::parse(&format!("https://{host}.example/")).unwrap();
+        for (redirects, status, host, expected) in [
+            (Redirects::WithinOrigin, 308, "a", "followed"),
+            (Redirects::WithinOrigin, 301, "a", "drops the request's body"),
+            (Redirects::WithinOrigin, 303, "a", "drops the request's body"),
+            (Redirects::Anywhere, 302, "eu.a", "followed"),
+            (Redirects::Anywhere, 307, "b", "`HTTPS_PROXY`"),
+        ] {
+            let status = StatusCode::from_u16(status).unwrap();
+            let found = redirects.refusal(&proxies, status, &[url("a")], &url(host));
+            assert!(
+                found.as_deref().unwrap_or("followed").contains(expected),
+                "{status}: {found:?}"
+            );
+        }
     }
-    let origin = origin.ascii_serialization();
-    attempt.error(format!("the server redirects the request to another origin, {origin}"))
 }

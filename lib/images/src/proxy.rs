@@ -64,14 +64,14 @@ impl Proxies {
         Ok(self.for_url(url)?.is_some_and(is_encrypted) || is_encrypted(url))
     }
 
-    /// The proxy for a request, or `None` to connect directly.
-    pub(crate) fn for_url(&self, url: &Url) -> Result<Option<&Url>, ImageError> {
+    /// The proxy for a request, or `None` to connect directly. Fails if it is unusable.
+    pub fn for_url(&self, url: &Url) -> Result<Option<&Url>, ImageError> {
         let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
         let proxy = proxy.as_ref().filter(|_| !self.is_exempt(url));
         proxy.map(Result::as_ref).transpose().map_err(|error| ImageError::Setting(error.clone()))
     }
 
-    fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
+    pub(crate) fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
         let first_set = |name: &str| {
             [name.to_owned(), name.to_lowercase()].into_iter().find_map(|name| {
                 let value = variable(&name).filter(|value| !value.is_empty())?;

@@ -10,7 +10,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use skep_api::AcmeSettings;
-use skep_images::{HttpOptions, Redirects, Roots};
+use skep_images::{HttpOptions, Proxies, Redirects, Roots};
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -64,7 +64,10 @@ impl Transport {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, body.collect().await?.to_bytes());
         let client = if request.method().is_safe() { self.anonymous } else { self.signed };
-        let response = client.execute(request.try_into()?).await?;
+        let request = reqwest::Request::try_from(request)?;
+        // The directory may name other hosts, for which the client would skip an unusable proxy.
+        Proxies::from_env().for_url(request.url())?;
+        let response = client.execute(request).await?;
         let (parts, body) = Response::<reqwest::Body>::from(response).into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
         let problem = serde_json::from_slice::<instant_acme::Problem>(&body).ok();
