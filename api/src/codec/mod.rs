@@ -38,4 +38,4 @@ mod texts;
 pub use self::decoder::ItemDecoder;
 pub use self::provisioner::Provisioner;
 pub(crate) use self::texts::DiskSymptom;
-pub use self::texts::{ErrorCode, Notice, TaskCause};
+pub use self::texts::{Detail, ErrorCode, Notice, Subject, TaskCause};

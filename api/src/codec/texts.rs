@@ -4,16 +4,20 @@
 //! stored. A pattern covers a whole text or clause, so a name or an app's output within it decides
 //! nothing. In a pattern, `%` stands for one word and `*` for any text.
 
+mod detail;
 mod disk;
 mod error_code;
 mod notice;
+mod subject;
 mod task_cause;
 #[cfg(test)]
 mod tests;
 
+pub use self::detail::Detail;
 pub(crate) use self::disk::DiskSymptom;
 pub use self::error_code::ErrorCode;
 pub use self::notice::Notice;
+pub use self::subject::Subject;
 pub use self::task_cause::TaskCause;
 
 const WILDCARDS: [char; 2] = ['%', '*'];

@@ -1,28 +1,10 @@
 //! Finds the line of an error that arises after the files were loaded.
 
 use serde_json::Value;
-use skep_api::{Error, ServiceOption, ServiceOptions, excerpt};
+use skep_api::{Detail, Error, ServiceOption, ServiceOptions, Subject, excerpt};
 
 use crate::schema::nearest;
 use crate::{ComposeError, Conversion, Project, ReadFile, SourceFile, StackSpec, convert, parse};
-
-/// How the managers' refusals of a service begin, and the key that each is about. Their errors
-/// carry no field path.
-const KEYS: &[(&str, &str)] = &[
-    ("EndpointSpec: ", "ports"),
-    ("port '", "ports"),
-    ("secret", "secrets"),
-    ("config", "configs"),
-    ("invalid mount ", "volumes"),
-    ("network ", "networks"),
-    ("invalid memory ", "deploy.resources"),
-    ("invalid cpu ", "deploy.resources"),
-    ("constraint ", "deploy.placement.constraints"),
-    ("health check: ", "healthcheck.test"),
-    ("log driver ", "logging"),
-    ("extra host ", "extra_hosts"),
-    ("service mode ", "deploy.mode"),
-];
 
 /// Like [`convert()`], for a project that was loaded from `files`. It also checks the options under
 /// `x-skep`, and its errors have a line.
@@ -66,30 +48,24 @@ fn locate(error: ComposeError, files: &[SourceFile<'_>]) -> ComposeError {
 /// The path of the object that a refusal names, and of the key in it.
 fn subject(message: &str, stack: &str, project: &Project) -> Option<Vec<String>> {
     let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect::<Vec<_>>();
-    let words: Vec<_> = message.splitn(6, ' ').collect();
-    let (kind, name, rest) = match words[..] {
-        ["failed", "to", _, kind, name, rest] => (kind, name.strip_suffix(':')?, rest),
-        ["network", name, ..] => {
-            let name = name.trim_matches('"');
+    match Subject::of(message)? {
+        Subject::Network(name) => {
             let (key, _) = project.networks.iter().find(|(_, network)| network.name == name)?;
-            return Some(path(&["networks", key]));
+            Some(path(&["networks", key]))
         }
-        ["port", number, ..] => {
+        Subject::Port(number) => {
             let publishes = |port: &crate::Port| port.published.to_string() == number;
             let (key, _) =
                 project.services.iter().find(|(_, it)| it.ports.iter().any(publishes))?;
-            return Some(path(&["services", key, "ports"]));
+            Some(path(&["services", key, "ports"]))
         }
-        _ => return None,
-    };
-    let key = name.strip_prefix(stack).and_then(|key| key.strip_prefix('_')).unwrap_or(name);
-    let mut found = path(&[&format!("{kind}s"), key]);
-    if let Some((option, _)) = rest.strip_prefix("label skep.").and_then(|it| it.split_once(':')) {
-        found.extend(path(&["x-skep", option]));
-    } else if let Some((_, keys)) = KEYS.iter().find(|(start, _)| rest.starts_with(start)) {
-        found.extend(keys.split('.').map(str::to_owned));
+        Subject::Object(kind, name, keys) => {
+            let key =
+                name.strip_prefix(stack).and_then(|key| key.strip_prefix('_')).unwrap_or(name);
+            Some([path(&[&format!("{kind}s"), key]), path(keys.as_slice())].concat())
+        }
+        _ => None,
     }
-    Some(found)
 }
 
 fn check_options(project: &Project) -> Result<(), ComposeError> {
@@ -117,8 +93,10 @@ fn check_option(key: &str, value: &Value) -> Result<(), Error> {
         return Err(Error::invalid(format!("x-skep: unknown option `{}`", excerpt(key))).hint(hint));
     };
     option.check(&ServiceOption::label_value(value)).map_err(|error| {
-        let as_label = format!("label {}: ", option.label());
-        let rule = error.message.strip_prefix(&as_label).unwrap_or(&error.message);
+        let rule = match Detail::of(&error.message) {
+            Some(Detail::InvalidOption(name, rule)) if name == key => rule,
+            _ => error.message.as_str(),
+        };
         let example = || format!("for example: `{key}: {}`", option.example);
         Error::invalid(format!("x-skep.{key}: {rule}")).hint(error.hint.unwrap_or_else(example))
     })

@@ -87,7 +87,7 @@ impl Blobs {
     }
 
     pub(crate) fn damaged(&self, digest: &Digest) -> ImageError {
-        let reason = ImageError::WRONG_DIGEST.to_owned();
+        let reason = "its content does not match its digest".to_owned();
         ImageError::Damaged { path: self.path(digest), reason }
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use skep_api::{Bytes, Digest, Error, ErrorKind};
+use skep_api::{Bytes, Detail, Digest, Error, ErrorKind};
 
 /// Why an image is unavailable.
 #[derive(Debug, thiserror::Error)]
@@ -227,7 +227,7 @@ impl NotRunnable {
 }
 
 /// Why a registry is unreachable. [`ImageError`] is released and cannot gain a field for this, so it
-/// is read from the whole phrases of rustls and of this crate, which no host name can contain.
+/// is read from the whole phrases of rustls, which no host name can contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     ClientCertificate,
@@ -250,7 +250,7 @@ impl Fault {
             {
                 Self::ClientCertificate
             }
-            None if reason.contains("through the proxy") => Self::Proxy,
+            None if Detail::of(reason) == Some(Detail::Proxy) => Self::Proxy,
             None => Self::Connection,
         }
     }
@@ -280,9 +280,6 @@ impl Fault {
 }
 
 impl ImageError {
-    /// The reason of a damaged blob, which fetching it again repairs.
-    pub(crate) const WRONG_DIGEST: &str = "its content does not match its digest";
-
     /// Whether the registry spoke TLS, and one side refused the other's certificate.
     pub(crate) fn is_about_certificate(&self) -> bool {
         let Self::Unreachable { reason, .. } = self else { return false };
@@ -345,7 +342,7 @@ impl ImageError {
             ),
             Self::SeveralNames { .. } => "remove the names one by one, or use `--force`".to_owned(),
             Self::StoreFull(_) => "remove images with `skep image rm`".to_owned(),
-            Self::Damaged { reason, .. } if reason == Self::WRONG_DIGEST => {
+            Self::Damaged { reason, .. } if Detail::of(reason) == Some(Detail::WrongDigest) => {
                 "load or pull the image again".to_owned()
             }
             Self::Damaged { .. } => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use skep_api::{Error, Mode, Network, Node, NodeRole, STACK_LABEL, Service, Task, Time};
+use skep_api::{Error, Mode, Network, Node, NodeRole, Notice, STACK_LABEL, Service, Task, Time};
 use skep_wire::pb;
 
 /// All rows by their keys, each as the JSON that is sent.
@@ -135,6 +135,7 @@ pub(crate) fn task(task: &Task, is_old: bool) -> (String, Value) {
         "state": task.status.state.name(),
         "at": millis(task.status.at),
         "message": task.status.message,
+        "compiling": Notice::of(&task.status.message) == Some(Notice::Compiling),
         "err": task.status.err,
         "exit": task.status.exit.map(|exit| exit.code),
         "restarts": task.status.restarts,

@@ -26,8 +26,8 @@ export async function post(path, body) {
   remember(answer);
   if (answer.status === 204) return null;
   const got = await answer.json().catch(() => ({ message: `the manager responded with ${answer.status}`, hint: "try again in a moment" }));
-  if (got.hint?.startsWith("use less")) got.hint = "remove a service, image or secret that you no longer need, or ask an administrator for more";
-  if (!answer.ok) throw Object.assign(new Error([got.message, got.hint].filter(Boolean).join(" – ")), { status: answer.status });
+  if (!answer.ok && got.quota) got.hint = "remove a service, image or secret that you no longer need, or ask an administrator for more";
+  if (!answer.ok) throw Object.assign(new Error([got.message, got.hint].filter(Boolean).join(" – ")), { status: answer.status, retryAfter: got.retryAfter });
   expire();
   window.dispatchEvent(new Event("posted"));
   return got;

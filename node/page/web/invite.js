@@ -39,8 +39,8 @@ async function patiently(call, body, changed) {
     try {
       return await post(`/api/invite/${call}`, { token, ...body });
     } catch (error) {
-      const { status, message } = /** @type {{status?: number, message: string}} */ (error);
-      const isLong = Number(/try again in (\d+) s/.exec(message)?.[1]) > WAIT_SECONDS_MAX;
+      const { status, retryAfter = 0 } = /** @type {{status?: number, retryAfter?: number}} */ (error);
+      const isLong = retryAfter > WAIT_SECONDS_MAX;
       if (![0, 503].includes(status ?? 0) || isLong || attempt === ATTEMPTS_MAX) throw error;
       state.step = "Waiting for your turn …";
       changed();

@@ -64,7 +64,7 @@ export function count(service) {
   return `${service.done} of ${service.wanted} ${isJob(service) ? "completed" : "running"}`;
 }
 
-export const isCompiling = (task) => task.state === "preparing" && /compil/.test(task.message) && !ENDED.has(task.want);
+export const isCompiling = (task) => task.state === "preparing" && task.compiling && !ENDED.has(task.want);
 
 /** A service in a word for colours and in one for people, and what there is to say about it. */
 export function health(service, tasks = []) {

@@ -125,3 +125,27 @@ fn only_an_errors_source_points_to_the_disk() {
         assert_eq!(DiskSymptom::of(message), symptom, "{message}");
     }
 }
+
+#[test]
+fn a_quoted_hint_or_reason_has_no_meaning() {
+    use Detail::*;
+    let quota = crate::Quota::Tasks.exceeded("ann", 1, 2, 1).hint.unwrap();
+    for (text, detail) in [
+        (quota.as_str(), RaiseQuota("tasks")),
+        ("an administrator can allow it with `skep tenant update --ports`", ChangePolicy("ports")),
+        ("try again in 61 s", RetryAfter(61)),
+        (
+            "label skep.idle: `a: b` must be a duration",
+            InvalidOption("idle", "`a: b` must be a duration"),
+        ),
+        ("out of memory: the quota", OutOfMemory("the quota")),
+        ("its content does not match its digest", WrongDigest),
+        ("the store is moving to another node; the call had no effect", StoreMoving),
+        ("the home node needs an upgrade", UnknownStoreRequest),
+    ] {
+        assert_eq!(Detail::of(text), Some(detail), "{text}");
+        assert_eq!(Detail::of(&format!("no such table: {text}")), None);
+    }
+    assert_eq!(Detail::of("no (through the proxy `p:1`) (`r` refers to this host)"), Some(Proxy));
+    assert_eq!(Detail::of("try again in a moment"), None);
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Digest, Error, RateLimit, Result, Tenant, excerpt, format_duration};
+use skep_api::{Detail, Digest, Error, RateLimit, Result, Tenant, excerpt, format_duration};
 use skep_manager_core::hosting::{
     Invitation, Starter, TenantTemplate, VISITOR_NAME_BYTES_MAX, admit_share_image,
 };
@@ -74,11 +74,10 @@ impl Inner {
         let view = self.group.reader().view();
         let name = format!("{:x<VISITOR_NAME_BYTES_MAX$}", super::accept::free_name(&view));
         let reword = |error: Error| {
-            let plain = |text: &str| match text.rsplit_once("`skep tenant update --") {
-                Some((start, flag)) => {
-                    format!("{start}`--set {}", flag.replacen('`', "=VALUE`", 1))
-                }
-                None => text.replace(&name, "NAME"),
+            let plain = |text: &str| match Detail::of(text) {
+                Some(Detail::RaiseQuota(key)) => format!("raise it with `--set {key}=VALUE`"),
+                Some(Detail::ChangePolicy(key)) => format!("allow it with `--set {key}=VALUE`"),
+                _ => text.replace(&name, "NAME"),
             };
             Error {
                 message: format!("a visitor would be refused: {}", plain(&error.message)),

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use skep_api::Detail;
 use tokio::time::Instant;
 
 use crate::limits::outcome::spaced;
@@ -69,7 +70,10 @@ impl MemoryWaits {
                  set `--reserve-memory`, or raise the node's `--guest-memory`",
                 spaced(*limit)
             ),
-            Outcome::Failed(reason) => reason.trim_start_matches("out of memory: ").to_owned(),
+            Outcome::Failed(reason) => match Detail::of(reason) {
+                Some(Detail::OutOfMemory(cause)) => cause.to_owned(),
+                _ => reason.clone(),
+            },
             other => other.to_string(),
         };
         state.reported = Some(now);
