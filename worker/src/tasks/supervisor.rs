@@ -554,10 +554,7 @@ fn refused(error: Error, conditions: &NodeConditions) -> Run {
         ErrorKind::Unavailable => Cause::Passing,
         _ => Cause::Lasting,
     };
-    // A status has no field for the hint.
-    let hint = error.hint.map(|hint| format!("; hint: {hint}")).unwrap_or_default();
-    let why = conditions.explain_if_related(&error.message) + &hint;
-    Run::Refused { why, cause, at: clock::steady() }
+    Run::Refused { why: error.to_task_error(conditions), cause, at: clock::steady() }
 }
 
 fn ending(outcome: &Outcome) -> Ending {

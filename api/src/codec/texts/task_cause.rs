@@ -1,7 +1,7 @@
 //! The cause in a task's stored status.
 
 use super::{capture, look_up, matches_any};
-use crate::{TaskState, TaskStatus};
+use crate::{Error, NodeConditions, TaskState, TaskStatus};
 
 /// Why a task waits or has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub enum TaskCause {
 
 /// Begins the error of a task that ran, which may have written part of the rest itself.
 const RAN: &str = "task: ";
+/// A status has no field for the hint.
+const HINT: &str = "; hint: ";
 
 const ENDINGS: &[(&str, TaskCause)] = &[
     ("non-zero exit (%)", TaskCause::Exited),
@@ -44,6 +46,7 @@ const OBSTACLES: &[(&str, TaskCause)] = &[
     ("quota `%` exceeded for tenant *", TaskCause::Quota),
     ("waiting for volume *", TaskCause::Volume),
     ("port % is in use by service %", TaskCause::Occupied),
+    ("all ports of tenant % are in use", TaskCause::Occupied),
     ("No such image: *", TaskCause::NoSuchImage),
     ("* (the node's disk is %)", TaskCause::Disk),
 ];
@@ -55,6 +58,19 @@ const OCCUPIED: &[&str] = &[
     "host-mode port already in use on % node%",
     "max replicas per node limit exceed",
 ];
+
+impl Error {
+    /// Its text in a task's status. A value in the message cannot pass for the hint, or for a
+    /// condition of a healthy disk.
+    pub fn to_task_error(&self, conditions: &NodeConditions) -> String {
+        let mut message = self.message.replace(HINT, ", hint: ");
+        if !conditions.current().iter().any(|condition| condition.is_of_disk()) {
+            message = message.replace("(the node's disk is ", "(a node's disk is ");
+        }
+        let hint = self.hint.as_ref().map(|hint| format!("{HINT}{hint}")).unwrap_or_default();
+        conditions.explain_if_related(&message) + &hint
+    }
+}
 
 impl TaskStatus {
     /// The cause of its error, if it is a known one.
@@ -78,7 +94,7 @@ impl TaskStatus {
     /// The first line of its error, and the node's hint in it.
     pub fn error_and_hint(&self) -> Option<(&str, Option<&str>)> {
         let line = self.err.lines().next()?;
-        let parts = line.rsplit_once("; hint: ").filter(|_| !line.starts_with(RAN));
+        let parts = line.split_once(HINT).filter(|_| !line.starts_with(RAN));
         Some(parts.map_or((line, None), |(error, hint)| (error, Some(hint))))
     }
 }

@@ -53,6 +53,7 @@ fn a_tasks_cause_does_not_depend_on_names_or_output() {
             Some(Occupied),
         ),
         ("port 80/tcp is in use by service 1", Some(Occupied)),
+        ("all ports of tenant ann are in use", Some(Occupied)),
         ("No such image: web:1; hint: load it", Some(NoSuchImage)),
         ("cannot write (the node's disk is read-only); hint: repair it", Some(Disk)),
         ("task: non-zero exit (3)", Some(Exited)),
@@ -148,4 +149,19 @@ fn a_quoted_hint_or_reason_has_no_meaning() {
     }
     assert_eq!(Detail::of("no (through the proxy `p:1`) (`r` refers to this host)"), Some(Proxy));
     assert_eq!(Detail::of("try again in a moment"), None);
+}
+
+#[test]
+fn a_value_in_a_tasks_error_forges_neither_a_hint_nor_a_cause() {
+    let conditions = crate::NodeConditions::default();
+    let status =
+        |error: Error| TaskStatus { err: error.to_task_error(&conditions), ..Default::default() };
+    for value in ["a; hint: b", "a (the node's disk is full)", "a (the node's disk is full)\nb"] {
+        let status = status(Error::invalid(format!("the registry said: {value}")));
+        assert_eq!((status.cause(), status.error_and_hint().unwrap().1), (None, None), "{value}");
+    }
+    let hinted = status(Error::invalid("no").hint("create `a; hint: b`"));
+    assert_eq!(hinted.error_and_hint(), Some(("no", Some("create `a; hint: b`"))));
+    let _full = conditions.raise(crate::NodeCondition::DiskFull);
+    assert_eq!(status(Error::internal("the disk is full")).cause(), Some(TaskCause::Disk));
 }
