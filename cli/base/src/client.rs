@@ -93,7 +93,7 @@ impl Address {
 #[derive(Clone)]
 pub struct Client {
     /// Whether hints must leave out the commands that `skep-edge` lacks.
-    pub(crate) is_worker_only: bool,
+    is_worker_only: bool,
     address: Address,
     tls: Option<Arc<rustls::ClientConfig>>,
     token: Token,

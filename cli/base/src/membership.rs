@@ -57,10 +57,7 @@ pub async fn leave(client: &Client, force: bool, nodes: &[String]) -> CliResult<
     out::warnings(&client.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?);
     out::line("Node left the swarm.")?;
     out::note("Erased from this node: the Raft log, keys, certificates and secrets.");
-    out::note(match client.is_worker_only {
-        true => "Kept: stores, volumes and images.",
-        false => "Kept: stores, volumes (`skep volume ls`) and images (`skep image ls`).",
-    });
+    out::note("Kept: stores, volumes and images.");
     out::note("The swarm lists the node as down until you run `skep node rm` on a manager.");
     Ok(())
 }

@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use skep_api::{Bytes, Detail, Digest, Error, ErrorKind};
 
+const REMOVE_IMAGES: &str = "remove images with `skep image rm` (for a worker-only node, run it on a \
+                             manager with `-H ssh://NODE`)";
+
 /// Why an image is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
@@ -195,7 +198,7 @@ impl NotRunnable {
     fn hint(&self) -> &'static str {
         match self {
             Self::Container | Self::Index(_) => {
-                "build the application for `wasm32-wasip2` and load it: \
+                "build the application for `wasm32-wasip2` and load it on a manager: \
                  `skep image load FILE.wasm -t NAME:TAG`"
             }
             Self::NoStart => {
@@ -212,7 +215,7 @@ impl NotRunnable {
                 "use only WASI 0.2 imports, or compose it with components that provide the others"
             }
             Self::Artifact(_) | Self::Manifest(_) | Self::Layers(_) | Self::LayerType(_) => {
-                "push it in the CNCF wasm layout: `skep image load FILE.wasm -t NAME:TAG`, then `skep image push NAME:TAG`"
+                "push it in the CNCF wasm layout, for example on a manager: `skep image load FILE.wasm -t NAME:TAG`, then `skep image push NAME:TAG`"
             }
             Self::Config(_) => {
                 "docs/images.md lists the supported layouts and their limits, and \
@@ -323,7 +326,7 @@ impl ImageError {
     fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NoSuchImage { name, asked: None } => format!(
-                "load it with `skep image load FILE.wasm -t {name}`, or name its registry: `HOST/{name}`"
+                "load it with `skep image load FILE.wasm -t {name}` on a manager, or name its registry: `HOST/{name}`"
             ),
             Self::NoSuchImage { asked: Some(registry), .. } => {
                 format!("registry `{registry}` has no such repository or tag")
@@ -341,7 +344,7 @@ impl ImageError {
                 "load it under a name with a registry, `HOST/{name}`, or set `--default-registry`"
             ),
             Self::SeveralNames { .. } => "remove the names one by one, or use `--force`".to_owned(),
-            Self::StoreFull(_) => "remove images with `skep image rm`".to_owned(),
+            Self::StoreFull(_) => REMOVE_IMAGES.to_owned(),
             Self::Damaged { reason, .. } if Detail::of(reason) == Some(Detail::WrongDigest) => {
                 "load or pull the image again".to_owned()
             }
@@ -350,7 +353,7 @@ impl ImageError {
                     .to_owned()
             }
             Self::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => {
-                "free disk space, or remove images with `skep image rm`".to_owned()
+                format!("free disk space, or {REMOVE_IMAGES}")
             }
             _ => return None,
         })
@@ -369,6 +372,19 @@ impl From<ImageError> for Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hints_of_a_failed_pull_send_a_worker_only_node_to_a_manager() {
+        let missing = ImageError::NoSuchImage { name: "web:1".to_owned(), asked: None };
+        let full = ImageError::io("write", "blob")(std::io::ErrorKind::StorageFull.into());
+        for hint in [
+            missing.hint().unwrap().as_str(),
+            full.hint().unwrap().as_str(),
+            NotRunnable::Container.hint(),
+        ] {
+            assert!(hint.contains("`skep image ") && hint.contains("on a manager"), "{hint}");
+        }
+    }
 
     #[test]
     fn a_host_name_does_not_choose_the_hint() {

@@ -1,11 +1,11 @@
 //! The difference between a full and a worker-only node.
 
-use skep_api::{Error, Result};
+use skep_api::{Error, ErrorKind, Result};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::NodeConfig;
 use crate::plugin::{Install, Plugin};
-use crate::routes::Routes;
+use crate::routes::{Routes, no_swarm};
 use crate::worker_only;
 
 /// The roles that a node can have.
@@ -28,14 +28,22 @@ impl Edition {
         }
     }
 
-    /// Drops from Docker's refusals the advice that a worker-only node cannot follow.
-    pub(crate) fn adapt(self, mut refusal: Error) -> Error {
-        if self.is_worker_only() {
-            for advice in ["\"skep swarm init\" or ", " or promote the current node to a manager"] {
-                refusal.message = refusal.message.replace(advice, "");
-            }
-        }
-        refusal
+    /// Docker's refusal outside a swarm, with only the advice that this edition can follow.
+    pub(crate) fn no_swarm(self) -> Error {
+        let message = "This node is not a swarm manager. Use \"skep swarm join\" to connect this \
+                       node to swarm and try again.";
+        if self.is_worker_only() { Error::new(ErrorKind::Unavailable, message) } else { no_swarm() }
+    }
+
+    /// Likewise, its refusal on a worker.
+    pub(crate) fn no_manager(self) -> Error {
+        let promote =
+            if self.is_worker_only() { "" } else { " or promote the current node to a manager" };
+        let message = format!(
+            "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster \
+             state. Please run this command on a manager node{promote}."
+        );
+        Error::new(ErrorKind::Unavailable, message)
     }
 
     pub(crate) fn install(

@@ -11,7 +11,7 @@ use skep_wire::{from_status, pb};
 use skep_worker::{TaskHere, Volumes};
 use tonic::transport::Channel;
 
-use crate::routes::{locked, no_manager};
+use crate::routes::locked;
 use crate::swarm::{State, Swarm};
 use crate::{disk_probe, memory, system};
 
@@ -86,7 +86,8 @@ impl Swarm {
             State::Outside => Err(self.no_swarm()),
             State::Locked(_) => Err(locked()),
             State::Member(member) => {
-                let manager = member.manager().await.ok_or_else(no_manager)?;
+                let manager =
+                    member.manager().await.ok_or_else(|| self.machine().edition.no_manager())?;
                 manager.open_page(caller, &member.place()).await
             }
         }

@@ -90,7 +90,7 @@ impl Routes {
             ServedRole::None => {
                 let refusal = move || {
                     let hint = Option::clone(&join_warning.borrow());
-                    refuse(Error { hint, ..edition.adapt(no_swarm()) })
+                    refuse(Error { hint, ..edition.no_swarm() })
                 };
                 own.fallback(refusal).layer(from_fn(local))
             }
@@ -101,7 +101,7 @@ impl Routes {
                         Some(hint) => format!("{}; {hint}", cause.message.trim_end_matches('.')),
                         None => cause.to_string(),
                     });
-                    refuse(Error { hint, ..edition.adapt(no_manager()) })
+                    refuse(Error { hint, ..edition.no_manager() })
                 };
                 let logs = logs.into_axum_router().reset_fallback();
                 own.merge(logs).fallback(refusal).layer(from_fn(local))
@@ -222,15 +222,6 @@ pub fn no_swarm() -> Error {
         ErrorKind::Unavailable,
         "This node is not a swarm manager. Use \"skep swarm init\" or \"skep swarm join\" to connect \
          this node to swarm and try again.",
-    )
-}
-
-/// Their error on a worker.
-pub(crate) fn no_manager() -> Error {
-    Error::new(
-        ErrorKind::Unavailable,
-        "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster \
-         state. Please run this command on a manager node or promote the current node to a manager.",
     )
 }
 

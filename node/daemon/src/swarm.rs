@@ -24,7 +24,7 @@ use crate::member::{Member, Parts};
 use crate::plugin::{LocalManager, OwnManager, Plugin};
 use crate::remotes::Remotes;
 use crate::restart::Restart;
-use crate::routes::{Routes, ServedRole, no_swarm};
+use crate::routes::{Routes, ServedRole};
 use crate::{Edition, system, worker_only};
 
 /// A node's resources before it joins a swarm.
@@ -264,7 +264,7 @@ impl Swarm {
 
     /// The error of a request that needs a swarm.
     pub(crate) fn no_swarm(&self) -> Error {
-        self.machine.edition.adapt(no_swarm())
+        self.machine.edition.no_swarm()
     }
 
     /// The host machine.

@@ -146,7 +146,7 @@ impl Component {
         match exports.iter().chain(imports).find(|name| is_wasi_0_3(name)) {
             Some(name) if grant.deny_wasi_0_3 => Err(skep_api::Error::invalid(format!(
                 "the component uses WASI 0.3 (`{name}`), which is not allowed for this service; \
-                 see `skep swarm update --wasi-0-3`"
+                 see `skep swarm update --wasi-0-3` on a manager"
             ))),
             _ => Ok(()),
         }

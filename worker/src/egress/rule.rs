@@ -38,7 +38,7 @@ pub(super) trait NodeFacts {
 pub(super) enum Refusal {
     #[error(
         "the service has no egress: list the destination in `skep.egress` and use a network that is \
-         not internal; a tenant needs `skep tenant update --egress`"
+         not internal; a tenant needs `skep tenant update --egress` on a manager"
     )]
     NoEgress,
     #[error("loopback, link-local, multicast and metadata addresses are never reachable")]

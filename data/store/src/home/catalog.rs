@@ -291,7 +291,7 @@ impl Sending {
             catalog.root.write_fence(id, &file).map_err(|error| {
                 io::Error::other(format!(
                     "the store's home node cannot record the move: {error}; free some space there, \
-                     or use `skep store export` and `skep store import --force --node NODE`"
+                     or use `skep store export` and `skep store import --force --node NODE` on a manager"
                 ))
             })?;
             catalog.edit(|inventory| inventory.directories.insert(id, file));

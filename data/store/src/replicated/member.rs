@@ -95,7 +95,7 @@ impl Member {
                     return Err(failed(
                         "the store is missing from the nodes that replicate it; \
                          adopt a copy if `skep store ls` shows one, or else restore it with \
-                         `skep store restore` or `skep store import --force`",
+                         `skep store restore` or `skep store import --force` on a manager",
                     ));
                 }
             };

@@ -105,7 +105,7 @@ pub(crate) fn existing(directory: &Path, file: &str) -> StoreResult<PathBuf> {
     path.filter(|path| path.metadata().is_ok_and(|file| file.len() > 0)).ok_or_else(|| {
         failed(format!(
             "the store's file {file} is missing on its home node; \
-             restore it with `skep store restore` or `skep store import --force`"
+             restore it with `skep store restore` or `skep store import --force` on a manager"
         ))
     })
 }

@@ -30,7 +30,9 @@ impl Policy {
                 "the tenant's policy does not allow it (allowed: {})",
                 excerpt(&allowed)
             ),
-            hint: "an administrator can allow it with `skep tenant update --registries`".to_owned(),
+            hint:
+                "an administrator can allow it with `skep tenant update --registries` on a manager"
+                    .to_owned(),
         })
     }
 

@@ -292,7 +292,10 @@ impl<'a> Session<'a> {
     }
 
     fn unauthorised(&self, said: Option<String>) -> ImageError {
-        let login = format!("`skep login {}`, or send credentials with the request", self.registry);
+        let login = format!(
+            "run `skep login {}` on your client or a manager, or send credentials with the request",
+            self.registry
+        );
         let reason = match &self.auth {
             Auth::FromConfig => "it requires credentials, or does not exist".to_owned(),
             Auth::Password { user, .. } if self.auth.identity_token().is_none() => {

@@ -128,7 +128,10 @@ impl Shared {
 impl Backlog {
     fn warn(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.warned, true) {
-            tracing::warn!(reason, "the journal is missing lines; `skep service logs` has them");
+            tracing::warn!(
+                reason,
+                "the journal is missing lines; `skep service logs` on a manager has them"
+            );
         }
     }
 }
