@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use skep_api::Detail;
 use skep_runtime::{StoreError, StoreResult};
 use skep_wire::pb;
 use skep_wire::pb::store_response::Error as WireError;
@@ -32,8 +33,6 @@ const EXTENDED_TIME_MAX: Duration = CALL_TIME_MAX.saturating_add(Duration::from_
 
 /// The error for a request that a node does not understand, in every release.
 const UNKNOWN_REQUEST: &str = "the home node needs an upgrade";
-/// The text by which release 0.3.0 sends and recognises [`StoreError::Moving`].
-const RELEASED_MOVING: &str = "the store is moving to another node; the call had no effect";
 
 /// With an error, these values of a response's `number` give its cause. A node that does not know
 /// one just reports the error. The first two say that a replicated store did not respond.
@@ -91,10 +90,12 @@ impl RemoteSession {
         // Nodes up to 0.3.0 report no state, and give a cause only as text.
         match (reported, &mut response.error) {
             (Some(reported), _) => (*state, *missing) = (reported, SessionState::default()),
-            (None, Some(WireError::Other(why))) if is_dependent && why == UNKNOWN_REQUEST => {
+            (None, Some(WireError::Other(why)))
+                if is_dependent && Detail::of(why) == Some(Detail::UnknownStoreRequest) =>
+            {
                 STATE_LOST.clone_into(why);
             }
-            (None, Some(WireError::Other(why))) if why.starts_with(RELEASED_MOVING) => {
+            (None, Some(WireError::Other(why))) if Detail::of(why) == Some(Detail::StoreMoving) => {
                 response.number = MOVING;
             }
             (None, _) => state.infer(missing, &text, &response),
