@@ -12,6 +12,7 @@
 //! [defaults](crate::ImageDefaults), a login for that image's registry, and the IDs of its secrets,
 //! configs and networks. Only a [`rotation`] changes it afterwards.
 
+pub(crate) mod connectivity;
 pub(crate) mod rotation;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_api::{
-    Compat, Error, ErrorKind, Reference, SecretBytes, Service, ServiceSpec, SpecVersion,
+    Compat, Error, ErrorKind, Id, Reference, SecretBytes, Service, ServiceSpec, SpecVersion,
     UpdateFailureAction, UpdateState,
 };
 
@@ -55,6 +56,11 @@ pub(crate) fn live_versions<'a>(view: &'a View, service: &'a Service) -> Vec<Liv
         live.extend(service.previous.as_ref().map(|spec| LiveVersion { spec, number: None }));
     }
     live
+}
+
+/// The services that retain routes, ports or egress lists for earlier versions. One may occur twice.
+pub(crate) fn retaining(view: &View) -> impl Iterator<Item = Id<Service>> {
+    crate::routes::retention::recorded(view).chain(connectivity::recorded(view))
 }
 
 /// The images of all live versions, once for each service that has them.

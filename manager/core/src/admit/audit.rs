@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use skep_api::{Author, Deed, IdGen, Meta, Record};
 
 use crate::change::{Change, Key, Object};
+use crate::live::connectivity::RetainedConnectivity;
 use crate::rollback_workload::RollbackWorkload;
 use crate::rollout::Rollout;
 use crate::routes::retention::RetainedRoutes;
@@ -109,6 +110,7 @@ fn describe(view: &View, change: &Change) -> Option<String> {
             // These only accompany the change that the user asked for.
             if [
                 NodeVolumes::KIND,
+                RetainedConnectivity::KIND,
                 RetainedRoutes::KIND,
                 RollbackWorkload::KIND,
                 Rollout::KIND,

@@ -9,6 +9,7 @@ use skep_api::{
 
 use super::egress::egress;
 use crate::expand::{Context, expand};
+use crate::live::connectivity::Connectivity;
 use crate::path::{self, CONFIGS_DIR, SECRETS_DIR};
 use crate::store::{ServiceSettings, View};
 
@@ -24,7 +25,10 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
     let expander = Expander { view, task, spec };
     // Egress and offline secrets follow the service's current spec, without replacing its tasks.
     let current = view.service(task.service).map(|service| view.service_settings(service));
-    let stated_egress = current.as_deref().unwrap_or(settings).egress.as_deref();
+    // A release, however, leaves earlier tasks their list.
+    let retained = Connectivity::of(view, task).map(Connectivity::egress);
+    let latest = current.as_deref().unwrap_or(settings);
+    let stated_egress = retained.as_ref().unwrap_or(&latest.egress).as_deref();
     let networks_used = task.addresses.iter().map(|address| address.network);
     let grant = Grant {
         image: component.image.clone(),

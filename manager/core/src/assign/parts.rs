@@ -59,7 +59,8 @@ fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Optio
     (extension != NodeExtension::default()).then(|| Item::Node(Arc::new(extension)))
 }
 
-/// A service's ports for nodes of every release. Inputs: the service, its tasks and their nodes.
+/// A service's ports for nodes of every release. Inputs: the service, its tasks and their nodes; all
+/// services and nodes while it retains ports.
 pub(super) fn ports(view: &View, service: &Service) -> Vec<Item> {
     let routes = route::ingress_routes(view, service, |port| port.host_ip().is_none());
     peer::with_places(view, routes.collect())

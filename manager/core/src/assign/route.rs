@@ -5,6 +5,7 @@ use skep_api::{
     Network, PortConfig, PortRoute, PublishMode, RoutedTask, Service, Sleeps, Task, TaskState,
 };
 
+use crate::live::connectivity;
 use crate::store::{ServiceSettings, View};
 use crate::{rollout, standby};
 
@@ -48,7 +49,7 @@ fn callers(view: &View, network: Id<Network>) -> Vec<CallingTask> {
     idle.chain(unnamed).filter(is_live).chain(&standbys).filter_map(caller).collect()
 }
 
-/// The ingress ports of `service` that `is_selected` accepts.
+/// The ingress ports of `service` and of its earlier versions that `is_selected` accepts.
 pub(super) fn ingress_routes(
     view: &View,
     service: &Service,
@@ -56,7 +57,7 @@ pub(super) fn ingress_routes(
 ) -> impl Iterator<Item = Item> {
     let ports = service.endpoint.ports.iter();
     let ports = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
-    ports.filter(move |port| is_selected(port)).map(move |port| {
+    let current = ports.filter(move |port| is_selected(port)).map(move |port| {
         // A task of an older spec may not listen on that port.
         let target_of = |task: &Task| {
             let mut earlier = task.ports.iter().filter(|old| {
@@ -71,7 +72,19 @@ pub(super) fn ingress_routes(
         let tasks = listening.filter_map(routed).collect();
         let port = &PortConfig { target, ..port.clone() };
         Item::Port(port_route(view, service, port, tasks))
-    })
+    });
+    let dropped = connectivity::dropped_ports(view, service).into_iter().filter(is_selected);
+    current.chain(dropped.map(move |port| {
+        let listens = |task: &&Task| {
+            connectivity::keeps_port(view, task, &port)
+                && task
+                    .ports
+                    .iter()
+                    .any(|it| (it.protocol, it.target) == (port.protocol, port.target))
+        };
+        let tasks = serving(view, service.id).filter(listens).filter_map(routed).collect();
+        Item::Port(port_route(view, service, &port, tasks))
+    }))
 }
 
 /// The ports that a task holds on its own node.

@@ -23,6 +23,7 @@ use skep_api::{
 
 use super::subnet::given_out;
 use crate::change::{Change, Object};
+use crate::live::connectivity;
 use crate::store::{View, networks};
 use crate::tenancy::policy::allows_port;
 
@@ -228,6 +229,7 @@ impl<'a> Chooser<'a> {
         let is_free = |port: u16| {
             self.view.publishers(protocol, port).next().is_none()
                 && !self.ports.contains(&(protocol, port))
+                && !connectivity::is_held_by_other(self.view, service.id, protocol, port)
         };
         if let Some(tenant) = self.view.tenant_of_stack(&service.meta.stack) {
             let mut own = tenant.policy.ports.iter().flat_map(|(first, last)| *first..=*last);

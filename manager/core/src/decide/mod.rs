@@ -101,6 +101,7 @@ pub use self::update::{UpdateReason, UpdateWait, waits_for};
 use crate::calendar::expiry;
 use crate::change::Change;
 use crate::draft::Draft;
+use crate::live::{connectivity, retaining};
 use crate::routes::retention::{self, Author};
 use crate::store::View;
 use crate::{rollback_workload, rollout, tenancy, volumes};
@@ -179,7 +180,7 @@ pub fn decide_with(
     pass.step(|view, _, _| place::end(view));
     // After all steps that start or stop tasks, so that a node learns of both together.
     pass.step(|view, now, _| triggers::reconcile(view, now));
-    pass.retained_routes(&services);
+    pass.prune_retained(&services);
     let placed = pass.place();
     pass.reap();
     pass.draft.close(placed);
@@ -275,6 +276,7 @@ impl Pass<'_> {
         let made = self.step(|view, now, ids| {
             let Some(service) = view.service(id) else { return Vec::new() };
             let mut changes = update::reconcile(view, service, now, ids);
+            connectivity::note(view, &mut changes);
             retention::note(view, &mut changes, Author::Leader);
             changes
         });
@@ -306,12 +308,13 @@ impl Pass<'_> {
         version(&self.draft.view()) != version(self.stored)
     }
 
-    /// Prunes the retained routes.
-    fn retained_routes(&mut self, dirty: &BTreeSet<Id<Service>>) {
+    /// Prunes the retained routes, ports and egress lists.
+    fn prune_retained(&mut self, dirty: &BTreeSet<Id<Service>>) {
         let (rolled_back, mut rest): (BTreeSet<_>, _) =
-            retention::recorded(&self.draft.view()).partition(|id| self.has_rolled_back(*id));
+            retaining(&self.draft.view()).partition(|id| self.has_rolled_back(*id));
         rest.extend(dirty.difference(&rolled_back));
         self.left.updates.extend(rolled_back);
+        self.step(|view, _, _| connectivity::reconcile(view, &rest));
         // Twice, because only the routes that result from a pruned record show whether it adds any.
         if self.step(|view, _, _| retention::reconcile(view, &rest)) > 0 {
             self.step(|view, _, _| retention::reconcile(view, &rest));

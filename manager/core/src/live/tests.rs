@@ -2,6 +2,7 @@
 
 use skep_api::{AssignmentItem, FileSource, Slot, TaskState};
 
+use super::connectivity::RetainedConnectivity;
 use super::rotation::Rotation;
 use super::*;
 use crate::testing::{Cluster, cluster, secret_spec, service_spec};
@@ -274,21 +275,86 @@ fn a_version_keeps_its_port_names_and_stores_while_its_successor_fails() {
 #[test]
 fn a_renumbered_port_leads_to_the_previous_version_and_an_added_one_does_not() {
     for (ports, expected) in [
-        ("port=81:80", vec![(81, 1)]),
-        ("port=81:82", vec![(81, 1)]),
+        ("port=81:80", vec![(80, 1), (81, 1)]),
+        ("port=81:82", vec![(80, 1), (81, 1)]),
         ("port=80:80 port=81:80", vec![(80, 1), (81, 0)]),
     ] {
         let mut swarm = deployed("port=80:80");
         replace(&mut swarm, &format!("image=web:2 {ports}"));
         swarm.run("decide\nstate web.1 rejected\ndecide");
-        let view = swarm.view();
-        let items = assignments(&view, view.find_node("n1").unwrap().id).into_values();
-        let open = items.filter_map(|item| match item {
-            AssignmentItem::Port(port) => Some((port.published, port.tasks.len())),
-            _ => None,
-        });
-        assert_eq!(Vec::from_iter(open), expected);
+        assert_eq!(open_ports(&swarm), expected);
     }
+}
+
+/// Each port of `n1`, and the number of tasks behind it.
+fn open_ports(swarm: &Cluster) -> Vec<(u16, usize)> {
+    let view = swarm.view();
+    let items = assignments(&view, view.find_node("n1").unwrap().id).into_values();
+    let open = items.filter_map(|item| match item {
+        AssignmentItem::Port(port) => Some((port.published, port.tasks.len())),
+        _ => None,
+    });
+    open.collect()
+}
+
+#[test]
+fn a_port_that_a_release_drops_leads_to_the_previous_version() {
+    let unchanged = vec![(80, 2), (81, 1), (82, 1)];
+    for (script, expected) in [
+        ("lead", unchanged.clone()),
+        ("state web.2 failed\nrun\nwait 6", unchanged),
+        ("update web no-port=", vec![(81, 1)]),
+        ("svc api replicas=3 port=81:80", vec![(80, 2), (81, 3), (82, 1)]),
+        ("svc api port=81:80\nrun\nrm api", vec![(80, 2), (82, 1)]),
+        ("compat swarm", vec![(80, 2), (82, 1)]),
+        ("rollback web", vec![(80, 2), (81, 2)]),
+    ] {
+        let mut swarm = deployed(&format!("replicas=2 port=80:80 port=81:81 {STAGED}"));
+        swarm.run("update web image=web:2 no-port= port=80:80 port=82:82\nrun");
+        after(&mut swarm, script);
+        assert_eq!(open_ports(&swarm), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_dropped_port_is_given_to_no_other_service_and_closes_with_its_version() {
+    let mut swarm = deployed("port=80");
+    swarm.run("update web image=web:2 no-port=\ndecide\nsvc api replicas=0 port=80\ndecide");
+    assert_eq!(open_ports(&swarm), [(30000, 1), (30001, 0)]);
+    assert_eq!(after(&mut swarm, "run\nwait 60"), "2");
+    assert_eq!(open_ports(&swarm), [(30001, 0)]);
+    assert_eq!(retaining(&swarm.view()).count(), 0);
+}
+
+#[test]
+fn a_task_keeps_its_egress_through_a_release_but_not_through_an_edit() {
+    for (script, expected) in [
+        ("lead", ["*:3", "*:2"]),
+        ("state web.2 failed\nrun\nwait 6", ["*:3", "*:2"]),
+        ("update web image=web:3 label=skep.egress:*:4", ["*:4", "*:2"]),
+        ("update web label=skep.egress:*:3,*:4", ["*:3,*:4", "*:2,*:4"]),
+        ("update web label=skep.egress:*:4", ["*:4", "*:4"]),
+        ("update web image=web:1 label=skep.egress:*:4", ["*:4", "*:4"]),
+        ("rollback web", ["*:2", "*:2"]),
+    ] {
+        let mut swarm = deployed(&format!("replicas=2 label=skep.egress:*:1 {STAGED}"));
+        swarm.run("update web label=skep.egress:*:2\nrun");
+        swarm.run("update web image=web:2 label=skep.egress:*:3\nrun");
+        after(&mut swarm, script);
+        let lists = ["web.1", "web.2"].map(|slot| {
+            let egress = grant(&swarm.view(), &swarm.find(slot)).unwrap().egress;
+            Vec::from_iter(egress.iter().map(ToString::to_string)).join(",")
+        });
+        assert_eq!(lists, expected, "{script}");
+    }
+}
+
+#[test]
+fn retained_connectivity_keeps_its_stored_format() {
+    let port = r#"{"protocol":"Tcp","published":80,"target":81,"name":""}"#;
+    let stored = format!(r#"{{"entries":[{{"versions":[3],"egress":["*:1"],"ports":[{port}]}}]}}"#);
+    let record: RetainedConnectivity = serde_json::from_str(&stored).unwrap();
+    assert_eq!(serde_json::to_string(&record).unwrap(), stored);
 }
 
 #[test]

@@ -22,7 +22,7 @@ use super::{KeptWorkload, Rollout, previous_spec, restored_workload, state};
 use crate::change::{Change, Object};
 use crate::decide::constraint::Constraint;
 use crate::decide::{Outdated, gate, is_failure, stages, tasks_differ};
-use crate::live::rotation;
+use crate::live::{connectivity, rotation};
 use crate::routes::retention::{self, Author};
 use crate::routes::rollback::with_edits;
 use crate::store::{View, not_found};
@@ -63,6 +63,7 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
             changes.insert(at, change);
         }
     }
+    connectivity::note(view, changes);
     retention::note(view, changes, Author::User);
 }
 

@@ -41,6 +41,7 @@ use crate::change::{Change, Object};
 use crate::decide::constraint::{Constraint, all_hold};
 use crate::decide::restart::{Fate, fate};
 use crate::decide::{Difference, Outdated, devices, is_ready, tasks_differ};
+use crate::live::connectivity;
 use crate::store::{View, networks};
 
 /// The failed slots that later stages disregard. Each adds 30 bytes to the record.
@@ -306,7 +307,7 @@ pub(crate) fn restored_workload(
 }
 
 /// The ports of a new task, if they are not its service's: the previous version has its own host
-/// ports, and those ingress ports that still exist.
+/// ports, and those ingress ports that are still open.
 pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<Vec<PortConfig>> {
     let is_older = task.spec_version != service.spec_version;
     let spec = view.spec_of(task).filter(|it| is_older && it.endpoint != service.spec.endpoint)?;
@@ -320,7 +321,10 @@ pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<V
             Some(PortConfig { target: port.target, ..given.clone() })
         }
     };
-    is_previous(view, task).then(|| spec.endpoint.ports.iter().filter_map(given).collect())
+    let dropped = connectivity::dropped_ports(view, service).into_iter();
+    let kept = dropped.filter(|port| connectivity::keeps_port(view, task, port));
+    is_previous(view, task)
+        .then(|| spec.endpoint.ports.iter().filter_map(given).chain(kept).collect())
 }
 
 /// Whether the port `new` of a service takes the place of `old`, which is one of an earlier version's

@@ -231,7 +231,7 @@ impl Outcome<'_> {
 }
 
 /// The ports on which nodes serve routes, each with the daemon's flag.
-pub(super) fn route_ports(view: &View) -> BTreeSet<(u16, &'static str)> {
+pub(crate) fn route_ports(view: &View) -> BTreeSet<(u16, &'static str)> {
     let nodes = view.nodes().filter(|node| node.description.has(skep_api::capability::ROUTES));
     nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
 }

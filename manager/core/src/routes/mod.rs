@@ -15,6 +15,7 @@ mod status;
 mod tests;
 
 pub use self::admit::admit_routes;
+pub(crate) use self::admit::route_ports;
 pub use self::removals::removal_warnings;
 pub use self::status::{RouteStatus, route_statuses, route_warnings};
 

@@ -29,7 +29,7 @@ use crate::store::{Trial, View};
 use crate::tenancy::policy::allows_host;
 
 /// The record must fit into a Raft entry. Beyond this, one protection covers all routes.
-const RECORD_BYTES_MAX: usize = 1 << 20;
+pub(crate) const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// The earlier routes of a service, stored under its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -313,7 +313,7 @@ fn protection(route: &RouteSpec) -> (Option<&BasicAuth>, Option<&ClientNetworks>
 
 /// The spec versions whose tasks may get requests. A task that was replaced while its node is down
 /// gets none: that node still has the old routes, and the others never send it one again.
-fn live(view: &View, service: &Service) -> BTreeSet<SpecVersion> {
+pub(crate) fn live(view: &View, service: &Service) -> BTreeSet<SpecVersion> {
     let may_serve = |task: &&Task| {
         !task.status.state.is_terminal()
             && (task.is_wanted() || task.node.is_some_and(|node| !view.is_lost(node)))

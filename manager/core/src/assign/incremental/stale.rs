@@ -7,8 +7,8 @@
 //! | a node | its tasks' | its tasks' | itself; all if it holds a store |
 //! | any of these | | | the home nodes of the stores that those services may open |
 //! | a service with standby tasks, their record or their node | itself | its own | those in the record |
-//! | a service or a node | also those with retained routes, which may give way to it | | |
-//! | retained routes | all that have or had some | their tasks' | their tasks' |
+//! | a service or a node | also those with retained routes or ports, which may give way to it | | |
+//! | retained routes, ports or egress lists | all that have or had some | their tasks' | their tasks' |
 //! | a new secret | those with `basic_auth` | | |
 //! | a record | | | as its kind declares, in `store/records/kinds.rs` |
 //! | anything else | all | all | all |
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Network, Node, Service, Task};
 
-use crate::routes::retention;
+use crate::live::retaining;
 use crate::standby::Standby;
 use crate::store::{Difference, Recompute, View, networks};
 use crate::stores::{self, StoreName};
@@ -53,7 +53,7 @@ impl Stale {
             }
         }
         stale.add_standbys(view, difference);
-        stale.add_retained_routes(view, difference);
+        stale.add_retained(view, difference);
         if records.contains(&Recompute::Triggers) {
             for service in crate::triggers::changed(before, view) {
                 stale.nodes.extend(view.tasks_of(service).filter_map(|task| task.node));
@@ -92,16 +92,16 @@ impl Stale {
         stale
     }
 
-    fn add_retained_routes(&mut self, view: &View, difference: &Difference<'_>) {
+    fn add_retained(&mut self, view: &View, difference: &Difference<'_>) {
         let Difference { before, nodes, services, records, .. } = difference;
         if records.contains(&Recompute::Routes) {
-            let recorded = retention::recorded(before).chain(retention::recorded(view));
+            let recorded = retaining(before).chain(retaining(view));
             for service in recorded {
                 self.services.insert(service);
                 view.tasks_of(service).for_each(|task| self.add(task));
             }
         } else if !(services.is_empty() && nodes.is_empty()) {
-            self.services.extend(retention::recorded(view));
+            self.services.extend(retaining(view));
         }
     }
 

@@ -36,6 +36,9 @@ fn step() -> impl Strategy<Value = String> {
     let rare = ["compat swarm", "egress deny", "history 1", "rm net back", "rm secret key"];
     prop_oneof![
         8 => (service.clone(), setting).prop_map(|(name, set)| format!("update {name} {set}")),
+        3 => (service.clone(), 80..83).prop_map(|(name, n)| {
+            format!("update {name} image=web:{n} no-port=1 port={n}:80 label=skep.egress:*:{n}")
+        }),
         3 => (node.clone(), life).prop_map(|(name, life)| format!("node {name} {life}")),
         2 => (node.clone(), 0..4).prop_map(|(name, n)| format!("register {name} {n}")),
         1 => (service.clone(), node.clone()).prop_map(|(name, at)| format!("store {name} {at}")),
@@ -75,6 +78,7 @@ fn play(swarm: &mut Cluster, line: &str) {
         ["update", name, set] if view.service_named(name).is_none() => {
             return swarm.run(&format!("svc {name} {set}"));
         }
+        ["update", name, ..] if view.service_named(name).is_none() => None,
         ["rm", name] if view.service_named(name).is_none() => None,
         ["rm", "net", name] if view.network_named(name).is_none() => None,
         ["rm", "secret", name] if view.secret_named(name).is_none() => None,

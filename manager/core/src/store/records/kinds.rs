@@ -14,6 +14,7 @@ use crate::backup::{BackupSettings, LostNode, Rebuild};
 use crate::calendar::{Calendar, Expired};
 use crate::certificates::{AcmeAccount, DnsChallenge, LocalCa, Renewal, Retired};
 use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTemplate};
+use crate::live::connectivity::RetainedConnectivity;
 use crate::live::rotation::Rotation;
 use crate::replication::AwaitingReplication;
 use crate::rollback_workload::RollbackWorkload;
@@ -50,7 +51,7 @@ pub(crate) enum Recompute {
     Standbys,
     /// The parts with the tasks of the service whose triggers the record describes.
     Triggers,
-    /// The parts with the routes and tasks of the services that have such a record.
+    /// The parts with the routes, ports and tasks of the services that have such a record.
     Routes,
     /// The part that each node has to itself.
     NodeParts,
@@ -158,6 +159,7 @@ record_kinds! {
     pruned_services: PrunedService => Nothing, Nothing, 4;
     rebuilds: Rebuild => Nothing, NodeParts, 6;
     renewals: Renewal => Nothing, Nothing, 4;
+    retained_connectivity: RetainedConnectivity => Nothing, Routes, 7;
     retained_routes: RetainedRoutes => Nothing, Routes, 7;
     retired_certificates: Retired => Nothing, Nothing, 4;
     rollback_workloads: RollbackWorkload => Nothing, Nothing, 6;
