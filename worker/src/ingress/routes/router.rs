@@ -29,6 +29,7 @@ use parking_lot::RwLock;
 use skep_api::{Bytes, RoutePorts, RouteSpec, RouteTls, normalize_url_path};
 use skep_runtime::{HttpBody, HttpError};
 
+use super::rate_limit::RateLimiter;
 use super::table::{Entry, Table};
 use super::web_ui::WebUi;
 use super::{AccessLog, RouteTraffic, pages};
@@ -41,6 +42,10 @@ use crate::ingress::websocket::Handshake;
 const PREFIX_HEADER: &str = "x-forwarded-prefix";
 /// How often one request is routed again. Each time begins a new wait for a task.
 const REROUTES_MAX: usize = 3;
+
+/// The rate limit that counted a request before it was routed again.
+#[derive(Clone)]
+struct CountedBy(Arc<RateLimiter>);
 
 /// The routes of the swarm, as the listeners share them.
 #[derive(Default)]
@@ -117,6 +122,9 @@ impl Router {
                 Err(unsent) if reroutes < REROUTES_MAX => *unsent,
                 Err(_) => break own_response(StatusCode::SERVICE_UNAVAILABLE, NO_TASK),
             };
+            if let Some(limiter) = &found.limiter {
+                request.extensions_mut().insert(CountedBy(limiter.clone()));
+            }
             reroutes += 1;
             (entry, is_ambiguous) = self.find(&host, &request, source);
         };
@@ -228,8 +236,9 @@ pub(super) fn intercept(
             "the route's weights are all 0\n",
         ));
     }
-    if let Some(Err(wait)) =
-        limiter.as_ref().map(|limiter| limiter.admit(source.addr.ip(), tokio::time::Instant::now()))
+    if let Some(limiter) = limiter
+        && request.extensions().get::<CountedBy>().is_none_or(|by| !Arc::ptr_eq(&by.0, limiter))
+        && let Err(wait) = limiter.admit(source.addr.ip(), tokio::time::Instant::now())
     {
         let mut response =
             own_response(StatusCode::TOO_MANY_REQUESTS, "the route's rate limit is exceeded\n");

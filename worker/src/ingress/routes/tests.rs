@@ -139,11 +139,13 @@ async fn other_nodes_reach_only_the_ports_that_routes_name() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_request_is_judged_by_a_protection_that_arrives_with_its_task() {
-    let open = r#"{"host": "a.test/app", "strip_prefix": true, "tls": "off"}"#;
+    let open = r#"{"host": "a.test/app", "strip_prefix": true, "tls": "off", "rate_limit": "1/h"}"#;
     let only = |client: &str| open.replace('}', &format!(r#", "allow_from": "{client}"}}"#));
     for (label, expected) in [
         (format!(r#"[{open}, {{"host": "b.test"}}]"#), "web /x sent"),
         (only("192.0.2.1"), "web /x sent"),
+        // Its own route is unchanged, and has already counted it.
+        (format!("[{open}, {}]", only("::1").replace("/app", "/admin")), "web /x sent"),
         (only("::1"), "403"),
         (format!("[{open}, {}]", only("::1").replace("/app", "/app/x")), "403"),
     ] {
