@@ -83,7 +83,7 @@ pub(super) fn hold_success(
 /// take `awaiting_promotion` for the end of the rotation.
 pub(super) fn describe(view: &View, service: &Service) -> Option<(&'static str, String)> {
     let stale = Refresh::of(view, service.id).and_then(|it| it.stale.first().copied());
-    let mut successors = view.tasks_of(service.id).filter(|task| task.origin == Origin::Move);
+    let successors = || view.tasks_of(service.id).filter(|task| task.origin == Origin::Move);
     let waits = ("updating", "has passed, and waits for tasks to restart".to_owned());
     if stale.is_none() {
         // The record is gone once the last old task is told to stop.
@@ -92,11 +92,22 @@ pub(super) fn describe(view: &View, service: &Service) -> Option<(&'static str, 
                 && task.status.state < TaskState::Running
                 && (task.node.is_some() || !restart::is_clear(view, task.service, task.slot))
         };
-        return successors.any(starts).then_some(waits);
+        let is_down = |task: &&Task| {
+            let runs = |it: &Task| it.is_wanted() && it.status.state == TaskState::Running;
+            task.desired < TaskState::Remove
+                && super::is_failure(view, task)
+                && rollout::is_previous(view, task)
+                && task.node.and_then(|node| view.node(node)).is_some_and(is_ready)
+                && !view.tasks_in(task.service, task.slot).any(runs)
+        };
+        let failed = successors().find(is_down).map(|task| {
+            ("blocked", format!("has a task that failed after its restart: {}", task.status.err))
+        });
+        return failed.or_else(|| successors().any(starts).then_some(waits));
     }
     let rotated_at = view.record_meta::<Rotation>(&service.id.to_string())?.updated_at;
     let failed =
-        successors.find(|it| it.meta.created_at > rotated_at && super::is_failure(view, it));
+        successors().find(|it| it.meta.created_at > rotated_at && super::is_failure(view, it));
     Some(failed.map_or(waits, |task| {
         ("blocked", format!("has a task that failed after a rotation: {}", task.status.err))
     }))

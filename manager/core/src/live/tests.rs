@@ -164,6 +164,8 @@ fn a_rotation_reaches_the_stages_that_have_passed() {
 fn a_stage_awaits_its_promotion_only_after_the_restarts_of_a_rotation() {
     for (replicas, script, expected) in [
         (2, "decide", "updating"),
+        (2, "run\nstate web.2 failed\ndecide", "blocked"),
+        (2, "run\nstate web.2 failed\nrun\nwait 6\nrun", "awaiting_promotion"),
         (3, "run", "awaiting_promotion"),
         (3, "decide\nstate web.2 rejected", "blocked"),
     ] {
