@@ -5,6 +5,8 @@
 //! | one leads a majority | is refused as unnecessary |
 //! | none is usable, or they are of different groups and none was chosen | is refused |
 //! | otherwise | starts a new group from the chosen or the longest one |
+//!
+//! A retired copy is not usable: the table that has its node delete it may be on its way.
 
 use skep_api::{Id, IdGen, Node, Result, StoreGroup, StoreGroupFounder};
 
@@ -27,10 +29,15 @@ impl Survivor {
     pub fn new(node: Id<Node>, group: Id<StoreGroup>, position: u64, leads: bool) -> Self {
         Self { node, group, position, leads }
     }
+
+    fn is_retired(&self, current: Option<&StoreGroup>) -> bool {
+        current.is_some_and(|group| group.retired.get(&self.node) == Some(&self.group))
+    }
 }
 
 /// The copy from which to recover: that of the `chosen` node, or else the longest.
 pub fn choose_survivor(
+    current: Option<&StoreGroup>,
     copies: &[Survivor],
     chosen: Option<Id<Node>>,
     host_name: &dyn Fn(Id<Node>) -> String,
@@ -41,7 +48,8 @@ pub fn choose_survivor(
             .hint("no recovery is needed; replace a lost node with `skep node rm` and a new one"));
     }
     let mut eligible = Vec::from_iter(copies.iter().copied());
-    eligible.retain(|copy| chosen.is_none_or(|node| node == copy.node));
+    eligible
+        .retain(|copy| !copy.is_retired(current) && chosen.is_none_or(|node| node == copy.node));
     let Some(best) = eligible.iter().copied().max_by_key(|copy| copy.position) else {
         let holder = chosen.map_or("no available node has a".to_owned(), |node| {
             format!("node {} has no", host_name(node))
@@ -71,6 +79,11 @@ pub fn recovered(
         let message = "another recovery of the replicated stores has begun";
         return Err(refused(message).hint("`skep store ls` shows whether they are available"));
     }
+    if survivor.is_retired(current) {
+        let message =
+            format!("node {} has left the group, and is deleting its copy", survivor.node);
+        return Err(refused(message).hint("try again, to recover from another node"));
+    }
     let mut next = StoreGroup::new(ids.next());
     next.founder = Some(StoreGroupFounder::new(survivor.node, Some(survivor.group)));
     next.members.insert(survivor.node);
@@ -93,4 +106,25 @@ pub fn distrusted(saved: &StoreGroup) -> StoreGroup {
         next = StoreGroup::new(saved.id);
     }
     next
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_recovery_starts_from_a_copy_that_its_node_is_told_to_delete() {
+        let mut group = StoreGroup::new(Id::from_u128(7));
+        let copies = [1, 2].map(|node| Survivor::new(Id::from_u128(node), group.id, 9, false));
+        let [voter, leaver] = copies;
+        for (retired, expected) in [(Id::from_u128(6), leaver), (group.id, voter)] {
+            group.retired.insert(leaver.node, retired);
+            let choose = |node| choose_survivor(Some(&group), &copies, node, &|it| it.to_string());
+            assert_eq!(choose(None), Ok(expected));
+            assert_eq!(choose(Some(leaver.node)).is_ok(), expected == leaver);
+            // It may have been chosen just before it was retired.
+            let next = recovered(Some(&group), leaver, Some(group.id), &mut IdGen::from_u64(1));
+            assert_eq!(next.is_ok(), expected == leaver);
+        }
+    }
 }

@@ -24,7 +24,7 @@ pub fn choose_survivor(
     copies: &[Survivor],
     chosen: Option<Id<Node>>,
 ) -> Result<Survivor> {
-    recovery::choose_survivor(copies, chosen, &|node| host_name(view, node))
+    recovery::choose_survivor(group(view), copies, chosen, &|node| host_name(view, node))
 }
 
 /// The ready nodes that may hold a copy. Any node may have been a member before it rejoined, or
