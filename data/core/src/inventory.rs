@@ -17,6 +17,7 @@ use skep_api::{
     StoreTable,
 };
 
+use crate::fence::{self, Job, Step};
 use crate::refused;
 
 /// The deleted stores that are remembered, for callers whose table still lists them.
@@ -80,7 +81,7 @@ impl Inventory {
 
     /// Admits one move of a store at a time, and none while an earlier one is unsettled.
     pub fn begin_sending(&mut self, id: Id<StoreRecord>) -> Result<()> {
-        match self.fence(id).is_none() && self.sending.insert(id) {
+        match self.step(id) == Step::Serve && self.sending.insert(id) {
             true => Ok(()),
             false => Err(refused("the store is already being moved")),
         }
@@ -101,25 +102,21 @@ impl Inventory {
         IdentityFile { fence: Some(successor), ..known }
     }
 
-    /// The directory and its new file, once managers have cancelled the move to `successor`. A late
-    /// response cannot lift the fence of a later move, which has another successor.
+    /// The directory and its new file, once managers have cancelled the move to `successor`.
     pub fn resumed(&self, successor: Id<StoreRecord>) -> Option<(Id<StoreRecord>, IdentityFile)> {
-        let is_meant = |file: &IdentityFile| file.fence.is_some_and(|to| to.id == successor);
+        let is_meant = |file: &IdentityFile| fence::is_lifted(file.fence, successor);
         let (id, file) = self.directories.iter().find(|(_, file)| is_meant(file))?;
         Some((*id, IdentityFile { fence: None, ..file.clone() }))
     }
 
-    /// The fence that a report shows. Reporting it cancels the move, so a running job hides it.
+    /// The fence that a report shows.
     pub fn reported_fence(&self, id: Id<StoreRecord>) -> Option<StoreRecord> {
-        #[cfg(feature = "planted-bugs")]
-        if crate::planted::DataBug::HidesFence.is_planted() {
-            return None;
-        }
-        self.fence(id).filter(|_| !self.sending.contains(&id))
+        self.step(id).reported()
     }
 
-    fn fence(&self, id: Id<StoreRecord>) -> Option<StoreRecord> {
-        self.directories.get(&id)?.fence
+    fn step(&self, id: Id<StoreRecord>) -> Step {
+        let job = if self.sending.contains(&id) { Job::Running } else { Job::Absent };
+        fence::next_step(self.directories.get(&id).and_then(|file| file.fence), job)
     }
 
     /// Whether a directory has a name that managers do not list for this node.
@@ -177,10 +174,9 @@ impl Inventory {
                 table.identities.insert(id, grant.identity.clone());
             }
         }
-        let fenced = self.directories.iter().filter(|(_, file)| file.fence.is_some());
+        let fenced = self.directories.keys().filter(|id| self.step(**id) != Step::Serve);
         let unnamed = self.fresh.iter().filter(|id| self.assigned.identities.contains_key(*id));
-        table.withheld =
-            fenced.map(|(id, _)| id).chain(unnamed).chain(&self.deleted).copied().collect();
+        table.withheld = fenced.chain(unnamed).chain(&self.deleted).copied().collect();
         for id in &table.withheld {
             table.hosted.remove(id);
         }

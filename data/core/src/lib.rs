@@ -7,6 +7,7 @@
 //! | [`membership`] | the leader | the group's creation, members and end |
 //! | [`recovery`] | the leader | how the group continues after a lost majority or a restore |
 //! | [`Inventory`] | each node | which directories it serves, fences and may create empty |
+//! | [`fence`] | each node, and the group's leader | when a moving store is withheld, reported and served again |
 //! | [`member`] | each node | what becomes of its copy of the group |
 //!
 //! Nodes link this crate too, so it does not know the managers' state. `skep-manager-core` supplies
@@ -17,6 +18,7 @@
 //! writer, loses no acknowledged write, and never starts empty while its data exists.
 
 pub mod conversion;
+pub mod fence;
 mod inventory;
 pub mod member;
 pub mod membership;

@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use skep_api::{Id, StoreIdentity, StoreRecord};
+use skep_data_core::fence::{self, Job, Step};
 use skep_wal::Segment;
 
 use super::StoreId;
@@ -45,6 +46,12 @@ pub(super) struct Batch {
     /// Counts the parts of the round from zero. The last one's segment is a commit.
     pub(super) part: u32,
     pub(super) segment: Segment,
+}
+
+impl Description {
+    pub(super) fn is_fenced(&self) -> bool {
+        fence::next_step(self.successor, Job::Absent) != Step::Serve
+    }
 }
 
 impl Entry {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{StoreGroup, StoreGroupTable, StoreRecord, StoreTable};
+use skep_data_core::fence::{self, Job};
 use skep_replication::Term;
 use skep_runtime::StoreResult;
 use skep_wire::{from_status, pb};
@@ -134,7 +135,7 @@ impl Replicas {
                 // A job cannot complete its store while the catalog is borrowed.
                 (None, _) if !member.jobs.borrow().contains_key(id) => unwanted.push(*id),
                 (Some(description), Some(identity)) => {
-                    served.extend(description.successor.is_none().then_some(*id));
+                    served.extend((!description.is_fenced()).then_some(*id));
                     outdated.extend((description.identity != *identity).then_some((*id, identity)));
                 }
                 _ => {}
@@ -186,15 +187,7 @@ impl Replicas {
 
     /// Reports all stores, and acts on the response. Returns whether managers have decided.
     async fn report_stores(&self, member: &Member, term: Term) -> StoreResult<bool> {
-        let mut stores = member.list();
-        let jobs = member.jobs.borrow().clone();
-        stores.retain(|files| !files.incomplete);
-        for files in &mut stores {
-            // Reporting a fence cancels its move.
-            if files.id.parse().is_ok_and(|id: StoreId| jobs.get(&id) == Some(&None)) {
-                files.fence = None;
-            }
-        }
+        let stores = member.report();
         // A deposed leader would report stores that were removed since.
         member.group.read_barrier(term).await.map_err(failed)?;
         let mut managers = self.managers.clone();
@@ -219,7 +212,8 @@ fn unsettled(member: &Member, table: &StoreTable) -> Unsettled {
     let catalog = member.machine.0.catalog.borrow();
     let stores = catalog.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?.successor)));
     let is_unsettled = |(id, successor): &(StoreId, Option<StoreRecord>)| {
-        !jobs.contains_key(id) && (successor.is_some() || !table.hosted.contains_key(id))
+        let reported = fence::next_step(*successor, Job::Absent).reported();
+        !jobs.contains_key(id) && (reported.is_some() || !table.hosted.contains_key(id))
     };
     stores.filter(is_unsettled).collect()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use skep_api::{StoreTable, abort_on_panic};
+use skep_data_core::fence::{self, Job};
 use skep_data_core::member::Owner;
 use skep_replication::{Group, GroupError, Leadership, Proposal, Term};
 use skep_runtime::{StoreError, StoreResult};
@@ -84,7 +85,7 @@ impl Member {
     pub(super) async fn lease(self: &Arc<Self>, id: StoreId) -> StoreResult<Option<Lease>> {
         loop {
             let Some(term) = self.term() else { return Ok(None) };
-            let is_fenced = self.description(id).map(|it| it.successor.is_some());
+            let is_fenced = self.description(id).map(|it| it.is_fenced());
             let copy = match (is_fenced, self.machine.0.get(id)) {
                 (Some(true), _) => return Ok(None),
                 (Some(false), Some(copy)) => copy,
@@ -140,7 +141,7 @@ impl Member {
         let mounts = self.mounts.lock();
         let catalog = self.machine.0.catalog.borrow();
         let is_fenced = |id: &StoreId| {
-            catalog.get(id).and_then(Option::as_ref).is_some_and(|it| it.successor.is_some())
+            catalog.get(id).and_then(Option::as_ref).is_some_and(Description::is_fenced)
         };
         table.hosted.retain(|id, _| !is_fenced(id));
         drop(catalog);
@@ -187,7 +188,7 @@ impl Member {
 
     /// Lifts the fence of the store whose move to `successor` can no longer complete.
     pub(super) async fn resume(&self, term: Term, successor: StoreId) -> StoreResult<()> {
-        let is_meant = move |it: &Description| it.successor.is_some_and(|to| to.id == successor);
+        let is_meant = move |it: &Description| fence::is_lifted(it.successor, successor);
         let fenced = {
             let catalog = self.machine.0.catalog.borrow();
             catalog.iter().find(|(_, it)| it.as_ref().is_some_and(is_meant)).map(|(id, _)| *id)
@@ -205,6 +206,21 @@ impl Member {
             ..describe_files(*id, description.clone())
         };
         catalog.iter().map(files).collect()
+    }
+
+    /// The complete stores, with the fences that managers are to settle.
+    pub(super) fn report(&self) -> Vec<pb::StoreFiles> {
+        // A job cannot fence or complete its store while the catalog is borrowed.
+        let catalog = self.machine.0.catalog.borrow();
+        let jobs = self.jobs.borrow().clone();
+        let files = |(id, description): (&StoreId, &Option<Description>)| {
+            let mut description = description.clone()?;
+            let job = if jobs.get(id) == Some(&None) { Job::Running } else { Job::Absent };
+            description.successor = fence::next_step(description.successor, job).reported();
+            let fresh = jobs.contains_key(id);
+            Some(pb::StoreFiles { fresh, ..describe_files(*id, Some(description)) })
+        };
+        catalog.iter().filter_map(files).collect()
     }
 
     /// Deletes a store on all members.
