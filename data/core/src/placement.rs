@@ -6,13 +6,17 @@
 //! | `Create`, `Import` | `Load` for the group, else `Commit` | the files stay unclaimed |
 //! | `Load` | `Commit` | the same |
 //! | `Transfer` | `Commit` | the old home reports its fence, and serves again |
-//! | `Commit` | `Delete` of the old data | the old home's report settles that data |
+//! | `Commit` | `AwaitName`, unless the store is empty | the old home's report settles the old data |
+//! | `AwaitName` | `Delete` of the old data, which a failure skips | the same |
 //! | `Commit`, refused | `Delete` of the new data | the files stay unclaimed |
 //! | `Commit`, with an unknown result; any other failure | `Done` | |
 //!
 //! So data exists before a record points at it, and is deleted only once no record can. New data has
 //! a new ID, and its home serves it only when a record lists it. No step is stored: a new leader
 //! learns all that it needs from the record and the nodes' reports.
+//!
+//! New data gets its name with its home's next table. Until then the old data is kept, because after a
+//! restore only a name on a disk keeps a forgotten store from starting empty.
 //!
 //! The leader answers a reported fence by rewriting the record, and only then lets the old home serve
 //! again. A move commits only if the record's version is unchanged, so exactly one side wins.
@@ -48,6 +52,8 @@ pub enum Step {
     Transfer(StoreRecord),
     /// Write the record. Only then end the old home's job, since it reports its fence afterwards.
     Commit,
+    /// Wait until the store's data has its name on the disk. A failure does not undo the commit.
+    AwaitName,
     /// Delete this data. A failure only leaves unused files.
     Delete(StoreRecord),
     /// Return this result.
@@ -92,8 +98,10 @@ impl Placement {
     pub fn advance(&mut self, outcome: Result<()>) {
         self.step = match (&self.step, outcome) {
             (Step::Done(_), _) => return,
-            (Step::Delete(_), _) => Step::Done(self.result.clone()),
-            (Step::Commit, Ok(())) => self.replaced().map_or(Step::Done(Ok(())), Step::Delete),
+            (Step::Delete(_), _) | (Step::AwaitName, Err(_)) => Step::Done(self.result.clone()),
+            (Step::Commit, Ok(())) if self.source == Source::Empty => Step::Done(Ok(())),
+            (Step::Commit, Ok(())) => Step::AwaitName,
+            (Step::AwaitName, Ok(())) => self.replaced().map_or(Step::Done(Ok(())), Step::Delete),
             (Step::Commit, Err(error)) if is_refusal(&error) => {
                 self.result = Err(error);
                 Step::Delete(self.to)
@@ -140,7 +148,7 @@ pub fn is_refusal(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Step::{Commit, Create, Delete, Done, Import, Load, Reserve, Transfer};
+    use super::Step::{AwaitName, Commit, Create, Delete, Done, Import, Load, Reserve, Transfer};
     use super::*;
 
     fn records() -> [StoreRecord; 2] {
@@ -156,8 +164,9 @@ mod tests {
         for (source, to, commit, steps) in [
             (Source::Empty, node, Ok(()), vec![Create, Commit]),
             (Source::Empty, group, Err(refused("no")), vec![Create, Load, Commit, Delete(group)]),
-            (imported, group, Ok(()), vec![Reserve, Import, Load, Commit, Delete(node)]),
-            (moved, group, Ok(()), vec![Reserve, Transfer(node), Commit, Delete(node)]),
+            (imported, group, Ok(()), vec![Reserve, Import, Load, Commit, AwaitName, Delete(node)]),
+            (moved, group, Ok(()), vec![Reserve, Transfer(node), Commit, AwaitName, Delete(node)]),
+            (Source::Upload(None), node, Ok(()), vec![Reserve, Import, Commit, AwaitName]),
             (moved, group, unknown, vec![Reserve, Transfer(node), Commit]),
         ] {
             let mut placement = Placement::new(source, to, None);
@@ -167,6 +176,16 @@ mod tests {
             }
             assert_eq!(placement.step(), Done(commit));
         }
+    }
+
+    #[test]
+    fn the_old_data_is_kept_if_the_new_data_gets_no_name() {
+        let [node, group] = records();
+        let mut placement = Placement::new(Source::Home(node), group, None);
+        (0..3).for_each(|_| placement.advance(Ok(())));
+        assert_eq!(placement.step(), AwaitName);
+        placement.advance(Err(refused("no name")));
+        assert_eq!(placement.step(), Done(Ok(())));
     }
 
     #[test]

@@ -72,6 +72,14 @@ impl StoreName {
         self.retire_as(view, old, state)
     }
 
+    /// The data that must have the store's name on its disk before earlier data is deleted. `None` if
+    /// the store or its home was removed, or the home runs a release that writes no names.
+    pub fn awaited_data(&self, view: &View) -> Option<StoreRecord> {
+        let reports = |node: &Node| node.description.has(capability::STORE_CATALOG);
+        self.record(view)
+            .filter(|it| it.is_replicated() || view.home_node(it.home()).is_some_and(reports))
+    }
+
     /// Gives `old` this `state`, and makes the unclaimed copies spare ones.
     fn retire_as(&self, view: &View, old: Option<StoreRecord>, state: CopyState) -> Vec<Change> {
         let mut copies = self.copies(view);

@@ -3,7 +3,8 @@
 //! | the directory | its store's home | verdict |
 //! |---|---|---|
 //! | is the store's data | the node | current |
-//! | belongs to a removed or moved store | | the node deletes it |
+//! | belongs to a removed store | | the node deletes it |
+//! | was moved, replaced or discarded | shows the store's data with its name | the node deletes it; until then it reports again |
 //! | is a per-node store of the node without a record, and its label is per node | | adopted |
 //! | has the store's ID or name | responds and has the data | a spare copy |
 //! | has the store's ID or name | is not down, but silent | the node reports again |
@@ -83,6 +84,8 @@ pub struct ReportOutcome {
 enum Verdict {
     Current(StoreName),
     Delete,
+    /// It is deleted once this data has the store's name.
+    AwaitName(StoreRecord),
     Adopt(StoreName),
     Undecided,
     Keep(CopyState),
@@ -103,6 +106,11 @@ impl HeldStore {
     pub fn new(id: Id<StoreRecord>, identity: StoreIdentity) -> Self {
         let earlier_ids = Vec::new();
         Self { id, identity, is_complete: true, is_fresh: false, successor: None, earlier_ids }
+    }
+
+    /// Whether it is the data of `record`, and a restored swarm could tell which store it holds.
+    pub fn is_named_data_of(&self, record: StoreRecord) -> bool {
+        self.id == record.id && !self.identity.name.is_empty()
     }
 
     /// Whether no record points at it, and it lacks the name that it gets when it is first served.
@@ -147,18 +155,23 @@ impl StoreReport {
         Ok(())
     }
 
-    /// The other nodes that must be asked whether they hold the stores that this one claims.
+    /// The other homes, encoded, that must be asked whether they hold the stores that this one claims.
     pub fn rivals(&self, view: &View) -> BTreeSet<Id<Node>> {
         let mut homes = BTreeSet::new();
         for held in &self.stores {
             homes.extend(predecessors(view, held).map(|(_, record)| record.home));
-            if self.judge(view, held) == Verdict::Undecided {
-                let named = || StoreName::parse(&held.identity.name).ok()?.record(view);
-                let claimed = owner(view, held).map(|(_, record)| record).or_else(named);
-                homes.extend(claimed.map(|record| record.home));
+            match self.judge(view, held) {
+                Verdict::Undecided => {
+                    let named = || StoreName::parse(&held.identity.name).ok()?.record(view);
+                    let claimed = owner(view, held).map(|(_, record)| record).or_else(named);
+                    homes.extend(claimed.map(|record| record.home));
+                }
+                Verdict::AwaitName(record) => homes.extend([record.home]),
+                _ => {}
             }
         }
-        homes.retain(|home| *home != self.node && !view.is_lost(*home));
+        let is_lost = |home| StoreHome::decode(home).node().is_some_and(|node| view.is_lost(node));
+        homes.retain(|home| *home != self.node && !is_lost(*home));
         homes
     }
 
@@ -219,8 +232,11 @@ impl StoreReport {
                     superseded.extend(self.superseded(view, &name, held, &mut outcome));
                     continue;
                 }
-                Verdict::Delete => {
-                    outcome.delete.push(held.id);
+                verdict @ (Verdict::Delete | Verdict::AwaitName(_)) => {
+                    match verdict {
+                        Verdict::Delete => outcome.delete.push(held.id),
+                        _ => outcome.is_undecided = true,
+                    }
                     kept.extend(held.earlier_ids.iter().chain([&held.id]).copied());
                     continue;
                 }
@@ -271,7 +287,7 @@ impl StoreReport {
         let is_named =
             |copy: &&StoreCopy| copy.state == CopyState::Removed && copy.node == self.node;
         if known.iter().any(is_named) || (owner.is_none() && on_this_disk(CopyState::Removed)) {
-            return Verdict::Delete;
+            return self.unnamed_data(view, held).map_or(Verdict::Delete, Verdict::AwaitName);
         }
         if held.is_fresh {
             return Verdict::Ignore;
@@ -291,6 +307,14 @@ impl StoreReport {
             }
             Presence::Lacks | Presence::Lost => Verdict::Keep(CopyState::Unclaimed),
         }
+    }
+
+    /// The data that has replaced the directory, unless its home has shown it with a name.
+    fn unnamed_data(&self, view: &View, held: &HeldStore) -> Option<StoreRecord> {
+        let record = StoreName::parse(&held.identity.name).ok()?.awaited_data(view)?;
+        let own = (record.home == self.node).then_some(&self.stores);
+        let mut shown = own.or(self.probed.get(&record.home)).into_iter().flatten();
+        (record.id != held.id && !shown.any(|it| it.is_named_data_of(record))).then_some(record)
     }
 
     /// Judges a directory whose ID no record has.

@@ -278,10 +278,28 @@ fn a_move_either_completes_or_is_cancelled_by_the_report_of_its_fence() {
             assert!(name().admit_moved(&swarm.view(), version, to).is_err());
         } else {
             swarm.0.apply(name().admit_moved(&swarm.view(), version, to).unwrap());
-            let outcome = swarm.report("n1", "disk1", &[&held], &[]);
+            let named = HeldStore::new(to.id, held.identity.clone());
+            let outcome = swarm.report("n1", "disk1", &[&held], &[("n2", &[&named])]);
             assert_eq!((outcome.delete, outcome.resume), (vec![held.id], Vec::new()));
         }
     }
+}
+
+#[test]
+fn moved_data_is_kept_until_its_successor_has_the_stores_name() {
+    // A report that was sent while the job ran shows no fence.
+    let (mut swarm, old) = Swarm::with_store();
+    let to = StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2") };
+    let (_, version) = name().admit_move(&swarm.view(), to.home).unwrap();
+    swarm.0.apply(name().admit_moved(&swarm.view(), version, to).unwrap());
+    let waits = ReportOutcome { is_undecided: true, ..ReportOutcome::default() };
+    let mut new = HeldStore::new(to.id, StoreIdentity::default());
+    assert_eq!(swarm.report("n1", "disk1", &[&old], &[]), waits);
+    assert_eq!(swarm.report("n1", "disk1", &[&old], &[("n2", &[&new])]), waits);
+    new.identity = old.identity.clone();
+    assert_eq!(swarm.report("n1", "disk1", &[&old], &[("n2", &[&new])]).delete, [old.id]);
+    swarm.0.run("node n2 gone");
+    assert_eq!(swarm.report("n1", "disk1", &[&old], &[]).delete, [old.id]);
 }
 
 #[test]

@@ -12,14 +12,19 @@ use skep_manager_core::replication::job_node;
 use skep_manager_core::{StoreName, StorePlan, View};
 use skep_wire::{from_status, pb};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
+use super::reports::decode;
 use super::{StoreService, home, info};
 use crate::store_jobs::{Job, RunningJob};
 
 /// How long a store's first use waits for the nodes' reports after a restore: half of a call's time.
 const REPORTS_WAIT: Duration = Duration::from_secs(5);
+/// How long new data may take to get its name, which normally needs one table and one sync.
+const NAME_WAIT: Duration = Duration::from_secs(10);
+/// The pause between two looks for that name, each of which lists the home's directories.
+const NAME_PERIOD: Duration = Duration::from_millis(50);
 
 type Upload = BoxStream<'static, std::result::Result<pb::ImportStoreRequest, Status>>;
 
@@ -122,6 +127,26 @@ impl StoreService {
         }
     }
 
+    async fn await_name(&self, name: &StoreName) -> Result<()> {
+        let named = async {
+            loop {
+                let Some(record) = name.awaited_data(&self.control.view()) else { return };
+                let stores = decode(self.probe(record.home()).await.unwrap_or_default());
+                if stores.iter().any(|held| held.is_named_data_of(record)) {
+                    return;
+                }
+                sleep(NAME_PERIOD).await;
+            }
+        };
+        timeout(NAME_WAIT, Box::pin(named)).await.map_err(|_| {
+            let message = format!(
+                "the new home of store {name} has not confirmed that it serves it, so any earlier \
+                 data is kept; check the store with `skep store ls`"
+            );
+            Error::new(ErrorKind::Unavailable, message)
+        })
+    }
+
     async fn place(&self, plan: StorePlan, upload: Upload) -> Result<pb::StoreInfo> {
         let tenant = self.control.view().tenant_of_stack(plan.name.stack()).map(|of| of.storage());
         let built = plan.placement.to;
@@ -142,6 +167,10 @@ impl Run<'_> {
                 Step::Load => self.load().await,
                 Step::Transfer(from) => self.transfer(from).await,
                 Step::Commit => self.commit().await,
+                Step::AwaitName => {
+                    let named = self.service.await_name(&self.plan.name).await;
+                    named.inspect_err(|error| warnings.push(error.message.clone()))
+                }
                 Step::Delete(record) => {
                     warnings.extend(self.service.delete(record).await);
                     Ok(())

@@ -71,7 +71,7 @@ impl StoreService {
         report.check_limits(&view)?;
         self.record(|view| (report.admit_rejoin(view), ())).await?;
         let view = self.control.view();
-        let rivals = report.rivals(&view).into_iter().map(StoreHome::Node).collect();
+        let rivals = report.rivals(&view).into_iter().map(StoreHome::decode).collect();
         let probed = self.probe_all(rivals).await.into_iter();
         report.probed = probed.map(|(home, files)| (home.encode(), decode(files))).collect();
         let current = self.control.view();
@@ -130,7 +130,7 @@ impl StoreService {
 }
 
 /// Leaves out what no valid node sends, so that one bad directory does not hide the others.
-fn decode(stores: Vec<pb::StoreFiles>) -> Vec<HeldStore> {
+pub(super) fn decode(stores: Vec<pb::StoreFiles>) -> Vec<HeldStore> {
     let decode = |files: pb::StoreFiles| {
         let texts = [&files.name, &files.swarm, &files.tenant];
         let is_valid = texts.iter().all(|text| text.len() <= TEXT_BYTES_MAX);

@@ -14,6 +14,9 @@ use super::ledger::Content;
 use super::nodes::{Link, StoreId};
 use super::{Sim, unavailable};
 
+/// The looks for a name before the leader gives up: so few that this happens often.
+const LOOKS_MAX: usize = 3;
+
 /// The old home's job in a move. The node notices some time after it is dropped.
 #[derive(Clone)]
 struct Sender<'a> {
@@ -54,6 +57,7 @@ impl Sim {
                     let _sender = sender.take();
                     self.write(|view, _| plan.admit_commit(view)).await
                 }
+                Step::AwaitName => self.await_name(&plan.name).await,
                 Step::Delete(record) => self.delete(record).await,
                 Step::Done(result) => return result,
             };
@@ -83,6 +87,17 @@ impl Sim {
             drop(sender.clone());
         }
         self.call(target, |home| home.keep(to.id, content)).await.map(|()| sender)
+    }
+
+    async fn await_name(&self, name: &StoreName) -> Result<()> {
+        for _ in 0..LOOKS_MAX {
+            let Some(record) = name.awaited_data(&self.view()) else { return Ok(()) };
+            let stores = self.call(self.connect(record.home())?, |home| home.list()).await?;
+            if stores.iter().any(|held| held.is_named_data_of(record)) {
+                return Ok(());
+            }
+        }
+        Err(unavailable("the data has no name yet"))
     }
 
     async fn delete(&self, record: StoreRecord) -> Result<()> {
@@ -175,7 +190,7 @@ impl Sim {
     async fn judge(&self, mut report: StoreReport) -> Result<ReportOutcome> {
         let began = self.view();
         for rival in report.rivals(&began) {
-            let Ok(link) = self.connect(StoreHome::Node(rival)) else { continue };
+            let Ok(link) = self.connect(StoreHome::decode(rival)) else { continue };
             let stores = self.call(link, |home| home.list()).await;
             report.probed.extend(stores.map(|stores| (rival, stores)));
         }

@@ -144,25 +144,6 @@ impl World {
         Some(Violation::new("available", format!("no home serves {}", self.stores[*store])))
     }
 
-    /// A known limit, which `docs/stores.md` describes: moved data learns its name only with its
-    /// home's next table. If a restore forgets the store before that, it can start empty.
-    pub(super) fn would_forget_a_name(&self) -> bool {
-        let homes = self.machines.values().flat_map(|machine| {
-            machine.replica.iter().map(|replica| &replica.home).chain([&machine.own])
-        });
-        let unnamed = homes.flat_map(|home| {
-            let is_unnamed = |id: &StoreId| home.inventory.directories[id].identity.name.is_empty();
-            home.contents.iter().filter(move |(id, _)| is_unnamed(id))
-        });
-        let mut newest = unnamed.map(|(_, content)| content).filter(|content| {
-            self.ledger
-                .acknowledged
-                .get(&content.store)
-                .is_some_and(|known| content.includes(known))
-        });
-        newest.any(|content| self.stores[content.store].record(&self.log.saved).is_none())
-    }
-
     fn writers(&self) -> Vec<(Link, StoreId, Content)> {
         let mut writers = Vec::new();
         for (node, machine) in self.machines.iter().filter(|(_, machine)| !machine.is_down) {

@@ -133,10 +133,6 @@ impl World {
 
     fn restore(&mut self) -> Result<()> {
         self.crash_leader();
-        if self.would_forget_a_name() {
-            self.note("no restore: only the current state knows the name of a moved store");
-            return Ok(());
-        }
         self.note(format!("the state of {:?} is restored", self.log.saved.time()));
         self.log.restore();
         self.apply(begin_store_survey(&self.log.view()))
