@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use skep_api::{StoreTable, abort_on_panic};
+use skep_api::{StoreIdentity, StoreTable, abort_on_panic};
 use skep_data_core::fence::{self, Job};
 use skep_data_core::member::Owner;
 use skep_replication::{Group, GroupError, Leadership, Proposal, Term};
@@ -33,6 +33,8 @@ pub(super) struct Member {
     pub(super) home: Arc<Home>,
     leadership: watch::Receiver<Leadership>,
     mounts: Mutex<BTreeMap<StoreId, Arc<Mount>>>,
+    /// What managers call the stores that they list.
+    identities: Mutex<BTreeMap<StoreId, StoreIdentity>>,
     /// Held from reading a description to committing its replacement.
     describing: Arc<tokio::sync::Mutex<()>>,
     /// The stores that a job is receiving or sending, and those that one has just received, with
@@ -62,6 +64,7 @@ impl Member {
             home,
             leadership,
             mounts,
+            identities: Mutex::default(),
             describing,
             jobs,
             settled,
@@ -112,10 +115,22 @@ impl Member {
                 mount.clone()
             };
             match Lease::new(&mount) {
-                Some(lease) => return Ok(mount.opened().await?.then_some(lease)),
+                Some(lease) => {
+                    let is_ready = mount.opened().await? && self.name(term, id).await.is_ok();
+                    return Ok(is_ready.then_some(lease));
+                }
                 None => mount.closed.cancelled().await,
             }
         }
+    }
+
+    /// Commits a new store's name before its first call: after a restore, managers take data without
+    /// a name for unused, and may serve its predecessor again.
+    async fn name(&self, term: Term, id: StoreId) -> StoreResult<()> {
+        let is_unnamed = self.description(id).is_some_and(|it| it.identity.name.is_empty());
+        let identity = self.identities.lock().get(&id).filter(|_| is_unnamed).cloned();
+        let Some(identity) = identity else { return Ok(()) };
+        Box::pin(self.describe(term, id, move |it| it.identity = identity)).await
     }
 
     /// Whether a store without a copy was deleted, and not lost. After an import, a restore or a
@@ -157,8 +172,8 @@ impl Member {
                 None => {}
             }
         }
-        // The copies' descriptions have them.
-        table.identities.clear();
+        // They go into the copies' descriptions, and not to the home.
+        *self.identities.lock() = std::mem::take(&mut table.identities);
         self.home.set_table(table);
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use skep_api::{Bytes, HostedStore, Id, StoreTable};
+use skep_api::{Bytes, HostedStore, Id, StoreIdentity, StoreTable};
 use skep_replication::{Group, GroupConfig, Stream, Transport};
 use skep_runtime::DiskReserve;
 use skep_wal::{Snapshot, StoreFile};
@@ -227,6 +227,19 @@ async fn an_old_reader_keeps_its_view_and_the_leaders_log_stays_bounded() {
     let mut client = Client::new(&swarm.leader_except(Some(&leader)).await);
     assert_eq!(client.sql("SELECT sum(n) FROM t").await, "Integer(320)");
     assert_eq!(client.sql("PRAGMA integrity_check").await, r#"Text("ok")"#);
+    Box::pin(swarm.finish()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_has_its_name_before_it_acknowledges_a_write() {
+    let swarm = Box::pin(Swarm::start()).await;
+    let leader = swarm.leader_except(None).await;
+    let identity = StoreIdentity::new("shop/default".to_owned(), String::new(), String::new());
+    let mut table = StoreTable::clone(&leader.home.table.borrow());
+    table.identities.insert(STORE, identity.clone());
+    leader.set_table(table);
+    assert_eq!(Client::new(&leader).sql("CREATE TABLE t (a)").await, "");
+    assert_eq!(leader.description(STORE).unwrap().identity, identity);
     Box::pin(swarm.finish()).await;
 }
 
