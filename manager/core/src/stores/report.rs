@@ -324,8 +324,7 @@ impl StoreReport {
         let Ok(name) = StoreName::parse(&held.identity.name) else { return unclaimed };
         let ownership = name.ownership(view, &held.identity);
         let record = name.record(view);
-        let is_twin = |other: &HeldStore| other.id != held.id && other.identity == held.identity;
-        let has_twin = self.stores.iter().any(is_twin);
+        let has_twin = self.has_twin(held);
         if name.node().is_some_and(|node| node != self.node) || ownership == Ownership::Other {
             return unclaimed;
         }
@@ -365,6 +364,10 @@ impl StoreReport {
             true => Verdict::Undecided,
             false => Verdict::Adopt(name),
         }
+    }
+
+    fn has_twin(&self, held: &HeldStore) -> bool {
+        self.stores.iter().any(|other| other.id != held.id && other.identity == held.identity)
     }
 
     /// Whether the node had answered the last survey without this directory.
@@ -434,7 +437,8 @@ impl StoreReport {
             || known.is_some_and(|copy| !copy.is_late);
         let is_awaited = StoreSurvey::pending(view).any(|node| node.id != self.node)
             || replication::is_survey_pending(view);
-        is_old && (is_awaited || !name.copies(view).is_empty())
+        // A copy in this very report has no record yet.
+        is_old && (is_awaited || self.has_twin(held) || !name.copies(view).is_empty())
     }
 
     /// Cancels the move that a store was fenced for, unless a restore may have hidden its success.

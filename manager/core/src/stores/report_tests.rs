@@ -331,6 +331,20 @@ fn a_fence_from_before_a_restore_is_lifted_only_if_no_node_has_the_store() {
 }
 
 #[test]
+fn a_fence_from_before_a_restore_stays_if_the_store_has_returned_to_its_node() {
+    let (mut swarm, mut old) = Swarm::with_store();
+    let newest = swarm.held(NAME);
+    old.successor = Some(StoreRecord { id: swarm.0.ids.next(), home: swarm.node("n2") });
+    swarm.restore();
+    swarm.report("n2", "disk2", &[], &[]);
+    swarm.report("n3", "disk3", &[], &[]);
+    for _ in 0..2 {
+        assert_eq!(swarm.report("n1", "disk1", &[&old, &newest], &[]).resume, []);
+    }
+    assert_eq!(name().find_copy(&swarm.view(), "").unwrap().id, newest.id);
+}
+
+#[test]
 fn a_per_node_store_is_granted_then_recorded_and_follows_a_rejoin() {
     let mut swarm = Swarm::new();
     swarm.declare("shop_agent", r#"{"default": {"scope": "node"}}"#).unwrap();
