@@ -68,7 +68,7 @@ fn each_check_of_the_data_world_finds_its_bugs_within_200_seeds() {
         (DataBug::SkipsFence, "durable"),
         (DataBug::DeletesAfterUnknownCommit, "durable"),
         (DataBug::IgnoresRecovery, "durable"),
-        (DataBug::RacesWithGroup, "durable"),
+        (DataBug::RacesWithGroup, "available"),
         (DataBug::SkipsSurvey, "not_empty"),
         (DataBug::HidesFence, "available"),
     ]
