@@ -218,6 +218,9 @@ impl StoreName {
         let can_host = |node: &Node| node.description.has(skep_api::capability::STORES);
         if record.is_replicated() {
             replication::admit_group_home(view, self)?;
+        } else if view.is_home_removed(record.home()) {
+            return Err(refused(format!("node {} is not in the swarm", record.home))
+                .hint("choose a node that `skep node ls` shows"));
         } else if view.level() < RECORDS_LEVEL
             || !view.home_node(record.home()).is_some_and(can_host)
         {
@@ -225,6 +228,10 @@ impl StoreName {
             return Err(refused(message.to_owned()).hint("`skep node ls` shows the versions"));
         }
         if self.find(view).ok() != replaced {
+            if replaced.is_some() {
+                let message = format!("store {self} was moved, replaced or removed meanwhile");
+                return Err(Error::new(ErrorKind::AlreadyExists, message).hint("try again"));
+            }
             return Err(Error::new(
                 ErrorKind::AlreadyExists,
                 format!("store {self} already exists"),

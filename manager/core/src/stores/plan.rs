@@ -3,6 +3,7 @@
 use skep_api::{Error, ErrorKind, Id, IdGen, Node, Result, StoreHome, StoreRecord};
 use skep_data_core::placement::{Placement, Source};
 
+use super::lifecycle::refused;
 use super::{Retirement, StoreName};
 use crate::change::Change;
 use crate::replication::{group, new_home, replicate_later};
@@ -17,6 +18,8 @@ pub struct StorePlan {
     /// Its steps.
     pub placement: Placement,
     cause: Cause,
+    /// The ID of the store's tenant at the start; empty without one.
+    tenant: String,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -80,16 +83,20 @@ impl StoreName {
     ) -> Result<StorePlan> {
         let placement = Placement::new(source, StoreRecord::new(ids.next(), home), group(view));
         self.admit_put(view, placement.to, placement.replaced())?;
-        Ok(StorePlan { name: self.clone(), placement, cause })
+        Ok(StorePlan { name: self.clone(), placement, cause, tenant: self.identity(view).tenant })
     }
 }
 
 impl StorePlan {
     /// The changes that point the store at its new data.
     pub fn admit_commit(&self, view: &View) -> Result<Vec<Change>> {
-        let Self { name, placement, cause } = self;
+        let Self { name, placement, cause, tenant } = self;
         let (to, replaced) = (placement.to, placement.replaced());
         placement.check_group(group(view))?;
+        if name.identity(view).tenant != *tenant {
+            let message = format!("the owner of store {name} was removed or has changed meanwhile");
+            return Err(refused(message).hint("try again if the data is meant for its new owner"));
+        }
         let retired = match cause {
             Cause::Move(version) => return name.admit_moved(view, *version, to),
             // If its node is away, the replaced data may be the newest that exists.

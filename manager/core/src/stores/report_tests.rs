@@ -1,6 +1,7 @@
 //! Reports, adoption, moves and scopes, with the records that they write.
 
 use skep_api::{Record, StoreIdentity, Tenant};
+use skep_data_core::placement::Source;
 
 use super::*;
 use crate::testing::{Cluster, cluster, service_spec};
@@ -264,6 +265,23 @@ fn a_new_tenant_gets_no_data_of_an_earlier_stack() {
     swarm.0.apply(vec![swarm.view().put_record("shop", "shop", &tenant)]);
     assert!(name().find_copy(&swarm.view(), "n1").is_err());
     assert_eq!(name().admit_first_use(&swarm.view()), Ok(()));
+}
+
+#[test]
+fn an_import_is_refused_if_its_store_node_or_owner_has_changed() {
+    let (mut swarm, _) = Swarm::with_store();
+    let (view, home) = (swarm.view(), StoreHome::Node(swarm.node("n2")));
+    let source = Source::Upload(name().record(&view));
+    let plan = name().plan_at(&view, source, home, &mut swarm.0.ids).unwrap();
+    assert!(plan.admit_commit(&view).is_ok());
+    let refusal = |swarm: &Swarm| plan.admit_commit(&swarm.view()).unwrap_err().message;
+    swarm.remove();
+    assert!(refusal(&swarm).contains("replaced or removed"));
+    swarm.0.run("node n2 gone");
+    assert!(refusal(&swarm).contains("not in the swarm"));
+    let tenant = Tenant::new("1".to_owned(), "shop");
+    swarm.0.apply(vec![swarm.view().put_record("shop", "shop", &tenant)]);
+    assert!(refusal(&swarm).contains("the owner of store"));
 }
 
 #[test]
