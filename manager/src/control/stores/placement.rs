@@ -194,8 +194,16 @@ impl Run<'_> {
             at.home() == home && other != name && tenant.stacks.contains(other.stack())
         });
         for (_, at) in stores {
-            let usage = self.service.run(at, Job::Measure(at.id, Some(tenant.grant()))).await?;
-            let bytes = usage.key_value_bytes.saturating_add(usage.sqlite_bytes);
+            let measured = self.service.run(at, Job::Measure(at.id, Some(tenant.grant()))).await;
+            let bytes = match measured {
+                Ok(usage) => usage.key_value_bytes.saturating_add(usage.sqlite_bytes),
+                // A missing or damaged store must not prevent the repair of another.
+                Err(error) => {
+                    let stores = self.service.probe(home).await.ok_or(error)?;
+                    let id = at.id.to_string();
+                    stores.iter().find(|files| files.id == id).map_or(0, |files| files.disk_bytes)
+                }
+            };
             self.used_bytes = self.used_bytes.saturating_add(bytes);
         }
         Ok(())
