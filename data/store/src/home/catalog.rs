@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::Home;
-use super::directory::{Root, encode_successor, new_id};
+use super::directory::{Root, encode_successor, new_id, remove_directory};
 use super::scratch::Scratch;
 use crate::call::failed;
 use crate::host::Volumes;
@@ -43,9 +43,12 @@ pub(crate) struct Sending {
 }
 
 impl Catalog {
-    /// Reads the directories. Blocks.
+    /// Reads the directories, and deletes unfinished ones. Blocks.
     pub(crate) fn open(node: Id<Node>, home: &Arc<Home>, volumes: &Arc<dyn Volumes>) -> Arc<Self> {
         let root = Root(home.root.clone());
+        if let Err(error) = remove_directory(&root.0.join("scratch")) {
+            tracing::warn!(%error, "cannot delete the files of interrupted store jobs");
+        }
         let mut inventory = Inventory::default();
         let ids = root.list().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot list the stores of this node");

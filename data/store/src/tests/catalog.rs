@@ -171,3 +171,12 @@ fn a_tenants_process_cannot_change_what_its_directory_says() {
     assert_eq!(root.read(STORE), file);
     assert!(root.describe(STORE, &file).incomplete);
 }
+
+#[tokio::test]
+async fn a_start_deletes_the_files_of_an_interrupted_job() {
+    let root = tempfile::tempdir().unwrap();
+    let partial = root.path().join("stores/scratch/partial");
+    fs::create_dir_all(&partial).unwrap();
+    let _node = start(root.path(), NODE);
+    assert!(!partial.exists());
+}
