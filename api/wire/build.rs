@@ -47,12 +47,37 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.sort();
     let descriptors = protox::compile(&files, ["proto"])?;
     let schema = schema(&DescriptorPool::from_file_descriptor_set(descriptors.clone())?)?;
-    std::fs::write(PathBuf::from(std::env::var("OUT_DIR")?).join("schema.rs"), schema)?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("schema.rs"), schema)?;
     tonic_prost_build::configure()
         .btree_map(".")
         .skip_debug(NO_DERIVED_DEBUG)
         .compile_fds(descriptors)?;
+    let generated = out.join("skep.v1.rs");
+    std::fs::write(&generated, box_unary_calls(&std::fs::read_to_string(&generated)?))?;
     Ok(())
+}
+
+/// Makes the unary calls in tonic's generated `code` use `src/unary.rs`.
+fn box_unary_calls(code: &str) -> String {
+    const CODEC: &str = "let codec = tonic_prost::ProstCodec::default();";
+    const CALL: &str = "self.inner.unary(req, path, codec).await";
+    const BOXED_CALL: &str =
+        "self.inner.unary(req.map(crate::unary::Outgoing::new), path, codec).await.map(downcast)";
+    // Each method creates one codec, and then uses it.
+    let mut parts = code.split(CODEC);
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        text += if part.contains(CALL) {
+            "let (codec, downcast) = crate::unary::client();"
+        } else if part.contains("grpc.unary(method, req)") {
+            "let (codec, method) = crate::unary::server(method);"
+        } else {
+            CODEC
+        };
+        text += &part.replace(CALL, BOXED_CALL);
+    }
+    text
 }
 
 /// The tables of `src/request_limits.rs`.

@@ -25,6 +25,7 @@ mod service;
 mod spec;
 mod status;
 mod task;
+mod unary;
 mod usage;
 mod user_channel;
 mod volume_report;
