@@ -1,5 +1,6 @@
 //! SQLite files, their size limit, and the threads that wait for them.
 
+use std::any::Any;
 use std::ffi::c_int;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use skep_api::Bytes;
 use skep_runtime::{DiskReserve, SqlDisk, SqlMemory, StoreError, StoreResult};
 use skep_wal::StoreFile;
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
 
 use super::checkpoints::{LOG_BYTES_KEPT, LOG_FRAMES};
 use super::confine::PATTERN_BYTES_MAX;
@@ -130,6 +132,17 @@ pub(crate) fn check_space(needed: u64, free: u64) -> StoreResult<()> {
 pub(crate) fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> StoreResult<T> + Send + 'static,
 ) -> impl Future<Output = StoreResult<T>> {
+    let started = start_blocking(Box::new(|| Box::new(work())));
+    async {
+        let result = started?.await.map_err(failed)?;
+        *result.downcast::<StoreResult<T>>().expect("the closure returns this type")
+    }
+}
+
+type AnyValue = Box<dyn Any + Send>;
+
+/// Without the boxes, each caller would get its own copy of tokio's task code.
+fn start_blocking(work: Box<dyn FnOnce() -> AnyValue + Send>) -> StoreResult<JoinHandle<AnyValue>> {
     static THREADS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
         Builder::new_current_thread()
             .max_blocking_threads(THREADS_MAX)
@@ -137,8 +150,7 @@ pub(crate) fn blocking<T: Send + 'static>(
             .thread_name("skep-store")
             .build()
     });
-    let started = THREADS.as_ref().map(|threads| threads.spawn_blocking(work)).map_err(failed);
-    async { started?.await.map_err(failed)? }
+    THREADS.as_ref().map(|threads| threads.spawn_blocking(work)).map_err(failed)
 }
 
 /// Drops `value` on a store thread: closing a connection can write to the disk.
