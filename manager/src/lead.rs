@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use skep_api::{IdGen, abort_on_panic};
+use skep_api::{IdGen, essential_task};
 use skep_manager_core::{Dirty, View, decide_with, wake_at};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -79,15 +79,15 @@ impl Duties {
             }
         };
         let deciding = lead(self.group.clone(), self.dispatcher.clone(), ids, end.clone());
-        tasks.spawn(abort_on_panic(deciding));
-        tasks.spawn(abort_on_panic(roles::keep(self.group.clone(), end.clone())));
-        tasks.spawn(abort_on_panic(crate::standby::keep(self.group.clone(), end.clone())));
-        tasks.spawn(abort_on_panic(self.dispatcher.clone().watch_beats(end.clone())));
-        tasks.spawn(abort_on_panic(self.dispatcher.clone().follow_store(end.clone())));
-        tasks.spawn(abort_on_panic(self.dispatcher.clone().repeat_loads(end.clone())));
-        tasks.spawn(abort_on_panic(self.dispatcher.clone().judge_requests(end.clone())));
-        tasks.spawn(abort_on_panic(crate::certificates::run(self.group.clone(), end.clone())));
-        tasks.spawn(abort_on_panic(self.group.clone().follow_addresses(end.clone())));
+        tasks.spawn(essential_task(deciding));
+        tasks.spawn(essential_task(roles::keep(self.group.clone(), end.clone())));
+        tasks.spawn(essential_task(crate::standby::keep(self.group.clone(), end.clone())));
+        tasks.spawn(essential_task(self.dispatcher.clone().watch_beats(end.clone())));
+        tasks.spawn(essential_task(self.dispatcher.clone().follow_store(end.clone())));
+        tasks.spawn(essential_task(self.dispatcher.clone().repeat_loads(end.clone())));
+        tasks.spawn(essential_task(self.dispatcher.clone().judge_requests(end.clone())));
+        tasks.spawn(essential_task(crate::certificates::run(self.group.clone(), end.clone())));
+        tasks.spawn(essential_task(self.group.clone().follow_addresses(end.clone())));
         self.begun.send_replace(term);
         end.cancelled().await;
     }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use skep_api::{
     Availability, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, NodeDescription,
     NodeRole, NodeSpec, NodeState, NodeStatus, PeerNode, RaftSeat, Result, Role, SecretBytes, Time,
-    abort_on_panic,
+    essential_task,
 };
 use skep_images::ImageStore;
 use skep_manager_core::{Change, View, admit_init, mesh_places};
@@ -176,16 +176,16 @@ impl Manager {
         let begun = sender.subscribe();
         let duties = Duties { group: group.clone(), dispatcher: dispatcher.clone(), begun: sender };
         let mut tasks = JoinSet::new();
-        tasks.spawn(abort_on_panic(duties.run(stop.clone())));
+        tasks.spawn(essential_task(duties.run(stop.clone())));
         let backups = Backups::new(group.clone(), store.clone());
-        tasks.spawn(abort_on_panic(backups.clone().run(begun.clone(), stop.clone())));
-        tasks.spawn(abort_on_panic(images::follow(group.clone(), store, stop.clone())));
-        tasks.spawn(abort_on_panic(timekeeper::run(group.clone(), stop.clone())));
+        tasks.spawn(essential_task(backups.clone().run(begun.clone(), stop.clone())));
+        tasks.spawn(essential_task(images::follow(group.clone(), store, stop.clone())));
+        tasks.spawn(essential_task(timekeeper::run(group.clone(), stop.clone())));
         let stores = StoreService { control: control.clone(), jobs: logs.store_jobs() };
-        tasks.spawn(abort_on_panic(stores.replicate(begun.clone(), stop.clone())));
-        tasks.spawn(abort_on_panic(control.clone().delete_expired(begun.clone(), stop.clone())));
+        tasks.spawn(essential_task(stores.replicate(begun.clone(), stop.clone())));
+        tasks.spawn(essential_task(control.clone().delete_expired(begun.clone(), stop.clone())));
         let applied = lock.watch();
-        tasks.spawn(abort_on_panic(lock.run(group.clone(), stop.clone())));
+        tasks.spawn(essential_task(lock.run(group.clone(), stop.clone())));
         let (tasks, closed) = (Mutex::new(tasks), Mutex::new(Some(closed)));
         Ok(Self {
             group,

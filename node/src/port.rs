@@ -55,7 +55,7 @@ impl Port {
             nodes: Arc::new(Semaphore::new(NODES_MAX)),
             strangers: Arc::new(BoundedTasks::new(STRANGERS_MAX)),
         };
-        let accepting = AbortOnDropHandle::new(tokio::spawn(skep_api::abort_on_panic(
+        let accepting = AbortOnDropHandle::new(tokio::spawn(skep_api::essential_task(
             acceptor.accept(bound.listener),
         )));
         Self { stop, _accepting: accepting }

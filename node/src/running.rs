@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use futures_util::{Stream, StreamExt};
-use skep_api::{Caller, Error, ErrorKind, Id, Node, Result, SecretBytes, abort_on_panic};
+use skep_api::{Caller, Error, ErrorKind, Id, Node, Result, SecretBytes, essential_task};
 use skep_daemon::plugin::{
     Bound, Identity, Machine, MemberContext, RETRY_MAX, Remotes, RunningManager, separate_channel,
 };
@@ -56,8 +56,8 @@ pub(crate) fn attach(
     remotes.set_own(Some(Box::new(move |stream, caller| {
         Box::pin(port::serve(stream, router.clone(), caller))
     })));
-    let sealing = tokio::spawn(abort_on_panic(keep_sealed(manager.node_seal(), identity.clone())));
-    let pinging = tokio::spawn(abort_on_panic(manager.ping_overdue_nodes()));
+    let sealing = tokio::spawn(essential_task(keep_sealed(manager.node_seal(), identity.clone())));
+    let pinging = tokio::spawn(essential_task(manager.ping_overdue_nodes()));
     let tasks = [sealing, pinging].map(AbortOnDropHandle::new);
     let (manager, remotes) = (Arc::new(manager), remotes.clone());
     let local = Arc::new(Local { manager: manager.clone(), ui });

@@ -473,7 +473,7 @@ fn spawn<E: Engine>(
     stop: CancellationToken,
 ) -> TaskTracker {
     let tasks = TaskTracker::new();
-    tasks.spawn(skep_api::abort_on_panic(async move {
+    tasks.spawn(skep_api::essential_task(async move {
         supervising.await;
         stores.stop().await;
         // Only now: what was asked before the end is answered.
@@ -481,7 +481,7 @@ fn spawn<E: Engine>(
             links.close().await;
         }
     }));
-    tasks.spawn(skep_api::abort_on_panic(async move {
+    tasks.spawn(skep_api::essential_task(async move {
         tokio::select! {
             () = stop.cancelled() => {}
             never = agent.run() => match never {},

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, LogIdOptionExt};
-use skep_api::{ErrorKind, abort_on_panic};
+use skep_api::{ErrorKind, essential_task};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -122,7 +122,7 @@ impl Group {
         };
         let needs_verification = member.needs_verification();
         let mut loops = if needs_verification { None } else { member.participate().await };
-        tokio::spawn(abort_on_panic(async move {
+        tokio::spawn(essential_task(async move {
             let _finished = finished.drop_guard();
             let known = member.membership();
             if needs_verification && member.shell.verify_restart(&known).await {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::{BasicNode, ChangeMembers};
-use skep_api::abort_on_panic;
+use skep_api::essential_task;
 use skep_raft::majority;
 
 use crate::GroupError;
@@ -150,7 +150,7 @@ impl Member {
         change: ChangeMembers<u64, BasicNode>,
     ) -> Result<(), GroupError> {
         let shell = self.shell.clone();
-        let task = tokio::spawn(abort_on_panic(async move { shell.change_members(change).await }));
+        let task = tokio::spawn(essential_task(async move { shell.change_members(change).await }));
         task.await.map_err(|_| GroupError::Stopped)?.map_err(GroupError::from_shell)
     }
 }

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::abort_on_panic;
+use skep_api::essential_task;
 use skep_raft::DiskFault;
 
 use crate::GroupError;
@@ -76,7 +76,7 @@ impl Member {
 
     fn start_transfer(&self) {
         let shell = self.shell.clone();
-        tokio::spawn(abort_on_panic(async move { shell.transfer_leadership().await }));
+        tokio::spawn(essential_task(async move { shell.transfer_leadership().await }));
     }
 
     /// The peers that are low on space, and have fewer free bytes than `limit`.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Error, ErrorCode, Result, abort_on_panic};
+use skep_api::{Error, ErrorCode, Result, essential_task};
 use skep_wire::pb;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -69,7 +69,7 @@ impl<C: RaftTypes> Shell<C> {
             Err(_) => {
                 self.host.record_timeout(&addr, sent_at);
                 let shell = self.clone();
-                tokio::spawn(abort_on_panic(async move {
+                tokio::spawn(essential_task(async move {
                     let late = timeout_at(sent_at + LATE_RESPONSE_LIMIT, call);
                     if let Some(Ok(Ok(reply))) = shell.stop.run_until_cancelled(late).await {
                         shell.record_reply(id, sent_at, reply);

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime as Tokio};
-use skep_api::abort_on_panic;
+use skep_api::essential_task;
 
-/// tokio, with every task wrapped in [`abort_on_panic`].
+/// tokio, with every task wrapped in [`essential_task`].
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AbortingRuntime;
@@ -29,7 +29,7 @@ impl AsyncRuntime for AbortingRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Tokio::spawn(abort_on_panic(future))
+        Tokio::spawn(essential_task(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

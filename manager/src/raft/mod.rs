@@ -24,7 +24,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex as Lock;
-use skep_api::{Error, Id, Node, RaftSeat, abort_on_panic};
+use skep_api::{Error, Id, Node, RaftSeat, essential_task};
 pub(crate) use skep_raft::{Leader, Leadership};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -165,7 +165,7 @@ impl Group {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().spawn(abort_on_panic(task));
+        self.tasks.lock().spawn(essential_task(task));
     }
 
     /// Why this manager no longer participates, if so. The condition is permanent.

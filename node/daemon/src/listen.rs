@@ -77,7 +77,7 @@ pub(crate) async fn open(
             Listen::Unix(path) => {
                 let listener = bind_unix(path, config.group.as_deref())?;
                 descriptions.push(format!("unix://{}", path.display()));
-                tokio::spawn(skep_api::abort_on_panic(serve_unix(
+                tokio::spawn(skep_api::essential_task(serve_unix(
                     listener,
                     routes.clone(),
                     stop.clone(),
@@ -106,7 +106,7 @@ async fn open_tcp(
     let acceptor = api_tls(config, bound)?;
     let how = if acceptor.is_some() { "certificates or tokens" } else { "plaintext" };
     let guard = if acceptor.is_some() { Guard::Closed } else { Guard::OpenLoopback };
-    tokio::spawn(skep_api::abort_on_panic(serve_tcp(
+    tokio::spawn(skep_api::essential_task(serve_tcp(
         listener,
         acceptor,
         guard,
@@ -136,7 +136,7 @@ pub(crate) async fn open_metrics(
         Error::new(ErrorKind::Unavailable, format!("can't listen on {address}: {error}"))
             .hint("set --metrics-addr to an address of this machine and a free port")
     })?;
-    tokio::spawn(skep_api::abort_on_panic(serve_tcp(
+    tokio::spawn(skep_api::essential_task(serve_tcp(
         listener,
         None,
         Guard::Metrics,

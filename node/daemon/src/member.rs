@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, SecretBytes, Time, abort_on_panic,
+    Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, SecretBytes, Time, essential_task,
 };
 use skep_worker::{
     Clock, DetourDialer, MESH_PORT, Membership, MeshConfig, Parting, RelayDialer, Standing, Worker,
@@ -180,17 +180,17 @@ impl Member {
     fn run(common: Arc<MemberContext>, channel: Channel, unserved: Arc<Notify>) -> Self {
         let standing = common.worker.standing();
         let (told, renewals) = (watch::Sender::new(None), channel.clone());
-        let renewing = tokio::spawn(abort_on_panic(keep_renewed(
+        let renewing = tokio::spawn(essential_task(keep_renewed(
             common.identity.clone(),
             told.subscribe(),
             move || Some(renewals.clone()),
             CancellationToken::new(),
         )));
-        let following = tokio::spawn(abort_on_panic(follow(common.clone(), standing, told)));
+        let following = tokio::spawn(essential_task(follow(common.clone(), standing, told)));
         let changing =
-            tokio::spawn(abort_on_panic(change_managers(common.remotes.clone(), unserved)));
-        let calling = tokio::spawn(abort_on_panic(contact_nodes(common.clone())));
-        let returning = tokio::spawn(abort_on_panic(reconnect::seek_readmission(common.clone())));
+            tokio::spawn(essential_task(change_managers(common.remotes.clone(), unserved)));
+        let calling = tokio::spawn(essential_task(contact_nodes(common.clone())));
+        let returning = tokio::spawn(essential_task(reconnect::seek_readmission(common.clone())));
         let following =
             [renewing, following, changing, calling, returning].map(AbortOnDropHandle::new);
         Self { common, channel, following }

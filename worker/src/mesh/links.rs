@@ -158,10 +158,10 @@ impl Links {
     /// Starts accepting calls and passing them to `fabric`.
     pub(crate) fn serve(&self, fabric: &Arc<Fabric>) {
         if self.0.fabric.set(Arc::downgrade(fabric)).is_ok() {
-            tokio::spawn(skep_api::abort_on_panic(self.clone().accept()));
+            tokio::spawn(skep_api::essential_task(self.clone().accept()));
             let listener = self.0.listener.lock().take();
             if let Some(listener) = listener {
-                tokio::spawn(skep_api::abort_on_panic(self.clone().accept_over_tcp(listener)));
+                tokio::spawn(skep_api::essential_task(self.clone().accept_over_tcp(listener)));
             }
         }
     }

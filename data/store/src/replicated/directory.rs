@@ -123,7 +123,7 @@ impl Replicas {
         self.disk.send_replace(Disk::Intact(owner));
         self.running.send_replace(Some(member.clone()));
         self.apply_table();
-        tokio::spawn(skep_api::abort_on_panic(self.clone().lead(member)));
+        tokio::spawn(skep_api::essential_task(self.clone().lead(member)));
         Ok(())
     }
 

@@ -38,7 +38,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use skep_api::{
-    Id, Node, StoreGroup, StoreGroupTable, StoreRecord, StoreTable, Tombstone, abort_on_panic,
+    Id, Node, StoreGroup, StoreGroupTable, StoreRecord, StoreTable, Tombstone, essential_task,
 };
 use skep_data_core::member::Disk;
 use skep_replication::Term;
@@ -123,8 +123,8 @@ impl Replicas {
             stopping: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
-        replicas.tasks.spawn(abort_on_panic(replicas.clone().keep_directory()));
-        replicas.tasks.spawn(abort_on_panic(replicas.clone().keep_managers_informed()));
+        replicas.tasks.spawn(essential_task(replicas.clone().keep_directory()));
+        replicas.tasks.spawn(essential_task(replicas.clone().keep_managers_informed()));
         replicas.tasks.close();
         replicas
     }
