@@ -124,10 +124,10 @@ impl Acceptor {
         let Ok(room) = nodes.try_acquire_owned() else {
             return tracing::warn!(?caller, "too many connections; closing one");
         };
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             stop.run_until_cancelled(serving).await;
             drop(room);
-        });
+        }));
     }
 }
 

@@ -426,11 +426,11 @@ fn follow_address(
     let (mut changes, fabric, standing) = (addr.clone(), fabric.clone(), standing.clone());
     let update = move |addr: &str| fabric.outside().know(addr.parse().ok(), standing.clone());
     update(&addr.borrow());
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         while changes.changed().await.is_ok() {
             update(&changes.borrow());
         }
-    });
+    }));
     addr
 }
 

@@ -172,7 +172,11 @@ impl<C: RaftTypes, S: ProgressStore> HeartbeatLoop<C, S> {
             // Rejects other candidates from now on.
             self.shell.peers.record_leader_contact();
             self.due = Instant::now();
-            self.background.spawn(ready(self.shell.clone(), self.raft.clone(), vote));
+            self.background.spawn(skep_api::boxed(ready(
+                self.shell.clone(),
+                self.raft.clone(),
+                vote,
+            )));
         }
     }
 
@@ -256,9 +260,9 @@ impl<C: RaftTypes, S: ProgressStore> HeartbeatLoop<C, S> {
             );
             self.probes_expected_since = now + TRANSFER_PAUSE;
             let shell = self.shell.clone();
-            self.background.spawn(async move {
+            self.background.spawn(skep_api::boxed(async move {
                 shell.transfer_leadership().await;
-            });
+            }));
         }
     }
 
@@ -361,7 +365,7 @@ impl<C: RaftTypes, S: ProgressStore> HeartbeatLoop<C, S> {
         let shell = self.shell.clone();
         let id = peer.id;
         let addr = peer.addr.clone();
-        self.background.spawn(async move {
+        self.background.spawn(skep_api::boxed(async move {
             let outcome = shell.ping(id, &addr, kind).await;
             if outcome == PingOutcome::Failed && shell.peers.is_unreachable(id) {
                 tokio::time::sleep(UNREACHABLE_INTERVAL).await;
@@ -371,7 +375,7 @@ impl<C: RaftTypes, S: ProgressStore> HeartbeatLoop<C, S> {
                 // This may have completed a quorum.
                 shell.wake_heartbeat.notify_one();
             }
-        });
+        }));
     }
 
     /// Queues the peers' progress for the next write, or writes it separately if none comes.
@@ -386,11 +390,11 @@ impl<C: RaftTypes, S: ProgressStore> HeartbeatLoop<C, S> {
             self.progress_saved_at = Instant::now();
             // Heartbeats must not wait for the storage, which a snapshot can hold for seconds.
             let progress = self.progress.clone();
-            self.background.spawn(async move {
+            self.background.spawn(skep_api::boxed(async move {
                 if let Err(error) = progress.flush().await {
                     tracing::warn!(%error, "cannot store the other members' Raft progress");
                 }
-            });
+            }));
         }
     }
 

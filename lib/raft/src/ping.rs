@@ -118,10 +118,10 @@ impl<C: RaftTypes> Shell<C> {
     /// Sends an empty append, which reveals whether this member is still the leader.
     fn verify_leadership(&self) {
         let Ok(raft) = self.active_raft().cloned() else { return };
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             // This fails only after Raft has stopped, which its metrics report.
             let _ = raft.trigger().heartbeat().await;
-        });
+        }));
     }
 
     /// Responds to a ping, whose sender the caller has authenticated.

@@ -41,12 +41,12 @@ pub(super) async fn stream(
     let writing = blocking(move || Writing::begin(&view, &key, count)).await;
     let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
     let store = store.clone();
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         if let Err(error) = write(writing, here, &store, &sender).await {
             // The client may be gone, which may be why it failed.
             let _ = sender.send(Err(to_status(&error))).await;
         }
-    });
+    }));
     let first = pb::BackupChunk { key: told, images: missing, data: Vec::new() };
     let next = |mut pieces: mpsc::Receiver<_>| async {
         let piece = pieces.recv().await?;

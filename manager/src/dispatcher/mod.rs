@@ -399,11 +399,11 @@ impl Inner {
                 edit(&mut node.status);
             }
         };
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             if let Err(error) = inner.nodes.update(node, edit).await {
                 tracing::debug!(parent: &inner.span_of(node), %node, %error, "cannot record a node's heartbeat data");
             }
-        });
+        }));
     }
 
     /// Handles the goodbye that a stopping node sends before it stops its tasks.

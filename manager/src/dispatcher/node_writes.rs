@@ -38,7 +38,7 @@ impl NodeWrites {
         let (done, written) = oneshot::channel();
         self.waiting.lock().push_back(Waiting { node, edit: Box::new(edit), done });
         // A cancelled caller must not abandon the edits of others.
-        tokio::spawn(self.clone().flush());
+        tokio::spawn(skep_api::boxed(self.clone().flush()));
         let stopped = |_| Error::new(ErrorKind::Unavailable, "the manager is stopping");
         written.await.map_err(stopped)??;
         self.group.reader().view().node(node).map(drop).ok_or_else(removed)

@@ -40,7 +40,7 @@ impl Reports {
         let (done, answer) = oneshot::channel();
         self.waiting().push(Waiting { changes, done });
         // A node that disconnects must not abandon the reports of others.
-        tokio::spawn(self.clone().flush());
+        tokio::spawn(skep_api::boxed(self.clone().flush()));
         answer.await.unwrap_or_else(|_| {
             Err(Error::new(ErrorKind::Unavailable, "the report may not have been written"))
         })

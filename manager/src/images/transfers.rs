@@ -80,9 +80,9 @@ impl Transfers {
             return None;
         }
         let ((done, job), this) = (watch::channel(None), self.clone());
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             done.send_replace(Some(Box::pin(this.prepare(peer, request)).await))
-        });
+        }));
         jobs.insert(key.clone(), job.clone());
         Some(job)
     }

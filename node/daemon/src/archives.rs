@@ -63,12 +63,12 @@ impl Archives for Service {
             tree.export(&path, &mut archive, &mut warn)?;
             archive.flush().map_err(internal)
         };
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             if let Err(error) = service.transfer(export).await {
                 // The client may have disconnected.
                 let _ = sender.send(Err(status(error))).await;
             }
-        });
+        }));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 

@@ -96,7 +96,7 @@ where
 {
     let (sender, receiver) = mpsc::channel(PROGRESS_WAITING_MAX);
     let reporter = Reporter { sender: sender.clone(), told: Mutex::default() };
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         let last = match work(reporter).await {
             Ok(image) => {
                 Ok(pb::ImageProgress { image: Some((&image).into()), ..Default::default() })
@@ -105,6 +105,6 @@ where
         };
         // The transfer is complete even if the client has disconnected.
         let _ = sender.send(last).await;
-    });
+    }));
     Box::pin(ReceiverStream::new(receiver))
 }

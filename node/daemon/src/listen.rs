@@ -217,10 +217,10 @@ async fn serve_unix(listener: Arc<UnixListener>, routes: Routes, stop: Cancellat
                     .map_or_else(|_| "a user".to_owned(), |user| format!("uid {}", user.uid()));
                 let client = Client::new(Guard::Closed, Caller::Local, from);
                 let serving = serve(Box::new(stream), client, routes.clone(), stop.clone());
-                tokio::spawn(async move {
+                tokio::spawn(skep_api::boxed(async move {
                     serving.await;
                     drop(permit);
-                });
+                }));
             }
             Err(error) => pause(&error).await,
         }
@@ -250,7 +250,7 @@ pub async fn serve_tcp(
             }
         };
         let (acceptor, routes, stop) = (acceptor.clone(), routes.clone(), stop.clone());
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             match acceptor {
                 None => {
                     let client = Client::new(guard, Caller::Local, from.ip().to_string());
@@ -271,7 +271,7 @@ pub async fn serve_tcp(
                 }
             }
             drop(permit);
-        });
+        }));
     }
 }
 

@@ -17,14 +17,14 @@ pub fn channel(routes: Router) -> Channel {
         async move {
             let (client, server) = tokio::io::duplex(PIPE_BYTES);
             let server: Connection = Box::new(server);
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
                     .max_concurrent_streams(None)
                     .serve_connection(TokioIo::new(server), TowerToHyperService::new(routes));
                 if let Err(error) = serving.await {
                     tracing::debug!(%error, "an in-memory connection ended");
                 }
-            });
+            }));
             Ok(Box::new(client) as Connection)
         }
     })

@@ -227,7 +227,7 @@ impl Remotes {
         if purpose == Purpose::Session {
             state.line = Some(Line::Own(open.clone()));
         }
-        tokio::spawn(async move { open.run_until_cancelled(serve).await });
+        tokio::spawn(skep_api::boxed(async move { open.run_until_cancelled(serve).await }));
         Some(Box::new(client))
     }
 

@@ -126,10 +126,10 @@ impl Restart {
         reload::NEXT_FALLS_BACK.store(!is_older, Ordering::Relaxed);
         self.hands_over.store(adopts, Ordering::Relaxed);
         let asked = self.asked.clone();
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             tokio::time::sleep(RESPONSE_PAUSE).await;
             asked.cancel();
-        });
+        }));
         Ok(())
     }
 }

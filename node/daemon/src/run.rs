@@ -90,7 +90,7 @@ async fn run(
         started => started?,
     };
     announce_start(&swarm);
-    tokio::spawn(sockets::expire_unclaimed());
+    tokio::spawn(skep_api::boxed(sockets::expire_unclaimed()));
     let mut ending = tokio::select! {
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,

@@ -52,7 +52,7 @@ pub(crate) type Chunks = ReceiverStream<std::result::Result<pb::Chunk, Status>>;
 pub(crate) async fn get_file(swarm: &Swarm, request: pb::GetFileRequest) -> Result<Chunks> {
     let mut file = open(swarm, &request.task, &request.path, OpenMode::Open).await?;
     let (sender, receiver) = mpsc::channel(PIECES_WAITING_MAX);
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         loop {
             let piece = match file.read().await {
                 Ok(piece) if piece.is_empty() => return,
@@ -64,7 +64,7 @@ pub(crate) async fn get_file(swarm: &Swarm, request: pb::GetFileRequest) -> Resu
                 return;
             }
         }
-    });
+    }));
     Ok(ReceiverStream::new(receiver))
 }
 

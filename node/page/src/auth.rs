@@ -186,7 +186,7 @@ impl Door {
         }
         let id = client.session_id(&secret);
         let ended = backend.session_token();
-        tokio::spawn(expire(Arc::downgrade(&self.sessions), id, ended.clone()));
+        tokio::spawn(skep_api::boxed(expire(Arc::downgrade(&self.sessions), id, ended.clone())));
         let value = Session { backend, ended };
         sessions.insert(id, Entry { user, expires_at: now + IDLE_MAX, value });
         Ok(Some(secret))

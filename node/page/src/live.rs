@@ -86,7 +86,7 @@ impl Feed {
         }
         let (publisher, viewer) = watch::channel(Arc::default());
         *current = Some(publisher.clone());
-        tokio::spawn(self.clone().run(publisher));
+        tokio::spawn(skep_api::boxed(self.clone().run(publisher)));
         viewer
     }
 

@@ -36,7 +36,7 @@ impl Backend {
         let api = Api::new(services);
         let closed = CancellationToken::new();
         if caller != Caller::Local {
-            tokio::spawn(close_when_refused(api.clone(), closed.clone()));
+            tokio::spawn(skep_api::boxed(close_when_refused(api.clone(), closed.clone())));
         }
         let feed = Feed::new(api.clone(), refresh_lock, closed.clone());
         let limit = |bytes_max: usize| axum::middleware::from_fn_with_state(bytes_max, body::limit);

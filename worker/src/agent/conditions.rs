@@ -10,7 +10,7 @@ pub(crate) fn describe(
 ) -> watch::Receiver<NodeDescription> {
     let mut current = conditions.current();
     let (sender, described) = watch::channel(with(&node.borrow_and_update(), &current));
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         loop {
             current = tokio::select! {
                 Ok(()) = node.changed() => conditions.current(),
@@ -19,7 +19,7 @@ pub(crate) fn describe(
             };
             sender.send_replace(with(&node.borrow(), &current));
         }
-    });
+    }));
     described
 }
 

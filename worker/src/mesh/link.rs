@@ -177,7 +177,7 @@ impl Link {
         }
         let Ok(room) = self.long.clone().try_acquire_owned() else { return };
         let link = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             if let Ok(mut stream) = link.connection.open_uni().await
                 && stream.write_all(&packet).await.is_ok()
                 && stream.finish().is_ok()
@@ -185,7 +185,7 @@ impl Link {
                 let _ = stream.stopped().await;
             }
             drop(room);
-        });
+        }));
     }
 
     /// Whether it has not been closed.

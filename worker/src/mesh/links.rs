@@ -211,7 +211,7 @@ impl Links {
                 continue;
             };
             let links = self.clone();
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 let peer = incoming.remote_address();
                 let met = tokio::time::timeout(HANDSHAKE_TIMEOUT, links.meet(incoming)).await;
                 drop(permit);
@@ -220,7 +220,7 @@ impl Links {
                     Ok(Err(error)) => tracing::debug!(%peer, %error, "rejected a mesh connection"),
                     Err(_) => tracing::debug!(%peer, "the mesh handshake timed out"),
                 }
-            });
+            }));
         }
     }
 
@@ -268,7 +268,9 @@ impl Links {
         }
         self.0.publish(node, other);
         drop(nodes);
-        tokio::spawn(self.clone().serve_link(link.clone()).instrument(link.span.clone()));
+        tokio::spawn(skep_api::boxed(
+            self.clone().serve_link(link.clone()).instrument(link.span.clone()),
+        ));
         Ok(link)
     }
 
@@ -427,13 +429,13 @@ impl Mesh for Links {
         self.0.address(node)?;
         if let Ok(room) = self.0.waiting.clone().try_acquire_owned() {
             let links = self.clone();
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 if let Ok(Some(way)) = tokio::time::timeout(RESPONSE_TIMEOUT, links.way(node)).await
                 {
                     links.send_over(node, way, packet);
                 }
                 drop(room);
-            });
+            }));
         }
         Ok(())
     }

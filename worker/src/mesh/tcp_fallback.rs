@@ -174,12 +174,12 @@ pub(super) fn carrier(
     line: Lifeline,
 ) -> mpsc::Sender<Bytes> {
     let (sender, packets) = mpsc::channel(WAITING_MAX);
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         let carried = async { connect(to, &*passport, &line).await?.carry(packets).await };
         if let Err(error) = carried.await {
             tracing::debug!(node = %to.0, %error, "datagrams to a node were lost");
         }
-    });
+    }));
     sender
 }
 

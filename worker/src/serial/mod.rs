@@ -98,7 +98,7 @@ impl Claims {
         for claim in self.0 {
             let (sender, requests) = mpsc::channel(1);
             ports.push((claim.device.host(), sender));
-            tokio::spawn(Relay::new(claim, requests, log, ended.clone()).run());
+            tokio::spawn(skep_api::boxed(Relay::new(claim, requests, log, ended.clone()).run()));
         }
         (Arc::new(WithPorts { network, ports }), Some(ended.drop_guard()))
     }

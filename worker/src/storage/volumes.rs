@@ -313,7 +313,7 @@ impl Volumes {
         let matching = state.volumes.iter().filter(|(_, metadata)| is_doomed(metadata));
         for name in matching.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let doomed = self.take_away(&mut state, &name);
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 let deleted = match doomed {
                     Ok(doomed) => delete(&name, doomed).await,
                     Err(error) => Err(error),
@@ -323,7 +323,7 @@ impl Volumes {
                     let error = Error::from(error);
                     tracing::warn!(volume = name, %error, "cannot delete a volume");
                 }
-            });
+            }));
         }
     }
 

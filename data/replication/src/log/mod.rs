@@ -417,12 +417,12 @@ impl Log {
             return;
         }
         let log = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             // It fails only if the member has stopped.
             let _ = log.probe().await;
             tokio::time::sleep(PROBE_PERIOD).await;
             log.is_probing.store(false, Ordering::Relaxed);
-        });
+        }));
     }
 
     /// Waits for the last write, and refuses further writes of the state.

@@ -75,7 +75,7 @@ pub(crate) fn start(
     let mut plan = client.plan();
     let mut table = home.table.subscribe();
     let mut replicated = replicas.served.subscribe();
-    AbortOnDropHandle::new(tokio::spawn(async move {
+    AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(async move {
         let mut running = BTreeMap::<Id<StoreRecord>, (String, AbortOnDropHandle<()>)>::new();
         loop {
             table.mark_unchanged();
@@ -101,7 +101,10 @@ pub(crate) fn start(
                 for id in wanted {
                     running.entry(id).or_insert_with(|| {
                         let uploader = Uploader::new(shared.clone(), id, set.clone());
-                        (set.clone(), AbortOnDropHandle::new(tokio::spawn(uploader.run())))
+                        (
+                            set.clone(),
+                            AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(uploader.run()))),
+                        )
                     });
                 }
             }
@@ -112,5 +115,5 @@ pub(crate) fn start(
                 changed = replicated.changed(), if set.is_some() => changed.ok()?,
             }
         }
-    }))
+    })))
 }

@@ -80,7 +80,7 @@ impl Tap {
         });
         for (file, activity) in StoreFile::ALL.into_iter().zip(activity) {
             let watch = tap.clone().watch(file, activity);
-            tokio::spawn(tap.ended.clone().run_until_cancelled_owned(watch));
+            tokio::spawn(skep_api::boxed(tap.ended.clone().run_until_cancelled_owned(watch)));
         }
         Ok(Arc::new(Subscription(tap)))
     }

@@ -31,7 +31,7 @@ pub fn serve_confined(directory: &Path, mut pipe: Pipe) {
         SqlDisk::remove_temporary_files(directory);
     });
     let directory = directory.to_owned();
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         let mut session = Session::with_inline_reads();
         loop {
             let purpose = receive::<Purpose>(&mut pipe).await?;
@@ -55,7 +55,7 @@ pub fn serve_confined(directory: &Path, mut pipe: Pipe) {
                 Purpose::Job(job) => return serve_job(directory, job, pipe).await,
             }
         }
-    });
+    }));
 }
 
 /// This process's only store, with the daemon's settings.

@@ -18,7 +18,7 @@ static TURN: Semaphore = Semaphore::const_new(1);
 pub(crate) fn start(machine: &Machine, image: Digest) {
     let Ok(waiting) = WAITING.try_acquire() else { return };
     let (images, runtime) = (machine.images.clone(), machine.runtime.clone());
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         for component in images.components(&image) {
             let _turn = TURN.acquire().await;
             if let Some(path) = images.blob(&component).filter(|_| !runtime.has_code(&component))
@@ -28,5 +28,5 @@ pub(crate) fn start(machine: &Machine, image: Digest) {
             }
         }
         drop(waiting);
-    });
+    }));
 }

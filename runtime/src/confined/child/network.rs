@@ -66,13 +66,13 @@ impl Network for Client {
         let stream = Arc::new(self.open(Call::Listen { listener: id, at }));
         let (handle, listener) = listener(block_on(response(&stream))?, BACKLOG);
         listener.keep(Binding(stream.clone()));
-        self.child.main.spawn(async move {
+        self.child.main.spawn(skep_api::boxed(async move {
             while let Some(Some(incoming)) = stream.while_open(accepted.recv()).await {
                 let Incoming { stream, local, peer } = incoming;
                 let connection = Connection { pipe: relay::pipe(stream, ()), local, peer };
                 handle.offer(connection).unwrap_or_else(|refused| refused.pipe.reset());
             }
-        });
+        }));
         Ok(listener)
     }
 
@@ -80,11 +80,11 @@ impl Network for Client {
         let stream = Arc::new(self.open(Call::ReceiveAt(at)));
         let (handle, inbox) = inbox(block_on(response(&stream))?);
         inbox.keep(Binding(stream.clone()));
-        self.child.main.spawn(async move {
+        self.child.main.spawn(skep_api::boxed(async move {
             while let Some((peer, Blob(data))) = stream.receive().await {
                 handle.offer(Datagram { data: data.into(), peer });
             }
-        });
+        }));
         Ok(inbox)
     }
 

@@ -91,7 +91,7 @@ impl TenantRuntime {
             none => none.insert(governor::start(self.node.runtime.clone())?).send(order),
         };
         sent.map_err(|_| io::Error::other("the node is stopping"))?;
-        tokio::spawn(process.clone().run(socket, setup));
+        tokio::spawn(skep_api::boxed(process.clone().run(socket, setup)));
         Ok(process)
     }
 }

@@ -183,13 +183,13 @@ impl Task {
         let control = run.process.channel.open(&ToChild::Start(id, self.launch.spec.clone()));
         (state.run, state.commands, state.last_used) = (Some(run.clone()), 0, Some(Instant::now()));
         let (task, followed) = (self.clone(), run.clone());
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             let Run { ended, process, .. } = &*followed;
             if ended.run_until_cancelled(task.follow(&control)).await == Some(None) {
                 process.kill("it lost track of a task");
                 task.end(process.outcome.get().cloned().unwrap_or(Outcome::Killed));
             }
-        });
+        }));
         Ok(run)
     }
 

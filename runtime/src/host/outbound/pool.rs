@@ -178,11 +178,11 @@ impl Pool {
         }
         if !std::mem::replace(&mut state.has_timer, true) {
             let pool = Arc::downgrade(self);
-            runtime.spawn(async move {
+            runtime.spawn(skep_api::boxed(async move {
                 while let Some(next) = pool.upgrade().and_then(|pool| pool.close_expired()) {
                     sleep_until(next).await;
                 }
-            });
+            }));
         }
     }
 

@@ -96,7 +96,7 @@ impl Listeners {
     ) -> watch::Receiver<NodeDescription> {
         let (ports, mut error) = (self.router.ports, self.error.subscribe());
         let (sender, described) = watch::channel(labelled(&node.borrow_and_update(), ports, ""));
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             loop {
                 tokio::select! {
                     Ok(()) = node.changed() => {}
@@ -105,7 +105,7 @@ impl Listeners {
                 }
                 sender.send_replace(labelled(&node.borrow(), ports, &error.borrow()));
             }
-        });
+        }));
         described
     }
 
@@ -121,7 +121,7 @@ impl Listeners {
         let closed = port.server.closed.clone().drop_guard();
         self.open.insert(
             at.port(),
-            (AbortOnDropHandle::new(tokio::spawn(port.accept(listener))), closed),
+            (AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(port.accept(listener)))), closed),
         );
         Ok(())
     }

@@ -130,7 +130,7 @@ impl Links {
                 continue;
             };
             let (links, connections) = (self.clone(), connections.clone());
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 let accepting = tcp_fallback::accept(socket, &*links.0.passport);
                 let met = timeout(HANDSHAKE_TIMEOUT, accepting).await;
                 drop(permit);
@@ -144,7 +144,7 @@ impl Links {
                 };
                 let span = tracing::debug_span!("link", %node, %peer, path = %"Tcp");
                 links.answer(node, TcpConnection::new(io, &line)).instrument(span).await;
-            });
+            }));
         }
     }
 }

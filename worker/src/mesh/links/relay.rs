@@ -56,7 +56,7 @@ impl Links {
         let client = RelayClient::new(managers);
         self.0.relay.get_or_init(|| Relay { client: client.clone(), dialer });
         let links = self.clone();
-        tokio::spawn(self.0.stop.clone().run_until_cancelled_owned(async move {
+        tokio::spawn(skep_api::boxed(self.0.stop.clone().run_until_cancelled_owned(async move {
             while contact.wait_for(|contact| *contact == Contact::Managed).await.is_ok() {
                 let pause = match links.listen(client.clone()).await.map_err(|status| status.code())
                 {
@@ -65,7 +65,7 @@ impl Links {
                 };
                 let _ = timeout(pause, contact.changed()).await;
             }
-        }));
+        })));
     }
 
     /// Invites a node to connect to this one. Returns whether it listens for invitations.
@@ -130,14 +130,14 @@ impl Links {
         let link = self.add(self.0.name(&connection)?, connection, Path::Relayed)?;
         tracing::info!(%node, "no direct path to a node: a manager relays its traffic");
         let (links, relayed) = (self.clone(), link.clone());
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             tokio::select! {
                 _ = relayed.connection.closed() => {}
                 () = tunnel.closed.cancelled() => relayed.close(Closed::Stops),
                 () = links.0.stop.cancelled() => relayed.close(Closed::Stops),
                 never = links.seek_direct_path(node), if invites => match never {},
             }
-        });
+        }));
         Ok(link)
     }
 

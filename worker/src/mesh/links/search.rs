@@ -160,7 +160,7 @@ impl Links {
                 if search.retry.is_none_or(|(at, _)| at.elapsed() >= RETRY_INTERVAL) =>
             {
                 search.retry = Some((Instant::now(), true));
-                tokio::spawn(self.clone().retry(node, addr));
+                tokio::spawn(skep_api::boxed(self.clone().retry(node, addr)));
             }
             _ => {}
         });

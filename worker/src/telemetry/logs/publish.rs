@@ -58,12 +58,13 @@ pub(crate) async fn serve(
 ) -> Result<Infallible, Status> {
     let mut wanted = broker.subscribe(pb::SubscribeRequest {}).await?.into_inner();
     // After subscribing, because the leader may answer a report with a job.
-    let _reporting = AbortOnDropHandle::new(tokio::spawn(kept.stores.clone().keep_reporting()));
+    let _reporting =
+        AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(kept.stores.clone().keep_reporting())));
     let mut readings: BTreeMap<u64, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(message) = wanted.message().await? {
         readings.retain(|id, reading| !message.end.contains(id) && !reading.is_finished());
         for job in message.store_jobs {
-            tokio::spawn(kept.stores.clone().run_job(job));
+            tokio::spawn(skep_api::boxed(kept.stores.clone().run_job(job)));
         }
         for pb::Subscription { id, request } in message.begin {
             if readings.len() >= READINGS_MAX {

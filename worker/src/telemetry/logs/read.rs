@@ -27,12 +27,12 @@ pub(super) fn start(
 ) -> ReceiverStream<io::Result<Vec<LogLine>>> {
     let (sender, receiver) = mpsc::channel(BATCHES_MAX);
     let reader = Reader { logs, options, cursors: BTreeMap::new(), heads: BinaryHeap::new() };
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         if let Err(error) = run(reader, tasks, follower, &sender).await {
             // The receiver may be gone.
             let _ = sender.send(Err(error)).await;
         }
-    });
+    }));
     ReceiverStream::new(receiver)
 }
 
