@@ -29,6 +29,11 @@ const MEASURED: [Quota; 7] = [
 
 /// The use of each selected tenant, by name.
 pub fn quota_use(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<(&Tenant, QuotaUse)> {
+    count_use(view, &select)
+}
+
+/// Not generic, so that it is compiled once.
+fn count_use<'a>(view: &'a View, select: &dyn Fn(&Tenant) -> bool) -> Vec<(&'a Tenant, QuotaUse)> {
     let counted = Quota::ALL.iter().filter(|quota| !MEASURED.contains(quota));
     let zero: QuotaUse = counted.map(|quota| (*quota, 0)).collect();
     let selected = view.tenants().filter(|tenant| select(tenant));
