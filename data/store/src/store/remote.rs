@@ -16,6 +16,7 @@ use skep_wire::pb::store_response::Error as WireError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
+use super::sql::released::{GUARD_FAILED, MARK};
 use super::sql::{STATE_LOST, Session, SessionState};
 use crate::call::{
     CALL_TIME_MAX, MESSAGE_BYTES_MAX, Request, Response, check_limits, failed, time_limit,
@@ -59,6 +60,8 @@ pub(crate) struct RemoteSession {
     stream: Box<dyn Stream>,
     /// The state from earlier sessions that the node has not taken over. Set by the first call.
     missing: Option<SessionState>,
+    /// Whether the node has reported a state, and so restores it too.
+    restores: bool,
 }
 
 impl Options {
@@ -69,7 +72,7 @@ impl Options {
 
 impl RemoteSession {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, missing: None }
+        Self { stream, missing: None, restores: false }
     }
 
     /// Makes a call, and updates `state`. The caller discards that if the call was refused.
@@ -80,27 +83,74 @@ impl RemoteSession {
     ) -> io::Result<Response> {
         let missing = self.missing.get_or_insert(*state);
         let text = if let Request::Sql(sql) = &request { sql.text.clone() } else { String::new() };
+        let is_lost = missing.is_needed_by(&text);
+        let is_dependent =
+            !self.restores && (is_lost || state.needs_mark(&text) || state.is_needed_by(&text));
         let (request, dependent) = match request {
-            Request::Sql(sql) if missing.is_needed_by(&text) => (None, Some(sql)),
+            Request::Sql(sql) if is_dependent => (None, Some(sql)),
             request => (Some(request), None),
         };
-        let is_dependent = dependent.is_some();
-        let options = Options { dependent, ..Options::with_state(*state) };
+        let options = Options { dependent: dependent.clone(), ..Options::with_state(*state) };
         let (mut response, reported) = exchange(&mut self.stream, request, options).await?;
+        if let Some(reported) = reported {
+            (*state, *missing, self.restores) = (reported, SessionState::default(), true);
+            return Ok(response);
+        }
         // Nodes up to 0.3.0 report no state, and give a cause only as text.
-        match (reported, &mut response.error) {
-            (Some(reported), _) => (*state, *missing) = (reported, SessionState::default()),
-            (None, Some(WireError::Other(why)))
-                if is_dependent && Detail::of(why) == Some(Detail::UnknownStoreRequest) =>
-            {
-                STATE_LOST.clone_into(why);
+        let mut has_run = dependent.is_none();
+        if let Some(sql) = dependent
+            .filter(|_| Detail::of(error_text(&response)) == Some(Detail::UnknownStoreRequest))
+        {
+            if !is_lost {
+                (response, has_run) =
+                    call_guarded(&mut self.stream, sql, state, response.in_transaction).await?;
             }
-            (None, Some(WireError::Other(why))) if Detail::of(why) == Some(Detail::StoreMoving) => {
-                response.number = MOVING;
+            if is_lost || error_text(&response).contains(GUARD_FAILED) {
+                response.error = Some(WireError::Other(STATE_LOST.to_owned()));
+                return Ok(response);
             }
-            (None, _) => state.infer(missing, &text, &response),
+        }
+        if Detail::of(error_text(&response)) == Some(Detail::StoreMoving) {
+            response.number = MOVING;
+        } else if has_run {
+            state.infer(missing, &text, &response);
         }
         Ok(response)
+    }
+}
+
+/// Calls an older node behind a [guard](super::sql::released). Also returns whether `sql` was sent.
+async fn call_guarded(
+    stream: &mut impl Stream,
+    sql: pb::SqlStatement,
+    state: &SessionState,
+    in_transaction: bool,
+) -> io::Result<(Response, bool)> {
+    let options = Options::with_state(*state);
+    let mut prefix = state.guard(&sql, in_transaction).unwrap_or_default();
+    let preparation = match state.affects_statements() {
+        // The guard is a transaction, whose end clears this pragma.
+        true => (!in_transaction).then_some("PRAGMA defer_foreign_keys"),
+        false => state.needs_mark(&sql.text).then_some(MARK),
+    };
+    if let Some(text) = preparation {
+        let own = pb::SqlStatement { text: text.to_owned(), parameters: Vec::new(), ..sql.clone() };
+        let (response, _) = exchange(stream, Some(Request::Sql(own)), options.clone()).await?;
+        if response.error.is_some() {
+            return Ok((response, false));
+        }
+        if response.values.iter().any(|it| it.value == Some(pb::sql_value::Value::Integer(1))) {
+            prefix.push_str("PRAGMA defer_foreign_keys = 1;");
+        }
+    }
+    let guarded = pb::SqlStatement { text: format!("{prefix}{}", sql.text), ..sql };
+    Ok((exchange(stream, Some(Request::Sql(guarded)), options).await?.0, true))
+}
+
+fn error_text(response: &Response) -> &str {
+    match &response.error {
+        Some(WireError::Other(text)) => text,
+        _ => "",
     }
 }
 

@@ -7,6 +7,8 @@ use super::sql::{STATE_LOST, SessionState};
 use super::*;
 
 const SCHEMA: &str = "CREATE TABLE t (a INTEGER PRIMARY KEY)";
+/// Ends a call just before which a [`released`] node reopens its store.
+const REOPEN: &str = "-- reopen";
 const FOREIGN_KEYS: &str = "PRAGMA foreign_keys";
 
 /// A session on a node of this release.
@@ -17,8 +19,12 @@ fn current(home: &Arc<Home>) -> RemoteSession {
 /// A session on a node that knows only the released messages.
 fn released(home: &Arc<Home>) -> RemoteSession {
     let (mut client, (near, mut far)) = (Client::new(home, NODE), tokio::io::duplex(1 << 16));
+    let (home, mut in_transaction) = (home.clone(), false);
     tokio::spawn(async move {
         while let Ok(pb::StoreRequest { request }) = remote::read(&mut far).await {
+            if matches!(&request, Some(Request::Sql(sql)) if sql.text.ends_with(REOPEN)) {
+                client = Client::new(&home, NODE);
+            }
             let outcome = match request {
                 Some(request) => client.call(request).await,
                 None => Err(failed("the home node needs an upgrade")),
@@ -27,7 +33,9 @@ fn released(home: &Arc<Home>) -> RemoteSession {
                 StoreError::Moving => failed(error),
                 error => error,
             });
-            remote::write(&mut far, remote::to_wire(outcome)).await.unwrap();
+            in_transaction = outcome.as_ref().map_or(in_transaction, |it| it.in_transaction);
+            let response = Response { in_transaction, ..remote::to_wire(outcome) };
+            remote::write(&mut far, response).await.unwrap();
         }
     });
     RemoteSession::new(Box::new(near))
@@ -121,6 +129,48 @@ async fn a_released_home_runs_no_call_that_needs_an_earlier_sessions_state() {
     let mut state = SessionState::default();
     run(&mut released(&home), &mut state, insert).await;
     assert_eq!(run(&mut current(&home), &mut state, row_id).await, "[Integer(7)]");
+}
+
+#[tokio::test]
+async fn a_released_home_that_reopens_its_store_runs_no_call_without_its_state() {
+    let (home, _root) = home();
+    let (mut local, insert) = (Local::new(&home), "REPLACE INTO t VALUES (7)");
+    assert_eq!(local.sql(&format!("{SCHEMA}; {insert}")).await, "[]");
+    for (earlier, later) in [
+        (&["PRAGMA foreign_keys = OFF"][..], "DELETE FROM t"),
+        (&["BEGIN", "CREATE TEMP TABLE t (a)", "COMMIT"], "DELETE FROM t"),
+        (&[insert], "INSERT INTO t VALUES (last_insert_rowid())"),
+        (&[insert], "INSERT INTO t VALUES (changes())"),
+        (&[insert], "INSERT INTO t VALUES (total_changes())"),
+    ] {
+        let (mut session, mut state) = (released(&home), SessionState::default());
+        for text in earlier {
+            assert_eq!(run(&mut session, &mut state, text).await, "[]");
+        }
+        for text in [format!("{later} {REOPEN}"), later.to_owned()] {
+            assert_eq!(run(&mut session, &mut state, &text).await, STATE_LOST, "{text}");
+        }
+        assert_eq!(local.sql("SELECT a FROM t").await, "[Integer(7)]", "{later}");
+    }
+}
+
+#[tokio::test]
+async fn a_guard_keeps_parameters_and_deferred_foreign_keys() {
+    let (home, _root) = home();
+    let (mut session, mut state) = (released(&home), SessionState::default());
+    for (text, expected) in [
+        ("PRAGMA defer_foreign_keys = ON", "[]"),
+        ("BEGIN", "[]"),
+        ("PRAGMA defer_foreign_keys", "[Integer(1)]"),
+        ("COMMIT", "[]"),
+    ] {
+        assert_eq!(run(&mut session, &mut state, text).await, expected, "{text}");
+    }
+    let parameters = vec![pb::SqlValue { value: Some(pb::sql_value::Value::Integer(2)) }; 2];
+    let sum =
+        pb::SqlStatement { text: "SELECT ? + ?".to_owned(), parameters, ..Default::default() };
+    let response = session.call(Request::Sql(sum), &mut state).await.unwrap();
+    assert_eq!(show(remote::from_wire(response)), "[Integer(4)]");
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ mod connection;
 mod counters;
 mod inline;
 mod pool;
-mod released;
+pub(super) mod released;
 mod session;
 mod state;
 

@@ -1,7 +1,17 @@
 //! Judges a connection's state by the text of its calls, where the other node runs 0.3.0 or older
 //! and neither reports nor restores a [`SessionState`].
+//!
+//! Such a node also replaces a session without notice when it reopens a store. A call that needs
+//! state therefore begins with a guard, a statement that fails in a new session.
+//!
+//! | the call | its guard checks |
+//! |---|---|
+//! | reads a counter | that counter |
+//! | sets a pragma or creates a temporary object, or follows such a call | that [`MARK`] has run |
+//! | does so in a transaction | nothing, since the node reports an interrupted transaction |
 
 use skep_runtime::StoreResult;
+use skep_wire::pb;
 
 use super::state::STATE_LOST;
 use super::{Session, SessionState};
@@ -9,17 +19,54 @@ use crate::call::{Response, failed};
 use crate::sqlite::confine::{CONNECTION_PRAGMAS, TRUE};
 use crate::sqlite::script::{Statement, Statements};
 
+/// Marks a session. It has no other effect, since no connection shares its cache.
+pub(crate) const MARK: &str = "PRAGMA read_uncommitted = 1";
+/// An invalid JSON path, which the error of a guard quotes. `RAISE` works only in triggers.
+pub(crate) const GUARD_FAILED: &str = "skep_state_lost";
+
 impl SessionState {
     /// Whether a call would go wrong in a session that lacks this state.
     pub(crate) fn is_needed_by(&self, text: &str) -> bool {
+        self.affects_statements() || !self.counter_checks(text).is_empty()
+    }
+
+    /// Whether a call must run in a session that has [`MARK`].
+    pub(crate) fn needs_mark(&self, text: &str) -> bool {
+        self.affects_statements() || Statements::new(text).any(|it| leaves_state(&it))
+    }
+
+    /// The statement to put before a call's text, if any.
+    pub(crate) fn guard(&self, call: &pb::SqlStatement, in_transaction: bool) -> Option<String> {
+        let mut checks = self.counter_checks(&call.text);
+        if !in_transaction && self.needs_mark(&call.text) {
+            checks.push("(SELECT * FROM pragma_read_uncommitted)".to_owned());
+        }
+        // Each statement of a script must take all the parameters.
+        let last = match call.parameters.len() {
+            0 => String::new(),
+            count => format!(", ?{count}"),
+        };
+        let all = (!checks.is_empty()).then(|| checks.join(" AND "))?;
+        Some(format!("SELECT json_extract('0', iif({all}, '$', '{GUARD_FAILED}')){last};"))
+    }
+
+    /// For each counter that a call needs, a condition that is false in a new session.
+    fn counter_checks(&self, text: &str) -> Vec<String> {
         let reads = |function: &str, is_set_by: fn(&Statement<'_>) -> bool| {
             let first = Statements::new(text).find(|it| it.calls(function) || is_set_by(it));
             first.is_some_and(|it| it.calls(function))
         };
-        self.affects_statements()
-            || (self.counters.row_id != 0 && reads("last_insert_rowid", inserts))
-            || (self.counters.changes != 0 && reads("changes", changes_rows))
-            || (self.counters.total_changes != 0 && reads("total_changes", |_| false))
+        let mut checks = Vec::new();
+        if self.counters.row_id != 0 && reads("last_insert_rowid", inserts) {
+            checks.push("last_insert_rowid()".to_owned());
+        }
+        if self.counters.changes != 0 && reads("changes", changes_rows) {
+            checks.push("changes()".to_owned());
+        }
+        if self.counters.total_changes != 0 && reads("total_changes", |_| false) {
+            checks.push(format!("total_changes() >= {}", self.counters.total_changes));
+        }
+        checks
     }
 
     /// Follows a call to an older node, and removes what it has overwritten from `missing`.
@@ -30,7 +77,9 @@ impl SessionState {
         }
         let counters = &mut self.counters;
         if response.number != 0
-            || (missing.counters.row_id == 0 && Statements::new(text).any(|it| inserts(&it)))
+            || (missing.counters.row_id == 0
+                && response.changes != 0
+                && Statements::new(text).any(|it| inserts(&it)))
         {
             (counters.row_id, missing.counters.row_id) = (response.number, 0);
         }
