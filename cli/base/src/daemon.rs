@@ -104,7 +104,7 @@ pub fn run(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
     if args.check_socket_handover {
         return Ok(());
     }
-    reload::install_panic_hook();
+    reload::prepare();
     start(edition, connect, args).inspect_err(|error| {
         let hint = error.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
         reload::fall_back(&format!("{}{hint}", error.message));
@@ -222,7 +222,7 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     if let Some(path) = args.access_log.as_ref().or(file.access_log.as_ref()) {
         let invalid =
             |error: std::io::Error| CliError::flag("--access-log", &path.to_string_lossy(), &error);
-        options.access_log = Some(skep_daemon::AccessLog::open(path.clone()).map_err(invalid)?);
+        options.access_log = reload::open_access_log(path).map_err(invalid)?;
     }
     Ok(options)
 }

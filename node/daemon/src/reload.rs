@@ -9,6 +9,7 @@
 //!
 //! An exec leaves nothing of a half-started node but its sockets. The state is global, like theirs.
 
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
@@ -18,11 +19,11 @@ use std::sync::{LazyLock, OnceLock};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use skep_worker::sockets;
+use skep_worker::{AccessLog, sockets};
 
 use crate::config::{Listen, NodeConfig, NodeOptions};
-pub use crate::metrics::panics::install_hook as install_panic_hook;
 use crate::restart::{OWN_BINARY, command_line, execute};
+use crate::seal_key;
 pub use crate::validate::check_ingress;
 
 /// Holds a [`Fallback`] as JSON. Later releases must keep reading this format.
@@ -54,6 +55,23 @@ struct Fallback {
     /// An open descriptor of the binary that last ran, whose file an upgrade has replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<RawFd>,
+    /// An open descriptor of the seal key that belongs to `settings`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seal_key: Option<RawFd>,
+}
+
+/// Makes a panic or a crash [`fall_back`]. Call it first: a child process would inherit the seal key.
+pub fn prepare() {
+    crate::metrics::panics::install_hook();
+    if let Some(key) = INHERITED.as_ref().and_then(|it| sockets::inherit_file(it.seal_key?)) {
+        seal_key::inherit(&key.into());
+    }
+    if can_fall_back()
+        && let Err(error) =
+            skep_runtime::before_crash(|it| fall_back(&format!("fatal signal {it}")))
+    {
+        fall_back(&format!("cannot handle fatal signals: {error}"));
+    }
 }
 
 /// The settings that were in force before this daemon restarted.
@@ -70,9 +88,11 @@ pub fn failure() -> Option<&'static str> {
 pub fn restart(settings: &Value) -> io::Error {
     let falls_back = NEXT_FALLS_BACK.load(Ordering::Relaxed);
     let own = rustix::fs::open(OWN_BINARY, OFlags::PATH, Mode::empty()).ok().filter(|_| falls_back);
-    let fallback = encode(settings, None, own.as_ref().map(AsRawFd::as_raw_fd));
     let binary = command_line().0;
-    let error = execute(&binary, fallback.as_deref().filter(|_| falls_back));
+    let error = match falls_back {
+        true => execute_with(&binary, settings, None, own.as_ref().map(AsRawFd::as_raw_fd)),
+        false => execute(&binary, None),
+    };
     drop(own);
     execute_own(settings, &format!("cannot execute {}: {error}", binary.to_string_lossy()), None)
 }
@@ -89,7 +109,7 @@ pub fn fall_back(reason: &str) {
         let Some(binary) = take_previous_binary() else { return };
         let reason = format!("the previous binary runs, because the new one fails: {reason}");
         let path = format!("/proc/self/fd/{}", binary.as_raw_fd());
-        execute(path.as_ref(), encode(&inherited.settings, Some(&reason), None).as_deref())
+        execute_with(path.as_ref(), &inherited.settings, Some(&reason), None)
     };
     tracing::error!(%error, "cannot return to the previous settings");
 }
@@ -122,36 +142,88 @@ pub(crate) fn omit_vanished(config: &mut NodeConfig, options: &mut NodeOptions) 
     }
 }
 
-fn execute_own(settings: &Value, reason: &str, binary: Option<RawFd>) -> io::Error {
-    let Some(fallback) = encode(settings, Some(reason), binary) else {
-        return io::Error::other(reason);
-    };
-    // The path keeps the process's name, but its file may be gone.
-    if let Ok(path) = std::env::current_exe() {
-        execute(path.as_os_str(), Some(&fallback));
+/// Opens the access log. After a failed restart, the daemon runs without one that is unusable.
+pub fn open_access_log(path: &Path) -> io::Result<Option<AccessLog>> {
+    match AccessLog::open(path.to_owned()) {
+        Err(error) if failure().is_some() => {
+            tracing::error!(%error, "the daemon runs without its access log {}", path.display());
+            Ok(None)
+        }
+        opened => opened.map(Some),
     }
-    execute(OWN_BINARY.as_ref(), Some(&fallback))
 }
 
-fn encode(settings: &Value, failure: Option<&str>, binary: Option<RawFd>) -> Option<String> {
+fn execute_own(settings: &Value, reason: &str, binary: Option<RawFd>) -> io::Error {
+    // The path keeps the process's name, but its file may be gone.
+    if let Ok(path) = std::env::current_exe() {
+        execute_with(path.as_os_str(), settings, Some(reason), binary);
+    }
+    execute_with(OWN_BINARY.as_ref(), settings, Some(reason), binary)
+}
+
+/// Executes `next` with a [`Fallback`].
+fn execute_with(
+    next: &OsStr,
+    settings: &Value,
+    failure: Option<&str>,
+    binary: Option<RawFd>,
+) -> io::Error {
     if settings.to_string().len() > SETTINGS_BYTES_MAX {
         tracing::warn!("a restart cannot return to settings of over {SETTINGS_BYTES_MAX} bytes");
-        return None;
+        return failure.map_or_else(|| execute(next, None), io::Error::other);
     }
-    let failure = failure.map(|reason| reason.chars().take(REASON_CHARS_MAX).collect());
-    let fallback =
-        Fallback { pid: std::process::id(), settings: settings.clone(), failure, binary };
-    serde_json::to_string(&fallback).ok()
+    let key = seal_key::pass_on();
+    let fallback = Fallback {
+        pid: std::process::id(),
+        settings: settings.clone(),
+        failure: failure.map(|reason| reason.chars().take(REASON_CHARS_MAX).collect()),
+        binary,
+        seal_key: key.as_ref().map(AsRawFd::as_raw_fd),
+    };
+    execute(next, serde_json::to_string(&fallback).ok().as_deref())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
     use super::*;
+
+    /// Runs itself in a child process, as the daemon after a restart.
+    #[test]
+    fn a_panic_or_a_crash_falls_back_only_during_the_start() {
+        const NAME: &str = "reload::tests::a_panic_or_a_crash_falls_back_only_during_the_start";
+        if let Some(fault) = previous_settings().and_then(Value::as_str) {
+            if let Some(reason) = failure() {
+                assert!(reason.contains(fault), "{reason}");
+                std::process::exit(42);
+            }
+            prepare();
+            HAS_STARTED.store(fault == "late", Ordering::Relaxed);
+            assert_ne!(fault, "panic");
+            std::process::abort();
+        }
+        let script =
+            r#"ulimit -c 0; export SKEP_RELOAD="{\"pid\":$$,\"settings\":\"$0\"}"; exec "$@""#;
+        for (fault, code, signal) in
+            [("panic", Some(42), None), ("signal 6", Some(42), None), ("late", None, Some(6))]
+        {
+            let mut child = std::process::Command::new("sh");
+            child.args(["-c", script, fault]).arg(std::env::current_exe().unwrap());
+            let ran = child.args(["--exact", NAME]).output().unwrap();
+            assert_eq!(
+                (ran.status.code(), ran.status.signal()),
+                (code, signal),
+                "{fault}: {ran:?}"
+            );
+        }
+    }
 
     #[test]
     fn the_variable_has_a_stable_form() {
         let text = r#"{"pid":7,"settings":{"http-port":81},"failure":"port in use"}"#;
-        for text in [text, r#"{"pid":7,"settings":{},"failure":null,"binary":9}"#] {
+        let with_key = r#"{"pid":7,"settings":{},"failure":null,"seal_key":8}"#;
+        for text in [text, r#"{"pid":7,"settings":{},"failure":null,"binary":9}"#, with_key] {
             let parsed: Fallback = serde_json::from_str(text).unwrap();
             assert_eq!(serde_json::to_string(&parsed).unwrap(), text);
         }

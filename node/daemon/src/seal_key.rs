@@ -6,17 +6,29 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering;
 
-use skep_api::{Error, ErrorKind, Result};
+use parking_lot::Mutex;
+use rustix::fs::{MemfdFlags, memfd_create};
+use skep_api::{Error, ErrorKind, Result, SecretBytes};
+use skep_runtime::lock_secret;
 use skep_worker::SealKey;
 use zeroize::Zeroizing;
+
+use crate::reload;
 
 /// The label in which a node reports where its key is.
 pub(crate) const LABEL: &str = "skep.seal_key";
 
 type Bytes = Zeroizing<[u8; SealKey::LEN]>;
+
+/// The content of `--seal-key-file` as last loaded.
+static LOADED: Mutex<Option<SecretBytes>> = Mutex::new(None);
+/// The same from before a restart.
+static PREVIOUS: OnceLock<SecretBytes> = OnceLock::new();
 
 /// The label's value.
 pub(crate) fn place(file: Option<&Path>) -> &'static str {
@@ -42,9 +54,36 @@ pub(crate) fn load(file: Option<&Path>, own: &Path) -> Result<SealKey> {
     Ok(SealKey::new(key))
 }
 
-/// The key in `--seal-key-file`.
+/// The key in `--seal-key-file`. After a failed restart, the previous key replaces an unusable file.
 pub(crate) fn load_file(file: &Path) -> Result<SealKey> {
-    read(file).map(SealKey::new).map_err(|error| unusable(file, &error).hint(HINT))
+    let key = match (read(file), reload::failure().and(PREVIOUS.get())) {
+        (Ok(key), _) => key,
+        (Err(error), None) => return Err(unusable(file, &error).hint(HINT)),
+        (Err(error), Some(previous)) => {
+            tracing::error!(%error, file = %file.display(), "using the previous sealing key");
+            let mut key = Bytes::default();
+            key.copy_from_slice(previous.expose());
+            key
+        }
+    };
+    *LOADED.lock() = Some(lock_secret(&SecretBytes::held_in(key.clone())));
+    Ok(SealKey::new(key))
+}
+
+/// A file in memory that outlasts an exec, with the key of the last successful start.
+pub(crate) fn pass_on() -> Option<File> {
+    let has_started = reload::HAS_STARTED.load(Ordering::Relaxed);
+    let key = if has_started { LOADED.lock().clone() } else { PREVIOUS.get().cloned() }?;
+    let file = File::from(memfd_create("seal-key", MemfdFlags::empty()).ok()?);
+    file.write_all_at(key.expose(), 0).ok().map(|()| file)
+}
+
+/// Takes the key from the file of [`pass_on`].
+pub(crate) fn inherit(file: &File) {
+    let mut key = Bytes::default();
+    if file.read_exact_at(&mut *key, 0).is_ok() {
+        PREVIOUS.get_or_init(|| lock_secret(&SecretBytes::held_in(key)));
+    }
 }
 
 const HINT: &str = "a sealing key has 32 bytes: `head -c 32 /dev/urandom > FILE; chmod 400 FILE`";

@@ -190,3 +190,34 @@ fn a_restart_survives_a_binary_that_cannot_start_and_a_directory_that_vanishes()
     ensure!(http::get(port, "/")?.status == 200);
     Ok(())
 }
+
+#[test]
+fn a_restart_survives_a_crash_and_the_loss_of_the_seal_key_and_the_access_log() -> Result<()> {
+    let (directory, port) = (tempfile::tempdir()?, free_port()?);
+    let [link, script, files, config, key, log] =
+        ["skep", "script", "files", "files/config", "files/key", "files/log"]
+            .map(|name| directory.path().join(name));
+    symlink(binary()?, &link)?;
+    fs::create_dir(&files)?;
+    fs::write(&key, [7; 32])?;
+    fs::write(&config, format!("seal-key-file = {key:?}\naccess-log = {log:?}"))?;
+    let args = vec![format!("--config={}", config.display())];
+    let mut daemon = serve(Setup { binary: Some(link.clone()), args, ..Setup::default() }, port)?;
+    daemon.set_binary(binary()?);
+    // The signal arrives while the daemon reads its settings from a pipe.
+    let crash =
+        format!("rm {config:?}; mkfifo {config:?}; (rm -r {files:?}; kill -SEGV $$) >{config:?} &");
+    let run = format!("exec {:?} \"$@\"", binary()?);
+    fs::write(&script, format!("#!/bin/sh\n[ -z \"$SKEP_RELOAD\" ] && {run}\n{crash}\n{run}\n"))?;
+    fs::remove_file(&link)?;
+    daemon.run(std::process::Command::new("install").arg(script).arg(link))?.ok()?;
+    let failure = daemon.skep(&["daemon", "restart"])?.refused()?;
+    ensure!(failure.contains("previous settings") && failure.contains("signal 11"), "{failure}");
+    let log = daemon.log();
+    ensure!(
+        log.contains("previous sealing key") && log.contains("without its access log"),
+        "{log}"
+    );
+    ensure!(http::get(port, "/")?.status == 200);
+    Ok(())
+}
