@@ -243,3 +243,16 @@ fn live_numbers(view: &View, service: &Service) -> BTreeSet<u64> {
 fn is_release(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     replaces_tasks(&ServiceSpec { endpoint: new.endpoint.clone(), ..old.clone() }, new)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_of_feature_level_7_opens_whole() {
+        let stored = include_str!("../../../../tests/golden/level-7.retained-connectivity.json");
+        let record: RetainedConnectivity = serde_json::from_str(stored).unwrap();
+        assert_eq!(record.entries[0].egress(), Some(vec!["db.example:5432".parse().unwrap()]));
+        assert_eq!(serde_json::to_string(&record).unwrap(), stored.trim_end());
+    }
+}
