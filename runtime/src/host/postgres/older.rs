@@ -13,6 +13,11 @@ pub(super) struct Version3;
 
 // The types of version 3.
 define_values! {
+    #[derive(Clone, Copy, ComponentType, Lower)]
+    #[component(enum)]
+    #[repr(u8)]
+    enum DataType { .., Other }
+
     "boolean" => Boolean(bool),
     "int8" => Int8(i8),
     "int16" => Int16(i16),
@@ -26,40 +31,6 @@ define_values! {
     "time" => Time(Time),
     "datetime" => Datetime(DateTime),
     "timestamp" => Timestamp(i64);
-}
-
-#[derive(Clone, Copy, ComponentType, Lower)]
-#[component(enum)]
-#[repr(u8)]
-pub(in crate::host) enum DataType {
-    #[component(name = "boolean")]
-    Boolean,
-    #[component(name = "int8")]
-    Int8,
-    #[component(name = "int16")]
-    Int16,
-    #[component(name = "int32")]
-    Int32,
-    #[component(name = "int64")]
-    Int64,
-    #[component(name = "floating32")]
-    Floating32,
-    #[component(name = "floating64")]
-    Floating64,
-    #[component(name = "str")]
-    Str,
-    #[component(name = "binary")]
-    Binary,
-    #[component(name = "date")]
-    Date,
-    #[component(name = "time")]
-    Time,
-    #[component(name = "datetime")]
-    Datetime,
-    #[component(name = "timestamp")]
-    Timestamp,
-    #[component(name = "other")]
-    Other,
 }
 
 /// Converts the listed cases, which both versions have, from version 4.

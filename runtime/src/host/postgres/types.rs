@@ -17,6 +17,14 @@ pub(super) type Range<T> = (Option<(T, Bound)>, Option<(T, Bound)>);
 pub(super) type Column = common::Column<DataType>;
 
 define_values! {
+    #[derive(Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
+    #[component(variant)]
+    enum DataType {
+        ..,
+        /// With the server's name for it.
+        Other(String)
+    }
+
     "boolean" => Boolean(bool),
     "int8" => Int8(i8),
     "int16" => Int16(i16),
@@ -60,62 +68,6 @@ pub(in crate::host) struct Interval {
     pub(super) micros: i64,
     pub(super) days: i32,
     pub(super) months: i32,
-}
-
-#[derive(Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
-#[component(variant)]
-pub(in crate::host) enum DataType {
-    #[component(name = "boolean")]
-    Boolean,
-    #[component(name = "int8")]
-    Int8,
-    #[component(name = "int16")]
-    Int16,
-    #[component(name = "int32")]
-    Int32,
-    #[component(name = "int64")]
-    Int64,
-    #[component(name = "floating32")]
-    Floating32,
-    #[component(name = "floating64")]
-    Floating64,
-    #[component(name = "str")]
-    Str,
-    #[component(name = "binary")]
-    Binary,
-    #[component(name = "date")]
-    Date,
-    #[component(name = "time")]
-    Time,
-    #[component(name = "datetime")]
-    Datetime,
-    #[component(name = "timestamp")]
-    Timestamp,
-    #[component(name = "uuid")]
-    Uuid,
-    #[component(name = "jsonb")]
-    Jsonb,
-    #[component(name = "decimal")]
-    Decimal,
-    #[component(name = "range-int32")]
-    RangeInt32,
-    #[component(name = "range-int64")]
-    RangeInt64,
-    #[component(name = "range-decimal")]
-    RangeDecimal,
-    #[component(name = "array-int32")]
-    ArrayInt32,
-    #[component(name = "array-int64")]
-    ArrayInt64,
-    #[component(name = "array-decimal")]
-    ArrayDecimal,
-    #[component(name = "array-str")]
-    ArrayStr,
-    #[component(name = "interval")]
-    Interval,
-    /// With the server's name for it.
-    #[component(name = "other")]
-    Other(String),
 }
 
 #[derive(ComponentType, Lift, Lower)]

@@ -4,10 +4,20 @@ use wasmtime::component::{ComponentType, Lift, Lower};
 
 use crate::host::outbound;
 
-/// Defines a version's `Parameter` and its `Value`, which has the further case `unsupported`. After
-/// the semicolon comes the payload of that case, if it has one.
+/// Defines a version's `Parameter`, its `DataType`, which ends with the case `other`, and its `Value`,
+/// which ends with `unsupported`. After the semicolon comes the payload of that case, if it has one.
 macro_rules! define_values {
-    ($($name:tt => $case:ident($payload:ty)),* ; $($raw:ty)?) => {
+    (
+        $(#[$($attribute:tt)*])* enum DataType { .., $($other:tt)* }
+        $($name:tt => $case:ident($payload:ty)),* ; $($raw:ty)?
+    ) => {
+        $(#[$($attribute)*])*
+        pub(in crate::host) enum DataType {
+            $(#[component(name = $name)] $case,)*
+            #[component(name = "other")]
+            $($other)*
+        }
+
         #[derive(Debug, PartialEq, ComponentType, Lift, Lower)]
         #[component(variant)]
         pub(in crate::host) enum Value {
@@ -41,6 +51,12 @@ macro_rules! define_values {
 pub(in crate::host) use define_values;
 
 define_values! {
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift, Lower)]
+    #[component(enum)]
+    #[repr(u8)]
+    #[allow(dead_code, reason = "a server does not have every type, but the interface does")]
+    enum DataType { .., Other }
+
     "boolean" => Boolean(bool),
     "int8" => Int8(i8),
     "int16" => Int16(i16),
@@ -54,41 +70,6 @@ define_values! {
     "floating64" => Floating64(f64),
     "str" => Str(String),
     "binary" => Binary(Vec<u8>);
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift, Lower)]
-#[component(enum)]
-#[repr(u8)]
-#[allow(dead_code, reason = "a server does not have every type, but the interface does")]
-pub(in crate::host) enum DataType {
-    #[component(name = "boolean")]
-    Boolean,
-    #[component(name = "int8")]
-    Int8,
-    #[component(name = "int16")]
-    Int16,
-    #[component(name = "int32")]
-    Int32,
-    #[component(name = "int64")]
-    Int64,
-    #[component(name = "uint8")]
-    Uint8,
-    #[component(name = "uint16")]
-    Uint16,
-    #[component(name = "uint32")]
-    Uint32,
-    #[component(name = "uint64")]
-    Uint64,
-    #[component(name = "floating32")]
-    Floating32,
-    #[component(name = "floating64")]
-    Floating64,
-    #[component(name = "str")]
-    Str,
-    #[component(name = "binary")]
-    Binary,
-    #[component(name = "other")]
-    Other,
 }
 
 /// A column, with a version's type for its type.
