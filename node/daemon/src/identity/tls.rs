@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -20,6 +20,7 @@ use skep_worker::MESH_ALPN;
 use super::certificate::{Validity, not_a_node, read_peer, validity_of};
 use super::clock::ValidationClock;
 use super::key::NodeKey;
+use crate::tls::{delegate_signature_checks, provider};
 
 /// The protocol for managers: HTTP/2.
 const ALPN: &[u8] = b"h2";
@@ -28,10 +29,6 @@ const ROOTS_MAX: usize = 4;
 
 type Certificate = CertificateDer<'static>;
 type Verified<T> = std::result::Result<T, rustls::Error>;
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(skep_tls::provider())
-}
 
 /// The verifiers for both sides of a connection.
 pub(super) struct Trusted {
@@ -236,27 +233,7 @@ impl ServerCertVerifier for ServerVerifier {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Verified<HandshakeSignatureValid> {
-        self.inner.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Verified<HandshakeSignatureValid> {
-        self.inner.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
-    }
+    delegate_signature_checks!(inner);
 }
 
 /// Accepts clients with a node certificate under a trusted root. `inner` decides whether clients
@@ -290,27 +267,7 @@ impl ClientCertVerifier for ClientVerifier {
         Ok(verified)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Verified<HandshakeSignatureValid> {
-        self.inner.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Verified<HandshakeSignatureValid> {
-        self.inner.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
-    }
+    delegate_signature_checks!(inner);
 }
 
 /// Accepts any server that has the key of its certificate.
