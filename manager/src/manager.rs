@@ -515,10 +515,7 @@ fn prepare(
     made.map_err(|e| io_error(dir, &e))?;
     // Left by an unfinished manager setup: nothing encrypted with its key matters.
     for left in [fresh, &dir.join(JOINING_FILE), &dir.join(KEY_FILE)] {
-        match fs::remove_file(left) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error(left, &e)),
-            _ => {}
-        }
+        skep_durable::remove_if_exists(left).map_err(|e| io_error(left, &e))?;
     }
     let mut ring = KeyRing::create(dir).map_err(key_error)?;
     if let Some(unlock_key) = unlock_key {

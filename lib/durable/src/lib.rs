@@ -28,6 +28,14 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     sync_parent(to)
 }
 
+/// Removes a file, if it exists. The removal survives a power loss only after [`sync_parent`].
+pub fn remove_if_exists(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Makes the creation, renaming or removal of `path` durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -68,10 +76,7 @@ impl Replacement {
     /// Starts to replace `path`. The file `temporary` must be in the same directory.
     pub fn create(path: &Path, temporary: PathBuf, mode: u32) -> io::Result<Self> {
         // A leftover is not reused, because it may have a wider mode or be a link.
-        match fs::remove_file(&temporary) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        remove_if_exists(&temporary)?;
         let file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
         Ok(Self { file, path: path.to_owned(), temporary: Some(temporary) })
     }

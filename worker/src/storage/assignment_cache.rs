@@ -132,7 +132,7 @@ impl Keep {
         let clear = pb::Kept { heard_at, stored_at, items }.encode_to_vec();
         if clear.len() > FILE_BYTES_MAX {
             // Otherwise the node would start from the outdated file.
-            remove(self.dir.join(ASSIGNMENTS))?;
+            skep_durable::remove_if_exists(&self.dir.join(ASSIGNMENTS))?;
             return Err(io::Error::other(format!(
                 "{} bytes exceed the cache's limit",
                 clear.len()
@@ -140,7 +140,9 @@ impl Keep {
         }
         self.seal(ASSIGNMENTS, &clear)?;
         self.shards.retain(|file, _| named.contains(file));
-        there.difference(&named).try_for_each(|name| remove(self.dir.join(name)))
+        there
+            .difference(&named)
+            .try_for_each(|name| skep_durable::remove_if_exists(&self.dir.join(name)))
     }
 
     /// Makes sure that none of `tasks` is started from this cache, after a write has failed. It
@@ -255,13 +257,6 @@ fn certificate_shard(item: &AssignmentItem) -> Option<&SecretBytes> {
     let AssignmentItem::Secret(id, content) = item else { return None };
     let mut ids = (0..RouteCertificate::SHARDS).map(RouteCertificate::shard_id);
     ids.any(|shard| shard == *id).then_some(content)
-}
-
-fn remove(path: PathBuf) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]

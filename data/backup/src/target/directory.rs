@@ -130,7 +130,7 @@ impl Directory {
         // Directories deeper than `SET/KIND` go with their last object.
         let parents = name.split('/').count().saturating_sub(3);
         self.run(move || {
-            remove(&path).map_err(failed(&path))?;
+            skep_durable::remove_if_exists(&path).map_err(failed(&path))?;
             for parent in path.ancestors().skip(1).take(parents) {
                 // It usually has other objects.
                 let _ = fs::remove_dir(parent);
@@ -148,7 +148,7 @@ impl Directory {
                 let modified = path.metadata().and_then(|metadata| metadata.modified()).ok();
                 let age = modified.and_then(|time| time.elapsed().ok());
                 if age.is_some_and(|age| age > INCOMPLETE_AGE_MAX) {
-                    remove(&path).map_err(failed(&path))?;
+                    skep_durable::remove_if_exists(&path).map_err(failed(&path))?;
                 }
             }
             Ok(())
@@ -268,13 +268,6 @@ fn create_directories(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => skep_durable::sync_parent(path),
-    }
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }
 

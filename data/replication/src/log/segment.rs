@@ -125,10 +125,8 @@ impl Segment {
 
     /// Durably removes the segment.
     pub(super) fn remove(&self) -> io::Result<()> {
-        match fs::remove_file(&self.path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => skep_durable::sync_parent(&self.path),
-        }
+        skep_durable::remove_if_exists(&self.path)?;
+        skep_durable::sync_parent(&self.path)
     }
 
     /// Passes each intact frame to `visit`, and returns their total length. The rest may be a write
