@@ -359,7 +359,7 @@ pub(crate) fn is_managers(path: &str) -> bool {
     rule.is_some_and(|rule| rule.manager && !rule.worker)
 }
 
-fn denied(why: String) -> Error {
+pub(crate) fn denied(why: String) -> Error {
     Error::new(ErrorKind::PermissionDenied, format!("Permission denied: {why}"))
 }
 

@@ -86,6 +86,14 @@ pub(crate) fn wall() -> Time {
     Time::ZERO.after(since)
 }
 
+/// Waits for `wait`, or forever if it is `None`.
+pub(crate) async fn sleep(wait: Option<Duration>) {
+    match wait {
+        Some(wait) => tokio::time::sleep(wait).await,
+        None => std::future::pending().await,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

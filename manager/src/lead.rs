@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::sleep;
 use crate::crypt::random;
 use crate::dispatcher::Dispatcher;
 use crate::raft::{Group, ProposeError};
@@ -139,11 +140,4 @@ fn until_deadline(reader: &StoreReader, view: &View) -> Option<Duration> {
     let wait = reader.clock.until(at).max(WAIT_MIN);
     tracing::trace!(why, ?wait, "next deadline");
     Some(wait)
-}
-
-async fn sleep(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
-    }
 }

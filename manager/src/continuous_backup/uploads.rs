@@ -25,6 +25,7 @@ use tonic::{Request, Streaming};
 
 use super::session::{Activity, Confirmation, Session};
 use super::{Backups, disabled};
+use crate::access;
 use crate::logs::node;
 use crate::response::{Answer, Messages, answer};
 
@@ -314,7 +315,7 @@ fn held_store(
     node: Id<Node>,
     id: &str,
 ) -> Result<(Id<StoreRecord>, String, Owner)> {
-    let denied = || refusal(format!("node {node} does not hold store {}", excerpt(id)));
+    let denied = || access::denied(format!("node {node} does not hold store {}", excerpt(id)));
     let id: Id<StoreRecord> = id.parse().map_err(|_| denied())?;
     let find = |names: &BTreeMap<Id<StoreRecord>, String>| {
         let name = names.get(&id)?;
@@ -353,7 +354,9 @@ fn continued(
 fn held_volume(view: &View, node: Id<Node>, name: &str) -> Result<ChosenVolume> {
     let all = view.node(node).map(|node| chosen_volumes(view, node)).unwrap_or_default();
     let found = all.into_iter().find(|volume| volume.name == name);
-    found.ok_or_else(|| refusal(format!("node {node} does not back up volume {}", excerpt(name))))
+    found.ok_or_else(|| {
+        access::denied(format!("node {node} does not back up volume {}", excerpt(name)))
+    })
 }
 
 fn is_due(
@@ -379,10 +382,6 @@ async fn next(messages: &mut Streaming<pb::BackupUpload>) -> Result<pb::BackupUp
 fn printable(text: &str) -> String {
     let letters = text.chars().take(ERROR_CHARS_MAX);
     letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
-}
-
-fn refusal(why: String) -> Error {
-    Error::new(ErrorKind::PermissionDenied, format!("Permission denied: {why}"))
 }
 
 #[cfg(test)]

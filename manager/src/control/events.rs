@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::Inner;
+use crate::clock::sleep;
 
 /// Filters that select objects of a kind by ID or name prefix. Kinds that a swarm does not have are
 /// accepted and match nothing.
@@ -157,13 +158,6 @@ impl Reader {
                 () = sleep(wait) => {}
             }
         }
-    }
-}
-
-async fn sleep(wait: Option<std::time::Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -57,7 +57,7 @@ pub(crate) async fn inspect(
     Ok(Json(Task::new(&task, &spec, &networks)))
 }
 
-fn row(row: pb::TaskRow) -> Result<(skep_api::Task, skep_api::ServiceSpec), Failure> {
+pub(crate) fn row(row: pb::TaskRow) -> Result<(skep_api::Task, skep_api::ServiceSpec), Failure> {
     Ok((required("TaskRow.task", row.task)?, required("TaskRow.spec", row.spec)?))
 }
 

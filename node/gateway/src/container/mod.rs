@@ -21,12 +21,13 @@ use skep_api::{Task, TaskState};
 use skep_wire::pb;
 
 use self::inspect::{Container, Summary};
-use crate::api::{Api, required};
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::filters::{Filters, Params, flag, passes};
 use crate::json::Json;
 use crate::network;
 use crate::system::now;
+use crate::task::row;
 
 /// A task and the spec that it was created from.
 pub(crate) type Row = (Task, skep_api::ServiceSpec);
@@ -139,10 +140,6 @@ async fn of_this_node(api: &Api) -> Result<Vec<Row>, Failure> {
     let request = pb::ListTasksRequest { nodes: vec![node], ..Default::default() };
     let tasks = api.control().list_tasks(request).await?.into_inner().tasks;
     tasks.into_iter().map(row).collect()
-}
-
-fn row(row: pb::TaskRow) -> Result<Row, Failure> {
-    Ok((required("TaskRow.task", row.task)?, required("TaskRow.spec", row.spec)?))
 }
 
 /// A container's state, in Docker's terms.
