@@ -119,7 +119,7 @@ impl Daemon {
         self.folder.path()
     }
 
-    /// The data folder.
+    /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.setup.data.clone().unwrap_or_else(|| self.folder().join("data"))
     }

@@ -1,7 +1,7 @@
 //! `cargo xtask`: the project's own tasks.
 //!
-//! Each prints what it installs before it installs it, writes below `target/` and the user's cache
-//! folder alone (`fix` writes the sources), and ends with exit code 0 or says why not.
+//! Each announces its installations, writes only below `target/` and the user's cache directory
+//! (`fix` writes the sources), and exits with 0 or prints an error.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a task talks to its terminal")]
 
 mod audit;

@@ -40,7 +40,7 @@ pub(crate) fn swarm() -> Result<()> {
         .env("SKEP_SWARM_MINUTES", MINUTES)
         .env("SKEP_SWARM_TIMES", "checked")
         .args(["--test", "swarm", "--", "--nocapture"])
-        // One after the other: what is looked for is rare, not what a full machine does. Bad links alone
+        // Sequential, to find rare faults and not the effects of overload. Only the tests of bad links
         // wait most of the time, and have several swarms at once.
         .args(["--test-threads", "1", "failures::", "mesh::", "offline::"]);
     command::run(&mut tests)
@@ -62,7 +62,7 @@ pub(crate) fn partitions(rounds: &str) -> Result<()> {
 /// Connections that come and go at published ports.
 const CONNECTIONS: &str = "50000";
 
-/// Opens and closes connections without end, and looks at what they leave behind.
+/// Opens and closes many connections, and checks for leaks.
 pub(crate) fn ports() -> Result<()> {
     guests::build()?;
     let binary = release::build()?;
@@ -112,10 +112,10 @@ pub(crate) fn sandbox() -> Result<()> {
     command::run(cargo().args(test).args(["--ignored", "--nocapture", "third_party"]))
 }
 
-/// How long the gateway is asked what nobody meant.
+/// How long the gateway is fuzzed.
 const GATEWAY_SECS: &str = "600";
 
-/// Asks the gateway what nobody meant, with seeds that nobody ran before.
+/// Fuzzes the gateway with new seeds.
 pub(crate) fn gateway() -> Result<()> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     // A second has fewer requests than this.

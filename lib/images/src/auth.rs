@@ -1,4 +1,4 @@
-//! Who we are to a registry: credentials from a request, or from Docker's config file.
+//! Registry credentials, from a request or from Docker's config file.
 
 mod helper;
 
@@ -19,7 +19,7 @@ use crate::ImageError;
 /// The largest config file and the largest header that are read. Docker's are some KiB.
 const TEXT_MAX: Bytes = Bytes::mib(1);
 
-/// What Docker's client calls its own registry in its config file.
+/// Docker Hub's key in Docker's config file.
 const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 
 /// The user name with which Docker marks a password as an identity token.
@@ -30,10 +30,10 @@ const FORGIVING: GeneralPurposeConfig =
 const STANDARD: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, FORGIVING);
 const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, FORGIVING);
 
-/// Who we are to a registry.
+/// The credentials for a registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Auth {
-    /// Whom the docker config file of the store names for the registry, or else nobody.
+    /// The registry's entry in the store's Docker config file, or else anonymous access.
     #[default]
     FromConfig,
     /// A user with a password. For the user `<token>`, the password is an identity token.
@@ -43,7 +43,7 @@ pub enum Auth {
         /// The password.
         password: SecretBytes,
     },
-    /// A token that the registry takes as it is.
+    /// A token that the registry accepts directly.
     Token(SecretBytes),
 }
 
@@ -112,7 +112,7 @@ impl Auth {
         if value.len() as u64 > TEXT_MAX.0 {
             return Err(bad(format!("they are larger than {} bytes", TEXT_MAX.0)));
         }
-        // Errors of these parsers say where, never what: nothing of a password is repeated.
+        // These parsers' errors give only a position, so they cannot leak a password.
         let json = decode(value).ok_or_else(|| bad("they are not base64".to_owned()))?;
         if json.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::FromConfig);

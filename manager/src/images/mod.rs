@@ -35,10 +35,10 @@ use crate::control::ResolveImage;
 use crate::raft::Group;
 use crate::response::{Answer, Messages, answer};
 
-/// How many bytes a piece of a blob has.
+/// The size of a blob's chunks.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The service that gives and takes blobs, and the code that is compiled of them. Cheap to copy.
+/// The service that transfers blobs and their compiled code. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Blobs {
     group: Arc<Group>,
@@ -72,7 +72,7 @@ impl Blobs {
         let (image, blob) = (digest(&request.image)?, digest(&request.blob)?);
         let missing = || Error::not_found(format!("No such image: {image}"));
         if !may_have(&self.group.reader().view(), caller, image) {
-            // Nobody learns which images there are by asking for them.
+            // The response must not reveal which images exist.
             return Err(missing());
         }
         if !self.store.all_blobs_of(&image).contains(&blob) {
@@ -185,7 +185,7 @@ async fn download(
     Ok(())
 }
 
-/// What a file holds, piece by piece.
+/// Streams a file in chunks.
 fn pieces(file: tokio::fs::File) -> Messages<pb::BlobPiece> {
     let pieces = ReaderStream::with_capacity(file, PIECE_BYTES).map(|piece| match piece {
         Ok(data) => Ok(pb::BlobPiece { data: data.to_vec() }),

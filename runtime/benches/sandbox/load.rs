@@ -16,13 +16,13 @@ use skep_runtime::{Pipe, Sandbox};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Who is asked.
+/// The target of the requests.
 #[derive(Clone)]
 pub(crate) enum Target {
     Guest(Arc<Sandbox>),
     /// A service without a guest, behind the same server.
     Hyper,
-    /// Whoever listens there.
+    /// The server at this address.
     At(SocketAddr),
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Load {
     pub(crate) span: Duration,
 }
 
-/// What clients saw.
+/// The clients' measurements.
 pub(crate) struct Seen {
     pub(crate) p99: Duration,
     pub(crate) lost: usize,

@@ -193,7 +193,7 @@ async fn a_handler_calls_others_by_name_over_the_tasks_network() {
     }
     let (_, text) = get(&front, "/get/echo/").await;
     assert!(text.starts_with("error: "), "{text}");
-    // One in the same process is handed the request, and nobody can tell.
+    // A task in the same process gets the request directly, with the same result.
     assert_eq!(get(&front, "/get/backend:8088/count").await.1, "200: 3");
     for path in ["headers", "trap", "silent", "late", "nothing"] {
         let over_a_connection = get(&front, &format!("/get/backend:8080/{path}")).await;

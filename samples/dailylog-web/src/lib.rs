@@ -27,7 +27,7 @@ impl Guest for Web {
 
 wasip2::http::proxy::export!(Web);
 
-/// What somebody wrote, and when: seconds since 1970.
+/// An entry's text and its time, in seconds since 1970.
 struct Entry {
     written: u64,
     text: String,

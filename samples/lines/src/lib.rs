@@ -3,8 +3,8 @@
 //! The client sends a line and waits for its answer, which begins with `ok` or with `error WORD` and
 //! says why behind that. A server says with its answer how many lines follow, if any do.
 //!
-//! WASI has no threads: the server waits for all connections at once, in one loop, and nobody who is
-//! slow keeps others waiting.
+//! WASI has no threads: the server waits for all connections at once, in one loop, so a slow client
+//! does not delay the others.
 
 mod client;
 mod server;

@@ -1,5 +1,5 @@
-//! The one loop: waits for the listener and all connections at once, lets each be heard once a
-//! round, lets the service settle once a round, and only then lets the round's answers go.
+//! The event loop. Each round polls the listener and all connections, reads from each once, lets
+//! the service commit, and only then sends the round's responses.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,18 +12,18 @@ use crate::LINE_BYTES_MAX;
 /// More connections than this at once wait in the listener's queue.
 const CONNECTIONS_MAX: usize = 64;
 
-/// A client that says nothing and takes nothing for so long is dropped.
+/// A client that neither sends nor receives for this long is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// What a server is for: it answers lines. An error ends the server.
+/// A service that responds to lines. An error stops the server.
 pub trait Service {
-    /// What is remembered of a client while it is connected.
+    /// The state of a connected client.
     type Client: Default;
 
-    /// The answer to a line that came without its end; the answer has the ends of its lines.
+    /// Responds to a line, given without its terminator. The response includes its terminators.
     fn answer(&mut self, line: &str, client: &mut Self::Client) -> io::Result<String>;
 
-    /// Brings to an end what was answered, before any of the answers leaves.
+    /// Commits the handled requests, before any of their responses is sent.
     fn settle(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -41,25 +41,25 @@ pub struct Server<S: Service> {
 struct Connection<C> {
     stream: TcpStream,
     client: C,
-    /// What was heard and not yet answered; at most a line of the longest kind and a read.
+    /// Unhandled input: at most the longest line plus one read.
     heard: Vec<u8>,
-    /// What is to be said. No further line is looked at before it is gone.
+    /// Pending output. No further line is handled until it is sent.
     answer: Vec<u8>,
-    /// How much of it was said.
+    /// How much of it was sent.
     said: usize,
-    /// When it last moved.
+    /// The time of the last activity.
     moved: Instant,
     state: State,
 }
 
-/// How a connection stands.
+/// A connection's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// It goes on.
+    /// It is open.
     Open,
-    /// No more will be heard; it ends when all is said.
+    /// Input has ended; it closes once all output is sent.
     Ending,
-    /// It is over.
+    /// It is closed.
     Over,
 }
 
@@ -77,8 +77,8 @@ impl<S: Service> Server<S> {
         Ok(Self { listener, service, connections: Vec::new() })
     }
 
-    /// Serves until the listener is closed, which is how a task is told to stop. What was asked by
-    /// then is still answered.
+    /// Serves until the listener is closed, which signals the task to stop. Requests received by
+    /// then still get their responses.
     pub fn run(mut self) -> io::Result<()> {
         loop {
             self.wait()?;
@@ -87,7 +87,7 @@ impl<S: Service> Server<S> {
                 connection.hear();
                 connection.obey(&mut self.service)?;
             }
-            // Nothing is said before it is true.
+            // Commit before responding.
             self.service.settle()?;
             let now = Instant::now();
             self.connections.iter_mut().for_each(|connection| connection.say(now));
@@ -104,7 +104,7 @@ impl<S: Service> Server<S> {
         let mut limit = None;
         for connection in &self.connections {
             if connection.has_line() && connection.answer.is_empty() {
-                // It was heard in an earlier round: there is work without any waiting.
+                // A line from an earlier round is pending, so do not wait.
                 return Ok(());
             }
             let event = match connection.answer.is_empty() {
@@ -157,7 +157,7 @@ impl<C: Default> Connection<C> {
         self.heard.contains(&b'\n')
     }
 
-    /// Reads what there is, unless there is a line to answer already.
+    /// Reads the available input, unless a line is already pending.
     fn hear(&mut self) {
         if self.state != State::Open || self.has_line() || !self.answer.is_empty() {
             return;
@@ -174,7 +174,7 @@ impl<C: Default> Connection<C> {
         }
     }
 
-    /// Answers one line, if a whole one was heard.
+    /// Handles one line, if a complete one has arrived.
     fn obey(&mut self, service: &mut impl Service<Client = C>) -> io::Result<()> {
         if !self.answer.is_empty() || self.state == State::Over {
             return Ok(());
@@ -200,7 +200,7 @@ impl<C: Default> Connection<C> {
         Ok(())
     }
 
-    /// Says as much of the answer as the client takes.
+    /// Sends as much of the response as the client accepts.
     fn say(&mut self, now: Instant) {
         while self.said < self.answer.len() && self.state != State::Over {
             match self.stream.write(&self.answer[self.said..]) {
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
     use crate::Client;
 
-    /// Adds up what a client says.
+    /// Sums the numbers that a client sends.
     struct Sums;
 
     impl Service for Sums {

@@ -41,7 +41,7 @@ fn answer(request: &Request) -> Answer {
     }
 }
 
-/// The numbers that nobody has: each one that was given is a file of its own.
+/// The unused numbers. Each number that was issued has its own file.
 fn left(given: &Path, max: u64) -> Vec<u64> {
     (1..=max).filter(|number| !given.join(number.to_string()).exists()).collect()
 }

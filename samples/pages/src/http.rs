@@ -135,7 +135,7 @@ fn read(request: &IncomingRequest) -> Result<Request, ReadError> {
     Ok(Request { method: method(request.method()), path, body, origin })
 }
 
-/// Sends an answer. A client that went away gets nothing, and there is nobody to tell.
+/// Sends a response. A disconnected client is ignored.
 fn send(out: ResponseOutparam, answer: &Answer) {
     let headers = Fields::new();
     for (name, value) in &answer.headers {

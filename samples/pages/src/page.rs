@@ -42,7 +42,7 @@ impl Page<'_> {
     }
 }
 
-/// The page that says why there is no other.
+/// An error page.
 pub fn problem(title: &str, why: &str, task: &str) -> String {
     let body = format!(
         "<section class=\"problem\"><h2>That did not work</h2><p>{}</p>\

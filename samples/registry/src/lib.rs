@@ -1,5 +1,5 @@
 //! A small registry to pull from: it serves the images that lie in archives, as `skep image save`
-//! writes them, in the folder that its config names. Nothing can be pushed to it.
+//! writes them, in the directory that its config names. Nothing can be pushed to it.
 //!
 //! It speaks the part of the OCI distribution specification that pulls need:
 //! `/v2/`, `/v2/NAME/manifests/REFERENCE` and `/v2/NAME/blobs/DIGEST`.
@@ -18,7 +18,7 @@ use wasip2::http::types::{IncomingRequest, ResponseOutparam};
 
 use archive::{Archive, Image};
 
-/// Where Docker's registry has its config, too; of its settings this one reads the folder.
+/// Where Docker's registry has its config, too; of its settings this one reads the directory.
 const CONFIG_FILE: &str = "/etc/docker/registry/config.yml";
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -72,7 +72,7 @@ fn answer(request: &Request) -> Answer {
     }
 }
 
-/// The archives in the folder of the config.
+/// The archives in the directory of the config.
 fn archives() -> Result<Vec<Archive>, String> {
     let text =
         fs::read_to_string(CONFIG_FILE).map_err(|error| format!("{CONFIG_FILE}: {error}"))?;

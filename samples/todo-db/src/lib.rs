@@ -1,10 +1,10 @@
 //! The database of the to-do stack: a TCP server with one log file.
 //!
 //! Invariants:
-//! 1. What was answered with `ok` is on the disk: the log is synced before any answer leaves.
+//! 1. A change acknowledged with `ok` is on disk: the log is synced before any response is sent.
 //! 2. A record that was cut off at the log's end was never acknowledged, and is dropped at start.
 //!    Damage anywhere else stops the database, with the file untouched.
-//! 3. Without a password it serves nobody.
+//! 3. Without a password it serves no client.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -30,9 +30,9 @@ const DATA_DEFAULT: &str = "/data";
 /// A release of the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Release {
-    /// What it calls itself.
+    /// Its name.
     pub name: &'static str,
-    /// What it writes; it reads that and all before it.
+    /// The format that it writes; it also reads all earlier ones.
     pub format: Format,
 }
 

@@ -1,7 +1,7 @@
-//! The log: one file, a record a line, only ever added to, and rewritten when most of it is past.
+//! The log: an append-only file with one record per line, rewritten when most of it is obsolete.
 //!
 //! Order is what makes it durable. A change is written, then synced, then answered. A rewrite goes
-//! to a file beside the log, is synced, takes the log's name, and the folder is synced before
+//! to a file beside the log, is synced, takes the log's name, and the directory is synced before
 //! anything is added to it.
 
 use std::fmt;
@@ -30,7 +30,7 @@ pub struct Log {
     list: List,
     /// Where the next record goes; whatever is behind it is the rest of a failed write.
     end: u64,
-    /// How long the file was when it was written anew.
+    /// The file's length after the last rewrite.
     rewritten: u64,
     /// Whether something was added since the last sync.
     added: bool,
@@ -39,7 +39,7 @@ pub struct Log {
 /// Why a log can't be opened or written.
 #[derive(Debug)]
 pub enum LogError {
-    /// The list does not take the change.
+    /// The list rejects the change.
     Refused(ListError),
     /// The change could not be written; the log is as it was.
     NotWritten(io::Error),
@@ -70,7 +70,7 @@ impl fmt::Display for LogError {
 }
 
 impl Log {
-    /// Opens the log in that folder, or makes one. An older format is taken over into this one.
+    /// Opens or creates the log in that directory, and migrates an older format.
     pub fn open(folder: &Path, format: Format) -> Result<Self, LogError> {
         let path = folder.join("todo.log");
         let file = OpenOptions::new()
@@ -121,7 +121,7 @@ impl Log {
         Ok(())
     }
 
-    /// Brings all changes to the disk. After a failure nothing is known of them: the caller ends
+    /// Syncs all changes. After a failure their state is unknown: the caller exits
     /// the process, and the next one reads what there is.
     pub fn sync(&mut self) -> Result<(), LogError> {
         if !self.added {
@@ -130,7 +130,7 @@ impl Log {
         self.file.sync_all().map_err(|error| LogError::Failed("syncing the log", error))?;
         self.added = false;
         if self.end > REWRITE_BYTES_MIN && self.end > self.rewritten * REWRITE_FACTOR {
-            // Rewriting saves room; where there is none for it, the log is good as it is.
+            // A rewrite only saves space, so the log stays valid if the disk is too full for one.
             match self.rewrite() {
                 Err(LogError::NotWritten(error)) => {
                     eprintln!("cannot compact the log: {error}");
@@ -165,7 +165,7 @@ impl Log {
             Ok(file)
         });
         let file = written.map_err(|error| {
-            // What is left of it would only take room; the next rewrite replaces it anyway.
+            // The partial file would only waste space; the next rewrite replaces it anyway.
             let _ = fs::remove_file(&new);
             LogError::NotWritten(error)
         })?;
@@ -179,12 +179,12 @@ impl Log {
     }
 }
 
-/// What a log's bytes say.
+/// A parsed log.
 struct Replayed {
     /// None if the file was empty, or ended within its first line.
     format: Option<Format>,
     list: List,
-    /// The length of what is whole.
+    /// The length of the intact part.
     end: usize,
 }
 
@@ -196,7 +196,7 @@ fn replay(bytes: &[u8], path: &Path) -> Result<Replayed, LogError> {
         let Some(format) = read.format else {
             let known = [Format::One, Format::Two].map(|format| format.header().as_bytes());
             let Some(header) = whole else {
-                // Cut off while it was made: nothing was ever in it.
+                // Truncated during creation, so it never held a record.
                 return if known.iter().any(|known| known.starts_with(line)) {
                     Ok(read)
                 } else {
@@ -209,7 +209,7 @@ fn replay(bytes: &[u8], path: &Path) -> Result<Replayed, LogError> {
             continue;
         };
         match whole.map(|line| Record::decode(line, format)) {
-            // A good record behind a bad one: that was no torn write.
+            // A valid record after an invalid one rules out a torn write.
             Some(Ok(_)) if bad.is_some() => {
                 return Err(LogError::Damaged(path.to_owned(), bad.unwrap_or_default()));
             }
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
     use todo_items::{Item, State, Title};
 
-    /// A folder of its own, gone when the test is.
+    /// A temporary directory, removed when the test ends.
     struct TempDirectory(PathBuf);
 
     impl TempDirectory {

@@ -7,7 +7,7 @@ use todo_items::{Command, Item, Record, Refusal, State, item_line};
 
 use crate::{Log, LogError, Release};
 
-/// The log, and who may speak to it.
+/// The log and its access control.
 #[derive(Debug)]
 pub struct Database {
     log: Log,

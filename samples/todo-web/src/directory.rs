@@ -1,6 +1,6 @@
 //! Items in the task's own `/tmp`: gone with the task, and known to no other.
 //!
-//! The instances of a task share the folder and run at the same time. Whoever changes the list
+//! The instances of a task share the directory and run at the same time. A writer
 //! holds the lock file, and replaces the list's file as a whole: readers see the old or the new.
 
 use std::fs::{self, OpenOptions};
@@ -19,7 +19,7 @@ const LOCK_TRY: Duration = Duration::from_millis(5);
 /// ended while it held it, and the lock is taken over.
 const LOCK_TRIES_MAX: u32 = 400;
 
-/// A folder with a list in it.
+/// A directory with a list in it.
 pub(crate) struct Directory {
     path: PathBuf,
 }

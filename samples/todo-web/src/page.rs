@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use pages::{Page, ago, escape};
 use todo_items::{Item, State, TITLE_CHARS_MAX};
 
-/// What the page is called.
+/// The page's title.
 pub(crate) const TITLE: &str = "To do";
 
 /// Where the list comes from, shown below it.

@@ -1,4 +1,4 @@
-//! Which request does what. Forms are answered with "look at the page", programs with JSON.
+//! Request routing. Forms get a redirect to the page, and API clients get JSON.
 
 use pages::{Answer, Origin, Request, task};
 use todo_items::{Item, ItemId, State, Title};

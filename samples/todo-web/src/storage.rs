@@ -1,4 +1,4 @@
-//! What the page needs of a place for items, whichever it is.
+//! The interface of the storage backends.
 
 use std::fmt;
 
@@ -78,7 +78,7 @@ impl Storage {
         }
     }
 
-    /// What the page calls it.
+    /// The name that the page shows.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Directory(_) => "this task's /tmp".to_owned(),

@@ -1,7 +1,7 @@
-//! Whether a cluster without faults has come to what every service wants.
+//! Checks that a cluster without faults has reached every service's desired state.
 //!
-//! A service may also stay short of it if somebody who looks is told why: a task waits for a place
-//! and says for which, the policy gave a slot up, the image can't be had, an update is paused, a
+//! A service may fall short if the user can see why: a task is pending with a reason,
+//! the restart policy gave a slot up, the image is unavailable, an update is paused, or a
 //! stage has nothing to observe or waits for its promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use crate::clients::NANO_CPUS_PER_REQUEST;
 use crate::operator::is_password_file;
 use crate::sandbox::Image;
 
-/// What is not as it should be.
+/// A deviation from the desired state.
 pub(crate) struct Unmet {
     pub(crate) invariant: &'static str,
     pub(crate) what: String,
@@ -33,7 +33,7 @@ impl Unmet {
     }
 }
 
-/// What is not as it should be yet; none if all is.
+/// A remaining deviation, if there is one.
 pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) -> Option<Unmet> {
     for node in view.nodes() {
         if node.status.state != NodeState::Ready {
@@ -59,7 +59,7 @@ pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) 
         })
 }
 
-/// What sandboxes there are is what managers believe.
+/// The existing sandboxes match the managers' view.
 fn nodes_run_what_is_wanted(view: &View, agents: &BTreeMap<Id<Node>, Agent>) -> Option<Unmet> {
     for (id, agent) in agents {
         let worker = agent.worker.as_ref()?;
@@ -100,7 +100,7 @@ fn scale_unmet(service: &Service, agents: &BTreeMap<Id<Node>, Agent>) -> Option<
     None
 }
 
-/// A service sleeps if nobody uses it, unless it is to be seen whether it runs.
+/// An idle service scales to zero, unless it must first prove that it runs.
 fn sleeper_unmet(view: &View, service: &Service, is_used: bool) -> Option<Unmet> {
     let name = &service.spec.name;
     let mut slots = view.tasks_of(service.id).map(|task| task.slot);
@@ -200,7 +200,7 @@ fn runs(view: &View, service: &Service, task: &Task) -> bool {
         && is_up_to_date(view, service, task)
 }
 
-/// Whether somebody who looks at a slot is told why it is not as it should be.
+/// Whether the user can see why a slot is not in its desired state.
 fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
     let paused = service.update_status.as_ref().is_some_and(|status| {
         let paused = matches!(status.state, UpdateState::Paused | UpdateState::RollbackPaused);
@@ -233,13 +233,13 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
         || gave_up(view, service, slot)
 }
 
-/// Whether the task's image can't be had.
+/// Whether the task's image is unavailable.
 fn is_unavailable(view: &View, task: &Task) -> bool {
     let spec = view.spec_of(task);
     spec.is_some_and(|spec| Image::parse(&spec.task.component.image).0 == Image::Missing)
 }
 
-/// Whether the policy leaves it at how the slot's newest task ended.
+/// Whether the policy declines to restart the slot's newest task.
 fn gave_up(view: &View, service: &Service, slot: Slot) -> bool {
     let newest = view.tasks_in(service.id, slot).max_by_key(|task| (task.meta.created_at, task.id));
     let Some(task) = newest.filter(|task| task.status.state.is_terminal()) else {
@@ -254,7 +254,7 @@ fn gave_up(view: &View, service: &Service, slot: Slot) -> bool {
     }
 }
 
-/// Whether a global service is to have a task on the node.
+/// Whether a global service needs a task on the node.
 fn is_eligible(service: &Service, node: &Node) -> bool {
     let zone = node.spec.labels.get("zone").map_or("", String::as_str);
     let holds = |constraint: &String| {

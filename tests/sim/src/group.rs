@@ -24,7 +24,7 @@ pub(crate) enum Outcome {
     Written,
     /// An entry of it did not apply; those before it are written.
     Refused(ApplyError),
-    /// Nobody can tell.
+    /// The outcome is unknown.
     Unknown,
 }
 

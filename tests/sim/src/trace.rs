@@ -21,7 +21,7 @@ pub struct Trace {
 
 impl Trace {
     pub(crate) fn new(start: Time) -> Self {
-        // FNV-1a: two runs are compared, nobody tries to fool it.
+        // FNV-1a is enough to compare two runs, since there is no attacker.
         Self {
             lines: VecDeque::new(),
             lines_max: LINES_MAX,

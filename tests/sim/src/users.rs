@@ -1,4 +1,4 @@
-//! What users do: commands, each admitted by the core as a manager's control service would.
+//! Users' commands, each admitted by the core as a manager's control service would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::chance::Chance;
 use crate::features::{Features, ShellBug, Use};
 use crate::write;
 
-/// A command: what was asked for in words, and what is to be proposed, or why not.
+/// A command's description, and its proposal or refusal.
 pub(crate) struct Command {
     pub(crate) words: String,
     pub(crate) changes: Result<Vec<Change>, Error>,
 }
 
-/// A certificate authority that signs nothing: in this world, everybody is who they say.
+/// A certificate authority that signs nothing, because the simulator trusts all identities.
 pub(crate) fn authority(id: Id<Authority>) -> Authority {
     Authority {
         id,
@@ -39,12 +39,12 @@ pub(crate) fn authority(id: Id<Authority>) -> Authority {
     }
 }
 
-/// A key that nobody asks for.
+/// A key that is never used.
 fn unused() -> SecretBytes {
     SecretBytes::new(Vec::new())
 }
 
-/// What a user asks for next; none if it can't be asked for now.
+/// A user's next command; `None` if it is not possible now.
 pub(crate) fn command(
     features: &Features,
     view: &View,
@@ -137,7 +137,7 @@ pub(crate) fn brief(spec: &ServiceSpec) -> String {
     words + &format!(" {:?}", spec.labels)
 }
 
-/// Somebody ends a task, at once or with some time for it.
+/// A user stops a task, at once or with a grace period.
 fn kill(view: &View, chance: &mut Chance) -> Option<Command> {
     let tasks: Vec<_> = view.tasks().map(|task| task.id).collect();
     let task = chance.any(&tasks)?;
@@ -222,7 +222,7 @@ fn relabel(view: &View, chance: &mut Chance) -> Option<Command> {
     Some(Command { words, changes: update_node(view, node, node.meta.version, spec) })
 }
 
-/// Nobody changes roles here: the raft group stays outside of this world.
+/// Roles never change here, because the Raft group is not simulated.
 fn update_node(
     view: &View,
     node: &Node,
@@ -292,7 +292,7 @@ pub(crate) fn new_node(id: Id<Node>, number: u64, chance: &mut Chance) -> Node {
     node
 }
 
-/// What a machine has.
+/// A machine's resources.
 pub(crate) fn refit(machine: &mut NodeDescription, chance: &mut Chance) {
     machine.cpus = skep_api::NanoCpus(chance.between(1, 4) * 1_000_000_000);
     machine.memory = skep_api::Bytes::mib(chance.between(1, 4) * 256);

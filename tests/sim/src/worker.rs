@@ -1,7 +1,7 @@
 //! A node's worker: the real wanted set and step machine, fake sandboxes.
 //!
 //! What the shell does around the core is done here in virtual time: it advances a task until the
-//! core says wait, tells managers in the newest words, and forgets all when its process ends.
+//! core says wait, reports the latest statuses, and loses its memory when its process exits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +22,13 @@ pub(crate) struct Worker {
     outbox: BTreeMap<Id<Task>, TaskStatus>,
     compiled: BTreeSet<Digest>,
     contact: Contact,
-    /// What its disk kept of the managers' word, and when it goes by that unless they say something.
+    /// The cached assignments, and when they apply unless a manager responds first.
     recall: Option<(Time, Kept)>,
-    /// When managers were last heard, while they are not.
+    /// The last contact with managers, while they are unreachable.
     heard_at: Time,
     /// How far its clock is ahead of the cluster's.
     skew_ms: u64,
-    /// What sandboxes have done since it was last taken.
+    /// The sandboxes' events since they were last collected.
     progress: BTreeMap<Id<Task>, Progress>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum Progress {
 
 struct Entry {
     seen: Observed,
-    /// What its sandbox does next by itself.
+    /// Its sandbox's next spontaneous event.
     next: Option<(Time, Happens)>,
     wake: Option<Time>,
 }
@@ -53,17 +53,17 @@ enum Happens {
     Stopped(ExitInfo),
 }
 
-/// What a worker works with in one turn.
+/// A worker's context for one turn.
 pub(crate) struct Turn<'a> {
     pub(crate) now: Time,
     pub(crate) luck: Luck,
     pub(crate) chance: &'a mut Chance,
-    /// What happened, for the log.
+    /// Events for the log.
     pub(crate) said: &'a mut Vec<String>,
 }
 
 impl Worker {
-    /// A process that starts; `compiled` and `kept` are what its disk kept.
+    /// Starts a process; `compiled` and `kept` come from its disk.
     pub(crate) fn start(
         now: Time,
         skew_ms: u64,
@@ -74,7 +74,7 @@ impl Worker {
         Self { skew_ms, compiled, recall, ..Self::default() }
     }
 
-    /// What its disk has of the managers' word when the process ends.
+    /// The cached assignments on its disk when the process exits.
     pub(crate) fn kept(&self, now: Time) -> Kept {
         match &self.recall {
             Some((_, kept)) => kept.clone(),
@@ -95,7 +95,7 @@ impl Worker {
         &self.compiled
     }
 
-    /// Takes a message of the assignments stream in.
+    /// Applies a message of the assignments stream.
     pub(crate) fn assigned(&mut self, message: Assignments, turn: &mut Turn<'_>) {
         let is_complete = message.kind == AssignmentsKind::Complete;
         self.recall = None;
@@ -124,7 +124,7 @@ impl Worker {
         }
     }
 
-    /// No manager said anything since the process started: it goes by what its disk kept.
+    /// Applies the cached assignments, because no manager has responded since the start.
     fn recall(&mut self, node: Id<Node>, turn: &mut Turn<'_>) {
         let Some((_, kept)) = self.recall.take_if(|(at, _)| *at <= turn.now) else { return };
         turn.said.push("goes by what it kept".to_owned());
@@ -158,7 +158,7 @@ impl Worker {
 
     /// Managers can be reached, or not any more.
     pub(crate) fn contact(&mut self, contact: Contact, turn: &mut Turn<'_>) {
-        // A node that goes by what it kept is on its own until it is told what is wanted.
+        // A node that runs from its cache stays offline until it receives assignments.
         if self.contact == contact || self.wanted.is_recalled() {
             return;
         }
@@ -174,7 +174,7 @@ impl Worker {
         }
     }
 
-    /// Lets happen what is due.
+    /// Processes the events that are due.
     pub(crate) fn pass(&mut self, node: Id<Node>, turn: &mut Turn<'_>) {
         self.recall(node, turn);
         for id in self.tasks.keys().copied().collect::<Vec<_>>() {
@@ -236,7 +236,7 @@ impl Worker {
                     self.outbox.remove(&id);
                 }
                 Step::Wait(until) => {
-                    // The core speaks of this node's clock.
+                    // The core uses this node's clock.
                     let until = until.map(|at| {
                         Time::from_nanos(at.since(Time::ZERO.after(skew)).as_nanos() as u64)
                     });
@@ -276,14 +276,14 @@ impl Worker {
         entry.seen.run = Run::Running;
     }
 
-    /// What managers are to be told.
+    /// The pending reports for managers.
     pub(crate) fn reports(&mut self, now: Time) -> Vec<TaskReport> {
         let seen_at = now.after(std::time::Duration::from_millis(self.skew_ms));
         let reports = std::mem::take(&mut self.outbox).into_iter();
         reports.map(|(task, status)| TaskReport { task, status, seen_at }).collect()
     }
 
-    /// Reports that may not have arrived are told again, unless there is news.
+    /// Requeues reports that may not have arrived, unless newer ones exist.
     pub(crate) fn tell_again(&mut self, reports: Vec<TaskReport>) {
         for TaskReport { task, status, .. } in reports {
             if self.tasks.contains_key(&task) {
@@ -314,7 +314,7 @@ impl Worker {
         self.tasks.values().flat_map(times).chain(recall).min()
     }
 
-    /// Time went by that nobody here noticed, and nothing happened in it.
+    /// Skips a period in which nothing happened on this node.
     pub(crate) fn sleep(&mut self, by: std::time::Duration) {
         for entry in self.tasks.values_mut() {
             if let Some((at, _)) = &mut entry.next {

@@ -188,7 +188,7 @@ impl World {
             self.now = self.now.after(match self.chance.below(10) {
                 0..=3 => self.chance.millis(1, 60),
                 4..=8 => self.chance.millis(60, 500),
-                // So long a moment is one in which nobody could tell that a service is used.
+                // No node could report a service's use during such a long jump.
                 _ if self.features.habits.sleepers == Use::Often => self.chance.millis(60, 500),
                 _ => self.chance.millis(500, 1_500),
             });
@@ -216,7 +216,7 @@ impl World {
         self.nodes();
         self.operator.iter_mut().for_each(|operator| operator.observe(&mut self.agents));
         let view = self.group.view();
-        // A machine whose node was removed is none of the cluster's.
+        // A machine whose node was removed is not part of the cluster.
         self.agents.retain(|id, _| view.node(*id).is_some());
         let rest = self.rest();
         self.invariants.ticked(&view, self.now, &self.agents, rest)

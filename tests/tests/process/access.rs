@@ -1,4 +1,4 @@
-//! Who may call what, by role and by stack, over gRPC, Docker's API and the page alike.
+//! Authorisation by role and by stack, over gRPC, Docker's API and the web UI.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use skep_tests::{Daemon, Setup, Visitor, free_port, http, repository, wait_for};
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-/// The least role that each call takes.
+/// The lowest role that each call needs.
 #[rustfmt::skip]
 const CALLS: &[(Role, &str, &[&str])] = &[
     (Viewer, "Control", &[
@@ -49,13 +49,13 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     ]),
 ];
 
-/// Calls that would end the node or ask the world if they were let through.
+/// Calls that would stop the node or contact external hosts if they were allowed.
 const NOT_TRIED: &[&str] = &["Restart", "CheckLogin"];
 
 /// A request: method, path and body.
 type Asked = (&'static str, &'static str, &'static str);
 
-/// The same for Docker's API. What is named `none` is not there.
+/// The same for Docker's API. Objects named `none` do not exist.
 #[rustfmt::skip]
 const REQUESTS: &[(Role, &[Asked])] = &[
     (Viewer, &[
@@ -84,7 +84,7 @@ const REQUESTS: &[(Role, &[Asked])] = &[
     ]),
 ];
 
-/// The same for the page. There is a service `web`, and a node `here`.
+/// The same for the web UI. There is a service `web`, and a node `here`.
 #[rustfmt::skip]
 const PAGE: &[(Role, &[Asked])] = &[
     (Viewer, &[
@@ -108,7 +108,7 @@ const PAGE: &[(Role, &[Asked])] = &[
 
 type Tokens = Vec<(Role, String)>;
 
-/// A manager whose API can be had over TCP, its port there, and a token for each role.
+/// A manager that serves its API over TCP, that port, and a token for each role.
 fn swarm() -> Result<(Daemon, u16, Tokens)> {
     let port = free_port()?;
     let address = format!("tcp://127.0.0.1:{port}");
@@ -144,7 +144,7 @@ fn described() -> Result<Vec<(String, String)>> {
     Ok(calls)
 }
 
-/// Makes a call with an empty message; answers why it was refused, if that was a matter of rights.
+/// Calls with an empty message, and returns the reason if permission was denied.
 async fn denied(channel: &Channel, path: &str, token: &str) -> Result<Option<String>> {
     let mut client = tonic::client::Grpc::new(channel.clone());
     client.ready().await?;
@@ -159,7 +159,7 @@ async fn denied(channel: &Channel, path: &str, token: &str) -> Result<Option<Str
     }
 }
 
-/// The page, for who has that token.
+/// A web UI session for that token.
 fn visit(daemon: &Daemon, token: &str) -> Result<Visitor> {
     let ui = daemon.run(daemon.client().env("SKEP_TOKEN", token).arg("ui"))?;
     Visitor::enter(&ui.ok()?)
@@ -282,7 +282,7 @@ fn stack_users_see_and_use_their_own_objects_through_every_api() -> Result<()> {
         let (name, label) = (format!("{stack}_key"), format!("com.docker.stack.namespace={stack}"));
         daemon.skep_input(&["secret", "create", "--label", &label, &name, "-"], b"hush")?.ok()?;
     }
-    // Nobody has this image: the tasks wait, which is all that is needed here.
+    // The image does not exist, so the tasks wait, which is enough here.
     let create = ["service", "create", "-d", "--no-resolve-image", "--name"];
     daemon.skep(&[&create[..], &["blog_web", "--secret", "blog_key", "none:1"]].concat())?.ok()?;
     let token = ["access", "create", "--role", "operator", "--stack", "shop", "ann"];
@@ -292,7 +292,7 @@ fn stack_users_see_and_use_their_own_objects_through_every_api() -> Result<()> {
     let foreign = foreign.lines().find_map(|line| line.strip_suffix(" blog_key"));
     let foreign = foreign.context("the other stack's secret")?;
 
-    // What is others' is not there: in lists, by name and by id, over gRPC and Docker's API.
+    // Other stacks' objects are hidden: in lists, by name and by ID, over gRPC and Docker's API.
     assert_eq!(ann(&["secret", "ls", "--format", "{{.Name}}"])?.ok()?, "shop_key\n");
     assert_eq!(ann(&["service", "ls", "-q"])?.ok()?, "");
     for name in ["blog_key", foreign] {
@@ -325,7 +325,7 @@ fn stack_users_see_and_use_their_own_objects_through_every_api() -> Result<()> {
     let refused = ann(&[&create[..], &["blog_other", "none:1"]].concat())?.refused()?;
     assert!(refused.contains("`blog_other` is not part of the stack shop"), "{refused}");
 
-    // All of it is in the audit log, with who it was and from where; Docker's API is no way around.
+    // The audit log has every change with its user and address, including those over Docker's API.
     let removed = http::send(port, "DELETE", "/services/shop_web", &headers, b"")?;
     assert_eq!(removed.status, 200, "{removed:?}");
     let log = daemon.skep(&["events", "--audit"])?.ok()?;

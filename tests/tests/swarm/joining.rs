@@ -135,7 +135,7 @@ fn an_address_where_no_manager_responds_is_named_with_its_port_and_the_fix() -> 
     let token = swarm.token("worker", "m1")?;
     let host = swarm["m1"].address();
     let address = host.to_string();
-    // Nobody listens.
+    // The port is closed.
     let closed = format!("{address}:2399");
     refused(&swarm, "new", &token, &closed, &[&address, "2399", "hint: "])?;
     // Packets are lost.

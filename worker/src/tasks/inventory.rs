@@ -1,4 +1,4 @@
-//! The tasks that are on this node, for who asks from outside of the loop.
+//! This node's tasks, for readers outside the supervisor's loop.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::tasks::engine::Running;
 
-/// What a task uses.
+/// A task's resource usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
     /// The CPU time that it has used since its start.
@@ -24,13 +24,13 @@ pub struct Usage {
     pub memory_limit: Bytes,
 }
 
-/// What the tasks of a service have used on this node since it started, those that ended among them, and
-/// what those that run hold.
+/// The cumulative usage of a service's tasks since this node started, including finished tasks,
+/// and the memory of its running tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceLoad {
-    /// How many run.
+    /// The number of running tasks.
     pub running: u64,
-    /// How often one was started.
+    /// The number of task starts.
     pub starts: u64,
     /// Their CPU time.
     pub cpu: Duration,
@@ -40,19 +40,19 @@ pub struct ServiceLoad {
     pub memory: Bytes,
     /// The memory that they may hold.
     pub memory_limit: Bytes,
-    /// What became of requests, where they answer http.
+    /// The outcomes of their HTTP requests.
     pub requests: RequestCounts,
 }
 
 impl ServiceLoad {
-    /// What a sandbox used so far, and what it holds.
+    /// A sandbox's cumulative usage and current memory.
     fn add(&mut self, sandbox: &SandboxStats) {
         self.add_used(sandbox);
         self.memory.0 += sandbox.memory.0;
         self.memory_limit.0 = self.memory_limit.0.saturating_add(sandbox.memory_limit.0);
     }
 
-    /// What a sandbox used so far.
+    /// A sandbox's cumulative usage.
     fn add_used(&mut self, sandbox: &SandboxStats) {
         self.cpu += sandbox.cpu;
         self.throttled += sandbox.throttled;
@@ -80,7 +80,7 @@ pub(crate) struct WatchedRequests {
     pub(crate) earlier: RequestOutcomes,
 }
 
-/// See the module.
+/// A shared handle to the list of this node's tasks.
 #[derive(Default)]
 pub(crate) struct Present {
     state: Mutex<State>,
@@ -90,13 +90,13 @@ pub(crate) struct Present {
 
 #[derive(Default)]
 struct State {
-    /// Those that run. The loop alone keeps them running.
+    /// The running tasks. Only the supervisor keeps them alive.
     running: BTreeMap<Id<Task>, Weak<dyn Running>>,
-    /// The images of those that run, or are to.
+    /// The images of running and starting tasks.
     images: BTreeMap<Id<Task>, String>,
-    /// The services of all that managers list here: one that fails again and again has ended tasks.
+    /// The service of each assigned task. A service in a crash loop has finished tasks here.
     services: BTreeMap<Id<Task>, Id<Service>>,
-    /// What is over of these services.
+    /// The usage of these services' finished tasks.
     past: BTreeMap<Id<Service>, Box<Past>>,
     /// The tasks whose requests are reported, with the counts of their runs that have ended.
     watched: BTreeMap<Id<Task>, WatchedRequests>,
@@ -115,7 +115,7 @@ impl fmt::Debug for Present {
 }
 
 impl Present {
-    /// A task is to run here.
+    /// Records a task that will run here.
     pub(crate) fn wanted(&self, task: &Assignment) {
         let mut state = self.lock();
         state.images.insert(task.task, task.grant.image.clone());
@@ -136,7 +136,7 @@ impl Present {
         }
     }
 
-    /// A task does not run any more: what it used is its service's past. To be said while it is there.
+    /// Adds a stopped task's usage to its service's total. Call it while the sandbox exists.
     pub(crate) fn ended(&self, task: Id<Task>) {
         let mut state = self.lock();
         let running = state.running.remove(&task).and_then(|running| running.upgrade());
@@ -149,12 +149,12 @@ impl Present {
         }
     }
 
-    /// A task is over, or none of this node's any more.
+    /// Records that a task has finished or left this node.
     pub(crate) fn over(&self, task: Id<Task>) {
         self.lock().images.remove(&task);
     }
 
-    /// Managers don't list a task any more; with its last one a service is forgotten.
+    /// Forgets a task that is no longer assigned, and its service if it was the last one.
     pub(crate) fn forget(&self, task: Id<Task>) {
         let mut state = self.lock();
         state.images.remove(&task);
@@ -195,7 +195,7 @@ impl Present {
         *self.lock() = State::default();
     }
 
-    /// How many run.
+    /// The number of running tasks.
     pub(crate) fn count(&self) -> usize {
         self.lock().running.len()
     }
@@ -205,7 +205,7 @@ impl Present {
         self.lock().running.get(&task).and_then(Weak::upgrade)
     }
 
-    /// What the first so many of the tasks that run here use.
+    /// The usage of a limited number of running tasks.
     pub(crate) fn tasks(&self, most: usize) -> Vec<(Id<Task>, ServiceLoad)> {
         let state = self.lock();
         let running = state.running.iter().take(most);
@@ -217,24 +217,24 @@ impl Present {
         each.collect()
     }
 
-    /// What the services that have tasks here use.
+    /// The usage of each service that has tasks here.
     pub(crate) fn loads(&self) -> BTreeMap<Id<Service>, ServiceLoad> {
         self.lock().loads()
     }
 
-    /// The same by their names.
+    /// The usage by service name.
     pub(crate) fn services(&self) -> BTreeMap<String, ServiceLoad> {
         let state = self.lock();
         let mut named: BTreeMap<String, ServiceLoad> = BTreeMap::new();
         for (service, load) in state.loads() {
             let name = state.past.get(&service).map(|past| past.name.clone()).unwrap_or_default();
-            // A service that was made anew under its name is another one.
+            // A service that was recreated under the same name has another ID.
             *named.entry(name).or_default() += load;
         }
         named
     }
 
-    /// The images of all tasks that run here or are to, some of them several times.
+    /// The images of running and starting tasks, possibly with duplicates.
     pub(crate) fn images(&self) -> Vec<String> {
         self.lock().images.values().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! What the store does with registries: resolve, pull, push.
+//! The store's registry operations: resolve, pull and push.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub struct Resolution {
 /// Why an image is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// To tell what it is, which needs its layers only for some layouts.
+    /// To inspect it, which needs its layers only for some layouts.
     Describe,
     ProveAccess,
     Pull,
@@ -339,7 +339,7 @@ impl Inner {
             let shown = name.to_string();
             on_files(self, move |inner| {
                 inner.change(|index| {
-                    // Somebody may have removed it since, and its blobs with it.
+                    // It may have been removed since, together with its blobs.
                     if !index.images.contains_key(&Key(digest)) {
                         return Err(no_such_image(&shown));
                     }
@@ -419,7 +419,7 @@ impl Source for Remote<'_> {
     }
 }
 
-/// What a registry is asked for: the digest, or else the tag.
+/// The reference to request: the digest, or else the tag.
 pub(super) fn reference(name: &ImageName) -> String {
     match (&name.digest, &name.tag) {
         (Some(digest), _) => digest.to_string(),

@@ -242,7 +242,7 @@ pub(super) enum Next {
 }
 
 /// What the update of a service does next. If it waits until some moment, it does something else
-/// from that moment on, though nothing else may happen: who waits for it never waits in vain.
+/// from that moment on, even without another event, so a wake-up is never wasted.
 fn next(view: &View, service: &Service, now: Time) -> Next {
     super::refresh::hold_success(view, service, now, &|at| next_by_own_tasks(view, service, at))
 }

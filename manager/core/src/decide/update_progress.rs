@@ -3,11 +3,11 @@
 //! A slot is *in flight* from the moment its new task is made until that task was seen RUNNING, or
 //! ended, and the update's delay passed after that (semantics part 4); parallelism bounds these. A
 //! new task that is not RUNNING by its service's start deadline takes its slot out of flight too: it
-//! counts as failed, and an update that nobody looks at does not wait for it for ever. Swarm waits.
+//! counts as failed, so that an unattended update does not wait forever. Swarm waits.
 //!
-//! Tasks that an update made which another one overtook, and that do not run yet, are in flight too:
+//! The tasks of a superseded update that do not run yet are in flight too:
 //! a spec that is written in quick succession takes no more slots down than parallelism allows. (In
-//! Swarm it does.) They fail nobody's update.
+//! Swarm it does.) They do not count as failures of any update.
 //!
 //! A new task *failed* if it ended before it ran, or within the monitoring period after, or missed
 //! its start deadline. What managers ended themselves, for a node that is lost or drained or a

@@ -1,6 +1,6 @@
 //! Shows the files it sees, one line an act, the acts being its arguments in order:
 //!
-//! - `ls PATH`: the names in a folder, sorted, folders with a `/`;
+//! - `ls PATH`: the names in a directory, sorted, directories with a `/`;
 //! - `cat PATH`: the content, bytes that are not printable as `\xNN`;
 //! - `sum PATH`: the length and a 64-bit FNV-1a of the content;
 //! - `write PATH TEXT`: a whole file; `append PATH TEXT`: behind its end;

@@ -64,7 +64,7 @@ fn respond(out: ResponseOutparam, bytes: &[u8]) {
     let body = response.body().expect("the body is taken once");
     ResponseOutparam::set(out, Ok(response));
     let stream = body.write().expect("its stream is taken once");
-    // A client that went away gets nothing more; there is nobody to tell.
+    // A disconnected client is ignored.
     for chunk in bytes.chunks(4096) {
         if stream.blocking_write_and_flush(chunk).is_err() {
             break;

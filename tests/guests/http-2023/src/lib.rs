@@ -8,7 +8,7 @@
 
 wit_bindgen::generate!({ generate_all });
 
-/// More than the host takes of a body that nobody reads, unless it buffers the body.
+/// More than the host accepts of an unread body, unless it buffers the body.
 const LONG: usize = 300_000;
 /// The most that one blocking write takes.
 const WRITE_MAX: usize = 4096;

@@ -167,7 +167,7 @@ fn fill(path: &str) -> Acted {
     Ok("no end".to_owned())
 }
 
-/// Opens the files of a folder, and keeps them open.
+/// Opens the files of a directory, and keeps them open.
 fn hold(path: &str) -> Acted {
     let paths: Vec<_> = (0..2000).map(|n| format!("{path}/{n:04}")).collect();
     let held: Vec<_> = paths.iter().map_while(|path| File::open(path).ok()).collect();
@@ -361,7 +361,7 @@ fn obey(port: u16) -> Acted {
             Err(error) => return Err(error),
         };
         for line in BufReader::new(&stream).lines() {
-            // Who is gone wants no answer.
+            // A disconnected client needs no response.
             let Ok(line) = line else { break };
             let on: Vec<&str> = line.split_whitespace().collect();
             let result = on.split_first().map(|(act, on)| perform(act, on));

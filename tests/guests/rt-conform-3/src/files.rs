@@ -1,4 +1,4 @@
-//! Files and folders.
+//! Files and directories.
 
 use std::rc::Rc;
 
@@ -37,7 +37,7 @@ pub(crate) async fn port(path: &str) {
     say("read", line);
 }
 
-/// The folder, given as such or beneath a root.
+/// The directory, given as such or beneath a root.
 async fn folder(path: &str) -> Descriptor {
     let mut given = get_directories();
     match given.iter().position(|(_, name)| name == path) {

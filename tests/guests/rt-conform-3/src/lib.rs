@@ -1,7 +1,7 @@
 //! Uses all of `wasi:filesystem` and `wasi:sockets` of WASI 0.3, and says what it saw: one line a step,
 //! without anything that differs from run to run. Run on two hosts, the lines are compared.
 //!
-//! - `files PATH`: in that folder, which is empty;
+//! - `files PATH`: in that directory, which is empty;
 //! - `sockets`: on its own loopback;
 //! - `accept`: takes two connections at port 80, the second when it has let go of the first;
 //! - `port PATH`: sends a line to a serial port, and reads one;
@@ -44,7 +44,7 @@ fn stream(bytes: &[u8]) -> StreamReader<u8> {
     let (mut writer, reader) = wit_stream::new();
     let bytes = bytes.to_vec();
     spawn_local(async move {
-        // Whoever reads may well stop before the end.
+        // The reader may stop before the end.
         let _ = writer.write_all(bytes).await;
     });
     reader

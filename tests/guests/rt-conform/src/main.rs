@@ -1,7 +1,7 @@
 //! Uses all of files and sockets that the standard library has, and says what it saw: one line a
 //! step, without anything that differs from run to run. Run on two hosts, the lines are compared.
 //!
-//! - `files PATH`: in that folder, which is empty;
+//! - `files PATH`: in that directory, which is empty;
 //! - `sockets`: on its own loopback.
 
 mod files;

@@ -48,7 +48,7 @@ fn root() -> Descriptor {
     get_directories().into_iter().next().expect("the root").0
 }
 
-/// Opens a folder as a guest that calls the host itself does.
+/// Opens a directory as a guest that calls the host itself does.
 fn folder(path: &str) -> Descriptor {
     let flags = READ | DescriptorFlags::MUTATE_DIRECTORY;
     root().open_at(FOLLOW, path, OpenFlags::DIRECTORY, flags).expect("the folder is there")
@@ -58,7 +58,7 @@ fn data() -> Descriptor {
     folder("data/sub/..")
 }
 
-/// The folder `/data/sub`, whose parent is not what the guest was given a descriptor of.
+/// The directory `/data/sub`, whose parent is not what the guest was given a descriptor of.
 fn sub() -> Descriptor {
     folder("data/sub")
 }

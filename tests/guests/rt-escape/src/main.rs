@@ -31,7 +31,7 @@ fn tell(name: &str, tried: Tried) {
     }
 }
 
-/// Reads a file again and again whose folder the host replaces meanwhile.
+/// Reads a file again and again whose directory the host replaces meanwhile.
 fn flip(path: &str, rounds: usize) {
     let (mut inside, mut refused) = (0, 0);
     for _ in 0..rounds {

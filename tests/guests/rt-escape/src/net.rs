@@ -152,7 +152,7 @@ fn connect(host: &str, port: u16) -> Tried {
     tried().map_err(|error| format!("{:?}", error.kind()))
 }
 
-/// Whether a datagram arrived is for the test to say: one that nobody takes is no error.
+/// The test checks whether a datagram arrived, because sending succeeds without a receiver.
 fn datagram(host: &str, port: u16) -> Tried {
     let tried = || -> std::io::Result<()> {
         let to = (host, port).to_socket_addrs()?.next().ok_or(std::io::ErrorKind::NotFound)?;

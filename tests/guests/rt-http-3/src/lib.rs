@@ -1,6 +1,6 @@
 //! Behaves as the request's path says:
 //!
-//! - `/headers`: the headers that tell who asks; `/echo`: the body, piece by piece as it comes;
+//! - `/headers`: the headers that identify the client; `/echo`: the body, streamed;
 //! - `/served`: how many requests this instance has had; `/last`: the same, and it accepts no more;
 //! - `/get/AUTHORITY/PATH`: what another server answers; `/later/AUTHORITY/PATH`: the same, once the
 //!   request's body has ended; `/trace`: the `traceparent`;

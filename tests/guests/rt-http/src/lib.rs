@@ -1,7 +1,7 @@
 //! Behaves as the request's path says:
 //!
 //! - `/count`: how often this was asked, kept in `/tmp/count`;
-//! - `/headers`: the headers that tell who asks; `/echo`: the body, piece by piece as it comes;
+//! - `/headers`: the headers that identify the client; `/echo`: the body, streamed;
 //! - `/served`: how many requests this instance has had; `/greedy`: the same, after it took all the memory
 //!   that it got; `/keep`: the same, and it never gives its answer's body back;
 //! - `/get/AUTHORITY/PATH`: what another server answers; `/gets/…`: the same over https;
@@ -43,7 +43,7 @@ impl wasip2::exports::http::incoming_handler::Guest for Acts {
                 let mut more = Vec::new();
                 while more.try_reserve_exact(8 << 20).is_ok() {
                     held.push(std::mem::take(&mut more));
-                    // Memory that nobody looks at need not be taken at all.
+                    // An unused allocation could be optimised away.
                     std::hint::black_box(&held);
                 }
                 answer(out, 200, served.as_bytes());
@@ -254,7 +254,7 @@ fn begin(out: ResponseOutparam, status: u16) -> (OutgoingBody, OutputStream) {
 
 fn write(stream: &OutputStream, bytes: &[u8]) {
     for chunk in bytes.chunks(4096) {
-        // A client that went away gets nothing more; there is nobody to tell.
+        // A disconnected client is ignored.
         if stream.blocking_write_and_flush(chunk).is_err() {
             return;
         }

@@ -218,7 +218,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// Time went by that nobody noticed.
+    /// Skips a period in which nothing happened.
     pub(crate) fn sleep(&mut self, by: Duration) {
         self.runs.sleep(by);
     }
