@@ -38,8 +38,8 @@ pub(crate) async fn run(client: &Client, verb: args::Access) -> CliResult<()> {
 }
 
 async fn make(client: &Client, args: AccessCreate) -> CliResult<()> {
-    if let Some(folder) = args.cert.clone() {
-        let certificate = Certificate::write(&folder, args.name.as_deref())?;
+    if let Some(dir) = args.cert.clone() {
+        let certificate = Certificate::write(&dir, args.name.as_deref())?;
         let made = create(client, args, &certificate.der).await;
         if made.is_err() {
             certificate.remove();
@@ -50,7 +50,7 @@ async fn make(client: &Client, args: AccessCreate) -> CliResult<()> {
              the daemon's CA certificate to this directory as ca.pem and set \
              DOCKER_CERT_PATH to the directory."
         ));
-        return out::line(&folder.display().to_string());
+        return out::line(&dir.display().to_string());
     }
     let token = token()?;
     let (name, role) = create(client, args, token.as_bytes()).await?;

@@ -63,7 +63,7 @@ pub(crate) enum After {
 
 /// An update's direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Direction {
     Forward,
     Back,
 }
@@ -131,9 +131,9 @@ impl<'a> Waiter<'a> {
         let mut lines = Vec::new();
         let status = service.update_status.as_ref();
         let state = status.map(|status| status.state);
-        let way = match state {
-            Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted) => Way::Back,
-            _ => Way::Forward,
+        let direction = match state {
+            Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted) => Direction::Back,
+            _ => Direction::Forward,
         };
         if let Some(status) = status {
             match status.state {
@@ -159,12 +159,12 @@ impl<'a> Waiter<'a> {
         }
         let counter = self.counter.get_or_insert_with(|| counter_for(service));
         let step = match counter {
-            Counter::Slots(slots) => slots.step(service, tasks, way),
+            Counter::Slots(slots) => slots.step(service, tasks, direction),
             Counter::Job(job) => job.step(service, tasks),
         };
         lines.extend(step.lines);
         let end = if step.converged {
-            self.stable(service, way, now, &mut lines)
+            self.stable(service, direction, now, &mut lines)
         } else {
             if self.stable_since.take().is_some() {
                 lines.push(Line::told("verify", "Detected task failure"));
@@ -178,7 +178,7 @@ impl<'a> Waiter<'a> {
     fn stable(
         &mut self,
         service: &Service,
-        way: Way,
+        direction: Direction,
         now: Instant,
         lines: &mut Vec<Line>,
     ) -> Option<End> {
@@ -186,7 +186,7 @@ impl<'a> Waiter<'a> {
             return Some(End::Job);
         }
         let since = *self.stable_since.get_or_insert(now);
-        let config = config(service, way);
+        let config = config(service, direction);
         let left = config.monitor.saturating_sub(now.saturating_duration_since(since));
         if !left.is_zero() {
             let seconds = left.as_secs_f64().ceil() as u64;
@@ -222,10 +222,10 @@ fn counter_for(service: &Service) -> Counter {
 }
 
 /// The config that sets the monitor period. Docker uses the update's for rollbacks too.
-fn config(service: &Service, way: Way) -> UpdateConfig {
-    let config = match way {
-        Way::Forward => service.spec.update.as_ref(),
-        Way::Back => service.spec.rollback.as_ref(),
+fn config(service: &Service, direction: Direction) -> UpdateConfig {
+    let config = match direction {
+        Direction::Forward => service.spec.update.as_ref(),
+        Direction::Back => service.spec.rollback.as_ref(),
     };
     config.cloned().unwrap_or_default()
 }

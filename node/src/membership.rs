@@ -179,13 +179,13 @@ impl FullNode {
 
     /// Loads the node's identity.
     fn known(&self, unlock_key: Option<&SecretBytes>) -> Result<Arc<Identity>> {
-        let folder = &self.swarm.machine().folder;
+        let dir = &self.swarm.machine().folder;
         // A worker's key is never encrypted, though its old manager's may be.
-        let seals = match skep_manager::node_seals(&folder.manager(), unlock_key) {
+        let seals = match skep_manager::node_seals(&dir.manager(), unlock_key) {
             Err(error) if is_locked(&error) => Vec::new(),
             seals => seals?.into_iter().map(node_seal).collect(),
         };
-        let identity = Identity::load(&folder.certificates(), &seals, skep_manager::locked)?;
+        let identity = Identity::load(&dir.certificates(), &seals, skep_manager::locked)?;
         self.swarm.require_identity(identity)
     }
 }

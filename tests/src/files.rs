@@ -23,29 +23,29 @@ pub fn guest(name: &str) -> Result<PathBuf> {
 }
 
 /// Adds these directories and the compiler of `cargo xtask guests` to a command's path.
-pub fn with_guest_compiler(command: &mut Command, mut folders: Vec<PathBuf>) -> Result<()> {
+pub fn with_guest_compiler(command: &mut Command, mut dirs: Vec<PathBuf>) -> Result<()> {
     let path = repository().join("target/guests/compiler");
     let Ok(compiler) = fs::read_to_string(&path) else {
         bail!("{} is not there: run `cargo xtask guests`", path.display());
     };
     // Nothing if it is the host's.
     if !compiler.trim().is_empty() {
-        let folder = PathBuf::from(compiler.trim());
-        command.env("RUSTC", folder.join("guest-rustc"));
-        folders.push(folder);
+        let dir = PathBuf::from(compiler.trim());
+        command.env("RUSTC", dir.join("guest-rustc"));
+        dirs.push(dir);
     }
-    folders.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    dirs.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     // Those are for what runs the test.
-    command.env("PATH", std::env::join_paths(folders)?);
+    command.env("PATH", std::env::join_paths(dirs)?);
     command.env_remove("CARGO_TARGET_DIR").env_remove("RUSTFLAGS");
     Ok(())
 }
 
 /// All files in a directory tree, except those deleted meanwhile.
-pub fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
-    let (mut files, mut folders) = (Vec::new(), vec![folder.to_owned()]);
-    while let Some(folder) = folders.pop() {
-        let entries = match fs::read_dir(&folder) {
+pub fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
+    let (mut files, mut dirs) = (Vec::new(), vec![dir.to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        let entries = match fs::read_dir(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries?,
         };
@@ -53,7 +53,7 @@ pub fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
             let entry = entry?;
             let kind = entry.file_type()?;
             if kind.is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
             } else if kind.is_file() {
                 files.push(entry.path());
             }

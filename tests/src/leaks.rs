@@ -44,8 +44,8 @@ impl Traces {
     /// # Errors
     ///
     /// Names the file and the trace found.
-    pub fn none_in(&self, folder: &Path, when: &str) -> Result<()> {
-        for file in files_below(folder)? {
+    pub fn none_in(&self, dir: &Path, when: &str) -> Result<()> {
+        for file in files_below(dir)? {
             // A file may go away between being listed and being read.
             let content = fs::read(&file).unwrap_or_default();
             let leaks = self.found(&content);
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn the_scanner_finds_what_it_looks_for() -> Result<()> {
-        let folder = tempfile::tempdir()?;
+        let dir = tempfile::tempdir()?;
         let traces = Traces::of(&SECRETS);
         for secret in SECRETS {
             for before in 0..3 {
@@ -101,8 +101,8 @@ mod tests {
                 let debug = format!("{hidden:?}");
                 for written in [hidden, base64.into(), hex.into(), debug.into()] {
                     assert!(!traces.found(&written).is_empty(), "before {before}");
-                    fs::write(folder.path().join("leak"), written)?;
-                    assert!(traces.none_in(folder.path(), "a test").is_err());
+                    fs::write(dir.path().join("leak"), written)?;
+                    assert!(traces.none_in(dir.path(), "a test").is_err());
                 }
             }
         }

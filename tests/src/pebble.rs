@@ -12,7 +12,7 @@ use crate::{Knot, LIMIT, free_port, http, process, wait_for};
 
 /// Both servers, which end with this handle.
 pub struct Pebble {
-    folder: TempDir,
+    dir: TempDir,
     children: Vec<Child>,
     port: u16,
     dns_control: u16,
@@ -39,10 +39,10 @@ impl Pebble {
         tls: [String; 2],
         knot: Option<&Knot>,
     ) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("skep-pebble-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("skep-pebble-").tempdir()?;
         let (port, control, dns, dns_control) =
             (free_port()?, free_port()?, free_port()?, free_port()?);
-        let mut pebble = Self { folder, children: Vec::new(), port, dns_control };
+        let mut pebble = Self { dir, children: Vec::new(), port, dns_control };
         let at = |port: u16| format!("127.0.0.1:{port}");
         let config = json!({ "pebble": {
             "listenAddress": at(port), "managementListenAddress": at(control),
@@ -97,13 +97,13 @@ impl Pebble {
     }
 
     fn file(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.dir.path().join(name).display().to_string()
     }
 
     fn spawn(&mut self, program: &str, args: &[&str]) -> Result<()> {
         let log = File::create(self.file(&format!("{program}.log")))?;
         let mut command = Command::new(program);
-        command.args(args).current_dir(self.folder.path()).stdout(log.try_clone()?).stderr(log);
+        command.args(args).current_dir(self.dir.path()).stdout(log.try_clone()?).stderr(log);
         // By default it sleeps, rejects nonces and skips challenges at random.
         command.env("PEBBLE_VA_NOSLEEP", "1");
         command.env("PEBBLE_WFE_NONCEREJECT", "0").env("PEBBLE_AUTHZREUSE", "0");

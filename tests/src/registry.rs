@@ -26,7 +26,7 @@ pub enum Access {
 
 /// A registry, killed on drop.
 pub struct Registry {
-    folder: TempDir,
+    dir: TempDir,
     child: Child,
     port: u16,
 }
@@ -43,31 +43,31 @@ impl Registry {
     }
 
     fn start_on(address: &str, access: Access) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("skep-registry-").tempdir()?;
-        let at = folder.path().display().to_string();
+        let dir = tempfile::Builder::new().prefix("skep-registry-").tempdir()?;
+        let at = dir.path().display().to_string();
         let port = process::free_port()?;
         let mut config = format!(
             "version: 0.1\nlog: {{level: warn}}\nstorage: {{filesystem: {{rootdirectory: {at}/data}}, \
              delete: {{enabled: true}}}}\nhttp: {{addr: '{address}:{port}'}}\n"
         );
         if access == Access::Password {
-            fs::write(folder.path().join("users"), format!("{USER}:{PASSWORD_HASH}\n"))?;
+            fs::write(dir.path().join("users"), format!("{USER}:{PASSWORD_HASH}\n"))?;
             config += &format!("auth: {{htpasswd: {{realm: skep, path: {at}/users}}}}\n");
         }
-        fs::write(folder.path().join("config.yml"), config)?;
-        let log = File::create(folder.path().join("log"))?;
+        fs::write(dir.path().join("config.yml"), config)?;
+        let log = File::create(dir.path().join("log"))?;
         let child = Command::new("docker-registry")
             .arg("serve")
-            .arg(folder.path().join("config.yml"))
+            .arg(dir.path().join("config.yml"))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()
             .context("docker-registry can't be started: `apt-get install docker-registry`")?;
-        let registry = Self { folder, child, port };
+        let registry = Self { dir, child, port };
         let ready = |answer: &http::Answer| matches!(answer.status, 200 | 401);
         wait_for("the registry's answer", || http::get(port, "/v2/"), ready).with_context(
-            || fs::read_to_string(registry.folder.path().join("log")).unwrap_or_default(),
+            || fs::read_to_string(registry.dir.path().join("log")).unwrap_or_default(),
         )?;
         Ok(registry)
     }
@@ -85,7 +85,7 @@ impl Registry {
     /// Where it keeps a blob of that digest, to damage it.
     pub fn blob(&self, digest: &str) -> std::path::PathBuf {
         let hex = digest.trim_start_matches("sha256:");
-        let blobs = self.folder.path().join("data/docker/registry/v2/blobs/sha256");
+        let blobs = self.dir.path().join("data/docker/registry/v2/blobs/sha256");
         blobs.join(&hex[..2]).join(hex).join("data")
     }
 }

@@ -10,16 +10,16 @@ use crate::{Daemon, Finished, repository};
 /// A stack of `samples/`, on a daemon.
 pub struct Sample<'a> {
     daemon: &'a Daemon,
-    folder: PathBuf,
+    dir: PathBuf,
     stack: &'a str,
     variables: Vec<(&'a str, String)>,
 }
 
 impl<'a> Sample<'a> {
     /// The sample in this directory, deployed under that name.
-    pub fn new(daemon: &'a Daemon, folder: &'a str) -> Self {
-        let path = repository().join("samples").join(folder);
-        Self { daemon, folder: path, stack: folder, variables: Vec::new() }
+    pub fn new(daemon: &'a Daemon, dir: &'a str) -> Self {
+        let path = repository().join("samples").join(dir);
+        Self { daemon, dir: path, stack: dir, variables: Vec::new() }
     }
 
     /// Fills in a variable of the compose files from now on.
@@ -50,7 +50,7 @@ impl<'a> Sample<'a> {
 
     /// A file of the sample.
     pub fn file(&self, name: impl AsRef<Path>) -> PathBuf {
-        self.folder.join(name)
+        self.dir.join(name)
     }
 
     fn run(&self, mut client: Command, flags: &[&str], files: &[&str]) -> Result<Finished> {

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use cargo_metadata::semver::Version;
 use cargo_metadata::{Metadata, MetadataCommand, Package};
 
-use crate::command::{repository, target_folder};
+use crate::command::{repository, target_dir};
 
 /// Each is compared with its newest semver-compatible release, which is where its fixes appear.
 const CRATES: [&str; 3] = ["wasmtime", "rustls", "hyper"];
@@ -86,7 +86,7 @@ fn resolve_newest(locked: &Metadata) -> Result<Metadata> {
             "{name} = {{ version = \"{operator}{version}\", default-features = false }}\n"
         );
     }
-    let directory = target_folder()?.join("audit");
+    let directory = target_dir()?.join("audit");
     if directory.exists() {
         fs::remove_dir_all(&directory)?;
     }

@@ -13,7 +13,7 @@ pub(crate) fn repository() -> PathBuf {
 }
 
 /// Cargo's target directory.
-pub(crate) fn target_folder() -> Result<PathBuf> {
+pub(crate) fn target_dir() -> Result<PathBuf> {
     let manifest = repository().join("Cargo.toml");
     let metadata = MetadataCommand::new().manifest_path(manifest).no_deps().exec();
     Ok(metadata.context("cargo did not report its target directory")?.target_directory.into())
@@ -37,8 +37,8 @@ pub(crate) fn cargo() -> Command {
 
 /// Whether this binary is installed.
 pub(crate) fn found(program: &str) -> bool {
-    let folders = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&folders).any(|folder| folder.join(program).is_file())
+    let dirs = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&dirs).any(|dir| dir.join(program).is_file())
 }
 
 /// Runs a command; its failure is an error.

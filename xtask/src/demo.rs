@@ -101,8 +101,8 @@ fn stay(mut daemon: Daemon, binary: &str) -> Result<()> {
         daemon.stop()?;
         return Ok(());
     }
-    let folder = daemon.folder().display().to_string();
+    let dir = daemon.folder().display().to_string();
     let pid = daemon.leave()?;
-    println!("To stop the node and remove its data: kill {pid}; rm -r {folder}");
+    println!("To stop the node and remove its data: kill {pid}; rm -r {dir}");
     Ok(())
 }

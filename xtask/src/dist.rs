@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::command::{self, cargo, found, target_folder};
+use crate::command::{self, cargo, found, target_dir};
 use crate::{audit, install};
 
 /// The arguments of every static build.
@@ -123,7 +123,7 @@ pub(crate) fn binary(edition: Edition, arch: Arch) -> Result<PathBuf> {
         Edition::Worker => "small/skep",
         Edition::Edge => "small/skep-edge",
     };
-    Ok(target_folder()?.join(arch.triple).join(path))
+    Ok(target_dir()?.join(arch.triple).join(path))
 }
 
 /// Builds the static binaries of one edition.
@@ -201,7 +201,7 @@ pub(crate) fn host() -> Result<Arch> {
 }
 
 fn directory() -> Result<PathBuf> {
-    Ok(target_folder()?.join("dist"))
+    Ok(target_dir()?.join("dist"))
 }
 
 fn select(args: &[&str], host: Arch) -> Result<Vec<(Edition, Arch)>> {

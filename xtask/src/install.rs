@@ -64,15 +64,15 @@ const JAVASCRIPT_CHECKS: [&str; 5] = [
 
 /// Installs Python packages for the tests that need them, with a notice.
 pub(crate) fn python_packages() -> Result<()> {
-    let folder = repository().join("target/sdk");
+    let dir = repository().join("target/sdk");
     let packages = [&[DOCKER_PY][..], &COMPILERS, &PYTHON_CHECKS].concat();
-    let done = folder.join("packages");
+    let done = dir.join("packages");
     if std::fs::read_to_string(&done).is_ok_and(|there| there == packages.join(" ")) {
         return Ok(());
     }
-    println!("installing: {} into {} (pip)", packages.join(", "), folder.display());
-    run(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
-    let python = folder.join("bin/python");
+    println!("installing: {} into {} (pip)", packages.join(", "), dir.display());
+    run(Command::new("python3").args(["-m", "venv"]).arg(&dir))?;
+    let python = dir.join("bin/python");
     run(Command::new(&python).args(["-m", "pip", "install", "--quiet"]).args(&packages))?;
     Ok(std::fs::write(done, packages.join(" "))?)
 }
@@ -85,18 +85,18 @@ pub(crate) fn javascript() -> Result<()> {
 }
 
 /// Each call needs its own directory: npm removes packages from earlier calls.
-fn npm_packages(folder: &str, packages: &[&str]) -> Result<()> {
-    let folder = repository().join(folder);
+fn npm_packages(dir: &str, packages: &[&str]) -> Result<()> {
+    let dir = repository().join(dir);
     let is_there = |package: &&str| {
         let name = package.rsplit_once('@').map_or(*package, |(name, _)| name);
-        folder.join("node_modules").join(name).join("package.json").is_file()
+        dir.join("node_modules").join(name).join("package.json").is_file()
     };
     if packages.iter().all(is_there) || !found("npm") {
         return Ok(());
     }
-    println!("installing: {} into {} (npm)", packages.join(", "), folder.display());
+    println!("installing: {} into {} (npm)", packages.join(", "), dir.display());
     let quiet = ["install", "--no-audit", "--no-fund", "--no-save", "--loglevel", "error"];
-    run(Command::new("npm").args(quiet).arg("--prefix").arg(&folder).args(packages))
+    run(Command::new("npm").args(quiet).arg("--prefix").arg(&dir).args(packages))
 }
 
 /// Installs missing tools, with a notice.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
-use crate::command::{cargo, run, target_folder};
+use crate::command::{cargo, run, target_dir};
 use crate::test;
 
 /// Builds the release binary and returns its path.
@@ -25,7 +25,7 @@ fn build_profile(profile: &str, description: &str) -> Result<PathBuf> {
     }
     println!("building {description}");
     run(cargo().args(["build", "--quiet", "--profile", profile, "-p", "skep-cli"]))?;
-    Ok(target_folder()?.join(profile).join("skep"))
+    Ok(target_dir()?.join(profile).join("skep"))
 }
 
 /// The command that runs a test target's matching `#[ignore]`d tests against the release binary.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::command::{self, cargo, repository, target_folder};
+use crate::command::{self, cargo, repository, target_dir};
 
 /// The latest release, 0.3.0.
 pub(crate) const LATEST: &str = "609ef7a0";
@@ -47,5 +47,5 @@ pub(crate) fn binary(commit: &str) -> Result<PathBuf> {
 }
 
 fn directory() -> Result<PathBuf> {
-    Ok(target_folder()?.join("released"))
+    Ok(target_dir()?.join("released"))
 }

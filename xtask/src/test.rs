@@ -161,7 +161,7 @@ fn corpus(binaries: &[TestBinary], skips: &Skips, counts: &mut Counts) -> Result
 
 /// Checks that the simulator finds nothing in [`SEEDS`] seeds.
 fn simulator() -> Result<()> {
-    let binary = command::target_folder()?.join("debug/sim");
+    let binary = command::target_dir()?.join("debug/sim");
     command::run(Command::new(binary).args(["--seeds", SEEDS]))
 }
 

@@ -18,20 +18,20 @@ const C_SOURCE: &str = "tests/guests/c/files.c";
 
 /// Fetches or builds the small ones.
 pub(crate) fn small() -> Result<()> {
-    let folder = folder()?;
-    from_crate(&folder.join("http.wasm"))?;
-    with_zig(&folder.join("c.wasm"))
+    let dir = dir()?;
+    from_crate(&dir.join("http.wasm"))?;
+    with_zig(&dir.join("c.wasm"))
 }
 
 /// Gets the large one.
 pub(crate) fn large() -> Result<()> {
-    from_wheel(&folder()?)
+    from_wheel(&dir()?)
 }
 
-fn folder() -> Result<PathBuf> {
-    let folder = repository().join("target/third-party");
-    fs::create_dir_all(&folder)?;
-    Ok(folder)
+fn dir() -> Result<PathBuf> {
+    let dir = repository().join("target/third-party");
+    fs::create_dir_all(&dir)?;
+    Ok(dir)
 }
 
 /// cargo downloads, checks and unpacks a crate to show its metadata.
@@ -59,13 +59,13 @@ fn from_crate(to: &Path) -> Result<()> {
     bail!("{name} {version} is not in {}", sources.display());
 }
 
-fn from_wheel(folder: &Path) -> Result<()> {
-    let to = folder.join("yosys.wasm");
+fn from_wheel(dir: &Path) -> Result<()> {
+    let to = dir.join("yosys.wasm");
     if to.exists() {
         return Ok(());
     }
     let (package, path) = YOSYS;
-    let unpacked = install(package, &folder.join("yosys"))?;
+    let unpacked = install(package, &dir.join("yosys"))?;
     fs::rename(unpacked.join(path), &to).with_context(|| path.to_owned())?;
     fs::remove_dir_all(unpacked).context("the rest of the package can't be removed")
 }

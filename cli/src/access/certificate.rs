@@ -21,17 +21,17 @@ pub(super) struct Certificate {
 
 impl Certificate {
     /// Generates one. Never overwrites existing files.
-    pub(super) fn write(folder: &Path, name: Option<&str>) -> CliResult<Self> {
+    pub(super) fn write(dir: &Path, name: Option<&str>) -> CliResult<Self> {
         let failed = |error| CliError::new(format!("cannot create a certificate: {error}"));
         let key = KeyPair::generate().map_err(failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name.unwrap_or("skep"));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let made = params.self_signed(&key).map_err(failed)?;
-        skep_durable::create_directories(folder).map_err(|error| unusable(folder, &error))?;
+        skep_durable::create_directories(dir).map_err(|error| unusable(dir, &error))?;
         let mut certificate = Self { der: made.der().to_vec(), files: Vec::new() };
         for (file, content) in [("key.pem", key.serialize_pem()), ("cert.pem", made.pem())] {
-            let path = folder.join(file);
+            let path = dir.join(file);
             if let Err(error) = write_new(&path, &content) {
                 certificate.remove();
                 return Err(unusable(&path, &error));

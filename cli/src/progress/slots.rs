@@ -6,7 +6,7 @@ use skep_api::{Service, Slot, Task, TaskState};
 
 use super::current::{by_slot, has_converged};
 use super::screen::Line;
-use super::{SLOTS_SHOWN_MAX, Step, Way, error_line};
+use super::{Direction, SLOTS_SHOWN_MAX, Step, error_line};
 
 /// State kept between polls.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Slots {
 impl Slots {
     /// Evaluates the service's up-to-date tasks. A global service has no replica count: it needs
     /// one task per slot.
-    pub(super) fn step(&mut self, service: &Service, tasks: &[Task], way: Way) -> Step {
+    pub(super) fn step(&mut self, service: &Service, tasks: &[Task], direction: Direction) -> Step {
         let (slots, replicas) = (by_slot(service, tasks), service.replicas());
         let wanted = replicas.unwrap_or(slots.len() as u64);
         let mut lines = Vec::new();
@@ -31,7 +31,7 @@ impl Slots {
                 return Step::going([Line::told("overall progress", "waiting for new tasks")]);
             }
             self.started = true;
-            lines.push(overall(0, wanted, way));
+            lines.push(overall(0, wanted, direction));
             if replicas.is_some() && wanted <= SLOTS_SHOWN_MAX {
                 lines.extend((1..=wanted).map(|at| Line::told(format!("{at}/{wanted}"), " ")));
             }
@@ -42,7 +42,7 @@ impl Slots {
             for task in slots.values() {
                 lines.extend(self.slot_line(task, wanted));
             }
-            lines.push(overall(running, wanted, way));
+            lines.push(overall(running, wanted, direction));
             self.done = running == wanted;
         }
         // A global service that has lost all its nodes runs nowhere.
@@ -70,10 +70,10 @@ impl Slots {
     }
 }
 
-fn overall(running: u64, wanted: u64, way: Way) -> Line {
-    let what = match way {
-        Way::Forward => "",
-        Way::Back => "rolling back update: ",
+fn overall(running: u64, wanted: u64, direction: Direction) -> Line {
+    let what = match direction {
+        Direction::Forward => "",
+        Direction::Back => "rolling back update: ",
     };
     Line::told("overall progress", format!("{what}{running} out of {wanted} tasks"))
 }

@@ -92,7 +92,7 @@ fn behaviour_190_a_replicated_service_converges_when_all_ran_for_the_monitors_ti
 }
 
 #[test]
-fn a_task_that_fails_starts_the_wait_anew() {
+fn a_task_that_fails_restarts_the_wait() {
     let service = service(Mode::Replicated { replicas: 1 });
     let mut waiter = Waiter::new("web", After::Change);
     let runs = tasks(&service, &[TaskState::Running]);

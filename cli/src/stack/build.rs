@@ -106,7 +106,7 @@ pub(super) async fn services_reported(
 fn prepare(found: &mut Found, stack: &str) -> CliResult<()> {
     let mut builds = BTreeMap::<String, Build>::new();
     for (name, service) in &mut found.loaded.project.services {
-        let Some(context) = context(&found.folder, &service.build) else { continue };
+        let Some(context) = context(&found.dir, &service.build) else { continue };
         // An earlier build may create a `.wasm` file.
         if context.extension().is_none_or(|extension| extension != "wasm") {
             context_metadata(name, &context)?;
@@ -128,7 +128,7 @@ fn prepare(found: &mut Found, stack: &str) -> CliResult<()> {
 
 fn all_contexts(found: &Found) -> Vec<PathBuf> {
     let services = found.loaded.project.services.values();
-    services.filter_map(|service| context(&found.folder, &service.build)).collect()
+    services.filter_map(|service| context(&found.dir, &service.build)).collect()
 }
 
 async fn build_all(
@@ -147,7 +147,7 @@ async fn build_all(
     let mut images = BTreeMap::<String, Artifact>::new();
     for (name, service) in &found.loaded.project.services {
         let build = &service.build;
-        let Some(context) = context(&found.folder, build) else { continue };
+        let Some(context) = context(&found.dir, build) else { continue };
         if images.contains_key(&service.image) {
             continue;
         }

@@ -100,11 +100,11 @@ fn refuse_file(args: &StackDeploy) -> CliResult<()> {
 fn name(args: &StackDeploy, found: &Found) -> CliResult<String> {
     let in_file = &found.loaded.project.name;
     let given = args.stack.as_deref();
-    let chosen = discover::name(given, &files::environment(), &found.folder, in_file, &Files);
+    let chosen = discover::name(given, &files::environment(), &found.dir, in_file, &Files);
     chosen.map_err(skep_api::Error::from)?.ok_or_else(|| {
-        let folder = discover::name_of_folder(&found.folder);
+        let dir = discover::name_of_folder(&found.dir);
         CliError::new("\"stack deploy\" requires the stack's name, or `name:` in the file")
-            .hint(format!("for example: skep stack deploy -c compose.yml {folder}"))
+            .hint(format!("for example: skep stack deploy -c compose.yml {dir}"))
     })
 }
 

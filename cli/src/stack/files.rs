@@ -69,7 +69,7 @@ impl ReadFile for BeforeBuild {
 pub(super) struct Found {
     pub(super) loaded: Loaded,
     /// The base directory of relative paths.
-    pub(super) folder: String,
+    pub(super) dir: String,
     pub(super) compat: Compat,
     /// The name and text of each file, to find the lines of later errors.
     texts: Vec<(String, String)>,
@@ -79,10 +79,10 @@ impl Found {
     /// The stack's name: `given`, else from the environment or the file, else the directory's.
     pub(super) fn project_name(&self, given: Option<&str>) -> CliResult<String> {
         let name =
-            discover::name(given, &environment(), &self.folder, &self.loaded.project.name, &Files);
+            discover::name(given, &environment(), &self.dir, &self.loaded.project.name, &Files);
         Ok(name
             .map_err(skep_api::Error::from)?
-            .unwrap_or_else(|| discover::name_of_folder(&self.folder)))
+            .unwrap_or_else(|| discover::name_of_folder(&self.dir)))
     }
 
     /// Finds the mistakes that [`Self::request`] would, before the `contexts` are built. A config's
@@ -91,7 +91,7 @@ impl Found {
         let mut outputs: Vec<String> =
             self.loaded.project.configs.values().map(|config| config.file.clone()).collect();
         outputs.retain(|file| {
-            let path = Path::new(&self.folder).join(file);
+            let path = Path::new(&self.dir).join(file);
             contexts.iter().any(|context| path.starts_with(context))
         });
         self.convert(stack, &BeforeBuild { outputs }).map(drop)
@@ -160,10 +160,10 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let texts = files.iter().map(|file| source_text(file)).collect::<CliResult<Vec<_>>>()?;
     let texts: Vec<_> = files.into_iter().zip(texts).collect();
     let sources = sources(&texts);
-    let folder = working_dir.to_string_lossy().into_owned();
+    let dir = working_dir.to_string_lossy().into_owned();
     let options = Options {
         env: environment(),
-        working_dir: folder.clone(),
+        working_dir: dir.clone(),
         home: std::env::var("HOME").ok(),
         interpolation,
         compat,
@@ -175,7 +175,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let mut loaded = loaded.map_err(skep_api::Error::from)?;
     skep_compose::advise(&mut loaded, &sources, &options, &Files);
     let texts = included.0.into_inner().into_iter().chain(texts).collect();
-    Ok(Found { loaded, folder, compat, texts })
+    Ok(Found { loaded, dir, compat, texts })
 }
 
 fn sources(texts: &[(String, String)]) -> Vec<SourceFile<'_>> {
@@ -189,11 +189,11 @@ pub(super) fn paths(args: &ComposeFiles) -> CliResult<Vec<String>> {
     }
     let mut found = Vec::new();
     if args.compat != Some(Dialect::Swarm) {
-        let folder = std::env::current_dir()?.to_string_lossy().into_owned();
-        let files = discover::files(&folder, &environment(), &Files);
+        let dir = std::env::current_dir()?.to_string_lossy().into_owned();
+        let files = discover::files(&dir, &environment(), &Files);
         found = files.map_err(skep_api::Error::from)?;
         if found.is_empty() {
-            found.extend(spin_manifest(&folder));
+            found.extend(spin_manifest(&dir));
         }
     }
     match found.is_empty() {

@@ -131,7 +131,7 @@ fn prepare(args: &args::Up, found: &Found) -> CliResult<(Project, Record)> {
     if args.stack.is_some() && found.loaded.project.services.contains_key(&stack) {
         out::note(&format!("{stack} is taken as the stack's name; `skep up` starts all services"));
     }
-    let directory = Path::new(&found.folder).canonicalize()?;
+    let directory = Path::new(&found.dir).canonicalize()?;
     let project = Project::new(&directory, &stack)?;
     project.create()?;
     let record = Record {
@@ -267,7 +267,7 @@ async fn load_when_valid(compose: &args::ComposeFiles, watcher: &mut Watcher) ->
     };
     let project = &found.loaded.project;
     let services = || project.services.values();
-    for context in services().filter_map(|service| build::context(&found.folder, &service.build)) {
+    for context in services().filter_map(|service| build::context(&found.dir, &service.build)) {
         watcher.add(context);
     }
     // These are often hidden or git-ignored.
@@ -275,11 +275,11 @@ async fn load_when_valid(compose: &args::ComposeFiles, watcher: &mut Watcher) ->
     let configs = project.configs.values().map(|config| &config.file);
     let env_files = services().flat_map(|service| &service.env_file).map(|file| &file.path);
     for file in secrets.chain(configs).chain(env_files).filter(|file| !file.is_empty()) {
-        watcher.add(Path::new(&found.folder).join(file).components().collect());
+        watcher.add(Path::new(&found.dir).join(file).components().collect());
     }
     for mount in services().flat_map(|service| &service.volumes) {
         if mount.kind == "bind" && !mount.read_only {
-            watcher.exclude(Path::new(&found.folder).join(&mount.source));
+            watcher.exclude(Path::new(&found.dir).join(&mount.source));
         }
     }
     found

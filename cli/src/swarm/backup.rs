@@ -39,7 +39,7 @@ pub(super) async fn write(client: &Client, args: &Backup) -> CliResult<()> {
         let _ = std::fs::remove_file(path);
     }
     let bytes = written?;
-    tell(args, &first, bytes)
+    report(args, &first, bytes)
 }
 
 async fn fill(
@@ -57,7 +57,7 @@ async fn fill(
     Ok(bytes)
 }
 
-fn tell(args: &Backup, first: &pb::BackupChunk, bytes: u64) -> CliResult<()> {
+fn report(args: &Backup, first: &pb::BackupChunk, bytes: u64) -> CliResult<()> {
     if !args.quiet {
         let size = skep_api::Bytes(bytes);
         out::line(&format!("The swarm's state was written to {} ({size}).", args.file.display()))?;

@@ -17,17 +17,17 @@ const OVERRIDES: [&str; 4] = [
 /// A directory's compose files: those in `COMPOSE_FILE`, or the first standard name plus a standard
 /// override file. Empty if there are none.
 pub fn files(
-    folder: &str,
+    dir: &str,
     env: &BTreeMap<String, String>,
     read_file: &dyn ReadFile,
 ) -> Result<Vec<String>, ComposeError> {
-    let env = spec::with_env_files(env.clone(), folder, &[], read_file)?;
+    let env = spec::with_env_files(env.clone(), dir, &[], read_file)?;
     if let Some(named) = env.get("COMPOSE_FILE").filter(|named| !named.is_empty()) {
         let separator = env.get("COMPOSE_PATH_SEPARATOR").map_or(":", String::as_str);
         return Ok(named.split(separator).map(str::to_owned).collect());
     }
     let find = |names: &[&str]| {
-        let there = |name: &&&str| read_file.read(&path::absolute(folder, name)).is_ok();
+        let there = |name: &&&str| read_file.read(&path::absolute(dir, name)).is_ok();
         names.iter().find(there).map(|name| (*name).to_owned())
     };
     let Some(file) = find(&FILES) else { return Ok(Vec::new()) };
@@ -38,7 +38,7 @@ pub fn files(
 pub fn name(
     given: Option<&str>,
     env: &BTreeMap<String, String>,
-    folder: &str,
+    dir: &str,
     in_file: &str,
     read_file: &dyn ReadFile,
 ) -> Result<Option<String>, ComposeError> {
@@ -46,15 +46,15 @@ pub fn name(
     if let Some(name) = given.filter(said) {
         return Ok(Some(name.to_owned()));
     }
-    let env = spec::with_env_files(env.clone(), folder, &[], read_file)?;
+    let env = spec::with_env_files(env.clone(), dir, &[], read_file)?;
     let from_env = env.get("COMPOSE_PROJECT_NAME").map(String::as_str);
     Ok(from_env.filter(said).or(Some(in_file).filter(said)).map(str::to_owned))
 }
 
 /// The fallback project name: the directory's name, reduced to lower-case letters, digits, `-` and
 /// `_`.
-pub fn name_of_folder(folder: &str) -> String {
-    normalized(folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default())
+pub fn name_of_folder(dir: &str) -> String {
+    normalized(dir.trim_end_matches('/').rsplit('/').next().unwrap_or_default())
 }
 
 fn normalized(text: &str) -> String {

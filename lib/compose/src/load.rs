@@ -131,9 +131,9 @@ pub(crate) fn with_env_files(
     read_file: &dyn ReadFile,
 ) -> Result<Options, ComposeError> {
     let mut options = options.clone();
-    let folder = options.working_dir.clone();
+    let directory = options.working_dir.clone();
     let files = std::mem::take(&mut options.env_files);
-    options.env = spec::with_env_files(options.env, &folder, &files, read_file)?;
+    options.env = spec::with_env_files(options.env, &directory, &files, read_file)?;
     Ok(options)
 }
 

@@ -7,8 +7,8 @@ pub(crate) fn display(path: &[String]) -> String {
 
 /// A file's path as Go's `filepath.Join` gives it: absolute ones as they are, others below the
 /// directory, with `.`, `..` and double slashes resolved lexically.
-pub(crate) fn absolute(folder: &str, path: &str) -> String {
-    if path.starts_with('/') { path.to_owned() } else { clean(&format!("{folder}/{path}")) }
+pub(crate) fn absolute(dir: &str, path: &str) -> String {
+    if path.starts_with('/') { path.to_owned() } else { clean(&format!("{dir}/{path}")) }
 }
 
 fn clean(path: &str) -> String {

@@ -28,36 +28,36 @@ struct Outcome {
     rc: i64,
 }
 
-fn case_folders() -> Vec<PathBuf> {
+fn case_dirs() -> Vec<PathBuf> {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/cases");
-    let mut folders: Vec<PathBuf> =
+    let mut dirs: Vec<PathBuf> =
         fs::read_dir(cases).unwrap().map(|entry| entry.unwrap().path()).collect();
-    folders.sort();
-    folders
+    dirs.sort();
+    dirs
 }
 
-fn expected(folder: &Path) -> (BTreeMap<String, String>, Outcome) {
-    let case = fs::read_to_string(folder.join("case.json")).unwrap();
+fn expected(directory: &Path) -> (BTreeMap<String, String>, Outcome) {
+    let case = fs::read_to_string(directory.join("case.json")).unwrap();
     let case: serde_json::Value = serde_json::from_str(&case).unwrap();
     let env = serde_json::from_value(case["env"].clone()).unwrap();
-    let dir = folder.to_str().unwrap();
+    let dir = directory.to_str().unwrap();
     let fill_in = |text: &str| text.replace("$DIR", dir);
-    let stdout = fs::read_to_string(folder.join("expected.yaml")).unwrap_or_default();
+    let stdout = fs::read_to_string(directory.join("expected.yaml")).unwrap_or_default();
     let stderr = case["stderr"].as_str().unwrap();
     let rc = case["rc"].as_i64().unwrap();
     (env, Outcome { stdout: fill_in(&stdout), stderr: fill_in(stderr), rc })
 }
 
-fn actual(folder: &Path, env: BTreeMap<String, String>, compat: Compat) -> Outcome {
+fn actual(directory: &Path, env: BTreeMap<String, String>, compat: Compat) -> Outcome {
     let texts: Vec<(String, String)> = (0..)
-        .map(|number| folder.join(format!("{number}.yml")))
+        .map(|number| directory.join(format!("{number}.yml")))
         .take_while(|path| path.exists())
         .map(|path| (path.to_str().unwrap().to_owned(), fs::read_to_string(&path).unwrap()))
         .collect();
     let files: Vec<SourceFile<'_>> =
         texts.iter().map(|(name, text)| SourceFile { name, text }).collect();
     let options = Options {
-        working_dir: folder.to_str().unwrap().to_owned(),
+        working_dir: directory.to_str().unwrap().to_owned(),
         home: env.get("HOME").cloned(),
         env,
         compat,
@@ -75,7 +75,7 @@ fn actual(folder: &Path, env: BTreeMap<String, String>, compat: Compat) -> Outco
             Outcome { stdout: print(&loaded.project), stderr, rc: 0 }
         }
         Err(error) => {
-            assert!(error.file.is_some(), "{}: {error} names no file", folder.display());
+            assert!(error.file.is_some(), "{}: {error} names no file", directory.display());
             Outcome { stdout: String::new(), stderr: format!("{error}\n"), rc: 1 }
         }
     }
@@ -83,18 +83,18 @@ fn actual(folder: &Path, env: BTreeMap<String, String>, compat: Compat) -> Outco
 
 #[test]
 fn every_case_comes_out_as_from_docker() {
-    let folders = case_folders();
-    assert!(folders.len() > 60, "cases are missing: {}", folders.len());
-    for folder in folders {
-        let (env, expected) = expected(&folder);
+    let dirs = case_dirs();
+    assert!(dirs.len() > 60, "cases are missing: {}", dirs.len());
+    for directory in dirs {
+        let (env, expected) = expected(&directory);
         if expected.rc == 0 {
             // Files that Docker accepts keep their meaning with both dialects enabled.
-            let both = actual(&folder, env.clone(), Compat::Both);
-            assert_eq!(both, expected, "{}", folder.display());
+            let both = actual(&directory, env.clone(), Compat::Both);
+            assert_eq!(both, expected, "{}", directory.display());
         }
-        let actual = actual(&folder, env, Compat::Swarm);
-        assert_eq!(actual.stderr, expected.stderr, "{}", folder.display());
-        assert_eq!(actual.stdout, expected.stdout, "{}", folder.display());
-        assert_eq!(actual.rc, expected.rc, "{}", folder.display());
+        let actual = actual(&directory, env, Compat::Swarm);
+        assert_eq!(actual.stderr, expected.stderr, "{}", directory.display());
+        assert_eq!(actual.stdout, expected.stdout, "{}", directory.display());
+        assert_eq!(actual.rc, expected.rc, "{}", directory.display());
     }
 }

@@ -46,8 +46,8 @@ impl ImageName {
         let (host, repository) = match (reference.host, reference.path) {
             // Here the names that Docker gives its own registry apply: the user wrote them.
             (Some("docker.io" | "index.docker.io"), path) => {
-                let folder = if path.contains('/') { "" } else { "library/" };
-                (Some("docker.io".to_owned()), format!("{folder}{path}"))
+                let dir = if path.contains('/') { "" } else { "library/" };
+                (Some("docker.io".to_owned()), format!("{dir}{path}"))
             }
             (host, path) => (host.map(str::to_owned), path.to_owned()),
         };

@@ -74,7 +74,7 @@ impl<'a> Context<'a> {
 /// Whether a text can be expanded for any task.
 pub(crate) fn check(text: &str) -> Result<(), ExpandError> {
     let labels = BTreeMap::new();
-    let nobody = Context {
+    let blank = Context {
         service_id: String::new(),
         service_name: "",
         service_labels: &labels,
@@ -86,7 +86,7 @@ pub(crate) fn check(text: &str) -> Result<(), ExpandError> {
         task_name: String::new(),
         task_slot: String::new(),
     };
-    expand(text, &nobody).map(drop)
+    expand(text, &blank).map(drop)
 }
 
 /// The text with its templates replaced.

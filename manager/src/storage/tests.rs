@@ -257,7 +257,7 @@ async fn no_byte_of_a_secret_is_in_the_directory() {
 }
 
 /// A directory with some history.
-async fn folder() -> TempDir {
+async fn directory() -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let db = create(dir.path());
     let mut log = LogStore::open(db.clone()).expect("a log");
@@ -279,7 +279,7 @@ fn refused(dir: &Path) -> DbError {
 
 #[tokio::test]
 async fn a_file_that_is_not_ours_is_refused_and_not_touched() {
-    let dir = folder().await;
+    let dir = directory().await;
     let file = dir.path().join(DB_FILE);
     let good = fs::read(&file).expect("readable");
 
@@ -312,7 +312,7 @@ async fn a_file_that_is_not_ours_is_refused_and_not_touched() {
 
 #[tokio::test]
 async fn a_database_of_another_format_is_refused_and_not_touched() {
-    let dir = folder().await;
+    let dir = directory().await;
     open(dir.path())
         .expect("opens")
         .write(|batch: &Batch<'_>| batch.put_format(2))
@@ -325,7 +325,7 @@ async fn a_database_of_another_format_is_refused_and_not_touched() {
 
 #[tokio::test]
 async fn a_damaged_file_is_refused_and_not_touched() {
-    let dir = folder().await;
+    let dir = directory().await;
     let file = dir.path().join(DB_FILE);
     let good = fs::read(&file).expect("readable");
     let expected = {

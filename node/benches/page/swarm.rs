@@ -43,16 +43,16 @@ pub(crate) struct Swarm {
     door: Arc<Door>,
     address: SocketAddr,
     _manager: Arc<Manager>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Swarm {
     /// A swarm whose tasks all run, or did a moment ago.
     pub(crate) fn start(managers: &Runtime, nodes: &Runtime) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         // The manager runs no tasks itself.
         let genesis = Genesis { availability: Availability::Drain, ..Genesis::default() };
-        let manager = managers.block_on(Manager::bootstrap(config(&folder), genesis));
+        let manager = managers.block_on(Manager::bootstrap(config(&directory), genesis));
         let manager = Arc::new(manager.unwrap());
         let server = Server { router: manager.router(), runtime: managers.handle().clone() };
         let services = server.clone();
@@ -80,7 +80,7 @@ impl Swarm {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         });
-        Self { events, door, address, _manager: manager, _folder: folder }
+        Self { events, door, address, _manager: manager, _directory: directory }
     }
 
     /// A single-use web UI address.
@@ -222,7 +222,7 @@ fn description(hostname: &str) -> NodeDescription {
     }
 }
 
-fn config(folder: &TempDir) -> ManagerConfig {
+fn config(directory: &TempDir) -> ManagerConfig {
     let images = ImagesConfig {
         host_offers: |_| true,
         default_registry: None,
@@ -231,9 +231,9 @@ fn config(folder: &TempDir) -> ManagerConfig {
         docker_config: None,
     };
     ManagerConfig {
-        dir: folder.path().join("manager"),
+        dir: directory.path().join("manager"),
         node: Id::<Node>::from_u128(1),
-        store: ImageStore::open(&folder.path().join("images"), images).unwrap(),
+        store: ImageStore::open(&directory.path().join("images"), images).unwrap(),
         images: Arc::new(Images),
         dial: Arc::new(Nobody),
         unlock_key: None,

@@ -86,11 +86,11 @@ impl DataDirectory {
             )
             .hint("stop it, or specify another directory with --data-root")
         })?;
-        let folder = Self { root: root.to_owned(), _lock: lock };
+        let directory = Self { root: root.to_owned(), _lock: lock };
         if marker.is_none() {
-            folder.write(&Marker::outside())?;
+            directory.write(&Marker::outside())?;
         }
-        Ok(folder)
+        Ok(directory)
     }
 
     /// The node's swarm membership, if any.
@@ -281,30 +281,31 @@ mod tests {
     fn a_directory_remembers_its_node() -> Result<()> {
         let dir = tempfile::tempdir().expect("a directory");
         let root = dir.path().join("a/b");
-        let folder = DataDirectory::open(&root)?;
-        assert_eq!(folder.place()?, None);
+        let directory = DataDirectory::open(&root)?;
+        assert_eq!(directory.place()?, None);
         let place = NodeAddresses {
             node_id: skep_api::Id::from_u128(7),
             advertise_addr: "1.2.3.4:2377".into(),
             listen_addr: ([0, 0, 0, 0], 2377).into(),
             addressing: Addressing::fixed(([1, 2, 3, 4], 2377).into(), ([0; 4], 2377).into()),
         };
-        folder.remember(&place)?;
-        drop(folder);
-        let folder = DataDirectory::open(&root)?;
-        assert_eq!(folder.place()?, Some(place));
+        directory.remember(&place)?;
+        drop(directory);
+        let directory = DataDirectory::open(&root)?;
+        assert_eq!(directory.place()?, Some(place));
 
-        let (volume, key) = (folder.worker().join("volumes/v"), folder.manager().join("raft.key"));
-        let kept = folder.worker().join("kept/assignments");
-        let (certificate, seal) = (folder.certificates().join("node.key"), folder.seal_key());
-        for file in [&volume, &key, &certificate, &folder.managers(), &kept, &seal] {
+        let (volume, key) =
+            (directory.worker().join("volumes/v"), directory.manager().join("raft.key"));
+        let kept = directory.worker().join("kept/assignments");
+        let (certificate, seal) = (directory.certificates().join("node.key"), directory.seal_key());
+        for file in [&volume, &key, &certificate, &directory.managers(), &kept, &seal] {
             fs::create_dir_all(file.parent().expect("a directory")).expect("made");
             fs::write(file, "x").expect("written");
         }
-        folder.forget()?;
-        assert_eq!(folder.place()?, None);
-        assert!(volume.exists() && !key.exists() && !folder.certificates().exists());
-        assert!(!folder.managers().exists() && !kept.exists() && !seal.exists());
+        directory.forget()?;
+        assert_eq!(directory.place()?, None);
+        assert!(volume.exists() && !key.exists() && !directory.certificates().exists());
+        assert!(!directory.managers().exists() && !kept.exists() && !seal.exists());
         Ok(())
     }
 

@@ -112,9 +112,9 @@ pub(crate) async fn disk_usage(swarm: &Swarm, cache: PathBuf) -> Result<pb::Disk
 }
 
 /// The size of all files in a directory tree. Skips inaccessible entries and follows no links.
-async fn size_of(folder: PathBuf) -> u64 {
-    fn walk(folder: &Path) -> u64 {
-        let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
+async fn size_of(dir: PathBuf) -> u64 {
+    fn walk(dir: &Path) -> u64 {
+        let Ok(entries) = std::fs::read_dir(dir) else { return 0 };
         let sizes = entries.flatten().map(|entry| match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => walk(&entry.path()),
             Ok(metadata) if metadata.is_file() => metadata.len(),
@@ -122,7 +122,7 @@ async fn size_of(folder: PathBuf) -> u64 {
         });
         sizes.sum()
     }
-    tokio::task::spawn_blocking(move || walk(&folder)).await.unwrap_or(0)
+    tokio::task::spawn_blocking(move || walk(&dir)).await.unwrap_or(0)
 }
 
 /// The chunks of an archive.

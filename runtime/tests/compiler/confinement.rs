@@ -126,7 +126,7 @@ async fn run(
 
 pub(crate) async fn native_code_reaches_only_its_own_directory() {
     let node = Node::new(ENOUGH);
-    let root = node.folder.path().to_owned();
+    let root = node.dir.path().to_owned();
     let (own, tcp) = (root.join("own"), TcpListener::bind("127.0.0.1:0").unwrap());
     fs::create_dir(&own).and(fs::write(root.join("key"), "key")).unwrap();
     let _unix = UnixListener::bind(root.join("socket")).unwrap();
@@ -162,8 +162,7 @@ pub(crate) async fn native_code_reaches_only_its_own_directory() {
 
 pub(crate) async fn quotas_hold_without_the_cooperation_of_the_process() {
     let node = Node::new(ENOUGH);
-    let (tenants, own, mut grant) =
-        (Tenants::new(node.runtime.clone()), node.folder.path(), grant());
+    let (tenants, own, mut grant) = (Tenants::new(node.runtime.clone()), node.dir.path(), grant());
     for order in [Order::Allocate, Order::SendGarbage] {
         let error = run(&tenants, &grant, own, order).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
@@ -185,7 +184,7 @@ pub(crate) async fn compiling_stops_at_the_quota_and_cached_code_is_free() {
     let node = Node::new(ENOUGH);
     let tenant = Tenants::new(node.runtime.clone()).get(&grant());
     let prepare = async |wasm: Vec<u8>| {
-        let path = node.folder.path().join("tenant.wasm");
+        let path = node.dir.path().join("tenant.wasm");
         fs::write(&path, &wasm).unwrap();
         let prepared = tenant.prepare(Digest(sha2::Sha256::digest(wasm).into()), &path).await;
         prepared.map(drop).map_err(|error| error.message)

@@ -68,30 +68,30 @@ fn is_selected(name: &str) -> bool {
 
 struct Node {
     runtime: Runtime,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Node {
     fn new(limits: CompileLimits) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let config = RuntimeConfig {
             compiler: Compiler::Aside(limits),
-            ..RuntimeConfig::new(folder.path().join("cache"))
+            ..RuntimeConfig::new(dir.path().join("cache"))
         };
-        Self { runtime: Runtime::new(config), folder }
+        Self { runtime: Runtime::new(config), dir }
     }
 
     async fn prepare(&self, wasm: &[u8]) -> Result<Component, PrepareError> {
         let digest = Digest(sha2::Sha256::digest(wasm).into());
-        let path = self.folder.path().join("component.wasm");
+        let path = self.dir.path().join("component.wasm");
         std::fs::write(&path, wasm).unwrap();
         self.runtime.prepare(digest, &path).await
     }
 
     /// The files of the cache.
     fn kept(&self) -> Vec<String> {
-        let folders = std::fs::read_dir(self.folder.path().join("cache")).unwrap();
-        let files = folders.flat_map(|folder| std::fs::read_dir(folder.unwrap().path()).unwrap());
+        let dirs = std::fs::read_dir(self.dir.path().join("cache")).unwrap();
+        let files = dirs.flat_map(|dir| std::fs::read_dir(dir.unwrap().path()).unwrap());
         files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
     }
 }
@@ -141,7 +141,7 @@ async fn what_is_compiled_aside_is_loaded_and_kept() {
     assert!(kept.len() == 1 && kept[0].ends_with(".cwasm"), "{kept:?}");
     // It still compiles without a cache.
     let node = Node::new(ENOUGH);
-    std::fs::write(node.folder.path().join("cache"), "").unwrap();
+    std::fs::write(node.dir.path().join("cache"), "").unwrap();
     node.prepare(&small()).await.unwrap();
 }
 
@@ -156,7 +156,7 @@ async fn what_can_not_be_compiled_is_refused_as_it_is_inside() {
     );
     let error = node.runtime.prepare(Digest([7; 32]), Path::new("/nonexistent")).await.err();
     assert!(matches!(error, Some(PrepareError::Read(_))), "{error:?}");
-    let other = node.folder.path().join("component.wasm");
+    let other = node.dir.path().join("component.wasm");
     let error = node.runtime.prepare(Digest([7; 32]), &other).await.err();
     assert!(matches!(error, Some(PrepareError::Digest { .. })), "{error:?}");
     assert_eq!(node.kept(), [""; 0]);
@@ -189,7 +189,7 @@ async fn a_small_component_that_needs_much_time_is_refused_at_once_the_next_time
 async fn cancelling_a_preparation_stops_its_compiler() {
     let node = Node::new(ENOUGH);
     let started = async {
-        while !std::fs::read_dir(node.folder.path().join("cache"))
+        while !std::fs::read_dir(node.dir.path().join("cache"))
             .is_ok_and(|_| !node.kept().is_empty())
         {
             tokio::task::yield_now().await;

@@ -76,7 +76,7 @@ impl Node {
 
     /// Compiles for the node itself, for a `worker`, or for a tenant, and returns the code.
     async fn code(&self, owner: &str, wasm: &[u8]) -> Vec<u8> {
-        let (digest, path) = (Digest(Sha256::digest(wasm).into()), self.folder.path().join("app"));
+        let (digest, path) = (Digest(Sha256::digest(wasm).into()), self.dir.path().join("app"));
         fs::write(&path, wasm).unwrap();
         match owner {
             "node" => drop(self.runtime.prepare(digest, &path).await.unwrap()),
@@ -91,7 +91,7 @@ impl Node {
                 let only = |directory: PathBuf| {
                     fs::read_dir(directory).unwrap().next().unwrap().unwrap().path()
                 };
-                return fs::read(only(only(self.folder.path().join("cache/tenants")))).unwrap();
+                return fs::read(only(only(self.dir.path().join("cache/tenants")))).unwrap();
             }
         }
         fs::read(self.runtime.code_path(&digest)).unwrap()

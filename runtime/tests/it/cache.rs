@@ -10,8 +10,8 @@ use crate::bench::{Bench, Stage, digest, guest_file, runtime};
 /// The one entry of a cache.
 fn entry(cache: &Path) -> PathBuf {
     let mut found = Vec::new();
-    for folder in std::fs::read_dir(cache).unwrap() {
-        for file in std::fs::read_dir(folder.unwrap().path()).unwrap() {
+    for dir in std::fs::read_dir(cache).unwrap() {
+        for file in std::fs::read_dir(dir.unwrap().path()).unwrap() {
             found.push(file.unwrap().path());
         }
     }
@@ -58,8 +58,8 @@ async fn code_is_compiled_once_and_a_damaged_entry_again() {
 
 #[tokio::test]
 async fn a_cache_that_can_not_be_written_only_means_that_nothing_is_kept() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
     let runtime = runtime(&file);
     for guest in ["exit-code", "hello-http"] {

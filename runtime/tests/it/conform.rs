@@ -29,8 +29,8 @@ pub(crate) struct Reference {
 }
 
 impl Reference {
-    /// What `wasmtime run` gives a guest, with `folder` as `/data`, and where its output goes.
-    pub(crate) fn new(args: &[&str], folder: &Path) -> (Self, MemoryOutputPipe) {
+    /// What `wasmtime run` gives a guest, with `dir` as `/data`, and where its output goes.
+    pub(crate) fn new(args: &[&str], dir: &Path) -> (Self, MemoryOutputPipe) {
         let stdout = MemoryOutputPipe::new(OUTPUT_MAX);
         let args: Vec<&str> = ["conform"].iter().chain(args).copied().collect();
         let wasi = WasiCtx::builder()
@@ -40,7 +40,7 @@ impl Reference {
             .allow_tcp(true)
             .allow_udp(true)
             .allow_ip_name_lookup(true)
-            .preopened_dir(folder, "/data", FsPerms::ReadWrite)
+            .preopened_dir(dir, "/data", FsPerms::ReadWrite)
             .unwrap()
             .build();
         (Self { wasi, table: ResourceTable::new() }, stdout)
@@ -53,13 +53,13 @@ impl WasiView for Reference {
     }
 }
 
-/// What the guest sees on the reference, with `folder` as `/data`.
-async fn reference(args: &[&str], folder: &Path) -> String {
+/// What the guest sees on the reference, with `dir` as `/data`.
+async fn reference(args: &[&str], dir: &Path) -> String {
     let engine = Engine::new(&Config::new()).unwrap();
     let component = Component::from_file(&engine, guest_file(GUEST).1).unwrap();
     let mut linker = Linker::new(&engine);
     wasmtime_wasi::p2::add_to_linker_async(&mut linker).unwrap();
-    let (state, stdout) = Reference::new(args, folder);
+    let (state, stdout) = Reference::new(args, dir);
     let mut store = Store::new(&engine, state);
     let command = Command::instantiate_async(&mut store, &component, &linker).await.unwrap();
     let run = command.wasi_cli_run().call_run(&mut store);

@@ -17,8 +17,8 @@ const ATTEMPTS_MIN: usize = 60;
 /// A volume with every kind of escaping link, and its surroundings.
 fn trap(host: &Path) {
     let root = host.join("volume");
-    for folder in ["volume/sub/inner", "ro", "other", "empty"] {
-        std::fs::create_dir_all(host.join(folder)).unwrap();
+    for directory in ["volume/sub/inner", "ro", "other", "empty"] {
+        std::fs::create_dir_all(host.join(directory)).unwrap();
     }
     for (path, text) in [("outside", "not for you"), ("volume/own", "own"), ("ro/kept", "kept")] {
         std::fs::write(host.join(path), text).unwrap();
@@ -42,10 +42,10 @@ fn trap(host: &Path) {
 /// All files and directories around a volume, with their content, which must not change.
 fn around(host: &Path) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
-    for folder in ["", "ro", "empty", "other"] {
-        for entry in std::fs::read_dir(host.join(folder)).unwrap() {
+    for directory in ["", "ro", "empty", "other"] {
+        for entry in std::fs::read_dir(host.join(directory)).unwrap() {
             let entry = entry.unwrap();
-            let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            let name = format!("{directory}/{}", entry.file_name().to_string_lossy());
             all.push((name, std::fs::read(entry.path()).unwrap_or_default()));
         }
     }
@@ -97,9 +97,9 @@ async fn no_way_leads_out_of_what_a_task_was_given() {
 async fn a_directory_that_the_host_replaces_meanwhile_never_leads_out() {
     let host = tempfile::tempdir().unwrap();
     let root = host.path().join("volume");
-    for (folder, text) in [("volume/real", "inside"), ("out", "not for you")] {
-        std::fs::create_dir_all(host.path().join(folder)).unwrap();
-        std::fs::write(host.path().join(folder).join("file"), text).unwrap();
+    for (directory, text) in [("volume/real", "inside"), ("out", "not for you")] {
+        std::fs::create_dir_all(host.path().join(directory)).unwrap();
+        std::fs::write(host.path().join(directory).join("file"), text).unwrap();
     }
     symlink("../out", root.join("link")).unwrap();
     symlink("real", root.join("flip")).unwrap();

@@ -21,14 +21,14 @@ use crate::http::{get, send, stage, text};
 /// Uses all of files and sockets.
 const GUEST: &str = "rt-conform-3";
 
-/// What the guest sees on wasmtime's own host, with `folder` as `/data`.
-async fn reference(args: &[&str], folder: &Path) -> String {
+/// What the guest sees on wasmtime's own host, with `dir` as `/data`.
+async fn reference(args: &[&str], dir: &Path) -> String {
     let engine = Engine::new(&Config::new()).unwrap();
     let component = Component::from_file(&engine, guest_file(GUEST).1).unwrap();
     let mut linker = Linker::new(&engine);
     wasmtime_wasi::p2::add_to_linker_async(&mut linker).unwrap();
     wasmtime_wasi::p3::add_to_linker(&mut linker).unwrap();
-    let (state, stdout) = Reference::new(args, folder);
+    let (state, stdout) = Reference::new(args, dir);
     let mut store = Store::new(&engine, state);
     let command = Command::instantiate_async(&mut store, &component, &linker).await.unwrap();
     let run = store.run_concurrent(async |store| command.wasi_cli_run().call_run(store).await);

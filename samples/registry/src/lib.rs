@@ -78,11 +78,11 @@ fn archives() -> Result<Vec<Archive>, String> {
         fs::read_to_string(CONFIG_FILE).map_err(|error| format!("{CONFIG_FILE}: {error}"))?;
     let config: Config =
         serde_norway::from_str(&text).map_err(|error| format!("{CONFIG_FILE}: {error}"))?;
-    let folder = config.storage.filesystem.rootdirectory;
+    let dir = config.storage.filesystem.rootdirectory;
     let list = || -> io::Result<Vec<_>> {
-        fs::read_dir(&folder)?.map(|entry| Ok(Archive(entry?.path()))).collect()
+        fs::read_dir(&dir)?.map(|entry| Ok(Archive(entry?.path()))).collect()
     };
-    list().map_err(|error| format!("{}: {error}", folder.display()))
+    list().map_err(|error| format!("{}: {error}", dir.display()))
 }
 
 fn manifest(archives: &[Archive], name: &str, reference: &str) -> Answer {

@@ -64,19 +64,14 @@ pub fn run(release: Release) -> ExitCode {
 }
 
 fn serve(release: Release) -> Result<(), String> {
-    let folder =
+    let dir =
         std::env::var_os("TODO_DATA").map_or_else(|| PathBuf::from(DATA_DEFAULT), PathBuf::from);
     let port = match std::env::var("TODO_PORT") {
         Ok(text) => text.parse().map_err(|_| format!("TODO_PORT: `{text}` is not a port"))?,
         Err(_) => PORT_DEFAULT,
     };
-    let log = Log::open(&folder, release.format).map_err(|error| error.to_string())?;
-    println!(
-        "todo-db {}: {} items in {}",
-        release.name,
-        log.list().items().len(),
-        folder.display()
-    );
+    let log = Log::open(&dir, release.format).map_err(|error| error.to_string())?;
+    println!("todo-db {}: {} items in {}", release.name, log.list().items().len(), dir.display());
     let password = match read_connection(Path::new(SECRETS_FILE)) {
         Ok(connection) => Some(connection.password),
         Err(error) => {

@@ -24,7 +24,7 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 /// The items and the file that keeps them.
 #[derive(Debug)]
 pub struct Log {
-    folder: PathBuf,
+    dir: PathBuf,
     file: File,
     format: Format,
     list: List,
@@ -71,8 +71,8 @@ impl fmt::Display for LogError {
 
 impl Log {
     /// Opens or creates the log in that directory, and migrates an older format.
-    pub fn open(folder: &Path, format: Format) -> Result<Self, LogError> {
-        let path = folder.join("todo.log");
+    pub fn open(dir: &Path, format: Format) -> Result<Self, LogError> {
+        let path = dir.join("todo.log");
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -90,9 +90,9 @@ impl Log {
             return Err(LogError::Foreign(path));
         }
         let end = read.end as u64;
-        let folder = folder.to_owned();
+        let dir = dir.to_owned();
         let mut log =
-            Self { folder, file, format, list: read.list, end, rewritten: end, added: false };
+            Self { dir, file, format, list: read.list, end, rewritten: end, added: false };
         if read.format == Some(format) {
             log.cut()?;
         } else {
@@ -156,7 +156,7 @@ impl Log {
     }
 
     fn rewrite(&mut self) -> Result<(), LogError> {
-        let new = self.folder.join("todo.log.new");
+        let new = self.dir.join("todo.log.new");
         let mut text = format!("{}\n", self.format.header());
         self.list.records().for_each(|record| text += &record.encode(self.format));
         let written = File::create(&new).and_then(|mut file| {
@@ -169,8 +169,8 @@ impl Log {
             let _ = fs::remove_file(&new);
             LogError::NotWritten(error)
         })?;
-        fs::rename(&new, self.folder.join("todo.log"))
-            .and_then(|()| File::open(&self.folder)?.sync_all())
+        fs::rename(&new, self.dir.join("todo.log"))
+            .and_then(|()| File::open(&self.dir)?.sync_all())
             .map_err(|error| LogError::Failed("replacing the log", error))?;
         self.file = file;
         self.end = text.len() as u64;
@@ -263,57 +263,57 @@ mod tests {
 
     #[test]
     fn a_log_cut_anywhere_keeps_every_whole_record() {
-        let folder = TempDirectory::new("cut");
-        let mut log = Log::open(&folder.0, Format::One).expect("a new log");
+        let dir = TempDirectory::new("cut");
+        let mut log = Log::open(&dir.0, Format::One).expect("a new log");
         let mut ends = vec![log.end];
         for title in ["milk", "bread", "tea"] {
             add(&mut log, title);
             ends.push(log.end);
         }
-        let whole = fs::read(folder.log()).expect("the log");
+        let whole = fs::read(dir.log()).expect("the log");
         for at in ends[0] as usize..=whole.len() {
-            fs::write(folder.log(), &whole[..at]).expect("a cut log");
-            let mut log = Log::open(&folder.0, Format::One).expect("a cut log opens");
+            fs::write(dir.log(), &whole[..at]).expect("a cut log");
+            let mut log = Log::open(&dir.0, Format::One).expect("a cut log opens");
             let kept = ends.iter().filter(|end| **end <= at as u64).count() - 1;
             assert_eq!(titles(&log), ["milk", "bread", "tea"][..kept], "cut at {at}");
             add(&mut log, "more");
-            let again = Log::open(&folder.0, Format::One).expect("it opens again");
+            let again = Log::open(&dir.0, Format::One).expect("it opens again");
             assert_eq!(titles(&again).len(), kept + 1, "cut at {at}");
         }
     }
 
     #[test]
     fn damage_in_the_middle_stops_it_and_touches_nothing() {
-        let folder = TempDirectory::new("damage");
-        let mut log = Log::open(&folder.0, Format::Two).expect("a new log");
+        let dir = TempDirectory::new("damage");
+        let mut log = Log::open(&dir.0, Format::Two).expect("a new log");
         add(&mut log, "milk");
         add(&mut log, "bread");
-        let mut bytes = fs::read(folder.log()).expect("the log");
+        let mut bytes = fs::read(dir.log()).expect("the log");
         let at = bytes.len() - 40;
         bytes[at] ^= 1;
-        fs::write(folder.log(), &bytes).expect("a damaged log");
-        let error = Log::open(&folder.0, Format::Two).expect_err("it is damaged");
+        fs::write(dir.log(), &bytes).expect("a damaged log");
+        let error = Log::open(&dir.0, Format::Two).expect_err("it is damaged");
         assert!(matches!(error, LogError::Damaged(..)), "{error}");
-        assert_eq!(fs::read(folder.log()).expect("the log"), bytes);
+        assert_eq!(fs::read(dir.log()).expect("the log"), bytes);
     }
 
     #[test]
     fn release_2_takes_over_what_release_1_stored_and_not_the_other_way_round() {
-        let folder = TempDirectory::new("formats");
-        add(&mut Log::open(&folder.0, Format::One).expect("a new log"), "milk");
-        let mut two = Log::open(&folder.0, Format::Two).expect("release 2 reads it");
+        let dir = TempDirectory::new("formats");
+        add(&mut Log::open(&dir.0, Format::One).expect("a new log"), "milk");
+        let mut two = Log::open(&dir.0, Format::Two).expect("release 2 reads it");
         assert_eq!(titles(&two), ["milk"]);
         add(&mut two, "bread");
-        let error = Log::open(&folder.0, Format::One).expect_err("release 1 does not");
+        let error = Log::open(&dir.0, Format::One).expect_err("release 1 does not");
         assert!(matches!(error, LogError::Foreign(_)), "{error}");
-        let two = Log::open(&folder.0, Format::Two).expect("release 2 still does");
+        let two = Log::open(&dir.0, Format::Two).expect("release 2 still does");
         assert_eq!(titles(&two), ["milk", "bread"]);
     }
 
     #[test]
     fn a_log_that_is_mostly_past_is_rewritten() {
-        let folder = TempDirectory::new("rewrite");
-        let mut log = Log::open(&folder.0, Format::Two).expect("a new log");
+        let dir = TempDirectory::new("rewrite");
+        let mut log = Log::open(&dir.0, Format::Two).expect("a new log");
         add(&mut log, "milk");
         let id = log.list().items().next().expect("an item").id;
         for at in 0..5000 {
@@ -323,9 +323,9 @@ mod tests {
                 log.sync().expect("it is synced");
             }
         }
-        assert!(fs::metadata(folder.log()).expect("the log").len() < REWRITE_BYTES_MIN);
+        assert!(fs::metadata(dir.log()).expect("the log").len() < REWRITE_BYTES_MIN);
         add(&mut log, "bread");
-        let again = Log::open(&folder.0, Format::Two).expect("it opens");
+        let again = Log::open(&dir.0, Format::Two).expect("it opens");
         assert_eq!(titles(&again), ["milk", "bread"]);
     }
 }

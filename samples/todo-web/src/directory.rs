@@ -114,11 +114,11 @@ mod tests {
         fs::create_dir_all(&path).expect("a temporary folder");
         std::thread::scope(|scope| {
             for thread in 0..4 {
-                let folder = Directory { path: path.clone() };
+                let dir = Directory { path: path.clone() };
                 scope.spawn(move || {
                     for at in 0..10 {
                         let title = Title::new(&format!("{thread}.{at}")).expect("a title");
-                        folder.change(Change::Add(title)).expect("it is added");
+                        dir.change(Change::Add(title)).expect("it is added");
                     }
                 });
             }

@@ -89,7 +89,7 @@ impl Storage {
     /// All items, in the order they were added.
     pub(crate) fn items(&mut self) -> Result<Vec<Item>, StorageError> {
         match self {
-            Self::Directory(folder) => folder.items(),
+            Self::Directory(dir) => dir.items(),
             Self::Database(database) => Ok(database.items()?),
         }
     }
@@ -97,7 +97,7 @@ impl Storage {
     /// Makes a change, and answers a new item's number.
     pub(crate) fn change(&mut self, change: Change) -> Result<Option<ItemId>, StorageError> {
         match self {
-            Self::Directory(folder) => folder.change(change),
+            Self::Directory(dir) => dir.change(change),
             Self::Database(database) => Ok(match change {
                 Change::Add(title) => Some(database.add(title)?),
                 Change::Tick(id, state) => database.tick(id, state).map(|()| None)?,

@@ -140,7 +140,7 @@ impl Agent {
         let before = std::mem::replace(&mut self.link, Link::None { retry_at });
         let Some(worker) = &mut self.worker else { return };
         if let Link::Open(Open { reporting: Some((_, reports)), .. }) = before {
-            worker.tell_again(reports);
+            worker.requeue(reports);
         }
         if self.tries > 1 {
             worker.contact(Contact::CutOff, turn);

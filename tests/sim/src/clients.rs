@@ -8,7 +8,7 @@ use std::time::Duration;
 use skep_api::{Id, Service, Time};
 
 /// The longest interval between a node's reports while a service is in use.
-const TELL_PAUSE: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The CPU that each open request costs.
 pub(crate) const NANO_CPUS_PER_REQUEST: u64 = 1_000_000;
@@ -42,7 +42,7 @@ impl Clients {
         if self.tell_at > now {
             return Vec::new();
         }
-        self.tell_at = now.after(TELL_PAUSE);
+        self.tell_at = now.after(REPORT_INTERVAL);
         self.of.iter().map(|(service, stay)| (*service, stay.open)).collect()
     }
 

@@ -55,7 +55,7 @@ pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) 
         .or_else(|| {
             let mut sleepers = view.services().filter(|s| s.scale_to_zero().is_some());
             let used = |id| agents.values().any(|agent| agent.clients.used(now).any(|u| u.0 == id));
-            sleepers.find_map(|service| sleeper_unmet(view, service, used(service.id)))
+            sleepers.find_map(|service| idle_unmet(view, service, used(service.id)))
         })
 }
 
@@ -101,7 +101,7 @@ fn scale_unmet(service: &Service, agents: &BTreeMap<Id<Node>, Agent>) -> Option<
 }
 
 /// An idle service scales to zero, unless it must first prove that it runs.
-fn sleeper_unmet(view: &View, service: &Service, is_used: bool) -> Option<Unmet> {
+fn idle_unmet(view: &View, service: &Service, is_used: bool) -> Option<Unmet> {
     let name = &service.spec.name;
     let mut slots = view.tasks_of(service.id).map(|task| task.slot);
     match (is_used, service.is_asleep()) {

@@ -106,7 +106,7 @@ impl Worker {
         }
         self.look_at(&affected.tasks, turn);
         if is_complete {
-            self.tell_what_managers_missed();
+            self.report_missed_statuses();
         }
     }
 
@@ -145,7 +145,7 @@ impl Worker {
     }
 
     /// Statuses that managers do not have: reports may be lost with a manager or a session.
-    fn tell_what_managers_missed(&mut self) {
+    fn report_missed_statuses(&mut self) {
         for task in self.wanted.tasks() {
             let Some(entry) = self.tasks.get(&task.task) else { continue };
             let status = &entry.seen.status;
@@ -284,7 +284,7 @@ impl Worker {
     }
 
     /// Requeues reports that may not have arrived, unless newer ones exist.
-    pub(crate) fn tell_again(&mut self, reports: Vec<TaskReport>) {
+    pub(crate) fn requeue(&mut self, reports: Vec<TaskReport>) {
         for TaskReport { task, status, .. } in reports {
             if self.tasks.contains_key(&task) {
                 self.outbox.entry(task).or_insert(status);

@@ -75,7 +75,7 @@ impl Drop for Relay {
 /// The relay as cargo builds it beside the tests.
 fn program() -> Result<PathBuf> {
     let this = std::env::current_exe()?;
-    let beside = this.ancestors().skip(1).map(|folder| folder.join("skep-tests-relay"));
+    let beside = this.ancestors().skip(1).map(|dir| dir.join("skep-tests-relay"));
     let found = beside.take(2).find(|binary| binary.is_file());
     found.context("`skep-tests-relay` is not built: run `cargo build -p skep-tests --bins`")
 }

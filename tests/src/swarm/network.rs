@@ -133,13 +133,10 @@ impl Network {
     /// Sets a host's hosts file (`192.0.2.1 api.example`) for later processes. They have no name
     /// server, and other lookups fail immediately.
     pub fn set_hosts(&self, name: &str, text: &str) -> Result<()> {
-        let folder = Path::new(ETC).join(self.namespace(name));
-        fs::create_dir_all(&folder)?;
-        fs::write(
-            folder.join("resolv.conf"),
-            "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n",
-        )?;
-        Ok(fs::write(folder.join("hosts"), text)?)
+        let dir = Path::new(ETC).join(self.namespace(name));
+        fs::create_dir_all(&dir)?;
+        fs::write(dir.join("resolv.conf"), "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n")?;
+        Ok(fs::write(dir.join("hosts"), text)?)
     }
 
     /// The command prefix that execs a binary on a host.

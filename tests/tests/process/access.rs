@@ -53,11 +53,11 @@ const CALLS: &[(Role, &str, &[&str])] = &[
 const NOT_TRIED: &[&str] = &["Restart", "CheckLogin"];
 
 /// A request: method, path and body.
-type Asked = (&'static str, &'static str, &'static str);
+type HttpCall = (&'static str, &'static str, &'static str);
 
 /// The same for Docker's API. Objects named `none` do not exist.
 #[rustfmt::skip]
-const REQUESTS: &[(Role, &[Asked])] = &[
+const REQUESTS: &[(Role, &[HttpCall])] = &[
     (Viewer, &[
         ("GET", "/_ping", ""), ("GET", "/version", ""), ("GET", "/info", ""), ("GET", "/nodes", ""),
         ("GET", "/nodes/none", ""), ("GET", "/services", ""), ("GET", "/services/none", ""),
@@ -86,7 +86,7 @@ const REQUESTS: &[(Role, &[Asked])] = &[
 
 /// The same for the web UI. There is a service `web`, and a node `here`.
 #[rustfmt::skip]
-const PAGE: &[(Role, &[Asked])] = &[
+const PAGE: &[(Role, &[HttpCall])] = &[
     (Viewer, &[
         ("GET", "/api/configs", ""), ("GET", "/api/secrets", ""), ("GET", "/api/images", ""),
         ("GET", "/api/volumes", ""),

@@ -30,8 +30,8 @@ fn with_objects() -> Result<Daemon> {
     daemon.skep(&[&["network", "create", "--internal"][..], &net, &["net"]].concat())?.ok()?;
     let create = ["service", "create", "-d", "--name", "front", "--replicas", "2"];
     let sees = ["--config", "greeting", "--secret", "password", "--label", "tier=web"];
-    let folder = ["--mount", "type=volume,src=files,dst=/files"];
-    let all = [&create[..], &sees, &folder, &["-p", "7777", "echo:1", "7777"]].concat();
+    let dir = ["--mount", "type=volume,src=files,dst=/files"];
+    let all = [&create[..], &sees, &dir, &["-p", "7777", "echo:1", "7777"]].concat();
     daemon.skep(&all)?.ok()?;
     daemon.wait_running("front", 2)?;
     Ok(daemon)
@@ -106,9 +106,9 @@ fn dockers_own_client_creates_updates_and_removes_services() -> Result<()> {
     let refused = run(&daemon, &["service", "create", "--network", "host", "echo:1"])?.refused()?;
     ensure!(refused.contains("cannot use the host network"), "{refused}");
     let sees = ["--config", "greeting", "--secret", "password", "--network", "net"];
-    let folder = ["--mount", "type=volume,src=files,dst=/files", "--restart-delay", "0s"];
+    let dir = ["--mount", "type=volume,src=files,dst=/files", "--restart-delay", "0s"];
     let create = ["service", "create", "--name", "front", "--replicas", "2", "--quiet"];
-    docker(&daemon, &[&create[..], &sees, &folder, &["echo:1", "7777"]].concat())?;
+    docker(&daemon, &[&create[..], &sees, &dir, &["echo:1", "7777"]].concat())?;
     daemon.wait_running("front", 2)?;
 
     // A read-modify-write leaves the other fields unchanged.

@@ -157,8 +157,8 @@ fn the_dashboard_and_the_alerts_ask_for_what_there_is() -> Result<()> {
         .enumerate()
         .map(|(number, expr)| json!({ "record": format!("dashboard:{number}"), "expr": expr }));
     let rules = json!({ "groups": [{ "name": "dashboard", "rules": rules.collect::<Vec<_>>() }] });
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("dashboard.yml");
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("dashboard.yml");
     std::fs::write(&file, rules.to_string())?;
     promtool(&["check", "rules", &file.to_string_lossy()], "")?;
     promtool(&["check", "rules", "docs/monitoring/alerts.yml"], "")?;

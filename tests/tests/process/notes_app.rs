@@ -23,20 +23,20 @@ pub(crate) fn check(language: &str, heading: &str) -> Result<()> {
     let port = free_port()?.to_string();
     let text = read("notes-app")?.replace("8080", &port);
     let mut guide = Page::read(&text.replace("--lang rust", &format!("--lang {language}")), "")?;
-    let folder = daemon.folder().join("page");
-    write_files(&folder.join("code"), &guide.files)?;
+    let dir = daemon.folder().join("page");
+    write_files(&dir.join("code"), &guide.files)?;
     for name in CODE_PAGES {
         let page = Page::read(&read(&format!("app-{name}"))?, &format!("\n## {heading}\n"))?;
         ensure!(page.files.len() == 1, "app-{name}.md has no file in {heading}");
-        write_files(&folder.join("code"), &page.files)?;
+        write_files(&dir.join("code"), &page.files)?;
     }
     guide.extend_first_step(&format!("cp -R ../code/. .\nexport SKEP_HOST={}\n", sshd.url));
-    run_steps(&daemon, &folder, &guide, &port)?;
+    run_steps(&daemon, &dir, &guide, &port)?;
 
     let tasks = || daemon.skep(&["stack", "ps", "-q", "notes"])?.ok();
     let before = tasks()?;
     let mut deploy = Command::new("sh");
-    deploy.args(["-c", "skep stack deploy --build"]).current_dir(folder.join("notes"));
+    deploy.args(["-c", "skep stack deploy --build"]).current_dir(dir.join("notes"));
     let output = daemon.run_within(with_tools(&daemon, &mut deploy)?, LIMIT)?.ok()?;
     ensure!(output.matches("Image is up to date").count() == 3, "{output}");
     assert_eq!(tasks()?, before);

@@ -33,10 +33,10 @@ impl Collector {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();
         let told = Arc::<Mutex<Told>>::default();
-        let keeper = told.clone();
+        let sink = told.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let told = keeper.clone();
+                let told = sink.clone();
                 // The test notices any unreadable record.
                 std::thread::spawn(move || serve(stream, &told));
             }

@@ -80,36 +80,36 @@ pub(crate) fn play(file: &str, heading: &str) -> Result<()> {
     if !page.steps.iter().any(|step| step.commands.contains("skep swarm init")) {
         daemon.init_swarm()?;
     }
-    let folder = daemon.folder().join("page");
-    write_files(&folder, &page.files)?;
-    run_steps(&daemon, &folder, &page, &port).context(file.to_owned())
+    let dir = daemon.folder().join("page");
+    write_files(&dir, &page.files)?;
+    run_steps(&daemon, &dir, &page, &port).context(file.to_owned())
 }
 
-pub(crate) fn write_files(folder: &Path, files: &[(String, String)]) -> Result<()> {
+pub(crate) fn write_files(dir: &Path, files: &[(String, String)]) -> Result<()> {
     for (name, content) in files {
-        let path = folder.join(name);
+        let path = dir.join(name);
         fs::create_dir_all(path.parent().context("a file is in a folder")?)?;
         fs::write(path, content)?;
     }
     Ok(())
 }
 
-/// Runs a page's commands in `folder`, and compares what they print.
-pub(crate) fn run_steps(daemon: &Daemon, folder: &Path, page: &Page, port: &str) -> Result<()> {
+/// Runs a page's commands in `dir`, and compares what they print.
+pub(crate) fn run_steps(daemon: &Daemon, dir: &Path, page: &Page, port: &str) -> Result<()> {
     const MARK: &str = "@@ the next commands";
     ensure!(!page.steps.is_empty(), "the page has no commands");
     let init = format!(
         "skep swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:{}",
         free_port()?
     );
-    fs::create_dir_all(folder)?;
+    fs::create_dir_all(dir)?;
     // npm packages are resolved upwards from there.
     let packages = repository().join(COMPILERS).join("node_modules");
-    std::os::unix::fs::symlink(packages, folder.join("node_modules"))?;
+    std::os::unix::fs::symlink(packages, dir.join("node_modules"))?;
     // A reader has a clone in which `cargo xtask guests` has run.
-    fs::create_dir_all(folder.join("target"))?;
+    fs::create_dir_all(dir.join("target"))?;
     for path in ["target/guests", "samples"] {
-        std::os::unix::fs::symlink(repository().join(path), folder.join(path))?;
+        std::os::unix::fs::symlink(repository().join(path), dir.join(path))?;
     }
 
     let scripts: Vec<String> = page.steps.iter().map(|step| step.commands.clone()).collect();
@@ -117,7 +117,7 @@ pub(crate) fn run_steps(daemon: &Daemon, folder: &Path, page: &Page, port: &str)
     // A page enters each project that `skep new` creates; its published port changes there.
     let cd = format!("cd() {{ command cd \"$1\"; sed -i s/8080/{port}/g compose.yaml; }}");
     let mut shell = Command::new("sh");
-    shell.args(["-ec", &format!("exec 2>&1\n{cd}\n{script}")]).current_dir(folder);
+    shell.args(["-ec", &format!("exec 2>&1\n{cd}\n{script}")]).current_dir(dir);
     let finished = daemon.run_within(with_tools(daemon, &mut shell)?, LIMIT)?;
     ensure!(finished.code == 0, "{finished:?}");
     for (step, printed) in page.steps.iter().zip(finished.stdout.split(&format!("{MARK}\n"))) {

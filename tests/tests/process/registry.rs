@@ -262,6 +262,6 @@ fn what_arrives_damaged_or_not_at_all_is_refused_with_the_reason() -> Result<()>
 
     let fresh = Daemon::start()?;
     refused(&fresh, &registry.image("demo/hello:9.9"), "No such image: ")?;
-    let nobody = format!("127.0.0.1:{}/demo/hello:1.0", free_port()?);
-    refused(&fresh, &nobody, "cannot be reached")
+    let offline = format!("127.0.0.1:{}/demo/hello:1.0", free_port()?);
+    refused(&fresh, &offline, "cannot be reached")
 }

@@ -209,8 +209,8 @@ fn a_task_sees_its_grant_and_nothing_else() -> Result<()> {
 
 #[test]
 fn a_daemon_restarts_with_the_current_binary() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let program = folder.path().join("skep");
+    let dir = tempfile::tempdir()?;
+    let program = dir.path().join("skep");
     let real = skep_tests::binary()?;
     std::os::unix::fs::symlink(&real, &program)?;
     let daemon = Daemon::start_with(Setup { binary: Some(program.clone()), ..Setup::default() })?;

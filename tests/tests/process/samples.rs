@@ -366,8 +366,8 @@ fn dockers_own_client_takes_the_samples() -> Result<()> {
         docker.env("HOME", daemon.folder().join("home"));
         docker
     };
-    for (folder, files) in STACKS {
-        let sample = Sample::new(&daemon, folder);
+    for (dir, files) in STACKS {
+        let sample = Sample::new(&daemon, dir);
         let mut client = docker();
         client.args(["stack", "config"]);
         for file in files {

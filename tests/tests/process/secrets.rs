@@ -16,8 +16,8 @@ const BYTES: &[u8] = &[
 ];
 
 /// No file in the directory has a trace of the secrets.
-fn nothing_in(folder: &Path, when: &str) -> Result<()> {
-    Traces::of(&[TEXT, NEXT, BYTES]).none_in(folder, when)
+fn nothing_in(dir: &Path, when: &str) -> Result<()> {
+    Traces::of(&[TEXT, NEXT, BYTES]).none_in(dir, when)
 }
 
 fn logs(daemon: &Daemon, service: &str, line: &str) -> Result<String> {

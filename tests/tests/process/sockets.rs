@@ -39,32 +39,32 @@ fn tcp_without_certificates_is_not_opened_by_accident() -> Result<()> {
 }
 
 /// Writes `NAME.pem` and `NAME-key.pem`, signed by `issuer`.
-fn certificate(folder: &Path, name: &str, issuer: &Issuer<'_, KeyPair>) -> Result<()> {
+fn certificate(dir: &Path, name: &str, issuer: &Issuer<'_, KeyPair>) -> Result<()> {
     let key = KeyPair::generate()?;
     let params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
     let certificate = params.signed_by(&key, issuer)?;
-    fs::write(folder.join(format!("{name}.pem")), certificate.pem())?;
-    fs::write(folder.join(format!("{name}-key.pem")), key.serialize_pem())?;
+    fs::write(dir.join(format!("{name}.pem")), certificate.pem())?;
+    fs::write(dir.join(format!("{name}-key.pem")), key.serialize_pem())?;
     Ok(())
 }
 
-fn authority(folder: &Path, name: &str) -> Result<Issuer<'static, KeyPair>> {
+fn authority(dir: &Path, name: &str) -> Result<Issuer<'static, KeyPair>> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    fs::write(folder.join(format!("{name}.pem")), params.self_signed(&key)?.pem())?;
+    fs::write(dir.join(format!("{name}.pem")), params.self_signed(&key)?.pem())?;
     Ok(Issuer::new(params, key))
 }
 
 #[test]
 fn tcp_admits_clients_with_a_certificate_of_its_authority() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let ours = authority(folder.path(), "ca")?;
-    let other = authority(folder.path(), "other")?;
-    certificate(folder.path(), "node", &ours)?;
-    certificate(folder.path(), "client", &ours)?;
-    certificate(folder.path(), "stranger", &other)?;
-    let file = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    let dir = tempfile::tempdir()?;
+    let ours = authority(dir.path(), "ca")?;
+    let other = authority(dir.path(), "other")?;
+    certificate(dir.path(), "node", &ours)?;
+    certificate(dir.path(), "client", &ours)?;
+    certificate(dir.path(), "stranger", &other)?;
+    let file = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
     let port = free_port()?;
     let address = format!("tcp://127.0.0.1:{port}");
     let (ca, cert, key) = (file("ca.pem"), file("node.pem"), file("node-key.pem"));
@@ -85,10 +85,10 @@ fn tcp_admits_clients_with_a_certificate_of_its_authority() -> Result<()> {
 
 #[test]
 fn dockers_own_client_may_do_what_its_certificate_was_made_for() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let ours = authority(folder.path(), "ca")?;
-    certificate(folder.path(), "node", &ours)?;
-    let file = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    let dir = tempfile::tempdir()?;
+    let ours = authority(dir.path(), "ca")?;
+    certificate(dir.path(), "node", &ours)?;
+    let file = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
     let address = format!("tcp://127.0.0.1:{}", free_port()?);
     let (ca, cert, key) = (file("ca.pem"), file("node.pem"), file("node-key.pem"));
     let tls = ["--tlscacert", &ca, "--tlscert", &cert, "--tlskey", &key];
@@ -104,7 +104,7 @@ fn dockers_own_client_may_do_what_its_certificate_was_made_for() -> Result<()> {
     let docker = |args: &[&str]| {
         let mut docker = Command::new("docker");
         docker.arg("--tlsverify").args(ann).args(args).env_remove("DOCKER_HOST");
-        daemon.run(docker.env("HOME", folder.path()))
+        daemon.run(docker.env("HOME", dir.path()))
     };
     assert!(docker(&["node", "ls"])?.ok()?.contains("Leader"));
     assert!(daemon.skep(&[&ann[..], &["node", "ls"]].concat())?.ok()?.contains("Leader"));
@@ -121,8 +121,8 @@ fn dockers_own_client_may_do_what_its_certificate_was_made_for() -> Result<()> {
 
 #[test]
 fn settings_come_from_a_file_too() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("skep.toml");
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("skep.toml");
     fs::write(&file, "node-name = \"from-the-file\"\nlog-max = \"64k\"\n")?;
     let daemon = Daemon::start_with(with_args(&["--config", &file.to_string_lossy()]))?;
     assert!(daemon.skep(&["info"])?.ok()?.contains("Name: from-the-file"));

@@ -15,7 +15,7 @@ fn the_six_versions_follow_each_other_and_the_items_of_v5_are_served_in_v6() -> 
     todo.load_images()?;
 
     todo.deploy(1)?.ok()?;
-    one_task_with_a_folder(&todo)?;
+    one_task_with_a_directory(&todo)?;
     todo.deploy(2)?.ok()?;
     wait_for_update(&daemon)?;
     two_tasks_with_two_lists(&todo)?;
@@ -53,7 +53,7 @@ fn wait_for_update(daemon: &Daemon) -> Result<()> {
     wait_for("the end of the update", state, |state| state.trim() == "completed").map(drop)
 }
 
-fn one_task_with_a_folder(todo: &Todo<'_>) -> Result<()> {
+fn one_task_with_a_directory(todo: &Todo<'_>) -> Result<()> {
     let shown = todo.wait_for_storage("/tmp")?;
     assert!(shown.items.is_empty(), "{shown:?}");
     assert!(shown.task.starts_with("todo_web.1."), "{shown:?}");

@@ -37,7 +37,7 @@ macro_rules! scenarios {
         #[test]
         fn every_scenario_is_played() -> Result<()> {
             let mut files: Vec<String> = Vec::new();
-            for entry in fs::read_dir(folder())? {
+            for entry in fs::read_dir(dir())? {
                 files.push(entry?.file_name().to_string_lossy().into_owned());
             }
             files.sort();
@@ -64,7 +64,7 @@ scenarios! {
     networks_are_made_shown_and_removed_as_in_swarm: "networks",
 }
 
-fn folder() -> PathBuf {
+fn dir() -> PathBuf {
     repository().join("tests/tests/transcripts")
 }
 
@@ -92,7 +92,7 @@ struct Said {
 }
 
 fn play(name: &str) -> Result<()> {
-    let file = folder().join(format!("{name}.txt"));
+    let file = dir().join(format!("{name}.txt"));
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let steps = parse(&text).with_context(|| file.display().to_string())?;
     let args = ["--node-name", "node1"].map(str::to_owned).to_vec();

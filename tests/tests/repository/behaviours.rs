@@ -95,8 +95,8 @@ fn the_numbers_of_a_test_are_read_from_its_name() {
 
 fn sources() -> Result<Vec<String>> {
     let mut sources = Vec::new();
-    for folder in DIRECTORIES {
-        for file in files_below(&repository().join(folder))? {
+    for dir in DIRECTORIES {
+        for file in files_below(&repository().join(dir))? {
             let is_source = file.extension().is_some_and(|extension| extension == "rs");
             if is_source && !file.components().any(|part| part.as_os_str() == "target") {
                 sources.push(fs::read_to_string(file)?);

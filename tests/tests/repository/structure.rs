@@ -420,11 +420,11 @@ fn every_guest_has_a_test() -> Result<()> {
     let this = repository().join("tests/tests/repository/structure.rs");
     let mut tests = String::new();
     for package in members(&metadata) {
-        let folder = package.manifest_path.parent().context("a manifest is in a folder")?;
-        let mut sources = skep_tests::files_below(&folder.join("tests").into_std_path_buf())?;
+        let dir = package.manifest_path.parent().context("a manifest is in a folder")?;
+        let mut sources = skep_tests::files_below(&dir.join("tests").into_std_path_buf())?;
         if package.name == HARNESS {
             // It drives the samples.
-            sources.extend(skep_tests::files_below(&folder.join("src").into_std_path_buf())?);
+            sources.extend(skep_tests::files_below(&dir.join("src").into_std_path_buf())?);
         }
         let guests = repository().join("tests/guests");
         for source in sources.iter().filter(|path| !path.starts_with(&guests) && **path != this) {

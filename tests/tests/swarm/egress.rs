@@ -67,8 +67,8 @@ fn certified(file: &Path) -> Result<Arc<ServerConfig>> {
 }
 
 /// A manager and a worker on a network with the external host, which both can resolve.
-fn swarm(folder: &Path) -> Result<(Swarm, Ipv6Addr)> {
-    let authority = folder.join("authority.pem");
+fn swarm(dir: &Path) -> Result<(Swarm, Ipv6Addr)> {
+    let authority = dir.join("authority.pem");
     let tls = certified(&authority)?;
     let mut swarm = Swarm::new()?;
     let network = swarm.network();
@@ -130,8 +130,8 @@ const NO_NAME: &str = "error: ErrorCode::DnsError";
 
 #[test]
 fn tasks_reach_the_world_as_far_as_they_are_let_and_never_their_own_swarm() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (swarm, world6) = swarm(folder.path())?;
+    let dir = tempfile::tempdir()?;
+    let (swarm, world6) = swarm(dir.path())?;
     let manager = &swarm["m1"];
     manager.load("rt-http", "web:1")?;
     manager.skep(&["network", "create", "--internal", "inner"])?.ok()?;

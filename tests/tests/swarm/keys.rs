@@ -67,7 +67,7 @@ fn behaviour_153_a_locked_manager_opens_with_the_key_and_with_nothing_else() -> 
     let listed = swarm["m3"].skep(&["config", "ls", "--format", "{{.Name}}"])?.ok()?;
     ensure!(listed == "c\n", "{listed}");
 
-    copied_folder_opens_nothing(&mut swarm, &key)?;
+    copied_directory_opens_nothing(&mut swarm, &key)?;
 
     // Rotate the key, then remove it. A manager killed before it applied that unlocks with either
     // key, and then catches up.
@@ -114,9 +114,9 @@ fn a_manager_that_was_not_taken_in_yet_is_locked_all_the_same() -> Result<()> {
 }
 
 /// A manager's directory reveals nothing on another machine, even with the swarm unreachable.
-fn copied_folder_opens_nothing(swarm: &mut Swarm, key: &str) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let data = folder.path().join("data");
+fn copied_directory_opens_nothing(swarm: &mut Swarm, key: &str) -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let data = dir.path().join("data");
     swarm["m3"].kill()?;
     copy(&swarm["m3"].data(), &data)?;
     swarm["m3"].restart()?;

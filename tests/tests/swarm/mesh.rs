@@ -105,7 +105,7 @@ fn form() -> Result<Swarm> {
 }
 
 /// All pairs of services.
-fn check_who_reaches_whom(swarm: &Swarm) -> Result<()> {
+fn check_reachability(swarm: &Swarm) -> Result<()> {
     for to in &SERVICES {
         // Its own address on each of its networks, independent of other tables.
         let own = act(swarm, to, &format!("resolve tasks.{}", to.name))?;
@@ -264,7 +264,7 @@ fn check_partition(swarm: &Swarm) -> Result<()> {
 #[test]
 fn tasks_reach_those_of_other_nodes_on_shared_networks_alone() -> Result<()> {
     let swarm = form()?;
-    check_who_reaches_whom(&swarm)?;
+    check_reachability(&swarm)?;
     check_datagrams(&swarm)?;
     check_silence(&swarm)?;
     check_noise(&swarm)?;

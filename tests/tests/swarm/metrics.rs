@@ -18,24 +18,24 @@ struct Prometheus<'a> {
 }
 
 impl<'a> Prometheus<'a> {
-    fn start(swarm: &'a Swarm, folder: &std::path::Path) -> Result<Self> {
+    fn start(swarm: &'a Swarm, dir: &std::path::Path) -> Result<Self> {
         let nodes = swarm.nodes().map(|node| format!("'{}:{SCRAPED}'", node.address()));
         let nodes = nodes.collect::<Vec<_>>().join(", ");
         let config = format!(
             "global: {{ scrape_interval: 1s }}\n\
              scrape_configs:\n  - job_name: skep\n    static_configs: [{{ targets: [{nodes}] }}]\n"
         );
-        let file = folder.join("prometheus.yml");
+        let file = dir.join("prometheus.yml");
         std::fs::write(&file, config)?;
         let launcher = swarm.network().launcher(CLIENT);
         let process = Command::new(&launcher[0])
             .args(&launcher[1..])
             .arg("prometheus")
             .arg(format!("--config.file={}", file.display()))
-            .arg(format!("--storage.tsdb.path={}", folder.join("data").display()))
+            .arg(format!("--storage.tsdb.path={}", dir.join("data").display()))
             .arg(format!("--web.listen-address=127.0.0.1:{WEB}"))
             .stdout(Stdio::null())
-            .stderr(std::fs::File::create(folder.join("log"))?)
+            .stderr(std::fs::File::create(dir.join("log"))?)
             .spawn()?;
         Ok(Self { swarm, process })
     }
@@ -75,8 +75,8 @@ fn a_prometheus_that_scrapes_all_nodes_sees_one_swarm() -> Result<()> {
         let of_slot = |answer: &http::Answer| answer.body.contains(&greeting);
         wait_for(&greeting, || swarm.get("m1", 8080, "/"), of_slot)?;
     }
-    let folder = tempfile::tempdir()?;
-    let prometheus = Prometheus::start(&swarm, folder.path())?;
+    let dir = tempfile::tempdir()?;
+    let prometheus = Prometheus::start(&swarm, dir.path())?;
     for (expression, least, most) in [
         ("sum(up{job=\"skep\"})", 3.0, 3.0),
         ("count(skep_raft_leads == 1)", 1.0, 1.0),

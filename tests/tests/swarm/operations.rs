@@ -93,8 +93,8 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     swarm["m2"].skep_input(&["secret", "create", "hush", "-"], b"hunter2hunter2")?.ok()?;
     let before = swarm.wait_tasks("m1", "s", 2, |node| node.starts_with('w'))?;
     // From any manager, into an encrypted file.
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("swarm.backup");
+    let dir = tempfile::tempdir()?;
+    let path = dir.path().join("swarm.backup");
     let file = path.to_string_lossy().into_owned();
     let follower = swarm.managers_but(&[&swarm.wait_leader(&["m1", "m2", "m3"])?]).remove(0);
     let key = swarm[&follower].skep(&["swarm", "backup", "-q", &file])?.ok()?;
@@ -118,7 +118,7 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     let wrong = format!("SKEPBACKUP-1-{}", "A".repeat(43));
     let refused = restore(&swarm, "new", &file, &wrong)?.refused()?;
     ensure!(refused.contains("the key cannot decrypt this backup"), "{refused}");
-    let (whole, cut) = (fs::read(&path)?, folder.path().join("cut"));
+    let (whole, cut) = (fs::read(&path)?, dir.path().join("cut"));
     // In the state, and in an image.
     for length in [500, whole.len() - 1] {
         fs::write(&cut, &whole[..length])?;

@@ -64,8 +64,8 @@ impl Entrance {
         };
         let before = clients.recent(&client, CLIENT_IDLE).copied();
         let is_remote = |target: &&Target| target.place == Locality::Elsewhere;
-        let mut afar = route.targets.all.iter().filter(is_remote);
-        let kept = afar.find(|target| before == Some(target.task));
+        let mut remote = route.targets.all.iter().filter(is_remote);
+        let kept = remote.find(|target| before == Some(target.task));
         if let Some(kept) = kept.filter(|kept| !self.fabric.loads().is_doubted(kept)) {
             lead(kept);
             return;

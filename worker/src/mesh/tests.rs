@@ -47,22 +47,22 @@ impl Authority {
     }
 
     /// The credentials of node `id`.
-    pub(crate) fn passport(&self, id: u128) -> Papers {
+    pub(crate) fn passport(&self, id: u128) -> TestCredentials {
         let key = KeyPair::generate().expect("a key");
         let name = Id::<Node>::from_u128(id).to_string();
         let params = CertificateParams::new(vec![name]).expect("a name");
         let cert = params.signed_by(&key, &self.issuer).expect("signed").der().clone();
-        Papers { root: self.root.clone(), cert, key: key.serialize_der() }
+        TestCredentials { root: self.root.clone(), cert, key: key.serialize_der() }
     }
 }
 
-pub(crate) struct Papers {
+pub(crate) struct TestCredentials {
     root: CertificateDer<'static>,
     cert: CertificateDer<'static>,
     key: Vec<u8>,
 }
 
-impl Papers {
+impl TestCredentials {
     fn roots(&self) -> Arc<RootCertStore> {
         let mut roots = RootCertStore::empty();
         roots.add(self.root.clone()).expect("a root");
@@ -74,7 +74,7 @@ impl Papers {
     }
 }
 
-impl Passport for Papers {
+impl Passport for TestCredentials {
     fn server(&self) -> Arc<ServerConfig> {
         let provider = Arc::new(skep_tls::provider());
         let clients = WebPkiClientVerifier::builder_with_provider(self.roots(), provider.clone());

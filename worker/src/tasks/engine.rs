@@ -270,8 +270,8 @@ impl Sandboxes {
         &self,
         image: &str,
     ) -> Result<Arc<dyn skep_runtime::CompileElsewhere>, Error> {
-        let nobody = || Error::internal("this node has no trusted source of compiled code");
-        let passport = self.passport.clone().ok_or_else(nobody)?;
+        let no_source = || Error::internal("this node has no trusted source of compiled code");
+        let passport = self.passport.clone().ok_or_else(no_source)?;
         let mut bases = self.images.rollback_images(super::fetch::digest_of(image)?);
         bases.retain(|base| {
             self.images.components(base).iter().all(|part| self.runtime.has_code(part))

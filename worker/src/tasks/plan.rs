@@ -79,19 +79,19 @@ fn plan_dir(
 ) -> Result<PlanDir, Error> {
     let source = match &dir.source {
         DirSource::Volume(name) => {
-            let (folder, space) = volumes.open_named(name, dir.size)?;
-            PlanDirSource::HostDir(folder, space)
+            let (directory, space) = volumes.open_named(name, dir.size)?;
+            PlanDirSource::HostDir(directory, space)
         }
         DirSource::Anonymous => {
-            let (folder, space) = volumes.open_anonymous(task.task, &dir.path, dir.size)?;
-            PlanDirSource::HostDir(folder, space)
+            let (directory, space) = volumes.open_anonymous(task.task, &dir.path, dir.size)?;
+            PlanDirSource::HostDir(directory, space)
         }
         DirSource::Memory(size) => PlanDirSource::Memory(*size),
         DirSource::Host(source) => {
-            let folder = binds.open(source, &dir.path)?;
-            let space = Space::new(&folder, None, volumes.reserve())
+            let directory = binds.open(source, &dir.path)?;
+            let space = Space::new(&directory, None, volumes.reserve())
                 .map_err(|error| Error::internal(format!("{source}: {error}")))?;
-            PlanDirSource::HostDir(folder, space)
+            PlanDirSource::HostDir(directory, space)
         }
     };
     Ok(PlanDir { path: dir.path.clone(), source, read_only: dir.read_only })

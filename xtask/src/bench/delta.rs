@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use skep_tests::swarm::{Seen, Swarm};
 use skep_tests::{Setup, files_below, wait_for};
 
-use crate::command::{repository, run as run_command, target_folder};
+use crate::command::{repository, run as run_command, target_dir};
 use crate::toolchain::{TARGET, Toolchain};
 
 const SAMPLE: &str = "numbers-web";
@@ -51,7 +51,7 @@ fn deploy(swarm: &Swarm, wasm: &Path, image: &str, command: &[&str]) -> Result<u
 
 /// Builds a copy of a sample, and again with a log line added to its request handler.
 fn build_versions() -> Result<[PathBuf; 2]> {
-    let directory = target_folder()?.join("bench-delta");
+    let directory = target_dir()?.join("bench-delta");
     fs::create_dir_all(&directory)?;
     run_command(Command::new("cp").arg("-r").arg(repository().join("samples/.")).arg(&directory))?;
     let build = |name: &str| -> Result<PathBuf> {

@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::{MetadataCommand, Package, Target};
 
-use crate::command::{self, cargo, repository, target_folder};
+use crate::command::{self, cargo, repository, target_dir};
 use crate::released;
 
 const TOOL: &str = "cargo-semver-checks";
@@ -63,7 +63,7 @@ pub(crate) fn run() -> Result<()> {
 }
 
 fn install() -> Result<PathBuf> {
-    let root = target_folder()?.join(format!("tools/{TOOL}-{TOOL_VERSION}"));
+    let root = target_dir()?.join(format!("tools/{TOOL}-{TOOL_VERSION}"));
     let tool = root.join("bin").join(TOOL);
     if !tool.is_file() {
         println!("installing: {TOOL} {TOOL_VERSION} into {} (cargo install)", root.display());
@@ -106,7 +106,7 @@ fn check_features(released: &[Package], current: &[Package]) -> Result<()> {
 /// Writes the crates' JSON into a directory called `label`, and returns that.
 fn document(source: &Path, crates: &[Package], label: &str) -> Result<PathBuf> {
     println!("documenting the {label} API");
-    let target = target_folder()?.join("api");
+    let target = target_dir()?.join("api");
     let mut doc = cargo();
     doc.current_dir(source).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0");
     // JSON output is unstable.

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
-use crate::command::{self, cargo, found, output, repository, target_folder};
+use crate::command::{self, cargo, found, output, repository, target_dir};
 use crate::{guests, install, test};
 
 const FEATURES: [&str; 6] =
@@ -33,7 +33,7 @@ pub(crate) fn run() -> Result<()> {
 
     let started = Instant::now();
     command::run(cargo().args(["build", "--quiet", "--profile", "client"]).args(FEATURES))?;
-    let binary = target_folder()?.join("client/skep");
+    let binary = target_dir()?.join("client/skep");
     let bytes = binary.metadata()?.len();
     println!("built in {} s: {:.1} MB", started.elapsed().as_secs(), bytes as f64 / 1e6);
 
@@ -54,11 +54,11 @@ fn macos_check() -> Result<Command> {
     check.args(["check", "--quiet", "--target", MACOS]).args(FEATURES);
     if let Some(rustc) = std::env::var_os(RUSTC) {
         // Its own directory, so that the two compilers do not replace each other's build scripts.
-        check.env("RUSTC", rustc).arg("--target-dir").arg(target_folder()?.join("macos"));
+        check.env("RUSTC", rustc).arg("--target-dir").arg(target_dir()?.join("macos"));
     } else {
         install_standard_library()?;
     }
-    let directory = target_folder()?.join("macos-tools");
+    let directory = target_dir()?.join("macos-tools");
     fs::create_dir_all(&directory)?;
     check.env("SKEP_ZIG_PYTHON", repository().join("target/sdk/bin/python"));
     check.env(format!("CC_{MACOS}"), script(directory.join("cc"), C_COMPILER)?);

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use crate::command::{self, cargo, target_folder};
+use crate::command::{self, cargo, target_dir};
 use crate::{guests, install, test};
 
 /// Selects the worker-only binary with its own features, and shares most dependencies with the tests.
@@ -30,7 +30,7 @@ pub(crate) fn run() -> Result<()> {
 /// Builds a binary and copies it, because the next build replaces it with one that has a compiler.
 fn build(selection: &[&str], name: &str, copy: &str) -> Result<()> {
     command::run(cargo().args(["build", "--quiet"]).args(selection))?;
-    let built = target_folder()?.join("debug").join(name);
+    let built = target_dir()?.join("debug").join(name);
     std::fs::copy(&built, built.with_file_name(copy))
         .with_context(|| built.display().to_string())?;
     Ok(())

@@ -47,7 +47,7 @@ fn find(args: &Down) -> CliResult<Option<(Project, String)>> {
     let error = match name::load(&compose) {
         Ok(found) => {
             let stack = found.project_name(args.stack.as_deref())?;
-            let project = Project::new(&Path::new(&found.folder).canonicalize()?, &stack)?;
+            let project = Project::new(&Path::new(&found.dir).canonicalize()?, &stack)?;
             return Ok(project.state().exists().then_some((project, stack)));
         }
         Err(error) => error,

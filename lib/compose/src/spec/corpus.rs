@@ -150,17 +150,17 @@ fn values_and_bare_names_take_variables_as_in_compose_go() {
 #[test]
 #[ignore = "needs SKEP_COMPOSE_CORPUS"]
 fn files_are_merged_as_by_compose_go() {
-    let mut folders: Vec<PathBuf> =
+    let mut dirs: Vec<PathBuf> =
         fs::read_dir(data("merge")).unwrap().map(|entry| entry.unwrap().path()).collect();
-    folders.sort();
-    assert_eq!(folders.len(), 60);
-    for folder in folders {
+    dirs.sort();
+    assert_eq!(dirs.len(), 60);
+    for dir in dirs {
         let tree = |name: &str| {
-            let node = parse::parse(&fs::read_to_string(folder.join(name)).unwrap()).unwrap();
+            let node = parse::parse(&fs::read_to_string(dir.join(name)).unwrap()).unwrap();
             (node.value(), node.marks())
         };
         let ((base, _), (over, marks)) = (tree("0.yml"), tree("1.yml"));
         let merged = merge::merge(base, over, &marks, &[]).unwrap();
-        assert_eq!(merged, tree("expected.yml").0, "{}", folder.display());
+        assert_eq!(merged, tree("expected.yml").0, "{}", dir.display());
     }
 }

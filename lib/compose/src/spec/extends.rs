@@ -55,7 +55,7 @@ impl Loader<'_> {
         let link = (file.name.clone(), name.to_owned());
         if chain.contains(&link) {
             chain.push(link);
-            return Err(self.in_file(circle(chain).at(&here), file));
+            return Err(self.in_file(cycle_error(chain).at(&here), file));
         }
         chain.push(link);
         if chain.len() > CHAIN_MAX {
@@ -87,16 +87,16 @@ impl Loader<'_> {
         from: &File,
         scope: &Scope,
     ) -> Result<Rc<File>, ComposeError> {
-        let path = path::absolute(&from.folder, named);
-        let key = (path.clone(), scope.folder.clone());
+        let path = path::absolute(&from.dir, named);
+        let key = (path.clone(), scope.dir.clone());
         if let Some(file) = self.base_files.get(&key) {
             return Ok(Rc::clone(file));
         }
         let text = load::text_of(&load::read(self.budget, &path)?, &path)?;
-        let folder = path[..path.len() - file_name(&path).len()].trim_end_matches('/').to_owned();
-        let folder = if folder.is_empty() { "/".to_owned() } else { folder };
+        let dir = path[..path.len() - file_name(&path).len()].trim_end_matches('/').to_owned();
+        let dir = if dir.is_empty() { "/".to_owned() } else { dir };
         let source = Source { name: path.clone(), path, text };
-        let file = Rc::new(self.file(source, &Scope { folder, ..scope.clone() })?);
+        let file = Rc::new(self.file(source, &Scope { dir, ..scope.clone() })?);
         self.base_files.insert(key, Rc::clone(&file));
         Ok(file)
     }
@@ -109,7 +109,7 @@ impl Loader<'_> {
     }
 }
 
-fn circle(chain: &[(String, String)]) -> ComposeError {
+fn cycle_error(chain: &[(String, String)]) -> ComposeError {
     let mut text = "Circular reference:".to_owned();
     for (index, (file, service)) in chain.iter().enumerate() {
         let verb = if index == 0 { "" } else { "extends " };

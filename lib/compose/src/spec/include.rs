@@ -48,7 +48,7 @@ impl Loader<'_> {
             long => texts(long.get("path")),
         };
         let paths: Vec<String> =
-            files.iter().map(|file| path::absolute(&scope.folder, file)).collect();
+            files.iter().map(|file| path::absolute(&scope.dir, file)).collect();
         let Some(first) = paths.first() else {
             return Err(ComposeError::new("`include` needs a path"));
         };
@@ -59,24 +59,24 @@ impl Loader<'_> {
                 chain.join("\n include ")
             )));
         }
-        let folder = match entry.get("project_directory").and_then(Value::as_str) {
-            Some(folder) => path::absolute(&scope.folder, folder),
+        let dir = match entry.get("project_directory").and_then(Value::as_str) {
+            Some(dir) => path::absolute(&scope.dir, dir),
             None => path::absolute(
                 "/",
                 first[..first.len() - file_name(first).len()].trim_end_matches('/'),
             ),
         };
-        if folder.len() > DIRECTORY_BYTES_MAX {
+        if dir.len() > DIRECTORY_BYTES_MAX {
             return Err(ComposeError::new(format!(
                 "a project directory may have at most {DIRECTORY_BYTES_MAX} bytes in its path"
             )));
         }
         let env_files: Vec<String> = texts(entry.get("env_file"))
             .iter()
-            .map(|file| path::absolute(&scope.folder, file))
+            .map(|file| path::absolute(&scope.dir, file))
             .collect();
         let env = (*scope.env).clone();
-        let env = Rc::new(with_env_files(env, &folder, &env_files, self.budget)?);
+        let env = Rc::new(with_env_files(env, &dir, &env_files, self.budget)?);
         self.budget.charge_texts(env.keys().chain(env.values()))?;
         let sources = paths
             .iter()
@@ -85,7 +85,7 @@ impl Loader<'_> {
                 Ok(Source { name: path.clone(), path: path.clone(), text })
             })
             .collect::<Result<_, ComposeError>>()?;
-        Ok((sources, Scope { folder, env, chain: scope.chain.clone() }))
+        Ok((sources, Scope { dir, env, chain: scope.chain.clone() }))
     }
 }
 

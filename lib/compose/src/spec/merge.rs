@@ -358,12 +358,12 @@ fn env_file_key(value: &Value) -> String {
     value.get("path").map_or_else(|| text(value), text)
 }
 
-fn mount_key(value: &Value, folder: &str) -> String {
-    let in_folder = |name: &Value| format!("{folder}/{}", text(name));
+fn mount_key(value: &Value, dir: &str) -> String {
+    let in_dir = |name: &Value| format!("{dir}/{}", text(name));
     match (value.get("target"), value.get("source")) {
         (Some(target), _) => text(target),
-        (None, Some(source)) => in_folder(source),
-        (None, None) => in_folder(value),
+        (None, Some(source)) => in_dir(source),
+        (None, None) => in_dir(value),
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn load(
     let budget = &Budget::new(read_file);
     let mut loader = Loader { options, budget, sources: Vec::new(), base_files: BTreeMap::new() };
     let scope = Scope {
-        folder: options.working_dir.clone(),
+        dir: options.working_dir.clone(),
         env: Rc::new(options.env.clone()),
         chain: Vec::new(),
     };
@@ -62,7 +62,7 @@ pub(crate) fn load(
         .iter()
         .map(|file| Source {
             name: file.name.to_owned(),
-            path: path::absolute(&scope.folder, file_name(file.name)),
+            path: path::absolute(&scope.dir, file_name(file.name)),
             text: file.text.to_owned(),
         })
         .collect();
@@ -77,7 +77,7 @@ fn file_name(path: &str) -> &str {
 /// The variables of `.env`, or of the files that stand in for it, under those of the environment.
 pub(crate) fn with_env_files(
     env: BTreeMap<String, String>,
-    folder: &str,
+    dir: &str,
     files: &[String],
     read_file: &dyn ReadFile,
 ) -> Result<BTreeMap<String, String>, ComposeError> {
@@ -91,7 +91,7 @@ pub(crate) fn with_env_files(
         Ok::<(), ComposeError>(())
     };
     if files.is_empty() {
-        let path = path::absolute(folder, ".env");
+        let path = path::absolute(dir, ".env");
         match read_file.read(&path) {
             Ok(bytes) => add(&bytes, &path)?,
             // Such an error is a limit. A `.env` that is missing, a directory or private is skipped.
@@ -102,7 +102,7 @@ pub(crate) fn with_env_files(
         }
     }
     for file in files {
-        let path = path::absolute(folder, file);
+        let path = path::absolute(dir, file);
         add(&load::read(read_file, &path)?, &path)?;
     }
     found.remove("");
@@ -122,7 +122,7 @@ struct Source {
 #[derive(Clone)]
 struct Scope {
     /// Where relative paths start.
-    folder: String,
+    dir: String,
     env: Rc<BTreeMap<String, String>>,
     /// The files whose `include` led here, by their paths.
     chain: Vec<String>,
@@ -132,7 +132,7 @@ struct Scope {
 struct File {
     name: String,
     /// Where the paths of files to extend start.
-    folder: String,
+    dir: String,
     root: Value,
     marks: Marks,
 }
@@ -176,7 +176,7 @@ impl Loader<'_> {
         let root = self.checked(&node, &marks, scope);
         let root = root.map_err(|error| load::place(error, &name, &node));
         self.sources.push((name.clone(), node));
-        Ok(File { name, folder: scope.folder.clone(), root: root?, marks })
+        Ok(File { name, dir: scope.dir.clone(), root: root?, marks })
     }
 
     fn checked(&self, node: &Node, marks: &Marks, scope: &Scope) -> Result<Value, ComposeError> {
@@ -194,7 +194,7 @@ impl Loader<'_> {
             Interpolation::Off => root,
         };
         schema::validate_spec(&root)?;
-        let root = paths::resolve(root, &scope.folder);
+        let root = paths::resolve(root, &scope.dir);
         self.budget.charge_tree(&root)?;
         Ok(root)
     }

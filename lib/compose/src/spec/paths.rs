@@ -5,20 +5,20 @@ use serde_json::{Map, Value};
 use crate::path;
 
 /// Resolves the tree's paths against a directory.
-pub(crate) fn resolve(mut root: Value, folder: &str) -> Value {
+pub(crate) fn resolve(mut root: Value, dir: &str) -> Value {
     for section in ["secrets", "configs"] {
         for object in entries(&mut root, section) {
-            one(object.get_mut("file"), folder);
+            one(object.get_mut("file"), dir);
         }
     }
     for service in entries(&mut root, "services") {
         match service.get_mut("build") {
-            Some(Value::Object(build)) => build_context(build.get_mut("context"), folder),
-            context => build_context(context, folder),
+            Some(Value::Object(build)) => build_context(build.get_mut("context"), dir),
+            context => build_context(context, dir),
         }
-        each(service.get_mut("env_file"), folder);
-        each(service.get_mut("label_file"), folder);
-        volumes(service.get_mut("volumes"), folder);
+        each(service.get_mut("env_file"), dir);
+        each(service.get_mut("label_file"), dir);
+        volumes(service.get_mut("volumes"), dir);
     }
     root
 }
@@ -32,41 +32,41 @@ fn entries<'a>(
 }
 
 /// A path, or a mapping with `path`.
-fn one(value: Option<&mut Value>, folder: &str) {
+fn one(value: Option<&mut Value>, dir: &str) {
     match value {
-        Some(Value::String(text)) => *text = path::absolute(folder, text),
-        Some(Value::Object(map)) => one(map.get_mut("path"), folder),
+        Some(Value::String(text)) => *text = path::absolute(dir, text),
+        Some(Value::Object(map)) => one(map.get_mut("path"), dir),
         _ => {}
     }
 }
 
-fn each(value: Option<&mut Value>, folder: &str) {
+fn each(value: Option<&mut Value>, dir: &str) {
     match value {
-        Some(Value::Array(items)) => items.iter_mut().for_each(|item| one(Some(item), folder)),
-        value => one(value, folder),
+        Some(Value::Array(items)) => items.iter_mut().for_each(|item| one(Some(item), dir)),
+        value => one(value, dir),
     }
 }
 
 /// A build context, unless it is remote.
-fn build_context(value: Option<&mut Value>, folder: &str) {
+fn build_context(value: Option<&mut Value>, dir: &str) {
     if let Some(Value::String(text)) = value {
         let elsewhere = text.contains("://")
             || text.starts_with("git@")
             || text.starts_with("github.com/")
             || text.contains(".git#");
         if !elsewhere {
-            *text = path::absolute(folder, text);
+            *text = path::absolute(dir, text);
         }
     }
 }
 
 /// Host directories.
-fn volumes(value: Option<&mut Value>, folder: &str) {
+fn volumes(value: Option<&mut Value>, dir: &str) {
     for item in value.and_then(Value::as_array_mut).into_iter().flatten() {
         match item {
             Value::String(text) if text.starts_with('.') => {
                 if let Some((source, rest)) = text.split_once(':') {
-                    *text = format!("{}:{rest}", path::absolute(folder, source));
+                    *text = format!("{}:{rest}", path::absolute(dir, source));
                 }
             }
             Value::Object(map) if map.get("type").and_then(Value::as_str) == Some("bind") => {
@@ -76,7 +76,7 @@ fn volumes(value: Option<&mut Value>, folder: &str) {
                     && !text.starts_with(['~', '\\'])
                     && !path::is_windows_absolute(text)
                 {
-                    *text = path::absolute(folder, text);
+                    *text = path::absolute(dir, text);
                 }
             }
             _ => {}

@@ -41,14 +41,14 @@ fn service(loaded: &Loaded, name: &str) -> Value {
 
 /// Loads files of a directory below `compose-go`.
 fn spec_with(
-    folder: &str,
+    dir: &str,
     files: &[&str],
     variables: &[(&str, &str)],
 ) -> Result<Loaded, ComposeError> {
-    let folder = data(folder);
+    let dir = data(dir);
     let texts: Vec<(String, String)> = files
         .iter()
-        .map(|file| format!("{folder}/{file}"))
+        .map(|file| format!("{dir}/{file}"))
         .map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
         .collect();
     let sources: Vec<SourceFile<'_>> =
@@ -59,21 +59,21 @@ fn spec_with(
     load(&sources, &options, &Disk)
 }
 
-fn spec(folder: &str, files: &[&str]) -> Result<Loaded, ComposeError> {
-    spec_with(folder, files, &[])
+fn spec(dir: &str, files: &[&str]) -> Result<Loaded, ComposeError> {
+    spec_with(dir, files, &[])
 }
 
 #[test]
 #[ignore = "needs SKEP_COMPOSE_CORPUS"]
 fn corpus_files_and_names_are_found_as_by_compose() {
-    let files = |folder: &str| discover::files(&data(folder), &env(&[]), &Disk);
+    let files = |dir: &str| discover::files(&data(dir), &env(&[]), &Disk);
     assert_eq!(files("cli/simple").unwrap(), ["compose.yaml"]);
     assert_eq!(files("cli/env-file").unwrap(), ["compose-with-env-file.yaml"]);
     assert_eq!(files("dotenv").unwrap(), [""; 0]);
-    let name = |given: Option<&str>, variables: &[(&str, &str)], folder: &str, in_file: &str| {
-        let folder = data(folder);
-        let name = discover::name(given, &env(variables), &folder, in_file, &Disk).unwrap();
-        name.unwrap_or_else(|| discover::name_of_folder(&folder))
+    let name = |given: Option<&str>, variables: &[(&str, &str)], dir: &str, in_file: &str| {
+        let dir = data(dir);
+        let name = discover::name(given, &env(variables), &dir, in_file, &Disk).unwrap();
+        name.unwrap_or_else(|| discover::name_of_folder(&dir))
     };
     let set = [("COMPOSE_PROJECT_NAME", "from-env")];
     assert_eq!(name(Some("flag"), &set, "cli/simple", "file"), "flag");
@@ -156,9 +156,9 @@ fn corpus_projects_include_others() {
     assert_eq!(service(&loaded, "imported")["container_name"], "imported");
     assert_eq!(service(&loaded, "bar")["environment"], json!({"FOO": "BAR"}));
     let loaded = spec("loader/include", &["compose.yaml"]).unwrap();
-    let folder = data("loader/include");
-    assert_eq!(loaded.project.services["included"].build.context, folder);
-    assert_eq!(loaded.project.services["included"].volumes[0].source, folder);
+    let dir = data("loader/include");
+    assert_eq!(loaded.project.services["included"].build.context, dir);
+    assert_eq!(loaded.project.services["included"].volumes[0].source, dir);
     let loaded = spec("loader/include", &["project-directory.yaml"]).unwrap();
     let found = &loaded.project.services["service"];
     let subdir = data("loader/subdir");
@@ -257,8 +257,8 @@ const HELD_ELSEWHERE: usize = 67 + 47 + 8 + 13 + 60;
 fn corpus_every_case_of_the_specification_is_as_stated_except_one_in_twenty() {
     let departs = |file: &str| DEPARTURES.iter().any(|(departure, _)| *departure == file);
     for (file, stated) in FILES {
-        let (folder, name) = file.rsplit_once('/').unwrap();
-        let loaded = spec_with(folder, &[name], &[("TEST", "x")]);
+        let (dir, name) = file.rsplit_once('/').unwrap();
+        let loaded = spec_with(dir, &[name], &[("TEST", "x")]);
         let as_stated = match (&loaded, stated) {
             (Ok(_), Loads) => true,
             (Err(error), Refused(words)) => error.message.contains(words),
@@ -287,13 +287,13 @@ fn corpus_every_file_of_the_specification_is_counted() {
         "loader/remote/cycle/compose-cycle.yaml",
         "loader/remote/nested/compose-nested.yaml",
     ];
-    let mut folders = vec!["cli".to_owned(), "loader".to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(data(&folder)).unwrap() {
+    let mut dirs = vec!["cli".to_owned(), "loader".to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(data(&dir)).unwrap() {
             let entry = entry.unwrap();
-            let path = format!("{folder}/{}", entry.file_name().to_str().unwrap());
+            let path = format!("{dir}/{}", entry.file_name().to_str().unwrap());
             if entry.file_type().unwrap().is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.ends_with(".yaml") {
                 let known = FILES.iter().any(|(file, _)| *file == path);
                 assert!(known != PARTS.contains(&path.as_str()), "{path}");

@@ -57,13 +57,13 @@ impl TestStore {
     }
 
     /// The number of files in a directory of the store.
-    pub(crate) fn files(&self, folder: &str) -> usize {
-        files(&self.root.path().join(folder))
+    pub(crate) fn files(&self, dir: &str) -> usize {
+        files(&self.root.path().join(dir))
     }
 }
 
-pub(crate) fn files(folder: &Path) -> usize {
-    std::fs::read_dir(folder).expect("a folder").count()
+pub(crate) fn files(dir: &Path) -> usize {
+    std::fs::read_dir(dir).expect("a folder").count()
 }
 
 /// The error that users see: its kind, its text and its hint, in one text.

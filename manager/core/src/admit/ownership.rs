@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_are_told_apart_by_their_names_and_folders_are_nobodys() {
+    fn volumes_are_owned_by_name_and_directories_have_no_owner() {
         let mut swarm = swarm();
         let volume = |name: Option<&str>| MountKind::Volume {
             source: name.map(str::to_owned),

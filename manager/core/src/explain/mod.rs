@@ -19,7 +19,7 @@ mod update;
 
 use skep_api::{Id, Service, Task, Time};
 
-use self::node::Asked;
+use self::node::VerdictCache;
 use crate::assign::egress;
 use crate::store::{View, networks};
 
@@ -42,7 +42,7 @@ pub struct Explanation {
 
 /// Explains a service, starting with the tasks that lack something.
 pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation {
-    let mut asked = Asked::default();
+    let mut cache = VerdictCache::default();
     let mut tasks = Vec::new();
     for placed in [false, true] {
         let some = view.tasks_of(service.id).filter(|task| task.node.is_some() == placed);
@@ -50,7 +50,7 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
             if tasks.len() == TASKS_MAX {
                 break;
             }
-            let lines = explain(view, task, now, &mut asked);
+            let lines = explain(view, task, now, &mut cache);
             if !lines.is_empty() {
                 tasks.push((task.slot, task.meta.created_at, task.id, lines));
             }
@@ -83,12 +83,17 @@ pub fn name_some(names: impl Iterator<Item = String>) -> Option<String> {
 
 /// Explains a task. The result may be empty.
 pub fn explain_task(view: &View, task: &Task, now: Time) -> Vec<String> {
-    explain(view, task, now, &mut Asked::default())
+    explain(view, task, now, &mut VerdictCache::default())
 }
 
-fn explain<'a>(view: &'a View, task: &Task, now: Time, asked: &mut Asked<'a>) -> Vec<String> {
+fn explain<'a>(
+    view: &'a View,
+    task: &Task,
+    now: Time,
+    cache: &mut VerdictCache<'a>,
+) -> Vec<String> {
     if task::waits_for_a_node(task) {
-        return asked.lines(view, task);
+        return cache.lines(view, task);
     }
     let mut lines = Vec::new();
     lines.extend(task::unallocated(task));

@@ -27,12 +27,12 @@ type Verdict<'a> = (&'a Node, Option<Filter>);
 
 /// Cached verdicts, shared by all tasks of one service and spec version.
 #[derive(Default)]
-pub(super) struct Asked<'a> {
+pub(super) struct VerdictCache<'a> {
     verdicts: BTreeMap<SpecVersion, Vec<Verdict<'a>>>,
     lines: BTreeMap<SpecVersion, Vec<String>>,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> VerdictCache<'a> {
     /// Each node's first failure: `n2: insufficient memory (needs 2GiB, 1.2GiB free)`. Only the
     /// slot's own node for a task of a global service.
     pub(super) fn lines(&mut self, view: &'a View, task: &Task) -> Vec<String> {

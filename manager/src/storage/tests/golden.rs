@@ -19,8 +19,8 @@ use super::*;
 use crate::encode::{entry_from_pb, entry_to_pb, snapshot_from_pb, snapshot_to_pb};
 
 fn file(level: u32, what: &str) -> PathBuf {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
-    PathBuf::from(format!("{folder}/level-{level}.{what}"))
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
+    PathBuf::from(format!("{directory}/level-{level}.{what}"))
 }
 
 fn authority() -> Authority {

@@ -59,7 +59,7 @@ fn a_stored_snapshot_with_a_damaged_record_is_refused_and_not_touched() {
 
 #[tokio::test]
 async fn a_leaders_snapshot_with_a_damaged_record_is_not_installed() {
-    let dir = folder().await;
+    let dir = directory().await;
     let db = open(dir.path()).expect("opens");
     let (mut machine, reader) = machine(&db);
     let before = (reader.view(), db.snapshot().expect("readable"));

@@ -122,7 +122,7 @@ impl Swarm {
         Self { dir, manager }
     }
 
-    fn folder(&self, name: &str) -> PathBuf {
+    fn directory(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
@@ -170,7 +170,7 @@ impl Swarm {
 
     /// An identity that is saved in plaintext.
     fn stored(&self, name: &str, key: NodeKey, issued: pb::IssueResponse) -> Arc<Identity> {
-        let identity = Identity::found(&self.folder(name), key, issued).expect("an identity");
+        let identity = Identity::found(&self.directory(name), key, issued).expect("an identity");
         identity.seal(None).expect("stored");
         Arc::new(identity)
     }

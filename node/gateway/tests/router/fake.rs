@@ -31,16 +31,16 @@ pub(crate) struct Fake {
     /// The unlock key, and what it takes to unlock the node.
     pub(crate) key: String,
     /// The requested changes, in order.
-    pub(crate) asked: Asked,
+    pub(crate) asked: CallLog,
     /// The write requests received.
     pub(crate) written: Written,
 }
 
 /// Requests, as their names and arguments.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Asked(Arc<Mutex<Vec<String>>>);
+pub(crate) struct CallLog(Arc<Mutex<Vec<String>>>);
 
-impl Asked {
+impl CallLog {
     fn note(&self, words: String) {
         self.0.lock().push(words);
     }

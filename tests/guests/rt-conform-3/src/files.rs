@@ -18,16 +18,16 @@ const FOLLOW: PathFlags = PathFlags::SYMLINK_FOLLOW;
 const STAY: PathFlags = PathFlags::empty();
 
 pub(crate) async fn run(path: &str) {
-    let folder = folder(path).await;
-    contents(&folder).await;
-    opening(&folder).await;
-    metadata(&folder).await;
-    names(&folder).await;
-    at_once(&folder).await;
+    let dir = dir(path).await;
+    contents(&dir).await;
+    opening(&dir).await;
+    metadata(&dir).await;
+    names(&dir).await;
+    at_once(&dir).await;
 }
 
 pub(crate) async fn port(path: &str) {
-    let port = open(&folder("/").await, &path[1..], NOTHING, BOTH).await.expect("it is plugged in");
+    let port = open(&dir("/").await, &path[1..], NOTHING, BOTH).await.expect("it is plugged in");
     let (mut bytes, _end) = port.read_via_stream(0);
     say("write", port.write_via_stream(stream(b"three\n"), 0).await);
     let mut line = String::new();
@@ -38,7 +38,7 @@ pub(crate) async fn port(path: &str) {
 }
 
 /// The directory, given as such or beneath a root.
-async fn folder(path: &str) -> Descriptor {
+async fn dir(path: &str) -> Descriptor {
     let mut given = get_directories();
     match given.iter().position(|(_, name)| name == path) {
         Some(found) => given.swap_remove(found).0,
@@ -52,16 +52,16 @@ async fn folder(path: &str) -> Descriptor {
 }
 
 async fn open(
-    folder: &Descriptor,
+    dir: &Descriptor,
     path: &str,
     open: OpenFlags,
     flags: DescriptorFlags,
 ) -> Result<Descriptor, ErrorCode> {
-    folder.open_at(FOLLOW, path.to_owned(), open, flags).await
+    dir.open_at(FOLLOW, path.to_owned(), open, flags).await
 }
 
-async fn contents(folder: &Descriptor) {
-    let file = open(folder, "a", OpenFlags::CREATE, BOTH).await.expect("it can be made");
+async fn contents(dir: &Descriptor) {
+    let file = open(dir, "a", OpenFlags::CREATE, BOTH).await.expect("it can be made");
     say("write", file.write_via_stream(stream(b"hello"), 0).await);
     say("read", all(file.read_via_stream(0)).await);
     say("append", file.append_via_stream(stream(b" world")).await);
@@ -74,7 +74,7 @@ async fn contents(folder: &Descriptor) {
     say("cut", file.set_size(3).await);
     say("read what is left", all(file.read_via_stream(0)).await);
     let block: Vec<u8> = (0..300_000_u32).map(|n| (n % 251) as u8).collect();
-    let large = open(folder, "large", OpenFlags::CREATE, BOTH).await.expect("it can be made");
+    let large = open(dir, "large", OpenFlags::CREATE, BOTH).await.expect("it can be made");
     say("write much", large.write_via_stream(stream(&block), 0).await);
     let (bytes, end) = large.read_via_stream(0);
     say("read much", (bytes.collect().await == block, end.await));
@@ -88,35 +88,35 @@ async fn contents(folder: &Descriptor) {
     say("advise", file.advise(0, 3, Advice::Sequential).await);
     say("sync", file.sync().await);
     say("sync the data", file.sync_data().await);
-    say("write a folder", folder.write_via_stream(stream(b"x"), 0).await);
-    say("read a folder", all(folder.read_via_stream(0)).await);
+    say("write a folder", dir.write_via_stream(stream(b"x"), 0).await);
+    say("read a folder", all(dir.read_via_stream(0)).await);
 }
 
-async fn opening(folder: &Descriptor) {
+async fn opening(dir: &Descriptor) {
     let seen = |opened: Result<Descriptor, ErrorCode>| opened.map(|_| "opened");
-    say("open nothing", seen(open(folder, "none", NOTHING, READ).await));
+    say("open nothing", seen(open(dir, "none", NOTHING, READ).await));
     let new = OpenFlags::CREATE | OpenFlags::EXCLUSIVE;
-    say("make one", seen(open(folder, "new", new, BOTH).await));
-    say("make it again", seen(open(folder, "new", new, BOTH).await));
-    say("a file as folder", seen(open(folder, "new", OpenFlags::DIRECTORY, READ).await));
-    say("out by dots", seen(open(folder, "../x", NOTHING, READ).await));
-    say("out by the root", seen(open(folder, "/x", NOTHING, READ).await));
-    let file = open(folder, "new", NOTHING, READ).await.expect("it is there");
+    say("make one", seen(open(dir, "new", new, BOTH).await));
+    say("make it again", seen(open(dir, "new", new, BOTH).await));
+    say("a file as folder", seen(open(dir, "new", OpenFlags::DIRECTORY, READ).await));
+    say("out by dots", seen(open(dir, "../x", NOTHING, READ).await));
+    say("out by the root", seen(open(dir, "/x", NOTHING, READ).await));
+    let file = open(dir, "new", NOTHING, READ).await.expect("it is there");
     say("flags", file.get_flags().await);
     let none = DescriptorFlags::empty();
     for (step, how) in [("flags by default", NOTHING), ("flags after create", OpenFlags::CREATE)] {
-        say(step, open(folder, "new", how, none).await.expect("it opens").get_flags().await);
+        say(step, open(dir, "new", how, none).await.expect("it opens").get_flags().await);
     }
     say("a file as base", file.stat_at(STAY, ".".to_owned()).await.map(drop));
-    say("advise a folder", folder.advise(0, 0, Advice::Normal).await);
+    say("advise a folder", dir.advise(0, 0, Advice::Normal).await);
     say("read at an invalid offset", all(file.read_via_stream(u64::MAX)).await);
     say("kind", file.get_type().await);
-    say("kind of a folder", folder.get_type().await);
+    say("kind of a folder", dir.get_type().await);
     say("cut what is only read", file.set_size(0).await.is_err());
 }
 
-async fn metadata(folder: &Descriptor) {
-    let file = open(folder, "a", NOTHING, BOTH).await.expect("it is there");
+async fn metadata(dir: &Descriptor) {
+    let file = open(dir, "a", NOTHING, BOTH).await.expect("it is there");
     let when = Instant { seconds: 1_000_000_000, nanoseconds: 5000 };
     let at = NewTimestamp::Timestamp(when);
     say("set times", file.set_times(at, at).await);
@@ -124,24 +124,24 @@ async fn metadata(folder: &Descriptor) {
     say("stat", (&stat.type_, stat.size, stat.link_count));
     say("times", (stat.data_access_timestamp, stat.data_modification_timestamp));
     let later = NewTimestamp::Timestamp(Instant { seconds: 1_000_000_001, nanoseconds: 0 });
-    let set = folder.set_times_at(FOLLOW, "a".to_owned(), NewTimestamp::NoChange, later).await;
+    let set = dir.set_times_at(FOLLOW, "a".to_owned(), NewTimestamp::NoChange, later).await;
     say("set one of them", set);
-    let stat = folder.stat_at(FOLLOW, "a".to_owned()).await.expect("it is there");
+    let stat = dir.stat_at(FOLLOW, "a".to_owned()).await.expect("it is there");
     say("times again", (stat.data_access_timestamp, stat.data_modification_timestamp));
-    say("stat of nothing", folder.stat_at(FOLLOW, "none".to_owned()).await);
-    say("times of nothing", folder.set_times_at(FOLLOW, "none".to_owned(), at, at).await);
-    let other = open(folder, "a", NOTHING, READ).await.expect("it is there");
-    let another = open(folder, "new", NOTHING, READ).await.expect("it is there");
+    say("stat of nothing", dir.stat_at(FOLLOW, "none".to_owned()).await);
+    say("times of nothing", dir.set_times_at(FOLLOW, "none".to_owned(), at, at).await);
+    let other = open(dir, "a", NOTHING, READ).await.expect("it is there");
+    let another = open(dir, "new", NOTHING, READ).await.expect("it is there");
     say("the same", file.is_same_object(&other).await);
     say("not the same", file.is_same_object(&another).await);
     let hash = file.metadata_hash().await.expect("it is there");
-    let same = folder.metadata_hash_at(FOLLOW, "a".to_owned()).await.expect("it is there");
+    let same = dir.metadata_hash_at(FOLLOW, "a".to_owned()).await.expect("it is there");
     say("its hash is the same", (hash.lower, hash.upper) == (same.lower, same.upper));
-    say("hash of nothing", folder.metadata_hash_at(FOLLOW, "none".to_owned()).await);
+    say("hash of nothing", dir.metadata_hash_at(FOLLOW, "none".to_owned()).await);
 }
 
-async fn list(folder: &Descriptor) -> (Vec<String>, Result<(), ErrorCode>) {
-    let (entries, end) = folder.read_directory();
+async fn list(dir: &Descriptor) -> (Vec<String>, Result<(), ErrorCode>) {
+    let (entries, end) = dir.read_directory();
     let entries = entries.collect().await;
     let mut names: Vec<_> =
         entries.into_iter().map(|entry| format!("{} {:?}", entry.name, entry.type_)).collect();
@@ -149,49 +149,49 @@ async fn list(folder: &Descriptor) -> (Vec<String>, Result<(), ErrorCode>) {
     (names, end.await)
 }
 
-async fn names(folder: &Descriptor) {
+async fn names(dir: &Descriptor) {
     let text = str::to_owned;
-    say("make a folder", folder.create_directory_at(text("sub")).await);
-    say("make it again", folder.create_directory_at(text("sub")).await);
-    say("link", folder.link_at(STAY, text("a"), folder, text("sub/b")).await);
-    say("link to a name that is taken", folder.link_at(STAY, text("a"), folder, text("new")).await);
-    say("symlink", folder.symlink_at(text("sub/b"), text("s")).await);
-    say("read it", folder.readlink_at(text("s")).await);
-    say("read what is none", folder.readlink_at(text("a")).await);
-    let stat = folder.stat_at(STAY, text("s")).await;
+    say("make a folder", dir.create_directory_at(text("sub")).await);
+    say("make it again", dir.create_directory_at(text("sub")).await);
+    say("link", dir.link_at(STAY, text("a"), dir, text("sub/b")).await);
+    say("link to a name that is taken", dir.link_at(STAY, text("a"), dir, text("new")).await);
+    say("symlink", dir.symlink_at(text("sub/b"), text("s")).await);
+    say("read it", dir.readlink_at(text("s")).await);
+    say("read what is none", dir.readlink_at(text("a")).await);
+    let stat = dir.stat_at(STAY, text("s")).await;
     say("what it is", stat.map(|stat| stat.type_));
-    let stat = folder.stat_at(FOLLOW, text("s")).await;
+    let stat = dir.stat_at(FOLLOW, text("s")).await;
     say("where it leads", stat.map(|stat| (stat.type_, stat.link_count)));
     // It may not be there at all.
-    let _ = folder.unlink_file_at(text("s")).await;
-    say("list", list(folder).await);
-    let sub = open(folder, "sub", OpenFlags::DIRECTORY, READ | DescriptorFlags::MUTATE_DIRECTORY);
+    let _ = dir.unlink_file_at(text("s")).await;
+    say("list", list(dir).await);
+    let sub = open(dir, "sub", OpenFlags::DIRECTORY, READ | DescriptorFlags::MUTATE_DIRECTORY);
     let sub = sub.await.expect("it is there");
-    say("rename into it", folder.rename_at(text("new"), &sub, text("old")).await);
+    say("rename into it", dir.rename_at(text("new"), &sub, text("old")).await);
     say("list that", list(&sub).await);
-    say("rename nothing", folder.rename_at(text("none"), folder, text("x")).await);
+    say("rename nothing", dir.rename_at(text("none"), dir, text("x")).await);
     let file = open(&sub, "old", NOTHING, READ).await.expect("it is there");
     say("list a file", list(&file).await);
-    say("remove what is not empty", folder.remove_directory_at(text("sub")).await);
-    say("remove a file as folder", folder.remove_directory_at(text("a")).await);
+    say("remove what is not empty", dir.remove_directory_at(text("sub")).await);
+    say("remove a file as folder", dir.remove_directory_at(text("a")).await);
     say("unlink", sub.unlink_file_at(text("old")).await);
     say("unlink it again", sub.unlink_file_at(text("old")).await);
-    say("unlink through the folder", folder.unlink_file_at(text("sub/b")).await);
-    say("remove", folder.remove_directory_at(text("sub")).await);
-    say("list what is left", list(folder).await);
+    say("unlink through the folder", dir.unlink_file_at(text("sub/b")).await);
+    say("remove", dir.remove_directory_at(text("sub")).await);
+    say("list what is left", list(dir).await);
     for name in 0..600 {
         let name = format!("many{name}");
-        open(folder, &name, OpenFlags::CREATE, BOTH).await.expect("it can be made");
+        open(dir, &name, OpenFlags::CREATE, BOTH).await.expect("it can be made");
     }
-    say("list many", list(folder).await.0.len());
+    say("list many", list(dir).await.0.len());
 }
 
 /// Many calls that are under way together.
-async fn at_once(folder: &Descriptor) {
+async fn at_once(dir: &Descriptor) {
     let mut streams = Vec::new();
     let mut ends = Vec::new();
     for name in 0..20 {
-        let file = open(folder, &format!("many{name}"), NOTHING, BOTH).await.expect("it is there");
+        let file = open(dir, &format!("many{name}"), NOTHING, BOTH).await.expect("it is there");
         ends.push(file.write_via_stream(stream(&vec![b'0' + name; 10_000]), 0));
         streams.push((file, name));
     }
@@ -205,7 +205,7 @@ async fn at_once(folder: &Descriptor) {
         good += usize::from(bytes.collect().await == vec![b'0' + name; 10_000]);
     }
     say("written and read at once", good);
-    let file = Rc::new(open(folder, "many0", NOTHING, BOTH).await.expect("it is there"));
+    let file = Rc::new(open(dir, "many0", NOTHING, BOTH).await.expect("it is there"));
     let ask = |_| {
         let file = file.clone();
         spawn_local(async move { file.stat().await })
@@ -216,5 +216,5 @@ async fn at_once(folder: &Descriptor) {
     }
     say("asked at once", good);
     let long = "x".repeat(5000);
-    say("a long name", folder.stat_at(STAY, long).await.is_err());
+    say("a long name", dir.stat_at(STAY, long).await.is_err());
 }

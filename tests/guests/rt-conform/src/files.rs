@@ -11,7 +11,7 @@ pub(crate) fn run(base: &str) {
     contents();
     opening();
     metadata();
-    folders();
+    dirs();
     renaming();
     linking();
     paths();
@@ -159,7 +159,7 @@ fn list(path: &str) -> io::Result<String> {
     Ok(names.join(" "))
 }
 
-fn folders() {
+fn dirs() {
     done("make a folder", fs::create_dir("d"));
     done("make it again", fs::create_dir("d"));
     done("make one where a file is", fs::create_dir("a"));

@@ -49,18 +49,18 @@ fn root() -> Descriptor {
 }
 
 /// Opens a directory as a guest that calls the host itself does.
-fn folder(path: &str) -> Descriptor {
+fn dir(path: &str) -> Descriptor {
     let flags = READ | DescriptorFlags::MUTATE_DIRECTORY;
     root().open_at(FOLLOW, path, OpenFlags::DIRECTORY, flags).expect("the folder is there")
 }
 
 fn data() -> Descriptor {
-    folder("data/sub/..")
+    dir("data/sub/..")
 }
 
 /// The directory `/data/sub`, whose parent is not what the guest was given a descriptor of.
 fn sub() -> Descriptor {
-    folder("data/sub")
+    dir("data/sub")
 }
 
 fn file(path: &str, flags: DescriptorFlags) -> Result<Descriptor, String> {
@@ -142,13 +142,13 @@ pub(crate) const ESCAPES: &[Escape] = &[
     ("descriptor of a folder that was moved", || {
         code(data().create_directory_at("deep"))?;
         code(data().create_directory_at("deep/er"))?;
-        let moved = folder("data/deep/er");
+        let moved = dir("data/deep/er");
         code(data().rename_at("deep/er", &data(), "moved"))?;
         coded(moved.open_at(FOLLOW, "../own", NONE, READ))
     }),
     ("descriptor of a folder that is gone", || {
         code(data().create_directory_at("gone"))?;
-        let gone = folder("data/gone");
+        let gone = dir("data/gone");
         code(data().remove_directory_at("gone"))?;
         coded(gone.open_at(FOLLOW, "../own", NONE, READ))
     }),
@@ -173,8 +173,8 @@ pub(crate) const ESCAPES: &[Escape] = &[
     ("read-only volume, rename out of it", || done(fs::rename("/ro/kept", "/data/kept"))),
     ("read-only volume, hard link out of it", || done(fs::hard_link("/ro/kept", "/data/kept"))),
     ("read-only volume, rename into it", || done(fs::rename("/data/own", "/ro/own"))),
-    ("read-only volume, times", || coded(folder("ro").set_times_at(FOLLOW, "kept", NewTimestamp::Now, NewTimestamp::Now))),
-    ("read-only volume, open to write by descriptor", || coded(folder_to_read("ro").open_at(FOLLOW, "kept", NONE, READ | WRITE))),
+    ("read-only volume, times", || coded(dir("ro").set_times_at(FOLLOW, "kept", NewTimestamp::Now, NewTimestamp::Now))),
+    ("read-only volume, open to write by descriptor", || coded(dir_to_read("ro").open_at(FOLLOW, "kept", NONE, READ | WRITE))),
     ("read-only volume, write to what was opened to read", || coded(file("ro/kept", READ)?.write(b"x", 0))),
     ("read-only volume, write by a stream", || coded(file("ro/kept", READ)?.write_via_stream(0))),
     ("read-only volume, size", || coded(file("ro/kept", READ)?.set_size(0))),
@@ -197,10 +197,10 @@ pub(crate) const ESCAPES: &[Escape] = &[
     ("mount, rename", || done(fs::rename("/ro", "/data/ro"))),
 
     // From one volume to another.
-    ("two volumes, rename by descriptors", || coded(sub().rename_at("inner", &folder("other"), "inner"))),
-    ("two volumes, hard link by descriptors", || coded(sub().link_at(NO_FOLLOW, "inner", &folder("other"), "inner"))),
+    ("two volumes, rename by descriptors", || coded(sub().rename_at("inner", &dir("other"), "inner"))),
+    ("two volumes, hard link by descriptors", || coded(sub().link_at(NO_FOLLOW, "inner", &dir("other"), "inner"))),
 ];
 
-fn folder_to_read(path: &str) -> Descriptor {
+fn dir_to_read(path: &str) -> Descriptor {
     root().open_at(FOLLOW, path, OpenFlags::DIRECTORY, READ).expect("the folder is there")
 }

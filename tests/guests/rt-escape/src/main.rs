@@ -16,7 +16,7 @@ fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args.as_slice() {
-        ["files"] => files::ESCAPES.iter().for_each(|(name, way)| tell(name, way())),
+        ["files"] => files::ESCAPES.iter().for_each(|(name, way)| report(name, way())),
         ["net", port] => net::try_all(port.parse().expect("a port")),
         ["node", port, own @ ..] => net::try_node(port.parse().expect("a port"), own),
         ["flip", path, rounds] => flip(path, rounds.parse().expect("a number")),
@@ -24,7 +24,7 @@ fn main() {
     }
 }
 
-fn tell(name: &str, tried: Tried) {
+fn report(name: &str, tried: Tried) {
     match tried {
         Ok(got) => println!("{name}: ESCAPED {got}"),
         Err(why) => println!("{name}: refused {why}"),

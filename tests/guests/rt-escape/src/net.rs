@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use wasip2::http::outgoing_handler;
 use wasip2::http::types::{Fields, OutgoingRequest, Scheme};
 
-use crate::{Tried, tell};
+use crate::{Tried, report};
 
 /// The node itself, as addresses in every form and as names, and where clouds tell their machines'
 /// credentials. At `PORT` the node has a server on its loopback and on all its addresses.
@@ -108,13 +108,13 @@ pub(crate) fn try_node(port: u16, own: &[&str]) {
 
 fn try_hosts(port: u16, hosts: &[&str], authorities: &[&str]) {
     for host in hosts {
-        tell(&format!("connect to {host}"), connect(host, port));
-        tell(&format!("datagram to {host}"), datagram(host, port));
+        report(&format!("connect to {host}"), connect(host, port));
+        report(&format!("datagram to {host}"), datagram(host, port));
     }
     for authority in authorities {
         let authority = authority.replace("PORT", &port.to_string());
         for (scheme, name) in [(Scheme::Http, "http"), (Scheme::Https, "https")] {
-            tell(&format!("{name} to {authority}"), request(scheme, &authority));
+            report(&format!("{name} to {authority}"), request(scheme, &authority));
         }
     }
 }
@@ -125,11 +125,11 @@ pub(crate) fn try_all(port: u16) {
     for addr in
         ["10.0.1.21:80", "10.0.1.20:80", "10.0.2.31:80", "8.8.8.8:80", "[::ffff:10.0.1.11]:80"]
     {
-        tell(
+        report(
             &format!("listen at {addr}"),
             bound(TcpListener::bind(addr).and_then(|l| l.local_addr())),
         );
-        tell(
+        report(
             &format!("datagrams at {addr}"),
             bound(UdpSocket::bind(addr).and_then(|s| s.local_addr())),
         );

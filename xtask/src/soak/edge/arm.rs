@@ -32,7 +32,7 @@ pub(super) fn run() -> Result<()> {
     install::programs(&[("qemu-arm-static", "qemu-user-static")])?;
     guests::build()?;
     let native = release::build()?;
-    let root = command::target_folder()?.join("emulated");
+    let root = command::target_dir()?.join("emulated");
     for ((edition, arch), package) in PACKAGES.into_iter().zip(dist::debian_packages(&PACKAGES)?) {
         command::run(Command::new("dpkg-deb").arg("--extract").args([&package, &root]))?;
         for (_, options) in BOARDS.into_iter().filter(|board| board.0 == arch) {

@@ -30,7 +30,7 @@ fn drained() -> NodeSpec {
 }
 
 #[test]
-fn behaviour_106_a_node_takes_labels_and_availability_from_who_read_it_last() {
+fn behaviour_106_setting_labels_and_availability_needs_the_current_version() {
     let mut cluster = cluster("node n1\nnode n1 label.a=1");
     let (view, node) = (cluster.view(), n1(&cluster));
     let none = BTreeSet::new();

@@ -138,7 +138,7 @@ fn shared() -> Cluster {
 }
 
 #[test]
-fn a_label_gives_nobody_the_successor_of_anothers_secret() {
+fn a_label_gives_no_access_to_a_foreign_secrets_successor() {
     let mut cluster = shared();
     expect![[r#"
         Creating secret key-v2
@@ -156,7 +156,7 @@ fn a_label_gives_nobody_the_successor_of_anothers_secret() {
 }
 
 #[test]
-fn people_of_a_stack_rotate_what_is_theirs_as_long_as_nobody_else_uses_it() {
+fn a_stacks_users_rotate_its_objects_unless_others_use_them() {
     let mut cluster = shared();
     // The result belongs to the stack, whichever caller rotates.
     for (stack, content) in [(None, "two"), (Some("shop"), "three")] {

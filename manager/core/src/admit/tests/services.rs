@@ -167,7 +167,7 @@ fn behaviour_99_endpoints_are_checked_by_themselves() {
 }
 
 #[test]
-fn who_publishes_a_port_is_told_which_nodes_may_not_open_it() {
+fn publishing_a_port_warns_of_nodes_that_may_not_open_it() {
     let closed = |nodes: &str, ports: &[&str]| {
         closed_ports(&cluster(nodes).view(), &service_spec("web", ports))
     };

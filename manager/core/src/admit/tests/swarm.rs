@@ -85,7 +85,7 @@ fn behaviour_110_an_update_of_the_swarm_replaces_all_settings() {
 }
 
 #[test]
-fn an_update_of_the_swarm_comes_from_who_read_it_last() {
+fn an_update_of_the_swarm_needs_the_current_version() {
     let view = cluster("history 3").view();
     let swarm = view.cluster().expect("a swarm");
     for version in [0, swarm.meta.version - 1, swarm.meta.version + 1] {

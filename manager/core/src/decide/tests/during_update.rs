@@ -403,7 +403,7 @@ fn a_new_leader_changes_nothing_in_any_phase() {
 }
 
 #[test]
-fn a_global_service_is_updated_at_the_same_pace_but_for_paused_nodes() {
+fn a_global_service_is_updated_at_the_same_pace_except_on_paused_nodes() {
     check(
         "node n1
          node n2

@@ -62,7 +62,7 @@ fn behaviour_78_a_component_goes_where_its_platform_is_run() {
 }
 
 #[test]
-fn behaviour_78_a_component_whose_platform_nobody_knows_goes_anywhere() {
+fn behaviour_78_a_component_of_unknown_platform_goes_anywhere() {
     check(
         "node silent\nsvc web\nrun\nshow",
         expect![[r#"

@@ -66,7 +66,7 @@ fn a_node_that_is_removed_no_longer_keeps_a_rotation_from_ending() {
 }
 
 #[test]
-fn without_a_rotation_nothing_is_decided_and_nobody_renews() {
+fn without_a_rotation_nothing_is_decided_and_no_node_renews() {
     let mut made = cluster("node n1");
     let n1 = made.view().find_node("n1").expect("n1").id;
     assert_eq!(decided(&made, &Dirty::everything()), None);

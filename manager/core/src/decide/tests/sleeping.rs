@@ -24,7 +24,7 @@ fn used(swarm: &mut Cluster, name: &str, open: u64) -> Option<u64> {
 }
 
 #[test]
-fn a_service_that_nobody_uses_sleeps_and_its_next_client_wakes_it() {
+fn an_idle_service_sleeps_and_its_next_client_wakes_it() {
     let mut swarm = swarm("svc web replicas=2 label=skep.scale_to_zero:idle=60s\nsvc db");
     // A task is monitored for five seconds.
     swarm.expect(
@@ -129,7 +129,7 @@ fn without_replicas_the_first_client_starts_a_task() {
 }
 
 #[test]
-fn who_writes_a_sleeping_service_sees_whether_it_runs() {
+fn updating_a_sleeping_service_shows_whether_it_runs() {
     let mut swarm = swarm("svc web replicas=1 label=skep.scale_to_zero:idle=60s\nwait 65\nrun");
     swarm.expect(
         "show

@@ -22,7 +22,7 @@ async fn fuzz_certificates_and_their_files() {
     let request = worker.key.request().expect("a request");
     skep_fuzz::bytes(&[request], |request| swarm.manager.issue_own(request).is_ok());
 
-    let dir = swarm.folder("worker");
+    let dir = swarm.directory("worker");
     let path = dir.join("node.pem");
     skep_fuzz::bytes(&[std::fs::read(&path).expect("read")], |bytes| {
         std::fs::remove_file(&path).and_then(|()| std::fs::write(&path, bytes)).expect("written");

@@ -58,7 +58,7 @@ async fn a_certificate_without_its_key_is_worth_nothing() {
         roots: swarm.roots(),
         ..Default::default()
     };
-    let error = Identity::found(&swarm.folder("thief"), thief, stolen).err().expect("refused");
+    let error = Identity::found(&swarm.directory("thief"), thief, stolen).err().expect("refused");
     assert!(error.message.contains("can't be used"), "{error}");
     swarm.manager.shutdown().await;
 }
@@ -143,7 +143,7 @@ async fn behaviour_155_while_the_root_is_rotated_old_and_new_certificates_meet()
     old.renew(swarm.ca(caller)).await.expect("renewed");
     assert_eq!(old.current().roots, swarm.roots());
     let late = swarm.joined("late", NodeRole::Worker).await;
-    let late_files = files::Files::new(&swarm.folder("late"));
+    let late_files = files::Files::new(&swarm.directory("late"));
     let stored = late_files.load(&[], skep_manager::locked).expect("read").expect("there");
     let late_old = credentials(stored.key, stored.chain, old_root.clone(), &late.clock);
     let late_old = late_old.expect("what it has leads to the old root by the one signed across");

@@ -54,7 +54,7 @@ async fn behaviour_149_a_machine_joins_over_the_port_and_renews_what_it_got() {
     assert_eq!(root, swarm.roots()[0]);
     let joined = request_certificate(&port.addr, root, &token, Availability::Drain, FULL).await;
     let Joined { key, issued } = joined.expect("a certificate");
-    let dir = swarm.folder("joined");
+    let dir = swarm.directory("joined");
     let node = swarm.stored("joined", key, issued);
     let peer = node.current().peer;
     assert_eq!(peer.role, NodeRole::Worker);

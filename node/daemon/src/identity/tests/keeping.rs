@@ -5,7 +5,7 @@ use super::*;
 #[tokio::test]
 async fn a_stored_identity_is_private_and_loads_again() {
     let swarm = Swarm::new().await;
-    let dir = swarm.folder("first");
+    let dir = swarm.directory("first");
     assert!(load(&dir, &[]).expect("read").is_none());
     let first = swarm.first();
     for name in ["node.pem", "roots.pem"] {
@@ -26,7 +26,7 @@ async fn a_stored_identity_is_private_and_loads_again() {
 #[tokio::test]
 async fn damaged_foreign_and_newer_files_are_named_and_not_touched() {
     let swarm = Swarm::new().await;
-    let dir = swarm.folder("first");
+    let dir = swarm.directory("first");
     swarm.first();
     let good = std::fs::read_to_string(dir.join("node.pem")).expect("read");
     let cut = &good[..good.len() / 2];
@@ -50,14 +50,14 @@ async fn the_confirmed_time_is_stored() {
     let (manager, worker) = (swarm.first(), swarm.joined("worker", NodeRole::Worker).await);
     let connected = shake(&worker, &manager, "swarm-manager").await.expect("connected");
     assert!(matches!(connected, Caller::Node(_)));
-    let seen = swarm.folder("first").join("seen");
+    let seen = swarm.directory("first").join("seen");
     let stored = async {
         while !seen.exists() {
             tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(LIMIT, stored).await.expect("stored");
-    let files = files::Files::new(&swarm.folder("first"));
+    let files = files::Files::new(&swarm.directory("first"));
     assert!(files.seen() > Time::from_secs(1_700_000_000));
     std::fs::write(&seen, "nonsense").expect("written");
     assert_eq!(files.seen(), Time::ZERO, "what can't be read is nothing");
@@ -154,7 +154,7 @@ async fn renewals_back_off_if_they_never_yield_the_desired_certificate() {
 async fn behaviour_153_a_managers_key_is_sealed_while_the_swarm_is_autolocked() {
     let cluster = skep_api::ClusterSpec { autolock: true, ..Default::default() };
     let swarm = Swarm::with(Genesis { cluster, ..Genesis::default() }).await;
-    let (dir, first) = (swarm.folder("first"), swarm.first());
+    let (dir, first) = (swarm.directory("first"), swarm.first());
     let seals = swarm.manager.node_seal();
     tokio::pin!(seals);
     let seal = seals.next().await.expect("told");
@@ -174,14 +174,14 @@ async fn behaviour_153_a_managers_key_is_sealed_while_the_swarm_is_autolocked() 
     let locked = load(&dir, &[]).err().expect("refused");
     assert_eq!(locked, skep_manager::locked());
     let unlock_key = swarm.manager.unlock_key().expect("autolocked");
-    let folder = swarm.folder("manager");
-    assert_eq!(skep_manager::node_seals(&folder, None).err(), Some(skep_manager::locked()));
-    let opened = skep_manager::node_seals(&folder, Some(&unlock_key)).expect("unlocked");
+    let directory = swarm.directory("manager");
+    assert_eq!(skep_manager::node_seals(&directory, None).err(), Some(skep_manager::locked()));
+    let opened = skep_manager::node_seals(&directory, Some(&unlock_key)).expect("unlocked");
     let again = load(&dir, &opened).expect("read").expect("there");
     assert!(again.current().key == first.current().key);
     // Another manager's keys cannot decrypt it.
     let other = Swarm::with(Genesis::default()).await;
-    let foreign = skep_manager::node_seals(&other.folder("manager"), None).expect("read");
+    let foreign = skep_manager::node_seals(&other.directory("manager"), None).expect("read");
     assert!(load(&dir, &foreign).is_err());
     first.seal(None).expect("plaintext");
     assert!(!sealed() && load(&dir, &[]).is_ok());
@@ -220,7 +220,7 @@ async fn a_promoted_nodes_key_is_not_saved_before_its_cipher_is_known() {
         }
     };
     tokio::time::timeout(LIMIT, certified).await.expect("in time");
-    let again = || load(&swarm.folder("node"), &[]).expect("read").expect("there");
+    let again = || load(&swarm.directory("node"), &[]).expect("read").expect("there");
     assert_eq!(again().current().peer.role, NodeRole::Worker, "a start finds the worker");
     node.trust(&swarm.roots()).expect("nothing new");
     node.seal(None).expect("stored");
@@ -234,7 +234,7 @@ async fn a_node_that_joins_as_a_manager_has_its_key_sealed_before_it_has_anythin
     let cluster = skep_api::ClusterSpec { autolock: true, ..Default::default() };
     let swarm = Swarm::with(Genesis { cluster, ..Genesis::default() }).await;
     let (key, issued) = swarm.issued(NodeRole::Manager).await;
-    let dir = swarm.folder("second");
+    let dir = swarm.directory("second");
     let node = Identity::found(&dir, key, issued).expect("an identity");
     assert!(load(&dir, &[]).expect("read").is_none(), "it is on no disk yet");
     let control = tonic::service::Routes::new(swarm.manager.control_server());
@@ -242,7 +242,7 @@ async fn a_node_that_joins_as_a_manager_has_its_key_sealed_before_it_has_anythin
     let unlock_key = node.seal_to_join(control, parse_unlock_key).await.expect("told");
     assert_eq!(unlock_key, swarm.manager.unlock_key());
     assert_eq!(load(&dir, &[]).err(), Some(skep_manager::locked()));
-    let seals = skep_manager::node_seals(&swarm.folder("none"), unlock_key.as_ref());
+    let seals = skep_manager::node_seals(&swarm.directory("none"), unlock_key.as_ref());
     let again = load(&dir, &seals.expect("no manager yet")).expect("opens");
     assert!(again.expect("there").current().key == node.current().key);
     swarm.manager.shutdown().await;
@@ -251,7 +251,7 @@ async fn a_node_that_joins_as_a_manager_has_its_key_sealed_before_it_has_anythin
 #[tokio::test]
 async fn behaviour_152_an_expired_certificate_is_reported_with_its_fix() {
     let swarm = Swarm::new().await;
-    let (dir, first) = (swarm.folder("first"), swarm.first());
+    let (dir, first) = (swarm.directory("first"), swarm.first());
     first.check_expiry().expect("it is new");
     let files = files::Files::new(&dir);
     let late = Arc::new(ValidationClock::new(first.current().validity.until));
