@@ -41,40 +41,40 @@ use crate::telemetry::logs::publish::Kept;
 use crate::telemetry::otlp::{Exporter, Tracer};
 use crate::telemetry::traffic::{Meters, Traffic};
 
-/// How many messages of the assignments stream may wait for the loop; more wait in the stream.
+/// The assignment messages that may queue for the supervisor; more wait in the stream.
 const ASSIGNMENTS_MAX: usize = 4;
-/// How many may wait to be told which tasks are here; others wait before that.
+/// The requests for the task list that may queue; further callers wait.
 const QUERIES_MAX: usize = 4;
 
-/// How a worker works.
+/// A worker's settings.
 #[derive(Debug, Clone)]
 pub struct WorkerConfig {
-    /// Where it keeps volumes and logs.
+    /// The directory for volumes and logs.
     pub root: PathBuf,
-    /// The node it is.
+    /// This node's ID.
     pub node_id: Id<Node>,
-    /// The IP address that it tells managers.
+    /// The IP address that it advertises to managers.
     pub addr: String,
-    /// What it says of itself; a change is told at once.
+    /// The node's description; a change is reported at once.
     pub description: watch::Receiver<NodeDescription>,
     /// The address that published ports are opened on.
     pub ingress_addr: IpAddr,
-    /// How much one of a task's two log files holds.
+    /// The size limit of each of a task's two log files.
     pub log_max: Bytes,
-    /// The folders of the host that tasks may be given.
+    /// The host directories that tasks may mount.
     pub binds: Binds,
-    /// What tasks leave free on the disk.
+    /// The disk space that tasks must leave free.
     pub disk_reserve: DiskReserve,
-    /// How its tasks and those of other nodes reach each other; without, they don't.
+    /// The mesh settings. Without them, tasks cannot reach those of other nodes.
     pub mesh: Option<MeshConfig>,
-    /// Notified when the manager that is connected to can't serve the node: it is cut off from the
-    /// others, or does not answer. The channel is to lead to another one.
+    /// Notified when the connected manager is partitioned or does not respond. The channel must
+    /// then switch to another manager.
     pub unserved: Arc<Notify>,
-    /// What seals that which it keeps to start by while no manager is in reach.
+    /// Encrypts the cached assignments, from which the node starts while no manager is reachable.
     pub seal_key: SealKey,
-    /// The time that secrets of such a start are judged by.
+    /// The clock by which cached secrets expire.
     pub clock: Clock,
-    /// The collector that is told what it does; none if it is to tell nobody.
+    /// The telemetry collector, if any.
     pub otlp: Option<Exporter>,
 }
 
@@ -107,11 +107,11 @@ pub struct WorkerOptions {
 /// A task as its node sees it.
 #[derive(Debug, Clone)]
 pub struct TaskHere {
-    /// What managers want.
+    /// The task as managers assigned it.
     pub task: Assignment,
-    /// Where it stands on this node at this moment.
+    /// Its current state on this node.
     pub state: TaskState,
-    /// What managers are told of it.
+    /// The status that is reported to managers.
     pub status: TaskStatus,
 }
 
@@ -244,8 +244,8 @@ impl Worker {
         })
     }
 
-    /// Ends all tasks, each within its own grace period, and closes all ports. Managers are told of
-    /// the parting, not of the tasks' ends: they are started again when the node is.
+    /// Stops all tasks, each within its grace period, and closes all ports. Managers learn that the
+    /// node disconnects, but not that its tasks stopped, because they restart with the node.
     pub async fn stop(&self, parting: Parting) {
         self.line.goodbye(parting).await;
         self.stop.cancel();
@@ -275,12 +275,12 @@ impl Worker {
         &self.logs
     }
 
-    /// What managers say of the node itself.
+    /// The managers' view of this node.
     pub fn standing(&self) -> watch::Receiver<Standing> {
         self.standing.clone()
     }
 
-    /// What came through this node's published ports, by the names of services.
+    /// The traffic through this node's published ports, by service name.
     pub fn traffic(&self) -> BTreeMap<String, Traffic> {
         self.meters.read()
     }
@@ -290,17 +290,17 @@ impl Worker {
         self.router.traffic()
     }
 
-    /// What the tasks here have to do with services on their networks, by the names of these.
+    /// The traffic between local tasks and the services on their networks, by service name.
     pub fn calls(&self) -> BTreeMap<String, Traffic> {
         self.calls.read()
     }
 
-    /// What this node has to do with others.
+    /// The statistics of this node's links to other nodes.
     pub fn peers(&self) -> BTreeMap<Id<Node>, PeerLoad> {
         self.links.as_ref().map(Links::peers).unwrap_or_default()
     }
 
-    /// Tells other nodes where a manager is. Those that don't answer are told nothing.
+    /// Sends a manager's address to other nodes, skipping those that do not respond.
     pub async fn tell_manager(&self, nodes: Vec<PeerNode>, manager: SocketAddr) {
         if let Some(links) = &self.links {
             links.tell_manager(nodes, manager).await;
@@ -313,7 +313,7 @@ impl Worker {
         links.probe(nodes).await
     }
 
-    /// What the tasks of this node use, by the names of their services.
+    /// The resource usage of this node's tasks, by service name.
     pub fn services(&self) -> BTreeMap<String, ServiceLoad> {
         self.present.services()
     }
@@ -331,7 +331,7 @@ impl Worker {
     /// The tasks that managers assigned to this node; none once it stops.
     pub async fn tasks(&self) -> Vec<TaskHere> {
         let (asker, answer) = oneshot::channel();
-        // Who is not there any more has no tasks.
+        // A stopped supervisor has no tasks.
         let _ = self.asks.send(asker).await;
         answer.await.unwrap_or_default()
     }
@@ -341,19 +341,19 @@ impl Worker {
         self.present.count()
     }
 
-    /// The images of the tasks that run here or are to, some of them several times.
+    /// The images of running and starting tasks, possibly with duplicates.
     pub fn images(&self) -> Vec<String> {
         self.present.images()
     }
 
-    /// What a task that runs here uses.
+    /// The resource usage of a running task.
     pub fn usage(&self, task: Id<Task>) -> Result<Usage, Error> {
         let running = self.present.get(task).ok_or_else(|| not_here(task))?;
         let stats = running.stats().ok_or_else(|| not_here(task))?;
         Ok(Usage { cpu: stats.cpu, memory: stats.memory, memory_limit: stats.memory_limit })
     }
 
-    /// Opens a file in a folder of a task that runs here, by the task's name for it.
+    /// Opens a file of a running task, by its path in the task.
     pub async fn open_file(&self, task: Id<Task>, path: &str) -> Result<TaskFile, Error> {
         self.files(task)?.open_file(path).await
     }
@@ -364,7 +364,7 @@ impl Worker {
         running.files().ok_or_else(|| not_here(task))
     }
 
-    /// Makes or replaces a file in a folder of a task that runs here.
+    /// Creates or replaces a file of a running task.
     pub async fn create_file(&self, task: Id<Task>, path: &str) -> Result<TaskFile, Error> {
         self.files(task)?.create_file(path).await
     }
@@ -393,7 +393,7 @@ fn connect_agent(
     (ends, assignments)
 }
 
-/// Who tells the collector, if there is one.
+/// The telemetry exporter, if a collector is configured.
 fn tracer(config: &WorkerConfig) -> Option<Tracer> {
     let exporter = config.otlp.clone()?;
     Some(Tracer::new(exporter, config.node_id))
@@ -439,8 +439,8 @@ fn not_here(task: Id<Task>) -> Error {
         .hint("find its node with `skep service ps`, and connect to that node with `-H`")
 }
 
-/// The network of the tasks, and the links to those of other nodes. Without a port for these the node
-/// runs its tasks all the same.
+/// The tasks' network, and the links to other nodes. Without a port for the links, the node
+/// still runs its tasks.
 fn fabric(node: Id<Node>, config: Option<MeshConfig>) -> (Arc<Fabric>, Option<Links>) {
     let opened = config.map(|config| Links::open(node, config));
     match opened {
@@ -457,7 +457,7 @@ fn fabric(node: Id<Node>, config: Option<MeshConfig>) -> (Arc<Fabric>, Option<Li
     (Fabric::new(node, Arc::new(Alone)), None)
 }
 
-/// A worker that is dropped without [`Worker::stop`] ends its tasks all the same; nobody waits.
+/// Dropping a worker without [`Worker::stop`] also stops its tasks, but does not wait for them.
 impl Drop for Worker {
     fn drop(&mut self) {
         self.stop.cancel();
@@ -476,7 +476,7 @@ fn spawn<E: Engine>(
     tasks.spawn(skep_api::essential_task(async move {
         supervising.await;
         stores.stop().await;
-        // Only now: what was asked before the end is answered.
+        // Only now, so that requests from before the shutdown get their responses.
         if let Some(links) = links {
             links.close().await;
         }
