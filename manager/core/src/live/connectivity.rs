@@ -9,7 +9,7 @@
 //! | any other write only adds destinations | gain them, if they have a list |
 //! | ... or changes the list in another way | get the new list |
 //! | ... or removes a port | lose it |
-//! | another service publishes a port | lose it |
+//! | a port gets another host address or name, or another service publishes it | lose it |
 //! | the service returns to one of them, or it is no longer live | that one is forgotten |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +72,12 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>) {
             let mut versions = live_numbers(view, stored);
             versions.retain(|number| known.iter().all(|it| !it.versions.contains(number)));
             all.push(Connectivity { versions, ..old });
+        }
+        // Otherwise a release that drops the port later would reopen it on its earlier address.
+        for entry in &mut all {
+            entry.ports.retain(|it| {
+                new.port(it.protocol, it.published).is_none_or(|now| now.name == it.name)
+            });
         }
         retain_versions(&mut all, &|number| {
             view.spec(next.id, SpecVersion(*number)).is_some_and(|it| is_release(it, &next.spec))
@@ -151,7 +157,7 @@ pub(crate) fn is_held_by_other(
     number: u16,
 ) -> bool {
     let mut others = recorded(view).filter(|id| *id != own).flat_map(|id| entries(view, id));
-    others.any(|entry| entry.publishes(protocol, number))
+    others.any(|entry| entry.port(protocol, number).is_some())
 }
 
 /// Whether `port`, which is one of the [`dropped_ports`], belongs to the version of `task`.
@@ -184,10 +190,10 @@ impl Connectivity {
         Self { versions: BTreeSet::new(), egress, ports }
     }
 
-    fn publishes(&self, protocol: Protocol, published: u16) -> bool {
+    fn port(&self, protocol: Protocol, published: u16) -> Option<&IngressPort> {
         let first = IngressPort { protocol, published, target: 0, name: String::new() };
         let found = self.ports.range(first..).next();
-        found.is_some_and(|it| (it.protocol, it.published) == (protocol, published))
+        found.filter(|it| (it.protocol, it.published) == (protocol, published))
     }
 
     /// Repeats an edit of the service's spec.

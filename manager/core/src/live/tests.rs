@@ -329,6 +329,21 @@ fn a_dropped_port_is_given_to_no_other_service_and_closes_with_its_version() {
 }
 
 #[test]
+fn a_dropped_port_does_not_return_to_an_earlier_host_address() {
+    let mut swarm = deployed(&format!("replicas=2 port=80:80 port=81:81 {STAGED}"));
+    let Service { id, meta, spec, .. } = web(&swarm);
+    let mut spec = ServiceSpec::clone(&spec);
+    spec.task.component.image = "web:2".to_owned();
+    spec.endpoint.ports[0].set_host_ip([127, 0, 0, 1].into());
+    let write = ServiceWrite::Spec(Box::new(spec));
+    swarm.write(admit_update_service(&swarm.view(), id, meta.version, write).unwrap());
+    swarm.run("run\nupdate web image=web:3 no-port=\nrun");
+    let dropped = connectivity::dropped_ports(&swarm.view(), &web(&swarm));
+    let public = dropped.iter().filter(|port| port.host_ip().is_none());
+    assert_eq!(Vec::from_iter(public.map(|port| port.published)), [81]);
+}
+
+#[test]
 fn a_task_keeps_its_egress_through_a_release_but_not_through_an_edit() {
     for (script, expected) in [
         ("lead", ["*:3", "*:2"]),
