@@ -136,10 +136,13 @@ async fn a_released_home_that_reopens_its_store_runs_no_call_without_its_state()
     let (home, _root) = home();
     let (mut local, insert) = (Local::new(&home), "REPLACE INTO t VALUES (7)");
     assert_eq!(local.sql(&format!("{SCHEMA}; {insert}")).await, "[]");
+    assert_eq!(local.sql("CREATE TABLE w (a PRIMARY KEY) WITHOUT ROWID").await, "[]");
     for (earlier, later) in [
         (&["PRAGMA foreign_keys = OFF"][..], "DELETE FROM t"),
         (&["BEGIN", "CREATE TEMP TABLE t (a)", "COMMIT"], "DELETE FROM t"),
         (&[insert], "INSERT INTO t VALUES (last_insert_rowid())"),
+        (&[insert], "REPLACE INTO w VALUES (1); INSERT INTO t VALUES (last_insert_rowid())"),
+        (&[insert, "REPLACE INTO w VALUES (1) -- reopen"], "SELECT last_insert_rowid()"),
         (&[insert], "INSERT INTO t VALUES (changes())"),
         (&[insert], "INSERT INTO t VALUES (total_changes())"),
     ] {

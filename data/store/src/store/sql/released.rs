@@ -57,7 +57,8 @@ impl SessionState {
             first.is_some_and(|it| it.calls(function))
         };
         let mut checks = Vec::new();
-        if self.counters.row_id != 0 && reads("last_insert_rowid", inserts) {
+        // An insert earlier in the script may be ignored, or be into a `WITHOUT ROWID` table.
+        if self.counters.row_id != 0 && reads("last_insert_rowid", |_| false) {
             checks.push("last_insert_rowid()".to_owned());
         }
         if self.counters.changes != 0 && reads("changes", changes_rows) {
@@ -76,12 +77,14 @@ impl SessionState {
             return;
         }
         let counters = &mut self.counters;
-        if response.number != 0
-            || (missing.counters.row_id == 0
-                && response.changes != 0
-                && Statements::new(text).any(|it| inserts(&it)))
-        {
+        if response.number != 0 {
             (counters.row_id, missing.counters.row_id) = (response.number, 0);
+        } else if missing.counters.row_id == 0
+            && response.changes != 0
+            && Statements::new(text).any(|it| inserts(&it))
+        {
+            // Either the row's ID is 0, or it has none and the session is new.
+            missing.counters.row_id = std::mem::take(&mut counters.row_id);
         }
         if response.changes != 0 {
             counters.changes = response.changes;
