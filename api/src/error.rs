@@ -11,13 +11,13 @@ pub enum ErrorKind {
     NotFound,
     /// The name is taken. gRPC ALREADY_EXISTS, HTTP 409.
     AlreadyExists,
-    /// Not now: something else must happen first. gRPC FAILED_PRECONDITION, HTTP 400.
+    /// A precondition is not met. gRPC FAILED_PRECONDITION, HTTP 400.
     FailedPrecondition,
     /// Not permitted. gRPC PERMISSION_DENIED, HTTP 403.
     PermissionDenied,
-    /// This swarm does not do that. gRPC UNIMPLEMENTED, HTTP 501.
+    /// The operation is not supported. gRPC UNIMPLEMENTED, HTTP 501.
     Unimplemented,
-    /// No swarm, no manager, no leader, no room. gRPC UNAVAILABLE, HTTP 503.
+    /// No swarm, manager, leader or capacity. gRPC UNAVAILABLE, HTTP 503.
     Unavailable,
     /// The caller read an older version than is stored. gRPC ABORTED, HTTP 500 as in Swarm.
     OutOfSequence,
@@ -75,7 +75,7 @@ impl Error {
         Self { kind, message: message.into(), hint: None }
     }
 
-    /// A broken rule.
+    /// A validation error.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::InvalidArgument, message)
     }

@@ -19,9 +19,9 @@ pub use request::HealthRequest;
 pub struct HealthGrant {
     /// The probe to run.
     pub probe: Probe,
-    /// Between two checks.
+    /// The interval between checks.
     pub interval: Duration,
-    /// For one check.
+    /// The timeout of one check.
     pub timeout: Duration,
     /// Consecutive failures that make it unhealthy.
     pub retries: u32,

@@ -18,8 +18,8 @@ const ID_LEN: usize = 25;
 
 /// The ID of a `T`. IDs of one generator sort in creation order.
 //
-// In two halves, the high one first: a `u128` is aligned to 16 bytes, and a store of a million tasks
-// keeps ids beside smaller things a dozen million times.
+// Two halves, the high one first. A `u128` is aligned to 16 bytes, which wastes padding on each of
+// the twelve million IDs in a store of a million tasks.
 pub struct Id<T>([u64; 2], PhantomData<fn() -> T>);
 
 impl<T> Id<T> {

@@ -1,11 +1,11 @@
-//! The words everybody in Skep shares: ids, time, units, specs, objects, statuses, grants, errors.
+//! Skep's shared types: IDs, time, units, specs, objects, statuses, grants and errors.
 //!
-//! Plain data and the small rules that belong to it. No I/O, no clock, no random source, no async
-//! runtime: everything here runs the same on a manager, on a worker and in the simulator.
+//! Plain data and its validation rules. The crate uses no I/O, clock, randomness or async runtime,
+//! so it behaves identically on managers, on workers and in the simulator.
 //!
-//! Three kinds of type are kept apart. A *spec* is what a user wrote and is never changed by the
-//! system (but for the digest an image tag stood for). An *object* is what the store keeps: an id,
-//! a version, a spec and what the system decided. A *status* is what was observed.
+//! There are three kinds of type. A *spec* is user input, which the system changes only to pin an
+//! image tag to its digest. An *object* is a stored spec with its ID, its version and the system's
+//! decisions. A *status* is observed state.
 
 mod abort;
 mod access;
@@ -171,7 +171,7 @@ pub use web_ui::WebUiSettings;
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// The service label that keeps the image as it was written in the compose file.
 pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
-/// The label of a volume that says how much it may hold: `skep.size: 1GB`.
+/// The volume label that sets a size limit: `skep.size: 1GB`.
 pub const VOLUME_SIZE_LABEL: &str = "skep.size";
 /// The label of a config or secret whose content is a template. Its only value is `golang`.
 pub const TEMPLATE_DRIVER_LABEL: &str = "skep.template_driver";

@@ -47,7 +47,7 @@ pub struct ClusterSpec {
     pub task_history_limit: i64,
     /// Entries between two snapshots.
     pub snapshot_interval: u64,
-    /// Between two heartbeats of a node. One second; Swarm's is five.
+    /// The heartbeat interval. One second by default; Swarm uses five.
     pub heartbeat_period: Duration,
     /// The lifetime of a node certificate.
     pub node_cert_expiry: Duration,
@@ -276,7 +276,7 @@ impl Generic {
 pub struct NodeStatus {
     /// Up or down.
     pub state: NodeState,
-    /// Why.
+    /// The reason for the state.
     pub message: String,
     /// The address it connected from.
     pub addr: String,

@@ -32,16 +32,16 @@ pub struct ServiceSpec {
 pub enum Mode {
     /// A fixed number, anywhere.
     Replicated {
-        /// How many.
+        /// The number of replicas.
         replicas: u64,
     },
     /// One on every eligible node.
     Global,
     /// A fixed number that run to completion.
     ReplicatedJob {
-        /// How many at once.
+        /// The maximum number of concurrent tasks.
         max_concurrent: u64,
-        /// How many in all.
+        /// The total number of completions.
         total_completions: u64,
     },
     /// One that runs to completion on every eligible node.
@@ -158,7 +158,7 @@ pub enum MountKind {
     },
     /// An in-memory directory.
     Tmpfs {
-        /// How much it may hold.
+        /// The size limit.
         size: Option<Bytes>,
     },
 }
@@ -204,15 +204,15 @@ pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", ...]`, `["CMD-SHELL", ...]`, `["HTTP", path]`, `["HTTP", path, port]`,
     /// `["TCP", port]`; empty for the component's default, see [`crate::Probe::Default`].
     pub test: Vec<String>,
-    /// Between two checks.
+    /// The interval between checks.
     pub interval: Duration,
-    /// For one check.
+    /// The timeout of one check.
     pub timeout: Duration,
     /// Consecutive failures that make it unhealthy.
     pub retries: u32,
     /// Failures in this period do not count.
     pub start_period: Duration,
-    /// Between two checks in the start period.
+    /// The interval between checks during the start period.
     pub start_interval: Duration,
 }
 

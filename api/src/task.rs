@@ -125,7 +125,7 @@ pub enum TaskState {
     Accepted = 256,
     /// The node fetches and compiles its component.
     Preparing = 320,
-    /// Could start; waits until it is wanted.
+    /// Prepared; waits for its desired state to allow the start.
     Ready = 384,
     /// Starts; with a health check, until first healthy.
     Starting = 448,

@@ -95,7 +95,7 @@ impl Skew {
         Self { ahead_nanos: i64::try_from(ahead).unwrap_or(limit) }
     }
 
-    /// How far, whichever way.
+    /// The absolute offset.
     pub const fn size(self) -> Duration {
         Duration::from_nanos(self.ahead_nanos.unsigned_abs())
     }

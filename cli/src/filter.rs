@@ -4,7 +4,7 @@ use skep_wire::pb;
 
 use crate::error::{CliError, CliResult};
 
-/// Splits filters and refuses keys that are not `known`, in Docker's words.
+/// Splits filters and rejects keys that are not `known`, with Docker's message.
 pub(crate) fn pairs<'a>(
     filters: &'a [String],
     known: &[&str],

@@ -1,4 +1,4 @@
-//! `skep config` and `skep secret`, which differ in little.
+//! `skep config` and `skep secret`, which share an implementation.
 
 use std::io::Read;
 
@@ -17,7 +17,7 @@ use crate::{filter, flags, inspect, pretty};
 /// stops soon after, whatever is piped in.
 const READ_BYTES_MAX: u64 = 2 << 20;
 
-/// Which of the two.
+/// The object kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Config,

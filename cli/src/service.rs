@@ -134,7 +134,7 @@ fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> St
     }
 }
 
-/// `--no-resolve-image` in the words of `stack deploy --resolve-image`.
+/// Maps `--no-resolve-image` to a value of `stack deploy --resolve-image`.
 fn resolve_image(never: bool) -> String {
     if never { "never" } else { "always" }.to_owned()
 }

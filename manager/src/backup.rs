@@ -2,10 +2,10 @@
 //! services need. Its key alone decrypts it. Continuous backups store the state in this format too.
 //!
 //! ```text
-//! skep backup 2\n   the form
-//! 56 bytes          sealed: the index of the last entry in it, how many parts follow, how many images
-//! parts             each its length in 4 bytes, and sealed a piece of the snapshot (`pb::Snapshot`)
-//! images            the same with pieces of an archive for each; an empty one ends it
+//! skep backup 2\n   the format
+//! 56 bytes          encrypted: the last entry's index, the number of parts, the number of images
+//! parts             each a 4-byte length and an encrypted chunk of the snapshot (`pb::Snapshot`)
+//! images            the same with the chunks of each archive; an empty chunk terminates it
 //! ```
 //!
 //! Encryption binds each part to its position, so none can be dropped, moved or substituted.

@@ -48,7 +48,7 @@ const PASSED_ON_LIMIT: Duration = Duration::from_millis(1000);
 #[derive(Clone)]
 pub(crate) struct Forward {
     pub(crate) group: Arc<Group>,
-    /// The term whose duties have begun here.
+    /// The term for which this manager has started its leader tasks.
     pub(crate) begun: watch::Receiver<Option<u64>>,
     pub(crate) throttle: Throttle,
 }

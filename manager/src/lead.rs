@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Duties {
     pub(crate) group: Arc<Group>,
     pub(crate) dispatcher: Dispatcher,
-    /// The term whose duties have begun.
+    /// The term for which the leader tasks have started.
     pub(crate) begun: watch::Sender<Option<u64>>,
 }
 

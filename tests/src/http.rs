@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// How long the other side may be silent.
+/// The read timeout.
 const SILENCE_MAX: Duration = crate::LIMIT;
 
-/// How long an answer that is to end may go on.
+/// The time limit for a response that is expected to finish.
 const END_MAX: Duration = crate::LIMIT;
 
-/// An answer.
+/// A response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// The status.
@@ -57,8 +57,7 @@ pub fn send(
     exchange(stream, method, path, &[&[("host", host.as_str())], headers].concat(), body)
 }
 
-/// Begins a `GET` whose answer goes on, from a port of this machine: its status, and what comes after its
-/// headers.
+/// Starts a streaming `GET` to a local port. Returns the status and the stream after the headers.
 pub fn follow(port: u16, path: &str, headers: &[(&str, &str)]) -> Result<(u16, Following)> {
     let mut stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port)))?;
     stream.set_read_timeout(Some(SILENCE_MAX))?;
@@ -74,7 +73,7 @@ pub fn follow(port: u16, path: &str, headers: &[(&str, &str)]) -> Result<(u16, F
     Ok((parse_head(&head)?.status, Following(stream)))
 }
 
-/// An answer that goes on.
+/// A streaming response.
 pub struct Following(TcpStream);
 
 impl Following {
@@ -89,7 +88,7 @@ impl Following {
         Ok(events)
     }
 
-    /// Waits until the other side ends it.
+    /// Waits until the server closes the stream.
     pub fn wait_for_end(mut self) -> Result<()> {
         let (start, mut buffer) = (Instant::now(), [0; 4096]);
         while self.0.read(&mut buffer)? > 0 {
@@ -114,13 +113,13 @@ pub fn post_unix(socket: &Path, path: &str, value: &serde_json::Value) -> Result
     exchange(stream, "POST", path, &headers, value.to_string().as_bytes())
 }
 
-/// `GET` over a connection that stands already, from that host and port.
+/// `GET` from that host and port, over an established connection.
 pub fn get_over(stream: TcpStream, host: &str, path: &str) -> Result<Answer> {
     stream.set_read_timeout(Some(SILENCE_MAX))?;
     exchange(stream, "GET", path, &[("host", host)], b"")
 }
 
-/// `GET` over a connection that is kept: it can be asked again.
+/// `GET` over a reusable keep-alive connection.
 pub fn get_kept(stream: &mut TcpStream, host: &str, path: &str) -> Result<Answer> {
     stream.set_read_timeout(Some(SILENCE_MAX))?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: {host}\r\n\r\n").as_bytes())?;
@@ -158,7 +157,7 @@ pub fn exchange(
     parse(&bytes).with_context(|| format!("not HTTP: {}", String::from_utf8_lossy(&bytes)))
 }
 
-/// All of a request before its body.
+/// The request head.
 fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> String {
     let mut request = format!("{method} {path} HTTP/1.1\r\nconnection: close\r\n");
     headers.iter().for_each(|(name, value)| request += &format!("{name}: {value}\r\n"));
@@ -180,7 +179,7 @@ fn parse(bytes: &[u8]) -> Result<Answer> {
     Ok(answer)
 }
 
-/// An answer without its body.
+/// A response without its body.
 fn parse_head(bytes: &[u8]) -> Result<Answer> {
     let mut lines = std::str::from_utf8(bytes)?.split("\r\n");
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).context("no status")?;

@@ -18,7 +18,7 @@ const PASSWORD_HASH: &str = "$2b$05$abcdefghijklmnopqrstuuKcS.CYWVYVaLiiCKrrc0A5
 /// A registry's access mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Everybody.
+    /// Anonymous access.
     Open,
     /// [`USER`] with [`PASSWORD`].
     Password,

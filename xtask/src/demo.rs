@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: a node of its own with the to-do sample on it.
+//! `cargo xtask demo`: runs the to-do sample on a dedicated node.
 
 use std::io::{IsTerminal, Write};
 use std::net::TcpListener;

@@ -16,13 +16,13 @@ use crate::command::{cargo, found, output, run};
 /// The guests' target.
 pub(crate) const TARGET: &str = "wasm32-wasip2";
 
-/// Debian's release whose Rust is used: the oldest compiler that guests are written for.
+/// The Debian release that provides Rust: the oldest compiler that guests support.
 const SUITE: &str = "trixie";
 
-/// The linker that makes components of core modules; Debian does not package it.
+/// The linker that turns core modules into components. Debian does not package it.
 const COMPONENT_LINKER: (&str, &str) = ("wasm-component-ld", "0.5.31");
 
-/// Raised when the recipe below changes, so that what an older one installed is replaced.
+/// Incremented when the installation steps change, to replace older installations.
 const RECIPE: &str = "1";
 
 /// Dependencies of Debian's rustc that the host has: a C compiler and its libraries.
@@ -57,9 +57,9 @@ const HOST_HAS: [&str; 26] = [
 
 /// A compiler for guests.
 pub(crate) enum Toolchain {
-    /// The one that builds the rest.
+    /// The compiler that builds the main workspace.
     Host,
-    /// Debian's, unpacked there.
+    /// Debian's compiler, unpacked in this directory.
     Debian(PathBuf),
 }
 
@@ -177,7 +177,7 @@ fn host_has(package: &str) -> bool {
     versioned_dev || HOST_HAS.iter().any(|name| package.starts_with(name))
 }
 
-/// An apt with lists and a package status of its own, and the mirror of this machine.
+/// An apt with private package lists and status that uses the host's mirror.
 struct Apt {
     folder: PathBuf,
     architecture: String,

@@ -7,8 +7,8 @@ use std::time::Duration;
 pub use self::token::JoinToken;
 use crate::{Error, ErrorKind, NodeRole, Protocol, Time};
 
-/// The latest feature level: what this version can read, and writes once all managers can. It
-/// rises with every release that writes what the one before could not read or would leave out.
+/// The latest feature level that this version reads. It is written once all managers support it,
+/// and rises with every release whose data the previous release would reject or drop.
 pub const FEATURE_LEVEL: u32 = 7;
 
 /// The default ports of the control plane and the mesh.

@@ -1,7 +1,7 @@
-//! Debug prints of the messages that hold a secret: everything but the secret's bytes.
+//! `Debug` implementations that redact the secrets in messages.
 //!
-//! `build.rs` leaves `Debug` out for these, so that a message with a secret field either has its
-//! print here or does not compile.
+//! `build.rs` does not derive `Debug` for these messages, so a missing implementation is a compile
+//! error.
 
 use std::fmt;
 
@@ -178,7 +178,7 @@ mod tests {
 
     const SECRET: &[u8] = b"hunter2";
 
-    /// A print of `Vec<u8>` shows numbers, a print of text shows letters: neither may be there.
+    /// `Debug` prints bytes as numbers and strings as text. Neither form may appear.
     fn assert_absent(print: &str) {
         let numbers: Vec<String> = SECRET.iter().map(u8::to_string).collect();
         assert!(!print.contains(&numbers.join(", ")), "{print}");

@@ -71,7 +71,7 @@ impl CliError {
     }
 }
 
-/// An I/O error in the words of the C library: `no such file or directory`.
+/// An I/O error with the C library's message: `no such file or directory`.
 pub fn os_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);

@@ -1,4 +1,4 @@
-//! `--mode`, and how many tasks: Docker's rules, in its words.
+//! `--mode` and the replica count, with Docker's rules and messages.
 
 use skep_api::{Mode, ServiceSpec};
 

@@ -54,7 +54,7 @@ pub(super) async fn run(client: &Client, args: &Ca) -> CliResult<()> {
     }
 }
 
-/// Which flags go together, in the words of Docker's client.
+/// Validates the combination of flags, with Docker's messages.
 pub(super) fn check(args: &Ca) -> CliResult<()> {
     refuse_external(args.external_ca.as_deref())?;
     if !args.rotate {
@@ -128,7 +128,7 @@ async fn follow(client: &Client, mut screen: Screen, nodes: u64) -> CliResult<pb
 /// A rotation's progress. Once all nodes have a new certificate, they trust only the new root and
 /// managers stop counting, so all `nodes` are done.
 pub(super) fn lines(root: &pb::RootCaState, nodes: u64) -> Vec<Line> {
-    // Of the text, as Docker's client has it.
+    // Like Docker's client, hash the text.
     let digest = skep_api::Digest(Sha256::digest(root.cert.as_bytes()).into());
     let (all, certs, roots) = match root.rotating {
         true => (root.nodes_all, root.nodes_done.min(root.nodes_all), 0),

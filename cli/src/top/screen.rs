@@ -42,7 +42,7 @@ impl Screen {
         (rows.into(), columns.into())
     }
 
-    /// Shows these lines, as far as each has room. All is written at once, so that nothing flickers.
+    /// Draws the lines, truncated to fit, in a single write to avoid flicker.
     pub(super) fn show(&self, lines: &[Line], columns: usize) -> io::Result<()> {
         let mut text = String::from("\x1b[H");
         for (row, Line { text: line, look }) in lines.iter().enumerate() {
@@ -69,13 +69,13 @@ impl Drop for Screen {
     }
 }
 
-/// Reads keys on a thread of their own, which ends with the program.
+/// Reads keys on a dedicated thread that runs until the process exits.
 pub(super) fn keys() -> Keys {
     let (sender, keys) = mpsc::channel(KEYS_MAX);
     std::thread::spawn(move || {
         let mut read = [0; 16];
         while let Ok(count @ 1..) = io::stdin().read(&mut read) {
-            // Arrows and their like are several bytes, and mean nothing here.
+            // Multi-byte sequences, such as arrow keys, are ignored.
             if count == 1 && sender.blocking_send(read[0]).is_err() {
                 return;
             }

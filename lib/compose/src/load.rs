@@ -67,10 +67,10 @@ pub enum Dialect {
 /// Whether variables in values are interpolated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Interpolation {
-    /// They are.
+    /// Variables are substituted.
     #[default]
     On,
-    /// They stay as they are written (`--skip-interpolation`).
+    /// Variables are left as written (`--skip-interpolation`).
     Off,
 }
 

@@ -1,4 +1,4 @@
-//! Errors in the words of Go's templates.
+//! Errors, with the messages of Go's templates.
 
 /// What is wrong with a template, or with it and its data.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -98,7 +98,7 @@ pub(crate) fn as_integer(number: &serde_json::Number) -> Option<i128> {
     if let Some(n) = number.as_u64() {
         return Some(i128::from(n));
     }
-    // Beyond 2^53 not every integer is a float: there the exponent is the honest form.
+    // Beyond 2^53 a float cannot represent every integer, so the exponent form is used.
     let float = number.as_f64()?;
     (float.fract() == 0.0 && float.abs() < 9.0e15).then_some(float as i128)
 }

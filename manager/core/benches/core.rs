@@ -1,4 +1,4 @@
-//! What decisions cost: a swarm of ten thousand nodes and a million tasks, on one core.
+//! Benchmarks decisions for ten thousand nodes and a million tasks, on one core.
 //!
 //! `cargo xtask bench core` runs it; `cargo bench -p skep-manager-core -- place` (`change`,
 //! `update`) one part of it. There is no shell: changes are split into entries as by a leader and

@@ -1,7 +1,7 @@
 //! Bugs that the simulator's own test switches on one at a time, to show that it finds them.
 //!
-//! Only there with the feature `planted-bugs`, which no build of the product asks for. A bug is
-//! planted for the thread that asks: runs beside it stay as they are.
+//! Requires the feature `planted-bugs`, which no product build enables. A bug affects only the
+//! calling thread, not concurrent runs.
 
 use std::cell::Cell;
 

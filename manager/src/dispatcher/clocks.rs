@@ -48,7 +48,7 @@ mod tests {
             (Some(ahead(60)), ahead(61), ahead(60)),
             (Some(ahead(-60)), ahead(-61), ahead(-60)),
             (Some(ahead(5)), ahead(60), right),
-            // Late on its way, not a wrong clock.
+            // Network delay, not clock skew.
             (Some(ahead(0)), ahead(-30), right),
             (Some(ahead(60)), ahead(-60), right),
         ] {

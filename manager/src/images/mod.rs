@@ -1,8 +1,8 @@
 //! Loaded images: every manager holds their bytes, and gives them to the nodes that run them.
 //!
 //! The store has an image's name and digest; the bytes are in the managers' image stores. A load is
-//! answered when most managers hold it, so that it survives what the store survives; the others, and
-//! managers that come later, fetch what they lack when they see it in the store.
+//! acknowledged once a majority of managers has the image, so it is as durable as the store. Other
+//! managers, including new ones, fetch missing images when they see them in the store.
 
 mod compile;
 mod replicate;

@@ -347,8 +347,8 @@ impl State {
 /// Whether a node leaves although its swarm needs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Force {
-    /// It does.
+    /// Leave anyway.
     Yes,
-    /// It does not.
+    /// Refuse to leave.
     No,
 }

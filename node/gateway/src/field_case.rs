@@ -21,7 +21,7 @@ pub(crate) fn read<T: DeserializeOwned>(value: Value) -> Result<T, String> {
     })
 }
 
-/// Where a value stands.
+/// The path of a value.
 #[derive(Debug)]
 struct FieldPath {
     within: Option<Rc<FieldPath>>,

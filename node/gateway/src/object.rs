@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::filters::{Filters, Params};
 use crate::json::{Json, Map, Meta};
 
-/// Which of the two.
+/// The object kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Secret,

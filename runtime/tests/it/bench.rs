@@ -18,7 +18,7 @@ use skep_runtime::{
     RuntimeConfig, Sandbox, Server, Visit, inbox, listener,
 };
 
-/// Long enough for anything that happens at all, on a busy machine.
+/// A generous timeout, for busy machines.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// A runtime with a cache of its own.

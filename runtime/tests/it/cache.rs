@@ -1,4 +1,4 @@
-//! Compiled code that is kept.
+//! The cache of compiled code.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;

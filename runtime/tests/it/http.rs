@@ -137,7 +137,7 @@ async fn a_request_that_fails_gets_a_response_is_logged_and_counted_and_the_task
 async fn a_response_that_was_cut_short_does_not_look_complete() {
     let (_bench, sandbox) = start(stage()).await;
     let request = Request::get("/cut").header("host", "web").body(Full::default()).unwrap();
-    // The server may find out before it has sent the answer's head.
+    // The server may notice before it has sent the response head.
     if let Ok(answer) = send(&sandbox, request).await {
         assert_eq!(answer.status(), StatusCode::OK);
         assert!(text(answer).await.is_err());
@@ -162,7 +162,7 @@ async fn a_handler_calls_others_by_name_over_the_tasks_network() {
     let listening = server.output.clone();
     let _server = bench.start("echo", server.plan("echo", &["80"])).await;
     listening.wait_for("echo listens").await;
-    // The echo server sends the request back, which is no answer; a handler behind a port is one.
+    // The echo server returns the request, which is an invalid response; a handler's is valid.
     let other = Stage { network: network.clone(), ..stage() };
     let backend = std::sync::Arc::new(bench.start("rt-http", other.plan("rt-http", &[])).await);
     network.name("backend", HERE);
@@ -225,7 +225,7 @@ async fn a_request_that_never_ends_is_aborted_when_the_grace_is_over() {
         tokio::task::yield_now().await;
     }
     assert_eq!(sandbox.stop(Duration::from_millis(50)).await, Outcome::Killed);
-    // The client gets an error, or an answer that says so; what matters is that it gets one.
+    // The client must get either an error or an error response.
     let _ = asking.await.unwrap();
 }
 

@@ -1,7 +1,7 @@
 //! The back end of the daily log: it takes entries to the database, and back.
 //!
-//! A program of the old school: it needs its database when it starts and whenever it is asked, and
-//! ends where that is away. Starting it again is the swarm's business.
+//! A traditional server: it needs its database at start-up and for every request, and exits if the
+//! database is unreachable. The swarm restarts it.
 //!
 //! | command | answer |
 //! | --- | --- |

@@ -14,7 +14,7 @@ const TITLE: &str = "Daily log";
 /// The back end, unless `BACK_END` says otherwise.
 const BACK_END: &str = "api:5000";
 
-/// A back end that needs longer than this for a request is not there for its user.
+/// The timeout of a request to the back end.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 struct Web;
@@ -72,7 +72,7 @@ fn write(text: &str) -> Result<(), String> {
     ask(&format!("write {}", text.replace(['\r', '\n'], " ")), |_, _| Some(()))
 }
 
-/// Asks the back end, and reads what follows on `ok`.
+/// Sends a command to the back end and reads the text after `ok`.
 fn ask<T>(command: &str, read: impl FnOnce(&str, &mut Client) -> Option<T>) -> Result<T, String> {
     let at = std::env::var("BACK_END").unwrap_or_else(|_| BACK_END.to_owned());
     let away = |error| format!("the back end at {at} did not respond: {error}");

@@ -1,4 +1,4 @@
-//! A connection to a server that speaks in lines.
+//! A client for the line protocol.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -12,20 +12,20 @@ use crate::LINE_BYTES_MAX;
 #[derive(Debug)]
 pub struct Client {
     stream: TcpStream,
-    /// What came and was not read as a line yet.
+    /// Received bytes that have not been returned as a line yet.
     heard: Vec<u8>,
     until: Instant,
 }
 
 impl Client {
-    /// Connects. All that is said over the connection is to be done within that time.
+    /// Connects. The timeout covers the whole connection.
     pub fn connect(to: impl ToSocketAddrs, time: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect(to)?;
         stream.set_nonblocking(true)?;
         Ok(Self { stream, heard: Vec::new(), until: Instant::now() + time })
     }
 
-    /// Says a line and answers the next one that comes.
+    /// Sends a line and returns the next received line.
     pub fn ask(&mut self, line: &str) -> io::Result<String> {
         self.say(format!("{line}\n").as_bytes())?;
         self.line()

@@ -12,10 +12,10 @@ mod server;
 pub use client::Client;
 pub use server::{Server, Service};
 
-/// A longer line ends the connection: it is no command of anybody's.
+/// A longer line is not a valid command, and closes the connection.
 pub const LINE_BYTES_MAX: usize = 1024;
 
-/// Whether two passwords are equal, in a time that does not tell how far they are.
+/// Compares two passwords in constant time.
 pub fn same(left: &str, right: &str) -> bool {
     let pairs = left.bytes().zip(right.bytes());
     left.len() == right.len() && pairs.fold(0, |bits, (l, r)| bits | (l ^ r)) == 0

@@ -53,7 +53,7 @@ fn draw(given: &Path, max: u64) -> io::Result<Option<u64>> {
             return Ok(None);
         }
         let number = left[wasip2::random::random::get_random_u64() as usize % left.len()];
-        // Other requests draw at the same time: the number is whose file it is.
+        // Requests draw concurrently: the one that creates the file gets the number.
         match File::create_new(given.join(number.to_string())) {
             Ok(_) => return Ok(Some(number)),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}

@@ -1,4 +1,4 @@
-//! Questions to other services.
+//! Requests to other services.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use wasip2::http::types::{ErrorCode, Fields, OutgoingRequest, RequestOptions, Sc
 
 use crate::http::read_body;
 
-/// A service that needs longer than this is not there for its user.
+/// The request timeout.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
-/// A longer answer is refused.
+/// The size limit of a response.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// `GET http://SERVICE/PATH`: the status and the text of the answer.
+/// `GET http://SERVICE/PATH`: the response's status and body.
 pub fn get(service: &str, path: &str) -> Result<(u16, String), String> {
     let failed = |why: String| format!("{service} did not respond: {why}");
     let code = |error: ErrorCode| failed(error.to_string());

@@ -1,4 +1,4 @@
-//! Requests and answers as plain data.
+//! Requests and responses as plain data.
 
 use std::fmt;
 
@@ -35,7 +35,7 @@ pub enum Origin {
     Foreign,
 }
 
-/// An answer.
+/// A response.
 #[derive(Debug)]
 pub struct Answer {
     /// The status.
@@ -85,7 +85,7 @@ impl Answer {
         Self { status, headers, body: body.into() }
     }
 
-    /// A value for programs.
+    /// A JSON response.
     pub fn json(status: u16, value: &serde_json::Value) -> Self {
         let headers = vec![
             ("content-type", "application/json".to_owned()),
@@ -100,7 +100,7 @@ impl Answer {
         Self { status, headers, body: format!("{line}\n").into() }
     }
 
-    /// "Look there", which makes a browser's reload harmless after a form.
+    /// A redirect, which makes it safe to reload after submitting a form.
     pub fn see(path: &str) -> Self {
         Self { headers: vec![("location", path.to_owned())], ..Self::empty(303) }
     }

@@ -1,5 +1,5 @@
-//! What the samples' web pages share: requests and answers as plain data, forms, questions to other
-//! services, and the look of a page.
+//! Code shared by the samples' web pages: requests and responses as plain data, forms, an HTTP
+//! client and the page layout.
 //!
 //! A `wasi:http` component gets an instance of its own for every request, so nothing here is kept in
 //! memory from one to the next.

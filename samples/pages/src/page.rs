@@ -13,12 +13,12 @@ pub struct Page<'a> {
     pub style: &'a str,
     /// What is on it: HTML, in which texts of others are escaped already.
     pub body: String,
-    /// What stands at its foot, like "Answered by" and a task's name.
+    /// The footer, such as "Answered by" and a task's name.
     pub foot: &'a [(&'a str, &'a str)],
 }
 
 impl Page<'_> {
-    /// The whole of it.
+    /// Renders the page.
     pub fn html(&self) -> String {
         let title = escape(self.title);
         let note = match self.note {
@@ -62,7 +62,7 @@ pub fn ago(secs: u64) -> String {
     }
 }
 
-/// A text as it stands in HTML.
+/// Escapes text for HTML.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {

@@ -14,7 +14,7 @@ const BLOCK: usize = 512;
 /// Where `skep image save` and `docker save` write an image's whole name.
 const NAME: &str = "io.containerd.image.name";
 
-/// An archive; a file that is none has no images.
+/// An archive. An invalid file has no images.
 pub(crate) struct Archive(pub(crate) PathBuf);
 
 /// An image of an archive: `NAME:TAG`, and its manifest's digest.

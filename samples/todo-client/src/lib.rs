@@ -9,10 +9,10 @@ use todo_items::{
     Command, Connection, ITEMS_MAX, Item, ItemId, Refusal, State, Title, parse_item_line,
 };
 
-/// A database that needs longer than this for a request is not there for its user.
+/// The timeout of a database request.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
-/// A connection to the database, past its password.
+/// An authenticated connection to the database.
 #[derive(Debug)]
 pub struct Database {
     client: Client,
@@ -41,7 +41,7 @@ impl fmt::Display for DatabaseError {
 impl std::error::Error for DatabaseError {}
 
 impl Database {
-    /// Connects and says the password.
+    /// Connects and authenticates.
     pub fn connect(to: &Connection) -> Result<Self, DatabaseError> {
         let at = format!("{}:{}", to.host, to.port);
         let client =
@@ -74,13 +74,13 @@ impl Database {
             .collect()
     }
 
-    /// Adds an item and answers its number.
+    /// Adds an item and returns its number.
     pub fn add(&mut self, title: Title) -> Result<ItemId, DatabaseError> {
         let id = self.ask(&Command::Add(title))?;
         id.parse().map_err(|_| self.nonsense(&id))
     }
 
-    /// Says that an item is done, or to be done after all.
+    /// Marks an item as done or open.
     pub fn tick(&mut self, id: ItemId, state: State) -> Result<(), DatabaseError> {
         self.ask(&Command::Tick(id, state)).map(drop)
     }
@@ -90,7 +90,7 @@ impl Database {
         self.ask(&Command::Delete(id)).map(drop)
     }
 
-    /// Sends a command and answers what stands behind `ok`.
+    /// Sends a command and returns the text after `ok`.
     fn ask(&mut self, command: &Command) -> Result<String, DatabaseError> {
         let line = self.client.ask(&command.to_string()).map_err(|error| self.broken(&error))?;
         let (word, rest) = line.split_once(' ').unwrap_or((&line, ""));

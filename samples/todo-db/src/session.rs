@@ -1,4 +1,4 @@
-//! What the database answers to a line, without any connection in sight.
+//! Command handling, independent of connections.
 
 use std::io;
 
@@ -18,10 +18,10 @@ pub struct Database {
 /// What is known of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Client {
-    /// It has not said the password.
+    /// Not authenticated yet.
     #[default]
     Unknown,
-    /// It has.
+    /// Authenticated.
     Known,
 }
 
@@ -32,7 +32,7 @@ impl Service for Database {
         self.hear(line, client).map_err(stops)
     }
 
-    /// Brings all that was answered to the disk.
+    /// Syncs all changes to disk.
     fn settle(&mut self) -> io::Result<()> {
         self.log.sync().map_err(stops)
     }

@@ -16,7 +16,7 @@ pub struct Connection {
     pub host: String,
     /// Its port.
     pub port: u16,
-    /// What it wants to hear first.
+    /// The password.
     pub password: String,
 }
 

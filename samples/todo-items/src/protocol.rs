@@ -1,4 +1,4 @@
-//! The words between web and database: a line each way, UTF-8, ended by a line feed.
+//! The database protocol: each request and response is a UTF-8 line with a line feed.
 
 use std::fmt;
 
@@ -17,18 +17,18 @@ pub enum Command {
     Add(Title),
     /// An item is done, or to be done after all.
     Tick(ItemId, State),
-    /// An item is to go.
+    /// Deletes an item.
     Delete(ItemId),
 }
 
-/// Why the database says no: the first word behind `error`, so that clients can tell.
+/// The error code: the first word after `error`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// The password is wrong, or did not come first.
     Auth,
     /// The database has no password itself.
     NoPassword,
-    /// The line is no command.
+    /// The line is not a command.
     Bad,
     /// There is no such item.
     Missing,
@@ -70,7 +70,7 @@ impl fmt::Display for Command {
 }
 
 impl Command {
-    /// The command that a line without its end is; otherwise what is wrong with it.
+    /// Parses a command from a line without its terminator.
     pub fn parse(line: &str) -> Result<Self, String> {
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         let id = |text: &str| -> Result<ItemId, String> {

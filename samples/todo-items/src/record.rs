@@ -42,7 +42,7 @@ pub enum Record {
     Next(ItemId),
 }
 
-/// A line that is no record: its checksum does not fit, or what it says is not a change.
+/// An invalid record: its checksum does not match, or its content is not a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordError;
 
@@ -65,7 +65,7 @@ impl Record {
         format!("{:08x} {body}\n", crc32(body.as_bytes()))
     }
 
-    /// The record that a line without its end is.
+    /// Parses a record from a line without its terminator.
     pub fn decode(line: &[u8], format: Format) -> Result<Self, RecordError> {
         let line = std::str::from_utf8(line).map_err(|_| RecordError)?;
         let (sum, body) = line.split_once(' ').ok_or(RecordError)?;

@@ -94,7 +94,7 @@ impl Storage {
         }
     }
 
-    /// Makes a change, and answers a new item's number.
+    /// Applies a change, and returns a new item's number.
     pub(crate) fn change(&mut self, change: Change) -> Result<Option<ItemId>, StorageError> {
         match self {
             Self::Directory(dir) => dir.change(change),

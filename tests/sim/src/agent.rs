@@ -16,7 +16,7 @@ use crate::worker::{Turn, Worker};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN_MS: u64 = 100;
 const BACKOFF_MAX_MS: u64 = 8_000;
-/// Between two beats.
+/// The heartbeat interval.
 pub(crate) const BEAT: Duration = Duration::from_secs(1);
 
 /// A machine.

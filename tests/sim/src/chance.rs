@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skep_api::IdGen;
 
-/// A source of choices. The same seed gives the same ones.
+/// A deterministic random source.
 #[derive(Debug)]
 pub(crate) struct Chance(IdGen);
 
@@ -38,7 +38,7 @@ impl Chance {
         self.0.below(1000) < times
     }
 
-    /// Every other time.
+    /// True with a probability of one half.
     pub(crate) fn toss(&mut self) -> bool {
         self.permille(500)
     }

@@ -1,4 +1,4 @@
-//! The simulator: the real cores of managers and workers in a world of virtual time and ill luck.
+//! The simulator: the real manager and worker cores, with virtual time and injected faults.
 //!
 //! [`run`] makes a world out of a seed and lets it go wrong: messages are lost, delayed and
 //! repeated, nodes are cut off or fall ill, clocks are set, processes crash and come back, the lead passes on while proposals
@@ -11,9 +11,9 @@
 //!
 //! [`run_data`] is a world of its own, in which stores move between nodes while clients write.
 //!
-//! The store is one object that all managers share, with one leader an epoch: raft itself stays
-//! outside. Sandboxes are numbers that end when they do. Everything else is the code that runs in
-//! production: `manager/core` decides, admits and assigns, `worker/core` takes the steps.
+//! All managers share one store, with one leader per epoch; Raft itself is not simulated. Sandboxes
+//! are fakes. Everything else is production code: `manager/core` decides, admits and assigns, and
+//! `worker/core` advances tasks.
 //!
 //! A run is a function of its seed: no clock, no thread, no random source. Two runs of one seed are
 //! the same to the byte.

@@ -34,7 +34,7 @@ const WORLDS: [(&str, Run, u64); 3] =
     [("users", run, 1), ("operator", run_operator, 5), ("data", run_data, 5)];
 
 thread_local! {
-    /// The seed that this thread runs, for a panic to tell.
+    /// This thread's seed, for panic messages.
     static SEED: Cell<u64> = const { Cell::new(0) };
 }
 

@@ -1,4 +1,4 @@
-//! What stands in for images and sandboxes: components that behave as their image's name says.
+//! Fake images and sandboxes. An image's name determines its component's behaviour.
 
 use std::time::Duration;
 
@@ -26,18 +26,18 @@ pub(crate) enum Image {
     Flaky,
     /// Takes long to be prepared.
     Slow,
-    /// Does not stop before it is made to.
+    /// Stops only when killed.
     Hang,
     /// Fails before it passes its health check.
     Unready,
 }
 
-/// Whether things go wrong still.
+/// Whether faults are still injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Luck {
     /// Components do what their image says.
     Bad,
-    /// All is well: what can be pulled runs, and jobs end well.
+    /// No faults: every image that can be pulled runs, and jobs succeed.
     Good,
 }
 
@@ -91,7 +91,7 @@ impl Image {
         (image.unwrap_or(Self::Good), digest)
     }
 
-    /// How long it takes to fetch and compile, and what comes of it.
+    /// The duration and result of fetching and compiling.
     pub(crate) fn prepare(
         self,
         chance: &mut Chance,

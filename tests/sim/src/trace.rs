@@ -50,7 +50,7 @@ impl Trace {
         self.count += 1;
     }
 
-    /// A number that is another one for any other log.
+    /// A digest of the whole log.
     pub fn digest(&self) -> u64 {
         self.digest
     }

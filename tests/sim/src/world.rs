@@ -1,4 +1,4 @@
-//! The world of one run: its managers, nodes and users, and the faults that befall them.
+//! The state of one run: its managers, nodes, users and faults.
 
 mod bugs;
 mod clocks;
@@ -44,33 +44,33 @@ const WRITE_MAX_MS: u64 = 200;
 const HEAL_MAX: Duration = Duration::from_secs(3600);
 /// How many entries one tick writes at most; more is a loop that feeds itself.
 const ENTRIES_A_TICK_MAX: usize = 2_000;
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// What must not be, if it was.
+    /// The invariant violation, if any.
     pub violation: Option<Violation>,
     /// What happened.
     pub trace: Trace,
 }
 
-/// How a run is made.
+/// The settings of a run.
 #[derive(Debug, Clone)]
 pub struct Setting {
     /// How long faults go on, in ticks.
     pub ticks: u64,
-    /// Invariants that are left out, by their names: to look past what is known.
+    /// The names of invariants to skip, to get past known failures.
     pub without: Vec<String>,
 }
 
 impl Default for Setting {
-    /// Some minutes of virtual time, which every delay of the cores but the day of an orphan fits
-    /// into.
+    /// Several minutes of virtual time: longer than every delay in the cores except the one-day
+    /// orphan timeout.
     fn default() -> Self {
         Self { ticks: 700, without: Vec::new() }
     }
 }
 
-/// Runs the world of a seed: so many ticks with faults, then until the cluster is as it should be.
+/// Runs one seed: injects faults for the given ticks, then waits for convergence.
 pub fn run(seed: u64, setting: &Setting) -> Report {
     match World::new(seed, setting, |_| {}) {
         Ok(world) => world.report(setting),
@@ -356,7 +356,7 @@ impl World {
             let (now, time) = (self.now, self.clock(at));
             let Some(lead) = &mut self.managers[at].lead else { continue };
             if let Some((_, until)) = lead.stale {
-                // It finds out: its sessions end with it.
+                // The deposed leader notices, and its sessions close.
                 if until <= now {
                     self.managers[at].lead = None;
                 }
@@ -399,7 +399,7 @@ impl World {
         Ok(())
     }
 
-    /// Tells proposers what became of their proposals.
+    /// Reports the outcome of each proposal to its proposer.
     fn answer(&mut self) {
         for at in 0..self.managers.len() {
             let time = self.clock(at);
@@ -523,7 +523,7 @@ impl World {
         self.agents.entry(node).and_modify(|agent| agent.clients.come(service, open, stay));
     }
 
-    /// Faults stop, users rest, and all is as well as can be.
+    /// Stops faults and user activity, and heals the cluster.
     fn heal(&mut self) -> Result<(), Violation> {
         self.note("faults stop");
         self.luck = Luck::Good;
@@ -543,7 +543,7 @@ impl World {
         Ok(())
     }
 
-    /// Waits until every service is as it should be.
+    /// Waits until every service has converged.
     fn settle(&mut self) -> Result<(), Violation> {
         let limit = self.now.after(HEAL_MAX);
         let mut unmet = None;
@@ -564,7 +564,7 @@ impl World {
         Err(Violation::new(invariant, what))
     }
 
-    /// When something happens next, at most a second from now, the beat of every node.
+    /// The time of the next event, at most one heartbeat interval (a second) from now.
     fn next_moment(&self) -> Time {
         let soon = self.now.after(Duration::from_millis(1));
         let lead = self.leader.and_then(|at| {

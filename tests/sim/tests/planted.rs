@@ -9,10 +9,10 @@ use skep_data_core::planted::DataBug;
 /// How many seeds a bug may stay hidden in.
 const SEEDS: u64 = 200;
 
-/// The first seed that shows the bug, and the invariant that fell.
+/// The first seed that exposes the bug, and the violated invariant.
 fn find(bug: Bug) -> Option<(u64, &'static str)> {
-    // That one looks at everything at every rest, as a new leader does: it would be the first to
-    // fall, whatever the bug does to users.
+    // That invariant rechecks everything whenever the leader is idle, so it would fail first and
+    // hide the bug's effect on users.
     // A leader that forgets delays also starts scheduled runs early.
     let setting = Setting {
         without: vec!["deadlines".to_owned(), "schedules".to_owned()],

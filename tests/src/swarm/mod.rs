@@ -109,7 +109,7 @@ pub struct Seen {
     pub state: String,
     /// As a manager: `reachable`, `unreachable` or `unknown`; empty for others.
     pub reachability: String,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leads: bool,
     /// All of it.
     pub all: Value,

@@ -191,12 +191,12 @@ impl Network {
         self.apply(&state)
     }
 
-    /// Pulls a host's cable.
+    /// Disconnects a host.
     pub fn unplug(&self, name: &str) -> Result<()> {
         batch(&self.switch(), &format!("link set dev {name} down\n"))
     }
 
-    /// Puts it back.
+    /// Reconnects a host.
     pub fn plug(&self, name: &str) -> Result<()> {
         batch(&self.switch(), &format!("link set dev {name} up\n"))
     }

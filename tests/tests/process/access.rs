@@ -124,7 +124,7 @@ fn swarm() -> Result<(Daemon, u16, Tokens)> {
     Ok((daemon, port, tokens))
 }
 
-/// Every call that people can make, from the descriptions on the wire.
+/// Every RPC available to users, from the protobuf definitions.
 fn described() -> Result<Vec<(String, String)>> {
     let mut calls = Vec::new();
     for file in ["archive", "control", "logs", "node"] {
@@ -230,7 +230,7 @@ fn what_somebody_follows_ends_with_their_access() -> Result<()> {
     }
     assert_eq!(visitor.ask("GET", "/api/configs", "")?.status, 401, "they are signed out");
 
-    // A slow machine may not come to follow anything before a short time is over.
+    // On a slow machine, a short lifetime could expire before streaming starts.
     for (name, lifetime) in [("a", "3s"), ("b", "20s"), ("c", "60s")] {
         let token = ["access", "create", "--role", "viewer", "--expires", lifetime, name];
         let (status, stream) = events(daemon.skep(&token)?.ok()?.trim())?;

@@ -16,7 +16,7 @@ fn join(swarm: &Swarm, name: &str, token: &str, remote: &str) -> Result<Finished
     swarm[name].remote().run(&args, b"", JOIN_LIMIT)
 }
 
-/// A join that must be refused with those words, after which the node is in no swarm.
+/// Expects a join to fail with this message and to leave the node outside any swarm.
 fn refused(swarm: &Swarm, name: &str, token: &str, remote: &str, words: &[&str]) -> Result<()> {
     let error = join(swarm, name, token, remote)?.refused()?;
     for word in words {

@@ -8,7 +8,7 @@ fn on_m1(swarm: &Swarm, args: &[&str]) -> Result<Finished> {
     swarm["m1"].skep(args)
 }
 
-/// A command that must be refused with those words.
+/// Expects a command to fail with this message.
 fn refused(finished: &Finished, words: &str) -> Result<()> {
     ensure!(finished.code == 1 && finished.stderr.contains(words), "not `{words}`: {finished:?}");
     Ok(())

@@ -108,7 +108,7 @@ pub enum Run {
         why: String,
         /// Whether a retry may succeed.
         cause: Cause,
-        /// When.
+        /// The time of the failure.
         at: Time,
     },
     /// Ready to start.
@@ -121,9 +121,9 @@ pub enum Run {
     Stopped(Option<ExitInfo>),
     /// It exited on its own.
     Ended {
-        /// How.
+        /// The outcome.
         how: Ending,
-        /// When.
+        /// The time of the exit.
         at: Time,
     },
 }

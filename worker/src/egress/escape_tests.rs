@@ -21,7 +21,7 @@ use crate::fabric::tests::world;
 const ATTEMPTS_MIN: usize = 120;
 /// How many of them target the node itself.
 const NODE_ATTEMPTS_MIN: usize = 80;
-/// Long enough for anything that happens at all, on a busy machine.
+/// A generous timeout, for busy machines.
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]

@@ -89,7 +89,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(60);
 
-    /// A carried connection: the task's end, and the far one.
+    /// A relayed connection: the task's end and the remote end.
     async fn connected() -> (Pipe, TcpStream, tokio::task::JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listens");
         let near = TcpStream::connect(listener.local_addr().expect("an address"));

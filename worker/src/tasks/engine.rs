@@ -84,7 +84,7 @@ pub(crate) trait Ready: Send + Sync {
 /// A running task. Dropping it kills it.
 #[async_trait]
 pub(crate) trait Running: Send + Sync {
-    /// Waits for its end.
+    /// Waits for the task to exit.
     async fn wait(&self) -> Outcome;
 
     /// Lets it exit within `grace`, then kills it.

@@ -198,15 +198,15 @@ record! {
         /// `["CMD", ...]` or `["CMD-SHELL", line]`.
         #[serde(deserialize_with = "short::health_test")]
         pub test: Vec<String>,
-        /// For one check.
+        /// The timeout of one check.
         pub timeout: Option<GoDuration>,
-        /// Between two checks.
+        /// The interval between checks.
         pub interval: Option<GoDuration>,
         /// Consecutive failures that make it unhealthy.
         pub retries: Option<u64>,
         /// Failures in this period do not count.
         pub start_period: Option<GoDuration>,
-        /// Between two checks in the start period.
+        /// The interval between checks during the start period.
         pub start_interval: Option<GoDuration>,
         /// Whether a check of the image is switched off.
         pub disable: bool,

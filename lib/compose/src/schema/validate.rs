@@ -1,9 +1,9 @@
-//! Walks a tree along the tables and reports what does not fit.
+//! Validates a tree against the schema tables.
 //!
-//! One mistake often breaks several rules: an unknown key in the long form of a port is a breach of
-//! "a number, or a text, or that mapping", too. Docker shows the breach that is deepest in the file,
-//! and of two as deep the one about a type; of alternatives it explains the one that fits best, by a
-//! score. Both are done the same way here, because what is shown is an interface.
+//! One mistake often violates several rules: an unknown key in a port's long form also violates
+//! "number, string or mapping". Docker reports the deepest violation and prefers type errors on a
+//! tie. Among alternatives, it reports the one with the best score. This module does the same,
+//! because the messages are part of the interface.
 
 use std::collections::BTreeMap;
 

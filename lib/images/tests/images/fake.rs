@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 const CONFIG: &str = "application/vnd.wasm.config.v0+json";
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// What came in.
+/// A received request.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) head: String,
@@ -199,7 +199,7 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
     skep_api::Digest(Sha256::digest(bytes).into()).to_string()
 }
 
-/// A whole answer.
+/// A complete response.
 pub(crate) fn ok(media_type: &str, body: &[u8]) -> Vec<u8> {
     announcing(media_type, body.len(), body)
 }

@@ -1,10 +1,10 @@
-//! What a new spec of a service changes, in the words of compose files: what a rehearsed deploy shows.
+//! The differences between two service specs in compose terms, as a dry run shows them.
 
 use skep_api::{ComponentSpec, NetworkSpec, ServiceSpec};
 
 use super::ImageDefaults;
 
-/// The parts of the spec that are not as they were.
+/// The parts of the spec that changed.
 pub(super) fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {
     let (a, b) = (&old.task.component, &new.task.component);
     let parts = [

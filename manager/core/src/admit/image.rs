@@ -9,8 +9,8 @@ use crate::tenant_data::namespace;
 /// How many names of loaded images a swarm keeps: every manager holds all of them.
 const IMAGES_MAX: usize = 10_000;
 
-/// Admits an image under a name with a tag. A name that is there stands for the new image from then
-/// on; services keep the one that they run.
+/// Admits an image under a tagged name. An existing name then refers to the new image; services
+/// keep their current one.
 pub fn admit_put_image(
     view: &View,
     name: &str,

@@ -105,7 +105,7 @@ fn precondition(message: impl Into<String>) -> Error {
 pub fn admit_remove_node(view: &View, id: Id<Node>, force: Force) -> Result<Vec<Change>> {
     let node = view.node(id).ok_or_else(|| not_found("node", &id.to_string()))?;
     let refuse = |message| Err(Error::new(ErrorKind::FailedPrecondition, message));
-    // Not even by force: the swarm would wait for its vote for ever.
+    // Rejected even with force: the swarm would wait for its vote forever.
     if node.spec.role == NodeRole::Manager || node.seat.is_some() {
         return refuse(format!(
             "node {id} is a cluster manager and is a member of the raft cluster. It must be \

@@ -18,10 +18,9 @@
 //! | ... and that update stated start-first | a new one starts beside it |
 //! | ... and the update is under way or paused | none: [`super::update`] sets the pace |
 //!
-//! A slot was *given up* if the restart policy lets no other task follow its newest one; only another
-//! spec revives it. A task that managers ended, since its node was drained or lost, gives nothing up,
-//! whatever the policy: when the node is back, it gets another one. With `--compat=swarm`, the policy
-//! decides about these too.
+//! A slot is *given up* if the restart policy allows no successor to its newest task. Only a new
+//! spec revives it. A task stopped because its node was drained or lost is replaced when the node
+//! returns, regardless of the policy. With `--compat=swarm`, the policy applies to such tasks too.
 //!
 //! Two differences from Swarm follow from deciding by stored state rather than by the last event. A
 //! node that becomes active while an update is under way joins that update, instead of jumping its

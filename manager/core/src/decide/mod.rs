@@ -425,7 +425,7 @@ impl Pass<'_> {
         nodes
     }
 
-    /// Raises the feature level if one of these nodes is a manager whose version is another.
+    /// Raises the feature level if one of these nodes is a manager whose version changed.
     fn level(&mut self, nodes: &BTreeSet<Id<Node>>) {
         let view = self.draft.view();
         let manages = |id: &Id<Node>| view.node(*id).is_some_and(|node| node.seat.is_some());

@@ -332,7 +332,7 @@ impl<'a> Pass<'a, '_> {
     }
 }
 
-/// Swarm's words.
+/// Swarm's message.
 const ASSIGNED: &str = "scheduler assigned task to node";
 const CONFIRMED: &str = "scheduler confirmed task can run on preassigned node";
 

@@ -1,4 +1,4 @@
-//! Replicated services: as many slots with a live task as there are to be replicas.
+//! Replicated services: one slot with a live task per replica.
 //!
 //! A slot *stands* if a task in it is wanted (desired state up to RUNNING), or if its newest task
 //! ended and the restart policy leaves it at that; every other slot is *dead* (semantics part 3.2).
@@ -18,11 +18,10 @@
 //!
 //! Replicas are those of the spec, unless the service sleeps or has grown with its clients ([`super::scale_to_zero`]).
 //!
-//! Slots that stay are brought up to date by [`super::update`], and what ends in them is replaced by
-//! [`super::restart`]. Where Swarm deletes the tasks of dead slots outright, these are told to end
-//! and then deleted: a manager that forgets a task which still runs could not tell. During a rollback
-//! a slot stands as at any other time; in Swarm a slot that was given up does not, and is filled at
-//! once.
+//! [`super::update`] updates the remaining slots, and [`super::restart`] replaces their terminated
+//! tasks. Swarm deletes the tasks of dead slots immediately. Skep stops them first, so that
+//! managers never lose track of a running task. A slot that was given up also counts during a
+//! rollback, whereas Swarm refills it immediately.
 
 use std::collections::BTreeMap;
 
@@ -92,12 +91,12 @@ pub(crate) fn reconcile(
     changes
 }
 
-/// Ends every task of a service that is gone.
+/// Stops every task of a removed service.
 pub(crate) fn remove_all(view: &View, service: Id<Service>) -> Vec<Change> {
     view.tasks_of(service).filter_map(removed).collect()
 }
 
-/// Tells a task to end and to be forgotten, unless it was told.
+/// Marks a task for removal, unless it is already marked.
 pub(crate) fn removed(task: &Task) -> Option<Change> {
     let told = task.desired >= TaskState::Remove;
     (!told).then_some(Change::TaskDesired { task: task.id, desired: TaskState::Remove })

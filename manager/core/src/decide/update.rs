@@ -145,7 +145,7 @@ pub(super) fn completes(view: &View, service: Id<Service>, now: Time) -> bool {
 
 /// When the next update that waits for a moment goes on.
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
-    // From the moment of the view on, the first one at which a step would change something.
+    // The earliest time, from the view's time on, at which a step would change something.
     let moments = view.updating().filter_map(|service| match next(view, service, view.time()) {
         Next::Wait(wait) => wait.until,
         Next::Nothing => None,
@@ -171,20 +171,20 @@ pub fn waits_for(view: &View, service: &Service, now: Time) -> Option<UpdateWait
 /// What an update that is under way waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpdateWait {
-    /// For what.
+    /// The awaited condition.
     pub reason: UpdateReason,
-    /// Until when at the latest, if it does not wait for ever.
+    /// The deadline, if any.
     pub until: Option<Time>,
 }
 
-/// For what an update waits.
+/// The condition that an update waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateReason {
     /// For new tasks to run.
     Tasks {
         /// The oldest of them.
         first: Id<Task>,
-        /// How many there are besides.
+        /// The number of other such tasks.
         more: usize,
     },
     /// For the delay between two slots to pass.
@@ -206,12 +206,12 @@ impl fmt::Display for UpdateWait {
     }
 }
 
-/// How many slots of a service are out of date: what a share of failures is a share of.
+/// The number of outdated slots: the denominator of the failure ratio.
 pub(crate) fn outdated_slots(view: &View, service: &Service) -> u64 {
     let outdated = Outdated::new(view, service);
     let is_dirty = |slot: &Slot| {
-        // Beside an old task its successor may start, be it up to date or not: the slot is not done before
-        // that runs.
+        // An old task's successor may be starting, up to date or not. The slot is not done until
+        // the successor runs.
         let mut wanted = view.tasks_in(service.id, *slot).filter(|task| task.is_wanted());
         (global::is_open(view, service, *slot) && wanted.any(|task| outdated.is_outdated(task)))
             || is_work(view, service, &outdated, *slot, view.time())
@@ -235,9 +235,9 @@ pub(super) enum Next {
     Halt(String, UpdateFailureAction),
     /// The migration of this name failed.
     Abandon(String),
-    /// It is over.
+    /// The update is complete.
     Complete,
-    /// Nothing, until then.
+    /// Wait until this time.
     Wait(UpdateWait),
 }
 
@@ -280,7 +280,7 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     let taken: BTreeSet<_> = overtaken.into_iter().take(room).collect();
     let mut due: Vec<_> = taken.iter().copied().collect();
     let room = pace.parallelism.saturating_sub(busy).min(STEP_SLOTS_MAX - due.len());
-    // Without room it still matters whether there is work: what is waited for differs.
+    // Even at the parallelism limit, remaining work determines the reason for waiting.
     let work = work(view, service, &outdated, flights.farthest(), now, room.max(1) + due.len());
     due.extend(work.iter().copied().filter(|slot| !taken.contains(slot)).take(room));
     let until = if !due.is_empty() {
@@ -431,8 +431,8 @@ pub(crate) fn is_made_by(service: &Service, task: &Task) -> bool {
     task.origin == Origin::Update && task.spec_version == service.spec_version
 }
 
-/// Whether these changes forget a task that the last update made, as when its node is gone: one that is
-/// under way no longer waits for it.
+/// Whether these changes delete a task that the last update created, for example with its node. An
+/// update in progress then stops waiting for it.
 pub(crate) fn is_relieved(view: &View, service: Id<Service>, changes: &[Change]) -> bool {
     let Some(service) = view.service(service) else { return false };
     changes.iter().any(|change| match change {

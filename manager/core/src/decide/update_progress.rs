@@ -1,4 +1,4 @@
-//! How far the tasks are that a running update made.
+//! The progress of the tasks that a running update created.
 //!
 //! A slot is *in flight* from the moment its new task is made until that task was seen RUNNING, or
 //! ended, and the update's delay passed after that (semantics part 4); parallelism bounds these. A
@@ -26,7 +26,7 @@ use super::restart::{Fate, STOP_WAIT_MAX, fate, is_finished, is_thrown_out};
 use super::update::UpdateReason;
 use crate::store::{Progress, View};
 
-/// How an update goes on: its config, with what is implied spelt out.
+/// An update's configuration, with implied values resolved.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct UpdatePolicy {
     /// How many slots are in flight at once.
@@ -39,7 +39,7 @@ pub(super) struct UpdatePolicy {
     pub(super) order: UpdateOrder,
     /// Whether the order is start-first only by default.
     pub(super) may_fall_back: bool,
-    /// What follows too many failures.
+    /// The action after too many failures.
     pub(super) action: UpdateFailureAction,
     /// From when on a task that does not run counts as failed.
     deadline: Option<Duration>,
@@ -48,7 +48,7 @@ pub(super) struct UpdatePolicy {
 }
 
 impl UpdatePolicy {
-    /// The pace of the update or rollback that is under way, if one is.
+    /// The settings of the update or rollback in progress, if any.
     pub(super) fn of(view: &View, service: &Service) -> Option<Self> {
         let status = service.update_status.as_ref()?;
         let stated = match status.state {
@@ -129,7 +129,7 @@ fn watch(config: &UpdateConfig, compat: Compat) -> Duration {
     config.monitor
 }
 
-/// A task that an update made and that has not run yet.
+/// A task that an update created and that has not run yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Start<'a> {
     pub(super) task: &'a Task,
@@ -137,12 +137,12 @@ pub(super) struct Start<'a> {
     gives_up: Option<Time>,
 }
 
-/// What a running update has made, as far as it still matters at a moment.
+/// The tasks of a running update that still affect its progress.
 #[derive(Debug)]
 pub(super) struct Flights<'a> {
     /// Those that have not run yet and are still wanted.
     starting: Vec<Start<'a>>,
-    /// The same of updates that were overtaken.
+    /// The same for superseded updates.
     overtaken: Vec<Start<'a>>,
     /// Those that ran or ended less than the delay ago, by when, and the slots they are in.
     landed: Vec<(Time, Slot)>,
@@ -196,8 +196,7 @@ impl<'a> Flights<'a> {
         self.landed.len() + self.all_starting().filter(|start| !start.is_late(now)).count()
     }
 
-    /// The slots that are in flight for updates that were overtaken. To take one of them over takes
-    /// no slot down.
+    /// The slots in flight for superseded updates. Taking one over does not reduce availability.
     pub(super) fn overtaken(&self, now: Time) -> impl Iterator<Item = Slot> {
         self.overtaken.iter().filter(move |start| !start.is_late(now)).map(|start| start.task.slot)
     }
@@ -227,7 +226,7 @@ impl<'a> Flights<'a> {
         self.landed.iter().map(|(_, slot)| *slot).chain(starting).chain(self.last_slot).max()
     }
 
-    /// The task with whose failure there are too many.
+    /// The task whose failure exceeds the limit.
     pub(super) fn failed(&self, pace: &UpdatePolicy, now: Time) -> Option<Id<Task>> {
         let late = self.starting.iter().filter(|start| start.is_late(now));
         let late = late.filter_map(|start| start.gives_up.map(|at| (at, start.task.id)));
@@ -294,7 +293,7 @@ impl Start<'_> {
     }
 }
 
-/// Whether a task that ended speaks against the spec that it was made from.
+/// Whether a terminated task counts as a failure of its spec.
 pub(super) fn is_failure(view: &View, task: &Task, pace: &UpdatePolicy) -> bool {
     let by_managers = fate(task) == Fate::Moved || is_thrown_out(task);
     if (by_managers && view.compat() == Compat::Skep) || is_finished(view, task) {
@@ -305,8 +304,8 @@ pub(super) fn is_failure(view: &View, task: &Task, pace: &UpdatePolicy) -> bool 
         .is_none_or(|started| !pace.watch.is_zero() && task.status.at.since(started) <= pace.watch)
 }
 
-/// From when on a new task could have started: when the tasks before it in its slot had stopped, or
-/// had been waited for long enough.
+/// The earliest time at which a new task could have started: when its predecessors stopped, or the
+/// wait for them timed out.
 fn begin(view: &View, task: &Task) -> Time {
     let made = task.meta.created_at;
     let latest = made.after(STOP_WAIT_MAX);

@@ -1,8 +1,8 @@
-//! What was ever written is read for ever: for each feature level there is a log and a snapshot in
-//! `tests/golden`, written by the first version that had it.
+//! Stored data must stay readable: `tests/golden` has a log and a snapshot for each feature level,
+//! written by the first version with that level.
 //!
-//! A new level gets its files from `UPDATE_EXPECT=1` (`cargo xtask fix`); those that are there are never
-//! written again.
+//! `UPDATE_EXPECT=1` (`cargo xtask fix`) creates the files of a new level. It never overwrites
+//! existing files.
 
 use std::path::PathBuf;
 
@@ -101,7 +101,7 @@ fn private_records() -> [Change; 3] {
 /// Every kind of change and of object that this version writes.
 fn everything() -> Vec<Entry> {
     let applied = history().into_iter().filter_map(|entry| match entry.payload {
-        // One of them is refused, and never was in a store.
+        // Entry 9 is rejected, so no store ever contained it.
         EntryPayload::Normal(changes) if entry.log_id.index != 9 => Some(changes.as_ref().clone()),
         _ => None,
     });
@@ -134,7 +134,7 @@ fn everything() -> Vec<Entry> {
     applied.chain([last]).collect()
 }
 
-/// Indexes as the history has them: its tasks name the versions of specs.
+/// Keeps the history's log indexes, because its tasks refer to specs by version.
 fn store_of(entries: &[Entry]) -> Store {
     let mut store = Store::new();
     for entry in entries {

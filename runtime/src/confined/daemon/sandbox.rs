@@ -69,7 +69,7 @@ impl TenantRuntime {
 }
 
 impl ConfinedSandbox {
-    /// Waits for its end.
+    /// Waits for the sandbox to exit.
     pub async fn wait(&self) -> Outcome {
         let mut outcome = self.0.outcome.subscribe();
         let ended = outcome.wait_for(Option::is_some).await;

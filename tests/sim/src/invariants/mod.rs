@@ -53,7 +53,7 @@ use crate::network::Message;
 pub(crate) use awake::TOLD_MAX;
 pub(crate) use routes::converged as routes_converged;
 
-/// Something that must not be.
+/// An invariant violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// Which invariant.
@@ -74,17 +74,17 @@ impl fmt::Display for Violation {
     }
 }
 
-/// How often a leader that goes on resting is looked at.
+/// How often an idle leader is checked.
 const REST_LOOK: Duration = Duration::from_secs(5);
 
-/// What a check comes to: nothing, or what is wrong in words.
+/// The result of a check, with a description of any violation.
 pub(crate) type Checked = Result<(), String>;
 
 /// Whether the leader has nothing to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rest {
     No,
-    /// At that moment of the leader's clock it looked, and nothing happened since.
+    /// The leader reconciled at this time on its clock, and nothing has happened since.
     Since(Time),
 }
 
@@ -97,9 +97,9 @@ pub(crate) struct Invariants {
     rate_limits: certificates::RateLimits,
     runs: runs::Runs,
     schedules: schedules::Schedules,
-    /// The store's version and the time when a leader was seen to rest last.
+    /// The store's version and the time when a leader was last seen idle.
     rested: (u64, Time),
-    /// Those that are not looked at.
+    /// The disabled invariants.
     without: Vec<String>,
 }
 
@@ -167,7 +167,7 @@ impl Invariants {
         self.named("certificates", checked.and_then(|()| certificates::issued(view, time)))
     }
 
-    /// After a leader looked.
+    /// Runs after a leader has reconciled.
     pub(crate) fn looked(&mut self, look: &Look, time: Time) -> Result<(), Violation> {
         self.named("deadlines", deadlines::looked(look, time))
     }
@@ -288,7 +288,7 @@ fn is_lost(view: &View, node: Id<Node>) -> bool {
     view.node(node).is_none_or(|node| node.status.state == skep_api::NodeState::Down)
 }
 
-/// A task's name in words.
+/// A task's display name.
 pub(crate) fn name(view: &View, task: &Task) -> String {
     place(view, task.service, task.slot) + &format!(" {}", task.id)
 }

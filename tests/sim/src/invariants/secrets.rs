@@ -1,4 +1,4 @@
-//! A secret goes to nodes alone that have a living task which names it.
+//! A secret is sent only to nodes with a live task that references it.
 
 use skep_api::{AssignmentItem, Id, Node, RouteCertificate};
 use skep_manager_core::View;

@@ -1,4 +1,4 @@
-//! What goes wrong: processes crash, nodes are cut off, the lead passes on, days go by.
+//! Fault injection: crashes, partitions, leader changes and time jumps.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::manager::Lead;
 use crate::users;
 use crate::worker::{Turn, Worker};
 
-/// What a node that was gone for so long has lost: a little more than a day.
+/// The downtime after which a node's tasks are orphaned: slightly more than a day.
 const LONG_PAUSE: Duration = Duration::from_secs(25 * 3600);
 
 impl World {
-    /// Lets go wrong what may in one tick.
+    /// Injects the faults of one tick.
     pub(super) fn faults(&mut self) -> Result<(), Violation> {
         let faults = self.features.faults.clone();
         if self.chance.permille(faults.clock_step) {
@@ -52,7 +52,7 @@ impl World {
         self.renew_nodes()
     }
 
-    /// Managers crash, come back, and pass the lead on.
+    /// Managers crash, restart and transfer leadership.
     fn elect(&mut self, faults: &Faults) -> Result<(), Violation> {
         if self.chance.permille(faults.manager_crash) {
             let at = self.chance.below(self.managers.len() as u64) as usize;
@@ -79,7 +79,7 @@ impl World {
         if self.leader == Some(at) { self.depose() } else { Ok(()) }
     }
 
-    /// The leader loses the lead; it may not know for a while.
+    /// The leader is deposed, and may not notice for a while.
     fn depose(&mut self) -> Result<(), Violation> {
         self.note("the lead is lost");
         let view = self.group.view();

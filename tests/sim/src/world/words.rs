@@ -1,4 +1,4 @@
-//! What happened in the store, in words for the log.
+//! Describes store changes for the log.
 
 use skep_api::{Id, Task};
 use skep_manager_core::{Change, Object, View};

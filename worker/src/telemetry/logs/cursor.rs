@@ -92,7 +92,7 @@ impl Cursor {
         for number in numbers(&self.dir)?.into_iter().filter(|number| Some(*number) > last) {
             match File::open(self.dir.join(number.to_string())) {
                 Ok(file) => self.files.push_back(BufReader::new(file)),
-                // Rotation took it.
+                // Rotation deleted the file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,4 @@
-//! What befalls tasks through no fault of their own, our way and Swarm's.
+//! Task failures with external causes, in Skep's mode and in Swarm's.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,7 @@ use crate::decide::PASS_CHANGES_MAX;
 use crate::testing::{Cluster, check, cluster};
 use crate::{Change, start_at, wake_at};
 
-/// What follows a task in its slot after something happened: why it was made and how long it waits,
-/// or that none follows.
+/// The origin and delay of a task's successor after an event, if there is one.
 fn follows(compat: &str, policy: &str, event: &str) -> String {
     let cluster = cluster(&format!(
         "compat {compat}

@@ -8,7 +8,7 @@ use crate::storage::assignment_cache::Keep;
 /// The test node's clock, in seconds.
 type Hour = Arc<AtomicU64>;
 
-/// Starts a node whose managers are away.
+/// Starts a node whose managers are unreachable.
 fn start_alone(root: tempfile::TempDir, hour: &Hour) -> Swarm {
     let hour = hour.clone();
     let clock = Clock::new(move || Time::from_secs(hour.load(Ordering::SeqCst)));
