@@ -1,10 +1,9 @@
 //! The simulator: the real manager and worker cores, with virtual time and injected faults.
 //!
-//! [`run`] makes a world out of a seed and lets it go wrong: messages are lost, delayed and
-//! repeated, nodes are cut off or fall ill, clocks are set, processes crash and come back, the lead passes on while proposals
-//! are on their way, users change their minds. After every entry of the store and every tick the
-//! invariants are checked, one file each. Then the faults stop, and the cluster has to come to what
-//! every service wants, or to say why not.
+//! [`run`] builds a cluster from a seed and injects faults: lost, delayed and duplicated messages,
+//! partitioned or unhealthy nodes, clock jumps, crashes, leader changes with proposals in flight,
+//! and spec changes. The invariants, one per file, are checked after every entry and tick. Then the
+//! faults stop, and every service must converge or report why it cannot.
 //!
 //! [`run_operator`] has the same faults and invariants. Its only user keeps changing one application,
 //! and checks the promises that Skep makes about such changes.

@@ -20,11 +20,11 @@
 //! | ... but a replica stays on a node that is down | it waits for the node: see [`super::disconnect`] |
 //! | paused, completed, or no update | nothing, until the spec is written |
 //!
-//! Nothing is remembered between two calls. What an update has still to do are the slots whose newest
-//! task is of another spec; what it has done are the tasks that it made; both are indexes of the
-//! store, so that a step costs what is in flight, and not what the service is. The slots that these
-//! miss are looked for once no other is left: a start-first update may have left its failed task
-//! on top of an old one that still runs.
+//! The reconciler is stateless. Pending work is the slots whose newest task has another spec;
+//! finished work is the tasks that the update created. The store indexes both, so a step's cost
+//! depends on the slots in flight, not on the service's size. A final scan finds the slots that the
+//! indexes miss: a start-first update may have left a failed task beside an old one that still
+//! runs.
 //!
 //! While a slot has its new task it is left to [`super::restart`], whatever becomes of that task.
 //! Slots whose task gave up are replaced at the update's pace, in a rollback too, where Swarm fills
