@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_component_wants_follows_from_its_imports() {
+    fn a_components_needs_follow_from_its_imports() {
         for (imports, needs) in [
             (&["wasi:filesystem/types@0.2.3", "wasi:http/types@0.2.3"][..], &[][..]),
             (&["wasi:sockets/tcp@0.2.3", "wasi:sockets/udp@0.2.3"], &[Need::Sockets]),

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_order_as_they_were_made_and_differ_from_the_first_characters_on() {
+    fn ids_order_as_they_were_created_and_differ_from_the_first_characters_on() {
         let mut ids = IdGen::from_u64(7);
         let made: Vec<Id<()>> = (0..1000).map(|_| ids.next()).collect();
         assert!(made.is_sorted());

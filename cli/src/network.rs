@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_checked_in_the_words_of_dockers_client() {
+    fn addresses_are_checked_with_the_messages_of_dockers_client() {
         let net = &["10.1.0.0/16"][..];
         assert_eq!(made(&[], &[], &[]), Ok(Ipam::default()));
         let full = made(net, &["10.1.5.0/24"], &["10.1.0.9"]).expect("a subnet");

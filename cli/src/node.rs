@@ -136,13 +136,13 @@ async fn change_roles(client: &Client, names: &[String], role: NodeRole) -> CliR
         if node.spec.role != role {
             write(client, &node, &NodeSpec { role, ..node.spec.clone() }).await?;
         }
-        out::line(&told(name, &node, role))?;
+        out::line(&role_message(name, &node, role))?;
     }
     Ok(())
 }
 
 /// The result message of a role change.
-fn told(name: &str, node: &Node, role: NodeRole) -> String {
+fn role_message(name: &str, node: &Node, role: NodeRole) -> String {
     let id = node.id;
     match (node.spec.role == role, role) {
         (true, NodeRole::Manager) => format!("Node {id} is already a manager."),

@@ -151,7 +151,7 @@ impl<'a> Waiter<'a> {
                         After::Rollback => "manually requested rollback",
                         After::Change => &status.message,
                     };
-                    lines.push(Line::told("rollback", why));
+                    lines.push(Line::notice("rollback", why));
                     self.rolled_back = Some(why.to_owned());
                 }
                 _ => {}
@@ -167,7 +167,7 @@ impl<'a> Waiter<'a> {
             self.stable(service, direction, now, &mut lines)
         } else {
             if self.stable_since.take().is_some() {
-                lines.push(Line::told("verify", "Detected task failure"));
+                lines.push(Line::notice("verify", "Detected task failure"));
             }
             None
         };
@@ -191,7 +191,7 @@ impl<'a> Waiter<'a> {
         if !left.is_zero() {
             let seconds = left.as_secs_f64().ceil() as u64;
             let text = format!("Waiting {seconds} seconds to verify that tasks are stable...");
-            lines.push(Line::told("verify", text));
+            lines.push(Line::notice("verify", text));
             return None;
         }
         // Managers know which slots are left, and whether the tasks' nodes were online to report.
@@ -199,7 +199,7 @@ impl<'a> Waiter<'a> {
         if current::is_updating(service) && service.replicas() != Some(0) {
             return None;
         }
-        lines.push(Line::told("verify", format!("Service {} converged", self.called)));
+        lines.push(Line::notice("verify", format!("Service {} converged", self.called)));
         match (self.after, &self.rolled_back) {
             (After::Change, Some(why)) => failed("service rolled back", why),
             _ => Some(End::Silent),
@@ -236,5 +236,5 @@ fn error_line(name: String, task: &Task) -> Line {
         text = text.chars().take(ERROR_CHARS_MAX - 1).collect();
         text.push('…');
     }
-    Line::told(name, text)
+    Line::notice(name, text)
 }

@@ -138,7 +138,7 @@ fn print(message: pb::LogsMessage, last: &mut pb::LogLine) -> CliResult<()> {
 /// Waits for the job's task to end. Prints the reason if no node accepts it.
 async fn ended(client: &Client, service: &str) -> CliResult<Task> {
     let mut moves = client.control().watch(pb::WatchRequest {}).await?.into_inner();
-    let mut told = String::new();
+    let mut last_error = String::new();
     loop {
         let request =
             pb::ListTasksRequest { services: vec![service.to_owned()], ..Default::default() };
@@ -148,9 +148,9 @@ async fn ended(client: &Client, service: &str) -> CliResult<Task> {
                 return Ok(task);
             }
             let err = &task.status.err;
-            if task.status.state == TaskState::Pending && !err.is_empty() && told != *err {
+            if task.status.state == TaskState::Pending && !err.is_empty() && last_error != *err {
                 out::note(&format!("waiting: {err}"));
-                told.clone_from(err);
+                last_error.clone_from(err);
             }
         }
         if moves.message().await?.is_none() {

@@ -51,20 +51,20 @@ impl Waits {
 
     async fn ask(&mut self, client: &Client, id: &str) -> CliResult<()> {
         let by_name = pb::ByName { name: id.to_owned() };
-        let told = match client.control().explain(by_name).await {
-            Ok(told) => told.into_inner(),
+        let response = match client.control().explain(by_name).await {
+            Ok(response) => response.into_inner(),
             Err(status) => match status.code() {
                 // Removed meanwhile: then nothing waits. An older manager explains nothing.
                 tonic::Code::NotFound | tonic::Code::Unimplemented => return Ok(()),
                 _ => return Err(status.into()),
             },
         };
-        self.tasks.extend(told.tasks.into_iter().map(|task| (task.task, task.lines)));
-        self.update.extend(told.update);
-        self.egress = told.egress;
-        self.dependencies = told.unmet_dependencies;
-        self.schedule = told.schedule;
-        self.disconnected_nodes = told.disconnected_nodes;
+        self.tasks.extend(response.tasks.into_iter().map(|task| (task.task, task.lines)));
+        self.update.extend(response.update);
+        self.egress = response.egress;
+        self.dependencies = response.unmet_dependencies;
+        self.schedule = response.schedule;
+        self.disconnected_nodes = response.disconnected_nodes;
         Ok(())
     }
 

@@ -261,8 +261,8 @@ impl Backup {
 
     /// The addresses of the swarm's managers.
     pub fn managers(&self) -> Vec<String> {
-        let seats = self.view.nodes().filter_map(|node| node.seat.as_ref());
-        seats.map(|seat| seat.addr.clone()).collect()
+        let members = self.view.nodes().filter_map(|node| node.seat.as_ref());
+        members.map(|seat| seat.addr.clone()).collect()
     }
 
     /// The manager that had this address. Its new holder replaces it and gets its tasks.
@@ -375,7 +375,7 @@ mod tests {
 
     async fn open(file: &[u8], key: &str, level: u32) -> Result<Backup> {
         let mut opened = Backup::open(io::Cursor::new(file.to_vec()), key, level).await?;
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         opened.load_images(&crate::tests::store(dir.path())).await.map(|()| opened)
     }
 

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn time_goes_on_between_entries() {
+    fn time_continues_between_entries() {
         let at = Instant::now();
         let since = Since { time: Time::from_secs(5), at };
         let later = at + Duration::from_secs(3);

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn behaviour_153_and_154_a_locked_key_file_opens_with_its_unlock_key_alone() {
+    fn behaviour_153_and_154_a_locked_key_file_opens_with_its_unlock_key_only() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut ring = KeyRing::create(dir.path()).expect("a key");
         let before = keys(&ring).0;

@@ -475,16 +475,16 @@ struct Founded {
 async fn found(
     (mut db, ring): (Db, KeyRing),
     config: &ManagerConfig,
-    seat: StartMode,
+    mode: StartMode,
 ) -> Result<Founded> {
     let closed = db.on_close();
     // An existing swarm's time continues from its last entry, whatever this machine's clock shows.
-    let start = if matches!(seat, StartMode::Bootstrap) { clock::wall() } else { Time::ZERO };
+    let start = if matches!(mode, StartMode::Bootstrap) { clock::wall() } else { Time::ZERO };
     let (db, reader) = (Arc::new(db), Arc::new(StoreReader::new(start)));
     let lock = Autolock::new(db.clone(), ring);
     let (dir, links) = (config.dir.clone(), Links::new(config.dial.clone()));
     let node = (config.node, config.level);
-    let group = Group::start(db, reader, dir, node, links, seat).await;
+    let group = Group::start(db, reader, dir, node, links, mode).await;
     Ok(Founded { group: group.map_err(not_started)?, closed, lock })
 }
 

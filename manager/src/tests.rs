@@ -59,9 +59,9 @@ impl ResolveImage for Pins {
 }
 
 /// There are no other managers, so dialling one is a bug.
-struct Nobody;
+struct NoPeers;
 
-impl Dial for Nobody {
+impl Dial for NoPeers {
     fn channel(&self, addr: &str) -> Channel {
         panic!("a manager that is alone asked for {addr}");
     }
@@ -84,7 +84,7 @@ pub(crate) fn store(dir: &Path) -> ImageStore {
 }
 
 pub(crate) fn config(dir: &Path) -> ManagerConfig {
-    let (images, dial) = (Arc::new(Pins), Arc::new(Nobody));
+    let (images, dial) = (Arc::new(Pins), Arc::new(NoPeers));
     let store = store(dir);
     let (dir, level) = (dir.to_owned(), crate::FEATURE_LEVEL);
     ManagerConfig { dir, node: node(), store, images, dial, unlock_key: None, level }
@@ -122,7 +122,7 @@ impl World {
     }
 
     async fn with(genesis: Genesis) -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let manager = Manager::bootstrap(config(dir.path()), genesis).await.expect("founded");
         let channel = serve(&manager, node());
         Self { dir, manager, channel }
@@ -281,7 +281,7 @@ async fn a_created_service_runs_after_at_most_four_commits() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_a_restart_and_tasks_run_on() {
+async fn acknowledged_writes_and_running_tasks_survive_a_restart() {
     let world = World::new().await;
     let secret =
         pb::SecretSpec { name: "s".into(), data: b"hunter2".to_vec(), ..Default::default() };
@@ -305,7 +305,7 @@ async fn what_was_acknowledged_is_there_after_a_restart_and_tasks_run_on() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_made_when_due_and_a_start_from_it_loses_nothing() {
+async fn a_snapshot_is_created_when_due_and_a_start_from_it_loses_nothing() {
     let cluster = skep_api::ClusterSpec { snapshot_interval: 20, ..Default::default() };
     let world = World::with(Genesis { cluster, ..Genesis::default() }).await;
     for n in 0..30 {
@@ -479,10 +479,10 @@ async fn a_directory_is_initialised_once_and_opened_by_one() {
     assert!(opened.message.contains("in use by another process"), "{opened}");
     assert!(opened.hint.is_some());
     world.manager.shutdown().await;
-    let empty = tempfile::tempdir().expect("a folder");
+    let empty = tempfile::tempdir().expect("a directory");
     let missing = Manager::open(config(empty.path())).await.err().expect("nothing there");
     assert!(missing.message.contains("is missing"), "{missing}");
-    let left = std::fs::read_dir(empty.path()).expect("a folder");
+    let left = std::fs::read_dir(empty.path()).expect("a directory");
     let left: Vec<_> = left.map(|file| file.expect("a file").file_name()).collect();
     assert_eq!(left, ["images"], "the node's image store, which the test made");
 }

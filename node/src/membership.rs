@@ -44,7 +44,7 @@ impl FullNode {
         )
         .await?;
         // Clear any interrupted init: that swarm was never reported.
-        self.swarm.machine().folder.forget()?;
+        self.swarm.machine().data_dir.forget()?;
         let genesis = Genesis {
             cluster: init.spec,
             description: self.swarm.description().clone(),
@@ -66,7 +66,7 @@ impl FullNode {
     pub(crate) fn certify(&self, manager: &Manager) -> Result<Arc<Identity>> {
         let key = NodeKey::generate()?;
         let issued = manager.issue_own(&key.request()?)?;
-        let identity = Identity::found(&self.swarm.machine().folder.certificates(), key, issued)?;
+        let identity = Identity::found(&self.swarm.machine().data_dir.certificates(), key, issued)?;
         identity.seal(manager.current_seal().map(node_seal))?;
         Ok(Arc::new(identity))
     }
@@ -78,7 +78,7 @@ impl FullNode {
         identity: Arc<Identity>,
         manager: (Manager, Bound),
     ) -> Result<State> {
-        self.swarm.machine().folder.remember(&place)?;
+        self.swarm.machine().data_dir.remember(&place)?;
         self.swarm.remotes()?.set(vec![place.advertise_addr.clone()]);
         self.swarm.member(place, identity, Some(self.own(manager))).await.map(State::Member)
     }
@@ -106,7 +106,7 @@ impl FullNode {
         let identity = self.known(unlock_key.as_ref())?;
         let bound = match place
             .bind()
-            .and_then(|bound| self.swarm.machine().folder.remember(&place).map(|()| bound))
+            .and_then(|bound| self.swarm.machine().data_dir.remember(&place).map(|()| bound))
         {
             Ok(bound) => bound,
             Err(error) => {
@@ -151,7 +151,7 @@ impl FullNode {
             Err(error) if is_locked(&error) => return Ok(self.swarm.locked(place)),
             known => known?,
         };
-        let directory = self.swarm.machine().folder.manager();
+        let directory = self.swarm.machine().data_dir.manager();
         let mut manager = None;
         if identity.current().peer.role == NodeRole::Manager && skep_manager::has_data(&directory) {
             let bound = Bound::new(place.listen_addr)?;
@@ -179,7 +179,7 @@ impl FullNode {
 
     /// Loads the node's identity.
     fn known(&self, unlock_key: Option<&SecretBytes>) -> Result<Arc<Identity>> {
-        let dir = &self.swarm.machine().folder;
+        let dir = &self.swarm.machine().data_dir;
         // A worker's key is never encrypted, though its old manager's may be.
         let seals = match skep_manager::node_seals(&dir.manager(), unlock_key) {
             Err(error) if is_locked(&error) => Vec::new(),

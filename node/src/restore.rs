@@ -47,7 +47,7 @@ impl FullNode {
         }
         let mut others = backup.managers();
         others.retain(|manager| *manager != place.advertise_addr);
-        machine.folder.forget()?;
+        machine.data_dir.forget()?;
         let genesis = Genesis {
             description: self.swarm.description().clone(),
             advertise_addr: place.advertise_addr.clone(),
@@ -65,7 +65,7 @@ impl FullNode {
             Ok(identity) => identity,
             Err(error) => {
                 manager.shutdown().await;
-                machine.folder.forget()?;
+                machine.data_dir.forget()?;
                 return Err(error);
             }
         };

@@ -35,7 +35,7 @@ pub(crate) fn manager_config(
         #[cfg(feature = "compiler")]
         dialer: dialer.clone(),
     });
-    let (dir, store) = (machine.folder.manager(), machine.images.clone());
+    let (dir, store) = (machine.data_dir.manager(), machine.images.clone());
     let dial = Arc::new(dialer.clone());
     let (unlock_key, level) = (unlock_key.cloned(), machine.config.feature_level);
     ManagerConfig { dir, node, store, images, dial, unlock_key, level }
@@ -82,7 +82,7 @@ pub(crate) async fn promote(member: &MemberContext, ui: Arc<Ui>) -> Result<Runni
     let asked = separate_channel(member.remotes.clone(), member.identity.clone());
     let unlock_key = match member.identity.seal_to_join(asked, parse_unlock_key).await {
         // The group may have no leader until this node is back in it.
-        Err(_) if skep_manager::has_interrupted_join(&member.machine.folder.manager()) => {
+        Err(_) if skep_manager::has_interrupted_join(&member.machine.data_dir.manager()) => {
             member.unlock_key.lock().await.clone()
         }
         told => told?,

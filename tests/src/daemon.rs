@@ -44,7 +44,7 @@ pub struct Setup {
 pub struct Remote {
     binary: PathBuf,
     socket: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     env: Vec<(String, String)>,
 }
 
@@ -63,10 +63,10 @@ impl Remote {
         let mut command = Command::new(&self.binary);
         command
             .env("SKEP_HOST", format!("unix://{}", self.socket.display()))
-            .env("HOME", self.folder.join("home"))
+            .env("HOME", self.dir.join("home"))
             .env("NO_COLOR", "1")
             .env_remove("DOCKER_CONFIG")
-            .current_dir(&self.folder)
+            .current_dir(&self.dir)
             .envs(self.env.iter().cloned());
         command
     }
@@ -76,7 +76,7 @@ impl Remote {
 pub struct Daemon {
     setup: Setup,
     binary: PathBuf,
-    folder: TempDir,
+    dir: TempDir,
     child: Option<Child>,
 }
 
@@ -107,26 +107,26 @@ impl Daemon {
             Some(binary) => binary.clone(),
             None => binary()?,
         };
-        let folder = tempfile::Builder::new().prefix("skep-").tempdir()?;
-        fs::create_dir(folder.path().join("home"))?;
-        let mut daemon = Self { setup, binary, folder, child: None };
+        let dir = tempfile::Builder::new().prefix("skep-").tempdir()?;
+        fs::create_dir(dir.path().join("home"))?;
+        let mut daemon = Self { setup, binary, dir, child: None };
         daemon.spawn()?;
         Ok(daemon)
     }
 
     /// The directory with its data, socket and log, and the client's home.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// The data directory.
     pub fn data(&self) -> PathBuf {
-        self.setup.data.clone().unwrap_or_else(|| self.folder().join("data"))
+        self.setup.data.clone().unwrap_or_else(|| self.dir().join("data"))
     }
 
     /// The socket.
     pub fn socket(&self) -> PathBuf {
-        self.folder().join("skep.sock")
+        self.dir().join("skep.sock")
     }
 
     /// The socket, as `-H` and `SKEP_HOST` take it.
@@ -197,7 +197,7 @@ impl Daemon {
         Remote {
             binary: self.binary.clone(),
             socket: self.socket(),
-            folder: self.folder().to_owned(),
+            dir: self.dir().to_owned(),
             env: self.setup.client_env.clone(),
         }
     }
@@ -281,7 +281,7 @@ impl Daemon {
     pub fn leave(mut self) -> Result<u32> {
         let pid = self.pid()?;
         self.child = None;
-        self.folder.disable_cleanup(true);
+        self.dir.disable_cleanup(true);
         Ok(pid)
     }
 
@@ -291,7 +291,7 @@ impl Daemon {
     }
 
     fn log_file(&self) -> PathBuf {
-        self.folder().join("daemon.log")
+        self.dir().join("daemon.log")
     }
 
     fn daemon(&self) -> Command {
@@ -311,9 +311,9 @@ impl Daemon {
             .args(["--disk-reserve", "1m"])
             .args(&self.setup.args)
             .envs(self.setup.env.iter().cloned())
-            .env("HOME", self.folder().join("home"))
+            .env("HOME", self.dir().join("home"))
             .env_remove("DOCKER_CONFIG")
-            .current_dir(self.folder());
+            .current_dir(self.dir());
         command
     }
 
@@ -330,7 +330,7 @@ impl Daemon {
         let child = daemon.stdin(Stdio::null()).stdout(log).stderr(copy).spawn();
         let child = child.with_context(|| format!("{} can't be started", self.binary.display()))?;
         let child = self.child.insert(child);
-        let socket = self.folder.path().join("skep.sock");
+        let socket = self.dir.path().join("skep.sock");
         let ready = wait_for(
             "the daemon's answer on its socket",
             || match child.try_wait()? {
@@ -376,7 +376,7 @@ pub fn binary() -> Result<PathBuf> {
         return Ok(binary.into());
     }
     let this = std::env::current_exe()?;
-    let beside = this.ancestors().skip(1).map(|folder| folder.join("skep"));
+    let beside = this.ancestors().skip(1).map(|dir| dir.join("skep"));
     let found = beside.take(2).find(|binary| binary.is_file());
     found.context("the `skep` binary is not built: run `cargo build -p skep-cli`")
 }

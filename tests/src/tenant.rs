@@ -20,7 +20,7 @@ impl<'a> Tenant<'a> {
         let token = daemon.run(daemon.client().args(line.split_whitespace()))?.ok()?;
         let tenant = Self { daemon, name: name.to_owned(), token: token.trim().to_owned() };
         for image in guests {
-            fs::copy(guest(image)?, daemon.folder().join("image.wasm"))?;
+            fs::copy(guest(image)?, daemon.dir().join("image.wasm"))?;
             tenant.run(&format!("image load image.wasm -t {name}/{image}"))?.ok()?;
         }
         Ok(tenant)
@@ -29,7 +29,7 @@ impl<'a> Tenant<'a> {
     /// Runs the client with its token, in the daemon's directory.
     pub fn run(&self, line: &str) -> Result<Finished> {
         let mut client = self.daemon.client();
-        client.env("SKEP_TOKEN", &self.token).current_dir(self.daemon.folder());
+        client.env("SKEP_TOKEN", &self.token).current_dir(self.daemon.dir());
         self.daemon.run(client.args(line.split_whitespace()))
     }
 

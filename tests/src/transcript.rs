@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_two_runs_share_is_masked() {
+    fn run_specific_values_are_masked() {
         for (line, expected) in [
             (
                 "tgplza5you1x   web.1       echo:1.1   node1     Running         Running 13 seconds ago",

@@ -28,7 +28,7 @@ use crate::fabric::Fabric;
 use crate::ingress::Publisher;
 use crate::ingress::routes::{AccessLog, RouteTraffic, Router};
 use crate::mesh::{Alone, Links, MeshConfig, PeerLoad, RelayDialer};
-use crate::storage::assignment_cache::{Keep, SealKey};
+use crate::storage::assignment_cache::{AssignmentCache, SealKey};
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
 use crate::tasks::engine::{Engine, Sandboxes};
@@ -37,7 +37,7 @@ use crate::tasks::inventory::{Present, ServiceLoad, Usage};
 use crate::tasks::supervisor::{Parts, Supervisor};
 use crate::telemetry::history::History;
 use crate::telemetry::logs::Logs;
-use crate::telemetry::logs::publish::Kept;
+use crate::telemetry::logs::publish::Sources;
 use crate::telemetry::otlp::{Exporter, Tracer};
 use crate::telemetry::traffic::{Meters, Traffic};
 
@@ -187,7 +187,7 @@ impl Worker {
         let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
         let stores =
             start_stores(&config, &options, &channel, links.as_ref(), &volumes, tenants.clone());
-        let (asker, asks) = mpsc::channel(QUERIES_MAX);
+        let (query_sender, asks) = mpsc::channel(QUERIES_MAX);
         let node_reports = NodeReports::new(node, &channel, &volumes, &fabric, &present);
         let (ends, assignments) =
             connect_agent(&config, &options, &reports, node_reports, &fabric, contact);
@@ -195,15 +195,15 @@ impl Worker {
         let addr = follow_address(&config.addr, &options, &fabric, &standings);
         let (engine, identity) = (Arc::new(engine), (node, AdvertisedAddress { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
-        let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
+        let sources = Sources::new(&logs, &volumes, links.as_ref(), &history, &stores);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone())
             .routing(options.route_ports, options.access_log)
             .serving_web_ui(options.web_ui);
         let (description, router) = (publisher.describe(config.description), publisher.router());
         let description = conditions::describe(description, options.conditions.clone());
-        let agent = Agent::new(channel, identity, description, engine.clone(), kept, ends);
+        let agent = Agent::new(channel, identity, description, engine.clone(), sources, ends);
         let (line, meters, calls) = (agent.line(), publisher.meters(), fabric.calls().clone());
-        let keep = Keep::new(config.root.join("kept"), config.seal_key);
+        let disk = AssignmentCache::new(config.root.join("kept"), config.seal_key);
         let parts = Parts {
             node,
             engine,
@@ -222,7 +222,7 @@ impl Worker {
             tracer,
         };
         let stop = CancellationToken::new();
-        let running = Supervisor::new(parts, keep, config.clock).run(assignments, stop.clone());
+        let running = Supervisor::new(parts, disk, config.clock).run(assignments, stop.clone());
         let tasks = spawn(running, agent, history, (stores.clone(), links.clone()), stop.clone());
         Ok(Self {
             volumes,
@@ -237,7 +237,7 @@ impl Worker {
             pulls: Arc::default(),
             contact: contacts,
             standing: standings,
-            asks: asker,
+            asks: query_sender,
             line,
             stop,
             tasks,
@@ -303,7 +303,7 @@ impl Worker {
     /// Sends a manager's address to other nodes, skipping those that do not respond.
     pub async fn tell_manager(&self, nodes: Vec<PeerNode>, manager: SocketAddr) {
         if let Some(links) = &self.links {
-            links.tell_manager(nodes, manager).await;
+            links.announce_manager(nodes, manager).await;
         }
     }
 
@@ -330,9 +330,9 @@ impl Worker {
 
     /// The tasks that managers assigned to this node; none once it stops.
     pub async fn tasks(&self) -> Vec<TaskHere> {
-        let (asker, answer) = oneshot::channel();
+        let (reply, answer) = oneshot::channel();
         // A stopped supervisor has no tasks.
-        let _ = self.asks.send(asker).await;
+        let _ = self.asks.send(reply).await;
         answer.await.unwrap_or_default()
     }
 
@@ -383,7 +383,7 @@ fn connect_agent(
     let ends = Ends {
         reports: reports.clone(),
         node_reports,
-        sleepers: fabric.loads().sleepers().clone(),
+        demands: fabric.loads().demands().clone(),
         assignments: sender,
         contact,
         standing: watch::Sender::new(Standing::default()),

@@ -101,7 +101,7 @@ fn stay(mut daemon: Daemon, binary: &str) -> Result<()> {
         daemon.stop()?;
         return Ok(());
     }
-    let dir = daemon.folder().display().to_string();
+    let dir = daemon.dir().display().to_string();
     let pid = daemon.leave()?;
     println!("To stop the node and remove its data: kill {pid}; rm -r {dir}");
     Ok(())

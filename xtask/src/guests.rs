@@ -20,7 +20,7 @@ pub(crate) fn build() -> Result<BTreeMap<String, PathBuf>> {
     let out = repository().join("target/guests");
     fs::create_dir_all(&out)?;
     // For tests that build components as users do.
-    let compiler = toolchain.folder().unwrap_or_default();
+    let compiler = toolchain.bin_dir().unwrap_or_default();
     fs::write(out.join("compiler"), compiler.to_string_lossy().as_bytes())?;
     let mut guests = BTreeMap::new();
     for workspace in WORKSPACES {

@@ -26,7 +26,7 @@ const COMPONENT_LINKER: (&str, &str) = ("wasm-component-ld", "0.5.31");
 const RECIPE: &str = "1";
 
 /// Dependencies of Debian's rustc that the host has: a C compiler and its libraries.
-const HOST_HAS: [&str; 26] = [
+const HOST_PACKAGES: [&str; 26] = [
     "gcc",
     "cpp",
     "binutils",
@@ -79,16 +79,16 @@ impl Toolchain {
             }
             println!("rustup could not install it; using Debian's compiler instead");
         }
-        let folder = cache()?.join("skep/guest-toolchain");
-        install_debian(&folder)?;
-        Ok(Self::Debian(folder))
+        let dir = cache()?.join("skep/guest-toolchain");
+        install_debian(&dir)?;
+        Ok(Self::Debian(dir))
     }
 
     /// Where its binaries are, if it is not the host's.
-    pub(crate) fn folder(&self) -> Option<PathBuf> {
+    pub(crate) fn bin_dir(&self) -> Option<PathBuf> {
         match self {
             Self::Host => None,
-            Self::Debian(folder) => Some(folder.join("bin")),
+            Self::Debian(dir) => Some(dir.join("bin")),
         }
     }
 
@@ -97,8 +97,8 @@ impl Toolchain {
         let mut command = cargo();
         // Host flags would also apply to the guests.
         command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
-        if let Self::Debian(folder) = self {
-            let bin = folder.join("bin");
+        if let Self::Debian(dir) = self {
+            let bin = dir.join("bin");
             let paths = std::env::var_os("PATH").unwrap_or_default();
             let paths = std::iter::once(bin.clone()).chain(std::env::split_paths(&paths));
             command.env("PATH", std::env::join_paths(paths)?).env("RUSTC", bin.join("guest-rustc"));
@@ -120,39 +120,39 @@ fn cache() -> Result<PathBuf> {
         .context("no cache directory: set XDG_CACHE_HOME or HOME")
 }
 
-fn install_debian(folder: &Path) -> Result<()> {
-    let parent = folder.parent().context("the cache directory has a parent")?;
+fn install_debian(dir: &Path) -> Result<()> {
+    let parent = dir.parent().context("the cache directory has a parent")?;
     fs::create_dir_all(parent)?;
     // A concurrent task waits here and finds it done.
     let lock = File::create(parent.join("guest-toolchain.lock"))?;
     lock.lock()?;
-    let done = folder.join(".recipe");
+    let done = dir.join(".recipe");
     if fs::read_to_string(&done).is_ok_and(|found| found == RECIPE) {
         return Ok(());
     }
     if !found("apt-get") || !found("dpkg") {
         bail!("the Rust target {TARGET} is not installed: run `rustup target add {TARGET}`");
     }
-    println!("installing: Debian's Rust for {TARGET} into {} (800 MB)", folder.display());
-    if folder.exists() {
-        fs::remove_dir_all(folder)?;
+    println!("installing: Debian's Rust for {TARGET} into {} (800 MB)", dir.display());
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
     }
     for part in ["root", "bin", "debs"] {
-        fs::create_dir_all(folder.join(part))?;
+        fs::create_dir_all(dir.join(part))?;
     }
-    let root = folder.join("root");
-    unpack_packages(folder, &root)?;
-    write_starters(&folder.join("bin"), &root)?;
+    let root = dir.join("root");
+    unpack_packages(dir, &root)?;
+    write_wrappers(&dir.join("bin"), &root)?;
     let (name, version) = COMPONENT_LINKER;
     let mut linker = cargo();
     linker.args(["install", "--quiet", "--locked", name, "--version", version, "--root"]);
-    run(linker.arg(folder).env_remove("CARGO_TARGET_DIR"))?;
-    run(Command::new(folder.join("bin/guest-rustc")).arg("--version"))?;
+    run(linker.arg(dir).env_remove("CARGO_TARGET_DIR"))?;
+    run(Command::new(dir.join("bin/guest-rustc")).arg("--version"))?;
     fs::write(done, RECIPE).context("the toolchain can't be marked as complete")
 }
 
-fn unpack_packages(folder: &Path, root: &Path) -> Result<()> {
-    let apt = Apt::new(folder)?;
+fn unpack_packages(dir: &Path, root: &Path) -> Result<()> {
+    let apt = Apt::new(dir)?;
     run(apt.command().arg("update"))?;
     let mut plan = apt.command();
     plan.args(["-s", "install", "--no-install-recommends"]);
@@ -162,44 +162,44 @@ fn unpack_packages(folder: &Path, root: &Path) -> Result<()> {
         .filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next())
         .filter(|name| !host_has(name))
         .collect();
-    let debs = folder.join("debs");
+    let debs = dir.join("debs");
     run(apt.command().arg("download").args(&packages).current_dir(&debs))?;
     for deb in fs::read_dir(&debs)? {
         run(Command::new("dpkg").arg("-x").arg(deb?.path()).arg(root))?;
     }
     fs::remove_dir_all(debs)?;
-    fs::remove_dir_all(apt.folder).context("apt's own files can't be removed")
+    fs::remove_dir_all(apt.dir).context("apt's own files can't be removed")
 }
 
 /// Whether the host provides this package, in any version.
 fn host_has(package: &str) -> bool {
     let versioned_dev = package.starts_with("libgcc-") && package.ends_with("-dev");
-    versioned_dev || HOST_HAS.iter().any(|name| package.starts_with(name))
+    versioned_dev || HOST_PACKAGES.iter().any(|name| package.starts_with(name))
 }
 
 /// An apt with private package lists and status that uses the host's mirror.
 struct Apt {
-    folder: PathBuf,
+    dir: PathBuf,
     architecture: String,
 }
 
 impl Apt {
-    fn new(folder: &Path) -> Result<Self> {
-        let folder = folder.join("apt");
+    fn new(dir: &Path) -> Result<Self> {
+        let dir = dir.join("apt");
         for part in ["lists/partial", "archives/partial"] {
-            fs::create_dir_all(folder.join(part))?;
+            fs::create_dir_all(dir.join(part))?;
         }
-        fs::write(folder.join("status"), "")?;
+        fs::write(dir.join("status"), "")?;
         let keyring = "/usr/share/keyrings/debian-archive-keyring.gpg";
         let source = format!("deb [signed-by={keyring}] {} {SUITE} main\n", mirror()?);
-        fs::write(folder.join("sources.list"), source)?;
+        fs::write(dir.join("sources.list"), source)?;
         let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
-        Ok(Self { folder, architecture: architecture.trim().to_owned() })
+        Ok(Self { dir, architecture: architecture.trim().to_owned() })
     }
 
     fn command(&self) -> Command {
         let mut command = Command::new("apt-get");
-        let at = self.folder.display();
+        let at = self.dir.display();
         command.arg("-qq");
         for option in [
             format!("Dir::Etc::sourcelist={at}/sources.list"),
@@ -233,7 +233,7 @@ fn mirror() -> Result<String> {
 }
 
 /// Debian's binaries need a newer libc than the host's, so they run under their own loader.
-fn write_starters(bin: &Path, root: &Path) -> Result<()> {
+fn write_wrappers(bin: &Path, root: &Path) -> Result<()> {
     let llvm = only(&root.join("usr/lib"), |name| name.starts_with("llvm-"))?;
     let libraries = only(&root.join("usr/lib"), |name| name.ends_with("-linux-gnu"))?;
     let loader = only(&libraries, |name| name.starts_with("ld-linux"))?;
@@ -258,9 +258,9 @@ fn write_starters(bin: &Path, root: &Path) -> Result<()> {
 }
 
 /// The only matching entry of a directory.
-fn only(folder: &Path, named: impl Fn(&str) -> bool) -> Result<PathBuf> {
+fn only(dir: &Path, named: impl Fn(&str) -> bool) -> Result<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+    for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let entry = entry?;
         if named(&entry.file_name().to_string_lossy()) {
             found.push(entry.path());
@@ -268,6 +268,6 @@ fn only(folder: &Path, named: impl Fn(&str) -> bool) -> Result<PathBuf> {
     }
     found.sort();
     found.pop().with_context(|| {
-        format!("{} does not match the layout of Debian's packages", folder.display())
+        format!("{} does not match the layout of Debian's packages", dir.display())
     })
 }

@@ -84,7 +84,7 @@ fn a_command_is_for_commands_and_a_fetch_for_handlers_too() {
 }
 
 #[test]
-fn what_is_not_stated_is_dockers_default() {
+fn omitted_values_get_dockers_defaults() {
     let check = Healthcheck { retries: 7, ..Healthcheck::default() };
     let grant = check.resolve().expect("it is understood").expect("it checks");
     let seconds = Duration::from_secs;

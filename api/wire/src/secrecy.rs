@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_travel_sealed_and_arrive() {
+    fn secrets_travel_encrypted_and_arrive() {
         let (mut opener, key) = SecretOpener::new();
         let mut sealer = SecretSealer::new(&key).expect("a key").expect("sealed");
         let sent = [message(&[b"bees", b"bees"]), message(&[]), message(&[b"", b"queen"])];

@@ -100,7 +100,7 @@ fn behaviour_191_role_changes_are_reported_in_dockers_words() {
         ("n2", &manager, NodeRole::Manager, "Node 0000000000000000000000002 is already a manager."),
         ("n1", &worker, NodeRole::Worker, "Node 0000000000000000000000001 is already a worker."),
     ] {
-        assert_eq!(told(name, node, role), text);
+        assert_eq!(role_message(name, node, role), text);
     }
 }
 
@@ -146,7 +146,7 @@ fn managers_are_leader_reachable_or_not() {
 }
 
 #[test]
-fn the_star_marks_the_node_that_is_asked_in_tables_alone() {
+fn the_star_marks_the_node_that_is_asked_in_tables_only() {
     let own = node(2, NodeRole::Manager);
     assert_eq!(about().row(&own, true)["ID"], "0000000000000000000000002 *");
     assert_eq!(about().row(&own, false)["ID"], "0000000000000000000000002");

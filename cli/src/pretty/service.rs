@@ -60,8 +60,8 @@ fn update_status(page: &mut Page, status: &Value) {
     page.line(&format!(" State:\t\t{}", text(status, "/State")));
     for (name, key) in [("Started", "/StartedAt"), ("Completed", "/CompletedAt")] {
         // Docker shows the end of updates, not of rollbacks.
-        let told = name == "Started" || text(status, "/State") == "completed";
-        if let Some(at) = skep_api::Time::parse_rfc3339(&text(status, key)).filter(|_| told) {
+        let is_shown = name == "Started" || text(status, "/State") == "completed";
+        if let Some(at) = skep_api::Time::parse_rfc3339(&text(status, key)).filter(|_| is_shown) {
             page.line(&format!(" {name}:\t{}", ago(at)));
         }
     }

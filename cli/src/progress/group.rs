@@ -134,7 +134,7 @@ impl Group<'_> {
         if service.spec.is_scheduled() {
             let next =
                 Waits::of_service(self.client, member.id).await?.schedule.unwrap_or_default().next;
-            screen.show(&[Line::told(member.name, format!("scheduled, next run at {next}"))])?;
+            screen.show(&[Line::notice(member.name, format!("scheduled, next run at {next}"))])?;
             return Ok(true);
         }
         let reason = member.explain(self.client, &service, &tasks).await?;
@@ -150,7 +150,7 @@ impl Group<'_> {
                 return Err(self.failed(&service, error).await);
             }
             Some(Progress::Going(text)) if self.layout == Layout::Services || at == 0 => {
-                let lines = vec![Line::told("overall progress", text)];
+                let lines = vec![Line::notice("overall progress", text)];
                 screen.show(&self.layout.lines(member.name, lines, reason.clone()))?;
             }
             _ => {}
@@ -308,7 +308,7 @@ pub(super) fn warning(name: &str, tasks: &[Task]) -> Option<Line> {
         .map(|task| task.status.err.as_str())
         .collect();
     let text = problems.into_iter().collect::<Vec<_>>().join("; ");
-    (!text.is_empty()).then(|| Line::told(format!("{name}: warning"), text))
+    (!text.is_empty()).then(|| Line::notice(format!("{name}: warning"), text))
 }
 
 impl Layout {
@@ -321,7 +321,7 @@ impl Layout {
             title = format!("{name}: waiting");
         }
         lines.push(match reason {
-            Some(reason) => Line::told(title, reason),
+            Some(reason) => Line::notice(title, reason),
             None => Line::removed(title),
         });
         lines
@@ -330,7 +330,7 @@ impl Layout {
     fn end_job(self, name: &str, screen: &mut Screen) -> CliResult<()> {
         match self {
             Self::Tasks => screen.end("job complete"),
-            Self::Services => screen.show(&[Line::told(name, "job complete")]),
+            Self::Services => screen.show(&[Line::notice(name, "job complete")]),
         }
     }
 }

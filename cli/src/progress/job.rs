@@ -45,8 +45,9 @@ impl Job {
                 if first {
                     replicated_lines(&mut lines, 0, 0, concurrent, total);
                     if total <= SLOTS_SHOWN_MAX {
-                        lines
-                            .extend((1..=total).map(|at| Line::told(format!("{at}/{total}"), " ")));
+                        lines.extend(
+                            (1..=total).map(|at| Line::notice(format!("{at}/{total}"), " ")),
+                        );
                     }
                 }
                 if total <= SLOTS_SHOWN_MAX {
@@ -64,7 +65,7 @@ impl Job {
                     nodes.extend(slots.keys());
                     if nodes.is_empty() {
                         self.started = false;
-                        return Step::going([Line::told("job progress", "waiting for tasks")]);
+                        return Step::going([Line::notice("job progress", "waiting for tasks")]);
                     }
                     lines.push(done_line(0, nodes.len() as u64));
                 }
@@ -100,13 +101,15 @@ fn replicated_lines(
     lines.push(done_line(complete, total));
     let at_once = concurrent.min(total - complete.min(total));
     let width = concurrent.min(total).to_string().len();
-    lines
-        .push(Line::told("active tasks", format!("{active:width$} out of {at_once:width$} tasks")));
+    lines.push(Line::notice(
+        "active tasks",
+        format!("{active:width$} out of {at_once:width$} tasks"),
+    ));
 }
 
 fn done_line(complete: u64, total: u64) -> Line {
     let width = total.to_string().len();
-    Line::told("job progress", format!("{complete:width$} out of {total} complete"))
+    Line::notice("job progress", format!("{complete:width$} out of {total} complete"))
 }
 
 fn task_line(name: String, task: &Task) -> Line {

@@ -21,7 +21,7 @@ pub(crate) struct Line {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Everywhere, on change.
-    Told,
+    Notice,
     /// Terminals only: a transient state, as in Docker.
     Passing,
     /// Removes the named line from a terminal.
@@ -29,8 +29,8 @@ pub(crate) enum Kind {
 }
 
 impl Line {
-    pub(crate) fn told(name: impl Into<String>, text: impl Into<String>) -> Self {
-        Self { name: name.into(), text: text.into(), kind: Kind::Told }
+    pub(crate) fn notice(name: impl Into<String>, text: impl Into<String>) -> Self {
+        Self { name: name.into(), text: text.into(), kind: Kind::Notice }
     }
 
     pub(super) const fn removed(name: String) -> Self {
@@ -89,7 +89,7 @@ impl Screen {
                 bar.set_message(escape::field(&line.text));
                 Ok(())
             }
-            Self::Plain { .. } if line.kind != Kind::Told => Ok(()),
+            Self::Plain { .. } if line.kind != Kind::Notice => Ok(()),
             Self::Plain { last } => {
                 if last.get(&line.name) == Some(&line.text) {
                     return Ok(());

@@ -28,12 +28,12 @@ impl Slots {
         if !self.started {
             if replicas.is_none() && slots.is_empty() {
                 // The managers have not created them yet, or no node is eligible.
-                return Step::going([Line::told("overall progress", "waiting for new tasks")]);
+                return Step::going([Line::notice("overall progress", "waiting for new tasks")]);
             }
             self.started = true;
             lines.push(overall(0, wanted, direction));
             if replicas.is_some() && wanted <= SLOTS_SHOWN_MAX {
-                lines.extend((1..=wanted).map(|at| Line::told(format!("{at}/{wanted}"), " ")));
+                lines.extend((1..=wanted).map(|at| Line::notice(format!("{at}/{wanted}"), " ")));
             }
         }
         self.done &= slots.values().all(|task| has_converged(service, task));
@@ -75,5 +75,5 @@ fn overall(running: u64, wanted: u64, direction: Direction) -> Line {
         Direction::Forward => "",
         Direction::Back => "rolling back update: ",
     };
-    Line::told("overall progress", format!("{what}{running} out of {wanted} tasks"))
+    Line::notice("overall progress", format!("{what}{running} out of {wanted} tasks"))
 }

@@ -58,8 +58,8 @@ fn look_at(
     now: Instant,
 ) -> (Vec<String>, Option<End>) {
     let (lines, end) = waiter.look(service, tasks, now);
-    let told = lines.into_iter().filter(|line| line.kind == Kind::Told);
-    (told.map(|line| format!("{}: {}", line.name, line.text)).collect(), end)
+    let notices = lines.into_iter().filter(|line| line.kind == Kind::Notice);
+    (notices.map(|line| format!("{}: {}", line.name, line.text)).collect(), end)
 }
 
 #[test]
@@ -119,7 +119,10 @@ fn a_problem_of_running_tasks_is_reported_once() {
     assert_eq!(group::warning("web", &all), None);
     all[1].status.err = "port 80 is in use".to_owned();
     all[2].status.err = "port 80 is in use".to_owned();
-    assert_eq!(group::warning("web", &all), Some(Line::told("web: warning", "port 80 is in use")));
+    assert_eq!(
+        group::warning("web", &all),
+        Some(Line::notice("web: warning", "port 80 is in use"))
+    );
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn a_monitor_of_zero_is_no_wait() {
 }
 
 #[test]
-fn behaviour_190_each_end_of_an_update_is_told() {
+fn behaviour_190_each_end_of_an_update_is_reported() {
     let plain = || with_monitor(service(Mode::Replicated { replicas: 1 }), Duration::ZERO);
     let message = "update paused due to failure or early termination of task x";
     let bad = |text: &str| Some(End::Failed(text.to_owned()));
@@ -191,7 +194,7 @@ fn behaviour_190_each_end_of_an_update_is_told() {
 }
 
 #[test]
-fn a_rollback_is_announced_once_and_told_as_one() {
+fn a_rollback_is_announced_once_and_reported_as_one() {
     let plain = service(Mode::Replicated { replicas: 1 });
     let service = with_status(plain, UpdateState::RollbackStarted, "manually requested rollback");
     let mut waiter = Waiter::new("web", After::Rollback);
@@ -236,7 +239,7 @@ fn of_two_tasks_in_a_slot_the_wanted_and_the_newer_one_counts() {
 }
 
 #[test]
-fn more_than_twenty_slots_are_told_as_a_sum() {
+fn more_than_twenty_slots_are_reported_as_a_sum() {
     let service = service(Mode::Replicated { replicas: 21 });
     let (lines, _) = look(&mut Waiter::new("web", After::Change), &service, &[]);
     assert!(lines.iter().all(|line| line == "overall progress: 0 out of 21 tasks"), "{lines:?}");

@@ -212,7 +212,7 @@ fn modes_have_their_counts() {
 }
 
 #[test]
-fn create_refuses_what_docker_refuses_in_its_words() {
+fn create_refuses_what_docker_refuses_with_its_messages() {
     let replicas = "replicas can only be used with replicated or replicated-job mode";
     let cap = "replicas-max-per-node can only be used with replicated or replicated-job mode";
     let concurrent = "max-concurrent can only be used with replicated-job mode";
@@ -256,7 +256,7 @@ fn create_refuses_what_docker_refuses_in_its_words() {
 }
 
 #[test]
-fn values_that_cannot_be_read_are_refused_in_dockers_words() {
+fn values_that_cannot_be_read_are_refused_with_dockers_messages() {
     for (line, code, message) in [
         (
             "--placement-pref zone i",
@@ -305,7 +305,7 @@ fn values_that_cannot_be_read_are_refused_in_dockers_words() {
 }
 
 #[test]
-fn update_refuses_what_docker_refuses_in_its_words() {
+fn update_refuses_what_docker_refuses_with_its_messages() {
     for (made, line, message) in [
         ("--mode global i", "--replicas 2 web", "replicas can only be used with replicated mode"),
         (

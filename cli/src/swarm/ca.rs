@@ -135,9 +135,9 @@ pub(super) fn lines(root: &pb::RootCaState, nodes: u64) -> Vec<Line> {
         false => (nodes, nodes, nodes),
     };
     vec![
-        Line::told("desired root digest", digest.to_string()),
-        Line::told("  rotated TLS certificates", format!(" {}", bar(certs, all))),
-        Line::told("  rotated CA certificates", format!("  {}", bar(roots, all))),
+        Line::notice("desired root digest", digest.to_string()),
+        Line::notice("  rotated TLS certificates", format!(" {}", bar(certs, all))),
+        Line::notice("  rotated CA certificates", format!("  {}", bar(roots, all))),
     ]
 }
 

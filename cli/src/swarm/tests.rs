@@ -260,9 +260,9 @@ fn behaviour_191_a_rotation_is_shown_as_dockers_client_shows_it() {
         (state(false, 0), format!(" {full}"), format!("  {full}")),
     ] {
         let expected = [
-            Line::told("desired root digest", digest),
-            Line::told("  rotated TLS certificates", certs),
-            Line::told("  rotated CA certificates", roots),
+            Line::notice("desired root digest", digest),
+            Line::notice("  rotated TLS certificates", certs),
+            Line::notice("  rotated CA certificates", roots),
         ];
         assert_eq!(ca::lines(&state, 2), expected);
     }

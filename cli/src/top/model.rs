@@ -64,29 +64,29 @@ impl Model {
 
     /// Adds nodes' usage reports.
     pub(super) fn add(&mut self, usage: Vec<pb::NodeUsage>) {
-        let told = usage.into_iter().filter_map(|usage| Some((usage.node.parse().ok()?, usage)));
-        self.usage.extend(told);
+        let report = usage.into_iter().filter_map(|usage| Some((usage.node.parse().ok()?, usage)));
+        self.usage.extend(report);
     }
 
     pub(super) fn of_node(&self, node: Id<Node>) -> Option<Rates> {
-        self.usage.get(&node).and_then(|told| Rates::of(told.usage?, told.span_ns))
+        self.usage.get(&node).and_then(|report| Rates::of(report.usage?, report.span_ns))
     }
 
     /// A service's usage on all nodes; zero if no report names it.
     pub(super) fn of_service(&self, service: Id<Service>) -> Option<Rates> {
         let id = service.to_string();
-        let on_nodes = self.usage.values().filter_map(|told| {
-            let of = told.services.iter().find(|of| of.service == id)?;
-            Rates::of(of.usage?, told.span_ns)
+        let on_nodes = self.usage.values().filter_map(|report| {
+            let of = report.services.iter().find(|of| of.service == id)?;
+            Rates::of(of.usage?, report.span_ns)
         });
         let all = on_nodes.reduce(Rates::and).unwrap_or_default();
         (!self.usage.is_empty()).then_some(all)
     }
 
     pub(super) fn of_task(&self, task: &Task) -> Option<Rates> {
-        let (id, told) = (task.id.to_string(), self.usage.get(&task.node?)?);
-        let of = told.tasks.iter().find(|of| of.task == id)?;
-        Rates::of(of.usage?, told.span_ns)
+        let (id, report) = (task.id.to_string(), self.usage.get(&task.node?)?);
+        let of = report.tasks.iter().find(|of| of.task == id)?;
+        Rates::of(of.usage?, report.span_ns)
     }
 }
 

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_substituted_is_read_as_what_belongs_there() {
+    fn substituted_values_are_cast_to_the_expected_type() {
         let tree = json!({"services": {"a": {
             "tty": "$B", "image": "$N", "read_only": "yes",
             "deploy": {"replicas": "${N}", "update_config": {"max_failure_ratio": "0.$N"}},

@@ -311,7 +311,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_printed_is_read_back_as_the_same(text in file()) {
+    fn printed_projects_round_trip(text in file()) {
         let loaded = load_text(&text).expect(&text);
         let printed = print(&loaded.project);
         // Variables are not escaped in print; there are none in these files.
@@ -321,7 +321,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_merged_is_printed_and_read_back_as_the_same(a in file(), b in file()) {
+    fn merged_projects_round_trip(a in file(), b in file()) {
         let files = [SourceFile { name: "a", text: &a }, SourceFile { name: "b", text: &b }];
         let merged = load(&files, &options(), &NoFiles).expect("both are good");
         let printed = print(&merged.project);

@@ -90,7 +90,7 @@ fn services_extend_others() {
 }
 
 #[test]
-fn what_can_not_be_extended_is_refused() {
+fn invalid_extends_is_refused() {
     let message = |source: &str| text(source).unwrap_err().message;
     assert_eq!(
         message("services: {a: {extends: b}, b: {extends: {service: a}}}"),
@@ -233,7 +233,7 @@ fn texts_are_numbers_and_older_keys_are_deploy() {
 }
 
 #[test]
-fn what_docker_accepts_means_what_it_means_there() {
+fn files_that_docker_accepts_keep_their_meaning() {
     let both = |source: &str| text_with(source, &[], Options::default());
     let loaded = both("services: {a: {image: x, restart: 'no', tmpfs: /a}}").unwrap();
     assert_eq!(loaded.dialect, Dialect::Swarm);
@@ -267,7 +267,7 @@ fn dot_env_fills_in_what_the_environment_does_not_say() {
 }
 
 #[test]
-fn what_is_printed_is_read_back_as_the_same() {
+fn printed_projects_round_trip() {
     let source = "name: n\nx-a: {b: $$c}\nservices: {a: {image: x, environment: {A: '$$x', B: }, \
         depends_on: {b: {condition: service_healthy, restart: true}}, \
         env_file: [{path: no.env, required: false, format: raw}]}, b: {image: x}}\n\

@@ -141,7 +141,7 @@ fn converted(loaded: &Loaded) -> skep_compose::StackSpec {
 }
 
 #[test]
-fn what_compose_prints_is_deployed_unchanged() {
+fn compose_config_output_is_deployed_unchanged() {
     let loaded = read(PRINTED_BY_COMPOSE, Compat::Both).unwrap();
     assert_eq!(loaded.dialect, Dialect::Spec);
     assert_eq!(loaded.warnings, []);

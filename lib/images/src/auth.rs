@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn dockers_config_file_is_searched_by_registry() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("config.json");
         assert_eq!(
             StoredCredentials::find(&file, "a.example").expect("no file").auth,
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn a_config_file_that_cannot_be_read_says_where() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("config.json");
         for (text, reason) in [
             ("{", "not JSON (line 1"),

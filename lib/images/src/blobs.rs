@@ -337,12 +337,12 @@ mod tests {
     use super::*;
 
     fn files(dir: &Path) -> usize {
-        read_dir(dir).expect("a folder").len()
+        read_dir(dir).expect("a directory").len()
     }
 
     #[tokio::test]
     async fn a_blob_is_visible_only_when_it_is_whole() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let blobs = Blobs::open(root.path()).expect("open");
         let digest = digest_of(b"hello world");
 
@@ -361,7 +361,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_blob_that_is_given_up_leaves_nothing() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let blobs = Blobs::open(root.path()).expect("open");
         let mut partial = blobs.create(Bytes(4)).await.expect("create");
         assert!(partial.write(b"12345").await.expect("write").is_err());
@@ -371,8 +371,8 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_left_half_written_is_removed_at_the_next_start() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn partial_writes_are_removed_at_the_next_start() {
+        let root = tempfile::tempdir().expect("a directory");
         Blobs::open(root.path()).expect("open");
         std::fs::write(root.path().join("partial/0"), b"half").expect("write");
         let blobs = Blobs::open(root.path()).expect("open");

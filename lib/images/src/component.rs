@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn imports_are_those_of_the_outer_component_alone() {
+    fn imports_are_those_of_the_outer_component_only() {
         let found = read(
             r#"(component
                 (import "wasi:io/error@0.2.0" (instance))

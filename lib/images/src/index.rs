@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn an_index_survives_being_written_and_read() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         assert_eq!(Index::read(root.path()).expect("none yet"), Index::default());
         let mut index = Index::default();
         let name = ("web:1".to_owned(), Origin::Loaded);
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_damaged_index_is_an_error_and_is_left_as_it_is() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let dangling = format!(
             r#"{{"version":1,"images":{{}},"names":{{"a":{{"image":"{}","origin":"pulled"}}}}}}"#,
             Digest([9; 32])

@@ -28,7 +28,7 @@ struct World {
 
 impl World {
     async fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let founded = Manager::bootstrap(config(dir.path()), Genesis::default()).await;
         let manager = founded.expect("founded");
         let ca = Ca::new(Arc::clone(&manager.group), IdGen::from_u64(9));

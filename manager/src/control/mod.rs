@@ -198,10 +198,10 @@ impl Inner {
     fn reachable(&self) -> Vec<String> {
         let heard = self.group.reachable();
         let view = self.group.reader().view();
-        let seated = view.nodes().filter(|node| {
+        let members = view.nodes().filter(|node| {
             node.id == self.node || node.seat.as_ref().is_some_and(|s| heard.contains(&s.raft_id))
         });
-        seated.map(|node| node.id.to_string()).collect()
+        members.map(|node| node.id.to_string()).collect()
     }
 }
 

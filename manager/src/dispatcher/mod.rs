@@ -348,7 +348,7 @@ impl Inner {
             return Err(SessionError::Invalid.into());
         }
         self.compare_clock(talk.node, request.get_ref().clock);
-        self.note_ways(talk.node, &request.get_ref().around);
+        self.note_reachability(talk.node, &request.get_ref().around);
         let (now, period) = (self.now(), self.period(talk.node));
         self.sessions.lock().beat(talk.id, now, period)?;
         let is_shortened = self.sessions.lock().is_period_shortened(talk.node, period);
@@ -377,7 +377,7 @@ impl Inner {
     }
 
     /// Notes in a node's status that the mesh cannot reach it, or that it has fallen back to TCP.
-    fn note_ways(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
+    fn note_reachability(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
         let view = self.group.reader().view();
         let message =
             self.relay.status_message(node).unwrap_or_else(|| reachability::message(&view, around));

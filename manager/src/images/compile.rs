@@ -39,7 +39,7 @@ impl Blobs {
     ) -> Result<Code> {
         let image = digest(&request.image)?;
         let view = self.group.reader().view();
-        let node = asker(caller, &request.node_id)?;
+        let node = requester(caller, &request.node_id)?;
         let component = run_by(&view, node, image);
         // Requests must not reveal which images exist.
         let component =
@@ -71,8 +71,8 @@ impl Blobs {
         own: Error,
     ) -> Result<Messages<pb::BlobPiece>> {
         let mut refusals = vec![own.to_string()];
-        let seats = view.nodes().filter_map(|node| node.seat.as_ref());
-        for seat in seats.filter(|seat| seat.addr != self.group.member.addr()) {
+        let members = view.nodes().filter_map(|node| node.seat.as_ref());
+        for seat in members.filter(|seat| seat.addr != self.group.member.addr()) {
             let request = pb::GetBlobRequest { node_id: node.to_string(), ..request.clone() };
             match BlobsClient::new(self.group.member.links.to(&seat.addr)).get(request).await {
                 Ok(pieces) => return Ok(pieces.into_inner().boxed()),
@@ -86,7 +86,7 @@ impl Blobs {
 }
 
 /// The requesting node, direct or via a manager.
-fn asker(caller: Option<Caller>, on_behalf_of: &str) -> Result<Id<Node>> {
+fn requester(caller: Option<Caller>, on_behalf_of: &str) -> Result<Id<Node>> {
     match caller {
         Some(Caller::Node(peer)) if on_behalf_of.is_empty() => Ok(peer.node),
         Some(Caller::Node(peer)) if peer.role == NodeRole::Manager => on_behalf_of

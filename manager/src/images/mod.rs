@@ -121,8 +121,8 @@ impl Blobs {
         }
         tracing::warn!(%image, %blob, "a blob is damaged; fetching it from another manager");
         let view = self.group.reader().view();
-        let seats = view.nodes().filter_map(|node| node.seat.as_ref());
-        for seat in seats.filter(|seat| seat.addr != self.group.member.addr()) {
+        let members = view.nodes().filter_map(|node| node.seat.as_ref());
+        for seat in members.filter(|seat| seat.addr != self.group.member.addr()) {
             let source = Manager::at(self.group.member.links.to(&seat.addr), image);
             if self.store.restore_blob(blob, &source).await.is_ok() {
                 return true;

@@ -22,18 +22,18 @@ pub(crate) async fn hold_by_most(
     from: &str,
 ) -> Result<()> {
     let view = group.reader().view();
-    let seats: Vec<String> =
+    let addrs: Vec<String> =
         view.nodes().filter_map(|node| Some(node.seat.as_ref()?.addr.clone())).collect();
-    let most = seats.len() / 2 + 1;
+    let most = addrs.len() / 2 + 1;
     // The source counts.
-    let mut held = seats.iter().filter(|seat| *seat == from).count();
-    let others = seats.iter().filter(|seat| *seat != from).cloned();
+    let mut held = addrs.iter().filter(|target| *target == from).count();
+    let others = addrs.iter().filter(|target| *target != from).cloned();
     let mut answers: FuturesUnordered<_> = others
-        .map(|seat| {
+        .map(|target| {
             let (group, store) = (group.clone(), store.clone());
             let (name, from) = (name.to_owned(), from.to_owned());
             // Spawned, so that slower managers still finish.
-            tokio::spawn(async move { hold(&group, &store, &seat, image, &name, &from).await })
+            tokio::spawn(async move { hold(&group, &store, &target, image, &name, &from).await })
         })
         .collect();
     let mut last = None;
@@ -45,7 +45,7 @@ pub(crate) async fn hold_by_most(
             None => {
                 let text = format!(
                     "{held} of {} managers hold the image, but a majority is required",
-                    seats.len()
+                    addrs.len()
                 );
                 let why = last.map(|error| format!(": {error}")).unwrap_or_default();
                 return Err(Error::new(ErrorKind::Unavailable, format!("{text}{why}")).hint(
@@ -60,17 +60,17 @@ pub(crate) async fn hold_by_most(
 async fn hold(
     group: &Group,
     store: &ImageStore,
-    seat: &str,
+    target: &str,
     image: Digest,
     name: &str,
     from: &str,
 ) -> Result<()> {
-    if seat == group.member.addr() {
+    if target == group.member.addr() {
         return download(group.member.links.to(from), store, image, Some(name)).await;
     }
     let request =
         pb::HoldRequest { image: image.0.to_vec(), name: name.to_owned(), from: from.to_owned() };
-    let mut peer = BlobsClient::new(group.member.links.to(seat));
+    let mut peer = BlobsClient::new(group.member.links.to(target));
     // The peer gives up on a transfer that stalls, and keep-alives detect a peer that is gone.
     peer.hold(request).await.map(drop).map_err(|status| from_status(&status))
 }

@@ -159,11 +159,11 @@ pub(crate) async fn listed(
 /// Fetches an image from another manager by its digest. Returns whether one had it.
 pub(crate) async fn fetch_unnamed(group: &Group, store: &ImageStore, image: Digest) -> bool {
     let (view, reachable) = (group.reader().view(), group.reachable());
-    let mut seats = Vec::from_iter(view.nodes().filter_map(|node| node.seat.as_ref()));
+    let mut members = Vec::from_iter(view.nodes().filter_map(|node| node.seat.as_ref()));
     // Only the leader knows which managers respond.
-    seats.retain(|seat| reachable.is_empty() || reachable.contains(&seat.raft_id));
-    seats.retain(|seat| seat.addr != group.member.addr());
-    for seat in seats {
+    members.retain(|seat| reachable.is_empty() || reachable.contains(&seat.raft_id));
+    members.retain(|seat| seat.addr != group.member.addr());
+    for seat in members {
         let fetched = download(group.member.links.to(&seat.addr), store, image, None).await;
         if fetched.is_ok() {
             return true;

@@ -257,11 +257,11 @@ impl Broker {
         &self,
         view: &View,
         node: Id<Node>,
-        told: &mut Vec<u64>,
+        announced: &mut Vec<u64>,
     ) -> Option<pb::SubscriptionsMessage> {
         let mut state = self.state.lock();
         let mut message = pb::SubscriptionsMessage::default();
-        told.retain(|id| {
+        announced.retain(|id| {
             let still = state.open.contains_key(id);
             if !still {
                 message.end.push(*id);
@@ -270,10 +270,10 @@ impl Broker {
         });
         for (id, open) in &mut state.open {
             // Following a service includes its later tasks, on any node.
-            if told.contains(id) || !open.concerns(view, node) {
+            if announced.contains(id) || !open.concerns(view, node) {
                 continue;
             }
-            told.push(*id);
+            announced.push(*id);
             open.nodes.insert(node, Progress::Expected);
             let request = Some(open.request.clone());
             message.begin.push(pb::Subscription { id: *id, request });

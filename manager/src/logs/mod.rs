@@ -157,12 +157,12 @@ fn wanted(
 ) -> impl Stream<Item = std::result::Result<pb::SubscriptionsMessage, Status>> + Send {
     let moved = (inner.group.reader().watch(), inner.broker.watch());
     let start = (inner, moved, Vec::new());
-    stream::try_unfold(start, move |(inner, mut moved, mut told)| async move {
+    stream::try_unfold(start, move |(inner, mut moved, mut announced)| async move {
         loop {
             let view = moved.0.borrow_and_update().view.clone();
             moved.1.mark_unchanged();
-            if let Some(message) = inner.broker.news(&view, node, &mut told) {
-                return Ok(Some((message, (inner, moved, told))));
+            if let Some(message) = inner.broker.news(&view, node, &mut announced) {
+                return Ok(Some((message, (inner, moved, announced))));
             }
             drop(view);
             tokio::select! {
@@ -170,7 +170,7 @@ fn wanted(
                     return Err(Status::unavailable("the manager is stopping"));
                 }
                 // A write matters only to a subscription that this node is not part of yet.
-                _ = moved.0.changed(), if inner.broker.readings().length > told.len() => {}
+                _ = moved.0.changed(), if inner.broker.readings().length > announced.len() => {}
                 _ = moved.1.changed() => {}
             }
         }

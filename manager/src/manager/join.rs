@@ -99,11 +99,11 @@ impl Manager {
                 tokio::time::sleep(RETRY_AFTER).await;
             }
             let mut moved = self.group.reader().watch();
-            let seated = |view: &View| {
+            let is_member = |view: &View| {
                 let seat = view.node(self.group.member.node).and_then(|node| node.seat.as_ref());
                 seat.is_some_and(|seat| seat.raft_id == member.id)
             };
-            let here = moved.wait_for(|shown| seated(&shown.view)).await;
+            let here = moved.wait_for(|shown| is_member(&shown.view)).await;
             here.map(drop).map_err(|_| Error::internal("the manager is stopping"))?;
             wait_until_encrypted(self.applied.clone(), self.group.reader()).await
         };

@@ -128,8 +128,9 @@ impl Founded {
         let view = group.reader().view();
         // First, because the membership distinguishes an interrupted recovery from a complete one.
         let survey = skep_manager_core::begin_store_survey(&view);
-        let seats = sole_member_changes(&view, group.member.node, group.own_seat(), new);
-        survey.into_iter().chain(seats).collect()
+        let membership =
+            sole_member_changes(&view, group.member.node, group.own_raft_member(), new);
+        survey.into_iter().chain(membership).collect()
     }
 }
 

@@ -55,7 +55,7 @@ impl Group {
         }
         let seat = self.reader.view().node(node).and_then(|node| node.seat.clone());
         if seat.is_some_and(|seat| seat.raft_id == raft_id) {
-            self.write_seat(node, Some(RaftSeat { raft_id, addr })).await?;
+            self.write_member(node, Some(RaftSeat { raft_id, addr })).await?;
         }
         Ok(())
     }

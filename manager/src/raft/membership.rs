@@ -58,7 +58,7 @@ impl Group {
             return Err(error);
         }
         let seat = RaftSeat { raft_id, addr };
-        self.write_seat(node, Some(seat)).await?;
+        self.write_member(node, Some(seat)).await?;
         Ok(self.members())
     }
 
@@ -192,7 +192,7 @@ impl Group {
     }
 
     /// Sets or clears a node's Raft membership in the store.
-    pub(crate) async fn write_seat(&self, id: Id<Node>, seat: Option<RaftSeat>) -> Result<()> {
+    pub(crate) async fn write_member(&self, id: Id<Node>, seat: Option<RaftSeat>) -> Result<()> {
         for _ in 0..NODE_WRITES_MAX {
             let view = self.reader().view();
             let stored = view.node(id).ok_or_else(|| Error::not_found("node not found"))?;
@@ -214,7 +214,7 @@ impl Group {
         let seat = view.node(node).and_then(|node| node.seat.clone());
         let Some(seat) = seat else { return Ok(()) };
         self.remove_member(seat.raft_id).await?;
-        self.write_seat(node, None).await
+        self.write_member(node, None).await
     }
 }
 

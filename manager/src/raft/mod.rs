@@ -100,7 +100,7 @@ impl Group {
     }
 
     /// This member's Raft ID and address, in the form that the store uses.
-    pub(crate) fn own_seat(&self) -> RaftSeat {
+    pub(crate) fn own_raft_member(&self) -> RaftSeat {
         RaftSeat { raft_id: self.member.id, addr: self.member.addr() }
     }
 

@@ -277,7 +277,7 @@ async fn life(seed: u64, key: &Path) -> usize {
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_power_cut() {
+fn acknowledged_writes_survive_a_power_cut() {
     let dir = tempfile::tempdir().expect("a directory");
     KeyRing::create(dir.path()).expect("a key");
     let part = |first: u64| {

@@ -138,7 +138,7 @@ async fn a_locked_directory_shows_no_key_and_no_token() {
         ("root", &authority.root.cert),
     ];
     let mut files = 0;
-    for entry in std::fs::read_dir(world.dir.path()).expect("a folder") {
+    for entry in std::fs::read_dir(world.dir.path()).expect("a directory") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             continue;

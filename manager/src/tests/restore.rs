@@ -19,7 +19,7 @@ async fn backup(world: &World, key: &str) -> (Vec<u8>, String) {
 }
 
 #[tokio::test]
-async fn a_backup_is_a_swarm_again_with_its_authority_and_goes_on_from_there() {
+async fn a_backup_is_a_swarm_again_with_its_authority_and_continues_from_there() {
     let world = World::new().await;
     create(&world, &spec("web", 1)).await;
     let (file, key) = backup(&world, "").await;
@@ -31,7 +31,7 @@ async fn a_backup_is_a_swarm_again_with_its_authority_and_goes_on_from_there() {
     let raft_id = world.manager.raft_id();
     world.manager.shutdown().await;
 
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let open = |file| Backup::open(std::io::Cursor::new(file), &key, FEATURE_LEVEL);
     let opened = open(file).await.expect("opens");
     assert!(open(again).await.is_ok());
@@ -87,7 +87,7 @@ async fn the_backup_of_an_earlier_release_makes_new_stores_wait_for_absent_nodes
 #[tokio::test]
 async fn a_manager_that_is_too_old_for_its_data_says_what_it_needs() {
     let newer = |dir: &Path| ManagerConfig { level: FEATURE_LEVEL + 1, ..config(dir) };
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let description = NodeDescription { level: FEATURE_LEVEL + 1, ..description() };
     let genesis = Genesis { description, ..Genesis::default() };
     let manager = Manager::bootstrap(newer(dir.path()), genesis).await.expect("founded");

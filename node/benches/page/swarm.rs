@@ -235,7 +235,7 @@ fn config(directory: &TempDir) -> ManagerConfig {
         node: Id::<Node>::from_u128(1),
         store: ImageStore::open(&directory.path().join("images"), images).unwrap(),
         images: Arc::new(Images),
-        dial: Arc::new(Nobody),
+        dial: Arc::new(NoPeers),
         unlock_key: None,
         level: FEATURE_LEVEL,
     }
@@ -262,9 +262,9 @@ impl ResolveImage for Images {
 }
 
 /// There is no other manager.
-struct Nobody;
+struct NoPeers;
 
-impl Dial for Nobody {
+impl Dial for NoPeers {
     fn channel(&self, addr: &str) -> Channel {
         panic!("a manager that is alone asked for {addr}");
     }

@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_damaged_or_newer_folder_is_left_alone() {
+    fn a_foreign_damaged_or_newer_directory_is_left_alone() {
         for (name, text) in [
             ("photo.jpg", "not ours"),
             (MARKER, "{\"format\": 99}"),

@@ -50,7 +50,7 @@ struct Reading {
 
 /// Keeps the disk's conditions up to date for as long as it is polled.
 pub(crate) async fn watch(machine: &Machine) -> Infallible {
-    let file = machine.folder.lock_file();
+    let file = machine.data_dir.lock_file();
     let reserve = machine.config.disk_reserve;
     let probe = move |syncs| {
         let file = file.clone();

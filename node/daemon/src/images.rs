@@ -63,16 +63,16 @@ pub(crate) fn matches(image: &ImageInfo, references: &[String]) -> bool {
 /// Reports a transfer's progress: a line when a blob's state changes.
 pub(crate) struct Reporter {
     sender: mpsc::Sender<std::result::Result<pb::ImageProgress, Status>>,
-    told: Mutex<BTreeMap<Digest, Transfer>>,
+    reported: Mutex<BTreeMap<Digest, Transfer>>,
 }
 
 impl Progress for Reporter {
     fn report(&self, step: &ProgressStep) {
-        let mut told = self.told.lock();
-        if told.get(&step.digest) == Some(&step.transfer) {
+        let mut reported = self.reported.lock();
+        if reported.get(&step.digest) == Some(&step.transfer) {
             return;
         }
-        told.insert(step.digest, step.transfer);
+        reported.insert(step.digest, step.transfer);
         let word = match step.transfer {
             Transfer::Downloading => "Pulling",
             Transfer::Downloaded => "Pull complete",
@@ -95,7 +95,7 @@ where
     F: Future<Output = std::result::Result<ImageInfo, ImageError>> + Send,
 {
     let (sender, receiver) = mpsc::channel(PROGRESS_WAITING_MAX);
-    let reporter = Reporter { sender: sender.clone(), told: Mutex::default() };
+    let reporter = Reporter { sender: sender.clone(), reported: Mutex::default() };
     tokio::spawn(skep_api::boxed(async move {
         let last = match work(reporter).await {
             Ok(image) => {

@@ -28,7 +28,7 @@ impl Swarm {
         let mut info = pb::InfoResponse {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node_name: self.description().hostname.clone(),
-            data_root: machine.folder.root().display().to_string(),
+            data_root: machine.data_dir.root().display().to_string(),
             listening: self.listening(),
             cpus: self.description().cpus.0 / 1_000_000_000,
             memory_bytes: system::memory().0,
@@ -181,7 +181,7 @@ impl Swarm {
 
     /// The compiled code cache.
     pub(crate) fn cache(&self) -> std::path::PathBuf {
-        self.machine().folder.cache()
+        self.machine().data_dir.cache()
     }
 
     /// Removes a volume that no task uses and no update may return to.

@@ -48,7 +48,7 @@ pub(crate) async fn leave_warnings(swarm: &Swarm) -> Vec<String> {
     let volumes = name_all(volumes.into_iter().map(|volume| volume.name).collect());
     let volumes =
         volumes.map(|names| format!("only this node holds the data of these volumes: {names}"));
-    let root = swarm.machine().folder.worker();
+    let root = swarm.machine().data_dir.worker();
     let is_member =
         tokio::task::spawn_blocking(move || skep_worker::holds_replicated_stores(&root));
     let replicas = is_member.await.unwrap_or_default().then(|| {
@@ -60,7 +60,7 @@ pub(crate) async fn leave_warnings(swarm: &Swarm) -> Vec<String> {
 }
 
 async fn list(swarm: &Swarm) -> io::Result<Vec<pb::StoreFiles>> {
-    let root = swarm.machine().folder.worker();
+    let root = swarm.machine().data_dir.worker();
     let mut stores =
         tokio::task::spawn_blocking(move || skep_worker::stores_on_disk(&root)).await??;
     if let State::Member(member) = &*swarm.state().await {

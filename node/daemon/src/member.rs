@@ -75,8 +75,8 @@ pub struct MemberContext {
     pub unlock_key: Mutex<Option<SecretBytes>>,
     /// Its worker.
     pub worker: Worker,
-    seat: Mutex<Option<RunningManager>>,
-    seated: watch::Sender<bool>,
+    running: Mutex<Option<RunningManager>>,
+    has_manager: watch::Sender<bool>,
     /// Why the node does not have its certificate's role yet.
     delayed: watch::Sender<Option<Error>>,
     trouble: watch::Sender<Option<Error>>,
@@ -93,7 +93,7 @@ pub(crate) struct Parts {
 }
 
 fn load_seal_key(machine: &Machine) -> Result<skep_worker::SealKey> {
-    seal_key::load(machine.config.seal_key_file.as_deref(), &machine.folder.seal_key())
+    seal_key::load(machine.config.seal_key_file.as_deref(), &machine.data_dir.seal_key())
 }
 
 fn relay_dialer(remotes: Arc<Remotes>, identity: Arc<Identity>) -> RelayDialer {
@@ -115,7 +115,7 @@ impl Member {
         let Parts { machine, place, identity, remotes, mut description, show } = parts;
         description.issuer = identity.current().issuer;
         let description = watch::Sender::new(description);
-        let seat = manager.map(|serve| serve(&machine, &identity, &remotes));
+        let running = manager.map(|serve| serve(&machine, &identity, &remotes));
         let channel = remotes::channel(remotes.clone(), identity.clone());
         let seal_key = load_seal_key(&machine)?;
         let (judge, known) = (identity.clone(), remotes.clone());
@@ -131,7 +131,7 @@ impl Member {
         remotes.set_own_addresses(own_addresses(&place));
         let worker = Worker::start_with(
             WorkerConfig {
-                root: machine.folder.worker(),
+                root: machine.data_dir.worker(),
                 node_id: place.node_id,
                 addr: place.ip().to_string(),
                 description: description.subscribe(),
@@ -156,7 +156,7 @@ impl Member {
             channel.clone(),
         )?;
         let (trouble, delayed) = (watch::Sender::new(None), watch::Sender::new(None));
-        let (seat, seated) = (Mutex::new(seat), watch::Sender::new(false));
+        let (running, has_manager) = (Mutex::new(running), watch::Sender::new(false));
         let common = Arc::new(MemberContext {
             machine,
             place: watch::Sender::new(place),
@@ -167,26 +167,26 @@ impl Member {
             show,
             unlock_key: Mutex::default(),
             worker,
-            seat,
-            seated,
+            running,
+            has_manager,
             delayed,
             trouble,
         });
-        common.update_routes(common.seat.lock().await.as_ref());
+        common.update_routes(common.running.lock().await.as_ref());
         Ok(Self::run(common, channel, unserved))
     }
 
     /// Starts the member's background tasks.
     fn run(common: Arc<MemberContext>, channel: Channel, unserved: Arc<Notify>) -> Self {
         let standing = common.worker.standing();
-        let (told, renewals) = (watch::Sender::new(None), channel.clone());
+        let (desired, renewals) = (watch::Sender::new(None), channel.clone());
         let renewing = tokio::spawn(essential_task(keep_renewed(
             common.identity.clone(),
-            told.subscribe(),
+            desired.subscribe(),
             move || Some(renewals.clone()),
             CancellationToken::new(),
         )));
-        let following = tokio::spawn(essential_task(follow(common.clone(), standing, told)));
+        let following = tokio::spawn(essential_task(follow(common.clone(), standing, desired)));
         let changing =
             tokio::spawn(essential_task(change_managers(common.remotes.clone(), unserved)));
         let calling = tokio::spawn(essential_task(contact_nodes(common.clone())));
@@ -234,12 +234,12 @@ impl Member {
     /// Waits until the node is registered, and is a manager if `role` requires it.
     pub(crate) async fn ready(&self, role: NodeRole) -> Result<()> {
         let mut standing = self.common.worker.standing();
-        let mut seated = self.common.seated.subscribe();
+        let mut has_manager = self.common.has_manager.subscribe();
         let mut delayed = self.common.delayed.subscribe();
         let ready = async {
             let _ = standing.wait_for(|standing| *standing != Standing::Unknown).await;
             if role == NodeRole::Manager {
-                let _ = seated.wait_for(|seated| *seated).await;
+                let _ = has_manager.wait_for(|has_manager| *has_manager).await;
             }
         };
         // Waiting does not help after a refusal.
@@ -283,19 +283,19 @@ impl Member {
     /// Notifies any remaining managers, transfers leadership and stops the tasks.
     pub async fn stop(&self, parting: Parting) {
         self.following.iter().for_each(AbortOnDropHandle::abort);
-        let seat = self.common.seat.lock().await.take();
-        let alone = seat.as_ref().is_some_and(|seat| seat.manager.is_only_manager());
+        let running = self.common.running.lock().await.take();
+        let alone = running.as_ref().is_some_and(|running| running.manager.is_only_manager());
         self.common.worker.stop(if alone { Parting::Silent } else { parting }).await;
-        if let Some(seat) = seat {
-            seat.stop.await;
+        if let Some(running) = running {
+            running.stop.await;
         }
     }
 }
 
 /// The first round starts before lost nodes' tasks are rescheduled.
 async fn contact_nodes(common: Arc<MemberContext>) {
-    let mut seated = common.seated.subscribe();
-    while seated.wait_for(|seated| *seated).await.is_ok() {
+    let mut has_manager = common.has_manager.subscribe();
+    while has_manager.wait_for(|has_manager| *has_manager).await.is_ok() {
         if let Some(manager) = common.manager().await {
             manager.contact_nodes(&common).await;
         }
@@ -318,7 +318,7 @@ impl MemberContext {
     }
 
     async fn manager(&self) -> Option<Arc<dyn LocalManager>> {
-        self.seat.lock().await.as_ref().map(|seat| seat.manager.clone())
+        self.running.lock().await.as_ref().map(|running| running.manager.clone())
     }
 
     /// Returns when the manager stops participating.
@@ -329,10 +329,10 @@ impl MemberContext {
         }
     }
 
-    fn update_routes(&self, seat: Option<&RunningManager>) {
-        self.seated.send_replace(seat.is_some());
-        (self.show)(match seat {
-            Some(seat) => ServedRole::Manager(seat.manager.clone()),
+    fn update_routes(&self, running: Option<&RunningManager>) {
+        self.has_manager.send_replace(running.is_some());
+        (self.show)(match running {
+            Some(running) => ServedRole::Manager(running.manager.clone()),
             None => ServedRole::Worker {
                 logs: Services::new(self.worker.logs().server()),
                 delayed: self.delayed.subscribe(),
@@ -347,27 +347,27 @@ impl MemberContext {
         self.description.send_if_modified(|description| {
             std::mem::replace(&mut description.issuer, issuer) != issuer
         });
-        let mut seat = self.seat.lock().await;
-        match (credentials.peer.role, seat.is_some()) {
+        let mut running = self.running.lock().await;
+        match (credentials.peer.role, running.is_some()) {
             (NodeRole::Manager, false) => {
                 // Its data is of no use to the others, and is erased only on request.
                 if let Some(trouble) = self.trouble.borrow().clone() {
                     return Err(trouble);
                 }
                 let plugin = self.machine.plugin.as_ref().ok_or_else(worker_only::promoted)?;
-                *seat = Some(plugin.promote(self).await?);
+                *running = Some(plugin.promote(self).await?);
                 tracing::info!("this node is a manager now");
-                self.update_routes(seat.as_ref());
+                self.update_routes(running.as_ref());
             }
             (NodeRole::Worker, true) => {
-                if let Some(seat) = seat.take() {
+                if let Some(running) = running.take() {
                     self.update_routes(None);
-                    seat.stop.await;
+                    running.stop.await;
                     tracing::info!("this node is no longer a manager");
                 }
-                self.machine.folder.erase_manager()?;
+                self.machine.data_dir.erase_manager()?;
             }
-            (NodeRole::Worker, false) => self.machine.folder.erase_manager()?,
+            (NodeRole::Worker, false) => self.machine.data_dir.erase_manager()?,
             (NodeRole::Manager, true) => {}
         }
         self.trouble.send_replace(None);
@@ -379,7 +379,7 @@ impl MemberContext {
 async fn follow(
     common: Arc<MemberContext>,
     mut standing: watch::Receiver<Standing>,
-    told: watch::Sender<Option<DesiredCertificate>>,
+    desired: watch::Sender<Option<DesiredCertificate>>,
 ) {
     let (mut retry, mut credentials) = (RETRY_MIN, common.identity.watch());
     loop {
@@ -389,10 +389,10 @@ async fn follow(
             Standing::Removed => return common.end(was_removed()).await,
             Standing::Member(Membership { role, managers, roots, renew }) => {
                 common.remotes.set(managers);
-                told.send_if_modified(|told| {
+                desired.send_if_modified(|desired| {
                     let new = Some(DesiredCertificate { role, roots, renew });
-                    let differs = *told != new;
-                    *told = new;
+                    let differs = *desired != new;
+                    *desired = new;
                     differs
                 });
             }
@@ -433,10 +433,10 @@ impl MemberContext {
     async fn on_manager_failure(&self, error: Error) {
         tracing::error!(%error, "this node's manager no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
-        let seat = self.seat.lock().await.take();
+        let running = self.running.lock().await.take();
         self.update_routes(None);
-        if let Some(seat) = seat {
-            seat.stop.await;
+        if let Some(running) = running {
+            running.stop.await;
         }
     }
 
@@ -445,7 +445,7 @@ impl MemberContext {
         tracing::error!(%error, "this node no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         self.worker.stop(Parting::Silent).await;
-        if let Err(error) = self.machine.folder.erase_assignment_cache() {
+        if let Err(error) = self.machine.data_dir.erase_assignment_cache() {
             tracing::error!(%error, "cannot delete the cached assignments");
         }
     }

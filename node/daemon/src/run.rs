@@ -60,15 +60,15 @@ async fn run(
     for warning in system::warnings() {
         tracing::warn!("{}", warning.trim_start_matches("WARNING: "));
     }
-    let folder = DataDirectory::open(&config.data_root)?;
+    let data_dir = DataDirectory::open(&config.data_root)?;
     let binds = Binds::new(&config.allow_binds, &config.data_root)?;
-    let images = open_images(&config, &options, &folder)?;
-    let runtime = runtime(&config, &folder);
+    let images = open_images(&config, &options, &data_dir)?;
+    let runtime = runtime(&config, &data_dir);
     let routes = Routes::new();
     let serving = CancellationToken::new();
     let plugin = edition.install(&config, &routes, &serving)?;
     let machine = Machine {
-        folder,
+        data_dir,
         images,
         runtime,
         binds,
@@ -122,12 +122,12 @@ async fn start(
     routes: &Routes,
     serving: &CancellationToken,
 ) -> Result<Arc<Swarm>> {
-    let stored = machine.folder.place()?;
+    let stored = machine.data_dir.place()?;
     let swarm = Swarm::new(machine, routes.clone())?;
     let weak = Arc::downgrade(&swarm);
     let undo_move = move || {
         if let (Some(swarm), Some(stored)) = (weak.upgrade(), &stored)
-            && let Ok(Some(moved)) = swarm.machine().folder.place()
+            && let Ok(Some(moved)) = swarm.machine().data_dir.place()
         {
             swarm.store_move(&moved, stored);
         }
@@ -230,17 +230,17 @@ pub(crate) fn image_settings(
 fn open_images(
     config: &NodeConfig,
     options: &NodeOptions,
-    folder: &DataDirectory,
+    data_dir: &DataDirectory,
 ) -> Result<ImageStore> {
     let (images, registries) = image_settings(config, options);
-    let store = ImageStore::open_with(&folder.images(), images, &registries)?;
-    let disk = rustix::fs::statvfs(folder.images());
+    let store = ImageStore::open_with(&data_dir.images(), images, &registries)?;
+    let disk = rustix::fs::statvfs(data_dir.images());
     let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
     store.set_disk_reserve(skep_api::Bytes(config.disk_reserve.of(disk_bytes)));
     Ok(store)
 }
 
-fn runtime(config: &NodeConfig, folder: &DataDirectory) -> Runtime {
+fn runtime(config: &NodeConfig, data_dir: &DataDirectory) -> Runtime {
     let guest_memory = config.guest_memory.unwrap_or_else(system::guest_memory);
     Runtime::new(RuntimeConfig {
         default_task_memory: config.default_task_memory,
@@ -249,6 +249,6 @@ fn runtime(config: &NodeConfig, folder: &DataDirectory) -> Runtime {
         compiler: skep_runtime::Compiler::Aside(skep_runtime::CompileLimits::new(
             config.compile_memory.unwrap_or_else(system::compile_memory),
         )),
-        ..RuntimeConfig::new(folder.cache())
+        ..RuntimeConfig::new(data_dir.cache())
     })
 }

@@ -30,7 +30,7 @@ use crate::{Edition, system, worker_only};
 /// A node's resources before it joins a swarm.
 pub struct Machine {
     /// Its data directory.
-    pub folder: DataDirectory,
+    pub data_dir: DataDirectory,
     /// Its image store.
     pub images: ImageStore,
     /// Runs and compiles components.
@@ -98,7 +98,7 @@ impl Swarm {
 
     /// Resumes the state that the node stopped in.
     pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
-        if let Some(place) = self.machine.folder.place()? {
+        if let Some(place) = self.machine.data_dir.place()? {
             let mut state = self.state.write().await;
             *state = self.resume(place, None).await?;
         }
@@ -127,11 +127,11 @@ impl Swarm {
                 .await?;
         // Bound again when the node starts its manager.
         drop(bound);
-        self.machine.folder.forget()?;
+        self.machine.data_dir.forget()?;
         let root = download_root(&remote, &token).await?;
         let edition = self.machine.edition;
         let joined = request_certificate(&remote, root, &token, join.availability, edition).await?;
-        let certificates = self.machine.folder.certificates();
+        let certificates = self.machine.data_dir.certificates();
         let identity = Arc::new(Identity::found(&certificates, joined.key, joined.issued)?);
         let peer = identity.current().peer;
         match (peer.role, &self.machine.plugin) {
@@ -147,7 +147,7 @@ impl Swarm {
         place.addressing.joined_at = Some(remote.clone());
         // The marker is written last: a member that knows no manager could never connect.
         self.remotes()?.set(vec![remote]);
-        self.machine.folder.remember(&place)?;
+        self.machine.data_dir.remember(&place)?;
         let member = self.member(place, identity, None).await?;
         let ready = member.ready(peer.role).await;
         *state = State::Member(member);
@@ -168,7 +168,7 @@ impl Swarm {
             State::Member(member) => member.stop(Parting::Stops).await,
         }
         self.set_routes(ServedRole::None);
-        self.machine.folder.forget()
+        self.machine.data_dir.forget()
     }
 
     /// Stops everything and waits for completion.
@@ -190,7 +190,7 @@ impl Swarm {
         if let Some(plugin) = &self.machine.plugin {
             return plugin.resume(self, place, unlock_key).await;
         }
-        let certificates = self.machine.folder.certificates();
+        let certificates = self.machine.data_dir.certificates();
         let identity = Identity::load(&certificates, &[], worker_only::managers_data)?;
         self.member(place, self.require_identity(identity)?, None).await.map(State::Member)
     }
@@ -225,9 +225,9 @@ impl Swarm {
 
     /// The identity that was loaded from disk, which a member must have.
     pub fn require_identity(&self, identity: Option<Identity>) -> Result<Arc<Identity>> {
-        let folder = &self.machine.folder;
+        let data_dir = &self.machine.data_dir;
         identity.map(Arc::new).ok_or_else(|| {
-            let path = folder.certificates();
+            let path = data_dir.certificates();
             Error::new(ErrorKind::FailedPrecondition, format!("`{}` is missing", path.display()))
                 .hint("leave the swarm (`skep swarm leave --force`), then join again")
         })
@@ -235,7 +235,7 @@ impl Swarm {
 
     /// Loads the list of managers.
     pub fn remotes(&self) -> Result<Arc<Remotes>> {
-        let file = self.machine.folder.managers();
+        let file = self.machine.data_dir.managers();
         let loaded = Remotes::load(file.clone());
         loaded.map(Arc::new).map_err(|error| {
             Error::new(

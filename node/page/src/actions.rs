@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_number_of_tasks_can_not_be_scaled() {
+    fn a_service_without_a_replica_count_cannot_be_scaled() {
         let mut mode = Mode::Replicated { replicas: 1 };
         assert_eq!(scale(&mut mode, 4), Ok(()));
         assert_eq!(mode, Mode::Replicated { replicas: 4 });

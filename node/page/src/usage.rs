@@ -30,11 +30,11 @@ struct Minute {
 
 impl Hour {
     /// Adds a node's reported minute, and drops those older than an hour.
-    pub(crate) fn add(&mut self, now: Time, told: pb::NodeUsage) {
-        let at = Time::from_nanos(told.until_ns);
+    pub(crate) fn add(&mut self, now: Time, report: pb::NodeUsage) {
+        let at = Time::from_nanos(report.until_ns);
         // A node with a wrong clock must not evict other nodes' data.
         if now.since(at) < HOUR && at.since(now) < MINUTE {
-            self.0.entry(at).or_default().add(told);
+            self.0.entry(at).or_default().add(report);
         }
         self.0.retain(|at, _| now.since(*at) < HOUR);
     }
@@ -50,8 +50,8 @@ impl Hour {
 }
 
 impl Minute {
-    fn add(&mut self, told: pb::NodeUsage) {
-        let pb::NodeUsage { node, span_ns, usage, services, calls, .. } = told;
+    fn add(&mut self, report: pb::NodeUsage) {
+        let pb::NodeUsage { node, span_ns, usage, services, calls, .. } = report;
         if !self.nodes.insert(node.clone()) {
             return;
         }
@@ -76,7 +76,7 @@ impl Minute {
 mod tests {
     use super::*;
 
-    fn told(node: &str, minute: u64, requests: u64) -> pb::NodeUsage {
+    fn report(node: &str, minute: u64, requests: u64) -> pb::NodeUsage {
         let usage = Some(pb::Usage { cpu_ns: 30, memory_bytes: 7, requests, failures: 1 });
         pb::NodeUsage {
             node: node.to_owned(),
@@ -93,7 +93,7 @@ mod tests {
     fn services_are_added_up_over_nodes_and_nothing_is_counted_twice() {
         let (mut hour, now) = (Hour::default(), Time::from_secs(6000));
         for (node, requests) in [("n1", 10), ("n2", 20), ("n1", 10)] {
-            hour.add(now, told(node, 100, requests));
+            hour.add(now, report(node, 100, requests));
         }
         let rows: Vec<_> = hour.rows().map(|(key, row)| (key, row.to_string())).collect();
         let row = r#"{"of":{"n1":[500,7,10,1],"n2":[500,7,20,1],"web":[1000,14,30,2]},"calls":{"web db":4}}"#;
@@ -104,13 +104,13 @@ mod tests {
     fn an_hour_is_kept_and_a_wrong_clock_takes_nothing_of_it() {
         let mut hour = Hour::default();
         for minute in 0..200 {
-            hour.add(Time::from_secs(minute * 60), told("n1", minute, 0));
-            hour.add(Time::from_secs(minute * 60), told("n2", minute + 1000, 0));
+            hour.add(Time::from_secs(minute * 60), report("n1", minute, 0));
+            hour.add(Time::from_secs(minute * 60), report("n2", minute + 1000, 0));
         }
         let kept: Vec<_> = hour.0.keys().map(|at| at.as_nanos() / 60_000_000_000).collect();
         assert_eq!(kept, (140..200).collect::<Vec<_>>());
         let before: Vec<_> = hour.rows().collect();
-        hour.add(Time::from_secs(199 * 60), told("n2", 199, 0));
+        hour.add(Time::from_secs(199 * 60), report("n2", 199, 0));
         let changed =
             hour.rows().zip(&before).filter(|((_, new), (_, old))| !Arc::ptr_eq(new, old));
         assert_eq!(changed.count(), 1, "the others are not written anew");

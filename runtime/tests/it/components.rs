@@ -127,7 +127,7 @@ fn handler(start: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_handler_that_can_not_be_made_fails_its_task() {
+async fn a_handler_that_can_not_be_created_fails_its_task() {
     let bench = Bench::new();
     let component = prepare(&bench, &handler("unreachable")).await.unwrap();
     assert_eq!(component.kind(), WorkloadKind::Http);

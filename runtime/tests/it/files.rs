@@ -296,7 +296,7 @@ async fn layers_of_files_volumes_and_memory_look_like_one_tree() {
 }
 
 #[tokio::test]
-async fn what_is_mounted_read_only_can_not_be_changed() {
+async fn read_only_mounts_cannot_be_changed() {
     let host = tempfile::tempdir().unwrap();
     std::fs::create_dir(host.path().join("sub")).unwrap();
     std::fs::write(host.path().join("sub/f"), "kept").unwrap();

@@ -224,7 +224,7 @@ async fn a_guest_that_waits_for_too_many_things_is_refused() {
 }
 
 #[tokio::test]
-async fn random_bytes_are_no_component() {
+async fn random_bytes_are_not_a_component() {
     let bench = Bench::new();
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut random = std::iter::repeat_with(move || {

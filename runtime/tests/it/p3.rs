@@ -145,7 +145,7 @@ async fn requests_go_out_through_the_tasks_network() {
 }
 
 #[tokio::test]
-async fn what_fails_fails_alone_and_says_why() {
+async fn failures_are_isolated_and_explained() {
     let stage = stage();
     let output = stage.output.clone();
     let (_bench, sandbox) = start(stage).await;

@@ -53,7 +53,7 @@ impl CompileElsewhere for Friend {
 }
 
 #[tokio::test]
-async fn what_others_compiled_runs_as_long_as_they_vouch_for_it() {
+async fn precompiled_code_runs_only_while_it_is_vouched_for() {
     let (there, here) = (Bench::new(), tempfile::tempdir().unwrap());
     let (digest, wasm) = guest_file("exit-code");
     let friend = Friend::new(&there, wasm);

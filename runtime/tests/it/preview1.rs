@@ -31,7 +31,7 @@ const COPY: &str = r#"(module
         (call $must (call $read (i32.load (i32.const 0)) (i32.const 8) (i32.const 1) (i32.const 16)))
         (i32.store (i32.const 12) (i32.load (i32.const 16)))
         (call $must (call $write (i32.const 1) (i32.const 8) (i32.const 1) (i32.const 20)))
-        ;; There is nothing above the root, and no second folder.
+        ;; There is nothing above the root, and no second directory.
         (if (i32.eqz (call $open (i32.const 3) (i32.const 0) (i32.const 160) (i32.const 16)
                 (i32.const 0) (i64.const 2) (i64.const 0) (i32.const 0) (i32.const 0)))
             (then unreachable))

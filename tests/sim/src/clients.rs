@@ -17,7 +17,7 @@ pub(crate) const NANO_CPUS_PER_REQUEST: u64 = 1_000_000;
 #[derive(Default)]
 pub(crate) struct Clients {
     of: BTreeMap<Id<Service>, Stay>,
-    tell_at: Time,
+    report_at: Time,
 }
 
 struct Stay {
@@ -33,16 +33,16 @@ impl Clients {
         let stay = self.of.entry(service).or_insert(Stay { since: now, until, open });
         (stay.until, stay.open) = (until, open);
         // A client that may find no task is reported at once.
-        self.tell_at = now;
+        self.report_at = now;
     }
 
     /// The usage to report now.
     pub(crate) fn tell(&mut self, now: Time) -> Vec<(Id<Service>, u64)> {
         self.of.retain(|_, stay| stay.until > now);
-        if self.tell_at > now {
+        if self.report_at > now {
             return Vec::new();
         }
-        self.tell_at = now.after(REPORT_INTERVAL);
+        self.report_at = now.after(REPORT_INTERVAL);
         self.of.iter().map(|(service, stay)| (*service, stay.open)).collect()
     }
 

@@ -22,7 +22,7 @@ use crate::network::{Message, Session};
 /// Sessions of one leader.
 #[derive(Default)]
 pub(crate) struct Dispatcher {
-    seats: BTreeMap<Id<Node>, NodeSession>,
+    peers: BTreeMap<Id<Node>, NodeSession>,
     /// Node objects to be written: tried until it succeeds.
     writes: BTreeMap<Id<Node>, NodeWrite>,
     /// A node write in flight.
@@ -41,8 +41,8 @@ struct NodeSession {
 
 struct Open {
     id: Session,
-    told: Option<BTreeMap<AssignmentKey, AssignmentItem>>,
-    told_at: u64,
+    sent: Option<BTreeMap<AssignmentKey, AssignmentItem>>,
+    sent_at: u64,
     messages: u64,
 }
 
@@ -60,7 +60,7 @@ impl Dispatcher {
         let mut new = Self::default();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
             let deadline = Some(now.after(BEAT * RETURN_PERIODS));
-            new.seats.insert(node.id, NodeSession { session: None, deadline });
+            new.peers.insert(node.id, NodeSession { session: None, deadline });
             new.writes.insert(node.id, NodeWrite::Unknown);
         }
         new
@@ -74,9 +74,9 @@ impl Dispatcher {
         now: Time,
     ) -> Option<()> {
         view.node(node)?;
-        let seat = self.seats.entry(node).or_default();
-        seat.session = Some(Open { id: session, told: None, told_at: 0, messages: 0 });
-        seat.deadline = Some(now.after(BEAT * 3));
+        let peer = self.peers.entry(node).or_default();
+        peer.session = Some(Open { id: session, sent: None, sent_at: 0, messages: 0 });
+        peer.deadline = Some(now.after(BEAT * 3));
         self.writes.insert(node, NodeWrite::Ready(description));
         Some(())
     }
@@ -84,25 +84,25 @@ impl Dispatcher {
     /// Whether a session is alive; this extends it.
     pub(crate) fn beat(&mut self, node: Id<Node>, session: Session, now: Time) -> bool {
         let known = self.knows(node, session);
-        if known && let Some(seat) = self.seats.get_mut(&node) {
-            seat.deadline = Some(now.after(BEAT * 3));
+        if known && let Some(peer) = self.peers.get_mut(&node) {
+            peer.deadline = Some(now.after(BEAT * 3));
         }
         known
     }
 
     pub(crate) fn knows(&self, node: Id<Node>, session: Session) -> bool {
-        let open = self.seats.get(&node).and_then(|seat| seat.session.as_ref());
+        let open = self.peers.get(&node).and_then(|peer| peer.session.as_ref());
         open.is_some_and(|open| open.id == session)
     }
 
     /// Ends and returns the sessions of silent nodes.
     pub(crate) fn expire(&mut self, view: &View, now: Time) -> Vec<(Id<Node>, Session)> {
         let mut over = Vec::new();
-        self.seats.retain(|node, seat| {
+        self.peers.retain(|node, peer| {
             let gone = view.node(*node).is_none();
-            if gone || seat.deadline.is_some_and(|deadline| deadline <= now) {
-                seat.deadline = None;
-                over.extend(seat.session.take().map(|open| (*node, open.id)));
+            if gone || peer.deadline.is_some_and(|deadline| deadline <= now) {
+                peer.deadline = None;
+                over.extend(peer.session.take().map(|open| (*node, open.id)));
                 self.writes.insert(*node, NodeWrite::Down);
             }
             !gone
@@ -112,7 +112,7 @@ impl Dispatcher {
 
     /// Records a node's open requests to a service; returns the sum of all recent reports.
     pub(crate) fn used(&mut self, service: Id<Service>, by: (Id<Node>, u64), now: Time) -> u64 {
-        self.uses.retain(|_, (_, told)| now.since(*told) < BEAT * 5);
+        self.uses.retain(|_, (_, sent)| now.since(*sent) < BEAT * 5);
         self.uses.insert((service, by.0), (by.1, now));
         let of_service = self.uses.iter().filter(|((other, _), _)| *other == service);
         of_service.map(|(_, (open, _))| open).sum()
@@ -158,22 +158,22 @@ impl Dispatcher {
     /// Unsent assignments, each with its session.
     pub(crate) fn news(&mut self, view: &View) -> Vec<(Id<Node>, Message)> {
         let mut news = Vec::new();
-        for (node, seat) in &mut self.seats {
-            let Some(open) = &mut seat.session else { continue };
-            if open.told.is_some() && open.told_at == view.version() {
+        for (node, peer) in &mut self.peers {
+            let Some(open) = &mut peer.session else { continue };
+            if open.sent.is_some() && open.sent_at == view.version() {
                 continue;
             }
-            open.told_at = view.version();
+            open.sent_at = view.version();
             let items = assignments(view, *node);
-            let message = match &open.told {
+            let message = match &open.sent {
                 None => Assignments {
                     kind: AssignmentsKind::Complete,
                     set: items.values().cloned().collect(),
                     remove: Vec::new(),
                 },
-                Some(told) => diff(told, &items),
+                Some(sent) => diff(sent, &items),
             };
-            open.told = Some(items);
+            open.sent = Some(items);
             let is_complete = message.kind == AssignmentsKind::Complete;
             if is_complete || !message.set.is_empty() || !message.remove.is_empty() {
                 let place = open.messages;
@@ -186,8 +186,8 @@ impl Dispatcher {
 
     /// Skips unobserved time.
     pub(crate) fn sleep(&mut self, by: std::time::Duration) {
-        for seat in self.seats.values_mut() {
-            seat.deadline = seat.deadline.map(|at| at.after(by));
+        for peer in self.peers.values_mut() {
+            peer.deadline = peer.deadline.map(|at| at.after(by));
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::converge::{self, Unmet};
 use crate::dispatcher::report_changes;
 use crate::features::{Faults, Features, Use};
 use crate::group::{Applied, Group, Outcome, Ticket};
-use crate::invariants::{Invariants, Rest, TOLD_MAX, Violation};
+use crate::invariants::{Invariants, REPORT_LAG_MAX, Rest, Violation};
 use crate::manager::Manager;
 use crate::network::{Message, Network, Peer, Session};
 use crate::operator::{Operator, promises};
@@ -343,7 +343,7 @@ impl World {
         self.operator.iter_mut().for_each(|operator| operator.applied(applied));
         self.check_promises(|model| promises::applied(model, applied))?;
         self.invariants.applied(applied, self.now, self.skipped)?;
-        let then = Time::from_nanos(self.now.as_nanos() - TOLD_MAX.as_nanos() as u64);
+        let then = Time::from_nanos(self.now.as_nanos() - REPORT_LAG_MAX.as_nanos() as u64);
         let heard = self.agents.values();
         let heard = heard.filter(|agent| self.network.is_whole_since(agent.node, then));
         self.invariants.served(applied, self.now, heard)

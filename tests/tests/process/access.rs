@@ -215,7 +215,7 @@ fn each_role_may_call_what_it_is_for_over_grpc_and_dockers_api_and_in_the_web_ui
 }
 
 #[test]
-fn what_somebody_follows_ends_with_their_access() -> Result<()> {
+fn streams_close_when_their_access_ends() -> Result<()> {
     let (daemon, port, tokens) = swarm()?;
     let (_, token) = &tokens[0];
     let events = |token: &str| {

@@ -21,7 +21,7 @@ fn swarm() -> Result<Daemon> {
             "wait",
         ])?
         .ok()?;
-    let site = daemon.folder().join("site");
+    let site = daemon.dir().join("site");
     fs::create_dir_all(site.join("a b/empty"))?;
     fs::write(site.join("a b").join("é".repeat(100)), "0123456789".repeat(300_000))?;
     fs::write(site.join(".hidden"), "x")?;
@@ -30,7 +30,7 @@ fn swarm() -> Result<Daemon> {
 }
 
 fn shell(daemon: &Daemon, script: &str) -> Result<String> {
-    daemon.run(Command::new("sh").args(["-ec", script]).current_dir(daemon.folder()))?.ok()
+    daemon.run(Command::new("sh").args(["-ec", script]).current_dir(daemon.dir()))?.ok()
 }
 
 #[test]

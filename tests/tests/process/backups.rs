@@ -247,7 +247,7 @@ fn a_target_is_checked_expired_and_never_replaced_by_its_mount_point() -> Result
     wait_for("the first archive to expire", || Ok(first.exists()), |exists| !exists)?;
     skep(&daemon, &format!("{} --interval 1h", vault.enable()))?.ok()?;
     skep(&daemon, &format!("backup export-volume shop_data {} -o data.tar", vault.key()))?.ok()?;
-    assert!(fs::read_to_string(daemon.folder().join("data.tar"))?.contains("apricot jam"));
+    assert!(fs::read_to_string(daemon.dir().join("data.tar"))?.contains("apricot jam"));
 
     skep(&daemon, "backup now")?.ok()?;
     fs::rename(vault.path("target"), vault.path("unmounted"))?;
@@ -271,13 +271,13 @@ fn a_backup_file_holds_the_image_of_a_service_whose_name_was_loaded_again() -> R
     skep(&old, &format!("service create -d --name app -p {port}:80 app:1"))?.ok()?;
     // The same component with a custom section is another image.
     let other = [fs::read(guest("store-client")?)?, b"\0\x03\x01a1".to_vec()].concat();
-    fs::write(old.folder().join("other.wasm"), other)?;
+    fs::write(old.dir().join("other.wasm"), other)?;
     skep(&old, "image load other.wasm -t app:1")?.ok()?;
     let key = skep(&old, "swarm backup -q swarm.backup")?.ok()?;
     old.kill()?;
 
     let new = Daemon::start()?;
-    let file = old.folder().join("swarm.backup");
+    let file = old.dir().join("swarm.backup");
     let line = format!("swarm init --restore {} {}", file.display(), addresses()?);
     new.skep_input(&Vec::from_iter(line.split(' ')), key.as_bytes())?.ok()?;
     get(port, "/").map(drop)

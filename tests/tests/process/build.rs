@@ -15,7 +15,7 @@ fn a_missing_tool_is_named_with_its_install_command() -> Result<()> {
     ] {
         daemon.skep(&["new", "--lang", language, language])?.ok()?;
         let mut build = daemon.client();
-        build.args(["build", language]).env("PATH", daemon.folder()).env_remove("CARGO");
+        build.args(["build", language]).env("PATH", daemon.dir()).env_remove("CARGO");
         let error = daemon.run(&mut build)?.refused()?;
         ensure!(
             error.contains(&format!("cannot run {tool}")) && error.contains(install),
@@ -28,9 +28,9 @@ fn a_missing_tool_is_named_with_its_install_command() -> Result<()> {
 #[test]
 fn images_are_loaded_only_if_every_selected_service_builds() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
-    fs::copy(guest("files")?, daemon.folder().join("a.wasm"))?;
+    fs::copy(guest("files")?, daemon.dir().join("a.wasm"))?;
     let compose = "name: app\nservices: {a: {build: a.wasm}, b: {build: home}, c: {image: x}}\n";
-    fs::write(daemon.folder().join("compose.yaml"), compose)?;
+    fs::write(daemon.dir().join("compose.yaml"), compose)?;
     for (command, reason) in [
         (&["build"][..], "cannot build b: no project"),
         (&["stack", "deploy", "--build"], "cannot build b: no project"),
@@ -58,7 +58,7 @@ fn mistakes_in_the_compose_file_are_reported_before_the_first_build() -> Result<
         ("b: {image: x}}, configs: {page: {file: home/page.html}}", "cannot build a: no project"),
     ] {
         let compose = format!("{{name: app, services: {{a: {{build: home}}, {rest}}}");
-        fs::write(daemon.folder().join("compose.yaml"), compose)?;
+        fs::write(daemon.dir().join("compose.yaml"), compose)?;
         let error = daemon.skep(&["stack", "deploy", "--build"])?.refused()?;
         ensure!(error.contains(reason), "{rest}: {error}");
     }
@@ -68,10 +68,10 @@ fn mistakes_in_the_compose_file_are_reported_before_the_first_build() -> Result<
 #[test]
 fn unused_build_keys_get_a_warning() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
-    fs::copy(guest("files")?, daemon.folder().join("a.wasm"))?;
+    fs::copy(guest("files")?, daemon.dir().join("a.wasm"))?;
     let build = "{context: a.wasm, ssh: [default], no_cache: true, network: host}";
     let compose = format!("name: app\nservices:\n  a:\n    build: {build}\n");
-    fs::write(daemon.folder().join("compose.yaml"), compose)?;
+    fs::write(daemon.dir().join("compose.yaml"), compose)?;
     for command in [&["build"][..], &["stack", "deploy", "--build", "--detach"]] {
         let built = daemon.skep(command)?;
         for key in ["build.ssh", "build.no_cache", "build.network"] {

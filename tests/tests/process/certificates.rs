@@ -55,7 +55,7 @@ impl Swarm {
     }
 
     fn write(&self, name: &str, content: &str) -> Result<String> {
-        let path = self.nodes[0].folder().join(name);
+        let path = self.nodes[0].dir().join(name);
         fs::write(&path, content)?;
         Ok(path.display().to_string())
     }
@@ -253,7 +253,7 @@ fn pebble_issues_wildcards_through_knot_by_updates_and_by_a_hook() -> Result<()>
     wait_for("the removal of the challenge", || knot.zone(), is_clean)?;
 
     // The leader restarts while its hook waits, in the orders of a name and of its wildcard.
-    let gate = swarm.nodes[0].folder().join("gate").display().to_string();
+    let gate = swarm.nodes[0].dir().join("gate").display().to_string();
     let wait = format!("echo \"$2\" >> {gate}.log; until [ -e {gate} ]; do sleep 0.1; done");
     let ports = [format!("--http-port={}", swarm.http), format!("--https-port={}", swarm.https)];
     let hook = [format!("--acme-dns-hook={}", knot.hook(&wait)?), "--node-name=n0".to_owned()];

@@ -76,8 +76,8 @@ configs:
   large: {{file: large}}
 "
     );
-    std::fs::write(daemon.folder().join("stack.yml"), file)?;
-    std::fs::write(daemon.folder().join("large"), vec![b'x'; 300_000])?;
+    std::fs::write(daemon.dir().join("stack.yml"), file)?;
+    std::fs::write(daemon.dir().join("large"), vec![b'x'; 300_000])?;
     daemon.skep(&["stack", "deploy", "--detach", "-c", "stack.yml", &stack])?.ok()?;
     wait_for("a response", || http::get(port, "/"), |response| response.body.contains(&stack))?;
     daemon.skep(&["stack", "rm", &stack])?.ok().map(drop)

@@ -104,7 +104,7 @@ fn behaviour_189_scale_changes_what_it_can_and_reports_the_rest() -> Result<()> 
 #[test]
 fn behaviour_192_secrets_and_configs_are_created_inspected_and_listed() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
-    let file = daemon.folder().join("content");
+    let file = daemon.dir().join("content");
     std::fs::write(&file, "from a file")?;
     for kind in ["secret", "config"] {
         daemon.skep(&[kind, "create", "n10", &file.to_string_lossy()])?.ok()?;

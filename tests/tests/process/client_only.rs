@@ -13,14 +13,14 @@ fn the_client_only_build_deploys_and_names_what_it_cannot_do() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let skep = |line: &str| {
         let mut command = Command::new(&client);
-        command.env("SKEP_HOST", daemon.host()).env("HOME", daemon.folder().join("home"));
-        daemon.run(command.current_dir(daemon.folder()).args(line.split(' ')))
+        command.env("SKEP_HOST", daemon.host()).env("HOME", daemon.dir().join("home"));
+        daemon.run(command.current_dir(daemon.dir()).args(line.split(' ')))
     };
     let port = free_port()?;
-    fs::copy(guest("hello-http")?, daemon.folder().join("web.wasm"))?;
+    fs::copy(guest("hello-http")?, daemon.dir().join("web.wasm"))?;
     let compose =
         format!("name: app\nservices:\n  web: {{build: web.wasm, ports: ['{port}:80']}}\n");
-    fs::write(daemon.folder().join("compose.yaml"), compose)?;
+    fs::write(daemon.dir().join("compose.yaml"), compose)?;
 
     skep("stack deploy --build")?.ok()?;
     assert_eq!(http::get(port, "/")?.status, 200);

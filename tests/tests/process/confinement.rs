@@ -70,7 +70,7 @@ fn files_and_sockets_behave_as_in_the_daemon() -> Result<()> {
         (data (i32.const 0) "\08\00\00\00\03\00\00\00ok\n")
         (func (export "_start")
             (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 16)))))"#;
-    fs::write(daemon.folder().join("module.wasm"), wat::parse_str(module)?)?;
+    fs::write(daemon.dir().join("module.wasm"), wat::parse_str(module)?)?;
     ann.run("image load module.wasm -t ann/module")?.ok()?;
     assert_eq!(ann.run("run --rm --name ann_job ann/module")?.ok()?.trim(), "ok");
     Ok(())
@@ -81,7 +81,7 @@ fn a_task_gets_its_secret_and_meets_the_memory_disk_and_log_quotas() -> Result<(
     let daemon = Daemon::start_swarm()?;
     let ann =
         Tenant::create(&daemon, "ann", "--memory 32m --disk 16m --log-rate 1k", &["rt-acts"])?;
-    fs::write(daemon.folder().join("secret"), "sesame")?;
+    fs::write(daemon.dir().join("secret"), "sesame")?;
     ann.run("secret create ann_key secret")?.ok()?;
     for (acts, expected) in [
         ("cat /run/secrets/ann_key", "sesame"),

@@ -23,7 +23,7 @@ fn many_tasks_run_at_once_are_listed_respond_and_stop() -> Result<()> {
     daemon.load("hello-http", "web:1")?;
     let echo = free_port()?;
     let web = (0..services).map(|_| free_port()).collect::<Result<Vec<_>>>()?;
-    std::fs::write(daemon.folder().join("many.yml"), stack(echo, servers, &web)?)?;
+    std::fs::write(daemon.dir().join("many.yml"), stack(echo, servers, &web)?)?;
     daemon.skep(&["stack", "deploy", "--detach=true", "-c", "many.yml", "many"])?.ok()?;
     let tasks = servers + 5 * services;
     let running = || -> Result<usize> {

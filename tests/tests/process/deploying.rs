@@ -143,7 +143,7 @@ fn a_wrong_target_port_is_explained_and_published_ports_have_an_access_log() -> 
 
     wait_for("a response", || http::get(right, "/a?key"), |response| response.status == 200)?;
     let read = || -> Result<Vec<Value>> {
-        let text = std::fs::read_to_string(daemon.folder().join("access.log"))?;
+        let text = std::fs::read_to_string(daemon.dir().join("access.log"))?;
         Ok(text.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
     };
     wait_for("the access log", read, |lines| {

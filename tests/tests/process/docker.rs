@@ -16,7 +16,7 @@ fn docker(daemon: &Daemon, args: &[&str]) -> Result<String> {
 fn run(daemon: &Daemon, args: &[&str]) -> Result<Finished> {
     let mut docker = Command::new("docker");
     docker.args(["-H", &daemon.host()]).args(args).env_remove("DOCKER_HOST");
-    docker.env("HOME", daemon.folder().join("home")).current_dir(daemon.folder());
+    docker.env("HOME", daemon.dir().join("home")).current_dir(daemon.dir());
     daemon.run(&mut docker)
 }
 
@@ -96,7 +96,7 @@ fn dockers_own_client_inspects_what_there_is_and_sees_no_secret() -> Result<()> 
 fn dockers_own_client_creates_updates_and_removes_services() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("echo", "echo:1")?;
-    std::fs::write(daemon.folder().join("greeting"), "hello\n")?;
+    std::fs::write(daemon.dir().join("greeting"), "hello\n")?;
     docker(&daemon, &["config", "create", "-l", "a=b", "greeting", "greeting"])?;
     docker(&daemon, &["secret", "create", "password", "greeting"])?;
     docker(&daemon, &["network", "create", "-d", "overlay", "--subnet", "10.77.0.0/24", "net"])?;
@@ -162,11 +162,11 @@ fn dockers_own_client_deploys_a_stack_and_removes_it() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("echo", "echo:1")?;
     std::fs::write(
-        daemon.folder().join("stack.yml"),
+        daemon.dir().join("stack.yml"),
         "services:\n  front:\n    image: echo:1\n    command: [\"7777\"]\n    configs: [greeting]\n    \
          deploy: {replicas: 2}\nconfigs:\n  greeting:\n    file: ./greeting\n",
     )?;
-    std::fs::write(daemon.folder().join("greeting"), "hello\n")?;
+    std::fs::write(daemon.dir().join("greeting"), "hello\n")?;
     let deploy = ["stack", "deploy", "-c", "stack.yml", "--detach=true", "demo"];
     let deployed = docker(&daemon, &deploy)?;
     ensure!(deployed.contains("Creating service demo_front"), "{deployed}");
@@ -253,7 +253,7 @@ fn dockers_own_client_tags_saves_loads_and_clears_images() -> Result<()> {
     assert_eq!(docker(&daemon, &["image", "inspect", "-f", "{{.Id}}", "echo:1"])?, id);
     daemon.skep(&["image", "save", "-o", "ours.tar", "echo:1"])?.ok()?;
     let [theirs, ours] =
-        ["echo.tar", "ours.tar"].map(|file| std::fs::read(daemon.folder().join(file)));
+        ["echo.tar", "ours.tar"].map(|file| std::fs::read(daemon.dir().join(file)));
     ensure!(theirs? == ours?, "the same archive, whoever asks for it");
     let loaded = daemon.skep(&["image", "load", "echo.tar"])?.ok()?;
     assert_eq!(loaded, "Loaded image: echo:1\n");

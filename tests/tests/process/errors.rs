@@ -19,7 +19,7 @@ fn refused(daemon: &Daemon, args: &[&str], code: i32, text: &str) -> Result<()> 
 
 /// Deploys a compose file that must be refused with that text.
 fn deploy_refused(daemon: &Daemon, compose: &str, text: &str) -> Result<()> {
-    let file = daemon.folder().join("bad.yml");
+    let file = daemon.dir().join("bad.yml");
     fs::write(&file, compose)?;
     refused(daemon, &["stack", "deploy", "-c", &file.to_string_lossy(), "bad"], 1, text)
 }
@@ -49,7 +49,7 @@ fn without_a_swarm_or_a_daemon_the_error_gives_the_fix() -> Result<()> {
 }
 
 #[test]
-fn compose_files_are_refused_before_anything_is_made() -> Result<()> {
+fn compose_files_are_refused_before_anything_is_created() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("hello-http", "web:1")?;
     let web = "services:\n  web:\n    image: web:1\n";
@@ -177,7 +177,7 @@ fn a_directory_that_is_not_ours_is_not_touched() -> Result<()> {
     assert_eq!(daemon.stop()?, 0);
 
     let data = daemon.data();
-    let moved = daemon.folder().join("moved");
+    let moved = daemon.dir().join("moved");
     fs::rename(&data, &moved)?;
     fs::create_dir(&data)?;
     fs::write(data.join("letters.txt"), "dear queen")?;

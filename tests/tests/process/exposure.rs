@@ -38,7 +38,7 @@ fn push_app(registry: &Registry, reader: &str) -> Result<String> {
 
 /// Writes `app.yml`, with one service.
 fn write_stack(daemon: &Daemon, image: &str, port: u16, exposed: &Value) -> Result<()> {
-    let directory = daemon.folder();
+    let directory = daemon.dir();
     fs::write(directory.join("content"), "hunter2")?;
     fs::write(directory.join("template"), r#"key={{secret "/etc/api_key"}}"#)?;
     let content = json!({"file": "content"});
@@ -98,7 +98,7 @@ fn check_app(
 fn a_component_sees_only_the_files_that_it_was_given() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let run =
-        |line: &str| daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')));
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
     check_app(&daemon, &Registry::start(Access::Open)?, &run)
 }
 
@@ -117,10 +117,10 @@ fn a_deploy_warns_about_secrets_and_volumes_among_the_files_of_an_image_in_a_reg
     let daemon = Daemon::start_swarm()?;
     let registry = Registry::start(Access::Open)?;
     let run =
-        |line: &str| daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')));
-    fs::create_dir(daemon.folder().join("site"))?;
-    fs::write(daemon.folder().join("site/page"), "hello")?;
-    fs::copy(guest("rt-http")?, daemon.folder().join("web.wasm"))?;
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
+    fs::create_dir(daemon.dir().join("site"))?;
+    fs::write(daemon.dir().join("site/page"), "hello")?;
+    fs::copy(guest("rt-http")?, daemon.dir().join("web.wasm"))?;
     let image = registry.image("web:1");
     run(&format!("image load web.wasm -t {image} --files site:/srv"))?.ok()?;
     run(&format!("image push {image}"))?.ok()?;

@@ -60,10 +60,10 @@ fn files_go_into_a_tasks_directories_and_out_of_them() -> Result<()> {
     let create = ["service", "create", "-q", "--name", "f", "--secret", "key", "--mount", mount];
     daemon.skep(&[&create[..], &["files:1", "wait"]].concat())?.ok()?;
     let bytes: Vec<u8> = (0..600_000_u32).map(|number| number as u8).collect();
-    fs::write(daemon.folder().join("large"), &bytes)?;
+    fs::write(daemon.dir().join("large"), &bytes)?;
     daemon.skep(&["cp", "large", "f.1:/data/"])?.ok()?;
     daemon.skep(&["cp", "f.1:/data/large", "again"])?.ok()?;
-    ensure!(fs::read(daemon.folder().join("again"))? == bytes, "it is another file now");
+    ensure!(fs::read(daemon.dir().join("again"))? == bytes, "it is another file now");
     daemon.skep_input(&["cp", "-", "f.1:/tmp/note"], b"hello\n")?.ok()?;
     assert_eq!(daemon.skep(&["cp", "f.1:/tmp/note", "-"])?.ok()?, "hello\n");
     // Another task that has the volume sees it, too.

@@ -73,7 +73,7 @@ impl Node {
                 (instance $handler (export "handle" (func $handle)))
                 (export "wasi:http/incoming-handler@0.2.0" (instance $handler)))"#
         ))?;
-        std::fs::write(self.daemon.folder().join("handler.wasm"), wasm)?;
+        std::fs::write(self.daemon.dir().join("handler.wasm"), wasm)?;
         self.daemon.skep(&["image", "load", "handler.wasm", "-t", tag])?.ok().map(drop)
     }
 }

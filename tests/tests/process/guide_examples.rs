@@ -35,7 +35,7 @@ pub(crate) fn run(
     let commands = fragments.iter().map(|fragment| example(guide, fragment, replacements));
     let script = commands.collect::<Result<Vec<_>>>()?.join("\n");
     let mut shell = Command::new("sh");
-    shell.args(["-ec", &script]).current_dir(daemon.folder());
+    shell.args(["-ec", &script]).current_dir(daemon.dir());
     daemon.run_within(with_tools(daemon, &mut shell)?, LIMIT)?.ok().context(script)
 }
 
@@ -76,7 +76,7 @@ fn write_certificate(daemon: &Daemon) -> Result<()> {
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
     let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
     for (name, pem) in [("ca.pem", &certificate), ("cert.pem", &certificate), ("key.pem", &key)] {
-        fs::write(daemon.folder().join(name), pem)?;
+        fs::write(daemon.dir().join(name), pem)?;
     }
     Ok(())
 }
@@ -98,10 +98,10 @@ fn a_node_is_added_receives_a_store_and_is_readmitted() -> Result<()> {
 
     let stack =
         "services: {web: {image: 'web:1', command: [wait], x-skep: {stores: {default: {}}}}}";
-    fs::write(first.folder().join("stack.yml"), stack)?;
+    fs::write(first.dir().join("stack.yml"), stack)?;
     skep(&first, "stack deploy -c stack.yml guestbook")?;
     let create = "import sqlite3; sqlite3.connect('new.db').execute('create table t (a)')";
-    first.run(Command::new("python3").args(["-c", create]).current_dir(first.folder()))?.ok()?;
+    first.run(Command::new("python3").args(["-c", create]).current_dir(first.dir()))?.ok()?;
     skep(&first, "store import --node node1 guestbook/default new.db")?;
     run(&first, "stores.md", &["store move"], &[])?;
     let stores = skep(&first, "store ls")?;
@@ -125,9 +125,9 @@ fn a_manager_is_named_by_dns_and_recovered_from_its_log_and_from_a_backup() -> R
 
     skep(&lost, "network create backend")?;
     let (restored, _) = node("restored")?;
-    let backup = restored.folder().join("first.backup");
+    let backup = restored.dir().join("first.backup");
     let key = skep(&lost, &format!("swarm backup --quiet {}", backup.display()))?;
-    fs::write(restored.folder().join("backup.key"), key)?;
+    fs::write(restored.dir().join("backup.key"), key)?;
     lost.stop()?;
     run(&restored, "operations.md", &["--restore"], &[("192.0.2.1", "127.0.0.1")])?;
     assert_eq!(skep(&restored, "network inspect -f {{.Name}} backend")?, "backend");

@@ -11,7 +11,7 @@ use skep_tests::{
 #[test]
 fn image_files_are_read_only_and_lie_beneath_mounts() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
-    let site = daemon.folder().join("site");
+    let site = daemon.dir().join("site");
     fs::create_dir(&site)?;
     fs::write(site.join("page"), "hello")?;
     let files = format!("{}:/srv", site.display());

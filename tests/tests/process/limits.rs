@@ -50,11 +50,11 @@ impl Node {
     }
 
     fn write(&self, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
-        Ok(fs::write(self.daemon.folder().join(name), content)?)
+        Ok(fs::write(self.daemon.dir().join(name), content)?)
     }
 
     fn skep(&self, args: &[&str]) -> Result<Refusal> {
-        let dir = self.daemon.folder();
+        let dir = self.daemon.dir();
         let mut client = Command::new("prlimit");
         client.arg(CAP).arg(binary()?).args(args).current_dir(dir);
         client.env("SKEP_HOST", self.daemon.host()).env("HOME", dir.join("home"));

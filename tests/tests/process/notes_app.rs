@@ -23,7 +23,7 @@ pub(crate) fn check(language: &str, heading: &str) -> Result<()> {
     let port = free_port()?.to_string();
     let text = read("notes-app")?.replace("8080", &port);
     let mut guide = Page::read(&text.replace("--lang rust", &format!("--lang {language}")), "")?;
-    let dir = daemon.folder().join("page");
+    let dir = daemon.dir().join("page");
     write_files(&dir.join("code"), &guide.files)?;
     for name in CODE_PAGES {
         let page = Page::read(&read(&format!("app-{name}"))?, &format!("\n## {heading}\n"))?;

@@ -15,7 +15,7 @@ use skep_wire::pb::otlp::{
 
 /// The received records, with their service names.
 #[derive(Debug, Clone, Default)]
-struct Told {
+struct Received {
     spans: Vec<(String, Span)>,
     lines: Vec<(String, LogRecord)>,
     /// The last export of metrics, encoded.
@@ -25,32 +25,32 @@ struct Told {
 /// Receives OTLP over HTTP and records it.
 struct Collector {
     port: u16,
-    told: Arc<Mutex<Told>>,
+    received: Arc<Mutex<Received>>,
 }
 
 impl Collector {
     fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();
-        let told = Arc::<Mutex<Told>>::default();
-        let sink = told.clone();
+        let received = Arc::<Mutex<Received>>::default();
+        let sink = received.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let told = sink.clone();
+                let received = sink.clone();
                 // The test notices any unreadable record.
-                std::thread::spawn(move || serve(stream, &told));
+                std::thread::spawn(move || serve(stream, &received));
             }
         });
-        Ok(Self { port, told })
+        Ok(Self { port, received })
     }
 
-    fn told(&self) -> Told {
-        self.told.lock().clone()
+    fn received(&self) -> Received {
+        self.received.lock().clone()
     }
 
     /// The spans of a trace, from parent to child, as service and name.
     fn way(&self, trace: &[u8]) -> Vec<(String, Span)> {
-        let mut spans = self.told().spans;
+        let mut spans = self.received().spans;
         spans.retain(|(_, span)| span.trace_id == trace);
         let ids: Vec<Vec<u8>> = spans.iter().map(|(_, span)| span.span_id.clone()).collect();
         let first = spans.iter().position(|(_, span)| !ids.contains(&span.parent_span_id));
@@ -64,7 +64,7 @@ impl Collector {
     }
 }
 
-fn serve(stream: TcpStream, told: &Mutex<Told>) -> Result<()> {
+fn serve(stream: TcpStream, received: &Mutex<Received>) -> Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let (mut head, mut length) = (String::new(), 0);
@@ -78,23 +78,23 @@ fn serve(stream: TcpStream, told: &Mutex<Told>) -> Result<()> {
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body)?;
-        let mut told = told.lock();
+        let mut received = received.lock();
         if head.starts_with("POST /v1/traces ") {
             for group in ExportTraceServiceRequest::decode(&*body)?.resource_spans {
                 let service = service(group.resource);
                 let spans = group.scope_spans.into_iter().flat_map(|scope| scope.spans);
-                told.spans.extend(spans.map(|span| (service.clone(), span)));
+                received.spans.extend(spans.map(|span| (service.clone(), span)));
             }
         } else if head.starts_with("POST /v1/logs ") {
             for group in ExportLogsServiceRequest::decode(&*body)?.resource_logs {
                 let service = service(group.resource);
                 let lines = group.scope_logs.into_iter().flat_map(|scope| scope.log_records);
-                told.lines.extend(lines.map(|line| (service.clone(), line)));
+                received.lines.extend(lines.map(|line| (service.clone(), line)));
             }
         } else if head.starts_with("POST /v1/metrics ") {
-            told.metrics = body;
+            received.metrics = body;
         }
-        drop(told);
+        drop(received);
         stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")?;
     }
 }
@@ -145,12 +145,13 @@ fn a_components_own_records_join_the_requests_trace_under_its_services_name() ->
         Some((2, "oops"))
     );
 
-    let lines = || Ok(collector.told().lines);
+    let lines = || Ok(collector.received().lines);
     let (service, record) = wait_for("the record", lines, |lines| !lines.is_empty())?.remove(0);
     let body = record.body.and_then(|body| body.value);
     assert_eq!((&*service, body), ("web", Some(Value::StringValue("emitted".to_owned()))));
 
-    let metrics = wait_for("the counter", || Ok(collector.told().metrics), |it| !it.is_empty())?;
+    let metrics =
+        wait_for("the counter", || Ok(collector.received().metrics), |it| !it.is_empty())?;
     // OTLP's `Metric` with a cumulative and monotonic `Sum`, whose one point is 7.
     let time = 1_000_000_002_u64.to_le_bytes();
     let point = [&b"\x31\x07\0\0\0\0\0\0\0\x11"[..], &time, b"\x19", &time].concat();
@@ -189,9 +190,9 @@ fn a_collector_sees_starts_requests_from_service_to_service_and_lines() -> Resul
     assert_eq!(names(&way), [("skep", "GET"), ("web", "GET"), ("api", "GET")]);
     assert_eq!(way[0].1.parent_span_id, 0x00f0_67aa_0ba9_02b7_u64.to_be_bytes());
 
-    let told = || Ok(collector.told());
-    let told = wait_for("a line", told, |told| !told.lines.is_empty())?;
-    let (service, line) = &told.lines[0];
+    let received = || Ok(collector.received());
+    let received = wait_for("a line", received, |received| !received.lines.is_empty())?;
+    let (service, line) = &received.lines[0];
     let line = line.body.clone().and_then(|body| body.value).context("no text")?;
     ensure!(
         service == "echo"
@@ -201,9 +202,9 @@ fn a_collector_sees_starts_requests_from_service_to_service_and_lines() -> Resul
     ensure!(read.contains("echo listens on"), "the node keeps them, too: {read}");
 
     let of_api = |(_, span): &&(String, Span)| text(&span.attributes, "skep.service.name") == "api";
-    let mut starts = told.spans.iter().filter(|(_, span)| span.name == "start");
+    let mut starts = received.spans.iter().filter(|(_, span)| span.name == "start");
     let (_, start) = starts.find(of_api).context("no start of `api`")?;
-    let below = told.spans.iter().filter(|(_, span)| span.parent_span_id == start.span_id);
+    let below = received.spans.iter().filter(|(_, span)| span.parent_span_id == start.span_id);
     let below: Vec<&str> = below.map(|(_, span)| span.name.as_str()).collect();
     ensure!(below.contains(&"schedule") && below.contains(&"compile"), "{below:?}");
 
@@ -215,10 +216,10 @@ fn a_collector_sees_starts_requests_from_service_to_service_and_lines() -> Resul
     );
 
     // An untraced request starts a trace, and a stopping node flushes its records.
-    let before = collector.told().spans.len();
+    let before = collector.received().spans.len();
     ensure!(http::get(port, "/number")?.status == 200);
     daemon.stop()?;
-    let spans = collector.told().spans;
+    let spans = collector.received().spans;
     let (_, first) = spans[before..].iter().find(|(name, _)| name == "skep").context("no span")?;
     assert_eq!(
         names(&collector.way(&first.trace_id)),

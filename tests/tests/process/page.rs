@@ -93,7 +93,7 @@ fn an_invitation_is_used_in_a_browser_and_leaves_nothing() -> Result<()> {
     worker.run(worker.client().args(join).args(["--advertise-addr=127.0.0.1", &listen]))?.ok()?;
     skep("swarm update --tenant-domain demo.test --ui-host console.demo.test")?;
     manager.load("hello-http", "starter:1")?;
-    let starter = manager.folder().join("compose.yml");
+    let starter = manager.dir().join("compose.yml");
     fs::write(&starter, STARTER)?;
     // Not every machine has Landlock.
     let policy = "--set require=seccomp --set constraints=node.role==worker --set delete-after=0s";

@@ -80,7 +80,7 @@ pub(crate) fn play(file: &str, heading: &str) -> Result<()> {
     if !page.steps.iter().any(|step| step.commands.contains("skep swarm init")) {
         daemon.init_swarm()?;
     }
-    let dir = daemon.folder().join("page");
+    let dir = daemon.dir().join("page");
     write_files(&dir, &page.files)?;
     run_steps(&daemon, &dir, &page, &port).context(file.to_owned())
 }
@@ -88,7 +88,7 @@ pub(crate) fn play(file: &str, heading: &str) -> Result<()> {
 pub(crate) fn write_files(dir: &Path, files: &[(String, String)]) -> Result<()> {
     for (name, content) in files {
         let path = dir.join(name);
-        fs::create_dir_all(path.parent().context("a file is in a folder")?)?;
+        fs::create_dir_all(path.parent().context("a file is in a directory")?)?;
         fs::write(path, content)?;
     }
     Ok(())
@@ -133,19 +133,19 @@ pub(crate) fn run_steps(daemon: &Daemon, dir: &Path, page: &Page, port: &str) ->
 
 /// Gives a shell what a reader has: `skep` for the daemon, and compilers.
 pub(crate) fn with_tools<'a>(daemon: &Daemon, shell: &'a mut Command) -> Result<&'a mut Command> {
-    let tools = daemon.folder().join("tools");
+    let tools = daemon.dir().join("tools");
     if !tools.exists() {
         fs::create_dir(&tools)?;
         std::os::unix::fs::symlink(daemon.client().get_program(), tools.join("skep"))?;
     }
     let sdk = repository().join(COMPILERS);
-    with_guest_compiler(shell, vec![tools, daemon.folder().join("bin"), sdk.join("bin")])?;
+    with_guest_compiler(shell, vec![tools, daemon.dir().join("bin"), sdk.join("bin")])?;
     shell
         .env("SKEP_HOST", daemon.host())
-        .env("XDG_CONFIG_HOME", daemon.folder())
-        .env("XDG_CACHE_HOME", daemon.folder().join("cache"))
+        .env("XDG_CONFIG_HOME", daemon.dir())
+        .env("XDG_CACHE_HOME", daemon.dir().join("cache"))
         .env("CARGO", repository().join("tests/project-cargo.sh"))
-        .env("DOCKER_CONFIG", daemon.folder().join("docker"))
+        .env("DOCKER_CONFIG", daemon.dir().join("docker"))
         .env("ZIG_GLOBAL_CACHE_DIR", sdk.join("zig-cache"))
         .env("ZIG_LOCAL_CACHE_DIR", sdk.join("zig-cache"));
     Ok(shell)

@@ -114,9 +114,9 @@ fn a_deploy_warns_and_keeps_its_digest_while_the_registry_is_down() -> Result<()
     let image = push_hello(&Daemon::start()?, &registry)?;
     let daemon = Daemon::start_swarm()?;
     let compose = format!("services:\n  web: {{image: '{image}', deploy: {{replicas: 0}}}}\n");
-    fs::write(daemon.folder().join("stack.yml"), compose)?;
+    fs::write(daemon.dir().join("stack.yml"), compose)?;
     let run =
-        |line: &str| daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')));
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
     let pinned =
         || run("service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} app_web")?.ok();
     run("stack deploy -d -c stack.yml app")?.ok()?;
@@ -239,7 +239,7 @@ fn wasm_config(registry: &Registry, layer: &[u8]) -> Result<Value> {
 }
 
 #[test]
-fn what_arrives_damaged_or_not_at_all_is_refused_with_the_reason() -> Result<()> {
+fn damaged_or_missing_data_is_refused_with_the_reason() -> Result<()> {
     let registry = Registry::start(Access::Open)?;
     let first = Daemon::start()?;
     let image = push_hello(&first, &registry)?;

@@ -20,8 +20,8 @@ pub(crate) struct Sshd {
 impl Sshd {
     /// Also fills `bin` with `skep` and with an `ssh` that ignores the user's own keys and settings.
     pub(crate) fn start(daemon: &Daemon) -> Result<Self> {
-        let (at, port) = (|name: &str| daemon.folder().join(name), free_port()?);
-        let root = daemon.folder().display();
+        let (at, port) = (|name: &str| daemon.dir().join(name), free_port()?);
+        let root = daemon.dir().display();
         for key in ["host_key", "user_key"] {
             daemon
                 .run(
@@ -74,7 +74,7 @@ impl Drop for Sshd {
 /// Runs the client with only a home directory, `bin` as its PATH, and `variables`.
 fn client(daemon: &Daemon, variables: &[(&str, &str)], line: &str) -> Result<Finished> {
     let mut command = daemon.client();
-    command.env_clear().env("HOME", daemon.folder()).env("PATH", daemon.folder().join("bin"));
+    command.env_clear().env("HOME", daemon.dir()).env("PATH", daemon.dir().join("bin"));
     daemon.run(command.envs(variables.iter().copied()).args(line.split(' ')))
 }
 
@@ -82,7 +82,7 @@ fn client(daemon: &Daemon, variables: &[(&str, &str)], line: &str) -> Result<Fin
 fn a_stack_is_deployed_through_sshd() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let sshd = Sshd::start(&daemon)?;
-    let (at, url) = (|name: &str| daemon.folder().join(name), &sshd.url);
+    let (at, url) = (|name: &str| daemon.dir().join(name), &sshd.url);
     let skep = |line: &str| client(&daemon, &[], line);
     fs::copy(guest("files")?, at("app.wasm"))?;
     fs::write(at("compose.yaml"), "services: {web: {build: app.wasm, command: [wait]}}\n")?;

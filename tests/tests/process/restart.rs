@@ -60,7 +60,7 @@ fn activated_sockets_are_used_and_outlive_restarts() -> Result<()> {
     let args = vec!["-H".to_owned(), "fd://".to_owned()];
     let mut daemon = serve(Setup { launcher, args, ..Setup::default() }, port)?;
     restart_twice_under_load(&daemon, port)?;
-    let socket = daemon.folder().join("activated.sock");
+    let socket = daemon.dir().join("activated.sock");
     assert_eq!(http::get_unix(&socket, "/_ping")?.status, 200);
     daemon.stop()?;
     ensure!(socket.exists() && !daemon.socket().exists(), "it removes only its own socket");
@@ -79,10 +79,10 @@ fn a_binary_that_adopts_no_sockets_finds_its_ports_free() -> Result<()> {
         binary()?.display()
     );
     // A file that this process wrote could still be open in a forked child, and so not executable.
-    fs::write(daemon.folder().join("script"), script)?;
+    fs::write(daemon.dir().join("script"), script)?;
     fs::remove_file(&link)?;
     let mut install = std::process::Command::new("install");
-    daemon.run(install.arg(daemon.folder().join("script")).arg(&link))?.ok()?;
+    daemon.run(install.arg(daemon.dir().join("script")).arg(&link))?.ok()?;
     daemon.skep(&["daemon", "restart"])?.ok()?;
     ensure!(daemon.log().contains("cannot adopt sockets"));
     wait_for("a response", || http::get(port, "/"), |response| response.status == 200).map(drop)

@@ -110,7 +110,7 @@ fn a_route_reports_a_taken_port_recovers_and_is_observable() -> Result<()> {
     let counter = r#"skep_route_requests_total{route="web.test",service="web",code="2xx"} 1"#;
     ensure!(metrics.contains(counter), "{metrics}");
     let read_log = || -> Result<Vec<Value>> {
-        let text = std::fs::read_to_string(daemon.folder().join("access.log"))?;
+        let text = std::fs::read_to_string(daemon.dir().join("access.log"))?;
         Ok(text.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
     };
     let is_logged =

@@ -59,7 +59,7 @@ fn a_watched_list_of_tasks_is_sent_again_when_one_changes() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("echo", "echo:1")?;
     daemon.skep(&["service", "create", "-d", "--name", "e", "echo:1"])?.ok()?;
-    let file = daemon.folder().join("watched");
+    let file = daemon.dir().join("watched");
     let watch = ["service", "ps", "--watch", "--format", "{{.Name}} {{.DesiredState}}", "e"];
     let mut watching = daemon.client().args(watch).stdout(File::create(&file)?).spawn()?;
     let told = || Ok(std::fs::read_to_string(&file)?);

@@ -205,7 +205,7 @@ fn the_daily_logs_networks_limit_reachability_and_restarts_heal_it() -> Result<(
     // As Docker Swarm starts it: all at once, ignoring dependencies.
     daemon.skep(&["stack", "rm", "dailylog"])?.ok()?;
     daemon.skep(&["swarm", "update", "--compat", "swarm"])?.ok()?;
-    let later = daemon.folder().join("later.yml");
+    let later = daemon.dir().join("later.yml");
     fs::write(&later, "services: {db: {deploy: {replicas: 0}}}")?;
     let later = later.to_string_lossy();
     sample.deploy_detached(&["core.yml", "two-networks.yml", &later])?.ok()?;
@@ -363,7 +363,7 @@ fn dockers_own_client_takes_the_samples() -> Result<()> {
     let docker = || {
         let mut docker = Command::new("docker");
         docker.args(["-H", &daemon.host()]).env_remove("DOCKER_HOST");
-        docker.env("HOME", daemon.folder().join("home"));
+        docker.env("HOME", daemon.dir().join("home"));
         docker
     };
     for (dir, files) in STACKS {

@@ -27,7 +27,7 @@ fn docker_py_lists_creates_updates_watches_and_follows() -> Result<()> {
     script
         .arg(repository().join("tests/sdk/docker_py.py"))
         .env("DOCKER_HOST", daemon.host())
-        .env("HOME", daemon.folder().join("home"));
+        .env("HOME", daemon.dir().join("home"));
     daemon.run(&mut script)?.ok()?;
     Ok(())
 }

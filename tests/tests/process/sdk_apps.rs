@@ -152,7 +152,7 @@ fn a_python_project_of_the_previous_release_builds_beside_the_sdk() -> Result<()
                  package wasi:cli@0.2.0 {\n  interface run {\n    run: func() -> result;\n  }\n}\n";
     let app = "class Run:\n    def run(self):\n        print('still runs')\n";
     let files = [("wit/world.wit", world), ("app.py", app)];
-    let project = daemon.folder().join("old");
+    let project = daemon.dir().join("old");
     write_files(&project, &files.map(|(name, text)| (name.to_owned(), text.to_owned())))?;
     let mut shell = Command::new("sh");
     shell.args(["-ec", "skep build -t old:1; skep run --rm old:1"]).current_dir(project);

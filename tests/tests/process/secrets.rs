@@ -33,7 +33,7 @@ fn no_byte_of_a_secret_is_on_the_disk_in_a_log_or_in_a_response() -> Result<()> 
     // From standard input: the test's own file would count as a leak.
     daemon.skep_input(&["secret", "create", "text", "-"], TEXT)?.ok()?;
     daemon.skep_input(&["secret", "create", "bytes", "-"], BYTES)?.ok()?;
-    nothing_in(daemon.folder(), "after create")?;
+    nothing_in(daemon.dir(), "after create")?;
 
     let image =
         ["--name", "s", "--secret", "text", "--secret", "source=bytes,target=/app/key,mode=0400"];
@@ -41,7 +41,7 @@ fn no_byte_of_a_secret_is_on_the_disk_in_a_log_or_in_a_response() -> Result<()> 
     daemon.skep(&[&["service", "create", "-d"], &image[..], &acts[..]].concat())?.ok()?;
     let shown = logs(&daemon, "s", "sum /app/key: 20 ")?;
     assert!(shown.contains(&format!("sum /run/secrets/text: {} ", TEXT.len())), "{shown}");
-    nothing_in(daemon.folder(), "while a task uses it")?;
+    nothing_in(daemon.dir(), "while a task uses it")?;
 
     // Tasks that fail while they hold it, an update, a kill, a restart.
     let trap = ["service", "create", "-d", "--name", "t", "--secret", "text"];
@@ -56,16 +56,16 @@ fn no_byte_of_a_secret_is_on_the_disk_in_a_log_or_in_a_response() -> Result<()> 
     assert!(rotated.contains("Creating secret text-v2\nUpdating service s (id: "), "{rotated}");
     logs(&daemon, "s", &format!("sum /run/secrets/text: {} ", NEXT.len()))?;
     daemon.kill()?;
-    nothing_in(daemon.folder(), "after a kill")?;
+    nothing_in(daemon.dir(), "after a kill")?;
     daemon.restart()?;
     daemon.wait_running("s", 1)?;
-    nothing_in(daemon.folder(), "after a restart")?;
+    nothing_in(daemon.dir(), "after a restart")?;
     answers_show_nothing(&daemon)?;
 
     daemon.skep(&["service", "rm", "s", "t"])?.ok()?;
     daemon.skep(&["secret", "rm", "text", "text-v2", "bytes"])?.ok()?;
     assert_eq!(daemon.stop()?, 0);
-    nothing_in(daemon.folder(), "after the end")
+    nothing_in(daemon.dir(), "after the end")
 }
 
 fn answers_show_nothing(daemon: &Daemon) -> Result<()> {

@@ -133,7 +133,7 @@ fn one_task_at_a_time_has_a_port_of_socat_through_unplugging_and_updates() -> Re
     let logs = || skep(&daemon, "service logs site_meter").map(|it| it.stdout + &it.stderr);
     wait_for("the reason", logs, |logs| logs.contains("cannot open the serial port"))?;
 
-    // The stop ends a read that would wait for ever, and the successor gets the port.
+    // The stop ends a read that would wait forever, and the successor gets the port.
     let _blocked = send(port, "line-file /dev/meter quiet")?;
     quiet.recv_timeout(LIMIT)?;
     skep(&daemon, "service update --force --update-monitor 1ms site_meter")?.ok()?;
@@ -150,7 +150,7 @@ fn one_task_at_a_time_has_a_port_of_socat_through_unplugging_and_updates() -> Re
 /// Guests of preview 1 and WASI 0.3, and one in a tenant's confined process.
 fn other_guests(daemon: &Daemon, path: &str) -> Result<()> {
     let run = format!("run --rm --device {path}:/dev/meter");
-    fs::write(daemon.folder().join("module.wasm"), wat::parse_str(MODULE)?)?;
+    fs::write(daemon.dir().join("module.wasm"), wat::parse_str(MODULE)?)?;
     skep(daemon, "image load module.wasm -t module:1")?.ok()?;
     assert_eq!(skep(daemon, &format!("{run} module:1"))?.ok()?, "ONE\n");
     daemon.load("rt-conform-3", "three:1")?;

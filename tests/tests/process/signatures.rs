@@ -10,7 +10,7 @@ use crate::guide_examples;
 /// Runs cosign in the daemon's directory. A closed proxy port keeps it off the internet.
 fn cosign(daemon: &Daemon, line: &str) -> Result<String> {
     let mut command = Command::new("cosign");
-    command.args(line.split_whitespace()).current_dir(daemon.folder()).env("HOME", daemon.folder());
+    command.args(line.split_whitespace()).current_dir(daemon.dir()).env("HOME", daemon.dir());
     command
         .env("COSIGN_PASSWORD", "")
         .env("HTTPS_PROXY", format!("http://127.0.0.1:{}", free_port()?));
@@ -22,7 +22,7 @@ fn cosign(daemon: &Daemon, line: &str) -> Result<String> {
 fn only_registry_images_signed_with_cosign_by_the_required_keys_are_admitted() -> Result<()> {
     let (daemon, registry) = (Daemon::start_swarm()?, Registry::start(Access::Open)?);
     let run =
-        |line: &str| daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')));
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
     let refused = |line: &str, reason: &str| {
         let error = run(line)?.refused()?;
         ensure!(error.contains(reason), "{line}: {error}");
@@ -90,8 +90,8 @@ fn the_guide_to_signed_images_works_with_a_registry() -> Result<()> {
 fn a_signing_policy_refuses_unsigned_images_and_leaves_services_as_they_are() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let run =
-        |line: &str| daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')));
-    std::fs::write(daemon.folder().join("key.pub"), rcgen::KeyPair::generate()?.public_key_pem())?;
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
+    std::fs::write(daemon.dir().join("key.pub"), rcgen::KeyPair::generate()?.public_key_pem())?;
     daemon.load("exit-code", "app:1")?;
     daemon.load("files", "app:2")?;
     run("service create -d --name app --replicas 0 app:1")?.ok()?;

@@ -139,9 +139,9 @@ fn check_forms(
         },
         "secrets": {"token": {"file": "token"}, "other": {"file": "other"}},
     });
-    fs::write(daemon.folder().join("token"), "hunter2\n")?;
-    fs::write(daemon.folder().join("other"), "shared")?;
-    fs::write(daemon.folder().join("app.yml"), file.to_string())?;
+    fs::write(daemon.dir().join("token"), "hunter2\n")?;
+    fs::write(daemon.dir().join("other"), "shared")?;
+    fs::write(daemon.dir().join("app.yml"), file.to_string())?;
     let deployed = run("stack deploy --detach=false -c app.yml ann")?;
     ensure!(
         !deployed.stderr.contains("wasi:") && !deployed.stderr.contains("fermyon:"),
@@ -241,7 +241,7 @@ fn check_failures(port: u16, logs: &dyn Fn() -> Result<String>) -> Result<()> {
 fn every_form_of_a_spin_app_runs() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let run =
-        |line: &str| daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')));
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
     check_forms(&daemon, &Registry::start(Access::Open)?, &run)?;
     let error = run(
         r#"service update --label-add skep.llm={"url":"http://a","token_secret":"b"} ann_web"#,

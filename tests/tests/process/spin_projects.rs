@@ -58,14 +58,14 @@ const DEPENDENCY: &str = r#"(component
   (export "test:probe/access" (instance $access)))"#;
 
 fn write(daemon: &Daemon, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
-    let path = daemon.folder().join(name);
+    let path = daemon.dir().join(name);
     fs::create_dir_all(path.with_file_name(""))?;
     Ok(fs::write(path, content)?)
 }
 
 fn skep(daemon: &Daemon, line: &str) -> Result<Finished> {
     let mut client = daemon.client();
-    daemon.run(client.args(line.split(' ')).env("XDG_CACHE_HOME", daemon.folder().join("cache")))
+    daemon.run(client.args(line.split(' ')).env("XDG_CACHE_HOME", daemon.dir().join("cache")))
 }
 
 /// Serves `body` to that many requests, and returns its address.
@@ -100,7 +100,7 @@ fn a_project_is_built_and_deployed_only_when_it_changes() -> Result<()> {
         [component.web]\nsource = 'web/out.wasm'\nenvironment.TASK = 'the manifest'\n\
         build = {command = 'sh build.sh', workdir = 'web'}\n";
     write(&daemon, "shop/spin.toml", format!("{HEADER}{manifest}"))?;
-    let log = daemon.folder().join("builds.log");
+    let log = daemon.dir().join("builds.log");
     let build = format!("{{context: shop, args: {{LOG: '{}'}}}}", log.display());
     let compose =
         format!("{{name: shop, services: {{web: {{build: {build}, ports: ['{port}:80']}}}}}}");
@@ -181,7 +181,7 @@ fn a_dependency_gets_only_what_it_inherits() -> Result<()> {
 #[test]
 fn an_unsupported_trigger_is_refused_by_name() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
-    fs::copy(guest("hello-http")?, daemon.folder().join("a.wasm"))?;
+    fs::copy(guest("hello-http")?, daemon.dir().join("a.wasm"))?;
     write(
         &daemon,
         "spin.toml",

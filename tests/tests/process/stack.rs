@@ -8,7 +8,7 @@ use skep_tests::{Daemon, Finished};
 
 /// Writes a compose file and deploys it, with further arguments.
 pub(crate) fn deploy(daemon: &Daemon, text: &str, more: &[&str]) -> Result<Finished> {
-    let file = daemon.folder().join("compose.yaml");
+    let file = daemon.dir().join("compose.yaml");
     fs::write(&file, text)?;
     let file = file.to_string_lossy();
     daemon.skep(&[&["stack", "deploy", "-c", &file], more].concat())
@@ -118,7 +118,7 @@ fn pasted_input_gets_a_hint() -> Result<()> {
     let flags =
         deploy(&daemon, "services: {a: {image: 'x:1', volumes: ['source=a, target=/b']}}", &["s"])?;
     ends(&flags, 1, "write a:/b")?;
-    let file = daemon.folder().join("compose.yaml");
+    let file = daemon.dir().join("compose.yaml");
     let forgot = daemon.skep(&["stack", "deploy", &file.to_string_lossy()])?;
     ends(&forgot, 1, "did you mean `skep stack deploy -c ")?;
     ends(&daemon.skep(&["service", "create", "--replica", "2", "x:1"])?, 125, "--replicas")

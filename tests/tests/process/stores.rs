@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use skep_tests::{Daemon, Finished, Setup, SmallDisk, Tenant, free_port, http, wait_for};
 
 fn skep(daemon: &Daemon, line: &str) -> Result<Finished> {
-    daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')))
+    daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')))
 }
 
 /// Deploys a stack of one service with these options, and returns its port.
@@ -17,8 +17,8 @@ fn deploy(daemon: &Daemon, stack: &str, options: &str) -> Result<u16> {
     let port = free_port()?;
     let service = format!("image: 'app:1', ports: ['{port}:80'], secrets: [pw], x-skep: {options}");
     let compose = format!("services:\n  web: {{{service}}}\nsecrets:\n  pw: {{file: pw}}\n");
-    fs::write(daemon.folder().join("pw"), "sesame\n")?;
-    fs::write(daemon.folder().join("compose.yml"), compose)?;
+    fs::write(daemon.dir().join("pw"), "sesame\n")?;
+    fs::write(daemon.dir().join("compose.yml"), compose)?;
     daemon.load("store-client", "app:1")?;
     skep(daemon, &format!("stack deploy -c compose.yml {stack}"))?.ok()?;
     wait_for("a response", || http::get(port, "/"), |response| response.status == 200)?;
@@ -84,7 +84,7 @@ fn an_import_replaces_a_store_only_with_force_a_valid_file_and_the_right() -> Re
     let other = token("--role operator --stack blog c")?;
     let store = |token: &str, line: &str| {
         let mut client = daemon.client();
-        client.env("SKEP_TOKEN", token.trim()).current_dir(daemon.folder());
+        client.env("SKEP_TOKEN", token.trim()).current_dir(daemon.dir());
         daemon.run(client.arg("store").args(line.split(' ')))
     };
     for (token, line, error) in [
@@ -149,7 +149,7 @@ fn commands_read_and_write_a_stores_data() -> Result<()> {
         let refusal = skep(&daemon, line)?.refused()?;
         assert!(refusal.contains(error), "{line}: {refusal}");
     }
-    fs::write(daemon.folder().join("compose.yml"), "name: shop\nservices: {web: {image: app}}")?;
+    fs::write(daemon.dir().join("compose.yml"), "name: shop\nservices: {web: {image: app}}")?;
     assert_eq!(skep(&daemon, "store keys default")?.ok()?, "a\\nb\n");
     skep(&daemon, "stack rm shop")?.ok()?;
     assert_eq!(skep(&daemon, &format!("store get {} n", own.trim()))?.ok()?, "here");
@@ -182,7 +182,7 @@ fn a_store_in_redis_needs_its_password_and_obeys_egress_rules() -> Result<()> {
     daemon.init_swarm()?;
     let mut server = Command::new("redis-server");
     server.args(format!("--bind 127.0.0.1 --port {port} --requirepass sesame").split(' '));
-    let server = server.current_dir(daemon.folder()).stdout(Stdio::null()).spawn();
+    let server = server.current_dir(daemon.dir()).stdout(Stdio::null()).spawn();
     let server = RedisServer(server.context("cannot start redis-server")?);
     wait_for("the server", || Ok(TcpStream::connect(("127.0.0.1", port))?), |_| true)?;
 
@@ -236,7 +236,7 @@ fn damaged_and_missing_files_are_reported_and_a_directory_can_be_imported() -> R
     wait_for("the node", status, |status| status == "Available\n")?;
     let refusal = skep(&daemon, "store export copy/default -o copy.db")?.refused()?;
     assert!(refusal.contains("--no-check"), "{refusal}");
-    assert!(!daemon.folder().join("copy.db").exists());
+    assert!(!daemon.dir().join("copy.db").exists());
     let saved = skep(&daemon, "store export --no-check copy/default -o copy.db")?;
     assert!(saved.code == 0 && saved.stderr.contains("warning"), "{saved:?}");
 
@@ -251,10 +251,10 @@ fn a_volume_import_and_a_store_on_a_block_device_survive_a_power_loss() -> Resul
     let disk = SmallDisk::ext4(256)?;
     let mut daemon = Daemon::start_with(disk.setup())?;
     daemon.init_swarm()?;
-    fs::create_dir_all(daemon.folder().join("files/below"))?;
-    fs::write(daemon.folder().join("files/below/note"), "kept across the outage")?;
+    fs::create_dir_all(daemon.dir().join("files/below"))?;
+    fs::write(daemon.dir().join("files/below/note"), "kept across the outage")?;
     let mut tar = Command::new("tar");
-    daemon.run(tar.args(["-cf", "in.tar", "files"]).current_dir(daemon.folder()))?.ok()?;
+    daemon.run(tar.args(["-cf", "in.tar", "files"]).current_dir(daemon.dir()))?.ok()?;
     skep(&daemon, "store create shop/default")?.ok()?;
     skep(&daemon, "volume create data")?.ok()?;
     skep(&daemon, "volume import data in.tar")?.ok()?;

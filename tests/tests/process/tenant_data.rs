@@ -156,7 +156,7 @@ fn a_tenants_per_node_store_is_counted_exported_and_deleted_with_it() -> Result<
     ensure!(full.contains("DatabaseFull"), "{full}");
 
     let name = wait_for("its record", || ann.run("store ls -q")?.ok(), |it| it.contains('@'))?;
-    let file = daemon.folder().join("ann.db");
+    let file = daemon.dir().join("ann.db");
     ann.run(&format!("store export {} -o {}", name.trim(), file.display()))?.ok()?;
     assert_eq!(http::get(port, "/default/increment/n")?.body, "2");
     ann.run(&format!("store import -f {} {}", name.trim(), file.display()))?.ok()?;

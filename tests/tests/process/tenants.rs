@@ -38,7 +38,7 @@ impl Class {
         let args = args.split(' ').map(str::to_owned).collect();
         let daemon = Daemon::start_with(Setup { args, env, ..Setup::default() })?;
         daemon.init_swarm()?;
-        fs::copy(guest("store-client")?, daemon.folder().join("app.wasm"))?;
+        fs::copy(guest("store-client")?, daemon.dir().join("app.wasm"))?;
         let mut class = Self { daemon, api_port, http_port: http, token: String::new(), outside };
         class.token = class.admin(&format!("tenant create -q ann {flags}"))?;
         Ok(class)
@@ -46,7 +46,7 @@ impl Class {
 
     fn run(&self, token: Option<&str>, line: &str) -> Result<Finished> {
         let mut client = self.daemon.client();
-        client.current_dir(self.daemon.folder()).envs(token.map(|token| ("SKEP_TOKEN", token)));
+        client.current_dir(self.daemon.dir()).envs(token.map(|token| ("SKEP_TOKEN", token)));
         self.daemon.run(client.args(line.split_whitespace()))
     }
 
@@ -59,7 +59,7 @@ impl Class {
     }
 
     fn write(&self, name: &str, content: &str) -> Result<()> {
-        Ok(fs::write(self.daemon.folder().join(name), content)?)
+        Ok(fs::write(self.daemon.dir().join(name), content)?)
     }
 
     fn expect_no_connection(&self) -> Result<()> {
@@ -260,7 +260,7 @@ fn a_class_is_applied_as_a_whole_and_stack_tokens_join_their_tenant() -> Result<
 #[test]
 fn a_tenant_builds_a_spin_project_with_files() -> Result<()> {
     let class = Class::start("")?;
-    fs::copy(guest("files")?, class.daemon.folder().join("files.wasm"))?;
+    fs::copy(guest("files")?, class.daemon.dir().join("files.wasm"))?;
     class.write("motto.txt", "buzz")?;
     let manifest = "spin_manifest_version = 2\napplication.name = 'app'\n\
         trigger.command = [{component = {source = 'files.wasm', files = ['*.txt']}}]\n";

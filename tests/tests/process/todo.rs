@@ -180,7 +180,7 @@ fn config_stack(daemon: &Daemon, config: &str) -> Result<std::path::PathBuf> {
         "services:\n  show:\n    image: files:1\n    command: [sum, /app/data.bin, wait]\n    configs:\n      \
          - source: data\n        target: /app/data.bin\nconfigs:\n  data:\n    external: true\n    name: {config}\n"
     );
-    let path = daemon.folder().join("show.yml");
+    let path = daemon.dir().join("show.yml");
     fs::write(&path, text)?;
     Ok(path)
 }

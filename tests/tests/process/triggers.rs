@@ -43,13 +43,13 @@ impl<'a> App<'a> {
         let daemon = self.daemon;
         match &self.tenant {
             Some(tenant) => tenant.run(line),
-            None => daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' '))),
+            None => daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' '))),
         }
     }
 
     /// Deploys a guest as the component `events`. `triggers` is the rest of the manifest.
     fn deploy(&self, code: &str, triggers: &str, mut service: Value) -> Result<Finished> {
-        let directory = self.daemon.folder();
+        let directory = self.daemon.dir();
         fs::copy(guest(code)?, directory.join("events.wasm"))?;
         let manifest = format!(
             "spin_manifest_version = 2\n[application]\nname = 'app'\n{triggers}\n\
@@ -116,7 +116,7 @@ fn task_of(prefix: &str) -> String {
 fn an_event_handler_without_its_trigger_is_refused_with_the_way_out() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let app = App::new(&daemon);
-    fs::copy(guest("events")?, daemon.folder().join("plain.wasm"))?;
+    fs::copy(guest("events")?, daemon.dir().join("plain.wasm"))?;
     let error = app.run("image load plain.wasm -t plain")?.refused()?;
     ensure!(error.contains("add a `spin.toml` with `[[trigger.redis]]`"), "{error}");
 

@@ -27,7 +27,7 @@ const fn absent(numbers: RangeInclusive<u32>, reason: &'static str) -> Absent {
     Absent { numbers, reason }
 }
 
-const VOLUMES: &str = "there are no cluster volumes: a volume is a folder of its node";
+const VOLUMES: &str = "there are no cluster volumes: a volume is a directory of its node";
 
 const NOT_HERE: &[Absent] = &[
     absent(

@@ -420,7 +420,7 @@ fn every_guest_has_a_test() -> Result<()> {
     let this = repository().join("tests/tests/repository/structure.rs");
     let mut tests = String::new();
     for package in members(&metadata) {
-        let dir = package.manifest_path.parent().context("a manifest is in a folder")?;
+        let dir = package.manifest_path.parent().context("a manifest is in a directory")?;
         let mut sources = skep_tests::files_below(&dir.join("tests").into_std_path_buf())?;
         if package.name == HARNESS {
             // It drives the samples.

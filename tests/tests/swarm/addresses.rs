@@ -82,7 +82,7 @@ fn a_device_joins_on_first_boot_and_follows_its_manager_by_name() -> Result<()> 
     publish(&swarm, &format!("{address} manager.test\n"))?;
     let join = skep(&swarm, "m1", "swarm init --advertise-addr manager.test")?;
     ensure!(join.contains(" manager.test:2377"), "{join}");
-    let (config, token) = (swarm["m1"].folder().join("device.toml"), swarm.token("worker", "m1")?);
+    let (config, token) = (swarm["m1"].dir().join("device.toml"), swarm.token("worker", "m1")?);
     let configure = |token: &str| {
         std::fs::write(&config, format!("join = 'manager.test'\njoin-token = '{token}'"))
     };

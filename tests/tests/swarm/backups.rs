@@ -118,7 +118,7 @@ fn three_lost_nodes_are_rebuilt_from_a_bucket() -> Result<()> {
     let target = format!("s3://backups/prod --endpoint {}", server.endpoint);
     swarm["m1"].skep_input(&["secret", "create", "s3", "-"], LOGIN.as_bytes())?.ok()?;
     swarm["m1"].skep_input(&["secret", "create", "wrong", "-"], b"skep:guess")?.ok()?;
-    fs::write(swarm["m1"].folder().join("login"), LOGIN)?;
+    fs::write(swarm["m1"].dir().join("login"), LOGIN)?;
     let public = skep(&swarm, "backup keygen -o other.key")?.ok()?;
     let wrong = format!("backup enable {target} --secret wrong --recipient {public}");
     assert!(skep(&swarm, &wrong)?.refused()?.contains("SignatureDoesNotMatch"));

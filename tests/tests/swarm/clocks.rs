@@ -37,7 +37,7 @@ fn warns(swarm: &Swarm) -> Result<bool> {
 /// Waits until a client with the true date accepts the route's certificate and its root.
 fn wait_https(swarm: &Swarm) -> Result<()> {
     let node = &swarm["m1"];
-    let root = node.folder().join("root.pem");
+    let root = node.dir().join("root.pem");
     let request = || {
         std::fs::write(&root, skep(swarm, "m1", "route ca")?)?;
         let launcher = swarm.network().launcher("m1");

@@ -50,7 +50,7 @@ fn dockers_own_client_drives_three_nodes_as_its_walk_through_says() -> Result<()
         match step {
             Step::On(node) => at = node,
             Step::Load { guest, tag } => swarm[&at].load(&guest, &tag)?,
-            Step::File { name, text } => fs::write(swarm[&at].folder().join(name), text)?,
+            Step::File { name, text } => fs::write(swarm[&at].dir().join(name), text)?,
             Step::Run { line, command, until, expected, code } => {
                 let said = || run(&swarm, &swarm[&at], &command);
                 let matches = |(lines, ended): &(Vec<String>, i32)| {
@@ -84,8 +84,8 @@ fn dockers_own_client_drives_three_nodes_as_its_walk_through_says() -> Result<()
 /// A shell line's output and exit code.
 fn run(swarm: &Swarm, node: &Node, line: &str) -> Result<(Vec<String>, i32)> {
     let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("exec 2>&1; {line}")]).current_dir(node.folder());
-    shell.env("DOCKER_HOST", node.host()).env("HOME", node.folder().join("home"));
+    shell.args(["-c", &format!("exec 2>&1; {line}")]).current_dir(node.dir());
+    shell.env("DOCKER_HOST", node.host()).env("HOME", node.dir().join("home"));
     for name in NODES {
         shell.env(name.to_uppercase(), swarm[name].address().to_string());
         shell.env(format!("{}_HOST", name.to_uppercase()), swarm[name].host());

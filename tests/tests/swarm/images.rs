@@ -49,7 +49,7 @@ fn managers_compile_each_component_of_an_app() -> Result<()> {
     let mut swarm = Swarm::form(1, 0)?;
     swarm.add_with("w1", Setup { binary: Some(without_compiler()?), ..Setup::default() })?;
     swarm.join("w1", "worker", "m1")?.ok()?;
-    let archive = spin_archive(&swarm["m1"].folder().join("app"))?;
+    let archive = spin_archive(&swarm["m1"].dir().join("app"))?;
     swarm["m1"].skep_input(&["image", "load", "-"], &archive)?.ok()?;
     swarm["m1"].skep(&CREATE.split(' ').collect::<Vec<_>>())?.ok()?;
     let first = swarm.wait_http("w1", 8080)?;

@@ -18,7 +18,7 @@ fn a_change_of_leader_spends_no_use_twice_and_leaves_no_half_tenant() -> Result<
         |line: &str| remote.run(&Vec::from_iter(line.split(' ')), b"", skep_tests::LIMIT)?.ok();
     swarm[follower.as_str()].load("hello-http", "app:1")?;
     let starter = "services: {web: {image: 'app:1', deploy: {replicas: 0}}}";
-    fs::write(swarm[follower.as_str()].folder().join("starter.yaml"), starter)?;
+    fs::write(swarm[follower.as_str()].dir().join("starter.yaml"), starter)?;
     let link = skep(&format!("invite create --uses {VISITORS} --starter starter.yaml"))?;
 
     let invitation = Invitation::at(&link)?;

@@ -257,7 +257,7 @@ fn a_clock_two_days_off_does_the_swarm_no_harm() -> Result<()> {
 }
 
 #[test]
-fn a_worker_refuses_what_only_managers_do_in_dockers_words() -> Result<()> {
+fn a_worker_refuses_what_only_managers_do_with_dockers_messages() -> Result<()> {
     let swarm = Swarm::form(1, 1)?;
     let text = "This node is not a swarm manager. Worker nodes can't be used to view or modify \
                 cluster state. Please run this command on a manager node or promote the current \

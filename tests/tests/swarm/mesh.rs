@@ -262,7 +262,7 @@ fn check_partition(swarm: &Swarm) -> Result<()> {
 }
 
 #[test]
-fn tasks_reach_those_of_other_nodes_on_shared_networks_alone() -> Result<()> {
+fn tasks_reach_those_of_other_nodes_on_shared_networks_only() -> Result<()> {
     let swarm = form()?;
     check_reachability(&swarm)?;
     check_datagrams(&swarm)?;

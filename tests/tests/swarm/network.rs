@@ -96,7 +96,7 @@ fn hosts_reach_each_other_until_they_are_parted() -> Result<()> {
 }
 
 #[test]
-fn what_is_lost_one_way_is_not_lost_the_other_way() -> Result<()> {
+fn packet_loss_affects_one_direction_only() -> Result<()> {
     let network = Network::new()?;
     let (a, b) = (network.add("a")?, network.add("b")?);
     let (at_a, at_b) = (SocketAddr::from((a, PORT)), SocketAddr::from((b, PORT)));
@@ -182,7 +182,7 @@ fn packets_are_delayed_as_configured() -> Result<()> {
 }
 
 #[test]
-fn what_a_dead_run_left_is_swept_and_what_runs_stays() -> Result<()> {
+fn only_leftovers_of_dead_runs_are_removed() -> Result<()> {
     // First, because a process sweeps when it creates its first network.
     let network = Network::new()?;
     network.add("a")?;

@@ -60,7 +60,7 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     wait_for("it to be kept", || Ok(kept.metadata()?.modified()?), |written| *written > ran)?;
     swarm["w1"].kill()?;
     swarm["m1"].kill()?;
-    traces.none_in(swarm["w1"].folder(), "on the worker, after a power cut")?;
+    traces.none_in(swarm["w1"].dir(), "on the worker, after a power cut")?;
 
     swarm["w1"].restart()?;
     let began = Instant::now();
@@ -73,7 +73,7 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     let read = format!("sum /run/secrets/key: {} ", SECRET.len());
     wait_for("two runs to have read it", logs, |logs| logs.matches(&read).count() == 2)?;
     wait_ps(&swarm, "lent.1", &["Waiting", "may be used offline only for 30s"])?;
-    traces.none_in(swarm["w1"].folder(), "on the worker, without managers")?;
+    traces.none_in(swarm["w1"].dir(), "on the worker, without managers")?;
     swarm["w1"].kill()?;
     swarm["w1"].restart()?;
     wait_ps(&swarm, "web.1", &["Running"])?;
@@ -90,7 +90,7 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     for task in ["web.1", "safe.1", "lent.1"] {
         wait_ps(&swarm, task, &["Running"])?;
     }
-    traces.none_in(swarm["w1"].folder(), "on the worker, with managers again")?;
+    traces.none_in(swarm["w1"].dir(), "on the worker, with managers again")?;
 
     // Leaving erases the cached assignments.
     swarm["w1"].skep(&["swarm", "leave"])?.ok()?;

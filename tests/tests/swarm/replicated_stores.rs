@@ -14,7 +14,7 @@ const MEMBERS: [&str; 3] = ["w1", "w2", "w3"];
 
 fn skep(swarm: &Swarm, line: &str) -> Result<String> {
     let manager = &swarm["m1"];
-    manager.run(manager.client().current_dir(manager.folder()).args(line.split(' ')))?.ok()
+    manager.run(manager.client().current_dir(manager.dir()).args(line.split(' ')))?.ok()
 }
 
 /// Calls the task on the manager, which holds no copy.
@@ -187,7 +187,7 @@ fn check_a_tenant(swarm: &Swarm) -> Result<()> {
     swarm["m1"].load("store-client", "ann/app:1")?;
     let file = "services: {app: {image: 'ann/app:1', ports: ['8080:80'], \
                 deploy: {placement: {constraints: [node.hostname==m1]}}}}";
-    std::fs::write(swarm["m1"].folder().join("ann.yml"), file)?;
+    std::fs::write(swarm["m1"].dir().join("ann.yml"), file)?;
     let deploy = || skep(swarm, "stack deploy -d -c ann.yml ann");
     let refusal = deploy().expect_err("w3 holds copies").to_string();
     assert!(refusal.contains("node w3, which the policy of tenant ann"), "{refusal}");

@@ -12,7 +12,7 @@ const SECRET: &[u8] = b"swarm-of-9173-bees-and-two-queens-Vk3sW8";
 fn nothing_on_disks(swarm: &Swarm, when: &str) -> Result<()> {
     let traces = Traces::of(&[SECRET]);
     for node in swarm.nodes() {
-        traces.none_in(node.folder(), &format!("{when}, on {}", node.name()))?;
+        traces.none_in(node.dir(), &format!("{when}, on {}", node.name()))?;
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ fn load_padded(swarm: &Swarm, name: &str, version: u8) -> Result<()> {
     // The section's id, its length of `PADDING + 2` as LEB128, and its name.
     wasm.extend([0, 0x82, 0x80, 0x80, 1, 1, version]);
     wasm.extend((0..PADDING / 32).flat_map(|n| Sha256::digest(n.to_le_bytes())));
-    let path = swarm["m1"].folder().join("padded.wasm");
+    let path = swarm["m1"].dir().join("padded.wasm");
     fs::write(&path, wasm)?;
     skep(swarm, &format!("image load {} -t {name}", path.display())).map(drop)
 }

@@ -12,7 +12,7 @@ const NODES: [&str; 3] = ["m1", "w1", "w2"];
 
 fn skep(swarm: &Swarm, line: &str) -> Result<String> {
     let manager = &swarm["m1"];
-    manager.run(manager.client().current_dir(manager.folder()).args(line.split(' ')))?.ok()
+    manager.run(manager.client().current_dir(manager.dir()).args(line.split(' ')))?.ok()
 }
 
 fn get(swarm: &Swarm, node: &str, call: &str) -> Result<String> {
@@ -165,7 +165,7 @@ fn stores_are_adopted_after_a_restore_and_a_rejoin() -> Result<()> {
     let label = r#"skep.stores={"own":{"scope":"node"}}"#;
     let options = format!("--constraint node.hostname==w1 -p 8080:80 -l {label}");
     skep(&swarm, &format!("service create --name app {options} app:1"))?;
-    let backup = swarm["w1"].folder().join("swarm.backup").display().to_string();
+    let backup = swarm["w1"].dir().join("swarm.backup").display().to_string();
     let key = skep(&swarm, &format!("swarm backup -q {backup}"))?;
     swarm.wait_http("w1", 8080)?;
     get(&swarm, "w1", "set/n/shared")?;

@@ -37,10 +37,10 @@ use crate::agent::membership::{Membership, Parting, Standing};
 use crate::agent::node_reports::NodeReports;
 use crate::agent::reports::Reports;
 use crate::agent::timing::Timing;
-use crate::ingress::scale_to_zero::{ReportFilter, Sleepers};
+use crate::ingress::scale_to_zero::{DemandTracker, ReportFilter};
 use crate::mesh::Links;
 use crate::tasks::engine::Engine;
-use crate::telemetry::logs::publish::{self, Kept};
+use crate::telemetry::logs::publish::{self, Sources};
 
 /// The response timeout, as in Swarm. A slower manager counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,7 +66,7 @@ pub(crate) struct Agent<E> {
     ends: Ends,
     session: Line,
     /// The task logs that managers may request, and the client that publishes them.
-    kept: (Kept, LogBrokerClient<Channel>),
+    sources: (Sources, LogBrokerClient<Channel>),
     /// Attempts since the last successful session.
     tries: AtomicU32,
     timing: watch::Sender<Timing>,
@@ -88,7 +88,7 @@ pub(crate) struct Ends {
     /// The volumes and the busy tasks to report.
     pub(crate) node_reports: NodeReports,
     /// The use of services that scale to zero.
-    pub(crate) sleepers: Arc<Sleepers>,
+    pub(crate) demands: Arc<DemandTracker>,
     /// Where assignments go.
     pub(crate) assignments: mpsc::Sender<Assignments>,
     /// Whether managers can be reached.
@@ -187,10 +187,10 @@ impl<E: Engine> Agent<E> {
         (node, place): (Id<Node>, AdvertisedAddress),
         description: watch::Receiver<NodeDescription>,
         engine: Arc<E>,
-        kept: Kept,
+        sources: Sources,
         ends: Ends,
     ) -> Self {
-        let kept = (kept, LogBrokerClient::new(channel.clone()));
+        let sources = (sources, LogBrokerClient::new(channel.clone()));
         let client = DispatcherClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let session = Line { client: client.clone(), session: Arc::default() };
         let (tries, timing) = (AtomicU32::new(0), watch::Sender::default());
@@ -203,7 +203,7 @@ impl<E: Engine> Agent<E> {
             engine,
             ends,
             session,
-            kept,
+            sources,
             tries,
             timing,
             detours,
@@ -349,9 +349,9 @@ impl<E: Engine> Agent<E> {
 
     /// Publishes logs on request. A failure is retried here and does not end the session.
     async fn publish_logs(&self) -> Result<Infallible, SessionError> {
-        let (kept, broker) = &self.kept;
+        let (sources, broker) = &self.sources;
         loop {
-            let Err(error) = publish::serve(kept, broker.clone()).await;
+            let Err(error) = publish::serve(sources, broker.clone()).await;
             tracing::debug!(error = %from_status(&error), "cannot subscribe to log requests");
             tokio::time::sleep(self.timing().backoff_max()).await;
         }
@@ -395,7 +395,7 @@ impl<E: Engine> Agent<E> {
             // One slow response must not delay the next detour much.
             round_trip = sent_at.elapsed().min(round_trip * 2 + current.session().ping_after());
             let period = Duration::from_nanos(beat.period_ns).max(HEARTBEAT_PERIOD_MIN);
-            if let Some(links) = &self.kept.0.links {
+            if let Some(links) = &self.sources.0.links {
                 links.set_heartbeat_period(period);
             }
             tokio::select! {
@@ -408,7 +408,7 @@ impl<E: Engine> Agent<E> {
     fn heartbeat(&self, session: &str) -> pb::HeartbeatRequest {
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let clock = u64::try_from(clock.as_nanos()).unwrap_or(u64::MAX);
-        let around = self.kept.0.links.as_ref().map(Links::around).unwrap_or_default();
+        let around = self.sources.0.links.as_ref().map(Links::around).unwrap_or_default();
         let around = around.iter().map(ToString::to_string).collect();
         pb::HeartbeatRequest { session_id: session.to_owned(), clock, around }
     }
@@ -467,12 +467,12 @@ impl<E: Engine> Agent<E> {
     async fn tell_use(&self, session: &str) -> Result<Infallible, SessionError> {
         let mut filter = ReportFilter::default();
         loop {
-            let used = self.ends.sleepers.next().await;
+            let used = self.ends.demands.next().await;
             filter.advance(Instant::now(), self.timing().period);
             let used = filter.select(LoadMetric::Requests, used).into_iter();
             let used = used.map(|(id, open)| pb::ServiceUse { service: id.to_string(), open });
             let (session_id, services) = (session.to_owned(), used.collect());
-            let cpu = filter.select(LoadMetric::Cpu, self.ends.sleepers.take_cpu()).into_iter();
+            let cpu = filter.select(LoadMetric::Cpu, self.ends.demands.take_cpu()).into_iter();
             let cpu =
                 cpu.map(|(id, nano_cpus)| pb::ServiceCpu { service: id.to_string(), nano_cpus });
             let request = pb::TellUseRequest { session_id, services, cpu: cpu.collect() };

@@ -72,7 +72,7 @@ async fn servers() -> (u16, Arc<AtomicUsize>) {
 async fn run(args: &[&str], network: TaskNetwork) -> Vec<String> {
     let wasm = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/guests/rt-escape.wasm");
     let bytes = std::fs::read(&wasm).expect("run `cargo xtask guests`");
-    let cache = tempfile::tempdir().expect("a folder");
+    let cache = tempfile::tempdir().expect("a directory");
     let runtime = Runtime::new(RuntimeConfig::new(cache.path().to_owned()));
     let digest = Digest(sha2::Sha256::digest(&bytes).into());
     let component = runtime.prepare(digest, &wasm).await.expect("compiles");
@@ -89,10 +89,10 @@ async fn run(args: &[&str], network: TaskNetwork) -> Vec<String> {
     lines
 }
 
-fn assert_refused(lines: &[String], ways_min: usize) {
+fn assert_refused(lines: &[String], attempts_min: usize) {
     let escaped: Vec<_> = lines.iter().filter(|line| !line.contains(": refused ")).collect();
     assert!(escaped.is_empty(), "{escaped:#?}");
-    assert!(lines.len() >= ways_min, "only {} ways", lines.len());
+    assert!(lines.len() >= attempts_min, "only {} ways", lines.len());
 }
 
 #[tokio::test]

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn published_ports_are_those_at_the_entrance_alone() {
+    fn published_ports_are_those_at_the_entrance_only() {
         let node = ThisNode::default();
         for (entrance, there, not_there) in [
             ("0.0.0.0", "192.0.2.1:80", "[2001:db8::1]:80"),

@@ -32,7 +32,7 @@ fn web(egress: &str) -> (Arc<Fabric>, TaskNetwork) {
 }
 
 #[tokio::test]
-async fn a_task_reaches_its_node_at_published_ports_alone() {
+async fn a_task_reaches_its_node_at_published_ports_only() {
     let addr = own_addr();
     let listener = TcpListener::bind((addr, 0)).await.expect("listens");
     let at = listener.local_addr().expect("an address");

@@ -42,7 +42,7 @@ use crate::ingress::attempts::Attempts;
 use crate::ingress::balance::{LoadGuard, Loads, Locality, Target, Targets};
 use crate::ingress::request::{NoResponse, request_over};
 use crate::ingress::response::{Held, TOO_MANY, plain};
-use crate::ingress::scale_to_zero::Patience;
+use crate::ingress::scale_to_zero::TaskWait;
 use crate::mesh::{Call, Mesh, Origin, Packet, To, join};
 use crate::tasks::engine::{RequestPermit, Stream};
 use crate::telemetry::traffic::Meters;
@@ -294,9 +294,9 @@ impl TaskNetwork {
         let began = Instant::now();
         targets.meter.connection_from(self.service);
         let mut reached = self.try_reach(targets, network, to).await;
-        if let (Err(_), Some(sleeper)) = (&reached, &targets.sleeper) {
-            let mut patience = Patience::new(sleeper.wait(), Some(sleeper.clone()));
-            while reached.is_err() && patience.next(tables.changed()).await.is_some() {
+        if let (Err(_), Some(demand)) = (&reached, &targets.demand) {
+            let mut task_wait = TaskWait::new(demand.wait(), Some(demand.clone()));
+            while reached.is_err() && task_wait.next(tables.changed()).await.is_some() {
                 // Its tasks have changed.
                 let Some((network, names)) = self.find(to.ip()) else { break };
                 let Some(targets) = names.targets(to.ip()) else { break };
@@ -391,8 +391,8 @@ impl TaskNetwork {
         to: SocketAddr,
         data: &Bytes,
     ) -> Result<(), NetworkError> {
-        if let Some(sleeper) = &targets.sleeper {
-            sleeper.touch();
+        if let Some(demand) = &targets.demand {
+            demand.touch();
         }
         let here = targets.all.iter().filter(|target| target.place == Locality::Here);
         let here: BTreeMap<_, _> = here.map(|t| (t.task, t.addr.unwrap_or(to.ip()))).collect();
@@ -403,8 +403,8 @@ impl TaskNetwork {
         let peer = SocketAddr::new(network.addr, from.port());
         let flow = self.member.flow(from, to);
         let is_remote = |target: &&Target| target.place == Locality::Elsewhere;
-        let mut afar = targets.all.iter().filter(is_remote);
-        let kept = afar.find(|target| flow.is_some_and(|flow| flow.task == target.task));
+        let mut remotes = targets.all.iter().filter(is_remote);
+        let kept = remotes.find(|target| flow.is_some_and(|flow| flow.task == target.task));
         if let Some(kept) = kept.filter(|kept| !self.fabric.loads.is_doubted(kept)) {
             return self.send_remote(kept, (peer, network), to, data);
         }
@@ -430,7 +430,7 @@ impl TaskNetwork {
         let target = self.fabric.loads.order(targets).find(is_remote);
         let Some(target) = target else {
             // Datagrams are not queued; a sender that expects a reply retries.
-            targets.sleeper.iter().for_each(|sleeper| drop(sleeper.wake()));
+            targets.demand.iter().for_each(|demand| drop(demand.wake()));
             return Err(NetworkError::ConnectionRefused);
         };
         drop(self.fabric.loads.begin(target.load()));

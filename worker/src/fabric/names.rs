@@ -37,8 +37,7 @@ impl Names {
             let tasks = service.tasks.iter();
             let targets = tasks.map(|t| loads.target(t.task, t.node, Some(t.addr))).collect();
             let meter = meters.of(service.service, &service.name);
-            let mut targets =
-                Targets { balance: table.balance, all: targets, meter, sleeper: None };
+            let mut targets = Targets { balance: table.balance, all: targets, meter, demand: None };
             targets.may_sleep(loads, service.service, service.sleeps);
             let task_addrs: Arc<[IpAddr]> = service.tasks.iter().map(|task| task.addr).collect();
             let addrs = service.vip.map_or_else(|| task_addrs.clone(), |vip| Arc::from([vip]));

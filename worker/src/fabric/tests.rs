@@ -107,7 +107,7 @@ pub(crate) async fn accept(listener: &mut Listener) -> Connection {
 }
 
 #[tokio::test]
-async fn names_resolve_on_shared_networks_alone() {
+async fn names_resolve_on_shared_networks_only() {
     let (_fabric, tasks) = world();
     let (web, api) = (&tasks[0], &tasks[1]);
     for (name, expected) in [
@@ -260,7 +260,7 @@ async fn each_family_has_its_own_listener_and_one_at_any_ipv6_address_serves_bot
 }
 
 #[tokio::test]
-async fn a_loopback_listener_hears_its_own_task_alone() {
+async fn a_loopback_listener_hears_its_own_task_only() {
     let (_fabric, tasks) = world();
     let loopback = SocketAddr::from(([127, 0, 0, 1], 9000));
     let mut listener = tasks[1].listen(loopback).expect("listens");

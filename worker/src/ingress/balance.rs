@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use skep_api::{Balance, Id, Node, Service, Sleeps, Task};
 use tokio::time::Instant;
 
-use crate::ingress::scale_to_zero::{Sleeper, Sleepers, Using};
+use crate::ingress::scale_to_zero::{DemandGuard, DemandTracker, ServiceDemand};
 use crate::mesh::Doubts;
 use crate::telemetry::traffic::Meter;
 
@@ -69,7 +69,7 @@ pub(crate) struct Loads {
     began: Instant,
     choices: AtomicU64,
     tasks: Mutex<Tasks>,
-    sleepers: Arc<Sleepers>,
+    demands: Arc<DemandTracker>,
     doubts: Arc<Doubts>,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct Load {
     /// Until when it is tried last, in milliseconds since the fabric began.
     refused_until: AtomicU64,
     /// Its service, if that scales to zero.
-    sleeper: OnceLock<Arc<Sleeper>>,
+    demand: OnceLock<Arc<ServiceDemand>>,
 }
 
 /// A task behind a port or address.
@@ -111,14 +111,14 @@ pub(crate) struct Targets {
     /// Their traffic counters.
     pub(crate) meter: Arc<Meter>,
     /// The service, if it scales to zero.
-    pub(crate) sleeper: Option<Arc<Sleeper>>,
+    pub(crate) demand: Option<Arc<ServiceDemand>>,
 }
 
 /// Counts as load on a task until dropped.
 #[derive(Debug)]
 pub(crate) struct LoadGuard {
     load: Arc<Load>,
-    _using: Option<Using>,
+    _using: Option<DemandGuard>,
 }
 
 impl Drop for LoadGuard {
@@ -131,7 +131,7 @@ impl Loads {
     /// Starts without load on `node`.
     pub(crate) fn new(node: Id<Node>) -> Self {
         let (began, choices, tasks) = (Instant::now(), AtomicU64::new(0), Mutex::default());
-        Self { node, began, choices, tasks, sleepers: Arc::default(), doubts: Arc::default() }
+        Self { node, began, choices, tasks, demands: Arc::default(), doubts: Arc::default() }
     }
 
     /// Makes the tasks of the nodes in `doubts` come last.
@@ -150,8 +150,8 @@ impl Loads {
     }
 
     /// The services that scale to zero.
-    pub(crate) const fn sleepers(&self) -> &Arc<Sleepers> {
-        &self.sleepers
+    pub(crate) const fn demands(&self) -> &Arc<DemandTracker> {
+        &self.demands
     }
 
     /// A task as a target, with its current load.
@@ -198,7 +198,7 @@ impl Loads {
     pub(crate) fn begin(&self, load: &Arc<Load>) -> LoadGuard {
         load.open.fetch_add(1, Ordering::Relaxed);
         load.used.store(self.choices.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
-        LoadGuard { load: load.clone(), _using: load.sleeper.get().map(Sleeper::enter) }
+        LoadGuard { load: load.clone(), _using: load.demand.get().map(ServiceDemand::enter) }
     }
 
     /// Briefly deprioritizes a task that refused.
@@ -215,10 +215,10 @@ impl Loads {
 impl Targets {
     /// Sets their service's scale-to-zero settings; load on them keeps it awake.
     pub(crate) fn may_sleep(&mut self, loads: &Loads, service: Id<Service>, how: Option<Sleeps>) {
-        self.sleeper = how.map(|how| loads.sleepers.of(service, how));
-        let Some(sleeper) = &self.sleeper else { return };
+        self.demand = how.map(|how| loads.demands.of(service, how));
+        let Some(demand) = &self.demand else { return };
         for target in &self.all {
-            target.load.sleeper.get_or_init(|| sleeper.clone());
+            target.load.demand.get_or_init(|| demand.clone());
         }
     }
 }

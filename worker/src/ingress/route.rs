@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::Entrance;
 use crate::ingress::balance::Targets;
-use crate::ingress::scale_to_zero::Patience;
+use crate::ingress::scale_to_zero::TaskWait;
 
 /// A published port's current targets.
 pub(super) struct Route {
@@ -23,7 +23,7 @@ impl Route {
         let tasks = port.tasks.iter().map(|task| loads.target(task.task, task.node, None));
         let meter = entrance.meters.of(port.service, &port.name);
         let mut targets =
-            Targets { balance: port.balance, all: tasks.collect(), meter, sleeper: None };
+            Targets { balance: port.balance, all: tasks.collect(), meter, demand: None };
         targets.may_sleep(loads, port.service, port.sleeps);
         Self { targets, port, scales_to_zero: false }
     }
@@ -32,7 +32,7 @@ impl Route {
 /// A client's wait for a task.
 pub(super) struct Waiting {
     route: watch::Receiver<Arc<Route>>,
-    patience: Patience,
+    task_wait: TaskWait,
 }
 
 impl Waiting {
@@ -40,13 +40,13 @@ impl Waiting {
     pub(super) fn new(route: watch::Receiver<Arc<Route>>) -> Self {
         let now = route.borrow().clone();
         let wait = now.port.wait.max(crate::sockets::resume_left());
-        Self { route, patience: Patience::new(wait, now.targets.sleeper.clone()) }
+        Self { route, task_wait: TaskWait::new(wait, now.targets.demand.clone()) }
     }
 
     /// Waits until the port may have a target, and returns its route; `None` on timeout or if the
     /// port is closed.
     pub(super) async fn next(&mut self) -> Option<Arc<Route>> {
-        self.patience.next(self.route.changed()).await?;
+        self.task_wait.next(self.route.changed()).await?;
         Some(self.route.borrow_and_update().clone())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A service is in use while a connection or request is open or waits for a task, and with every
 //! datagram. Use is reported repeatedly, and the managers scale the service to zero after enough
-//! silence. A client that finds no task triggers an immediate report, and waits ([`Patience`]).
+//! silence. A client that finds no task triggers an immediate report, and waits ([`TaskWait`]).
 //!
 //! Services that autoscale report their load in the same way. On a node with a long heartbeat
 //! period, [`ReportFilter`] drops the repeats.
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) use self::report_filter::ReportFilter;
 
 /// How often use is sampled per idle period.
-const TELLS: u32 = 8;
+const REPORTS_PER_IDLE: u32 = 8;
 /// The longest pause between two samples: a lost report must be sent again while a client waits.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The first delay before retrying tasks that all refused, since one may be about to listen. It
@@ -35,18 +35,18 @@ const AWAITED_FOR: Duration = Duration::from_secs(1);
 
 /// The services that scale to zero and that this node routes to.
 #[derive(Debug, Default)]
-pub(crate) struct Sleepers {
-    known: Mutex<BTreeMap<Id<Service>, Weak<Sleeper>>>,
+pub(crate) struct DemandTracker {
+    known: Mutex<BTreeMap<Id<Service>, Weak<ServiceDemand>>>,
     /// The latest CPU samples, in billionths of a CPU, until they are sent.
     cpu: Mutex<BTreeMap<Id<Service>, u64>>,
     news: Arc<Notify>,
     /// Notified when a client finds no task.
-    demand: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 /// One such service.
 #[derive(Debug)]
-pub(crate) struct Sleeper {
+pub(crate) struct ServiceDemand {
     sleeps: Mutex<Sleeps>,
     /// The connections and requests that are open or waiting for a task.
     open: AtomicU64,
@@ -55,47 +55,48 @@ pub(crate) struct Sleeper {
     /// When a client last found no task.
     awaited_at: Mutex<Option<Instant>>,
     news: Arc<Notify>,
-    demand: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 /// Counts as a number of open connections, requests or events until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Using(Arc<Sleeper>, u64);
+pub(crate) struct DemandGuard(Arc<ServiceDemand>, u64);
 
-impl Drop for Using {
+impl Drop for DemandGuard {
     fn drop(&mut self) {
         self.0.open.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
-impl Sleepers {
+impl DemandTracker {
     /// Registers a service, or updates its settings.
-    pub(crate) fn of(&self, service: Id<Service>, sleeps: Sleeps) -> Arc<Sleeper> {
+    pub(crate) fn of(&self, service: Id<Service>, sleeps: Sleeps) -> Arc<ServiceDemand> {
         let mut known = self.known.lock();
-        if let Some(sleeper) = known.get(&service).and_then(Weak::upgrade) {
-            *sleeper.sleeps.lock() = sleeps;
-            return sleeper;
+        if let Some(demand) = known.get(&service).and_then(Weak::upgrade) {
+            *demand.sleeps.lock() = sleeps;
+            return demand;
         }
-        known.retain(|_, sleeper| sleeper.strong_count() > 0);
+        known.retain(|_, demand| demand.strong_count() > 0);
         let (open, uses, news) = (AtomicU64::new(0), AtomicU64::new(0), self.news.clone());
-        let sleeper = Arc::new(Sleeper {
+        let demand = Arc::new(ServiceDemand {
             sleeps: Mutex::new(sleeps),
             open,
             uses,
             awaited_at: Mutex::default(),
             news,
-            demand: self.demand.clone(),
+            wakeup: self.wakeup.clone(),
         });
-        known.insert(service, Arc::downgrade(&sleeper));
+        known.insert(service, Arc::downgrade(&demand));
         // The report interval may have become shorter.
         self.news.notify_one();
-        sleeper
+        demand
     }
 
     /// Waits until a report is due. Returns the services in use, with their open counts.
     pub(crate) async fn next(&self) -> Vec<(Id<Service>, u64)> {
         loop {
-            let pause = self.all().map(|(_, sleeper)| sleeper.sleeps.lock().idle / TELLS).min();
+            let pause =
+                self.all().map(|(_, demand)| demand.sleeps.lock().idle / REPORTS_PER_IDLE).min();
             let tick = async {
                 match pause {
                     Some(pause) => tokio::time::sleep(pause.min(REPORT_INTERVAL_MAX)).await,
@@ -115,14 +116,14 @@ impl Sleepers {
 
     /// Waits until a client finds no task, or returns at once if one has since the last call.
     pub(crate) async fn demanded(&self) {
-        self.demand.notified().await;
+        self.wakeup.notified().await;
     }
 
     /// The services for which a client has just found no task, or may still be waiting.
     pub(crate) fn awaited(&self) -> Vec<Id<Service>> {
-        let awaited = self.all().filter(|(_, sleeper)| {
-            let is_open = sleeper.open.load(Ordering::Relaxed) > 0;
-            sleeper.awaited_at.lock().is_some_and(|at| is_open || at.elapsed() < AWAITED_FOR)
+        let awaited = self.all().filter(|(_, demand)| {
+            let is_open = demand.open.load(Ordering::Relaxed) > 0;
+            demand.awaited_at.lock().is_some_and(|at| is_open || at.elapsed() < AWAITED_FOR)
         });
         awaited.map(|(service, _)| service).collect()
     }
@@ -143,26 +144,26 @@ impl Sleepers {
 
     /// The services that were used since the last call.
     fn used(&self) -> Vec<(Id<Service>, u64)> {
-        self.all().filter_map(|(service, sleeper)| Some((service, sleeper.take()?))).collect()
+        self.all().filter_map(|(service, demand)| Some((service, demand.take()?))).collect()
     }
 
-    fn all(&self) -> impl Iterator<Item = (Id<Service>, Arc<Sleeper>)> + use<> {
+    fn all(&self) -> impl Iterator<Item = (Id<Service>, Arc<ServiceDemand>)> + use<> {
         let known = self.known.lock().clone();
-        known.into_iter().filter_map(|(service, sleeper)| Some((service, sleeper.upgrade()?)))
+        known.into_iter().filter_map(|(service, demand)| Some((service, demand.upgrade()?)))
     }
 }
 
-impl Sleeper {
+impl ServiceDemand {
     /// Counts an open use until the result is dropped.
-    pub(crate) fn enter(self: &Arc<Self>) -> Using {
+    pub(crate) fn enter(self: &Arc<Self>) -> DemandGuard {
         self.enter_all(1)
     }
 
     /// Counts several open uses until the result is dropped.
-    pub(crate) fn enter_all(self: &Arc<Self>, count: u64) -> Using {
+    pub(crate) fn enter_all(self: &Arc<Self>, count: u64) -> DemandGuard {
         self.open.fetch_add(count, Ordering::Relaxed);
         self.touch();
-        Using(self.clone(), count)
+        DemandGuard(self.clone(), count)
     }
 
     /// Counts a use that is already over.
@@ -171,11 +172,11 @@ impl Sleeper {
     }
 
     /// Counts a client that waits for a task until the result is dropped, and reports it at once.
-    pub(crate) fn wake(self: &Arc<Self>) -> Using {
+    pub(crate) fn wake(self: &Arc<Self>) -> DemandGuard {
         let using = self.enter();
         *self.awaited_at.lock() = Some(Instant::now());
         self.news.notify_one();
-        self.demand.notify_one();
+        self.wakeup.notify_one();
         using
     }
 
@@ -193,20 +194,20 @@ impl Sleeper {
 }
 
 /// A client's wait for a task that accepts it.
-pub(crate) struct Patience {
+pub(crate) struct TaskWait {
     until: Instant,
     pause: Duration,
-    sleeper: Option<Arc<Sleeper>>,
-    using: Option<Using>,
+    demand: Option<Arc<ServiceDemand>>,
+    using: Option<DemandGuard>,
 }
 
-impl Patience {
+impl TaskWait {
     /// Starts the wait. Its first retry wakes a service that is scaled to zero.
-    pub(crate) fn new(wait: Duration, sleeper: Option<Arc<Sleeper>>) -> Self {
+    pub(crate) fn new(wait: Duration, demand: Option<Arc<ServiceDemand>>) -> Self {
         let now = Instant::now();
         // A wait that overflows is effectively endless.
         let until = now.checked_add(wait).unwrap_or(now + Duration::from_secs(86_400));
-        Self { until, pause: PAUSE_MIN, sleeper, using: None }
+        Self { until, pause: PAUSE_MIN, demand, using: None }
     }
 
     /// Waits for `news` or a backoff. Returns `None` after the deadline, or when the sender of
@@ -215,15 +216,15 @@ impl Patience {
         &mut self,
         news: impl Future<Output = Result<(), RecvError>>,
     ) -> Option<()> {
-        if let Some(sleeper) = self.sleeper.take() {
-            self.using = Some(sleeper.wake());
+        if let Some(demand) = self.demand.take() {
+            self.using = Some(demand.wake());
         }
         let now = Instant::now();
         if now >= self.until {
             return None;
         }
         tokio::select! {
-            told = news => told.ok()?,
+            changed = news => changed.ok()?,
             () = sleep_until(self.until.min(now + self.pause)) => {}
         }
         self.pause = (self.pause * 2).min(PAUSE_MAX);
@@ -243,29 +244,29 @@ mod tests {
 
     #[test]
     fn a_service_is_used_while_something_is_open_and_for_once_by_what_is_over() {
-        let sleepers = Sleepers::default();
+        let demands = DemandTracker::default();
         let [web, db] = [1, 2].map(Id::from_u128);
-        let (used, _idle) = (sleepers.of(web, sleeps()), sleepers.of(db, sleeps()));
-        assert!(sleepers.used().is_empty());
+        let (used, _idle) = (demands.of(web, sleeps()), demands.of(db, sleeps()));
+        assert!(demands.used().is_empty());
         let using = [used.enter(), used.enter()];
-        assert_eq!([sleepers.used(), sleepers.used()], [[(web, 2)], [(web, 2)]]);
+        assert_eq!([demands.used(), demands.used()], [[(web, 2)], [(web, 2)]]);
         drop(using);
         used.touch();
-        assert_eq!(sleepers.used(), [(web, 0)]);
-        assert!(sleepers.used().is_empty());
+        assert_eq!(demands.used(), [(web, 0)]);
+        assert!(demands.used().is_empty());
         drop(used);
-        assert_eq!(sleepers.all().count(), 1, "nothing leads to web any more");
+        assert_eq!(demands.all().count(), 1, "nothing leads to web any more");
     }
 
     #[tokio::test(start_paused = true)]
     async fn use_is_reported_eight_times_per_idle_period_and_at_least_every_second() {
         for (idle, pause) in [(4, 500), (3600, 1000)] {
-            let sleepers = Sleepers::default();
+            let demands = DemandTracker::default();
             let sleeps = Sleeps { idle: Duration::from_secs(idle), wait: LIMIT };
-            let _using = sleepers.of(Id::from_u128(1), sleeps).enter();
-            sleepers.next().await;
+            let _using = demands.of(Id::from_u128(1), sleeps).enter();
+            demands.next().await;
             let start = Instant::now();
-            sleepers.next().await;
+            demands.next().await;
             assert_eq!(start.elapsed().as_millis(), pause);
         }
     }
@@ -273,9 +274,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_waiting_client_retries_with_backoff_until_its_deadline() {
         let start = Instant::now();
-        let mut patience = Patience::new(Duration::from_secs(1), None);
+        let mut task_wait = TaskWait::new(Duration::from_secs(1), None);
         let mut retries = Vec::new();
-        while patience.next(std::future::pending()).await.is_some() {
+        while task_wait.next(std::future::pending()).await.is_some() {
             retries.push(start.elapsed().as_millis());
         }
         assert_eq!(retries, [5, 15, 35, 75, 155, 315, 565, 815, 1000]);
@@ -283,18 +284,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clients_are_reported_to_managers_while_they_wait() {
-        let sleepers = Sleepers::default();
+        let demands = DemandTracker::default();
         let web = Id::from_u128(1);
-        let sleeper = sleepers.of(web, sleeps());
-        let mut patience = Patience::new(LIMIT, Some(sleeper.clone()));
-        assert_eq!(patience.next(std::future::ready(Ok(()))).await, Some(()));
-        assert_eq!([sleepers.next().await, sleepers.next().await], [[(web, 1)], [(web, 1)]]);
-        drop(patience);
-        assert!(sleepers.used().is_empty());
+        let demand = demands.of(web, sleeps());
+        let mut task_wait = TaskWait::new(LIMIT, Some(demand.clone()));
+        assert_eq!(task_wait.next(std::future::ready(Ok(()))).await, Some(()));
+        assert_eq!([demands.next().await, demands.next().await], [[(web, 1)], [(web, 1)]]);
+        drop(task_wait);
+        assert!(demands.used().is_empty());
         // A client that cannot wait still wakes the service for the next one.
-        let mut hasty = Patience::new(Duration::ZERO, Some(sleeper.clone()));
+        let mut hasty = TaskWait::new(Duration::ZERO, Some(demand.clone()));
         assert_eq!(hasty.next(std::future::pending()).await, None);
         drop(hasty);
-        assert_eq!(sleepers.next().await, [(web, 0)]);
+        assert_eq!(demands.next().await, [(web, 0)]);
     }
 }

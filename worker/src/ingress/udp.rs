@@ -55,8 +55,8 @@ impl Entrance {
         client: SocketAddr,
         data: Bytes,
     ) {
-        if let Some(sleeper) = &route.targets.sleeper {
-            sleeper.touch();
+        if let Some(demand) = &route.targets.demand {
+            demand.touch();
         }
         let lead = |target: &Target| {
             let task = RoutedTask { task: target.task, node: target.node };
@@ -87,9 +87,9 @@ impl Entrance {
         if let Some(target) = loads.order(&route.targets).find(is_remote).filter(|t| lead(t)) {
             drop(loads.begin(target.load()));
             clients.set(client, target.task);
-        } else if let Some(sleeper) = &route.targets.sleeper {
+        } else if let Some(demand) = &route.targets.demand {
             // Datagrams are not queued; the client will retry.
-            drop(sleeper.wake());
+            drop(demand.wake());
         }
     }
 }

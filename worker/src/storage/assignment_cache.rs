@@ -8,7 +8,7 @@
 //!
 //! All files are encrypted with the node's own key. This detects corruption, and keeps a service's
 //! variables and configs as confidential as that key. Each file is written atomically, except by
-//! [`Keep::exclude`]. Secrets and configs, which are immutable, are written before the file that refers
+//! [`AssignmentCache::exclude`]. Secrets and configs, which are immutable, are written before the file that refers
 //! to them. An unreadable file counts as missing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +57,7 @@ impl SealKey {
 
 /// The cache directory.
 #[derive(Debug)]
-pub(crate) struct Keep {
+pub(crate) struct AssignmentCache {
     dir: PathBuf,
     key: SealKey,
     /// The secrets and configs that this process has written or read. Others may be encrypted with a
@@ -67,7 +67,7 @@ pub(crate) struct Keep {
     shards: BTreeMap<OsString, SecretBytes>,
 }
 
-impl Keep {
+impl AssignmentCache {
     pub(crate) fn new(dir: PathBuf, key: SealKey) -> Self {
         Self { dir, key, sound: BTreeSet::new(), shards: BTreeMap::new() }
     }
@@ -288,18 +288,18 @@ mod tests {
     }
 
     fn files(dir: &std::path::Path) -> Vec<PathBuf> {
-        let entries = fs::read_dir(dir).expect("a folder");
+        let entries = fs::read_dir(dir).expect("a directory");
         entries.map(|entry| entry.expect("an entry").path()).collect()
     }
 
     #[test]
     fn the_cache_is_read_back_and_holds_no_plaintext() {
-        let root = tempfile::tempdir().expect("a folder");
-        let mut keep = Keep::new(root.path().join("kept"), key(1));
-        assert_eq!(keep.read(), None);
-        keep.write(&kept(all())).expect("written");
-        assert_eq!(keep.read(), Some(kept(all())));
-        for file in files(&keep.dir) {
+        let root = tempfile::tempdir().expect("a directory");
+        let mut cache = AssignmentCache::new(root.path().join("kept"), key(1));
+        assert_eq!(cache.read(), None);
+        cache.write(&kept(all())).expect("written");
+        assert_eq!(cache.read(), Some(kept(all())));
+        for file in files(&cache.dir) {
             let bytes = fs::read(&file).expect("read");
             for clear in [&b"hunter2"[..], b"site"] {
                 let found = bytes.windows(clear.len()).any(|window| window == clear);
@@ -307,21 +307,21 @@ mod tests {
             }
         }
         // Unused files and leftovers from a crash are deleted.
-        fs::write(keep.dir.join("secret-x.new"), "half").expect("written");
+        fs::write(cache.dir.join("secret-x.new"), "half").expect("written");
         let fewer = kept(all()[..1].to_vec());
-        keep.write(&fewer).expect("written");
-        assert_eq!((keep.read(), files(&keep.dir).len()), (Some(fewer), 1));
+        cache.write(&fewer).expect("written");
+        assert_eq!((cache.read(), files(&cache.dir).len()), (Some(fewer), 1));
     }
 
     #[test]
     fn a_longer_list_of_removed_tenants_replaces_the_cached_one() {
         let root = tempfile::tempdir().expect("a directory");
-        let mut keep = Keep::new(root.path().to_owned(), key(1));
+        let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
         for count in [1, 2] {
             let tombstones = Arc::new(Tombstones(vec![Tombstone::default(); count]));
             let cached = kept(vec![Item::Tombstones(tombstones).encode()]);
-            keep.write(&cached).expect("written");
-            assert_eq!(keep.read(), Some(cached));
+            cache.write(&cached).expect("written");
+            assert_eq!(cache.read(), Some(cached));
         }
     }
 
@@ -329,34 +329,34 @@ mod tests {
     fn a_renewed_certificate_replaces_the_cached_one() {
         let root = tempfile::tempdir().expect("a directory");
         for serial in [1, 3] {
-            let mut keep = Keep::new(root.path().to_owned(), key(1));
-            keep.read();
+            let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
+            cache.read();
             for not_after in [serial, serial + 1] {
                 let mut certificate = RouteCertificate::default();
                 certificate.not_after = not_after;
                 let cached = kept(vec![Item::certificates([certificate]).remove(0).encode()]);
-                keep.write(&cached).expect("written");
-                assert_eq!(keep.read(), Some(cached));
+                cache.write(&cached).expect("written");
+                assert_eq!(cache.read(), Some(cached));
             }
         }
     }
 
     #[test]
-    fn what_was_changed_lost_or_sealed_by_another_is_as_good_as_none() {
-        let root = tempfile::tempdir().expect("a folder");
-        let mut keep = Keep::new(root.path().to_owned(), key(1));
-        keep.write(&kept(all())).expect("written");
-        let mut other = Keep::new(root.path().to_owned(), key(2));
+    fn a_modified_lost_or_foreign_cache_is_ignored() {
+        let root = tempfile::tempdir().expect("a directory");
+        let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
+        cache.write(&kept(all())).expect("written");
+        let mut other = AssignmentCache::new(root.path().to_owned(), key(2));
         assert_eq!(other.read(), None);
         other.write(&kept(all())).expect("written");
         assert_eq!(other.read(), Some(kept(all())), "all is sealed anew");
-        let mut keep = Keep::new(root.path().to_owned(), key(1));
-        keep.write(&kept(all())).expect("written");
+        let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
+        cache.write(&kept(all())).expect("written");
         // A secret copied over another file is rejected.
         let [secret, config] = [3, 2].map(Id::<()>::from_u128);
         let [secret, config] = [format!("secret-{secret}"), format!("config-{config}")];
         fs::copy(root.path().join(secret), root.path().join(&config)).expect("copied");
-        let read = keep.read().expect("the rest");
+        let read = cache.read().expect("the rest");
         assert_eq!(read.items, [all()[0].clone(), all()[2].clone()]);
         let path = root.path().join(ASSIGNMENTS);
         let sound = fs::read(&path).expect("read");
@@ -364,9 +364,9 @@ mod tests {
             let mut damaged = sound.clone();
             damaged[at] ^= 1;
             fs::write(&path, damaged).expect("written");
-            assert_eq!(keep.read(), None, "byte {at}");
+            assert_eq!(cache.read(), None, "byte {at}");
             fs::write(&path, &sound[..at]).expect("written");
-            assert_eq!(keep.read(), None, "cut at {at}");
+            assert_eq!(cache.read(), None, "cut at {at}");
         }
     }
 }

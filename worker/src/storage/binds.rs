@@ -106,10 +106,10 @@ mod tests {
 
     #[test]
     fn only_what_is_allowed_can_be_bound_whatever_leads_there() {
-        let host = tempfile::tempdir().expect("a folder");
+        let host = tempfile::tempdir().expect("a directory");
         let at = |path: &str| host.path().join(path);
-        for folder in ["srv/web/sub", "srv-other", "data/worker"] {
-            fs::create_dir_all(at(folder)).expect("made");
+        for subdir in ["srv/web/sub", "srv-other", "data/worker"] {
+            fs::create_dir_all(at(subdir)).expect("made");
         }
         fs::write(at("srv/file"), "x").expect("written");
         symlink(at("srv-other"), at("srv/away")).expect("linked");
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_nodes_own_data_and_all_above_it_is_never_allowed() {
-        let host = tempfile::tempdir().expect("a folder");
+        let host = tempfile::tempdir().expect("a directory");
         let root = host.path().join("lib/skep");
         fs::create_dir_all(root.join("images")).expect("made");
         fs::create_dir_all(host.path().join("lib/skep-other")).expect("made");

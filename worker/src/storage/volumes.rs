@@ -532,16 +532,16 @@ fn remove_all(path: &Path) -> io::Result<()> {
 
 /// Removes a directory: deletes its files and moves its subdirectories to `top`.
 fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
-    let folder = top.open_dir(name)?;
-    for entry in folder.entries()? {
+    let directory = top.open_dir(name)?;
+    for entry in directory.entries()? {
         let entry = entry?;
         let inner = entry.file_name();
         if !entry.file_type()?.is_dir() {
-            folder.remove_file(inner)?;
+            directory.remove_file(inner)?;
             continue;
         }
         // A guest may already have used this name.
-        while let Err(error) = folder.rename(&inner, top, format!("{DELETING}{moved}")) {
+        while let Err(error) = directory.rename(&inner, top, format!("{DELETING}{moved}")) {
             let is_taken = matches!(
                 error.kind(),
                 io::ErrorKind::DirectoryNotEmpty

@@ -41,7 +41,7 @@ pub(crate) struct Patient {
 pub(crate) async fn watch(
     grant: HealthGrant,
     patient: Patient,
-    tell: impl AsyncFn(HealthState, String),
+    report: impl AsyncFn(HealthState, String),
 ) {
     let mut health = Health::new(clock::steady());
     let mut said = String::new();
@@ -59,7 +59,7 @@ pub(crate) async fn watch(
             said = shorten(error);
         }
         if health.state != before {
-            tell(health.state, said.clone()).await;
+            report(health.state, said.clone()).await;
         }
     }
 }

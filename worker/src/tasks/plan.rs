@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn directories_are_volumes_or_memory_and_never_the_hosts() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
         let granted = vec![
             dir("/data", DirSource::Volume("db".to_owned())),

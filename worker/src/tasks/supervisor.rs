@@ -37,7 +37,7 @@ use crate::agent::reports::Reports;
 use crate::clock::{self, Clock};
 use crate::fabric::Fabric;
 use crate::ingress::{Publisher, Troubles};
-use crate::storage::assignment_cache::Keep;
+use crate::storage::assignment_cache::AssignmentCache;
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
 use crate::tasks::engine::{Engine, Ready, Running};
@@ -97,7 +97,7 @@ pub(crate) struct Supervisor<E> {
     look_at: Option<Time>,
     cpu_load: cpu_load::CpuLoad,
     triggers: triggers::Triggers,
-    keeper: CacheWriter,
+    cache: CacheWriter,
     /// The standby tasks that were started here, by service.
     woken: BTreeMap<Id<Service>, Id<Task>>,
     sender: mpsc::Sender<Event>,
@@ -148,12 +148,12 @@ enum Event {
 }
 
 impl<E: Engine> Supervisor<E> {
-    /// `keep` is the assignment cache, used to start tasks while no manager is reachable. `clock`
+    /// `disk` is the assignment cache, used to start tasks while no manager is reachable. `clock`
     /// decides when its offline secrets expire.
-    pub(crate) fn new(parts: Parts<E>, keep: Keep, clock: Clock) -> Self {
+    pub(crate) fn new(parts: Parts<E>, disk: AssignmentCache, clock: Clock) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
-            keeper: CacheWriter::new(keep, clock, parts.reports.clone()),
+            cache: CacheWriter::new(disk, clock, parts.reports.clone()),
             woken: BTreeMap::new(),
             parts,
             wanted: WantedSet::default(),
@@ -178,7 +178,7 @@ impl<E: Engine> Supervisor<E> {
         mut assignments: mpsc::Receiver<Assignments>,
         stop: CancellationToken,
     ) {
-        let sleepers = self.parts.fabric.loads().sleepers().clone();
+        let demands = self.parts.fabric.loads().demands().clone();
         loop {
             let is_alone = self.contact() == Contact::CutOff;
             let wake_at = self.wakes.values().copied().chain(self.port_retry);
@@ -189,9 +189,9 @@ impl<E: Engine> Supervisor<E> {
                 Some(message) = assignments.recv() => self.assigned(message).await,
                 Some(event) = self.events.recv() => self.happened(event),
                 Ok(()) = self.parts.contact.changed() => self.contact_changed(),
-                Some(asker) = self.parts.asks.recv() => self.tell(asker),
-                due = self.keeper.due() => self.keep(due).await,
-                () = sleepers.demanded(), if is_alone => self.wake_standbys().await,
+                Some(reply) = self.parts.asks.recv() => self.list_tasks(reply),
+                due = self.cache.due() => self.sync_cache(due).await,
+                () = demands.demanded(), if is_alone => self.wake_standbys().await,
                 () = sleep_until(wake_at) => self.woken().await,
             }
             self.flush_reports();
@@ -210,7 +210,7 @@ impl<E: Engine> Supervisor<E> {
         }
         let was_recalled = self.wanted.is_recalled();
         let affected = self.wanted.apply(message);
-        if self.keeper.heard() {
+        if self.cache.heard() {
             self.restore_ended_jobs().await;
         }
         if was_recalled {
@@ -219,7 +219,7 @@ impl<E: Engine> Supervisor<E> {
         self.look_at(affected).await;
         if is_complete {
             self.remove_unlisted();
-            self.tell_what_managers_missed();
+            self.report_missed_statuses();
         }
     }
 
@@ -302,7 +302,7 @@ impl<E: Engine> Supervisor<E> {
     }
 
     /// Resends statuses that managers lack: reports can be lost with a manager or a session.
-    fn tell_what_managers_missed(&mut self) {
+    fn report_missed_statuses(&mut self) {
         for task in self.wanted.tasks() {
             let Some(entry) = self.tasks.get(&task.task) else { continue };
             let status = &entry.seen.status;
@@ -389,7 +389,7 @@ impl<E: Engine> Supervisor<E> {
         self.wakes.remove(&id);
         while let Some(entry) = self.tasks.get_mut(&id) {
             let _span = entry.span.clone().entered();
-            let wanted = self.wanted.wanted(id, self.keeper.now());
+            let wanted = self.wanted.wanted(id, self.cache.now());
             match step(wanted, &entry.seen, clock::steady()) {
                 Step::Report(status) => {
                     tracing::debug!(state = status.state.name(), "a task's status changed");

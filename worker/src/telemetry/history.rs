@@ -108,7 +108,7 @@ impl History {
 
     /// Live usage, once or continuously.
     pub(crate) fn now(&self, follows: bool) -> impl Stream<Item = Vec<pb::NodeUsage>> + use<> {
-        let told = stream::unfold((self.clone(), self.read()), |(history, before)| async move {
+        let report = stream::unfold((self.clone(), self.read()), |(history, before)| async move {
             tokio::time::sleep(NOW).await;
             let now = history.read();
             let usage = pb::NodeUsage {
@@ -118,7 +118,7 @@ impl History {
             Some((vec![usage], (history, now)))
         });
         let history = self.clone();
-        told.then(move |usage| history.clone().add_disk(usage)).take(if follows {
+        report.then(move |usage| history.clone().add_disk(usage)).take(if follows {
             usize::MAX
         } else {
             1
@@ -270,45 +270,49 @@ mod tests {
         let minute = |until_ns| pb::NodeUsage { until_ns, ..Default::default() };
         let add = |until| history.hour.send_modify(|hour| hour.add(minute(until)));
         (1..=100).for_each(add);
-        let told = history.hour(false).concat().await;
-        assert!(told.iter().map(|minute| minute.until_ns).eq(41..=100));
-        let mut told = history.hour(true).skip(MINUTES_MAX / MINUTES_AT_ONCE).boxed();
+        let report = history.hour(false).concat().await;
+        assert!(report.iter().map(|minute| minute.until_ns).eq(41..=100));
+        let mut report = history.hour(true).skip(MINUTES_MAX / MINUTES_AT_ONCE).boxed();
         add(101);
         add(102);
-        assert_eq!(told.next().await, Some(vec![minute(101), minute(102)]));
+        assert_eq!(report.next().await, Some(vec![minute(101), minute(102)]));
         add(103);
-        assert_eq!(told.next().await, Some(vec![minute(103)]));
+        assert_eq!(report.next().await, Some(vec![minute(103)]));
     }
 
     #[test]
-    fn what_was_used_is_the_difference_of_two_readings() {
+    fn usage_is_the_difference_of_two_readings() {
         let usage = |cpu_ns, memory_bytes, requests, failures| pb::Usage {
             cpu_ns,
             memory_bytes,
             requests,
             failures,
         };
-        let (web, idle, anew) = (Id::from_u128(1), Id::from_u128(2), Id::from_u128(3));
+        let (web, idle, restarted) = (Id::from_u128(1), Id::from_u128(2), Id::from_u128(3));
         let history = history();
         let mut before = history.read();
         before.services =
-            [(web, usage(5, 10, 7, 1)), (idle, usage(9, 0, 0, 0)), (anew, usage(50, 1, 0, 0))]
+            [(web, usage(5, 10, 7, 1)), (idle, usage(9, 0, 0, 0)), (restarted, usage(50, 1, 0, 0))]
                 .into();
-        before.calls = [((web, anew), 4), ((web, idle), 2)].into();
+        before.calls = [((web, restarted), 4), ((web, idle), 2)].into();
         let mut now = before.clone();
         now.at += NOW;
-        now.services =
-            [(web, usage(25, 8, 10, 2)), (idle, usage(9, 0, 0, 0)), (anew, usage(20, 1, 1, 0))]
-                .into();
-        now.calls = [((web, anew), 9), ((web, idle), 2)].into();
-        let told = history.between(&before, &now);
-        let services = told.services.iter().map(|of| (of.service.parse(), of.usage));
-        let expected = [(Ok(web), Some(usage(20, 8, 3, 1))), (Ok(anew), Some(usage(20, 1, 1, 0)))];
-        assert!(services.eq(expected), "{told:?}");
-        let calls = pb::Calls { from: web.to_string(), to: anew.to_string(), count: 5 };
-        assert_eq!(told.calls, [calls]);
-        assert_eq!(told.span_ns, nanos(NOW));
-        let all = told.usage.expect("always said");
+        now.services = [
+            (web, usage(25, 8, 10, 2)),
+            (idle, usage(9, 0, 0, 0)),
+            (restarted, usage(20, 1, 1, 0)),
+        ]
+        .into();
+        now.calls = [((web, restarted), 9), ((web, idle), 2)].into();
+        let report = history.between(&before, &now);
+        let services = report.services.iter().map(|of| (of.service.parse(), of.usage));
+        let expected =
+            [(Ok(web), Some(usage(20, 8, 3, 1))), (Ok(restarted), Some(usage(20, 1, 1, 0)))];
+        assert!(services.eq(expected), "{report:?}");
+        let calls = pb::Calls { from: web.to_string(), to: restarted.to_string(), count: 5 };
+        assert_eq!(report.calls, [calls]);
+        assert_eq!(report.span_ns, nanos(NOW));
+        let all = report.usage.expect("always said");
         assert_eq!((all.requests, all.failures), (4, 1));
     }
 

@@ -90,7 +90,7 @@ impl Managers {
     }
 
     /// Sends a session message.
-    pub(crate) fn tell(&self, message: pb::SessionMessage) {
+    pub(crate) fn send_message(&self, message: pb::SessionMessage) {
         let sender = self.session.lock();
         sender.as_ref().expect("a session").send(Ok(message)).expect("open");
     }
@@ -124,11 +124,11 @@ impl Managers {
     }
 
     /// Waits until the reports so far fulfil a condition.
-    pub(crate) async fn told(&self, what: &str, condition: impl Fn(&[TaskReport]) -> bool) {
+    pub(crate) async fn reported(&self, what: &str, condition: impl Fn(&[TaskReport]) -> bool) {
         let mut batches = self.batches.subscribe();
-        let told = batches.wait_for(|batches| condition(&batches.concat()));
-        let told = tokio::time::timeout(LIMIT, told).await.map(|seen| seen.map(|_| ()));
-        assert!(matches!(told, Ok(Ok(()))), "not told: {what}; {:?}", self.batches());
+        let reported = batches.wait_for(|batches| condition(&batches.concat()));
+        let reported = tokio::time::timeout(LIMIT, reported).await.map(|seen| seen.map(|_| ()));
+        assert!(matches!(reported, Ok(Ok(()))), "not told: {what}; {:?}", self.batches());
     }
 }
 

@@ -116,7 +116,7 @@ fn first_start(binary: &Path, wasm: &Path) -> Result<()> {
     let times = in_turns(2, ROUNDS, |index| {
         let mut daemon = start(binary)?;
         let mut compile = Command::new("wasmtime");
-        compile.args(["compile", "-Ccache=n", "-o"]).arg(daemon.folder().join("code")).arg(wasm);
+        compile.args(["compile", "-Ccache=n", "-o"]).arg(daemon.dir().join("code")).arg(wasm);
         let time = milliseconds(|| match index {
             0 => serve(&daemon, wasm, "--replicas=1").map(drop),
             _ => command::run(&mut compile),
@@ -129,7 +129,7 @@ fn first_start(binary: &Path, wasm: &Path) -> Result<()> {
 
 fn guest_loop(binary: &Path, name: &str, step: &str) -> Result<()> {
     let mut daemon = start(binary)?;
-    let wasm = daemon.folder().join("loop.wasm");
+    let wasm = daemon.dir().join("loop.wasm");
     let text = format!(
         r#"(module
             (import "wasi_snapshot_preview1" "sched_yield" (func (result i32)))

@@ -46,7 +46,7 @@ pub(super) fn run(setup: &Setup) -> Result<()> {
 }
 
 fn backup(swarm: &mut Swarm) -> Result<()> {
-    let target = swarm["m1"].folder().join("backups");
+    let target = swarm["m1"].dir().join("backups");
     std::fs::create_dir(&target)?;
     let recipient = skep(swarm, &["backup", "keygen", "-o", "key"])?;
     let recipient = recipient.split_whitespace().find(|word| word.starts_with("age1"));

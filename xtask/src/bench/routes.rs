@@ -26,7 +26,7 @@ pub(crate) fn run(seconds: &str) -> Result<()> {
     let (mut ports, mut peers) = (vec![one_port, many_port], Vec::new());
     for (index, pool) in POOLS.into_iter().enumerate() {
         let wasmtime = Peer::start(&guest("hello-http")?, false, pool)?;
-        let caddy = caddy(&one.folder().join(format!("caddy-{index}")), wasmtime.port)?;
+        let caddy = caddy(&one.dir().join(format!("caddy-{index}")), wasmtime.port)?;
         ports.push(caddy.port);
         peers.extend([caddy, wasmtime]);
     }

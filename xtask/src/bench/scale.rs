@@ -63,7 +63,7 @@ fn sql(daemon: &Daemon, rows: usize, rounds: usize) -> Result<Figures> {
 }
 
 fn compile(daemon: &Daemon, functions: usize) -> Result<Figures> {
-    let file = daemon.folder().join("code.wasm");
+    let file = daemon.dir().join("code.wasm");
     let run = |version: usize| -> Result<f64> {
         let tag = format!("code:{version}");
         fs::write(&file, module(functions, version))?;

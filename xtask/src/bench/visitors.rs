@@ -93,12 +93,12 @@ impl Site {
         let local_ui = skep("ui")?.split_once("/#").context("a sign-in link")?.0.to_owned();
         let hosts = format!("--tenant-domain {DOMAIN} --ui-host console.{DOMAIN}");
         skep(&format!("swarm update --wasi-0-3 everyone {hosts}"))?;
-        fs::copy(component, daemon.folder().join("app.wasm"))?;
-        fs::write(daemon.folder().join("starter.yaml"), "services: {web: {build: app.wasm}}")?;
+        fs::copy(component, daemon.dir().join("app.wasm"))?;
+        fs::write(daemon.dir().join("starter.yaml"), "services: {web: {build: app.wasm}}")?;
         let link = skep(&format!("invite create --uses {uses} --starter starter.yaml"))?;
         let token = link.trim().rsplit_once('#').context("a link")?.1.to_owned();
         let root = wait_for("the local CA", || skep("route ca"), |_| true)?;
-        fs::write(daemon.folder().join("ca.pem"), root)?;
+        fs::write(daemon.dir().join("ca.pem"), root)?;
         let site = Self { daemon, http_port, https_port, token, local_ui };
         wait_for("the web UI", || site.https("console", "/", None), |_| true)?;
         Ok(site)
@@ -136,7 +136,7 @@ impl Site {
             curl.args(["--header", "content-type: application/json", "--data", json]);
             curl.args(["--header", &format!("origin: https://{authority}")]);
         }
-        curl.arg(format!("https://{authority}{path}")).current_dir(self.daemon.folder());
+        curl.arg(format!("https://{authority}{path}")).current_dir(self.daemon.dir());
         let output = curl.output()?;
         ensure!(output.status.success(), "{authority}{path}: {output:?}");
         Ok(String::from_utf8(output.stdout)?)

@@ -28,7 +28,7 @@ const EQUAL_PART_BYTES: usize = 3 * PART_BYTES;
 const PARTS_MAX: usize = 10_000;
 /// A response other than an object: a page of 1,000 names is below 2 MB.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
-/// The pages of one listing, so that a server that repeats a token is not asked for ever.
+/// The pages of one listing, so that a server that repeats a token is not asked forever.
 const PAGES_MAX: usize = 30_000;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The time to wait for a response, or for its next piece.

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_stays_and_the_longest_unused_goes_first() {
+    fn only_unused_entries_are_evicted_in_lru_order() {
         let images = || {
             vec![
                 stored(1, 50, None),

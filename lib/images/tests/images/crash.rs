@@ -45,7 +45,7 @@ fn a_kill_at_any_moment_loses_no_acknowledged_image_and_shows_no_wrong_blob() {
     if let Some(root) = std::env::var_os(ROOT) {
         return load_and_remove_for_ever(Path::new(&root));
     }
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let list = root.path().join("acknowledged");
     File::create(&list).expect("the list");
     for kill in 0..KILLS {

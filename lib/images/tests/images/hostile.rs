@@ -179,7 +179,7 @@ async fn a_blob_of_another_size_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused_before_it_fills_anything() {
+async fn oversized_input_is_refused_early() {
     let good = || Artifact::of(&command(""));
     let huge = good().bend("/layers/0/size", json!(300_u64 << 20));
     refused_early(huge, "InvalidArgument: the component of `127.0.0.1:").await;
@@ -200,7 +200,7 @@ async fn what_is_too_large_is_refused_before_it_fills_anything() {
 }
 
 #[tokio::test]
-async fn what_a_registry_says_is_repeated_without_its_control_characters() {
+async fn registry_messages_are_stripped_of_control_characters() {
     let body = r#"{"errors":[{"code":"TOOMANYREQUESTS","message":"slow \u001b[31mdown\u0007"}]}"#;
     let answer = move |request: &Request| match request.path.as_str() {
         "/v2/" => ok("a/b", b"{}"),
@@ -221,7 +221,7 @@ async fn a_server_that_is_not_a_registry_is_unreachable() {
 }
 
 #[tokio::test]
-async fn a_redirect_is_followed_to_plain_hosts_of_this_machine_alone() {
+async fn a_redirect_is_followed_to_plain_hosts_of_this_machine_only() {
     let artifact = std::sync::Arc::new(Artifact::of(&command("")));
     let layer = digest(&artifact.component);
     let serve = artifact.clone();

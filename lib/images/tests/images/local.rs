@@ -183,7 +183,7 @@ async fn an_image_whose_blob_was_taken_away_is_forgotten_and_can_be_loaded_again
 
 #[test]
 fn settings_that_cannot_work_are_refused_at_the_start() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let file = root.path().join("ca.pem");
     std::fs::write(&file, "no certificate").expect("write");
     let mut config = plain();
@@ -198,7 +198,7 @@ fn settings_that_cannot_work_are_refused_at_the_start() {
 
 #[test]
 fn a_damaged_store_is_reported_and_not_touched() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     std::fs::create_dir_all(root.path().join("partial")).expect("make");
     std::fs::write(root.path().join("partial/0"), "half").expect("write");
     std::fs::write(root.path().join("images.json"), "{").expect("write");

@@ -58,7 +58,7 @@ async fn an_image_is_taken_over_under_its_name_and_only_once() {
 }
 
 #[tokio::test]
-async fn what_a_peer_says_is_checked_and_nothing_of_a_lie_stays() {
+async fn data_from_a_peer_is_verified_and_discarded_if_invalid() {
     let (image, [_, _, component], honest) = peer().await;
     let two = TestStore::new(plain());
     for (what, lie) in [

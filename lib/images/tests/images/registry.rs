@@ -32,7 +32,7 @@ impl Registry {
     }
 
     fn start(http: &str, rest: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let port = free_port();
         let host = format!("127.0.0.1:{port}");
         std::fs::write(dir.path().join("htpasswd"), HTPASSWD).expect("write");
@@ -102,7 +102,7 @@ fn password(password: &str) -> Auth {
 }
 
 #[tokio::test]
-async fn what_is_pushed_is_read_by_skopeo_and_pulled_by_tag_and_by_digest() {
+async fn a_pushed_image_is_read_by_skopeo_and_pulled_by_tag_and_digest() {
     let registry = Registry::open();
     let (name, wasm) = (registry.name("me/web:1.0"), command("a"));
     let source = TestStore::new(plain());
@@ -143,7 +143,7 @@ async fn what_is_pushed_is_read_by_skopeo_and_pulled_by_tag_and_by_digest() {
 }
 
 #[tokio::test]
-async fn what_skopeo_copies_elsewhere_is_still_the_same_image() {
+async fn an_image_copied_by_skopeo_is_unchanged() {
     let registry = Registry::open();
     let name = registry.name("web:1");
     let source = TestStore::new(plain());
@@ -217,7 +217,7 @@ async fn a_registry_with_passwords_takes_the_right_one_from_wherever_it_comes() 
 #[tokio::test]
 async fn a_registry_with_an_authority_of_its_own_is_trusted_when_configured() {
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("keys");
-    let keys = tempfile::tempdir().expect("a folder");
+    let keys = tempfile::tempdir().expect("a directory");
     let file = |name: &str| keys.path().join(name);
     std::fs::write(file("cert.pem"), made.cert.pem()).expect("write");
     std::fs::write(file("key.pem"), made.signing_key.serialize_pem()).expect("write");

@@ -51,7 +51,7 @@ impl TestStore {
     }
 
     pub(crate) fn with(config: ImagesConfig, options: &RegistryOptions) -> Self {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let store = ImageStore::open_with(root.path(), config, options).expect("open");
         Self { store, root }
     }
@@ -63,7 +63,7 @@ impl TestStore {
 }
 
 pub(crate) fn files(dir: &Path) -> usize {
-    std::fs::read_dir(dir).expect("a folder").count()
+    std::fs::read_dir(dir).expect("a directory").count()
 }
 
 /// The error that users see: its kind, its text and its hint, in one text.

@@ -82,8 +82,9 @@ fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result
         return Err(Error::not_found("can't find manager in raft memberlist")
             .hint("it is still joining: retry when `skep node ls` shows it as Reachable"));
     };
-    let seats = view.nodes().filter_map(|node| node.seat.as_ref());
-    let left: Vec<u64> = seats.map(|seat| seat.raft_id).filter(|id| *id != seat.raft_id).collect();
+    let members = view.nodes().filter_map(|node| node.seat.as_ref());
+    let left: Vec<u64> =
+        members.map(|seat| seat.raft_id).filter(|id| *id != seat.raft_id).collect();
     let answering = left.iter().filter(|id| reachable.contains(id)).count();
     let quorum = left.len() / 2 + 1;
     if answering < quorum {

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_woken_may_not_sleep() {
+    fn a_service_that_cannot_be_woken_may_not_scale_to_zero() {
         let check = |change: fn(&mut ServiceSpec)| {
             let mut spec = ServiceSpec::default();
             spec.labels.insert(ServiceOptions::SCALE_TO_ZERO.to_owned(), "idle=60s".to_owned());

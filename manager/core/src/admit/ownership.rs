@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_others_is_neither_written_nor_removed_nor_seen() {
+    fn foreign_objects_cannot_be_written_removed_or_seen() {
         let swarm = swarm();
         let view = swarm.view();
         let own = view.of_stack("shop");

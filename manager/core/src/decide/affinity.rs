@@ -63,17 +63,22 @@ impl<'a> Affinity<'a> {
     /// The position of the task's home, if the task can go there now.
     pub(super) fn open_home(
         &self,
-        seats: &mut Candidates<'_>,
+        candidates: &mut Candidates<'_>,
         want: &Want<'a>,
         task: &Task,
     ) -> Option<usize> {
         let home = self.mounts(task)?.home()?;
         let mut nodes = self.home_nodes(task, &home);
-        nodes.find_map(|node| self.accepting(seats, want, task, node))
+        nodes.find_map(|node| self.accepting(candidates, want, task, node))
     }
 
     /// Applies the module's table to a task that [`Self::open_home`] did not place.
-    pub(super) fn pin(&mut self, seats: &mut Candidates<'_>, want: &Want<'a>, task: &Task) -> Pin {
+    pub(super) fn pin(
+        &mut self,
+        candidates: &mut Candidates<'_>,
+        want: &Want<'a>,
+        task: &Task,
+    ) -> Pin {
         let Some(mounts) = self.mounts(task) else { return Pin::Free };
         let is_required = is_required(self.view, task);
         let home = mounts.home();
@@ -84,7 +89,7 @@ impl<'a> Affinity<'a> {
         if let Some(location) = &at_home
             && location
                 .node
-                .is_some_and(|node| is_required || self.may_accept(seats, want, task, node))
+                .is_some_and(|node| is_required || self.may_accept(candidates, want, task, node))
         {
             return Pin::Wait(location.waiting());
         }
@@ -96,12 +101,12 @@ impl<'a> Affinity<'a> {
         });
         let mut waiting = at_home.map(|location| location.waiting());
         for holder in &holders {
-            if let Some(at) = self.accepting(seats, want, task, holder.node.id) {
+            if let Some(at) = self.accepting(candidates, want, task, holder.node.id) {
                 return Pin::Node(at);
             }
             let hostname = &holder.node.description.hostname;
             let location = Location { volumes: &holder.volumes, hostname, node: Some(holder.node) };
-            if self.may_accept(seats, want, task, holder.node) {
+            if self.may_accept(candidates, want, task, holder.node) {
                 return Pin::Wait(location.waiting());
             }
             waiting.get_or_insert_with(|| location.waiting());
@@ -164,21 +169,23 @@ impl<'a> Affinity<'a> {
     /// The position of `node`, if the task can go there.
     fn accepting(
         &self,
-        seats: &mut Candidates<'_>,
+        candidates: &mut Candidates<'_>,
         want: &Want<'a>,
         task: &Task,
         node: Id<Node>,
     ) -> Option<usize> {
-        let at = seats.find(node)?;
-        let is_read_only = seats.room(at).node.conditions().contains(&NodeCondition::DiskReadOnly);
-        let passes = want.first_failure(seats, at, want.predecessor(self.view, task)).is_none();
+        let at = candidates.find(node)?;
+        let is_read_only =
+            candidates.summary(at).node.conditions().contains(&NodeCondition::DiskReadOnly);
+        let passes =
+            want.first_failure(candidates, at, want.predecessor(self.view, task)).is_none();
         (passes && (!is_read_only || is_required(self.view, task))).then_some(at)
     }
 
     /// Whether `node` refuses the task only for the moment.
     fn may_accept(
         &self,
-        seats: &mut Candidates<'_>,
+        candidates: &mut Candidates<'_>,
         want: &Want<'a>,
         task: &Task,
         node: &Node,
@@ -190,9 +197,9 @@ impl<'a> Affinity<'a> {
         let mut others = self.view.tasks_in(task.service, task.slot);
         others.any(|other| other.is_active() && other.node == Some(node.id))
             && want.suits(node)
-            && seats
-                .find(node.id)
-                .is_some_and(|at| want.first_failure(seats, at, None) == Some(Filter::Resources))
+            && candidates.find(node.id).is_some_and(|at| {
+                want.first_failure(candidates, at, None) == Some(Filter::Resources)
+            })
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Candidate {
 /// rare ones are stored separately.
 pub(super) struct Candidates<'a> {
     view: &'a View,
-    rooms: &'a [NodeSummary],
+    summaries: &'a [NodeSummary],
     all: Vec<Candidate>,
     /// The service whose tasks are counted in `of_service`, and the nodes that have any.
     service: Option<Id<Service>>,
@@ -39,18 +39,18 @@ pub(super) struct Candidates<'a> {
 
 impl<'a> Candidates<'a> {
     pub(super) fn new(view: &'a View) -> Self {
-        let rooms = view.rooms();
+        let summaries = view.summaries();
         let mut loads = view.loads().peekable();
-        let seat = |room: &NodeSummary| {
+        let candidate = |summary: &NodeSummary| {
             // Both are sorted by ID; removed nodes may still have loads.
-            while loads.next_if(|(id, _)| *id < room.id).is_some() {}
-            let load = loads.next_if(|(id, _)| *id == room.id).map(|(_, load)| load);
+            while loads.next_if(|(id, _)| *id < summary.id).is_some() {}
+            let load = loads.next_if(|(id, _)| *id == summary.id).map(|(_, load)| load);
             Candidate { load: load.unwrap_or_default(), ..Candidate::default() }
         };
-        let all = rooms.iter().map(seat).collect();
+        let all = summaries.iter().map(candidate).collect();
         Self {
             view,
-            rooms,
+            summaries,
             all,
             service: None,
             occupied: Vec::new(),
@@ -61,17 +61,17 @@ impl<'a> Candidates<'a> {
         }
     }
 
-    pub(super) fn seat(&self, at: usize) -> &Candidate {
+    pub(super) fn get(&self, at: usize) -> &Candidate {
         &self.all[at]
     }
 
     /// The node and its capacity.
-    pub(super) fn room(&self, at: usize) -> &'a NodeSummary {
-        &self.rooms[at]
+    pub(super) fn summary(&self, at: usize) -> &'a NodeSummary {
+        &self.summaries[at]
     }
 
-    pub(super) fn rooms(&self) -> &'a [NodeSummary] {
-        self.rooms
+    pub(super) fn summaries(&self) -> &'a [NodeSummary] {
+        self.summaries
     }
 
     /// The nodes that have tasks of the service that is being placed, in no order.
@@ -81,7 +81,7 @@ impl<'a> Candidates<'a> {
 
     /// The index of a node.
     pub(super) fn find(&self, node: Id<Node>) -> Option<usize> {
-        self.rooms.binary_search_by_key(&node, |room| room.id).ok()
+        self.summaries.binary_search_by_key(&node, |summary| summary.id).ok()
     }
 
     /// Counts the tasks of a service on each node.
@@ -91,13 +91,14 @@ impl<'a> Candidates<'a> {
         }
         self.service = Some(service);
         for at in std::mem::take(&mut self.occupied) {
-            let seat = &mut self.all[at as usize];
-            (seat.of_service, seat.leaving) = (0, 0);
+            let candidate = &mut self.all[at as usize];
+            (candidate.of_service, candidate.leaving) = (0, 0);
         }
         // Both are sorted by ID, so for a service on all nodes each match follows the previous one.
         let mut next = 0;
         for (node, count) in self.view.spread_of(service) {
-            let beside = self.rooms.get(next).filter(|room| room.id == node).map(|_| next);
+            let beside =
+                self.summaries.get(next).filter(|summary| summary.id == node).map(|_| next);
             if let Some(at) = beside.or_else(|| self.find(node)) {
                 self.occupy(at, count);
                 next = at + 1;
@@ -120,19 +121,19 @@ impl<'a> Candidates<'a> {
         let held = view.held().filter(|(_, task)| task.service == service);
         for node in held.filter_map(|(_, task)| super::prefetch::predecessor(view, task)?.node) {
             let Some(at) = self.find(node) else { continue };
-            let seat = &mut self.all[at];
-            seat.of_service = seat.of_service.saturating_sub(1);
-            seat.leaving = seat.leaving.saturating_sub(1);
+            let candidate = &mut self.all[at];
+            candidate.of_service = candidate.of_service.saturating_sub(1);
+            candidate.leaving = candidate.leaving.saturating_sub(1);
         }
         self.occupied.retain(|at| self.all[*at as usize].of_service > 0);
     }
 
     fn occupy(&mut self, at: usize, tasks: u64) {
-        let seat = &mut self.all[at];
-        if seat.of_service == 0 {
+        let candidate = &mut self.all[at];
+        if candidate.of_service == 0 {
             self.occupied.push(at as u32);
         }
-        seat.of_service += tasks;
+        candidate.of_service += tasks;
     }
 
     /// Counts the active tasks of a service that have a newer wanted one in their slot.
@@ -164,7 +165,7 @@ impl<'a> Candidates<'a> {
     pub(super) fn holders(&self, at: usize, (protocol, port): (Protocol, u16)) -> u64 {
         let given = self.ports.get(&at).into_iter().flatten();
         let given = given.filter(|held| **held == (protocol, port)).count() as u64;
-        self.view.host_port_holders(self.rooms[at].id, protocol, port) + given
+        self.view.host_port_holders(self.summaries[at].id, protocol, port) + given
     }
 
     /// The serial ports of a node that this pass allocated.
@@ -174,21 +175,21 @@ impl<'a> Candidates<'a> {
 
     /// A node's unclaimed generic resources.
     pub(super) fn offer(&mut self, at: usize) -> &mut Offer {
-        let (room, view) = (&self.rooms[at], self.view);
-        let active = || view.tasks_on(room.id).filter(|task| task.is_active());
-        self.offers.entry(at).or_insert_with(|| Offer::new(&room.node, active()))
+        let (summary, view) = (&self.summaries[at], self.view);
+        let active = || view.tasks_on(summary.id).filter(|task| task.is_active());
+        self.offers.entry(at).or_insert_with(|| Offer::new(&summary.node, active()))
     }
 
     /// Subtracts one task of the service from a node. Its ports and generic resources are not
     /// released, since the caller does not place it there again.
     pub(super) fn free(&mut self, at: usize, want: &Want<'_>) {
         let reserved = &want.spec.task.reservations;
-        let seat = &mut self.all[at];
-        seat.load.tasks = seat.load.tasks.saturating_sub(1);
-        seat.load.cpus.0 = seat.load.cpus.0.saturating_sub(reserved.cpus.0);
-        seat.load.memory.0 = seat.load.memory.0.saturating_sub(reserved.memory.0);
-        seat.of_service = seat.of_service.saturating_sub(1);
-        if seat.of_service == 0 {
+        let candidate = &mut self.all[at];
+        candidate.load.tasks = candidate.load.tasks.saturating_sub(1);
+        candidate.load.cpus.0 = candidate.load.cpus.0.saturating_sub(reserved.cpus.0);
+        candidate.load.memory.0 = candidate.load.memory.0.saturating_sub(reserved.memory.0);
+        candidate.of_service = candidate.of_service.saturating_sub(1);
+        if candidate.of_service == 0 {
             self.occupied.retain(|occupied| *occupied as usize != at);
         }
     }

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn behaviour_86_what_is_no_constraint_is_refused() {
+    fn behaviour_86_what_is_not_a_constraint_is_refused() {
         for (text, error) in [
             ("node.role", "constraint expected one operator from ==, !="),
             ("node.role=manager", "constraint expected one operator from ==, !="),

@@ -134,49 +134,53 @@ impl<'a> Want<'a> {
     /// there; unlike in Swarm, the new task inherits its host ports.
     pub(super) fn first_failure(
         &self,
-        seats: &mut Candidates<'_>,
-        seat: usize,
+        candidates: &mut Candidates<'_>,
+        index: usize,
         predecessor: Option<&Task>,
     ) -> Option<Filter> {
-        let node = seats.room(seat).node.as_ref();
+        let node = candidates.summary(index).node.as_ref();
         if !is_ready(node) {
             Some(Filter::Ready)
         } else if self.hold.bars(node) {
             Some(Filter::Restore)
         } else if !self.is_allowed(node) {
             Some(Filter::Tenant)
-        } else if !self.can_get_code(seats.room(seat)) {
+        } else if !self.can_get_code(candidates.summary(index)) {
             Some(Filter::Compiler)
-        } else if !self.has_room(seats, seat) {
+        } else if !self.has_room(candidates, index) {
             Some(Filter::Resources)
         } else if !self.constraints.iter().all(|one| one.holds(node)) || !self.is_in_stage(node) {
             Some(Filter::Constraints)
         } else if self.missing(node).next().is_some() {
             Some(Filter::Capabilities)
         } else {
-            self.port_or_replica_failure(seats, seat, predecessor)
+            self.port_or_replica_failure(candidates, index, predecessor)
         }
     }
 
     /// The same for a node that [suits](Self::suits) the tasks.
-    pub(super) fn next_failure(&self, seats: &mut Candidates<'_>, seat: usize) -> Option<Filter> {
+    pub(super) fn next_failure(
+        &self,
+        candidates: &mut Candidates<'_>,
+        index: usize,
+    ) -> Option<Filter> {
         // Not in `suits`, whose result is cached for all services with the same constraints.
-        if self.hold.bars(&seats.room(seat).node) {
+        if self.hold.bars(&candidates.summary(index).node) {
             return Some(Filter::Restore);
         }
-        if !self.is_in_stage(&seats.room(seat).node) {
+        if !self.is_in_stage(&candidates.summary(index).node) {
             return Some(Filter::Constraints);
         }
-        if self.avoids_conditions && seats.room(seat).has_condition {
+        if self.avoids_conditions && candidates.summary(index).has_condition {
             return Some(Filter::Ready);
         }
-        if !self.can_get_code(seats.room(seat)) {
+        if !self.can_get_code(candidates.summary(index)) {
             return Some(Filter::Compiler);
         }
-        if !self.has_room(seats, seat) {
+        if !self.has_room(candidates, index) {
             return Some(Filter::Resources);
         }
-        self.port_or_replica_failure(seats, seat, None)
+        self.port_or_replica_failure(candidates, index, None)
     }
 
     /// Whether the node passes the filters that do not depend on its tasks.
@@ -217,8 +221,8 @@ impl<'a> Want<'a> {
 
     /// A node that nothing compiles for can still run the images whose code it has cached. It lists
     /// those only when it connects, so the images of its tasks count too.
-    fn can_get_code(&self, room: &NodeSummary) -> bool {
-        if !room.lacks_compiler {
+    fn can_get_code(&self, summary: &NodeSummary) -> bool {
+        if !summary.lacks_compiler {
             return true;
         }
         let has_run = |task: &Task| {
@@ -229,45 +233,49 @@ impl<'a> Want<'a> {
                     .is_some_and(|ran| prefetch::is_same_image(ran, self.spec))
         };
         let image = prefetch::digest(self.spec).and_then(|digest| digest.parse().ok());
-        image.is_some_and(|image| room.node.description.compiled.contains(&image))
-            || self.view.tasks_on(room.id).any(has_run)
+        image.is_some_and(|image| summary.node.description.compiled.contains(&image))
+            || self.view.tasks_on(summary.id).any(has_run)
     }
 
-    fn has_room(&self, seats: &mut Candidates<'_>, seat: usize) -> bool {
+    fn has_room(&self, candidates: &mut Candidates<'_>, index: usize) -> bool {
         let reserved = &self.spec.task.reservations;
-        let (room, load) = (seats.room(seat), seats.seat(seat).load);
-        room.tasks_max.is_none_or(|max| load.tasks < max)
-            && reserved.cpus.0 <= room.cpus.0.saturating_sub(load.cpus.0)
-            && reserved.memory.0 <= room.memory.0.saturating_sub(load.memory.0)
-            && (reserves_nothing(&reserved.generic) || seats.offer(seat).covers(&reserved.generic))
+        let (summary, load) = (candidates.summary(index), candidates.get(index).load);
+        summary.tasks_max.is_none_or(|max| load.tasks < max)
+            && reserved.cpus.0 <= summary.cpus.0.saturating_sub(load.cpus.0)
+            && reserved.memory.0 <= summary.memory.0.saturating_sub(load.memory.0)
+            && (reserves_nothing(&reserved.generic)
+                || candidates.offer(index).covers(&reserved.generic))
     }
 
     fn port_or_replica_failure(
         &self,
-        seats: &Candidates<'_>,
-        seat: usize,
+        candidates: &Candidates<'_>,
+        index: usize,
         predecessor: Option<&Task>,
     ) -> Option<Filter> {
-        let (room, at) = (seats.room(seat), seats.seat(seat));
-        if devices::missing(&room.node, self.devices).is_some() {
+        let (summary, at) = (candidates.summary(index), candidates.get(index));
+        if devices::missing(&summary.node, self.devices).is_some() {
             return Some(Filter::Devices);
         }
-        if self.ports.iter().any(|(_, port)| *port < room.lowest_port) {
+        if self.ports.iter().any(|(_, port)| *port < summary.lowest_port) {
             return Some(Filter::LowPorts);
         }
-        let predecessor = predecessor.filter(|task| task.node == Some(room.id));
-        if self.ports.iter().any(|port| seats.holders(seat, *port) > inherited(predecessor, *port))
+        let predecessor = predecessor.filter(|task| task.node == Some(summary.id));
+        if self
+            .ports
+            .iter()
+            .any(|port| candidates.holders(index, *port) > inherited(predecessor, *port))
         {
             return Some(Filter::HostPorts);
         }
         if !self.devices.is_empty()
-            && (devices::overlap(&room.node, self.devices, seats.devices_given(seat))
-                || devices::holder(self.view, &room.node, self.devices, predecessor).is_some())
+            && (devices::overlap(&summary.node, self.devices, candidates.devices_given(index))
+                || devices::holder(self.view, &summary.node, self.devices, predecessor).is_some())
         {
             return Some(Filter::DevicesInUse);
         }
         // Swarm counts tasks that an update is about to stop too, so that start-first updates wait
-        // for ever at the limit.
+        // forever at the limit.
         let leaving = if self.compat == Compat::Swarm { 0 } else { at.leaving };
         let limit = self.spec.task.placement.max_replicas;
         let full = limit > 0 && at.of_service.saturating_sub(leaving) >= limit;

@@ -87,9 +87,10 @@ pub(crate) fn schedule(view: &View, allocation: Allocation, now: Time) -> Schedu
     if preassigned.is_empty() && groups.is_empty() {
         return Scheduled { changes: refused, left: None };
     }
-    let mut seats = Candidates::new(view);
+    let mut candidates = Candidates::new(view);
     let affinity = Affinity::new(view, now);
-    let mut pass = Pass { view, now, seats: &mut seats, affinity, changes: refused, left: None };
+    let mut pass =
+        Pass { view, now, candidates: &mut candidates, affinity, changes: refused, left: None };
     for tasks in preassigned.values_mut().chain(groups.values_mut()) {
         pass.keep_devices(tasks);
     }
@@ -119,7 +120,7 @@ pub(crate) fn schedule(view: &View, allocation: Allocation, now: Time) -> Schedu
 struct Pass<'a, 's> {
     view: &'a View,
     now: Time,
-    seats: &'s mut Candidates<'a>,
+    candidates: &'s mut Candidates<'a>,
     affinity: Affinity<'a>,
     changes: Vec<Change>,
     left: Option<SlotKey>,
@@ -140,7 +141,7 @@ impl<'a> Pass<'a, '_> {
         let first = tasks.first()?;
         let spec = self.view.spec_of(first.task)?;
         let want = Want::new(self.view, spec, first.task, first.ports());
-        self.seats.begin(first.task.service, &want);
+        self.candidates.begin(first.task.service, &want);
         Some(want)
     }
 
@@ -157,15 +158,15 @@ impl<'a> Pass<'a, '_> {
             let is_bound = task.slot.node().is_some();
             let node = devices::kept_node(view, task)
                 .filter(|node| is_bound || !keeps_failing(view, task, *node, self.now));
-            let mut at = node.and_then(|node| self.seats.find(node));
+            let mut at = node.and_then(|node| self.candidates.find(node));
             if !is_bound {
                 // A task with volumes goes only where the volume rules send it.
-                let home = self.affinity.open_home(self.seats, &want, task);
-                let is_sound = |at: usize| !self.seats.room(at).has_condition;
+                let home = self.affinity.open_home(self.candidates, &want, task);
+                let is_sound = |at: usize| !self.candidates.summary(at).has_condition;
                 at = at.filter(|at| home.map_or_else(|| is_sound(*at) && is_free, |it| it == *at));
             }
             let before = want.predecessor(view, task);
-            match at.filter(|at| want.first_failure(self.seats, *at, before).is_none()) {
+            match at.filter(|at| want.first_failure(self.candidates, *at, before).is_none()) {
                 Some(at) => {
                     self.assign(waiting, at, &want, if is_bound { CONFIRMED } else { ASSIGNED });
                 }
@@ -179,14 +180,14 @@ impl<'a> Pass<'a, '_> {
     fn confirm(&mut self, tasks: Vec<Waiting<'a>>) {
         let Some(want) = self.begin(&tasks) else { return };
         for waiting in tasks {
-            let at = waiting.task.slot.node().and_then(|node| self.seats.find(node));
+            let at = waiting.task.slot.node().and_then(|node| self.candidates.find(node));
             // If its node is gone, the reconciler that created it removes it.
             let Some(at) = at else { continue };
             let heir_of = want.predecessor(self.view, waiting.task);
-            match want.first_failure(self.seats, at, heir_of) {
+            match want.first_failure(self.candidates, at, heir_of) {
                 None => self.assign(waiting, at, &want, CONFIRMED),
                 Some(filter) => {
-                    let node = self.seats.room(at).node.as_ref();
+                    let node = self.candidates.summary(at).node.as_ref();
                     self.wait(waiting, want.explain(filter, &[node]));
                 }
             }
@@ -202,7 +203,7 @@ impl<'a> Pass<'a, '_> {
         let Some(want) = self.begin(&tasks) else { return tasks };
         let mut others = Vec::new();
         for waiting in tasks {
-            match self.affinity.open_home(self.seats, &want, waiting.task) {
+            match self.affinity.open_home(self.candidates, &want, waiting.task) {
                 Some(at) => self.assign(waiting, at, &want, ASSIGNED),
                 None => others.push(waiting),
             }
@@ -218,7 +219,9 @@ impl<'a> Pass<'a, '_> {
             tasks = tasks.into_iter().filter_map(|one| self.follow_volumes(one, &want)).collect();
         }
         let left = self.distribute(tasks, &want);
-        if left.is_empty() || !self.seats.rooms().iter().any(|room| room.has_condition) {
+        if left.is_empty()
+            || !self.candidates.summaries().iter().any(|summary| summary.has_condition)
+        {
             return left;
         }
         want.avoids_conditions = false;
@@ -227,7 +230,7 @@ impl<'a> Pass<'a, '_> {
 
     /// Places a task with its volumes, or has it wait for them. Returns a task that may go anywhere.
     fn follow_volumes(&mut self, waiting: Waiting<'a>, want: &Want<'a>) -> Option<Waiting<'a>> {
-        match self.affinity.pin(self.seats, want, waiting.task) {
+        match self.affinity.pin(self.candidates, want, waiting.task) {
             Pin::Node(at) => self.assign(waiting, at, want, ASSIGNED),
             Pin::Wait(reason) => self.wait(waiting, reason),
             Pin::Free => return Some(waiting),
@@ -242,21 +245,21 @@ impl<'a> Pass<'a, '_> {
             others.extend(self.inherit(waiting, want));
         }
         let Some(first) = others.first() else { return Vec::new() };
-        let mut ranking = Ranking::new(self.seats, self.view, want, first.task, self.now);
+        let mut ranking = Ranking::new(self.candidates, self.view, want, first.task, self.now);
         let mut others = others.into_iter();
         while let Some(waiting) = others.next() {
             // A node that an earlier task filled up is not offered again.
             let found = loop {
-                let Some(at) = ranking.next(self.seats, want) else {
+                let Some(at) = ranking.next(self.candidates, want) else {
                     return [waiting].into_iter().chain(others).collect();
                 };
-                if want.next_failure(self.seats, at).is_none() {
+                if want.next_failure(self.candidates, at).is_none() {
                     break at;
                 }
                 ranking.gave_up();
             };
             self.assign(waiting, found, want, ASSIGNED);
-            ranking.took(found, self.seats);
+            ranking.took(found, self.candidates);
         }
         Vec::new()
     }
@@ -267,11 +270,13 @@ impl<'a> Pass<'a, '_> {
         let before = want.predecessor(self.view, waiting.task);
         let preferred = prefetch::preferred_node(self.view, waiting.task);
         let node = preferred.or(before.and_then(|task| task.node));
-        let Some(at) = node.and_then(|node| self.seats.find(node)) else { return Some(waiting) };
-        if want.avoids_conditions && self.seats.room(at).has_condition {
+        let Some(at) = node.and_then(|node| self.candidates.find(node)) else {
+            return Some(waiting);
+        };
+        if want.avoids_conditions && self.candidates.summary(at).has_condition {
             return Some(waiting);
         }
-        match want.first_failure(self.seats, at, before) {
+        match want.first_failure(self.candidates, at, before) {
             None => self.assign(waiting, at, want, ASSIGNED),
             // The predecessor makes room next.
             Some(Filter::Resources) if preferred.is_some() => {
@@ -286,9 +291,9 @@ impl<'a> Pass<'a, '_> {
     fn explain(&mut self, tasks: Vec<Waiting<'a>>) {
         let Some(want) = self.begin(&tasks) else { return };
         let mut failures: BTreeMap<Filter, Vec<&Node>> = BTreeMap::new();
-        for at in 0..self.seats.rooms().len() {
-            if let Some(filter) = want.first_failure(self.seats, at, None) {
-                failures.entry(filter).or_default().push(&self.seats.room(at).node);
+        for at in 0..self.candidates.summaries().len() {
+            if let Some(filter) = want.first_failure(self.candidates, at, None) {
+                failures.entry(filter).or_default().push(&self.candidates.summary(at).node);
             }
         }
         let mut failures: Vec<_> = failures.into_iter().collect();
@@ -305,18 +310,18 @@ impl<'a> Pass<'a, '_> {
     }
 
     fn assign(&mut self, waiting: Waiting<'_>, at: usize, want: &Want<'a>, message: &'static str) {
-        let generic = self.seats.take(at, want);
+        let generic = self.candidates.take(at, want);
         let status = TaskStatus {
             state: TaskState::Assigned,
             message: message.into(),
             ..TaskStatus::default()
         };
-        let room = self.seats.room(at);
+        let summary = self.candidates.summary(at);
         // Before the assignment, because the changes may be split into entries between the two.
         if has_volumes(want.spec) {
-            self.changes.extend(self.affinity.placed(waiting.task, &room.node));
+            self.changes.extend(self.affinity.placed(waiting.task, &summary.node));
         }
-        self.changes.push(waiting.change(Some(room.id), generic, status));
+        self.changes.push(waiting.change(Some(summary.id), generic, status));
     }
 
     fn wait(&mut self, waiting: Waiting<'_>, err: String) {
@@ -358,14 +363,14 @@ impl Waiting<'_> {
 pub(crate) fn verdicts<'a>(view: &'a View, task: &Task) -> Vec<(&'a Node, Option<Filter>)> {
     let Some(spec) = view.spec_of(task) else { return Vec::new() };
     let want = Want::new(view, spec, task, &task.ports);
-    let mut seats = Candidates::new(view);
-    seats.begin(task.service, &want);
+    let mut candidates = Candidates::new(view);
+    candidates.begin(task.service, &want);
     let before = want.predecessor(view, task);
-    let verdict = |(at, room): (usize, &'a NodeSummary)| {
-        let heir_of = before.filter(|before| before.node == Some(room.id));
-        (room.node.as_ref(), want.first_failure(&mut seats, at, heir_of))
+    let verdict = |(at, summary): (usize, &'a NodeSummary)| {
+        let heir_of = before.filter(|before| before.node == Some(summary.id));
+        (summary.node.as_ref(), want.first_failure(&mut candidates, at, heir_of))
     };
-    view.rooms().iter().enumerate().map(verdict).collect()
+    view.summaries().iter().enumerate().map(verdict).collect()
 }
 
 /// Whether a pending task is never retried: see [`is_stranded`].

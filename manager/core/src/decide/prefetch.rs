@@ -121,8 +121,10 @@ pub(super) fn lacks_code(view: &View, task: &Task, old: &Task) -> bool {
 /// Whether `spec` has another image than `old`, on a node that nothing compiles for.
 fn needs_missing_compiler(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
     let lacks_compiler = |node: Id<Node>| {
-        let rooms = view.rooms();
-        rooms.binary_search_by_key(&node, |room| room.id).is_ok_and(|at| rooms[at].lacks_compiler)
+        let summaries = view.summaries();
+        summaries
+            .binary_search_by_key(&node, |summary| summary.id)
+            .is_ok_and(|at| summaries[at].lacks_compiler)
     };
     view.spec_of(old).is_some_and(|old| !is_same_image(old, spec))
         && old.node.is_some_and(lacks_compiler)

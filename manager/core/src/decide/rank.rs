@@ -30,21 +30,23 @@ pub(super) const FAILURES_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// The nodes that suit the tasks of a service whatever is placed on them, in the branches of its
 /// placement preferences.
-pub(super) fn field(seats: &Candidates<'_>, view: &View, want: &Want<'_>) -> Arc<Field> {
+pub(super) fn field(candidates: &Candidates<'_>, view: &View, want: &Want<'_>) -> Arc<Field> {
     let labels = labels(want.spec).map(str::to_owned).collect();
     let constraints = want.spec.task.placement.constraints.clone();
     let tenant = want.tenant.map(|of| [of.policy.nodes.clone(), of.policy.constraints.clone()]);
     let needs = want.needs.iter().map(|&name| name.to_owned()).collect();
     let key = FieldKey { constraints, tenant, needs, labels };
     view.field(key, |key| {
-        let rooms = seats.rooms();
+        let summaries = candidates.summaries();
         let mut field =
-            Field { homes: vec![None; rooms.len()], branches: vec![FieldBranch::default()] };
+            Field { homes: vec![None; summaries.len()], branches: vec![FieldBranch::default()] };
         let mut known: BTreeMap<(u32, &str), u32> = BTreeMap::new();
-        for (at, room) in rooms.iter().enumerate().filter(|(_, room)| want.suits(&room.node)) {
+        for (at, summary) in
+            summaries.iter().enumerate().filter(|(_, summary)| want.suits(&summary.node))
+        {
             let mut branch = 0;
             for label in &key.labels {
-                branch = *known.entry((branch, value(label, &room.node))).or_insert_with(|| {
+                branch = *known.entry((branch, value(label, &summary.node))).or_insert_with(|| {
                     field.branches.push(FieldBranch { parent: branch, ..FieldBranch::default() });
                     field.branches.len() as u32 - 1
                 });
@@ -93,19 +95,19 @@ struct Rank {
 
 impl Ranking {
     pub(super) fn new(
-        seats: &mut Candidates<'_>,
+        candidates: &mut Candidates<'_>,
         view: &View,
         want: &Want<'_>,
         task: &Task,
         now: Time,
     ) -> Self {
-        let field = field(seats, view, want);
-        let measure = Measure::new(view, seats, want.spec, task, now);
+        let field = field(candidates, view, want);
+        let measure = Measure::new(view, candidates, want.spec, task, now);
         let mut branches: Vec<Branch> = field.branches.iter().map(|_| Branch::default()).collect();
-        for at in seats.occupied().to_vec() {
+        for at in candidates.occupied().to_vec() {
             let Some(home) = field.homes[at as usize] else { continue };
-            if want.next_failure(seats, at as usize).is_none() {
-                branches[home as usize].tasks += seats.seat(at as usize).of_service;
+            if want.next_failure(candidates, at as usize).is_none() {
+                branches[home as usize].tasks += candidates.get(at as usize).of_service;
             }
         }
         // From the leaves up: every branch comes after its parent.
@@ -119,7 +121,11 @@ impl Ranking {
     }
 
     /// Takes the best node out. Then either [`Self::took`] puts it back, or [`Self::gave_up`] does not.
-    pub(super) fn next(&mut self, seats: &mut Candidates<'_>, want: &Want<'_>) -> Option<usize> {
+    pub(super) fn next(
+        &mut self,
+        candidates: &mut Candidates<'_>,
+        want: &Want<'_>,
+    ) -> Option<usize> {
         loop {
             self.path.clear();
             let mut at = 0;
@@ -128,7 +134,7 @@ impl Ranking {
                 at = *next as usize;
                 self.path.push(at);
             }
-            if let Some(Reverse(best)) = self.nodes(at, seats, want).pop() {
+            if let Some(Reverse(best)) = self.nodes(at, candidates, want).pop() {
                 return Some(best.at as usize);
             }
             if at == 0 {
@@ -142,15 +148,15 @@ impl Ranking {
     fn nodes(
         &mut self,
         branch: usize,
-        seats: &mut Candidates<'_>,
+        candidates: &mut Candidates<'_>,
         want: &Want<'_>,
     ) -> &mut BinaryHeap<Reverse<Rank>> {
         self.branches[branch].nodes.get_or_insert_with(|| {
             let nodes = &self.field.branches[branch].nodes;
             let mut pass = Vec::with_capacity(nodes.len());
             for at in nodes {
-                if want.next_failure(seats, *at as usize).is_none() {
-                    pass.push(Reverse(self.measure.rank(seats, *at)));
+                if want.next_failure(candidates, *at as usize).is_none() {
+                    pass.push(Reverse(self.measure.rank(candidates, *at)));
                 }
             }
             pass.into()
@@ -158,8 +164,8 @@ impl Ranking {
     }
 
     /// Counts a task that went to the node, and offers the node again.
-    pub(super) fn took(&mut self, at: usize, seats: &Candidates<'_>) {
-        let rank = self.measure.rank(seats, at as u32);
+    pub(super) fn took(&mut self, at: usize, candidates: &Candidates<'_>) {
+        let rank = self.measure.rank(candidates, at as u32);
         let mut child: Option<usize> = None;
         for &branch in self.path.iter().rev() {
             let tasks = child.map(|child| self.branches[child].tasks);
@@ -205,14 +211,14 @@ struct Measure {
 impl Measure {
     fn new(
         view: &View,
-        seats: &Candidates<'_>,
+        candidates: &Candidates<'_>,
         spec: &ServiceSpec,
         task: &Task,
         now: Time,
     ) -> Self {
         let mut failures = BTreeMap::new();
         for node in recent_failures(view, task, now) {
-            if let Some(at) = seats.find(node) {
+            if let Some(at) = candidates.find(node) {
                 *failures.entry(at as u32).or_default() += 1;
             }
         }
@@ -220,12 +226,12 @@ impl Measure {
         let strategy = view.task_settings(task).map(|of| of.options.strategy).unwrap_or_default();
         let image = spec.task.component.image.rsplit_once('@');
         let image: Option<Digest> = image.and_then(|(_, digest)| digest.parse().ok());
-        let compiled = image.map_or_else(Vec::new, |image| compiled(view, seats, image));
+        let compiled = image.map_or_else(Vec::new, |image| compiled(view, candidates, image));
         Self { failures, strategy, compiled }
     }
 
-    fn rank(&self, seats: &Candidates<'_>, at: u32) -> Rank {
-        let Candidate { load, of_service, .. } = seats.seat(at as usize);
+    fn rank(&self, candidates: &Candidates<'_>, at: u32) -> Rank {
+        let Candidate { load, of_service, .. } = candidates.get(at as usize);
         let crowd = match self.strategy {
             PlacementStrategy::Spread => [*of_service, load.tasks, 0, 0],
             PlacementStrategy::Binpack => {
@@ -251,13 +257,13 @@ fn recent_failures(view: &View, task: &Task, now: Time) -> impl Iterator<Item = 
 }
 
 /// Whether each node holds an image compiled; nothing if none does.
-fn compiled(view: &View, seats: &Candidates<'_>, image: Digest) -> Vec<bool> {
+fn compiled(view: &View, candidates: &Candidates<'_>, image: Digest) -> Vec<bool> {
     let mut holders = view.nodes_with(image).peekable();
     if holders.peek().is_none() {
         return Vec::new();
     }
     // Both are in the order of ids.
-    seats.rooms().iter().map(|room| holders.next_if_eq(&room.id).is_some()).collect()
+    candidates.summaries().iter().map(|summary| holders.next_if_eq(&summary.id).is_some()).collect()
 }
 
 /// The labels to spread over. Like Swarm, this skips a preference that is not a label.

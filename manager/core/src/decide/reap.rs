@@ -16,7 +16,7 @@
 //! - the last task with stages that failed, since a roll-out counts it;
 //! - what a job completed in the slot's latest iteration.
 //!
-//! A job's other tasks are trimmed like those of any service, since a task that fails for ever must
+//! A job's other tasks are trimmed like those of any service, since a task that fails forever must
 //! not fill the managers' memory. With `--compat=swarm`, they all stay until the next iteration.
 
 use skep_api::{Compat, Origin, Task, TaskState};
@@ -50,7 +50,7 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     });
     let live = tasks.iter().filter(|task| task.is_wanted() && !task.status.state.is_terminal());
     // In Swarm such a slot keeps all. A start-first update whose new task fails again and again
-    // would make it grow for ever.
+    // would make it grow forever.
     let is_busy = live.count() > 1 && view.compat() == Compat::Swarm;
     tasks.sort_by_key(|task| (task.meta.created_at, task.id));
     let number = tasks.len();

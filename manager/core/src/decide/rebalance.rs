@@ -123,13 +123,13 @@ fn moves<'a>(view: &'a View, service: &Service, order: UpdateOrder, now: Time) -
     let Some(first) = wanted.first() else { return Vec::new() };
     let Some(spec) = view.spec_of(first) else { return Vec::new() };
     let want = Want::new(view, spec, first, &first.ports);
-    let mut seats = Candidates::new(view);
-    seats.begin(service.id, &want);
+    let mut candidates = Candidates::new(view);
+    candidates.begin(service.id, &want);
     let limit = match service.spec.update.as_ref().map_or(1, |update| update.parallelism) {
         0 => MOVES_MAX,
         some => usize::try_from(some).unwrap_or(MOVES_MAX).min(MOVES_MAX),
     };
-    let mut mover = Mover { view, want, seats, order, now, wanted, tries: 0 };
+    let mut mover = Mover { view, want, candidates, order, now, wanted, tries: 0 };
     std::iter::from_fn(|| mover.next()).take(limit).collect()
 }
 
@@ -137,7 +137,7 @@ fn moves<'a>(view: &'a View, service: &Service, order: UpdateOrder, now: Time) -
 struct Mover<'a> {
     view: &'a View,
     want: Want<'a>,
-    seats: Candidates<'a>,
+    candidates: Candidates<'a>,
     order: UpdateOrder,
     now: Time,
     /// Tasks that may move, by slot.
@@ -149,14 +149,14 @@ impl<'a> Mover<'a> {
     /// The next task to move. Only the most crowded node of each preference branch is tried: if no
     /// move improves it, none improves the others.
     fn next(&mut self) -> Option<&'a Task> {
-        let field = field(&self.seats, self.view, &self.want);
+        let field = field(&self.candidates, self.view, &self.want);
         let suits = (0..field.homes.len()).filter(|at| field.homes[*at].is_some());
-        let open = suits.filter(|at| self.want.next_failure(&mut self.seats, *at).is_none());
+        let open = suits.filter(|at| self.want.next_failure(&mut self.candidates, *at).is_none());
         let open: Vec<_> = open.collect();
-        let least = open.into_iter().map(|at| self.seats.seat(at).of_service).min()?;
-        let occupied = self.seats.occupied().iter().map(|at| *at as usize);
+        let least = open.into_iter().map(|at| self.candidates.get(at).of_service).min()?;
+        let occupied = self.candidates.occupied().iter().map(|at| *at as usize);
         let mut nodes: Vec<_> =
-            occupied.map(|at| (Reverse(self.seats.seat(at).of_service), at)).collect();
+            occupied.map(|at| (Reverse(self.candidates.get(at).of_service), at)).collect();
         nodes.sort_unstable();
         let mut tried = BTreeSet::new();
         for (Reverse(count), at) in nodes {
@@ -175,7 +175,7 @@ impl<'a> Mover<'a> {
 
     /// A task of this node for which the scheduler would choose a better node.
     fn from(&mut self, at: usize) -> Option<&'a Task> {
-        let (node, count) = (self.seats.room(at).id, self.seats.seat(at).of_service);
+        let (node, count) = (self.candidates.summary(at).id, self.candidates.get(at).of_service);
         let nth = self.wanted.iter().rposition(|task| task.node == Some(node))?;
         let task = self.wanted[nth];
         // With start-first, the scheduler still counts the old task, so the move must be better
@@ -183,17 +183,17 @@ impl<'a> Mover<'a> {
         if self.order == UpdateOrder::StartFirst {
             self.better(task, count)?;
         }
-        self.seats.free(at, &self.want);
+        self.candidates.free(at, &self.want);
         let best = self.better(task, count);
-        self.seats.take(best.unwrap_or(at), &self.want);
+        self.candidates.take(best.unwrap_or(at), &self.want);
         best.map(|_| self.wanted.remove(nth))
     }
 
     /// The node that the scheduler would choose, if it has two tasks less than `count`.
     fn better(&mut self, task: &Task, count: u64) -> Option<usize> {
-        let mut ranking = Ranking::new(&mut self.seats, self.view, &self.want, task, self.now);
-        let best = ranking.next(&mut self.seats, &self.want);
-        best.filter(|best| self.seats.seat(*best).of_service + 2 <= count)
+        let mut ranking = Ranking::new(&mut self.candidates, self.view, &self.want, task, self.now);
+        let best = ranking.next(&mut self.candidates, &self.want);
+        best.filter(|best| self.candidates.get(*best).of_service + 2 <= count)
     }
 }
 

@@ -11,7 +11,7 @@
 //!
 //! A new task *failed* if it ended before it ran, or within the monitoring period after, or missed
 //! its start deadline. What managers ended themselves, for a node that is lost or drained or a
-//! constraint that no longer holds, is no failure of the new spec (in Swarm it is). Tasks that the
+//! constraint that no longer holds, is not a failure of the spec (in Swarm it is). Tasks that the
 //! restart policy made are not looked at, so that a slot fails once at most. A one-shot task that
 //! exits with 0 has not failed (in Swarm it has).
 

@@ -296,7 +296,7 @@ fn stands(cluster: &mut Cluster, state: UpdateState, message: &str) {
 }
 
 #[test]
-fn a_paused_update_says_what_stopped_it_and_how_it_goes_on() {
+fn a_paused_update_says_what_stopped_it_and_how_it_continues() {
     let mut cluster = cluster("node n1\nsvc web\nrun");
     stands(&mut cluster, UpdateState::Paused, "update paused due to failure of task 1");
     expect![[r#"

@@ -68,7 +68,7 @@ pub(crate) struct Fields(Arc<Known>);
 
 #[derive(Default)]
 struct Known {
-    rooms: OnceLock<Vec<NodeSummary>>,
+    summaries: OnceLock<Vec<NodeSummary>>,
     fields: Mutex<BTreeMap<FieldKey, Arc<Field>>>,
 }
 
@@ -77,11 +77,14 @@ impl RefUnwindSafe for Known {}
 
 impl Fields {
     /// All nodes, by id.
-    pub(crate) fn rooms<'a>(&self, nodes: impl Iterator<Item = &'a Arc<Node>>) -> &[NodeSummary] {
-        self.0.rooms.get_or_init(|| {
+    pub(crate) fn summaries<'a>(
+        &self,
+        nodes: impl Iterator<Item = &'a Arc<Node>>,
+    ) -> &[NodeSummary] {
+        self.0.summaries.get_or_init(|| {
             let nodes = Vec::from_iter(nodes);
             let managers = Vec::from_iter(nodes.iter().filter(|node| node.seat.is_some()));
-            let room = |node: &&Arc<Node>| NodeSummary {
+            let summary = |node: &&Arc<Node>| NodeSummary {
                 id: node.id,
                 cpus: node.description.cpus,
                 memory: node.description.memory,
@@ -92,7 +95,7 @@ impl Fields {
                 has_condition: !node.conditions().is_empty(),
                 node: Arc::clone(node),
             };
-            nodes.iter().map(room).collect()
+            nodes.iter().map(summary).collect()
         })
     }
 

@@ -492,8 +492,8 @@ impl View {
     }
 
     /// The capacity of each node, by ID.
-    pub(crate) fn rooms(&self) -> &[NodeSummary] {
-        self.0.fields.rooms(self.0.nodes.iter())
+    pub(crate) fn summaries(&self) -> &[NodeSummary] {
+        self.0.fields.summaries(self.0.nodes.iter())
     }
 
     /// The nodes that match `key`. The result of `make` is cached until a node changes.

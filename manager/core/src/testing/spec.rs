@@ -43,10 +43,10 @@ pub(crate) fn set_all(spec: &mut ServiceSpec, settings: &[&str]) {
 
 fn set(spec: &mut ServiceSpec, key: &str, value: &str) {
     if let Some(key) = key.strip_prefix("update.") {
-        return set_pace(spec.update.get_or_insert_default(), key, value);
+        return set_update_option(spec.update.get_or_insert_default(), key, value);
     }
     if let Some(key) = key.strip_prefix("rollback.") {
-        return set_pace(spec.rollback.get_or_insert_default(), key, value);
+        return set_update_option(spec.rollback.get_or_insert_default(), key, value);
     }
     let number = || value.parse::<u64>().expect(value);
     let task = &mut spec.task;
@@ -134,7 +134,7 @@ fn port(value: &str, mode: PublishMode) -> PortConfig {
 }
 
 /// `update.parallelism=2`, `rollback.order=start-first`.
-fn set_pace(config: &mut UpdateConfig, key: &str, value: &str) {
+fn set_update_option(config: &mut UpdateConfig, key: &str, value: &str) {
     let seconds = || Duration::from_secs(value.parse().expect(value));
     match (key, value) {
         ("parallelism", _) => config.parallelism = value.parse().expect(value),

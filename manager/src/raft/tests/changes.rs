@@ -214,8 +214,8 @@ async fn force_new_cluster_keeps_the_managers_state() {
     one.manager = Some(manager);
     swarm.wait_to_have(2, &written).await;
     let view = swarm.one(2).view();
-    let seated = |n: u8| view.node(node(n)).and_then(|node| node.seat.as_ref()).is_some();
-    assert_eq!([1, 2, 3].map(seated), [false, true, false]);
+    let is_member = |n: u8| view.node(node(n)).and_then(|node| node.seat.as_ref()).is_some();
+    assert_eq!([1, 2, 3].map(is_member), [false, true, false]);
 
     // The lost managers return, and have no effect.
     swarm.start(1).await;

@@ -18,9 +18,9 @@ use skep_manager_core::{FEATURE_LEVEL, Store};
 use super::*;
 use crate::encode::{entry_from_pb, entry_to_pb, snapshot_from_pb, snapshot_to_pb};
 
-fn file(level: u32, what: &str) -> PathBuf {
+fn file(level: u32, file_kind: &str) -> PathBuf {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
-    PathBuf::from(format!("{directory}/level-{level}.{what}"))
+    PathBuf::from(format!("{directory}/level-{level}.{file_kind}"))
 }
 
 fn authority() -> Authority {
@@ -67,7 +67,7 @@ fn access() -> Access {
     Access { id: Id::from_u128(8), meta: Meta::default(), spec }
 }
 
-fn deed() -> Deed {
+fn audit_entry() -> Deed {
     let [name, from, call] = ["ann", "192.0.2.7 at n1", "RemoveService"].map(str::to_owned);
     let changes = vec!["remove service shop_web".to_owned()];
     Deed { id: Id::from_u128(9), meta: Meta::default(), by: Author { name, from, call }, changes }
@@ -99,7 +99,7 @@ fn private_records() -> [Change; 3] {
 }
 
 /// Every kind of change and of object that this version writes.
-fn everything() -> Vec<Entry> {
+fn all_entries() -> Vec<Entry> {
     let applied = history().into_iter().filter_map(|entry| match entry.payload {
         // Entry 9 is rejected, so no store ever contained it.
         EntryPayload::Normal(changes) if entry.log_id.index != 9 => Some(changes.as_ref().clone()),
@@ -109,7 +109,7 @@ fn everything() -> Vec<Entry> {
         Object::Authority(authority()),
         Object::Image(image()),
         Object::Access(access()),
-        Object::Deed(deed()),
+        Object::Deed(audit_entry()),
         Object::Config(owned()),
     ];
     let used = Change::ServiceDemand { service: Id::from_u128(10), tasks: 3 };
@@ -145,12 +145,12 @@ fn store_of(entries: &[Entry]) -> Store {
 }
 
 fn write(level: u32) {
-    let entries = everything();
+    let entries = all_entries();
     let log: Vec<u8> =
         entries.iter().flat_map(|e| entry_to_pb(e).encode_length_delimited_to_vec()).collect();
     let snapshot = snapshot_to_pb(&store_of(&entries).view().snapshot()).encode_to_vec();
-    for (what, bytes) in [("log", log), ("snapshot", snapshot)] {
-        let path = file(level, what);
+    for (file_kind, bytes) in [("log", log), ("snapshot", snapshot)] {
+        let path = file(level, file_kind);
         if !path.exists() {
             fs::write(&path, bytes).expect("written");
         }
@@ -158,13 +158,13 @@ fn write(level: u32) {
 }
 
 #[test]
-fn what_every_feature_level_wrote_is_read_and_nothing_of_it_is_left_out() {
+fn data_of_every_feature_level_is_read_without_loss() {
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         write(FEATURE_LEVEL);
     }
     for level in 1..=FEATURE_LEVEL {
-        let read = |what| {
-            let path = file(level, what);
+        let read = |file_kind| {
+            let path = file(level, file_kind);
             fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
         };
         let log = read("log");
@@ -174,13 +174,10 @@ fn what_every_feature_level_wrote_is_read_and_nothing_of_it_is_left_out() {
             needed = needed.max(entry.level);
             entries.push(entry_from_pb(entry).expect("readable"));
         }
-        assert_eq!(needed, level, "it is known which level reads it");
+        assert_eq!(needed, level, "the log records its feature level");
         // A field that is not read any more would be missing here.
         let again = entries.iter().flat_map(|e| entry_to_pb(e).encode_length_delimited_to_vec());
-        assert!(
-            again.eq(log.iter().copied()),
-            "the log of level {level} is read as something else"
-        );
+        assert!(again.eq(log.iter().copied()), "the log of level {level} changed in a round trip");
 
         let bytes = read("snapshot");
         let snapshot = pb::Snapshot::decode(bytes.as_slice()).expect("a snapshot");

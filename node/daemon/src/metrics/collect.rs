@@ -17,7 +17,7 @@ pub(super) async fn text(swarm: &Swarm) -> String {
     page.family(&table::BUILD).add(&[env!("CARGO_PKG_VERSION")], 1);
     process(&mut page);
     let machine = swarm.machine();
-    if let Ok(disk) = rustix::fs::statvfs(machine.folder.root()) {
+    if let Ok(disk) = rustix::fs::statvfs(machine.data_dir.root()) {
         page.single(&table::DISK_FREE, disk.f_bavail * disk.f_frsize);
     }
     let mut conditions = page.family(&table::CONDITION);

@@ -47,7 +47,7 @@ pub(crate) async fn pull(
     let mut progress = api.node().pull_image(request).await?.into_inner();
     // An immediate failure is an error status, not an error in the stream.
     let first = progress.message().await?;
-    Ok(body("application/json", told(progress, first, Transfer::Pull { image })))
+    Ok(body("application/json", progress_lines(progress, first, Transfer::Pull { image })))
 }
 
 /// `POST /images/{name}/push` and `POST /images/{name}/tag`
@@ -80,7 +80,7 @@ async fn push(
     let request = pb::PushImageRequest { image: image.clone(), registry_auth };
     let mut progress = api.node().push_image(request).await?.into_inner();
     let first = progress.message().await?;
-    Ok(body("application/json", told(progress, first, Transfer::Push { image })))
+    Ok(body("application/json", progress_lines(progress, first, Transfer::Push { image })))
 }
 
 async fn tag(api: &Api, source: &str, params: &Params) -> Result<StatusCode, Failure> {
@@ -260,7 +260,7 @@ struct ErrorDetail {
 }
 
 /// A transfer's progress lines and its result.
-fn told(
+fn progress_lines(
     progress: Streaming<pb::ImageProgress>,
     first: Option<pb::ImageProgress>,
     transfer: Transfer,

@@ -225,7 +225,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_not_stated_is_what_swarm_takes_for_it() {
+fn omitted_values_get_swarms_defaults() {
     let given: input::ServiceSpec = body::decode(br#"{"Name":"web"}"#).expect("JSON");
     let spec = given.read().expect("a spec").spec;
     assert_eq!(spec, ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() });

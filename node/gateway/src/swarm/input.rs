@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_has_its_default() {
+    fn omitted_values_get_defaults() {
         assert_eq!(spec(json!({})), Ok(ClusterSpec::default()));
         let given = json!({
             "Name": "default",
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swarm_is_made_as_it_was_asked_for() {
+    fn a_swarm_is_created_as_it_was_asked_for() {
         let init = |value: Value| serde_json::from_value::<Init>(value).expect("JSON").read();
         let request = init(json!({
             "ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "eth0", "DataPathPort": 4789,

@@ -26,7 +26,7 @@ fn message(body: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_swarm_is_made_joined_left_and_unlocked() {
+async fn a_swarm_is_created_joined_left_and_unlocked() {
     let fake = inactive();
     let init = json!({ "AdvertiseAddr": "10.99.0.1", "Availability": "drain", "Spec": null });
     let (status, body) = send(&fake, "POST", "/v1.49/swarm/init", &init).await;

@@ -34,7 +34,7 @@ fn spec() -> Value {
 }
 
 #[tokio::test]
-async fn what_clients_write_reaches_the_swarm() {
+async fn client_writes_reach_the_swarm() {
     let data = json!({ "Name": "a", "Labels": { "x": "y" }, "Data": "aGVsbG8=" });
     for (method, path, body, status, asked) in [
         ("POST", "/services/create", spec(), 201, "create_service"),

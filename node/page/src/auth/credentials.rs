@@ -27,7 +27,7 @@ pub(super) struct Credentials {
     key: Hash,
     parameter: Option<String>,
     cookies: Vec<String>,
-    /// Whether a tab sent the request in place of a stream, so it is no sign of a user.
+    /// Whether a tab sent the request in place of a stream, so it is not user activity.
     pub(super) is_poll: bool,
 }
 

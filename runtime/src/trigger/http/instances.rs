@@ -152,7 +152,7 @@ impl Instances {
         }
     }
 
-    /// Skips the queue as a health check does, but not for ever.
+    /// Skips the queue as a health check does, but not forever.
     async fn for_internal(&self, index: usize, target: &Target) -> Provided<'_> {
         match tokio::time::timeout(INTERNAL_WAIT_MAX, self.for_health_check(index, target)).await {
             Ok(provided) => provided,

@@ -11,7 +11,7 @@ use crate::agent::Agent;
 use crate::group::Applied;
 
 /// The longest time until managers record a client, without message loss.
-pub(crate) const TOLD_MAX: Duration = Duration::from_secs(10);
+pub(crate) const REPORT_LAG_MAX: Duration = Duration::from_secs(10);
 /// How long nodes take to reconnect to a new leader. Slower ones may miss the deadline.
 const RETURN_MAX: Duration = Duration::from_secs(5);
 /// A write may have been decided this long ago, before a node reconnected.
@@ -34,7 +34,8 @@ pub(super) fn check<'a>(
     }
     let user = heard.find_map(|agent| {
         let node = view.node(agent.node).filter(|node| is_there(view, node))?;
-        let mut used = agent.clients.used(now).filter(|(_, since)| now.since(*since) > TOLD_MAX);
+        let mut used =
+            agent.clients.used(now).filter(|(_, since)| now.since(*since) > REPORT_LAG_MAX);
         let service = used.find_map(|(id, _)| slept.iter().find(|service| service.id == id))?;
         Some((&service.spec.name, &node.description.hostname))
     });

@@ -50,7 +50,7 @@ use crate::issuer::Order;
 use crate::manager::Look;
 use crate::network::Message;
 
-pub(crate) use awake::TOLD_MAX;
+pub(crate) use awake::REPORT_LAG_MAX;
 pub(crate) use routes::converged as routes_converged;
 
 /// An invariant violation.

@@ -113,7 +113,7 @@ fn a_redis_server_serves_tenants_and_allowed_components() -> Result<()> {
 
     let egress = format!("--egress {HOST}:{}", bench.server.port());
     let tenant = Tenant::create(&bench.daemon, "bob", &egress, &["store-client"])?;
-    fs::write(bench.daemon.folder().join("pw"), PASSWORD)?;
+    fs::write(bench.daemon.dir().join("pw"), PASSWORD)?;
     tenant.run("secret create bob_pw pw")?.ok()?;
     let store = tenant.serve("store", &store_flags(&bench, "bob_pw"), "store-client")?;
     assert_eq!(http::get(store, "/default/increment/visits")?.body, "1");

@@ -138,7 +138,7 @@ fn component(node: &Node, imports: impl IntoIterator<Item = String>) -> Result<R
 
 fn gzip(node: &Node, bytes: &[u8]) -> Result<Vec<u8>> {
     node.write("layer", bytes)?;
-    let dir = node.daemon.folder();
+    let dir = node.daemon.dir();
     let status = Command::new("gzip").args(["-f", "layer"]).current_dir(dir).status()?;
     ensure!(status.success(), "gzip failed");
     Ok(fs::read(dir.join("layer.gz"))?)

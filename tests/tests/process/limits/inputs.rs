@@ -293,7 +293,7 @@ fn template(node: &Node, text: &str) -> Result<Refusal> {
 /// Writes a file of `start` and zeroes that takes no disk space, and returns its name.
 fn sparse(node: &Node, start: &[u8], bytes: usize) -> Result<&'static str> {
     node.write("sparse", start)?;
-    File::options().write(true).open(node.daemon.folder().join("sparse"))?.set_len(bytes as u64)?;
+    File::options().write(true).open(node.daemon.dir().join("sparse"))?.set_len(bytes as u64)?;
     Ok("sparse")
 }
 
@@ -302,7 +302,7 @@ fn archive(node: &Node, index: &str, files: usize) -> Result<Refusal> {
     fs::write(dir.path().join("index.json"), index)?;
     (0..files).try_for_each(|number| fs::write(dir.path().join(number.to_string()), ""))?;
     let mut tar = Command::new("tar");
-    tar.arg("-cf").arg(node.daemon.folder().join("image.tar")).arg(".").current_dir(dir.path());
+    tar.arg("-cf").arg(node.daemon.dir().join("image.tar")).arg(".").current_dir(dir.path());
     ensure!(tar.status()?.success(), "tar failed");
     node.skep(&["image", "load", "image.tar"])
 }

@@ -100,7 +100,7 @@ pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
     let own = Own {
         service: get::<pb::Service>(class, "Control/GetService", "ann_web").await?,
         image: get(class, "NodeControl/GetImage", "ann/app:1").await?,
-        wasm: fs::read(class.daemon.folder().join("app.wasm"))?,
+        wasm: fs::read(class.daemon.dir().join("app.wasm"))?,
         outside: class.outside.local_addr()?.to_string(),
     };
     let mut failures = Vec::new();

@@ -91,7 +91,7 @@ fn visitors_get_exactly_the_invited_tenants_and_expiry_leaves_nothing() -> Resul
     let claims = files_below(&class.daemon.data().join("images"))?;
     assert!(!claims.iter().any(|path| path.iter().any(|part| part == "owners")), "{claims:?}");
 
-    fs::copy(skep_tests::guest("hello-http")?, class.daemon.folder().join("own.wasm"))?;
+    fs::copy(skep_tests::guest("hello-http")?, class.daemon.dir().join("own.wasm"))?;
     run("image load own.wasm -t bea/own")?;
     let mut visitors = class.admin("tenant ls -q")?;
     visitors = Vec::from_iter(visitors.lines().filter(|name| *name != "ann")).join(" ");
@@ -134,7 +134,7 @@ fn a_provisioner_manages_tenants_and_a_tenant_deploys_a_new_project_as_a_preview
 
     let bob = |line: &str| class.run(Some(token.trim()), line)?.ok();
     bob("new first")?;
-    let compose = fs::read_to_string(class.daemon.folder().join("first/compose.yaml"))?;
+    let compose = fs::read_to_string(class.daemon.dir().join("first/compose.yaml"))?;
     let compose = compose.replace("build: .", "build: app.wasm");
     class.write("compose.yaml", &format!("{compose}x-skep: {{expires: 1h}}\n"))?;
     bob("stack deploy --build")?;

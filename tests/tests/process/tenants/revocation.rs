@@ -10,7 +10,7 @@ use super::Class;
 
 /// Creates the service `ann_app` from a guest.
 fn deploy(class: &Class, name: &str, flags: &str, args: &str) -> Result<()> {
-    std::fs::copy(guest(name)?, class.daemon.folder().join("app.wasm"))?;
+    std::fs::copy(guest(name)?, class.daemon.dir().join("app.wasm"))?;
     class.ann("image load app.wasm -t ann/app:1")?.ok()?;
     let flags = format!("--name ann_app --stop-grace-period 100ms {flags}");
     class.ann(&format!("service create -d {flags} ann/app:1 {args}"))?.ok()?;

@@ -10,7 +10,7 @@ fn a_canary_that_traps_fails_unless_the_previous_version_trapped_too() -> Result
     let port = free_port()?;
     let class = Class::start(&format!("--ports {port}"))?;
     let ann = |line: &str| class.ann(line)?.ok();
-    std::fs::copy(guest("rt-http")?, class.daemon.folder().join("web.wasm"))?;
+    std::fs::copy(guest("rt-http")?, class.daemon.dir().join("web.wasm"))?;
     ann("image load web.wasm -t ann/web:1")?;
     let stages = r#"[{"count":1,"manual":true},{"percent":100,"watch":"500ms"}]"#;
     ann(&format!(

@@ -46,7 +46,7 @@ fn mosquitto_delivers_each_message_to_one_replica_through_failures_and_scaling()
     let daemon = swarm(&[broker.port()])?;
     let app = App::new(&daemon);
     let port = free_port()?;
-    fs::copy(guest("hello-http")?, daemon.folder().join("web.wasm"))?;
+    fs::copy(guest("hello-http")?, daemon.dir().join("web.wasm"))?;
     let web =
         "[[trigger.http]]\ncomponent = 'web'\nroute = '/...'\n[component.web]\nsource = 'web.wasm'";
     let service = json!({

@@ -87,7 +87,7 @@ impl Cluster {
         let is_remote = image.starts_with(&self.registry);
         let host = if is_remote { BUILDER.to_owned() } else { self.manager() };
         let mut load = format!("image load {name}.wasm -t {image}");
-        let directory = self.daemon(&host).folder();
+        let directory = self.daemon(&host).dir();
         std::fs::copy(guest(name)?, directory.join(format!("{name}.wasm")))?;
         for (path, content) in files {
             let (_, file) = path.rsplit_once('/').context("the path must be absolute")?;

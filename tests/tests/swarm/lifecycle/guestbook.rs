@@ -98,7 +98,7 @@ fn deploy(cluster: &Cluster, tag: &str, password_file: Option<&str>) -> Result<F
     );
     fs::copy(
         Sample::new(manager, "guestbook").file("compose.yml"),
-        manager.folder().join("sample.yml"),
+        manager.dir().join("sample.yml"),
     )?;
     cluster.run("m1", "stack deploy --compat spec -c sample.yml -c - guestbook", &overrides)
 }

@@ -87,7 +87,7 @@ fn check(rows: &[(TaskState, Observed, &str)]) {
 }
 
 #[test]
-fn behaviour_143_a_wanted_task_goes_one_step_at_a_time_to_running() {
+fn behaviour_143_a_wanted_task_continuese_step_at_a_time_to_running() {
     use TaskState::*;
     check(&[
         (Running, seen(Assigned, Run::Idle), "report accepted `accepted`"),
@@ -464,7 +464,7 @@ fn a_restarted_task_stays_running_and_keeps_its_last_exit() {
 }
 
 #[test]
-fn what_a_user_had_killed_ends_as_a_failure() {
+fn a_task_killed_by_a_user_fails() {
     let task = |grace| Assignment {
         kill: Some(Duration::from_secs(grace)),
         ..wanted(TaskState::Running, TaskState::Assigned)
@@ -524,7 +524,7 @@ fn a_task_that_can_not_go_on_without_managers_waits_and_stays_what_it_was() {
 }
 
 #[test]
-fn what_a_node_did_without_managers_and_what_they_know_become_one() {
+fn offline_state_is_reconciled_with_the_managers() {
     use TaskState::*;
     let known = |state, restarts| TaskStatus { state, restarts, ..TaskStatus::default() };
     let ran = |restarts| {

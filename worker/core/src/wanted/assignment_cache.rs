@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_has_no_credentials_and_lent_secrets_alone() {
+    fn the_cache_has_no_credentials_and_only_offline_secrets() {
         let set = set();
         let ended = |id| {
             (id == Id::from_u128(3))

@@ -35,7 +35,7 @@ impl Output for Said {
 
 impl Guests {
     pub(super) fn new() -> Self {
-        let cache = tempfile::tempdir().expect("a folder");
+        let cache = tempfile::tempdir().expect("a directory");
         Self { runtime: Runtime::new(RuntimeConfig::new(cache.path().to_owned())), _cache: cache }
     }
 

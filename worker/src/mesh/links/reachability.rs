@@ -49,7 +49,7 @@ impl Links {
     }
 
     /// Announces a manager to these nodes.
-    pub(crate) async fn tell_manager(&self, others: Vec<PeerNode>, manager: SocketAddr) {
+    pub(crate) async fn announce_manager(&self, others: Vec<PeerNode>, manager: SocketAddr) {
         let told = &message::manager_bytes(manager);
         let telling = self.places(others).map(|place| async move {
             let line = Lifeline::default();

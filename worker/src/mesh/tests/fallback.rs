@@ -85,11 +85,11 @@ async fn a_node_hears_where_a_manager_is_from_those_that_were_not_removed() {
     let mut world = World::new();
     let [first, second] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], 2377)));
     let others = vec![world.peer(ONE), world.peer(TWO)];
-    in_time("telling", world.sides[&ONE].links.tell_manager(others.clone(), first)).await;
+    in_time("telling", world.sides[&ONE].links.announce_manager(others.clone(), first)).await;
     let heard = &mut world.sides.get_mut(&TWO).expect("there").heard;
     assert_eq!(heard.try_recv(), Ok(first), "it was told before the other one went on");
     world.introduce(TWO, &[PeerNode { node: Id::from_u128(ONE), place: PeerPlace::Removed }]);
-    in_time("telling", world.sides[&ONE].links.tell_manager(others, second)).await;
+    in_time("telling", world.sides[&ONE].links.announce_manager(others, second)).await;
     for id in [ONE, TWO] {
         let heard = &mut world.sides.get_mut(&id).expect("there").heard;
         assert!(heard.try_recv().is_err(), "{id}");

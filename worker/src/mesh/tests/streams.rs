@@ -62,7 +62,7 @@ async fn an_http_task_serves_the_stream_of_a_task_or_of_a_published_port() {
 }
 
 #[tokio::test]
-async fn what_breaks_on_one_side_breaks_on_the_other() {
+async fn a_failure_propagates_to_the_other_side() {
     let world = World::new();
     let (web, api) = world.tasks();
     let mut listener = api.listen(any(8080)).expect("listens");

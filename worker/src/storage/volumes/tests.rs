@@ -3,7 +3,7 @@
 use super::*;
 
 fn volumes() -> (tempfile::TempDir, Volumes) {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
     (root, volumes)
 }
@@ -26,7 +26,7 @@ fn only(ids: &[u128]) -> BTreeSet<Id<Task>> {
 }
 
 #[test]
-fn a_named_volume_is_made_when_first_used_and_found_again() {
+fn a_named_volume_is_created_when_first_used_and_found_again() {
     let (root, volumes) = volumes();
     volumes.open_named("db", None).expect("made").0.write("items", "milk").expect("written");
     hold(&volumes, 1, "db");
@@ -105,7 +105,7 @@ fn names_that_could_lead_elsewhere_are_refused() {
 }
 
 #[test]
-fn what_a_crash_left_half_made_or_half_removed_is_cleared_and_damage_costs_no_data() {
+fn crash_leftovers_are_cleared_and_damage_loses_no_data() {
     let (root, volumes) = volumes();
     volumes.open_named("db", None).expect("made").0.write("x", "1").expect("written");
     fs::write(root.path().join("db").join(METADATA), b"{ torn").expect("damaged");

@@ -52,7 +52,7 @@ impl<E: Engine> Supervisor<E> {
                 *sum = sum.saturating_add(nano_cpus);
             }
         }
-        self.parts.fabric.loads().sleepers().set_cpu(services);
+        self.parts.fabric.loads().demands().set_cpu(services);
         self.cpu_load.sample_at =
             (!self.cpu_load.tasks.is_empty()).then(|| now.after(SAMPLE_EVERY));
     }

@@ -24,12 +24,12 @@ impl<E: Engine> Supervisor<E> {
     /// Queues the reports of this iteration for the managers, or for the next write of the cache.
     pub(super) fn flush_reports(&mut self) {
         let reports = std::mem::take(&mut self.outbox);
-        self.keeper.note_change(!reports.is_empty());
+        self.cache.note_change(!reports.is_empty());
         let must_be_saved = |report: &TaskReport| {
             self.wanted.task(report.task).is_some_and(|task| is_final(task, report.status.state))
         };
         let (held, others): (Vec<_>, Vec<_>) = reports.into_values().partition(must_be_saved);
-        self.keeper.report_after_write(held);
+        self.cache.report_after_write(held);
         self.parts.reports.put(others);
     }
 
@@ -42,7 +42,7 @@ impl<E: Engine> Supervisor<E> {
         if !self.wanted.tasks().any(may_have_ended) {
             return;
         }
-        let cached = self.keeper.read().await.map(|kept| kept.items).unwrap_or_default();
+        let cached = self.cache.read().await.map(|kept| kept.items).unwrap_or_default();
         for item in cached {
             if let AssignmentItem::Task(cached) = item
                 && let Some(task) =

@@ -171,7 +171,7 @@ impl<E: Engine> Supervisor<E> {
     pub(super) fn shorten_grace(&mut self, id: Id<Task>) {
         let Some(entry) = self.tasks.get(&id) else { return };
         let Some((since, grace)) = entry.stopping else { return };
-        let wanted = self.wanted.wanted(id, self.keeper.now());
+        let wanted = self.wanted.wanted(id, self.cache.now());
         let left = grace.saturating_sub(since.elapsed());
         if let Some(grace) = shortened_grace(wanted, &entry.seen, left) {
             self.stop(id, grace);

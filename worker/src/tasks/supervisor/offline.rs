@@ -18,7 +18,7 @@ use crate::TaskHere;
 use crate::agent::reports::Reports;
 use crate::certificates;
 use crate::clock::{self, Clock, ExpiryClock};
-use crate::storage::assignment_cache::Keep;
+use crate::storage::assignment_cache::AssignmentCache;
 use crate::tasks::engine::Engine;
 
 /// The pause between two writes: at least this long, or a multiple of the last write's duration.
@@ -32,8 +32,8 @@ const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(2);
 /// Schedules writes of the cache and the fallback to it.
 pub(super) struct CacheWriter {
     /// `None` during a write.
-    keep: Option<Keep>,
-    writing: Option<JoinHandle<(Keep, Written)>>,
+    disk: Option<AssignmentCache>,
+    writing: Option<JoinHandle<(AssignmentCache, Written)>>,
     reports: Arc<Reports>,
     /// The reports that wait for the next write, and those that wait for the one in progress.
     unsaved: Vec<TaskReport>,
@@ -70,10 +70,10 @@ pub(super) enum Due {
 }
 
 impl CacheWriter {
-    pub(super) fn new(keep: Keep, clock: Clock, reports: Arc<Reports>) -> Self {
+    pub(super) fn new(disk: AssignmentCache, clock: Clock, reports: Arc<Reports>) -> Self {
         let now = Instant::now();
         Self {
-            keep: Some(keep),
+            disk: Some(disk),
             writing: None,
             reports,
             unsaved: Vec::new(),
@@ -127,8 +127,8 @@ impl CacheWriter {
     async fn written(&mut self) {
         let Some(writing) = &mut self.writing else { return };
         let written = match writing.await {
-            Ok((keep, written)) => {
-                self.keep = Some(keep);
+            Ok((disk, written)) => {
+                self.disk = Some(disk);
                 written
             }
             Err(panic) => {
@@ -157,36 +157,36 @@ impl CacheWriter {
         self.changed = false;
         self.began = Instant::now();
         self.stamp_at = stamp_every.map(|after| self.began + after);
-        let Some(mut keep) = self.keep.take() else {
+        let Some(mut disk) = self.disk.take() else {
             // A write has panicked, so there will be no other.
             return self.reports.put(self.unsaved.drain(..));
         };
         self.saving = std::mem::take(&mut self.unsaved);
         let ended = self.saving.iter().map(|report| report.task).collect();
         self.writing = Some(tokio::task::spawn_blocking(move || {
-            let Err(error) = keep.write(&kept) else { return (keep, Written::Saved) };
+            let Err(error) = disk.write(&kept) else { return (disk, Written::Saved) };
             tracing::warn!(%error, "cannot cache the assignments for an offline start");
-            let Err(error) = keep.exclude(&ended) else { return (keep, Written::Harmless) };
+            let Err(error) = disk.exclude(&ended) else { return (disk, Written::Harmless) };
             tracing::warn!(%error, "the end of a job cannot be saved, so it is not reported yet");
-            (keep, Written::Failed)
+            (disk, Written::Failed)
         }));
     }
 
     /// Reads the cached assignments.
     pub(super) async fn read(&mut self) -> Option<Kept> {
-        let mut keep = self.keep.take()?;
+        let mut disk = self.disk.take()?;
         let read = tokio::task::spawn_blocking(move || {
-            let kept = keep.read();
-            (keep, kept)
+            let kept = disk.read();
+            (disk, kept)
         });
-        let (keep, kept) = read.await.ok()?;
-        self.keep = Some(keep);
+        let (disk, kept) = read.await.ok()?;
+        self.disk = Some(disk);
         kept
     }
 }
 
 impl<E: Engine> Supervisor<E> {
-    pub(super) async fn keep(&mut self, due: Due) {
+    pub(super) async fn sync_cache(&mut self, due: Due) {
         match due {
             Due::Recall => self.recall().await,
             Due::Write => self.write_kept(),
@@ -203,22 +203,22 @@ impl<E: Engine> Supervisor<E> {
 
     /// When to check whether a task's offline secrets have expired.
     pub(super) fn secrets_return(&self, task: Id<Task>) -> Option<Time> {
-        let left = self.wanted.lent_for(task, self.keeper.now())?;
+        let left = self.wanted.lent_for(task, self.cache.now())?;
         Some(clock::steady().after(left.min(EXPIRY_CHECK_MAX)))
     }
 
     /// Applies the cached assignments, because none have arrived since this process started.
     async fn recall(&mut self) {
-        self.keeper.recall_at = None;
-        let Some(kept) = self.keeper.read().await else { return };
+        self.cache.recall_at = None;
+        let Some(kept) = self.cache.read().await else { return };
         tracing::warn!(
             heard_at = %kept.heard_at,
             "no manager is reachable; running the cached assignments"
         );
-        self.keeper.clock.advance_to(kept.stored_at);
-        self.keeper.changed = true;
+        self.cache.clock.advance_to(kept.stored_at);
+        self.cache.changed = true;
         let affected = self.wanted.recall(kept, self.parts.node);
-        self.wanted.return_secrets(self.keeper.now());
+        self.wanted.return_secrets(self.cache.now());
         self.look_at(affected).await;
     }
 
@@ -235,33 +235,32 @@ impl<E: Engine> Supervisor<E> {
 
     fn write_kept(&mut self) {
         if self.contact() == Contact::Managed {
-            self.keeper.clock.reset();
-            self.keeper.heard_at = self.keeper.now();
+            self.cache.clock.reset();
+            self.cache.heard_at = self.cache.now();
         }
-        let now = self.keeper.now();
+        let now = self.cache.now();
         self.wanted.return_secrets(now);
         let newest = |task| self.tasks.get(&task).map(|entry| entry.seen.status.clone());
-        let mut kept = self.wanted.keep(self.keeper.heard_at, now, newest);
-        let services = self.wanted.offline_services(self.keeper.heard_at, now);
+        let mut kept = self.wanted.keep(self.cache.heard_at, now, newest);
+        let services = self.wanted.offline_services(self.cache.heard_at, now);
         kept.items.extend(certificates::offline::items(&self.wanted, &services));
         // Expired certificates are no longer served.
         self.parts.publisher.update_routes(&self.wanted);
-        self.keeper.write(kept, self.wanted.stamp_every());
+        self.cache.write(kept, self.wanted.stamp_every());
     }
 
     /// Writes pending changes before the node stops.
     pub(super) async fn keep_last(&mut self) {
-        self.keeper.written().await;
-        if (self.keeper.changed || !self.keeper.unsaved.is_empty())
-            && self.keeper.recall_at.is_none()
+        self.cache.written().await;
+        if (self.cache.changed || !self.cache.unsaved.is_empty()) && self.cache.recall_at.is_none()
         {
             self.write_kept();
-            self.keeper.written().await;
+            self.cache.written().await;
         }
     }
 
     /// Responds with the list of this node's tasks.
-    pub(super) fn tell(&self, asker: oneshot::Sender<Vec<TaskHere>>) {
+    pub(super) fn list_tasks(&self, reply: oneshot::Sender<Vec<TaskHere>>) {
         let here = self.wanted.tasks().filter(|task| !is_standby(task)).filter_map(|task| {
             let seen = &self.tasks.get(&task.task)?.seen;
             let mut status = seen.status.clone();
@@ -270,6 +269,6 @@ impl<E: Engine> Supervisor<E> {
             Some(TaskHere { task: task.clone(), state: seen.state_here(), status })
         });
         // The requester may have stopped waiting.
-        let _ = asker.send(here.collect());
+        let _ = reply.send(here.collect());
     }
 }

@@ -14,7 +14,7 @@ const REPLACE_POLL: Duration = Duration::from_millis(20);
 impl<E: Engine> Supervisor<E> {
     /// Starts the standby tasks of the services that clients are waiting for.
     pub(super) async fn wake_standbys(&mut self) {
-        for service in self.parts.fabric.loads().sleepers().awaited() {
+        for service in self.parts.fabric.loads().demands().awaited() {
             let Some(affected) = self.wanted.wake(service, self.parts.node) else { continue };
             tracing::info!(%service, "no manager is reachable; waking a service on this node");
             self.woken.retain(|_, task| self.tasks.contains_key(task));

@@ -35,7 +35,7 @@ struct Swarm {
 
 impl Swarm {
     fn start() -> Self {
-        Self::start_in(tempfile::tempdir().expect("a folder"))
+        Self::start_in(tempfile::tempdir().expect("a directory"))
     }
 
     fn start_in(root: tempfile::TempDir) -> Self {
@@ -76,9 +76,9 @@ impl Swarm {
     async fn reaches(&self, task: u128, state: TaskState) -> TaskStatus {
         let task = Id::from_u128(task);
         let is_it = |r: &TaskReport| r.task == task && r.status.state == state;
-        self.managers.told(state.name(), |told| told.iter().any(is_it)).await;
-        let told = self.managers.batches().concat();
-        told.into_iter().find(is_it).expect("just told").status
+        self.managers.reported(state.name(), |reported| reported.iter().any(is_it)).await;
+        let reported = self.managers.batches().concat();
+        reported.into_iter().find(is_it).expect("just told").status
     }
 
     fn run(&self, index: usize) -> Arc<FakeRun> {
@@ -146,15 +146,16 @@ fn published(task: u128, port: u16) -> [AssignmentItem; 2] {
 async fn a_task_comes_to_run_in_at_most_two_batches() {
     let swarm = Swarm::start();
     swarm.assign((1..=20).map(wanted).collect());
-    let all_run = |told: &[TaskReport]| {
-        told.iter().filter(|r| r.status.state == TaskState::Running).count() == 20
+    let all_run = |reported: &[TaskReport]| {
+        reported.iter().filter(|r| r.status.state == TaskState::Running).count() == 20
     };
-    swarm.managers.told("20 tasks run", all_run).await;
+    swarm.managers.reported("20 tasks run", all_run).await;
     assert_eq!((swarm.runs(), swarm.worker.running()), (20, 20));
     for id in 1..=20 {
         let of_it = |r: &&TaskReport| r.task == Id::from_u128(id);
-        let told = swarm.managers.batches().concat();
-        let states: Vec<TaskState> = told.iter().filter(of_it).map(|r| r.status.state).collect();
+        let reported = swarm.managers.batches().concat();
+        let states: Vec<TaskState> =
+            reported.iter().filter(of_it).map(|r| r.status.state).collect();
         assert!(states.len() <= 2 && states.is_sorted(), "{states:?}");
     }
     let status = swarm.reaches(1, TaskState::Running).await;
@@ -196,8 +197,8 @@ async fn a_task_is_starting_until_it_is_healthy_and_fails_when_it_is_not_any_mor
     swarm.reaches(1, TaskState::Starting).await;
     let run = swarm.run(0);
     run.asked.subscribe().wait_for(|asked| *asked > 5).await.expect("it is asked");
-    let told = swarm.managers.batches().concat();
-    assert!(told.iter().all(|report| report.status.state <= TaskState::Starting));
+    let reported = swarm.managers.batches().concat();
+    assert!(reported.iter().all(|report| report.status.state <= TaskState::Starting));
     run.ail(None);
     swarm.reaches(1, TaskState::Running).await;
     run.ail(Some("tired"));
@@ -319,11 +320,13 @@ async fn behaviour_128_and_140_the_node_resends_its_description_and_applies_sess
     swarm.managers.opened(1).await;
     swarm.description.send_modify(|description| description.hostname = "renamed".to_owned());
     swarm.managers.opened(2).await;
-    let told = swarm.managers.description.lock().clone();
-    assert_eq!(told.map(|description| description.hostname), Some("renamed".to_owned()));
+    let reported = swarm.managers.description.lock().clone();
+    assert_eq!(reported.map(|description| description.hostname), Some("renamed".to_owned()));
 
     let managers = vec!["192.0.2.1:2377".to_owned()];
-    swarm.managers.tell(pb::SessionMessage { managers: managers.clone(), ..Default::default() });
+    swarm
+        .managers
+        .send_message(pb::SessionMessage { managers: managers.clone(), ..Default::default() });
     let mut standing = swarm.worker.standing();
     let known = |standing: &Standing| match standing {
         Standing::Member(member) => member.managers == managers,
@@ -343,8 +346,8 @@ async fn stopping_the_node_ends_all_and_reports_no_end_and_the_next_start_counts
     assert_eq!(*swarm.managers.goodbyes.lock(), [true]);
     assert!(TcpStream::connect(("127.0.0.1", port)).await.is_err());
     assert_eq!(swarm.worker.running(), 0);
-    let told = swarm.managers.batches().concat();
-    assert!(told.iter().all(|r| r.status.state <= TaskState::Running), "{told:?}");
+    let reported = swarm.managers.batches().concat();
+    assert!(reported.iter().all(|r| r.status.state <= TaskState::Running), "{reported:?}");
 
     let again = Swarm::start_in(swarm.root);
     let mut task = assignment(1, TaskState::Running);
@@ -370,13 +373,13 @@ async fn tasks_run_on_without_managers_and_what_became_of_them_is_reported_later
     // two started first, and so ended, is unspecified.
     let before = swarm.managers.batches().concat().len();
     swarm.managers.away.store(false, Ordering::SeqCst);
-    let again = |told: &[TaskReport]| {
-        let of = |id| told.iter().skip(before).rfind(|r| r.task == Id::from_u128(id));
+    let again = |reported: &[TaskReport]| {
+        let of = |id| reported.iter().skip(before).rfind(|r| r.task == Id::from_u128(id));
         let mut states = [of(1), of(2)].map(|report| report.map(|r| r.status.state));
         states.sort();
         states == [Some(TaskState::Running), Some(TaskState::Failed)]
     };
-    swarm.managers.told("both tasks' newest status", again).await;
+    swarm.managers.reported("both tasks' newest status", again).await;
     assert_eq!(swarm.runs(), 2, "a reconnect starts nothing");
 }
 
@@ -398,16 +401,17 @@ async fn a_node_that_is_partitioned_starts_failed_tasks_again_and_reports_it_lat
     swarm.run(0).end(Outcome::Exited(3));
     swarm.run(1).end(Outcome::Exited(4));
     swarm.managers.away.store(false, Ordering::SeqCst);
-    let told = |told: &[TaskReport], id, state| {
-        let news = told.iter().skip(before).rfind(|r| r.task == Id::from_u128(id));
+    let reported = |reported: &[TaskReport], id, state| {
+        let news = reported.iter().skip(before).rfind(|r| r.task == Id::from_u128(id));
         news.filter(|report| report.status.state == state).map(|report| report.status.clone())
     };
     let both = |all: &[TaskReport]| {
-        told(all, 1, TaskState::Running).is_some() && told(all, 2, TaskState::Failed).is_some()
+        reported(all, 1, TaskState::Running).is_some()
+            && reported(all, 2, TaskState::Failed).is_some()
     };
-    swarm.managers.told("what became of both", both).await;
+    swarm.managers.reported("what became of both", both).await;
     let all = swarm.managers.batches().concat();
-    let first = told(&all, 1, TaskState::Running).expect("just told");
+    let first = reported(&all, 1, TaskState::Running).expect("just told");
     assert_eq!((first.restarts, first.failures, first.exit), (1, 1, Some(ExitInfo { code: 3 })));
     assert_eq!(swarm.runs(), 3, "no policy, no other run of the second");
 
@@ -458,13 +462,13 @@ async fn a_port_in_use_is_reported_by_its_task_which_runs() {
     let port = other.local_addr().expect("an address").port();
     swarm.assign(published(1, port).into());
     let text = format!("port {port} is in use by another process on this node");
-    let is_told = |r: &TaskReport| r.status.state == TaskState::Running && r.status.err == text;
-    swarm.managers.told("the trouble", |told| told.iter().any(is_told)).await;
+    let is_reported = |r: &TaskReport| r.status.state == TaskState::Running && r.status.err == text;
+    swarm.managers.reported("the trouble", |reported| reported.iter().any(is_reported)).await;
 
     drop(other);
     swarm
         .managers
-        .told("its end", |told| told.last().is_some_and(|r| r.status.err.is_empty()))
+        .reported("its end", |reported| reported.last().is_some_and(|r| r.status.err.is_empty()))
         .await;
     TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await.expect("open");
 }
@@ -476,8 +480,11 @@ async fn a_task_that_is_held_back_says_so_while_it_is() {
     swarm.reaches(1, TaskState::Running).await;
     swarm.run(0).is_full.store(true, Ordering::Relaxed);
     let says = |r: &TaskReport| r.status.err.contains("its log rate limit");
-    swarm.managers.told("what holds it back", |told| told.last().is_some_and(says)).await;
+    swarm
+        .managers
+        .reported("what holds it back", |reported| reported.last().is_some_and(says))
+        .await;
     swarm.run(0).is_full.store(false, Ordering::Relaxed);
-    let free = |told: &[TaskReport]| told.last().is_some_and(|r| r.status.err.is_empty());
-    swarm.managers.told("that nothing does any more", free).await;
+    let free = |reported: &[TaskReport]| reported.last().is_some_and(|r| r.status.err.is_empty());
+    swarm.managers.reported("that nothing does any more", free).await;
 }

@@ -8,7 +8,7 @@ use skep_api::{Id, Sleeps, Task, TaskState, Time, TriggerGrant};
 
 use super::Supervisor;
 use crate::clock;
-use crate::ingress::scale_to_zero::{Sleeper, Using};
+use crate::ingress::scale_to_zero::{DemandGuard, ServiceDemand};
 use crate::tasks::engine::Engine;
 
 /// As often as the load of a service is reported. A changed status is a write of the managers.
@@ -28,7 +28,7 @@ struct Sampled {
     grant: TriggerGrant,
     served: u64,
     /// Its service, and its events in flight as that service's load.
-    load: Option<(Arc<Sleeper>, Option<Using>)>,
+    load: Option<(Arc<ServiceDemand>, Option<DemandGuard>)>,
 }
 
 impl<E: Engine> Supervisor<E> {
@@ -79,10 +79,10 @@ impl<E: Engine> Supervisor<E> {
             let was_used = sampled.served != stats.requests.served;
             sampled.served = stats.requests.served;
             sampled.load = sampled.grant.load_reports.map(|(idle, wait)| {
-                let sleepers = self.parts.fabric.loads().sleepers();
-                let sleeper = sleepers.of(task.service, Sleeps { idle, wait });
-                let using = (was_used || stats.events > 0).then(|| sleeper.enter_all(stats.events));
-                (sleeper, using)
+                let demands = self.parts.fabric.loads().demands();
+                let demand = demands.of(task.service, Sleeps { idle, wait });
+                let using = (was_used || stats.events > 0).then(|| demand.enter_all(stats.events));
+                (demand, using)
             });
             self.triggers.tasks.insert(id, sampled);
             let notice = running.trigger_notice();

@@ -28,7 +28,7 @@ const VOLUMES_MAX: usize = 1000;
 
 /// The data that managers can request.
 #[derive(Clone)]
-pub(crate) struct Kept {
+pub(crate) struct Sources {
     logs: Logs,
     volumes: Volumes,
     /// `None` without a mesh.
@@ -37,7 +37,7 @@ pub(crate) struct Kept {
     stores: Arc<NodeStores>,
 }
 
-impl Kept {
+impl Sources {
     pub(crate) fn new(
         logs: &Logs,
         volumes: &Volumes,
@@ -53,36 +53,41 @@ impl Kept {
 
 /// Serves managers' requests, for as long as it is polled.
 pub(crate) async fn serve(
-    kept: &Kept,
+    sources: &Sources,
     mut broker: LogBrokerClient<Channel>,
 ) -> Result<Infallible, Status> {
     let mut wanted = broker.subscribe(pb::SubscribeRequest {}).await?.into_inner();
     // After subscribing, because the leader may answer a report with a job.
-    let _reporting =
-        AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(kept.stores.clone().keep_reporting())));
+    let _reporting = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(
+        sources.stores.clone().keep_reporting(),
+    )));
     let mut readings: BTreeMap<u64, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(message) = wanted.message().await? {
         readings.retain(|id, reading| !message.end.contains(id) && !reading.is_finished());
         for job in message.store_jobs {
-            tokio::spawn(skep_api::boxed(kept.stores.clone().run_job(job)));
+            tokio::spawn(skep_api::boxed(sources.stores.clone().run_job(job)));
         }
         for pb::Subscription { id, request } in message.begin {
             if readings.len() >= READINGS_MAX {
                 tracing::warn!(id, "too many concurrent log streams on this node");
                 continue;
             }
-            let (kept, broker) = (kept.clone(), broker.clone());
+            let (sources, broker) = (sources.clone(), broker.clone());
             let reading = tokio::spawn(async move {
                 let request = request.unwrap_or_default();
                 let published = match (request.volumes, request.ways, request.usage()) {
-                    (true, ..) => publish_volumes(&kept.volumes, broker, id).await,
-                    (_, true, _) => publish_ways(kept.links, broker, id, request.others).await,
-                    (_, _, pb::UsageOf::UsageNone) => publish(kept.logs, broker, id, request).await,
+                    (true, ..) => publish_volumes(&sources.volumes, broker, id).await,
+                    (_, true, _) => {
+                        publish_reachability(sources.links, broker, id, request.others).await
+                    }
+                    (_, _, pb::UsageOf::UsageNone) => {
+                        publish(sources.logs, broker, id, request).await
+                    }
                     (_, _, pb::UsageOf::UsageNow) => {
-                        publish_usage(kept.history.now(request.follow), broker, id).await
+                        publish_usage(sources.history.now(request.follow), broker, id).await
                     }
                     (_, _, pb::UsageOf::UsageHour) => {
-                        publish_usage(kept.history.hour(request.follow), broker, id).await
+                        publish_usage(sources.history.hour(request.follow), broker, id).await
                     }
                 };
                 if let Err(error) = published {
@@ -153,7 +158,7 @@ async fn publish_volumes(
     Ok(())
 }
 
-async fn publish_ways(
+async fn publish_reachability(
     links: Option<Links>,
     mut broker: LogBrokerClient<Channel>,
     id: u64,
@@ -170,14 +175,17 @@ async fn publish_ways(
 }
 
 async fn publish_usage(
-    told: impl Stream<Item = Vec<pb::NodeUsage>> + Send + 'static,
+    reports: impl Stream<Item = Vec<pb::NodeUsage>> + Send + 'static,
     mut broker: LogBrokerClient<Channel>,
     id: u64,
 ) -> Result<(), Status> {
     // Sent immediately: a node without data must still respond.
     let first = pb::PublishRequest { subscription: id, ..Default::default() };
-    let told =
-        told.map(move |usage| pb::PublishRequest { subscription: id, usage, ..Default::default() });
-    broker.publish(futures_util::stream::iter([first]).chain(told)).await?;
+    let reports = reports.map(move |usage| pb::PublishRequest {
+        subscription: id,
+        usage,
+        ..Default::default()
+    });
+    broker.publish(futures_util::stream::iter([first]).chain(reports)).await?;
     Ok(())
 }

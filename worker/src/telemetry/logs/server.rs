@@ -90,7 +90,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_is_answered_with_the_nodes_lines() {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let node = Id::<Node>::from_u128(3);
         let logs = Logs::open(root.path(), Bytes::mib(1), node).expect("opens");
         let (task, service) = (Id::<Task>::from_u128(1), Id::<Service>::from_u128(2));

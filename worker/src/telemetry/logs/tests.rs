@@ -22,7 +22,7 @@ fn open(root: &Path, file_max: u64) -> Logs {
 }
 
 fn logs(file_max: u64) -> (tempfile::TempDir, Logs) {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let logs = open(root.path(), file_max);
     (root, logs)
 }

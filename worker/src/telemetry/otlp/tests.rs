@@ -109,7 +109,7 @@ async fn exports_are_retried_with_a_backoff_of_up_to_thirty_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_collector_does_not_take_now_comes_again_and_what_has_no_room_is_counted() {
+async fn exports_are_retried_and_overflow_is_counted() {
     advance_in_small_steps();
     let (address, mut asked) = collector(vec![StatusCode::SERVICE_UNAVAILABLE]).await;
     let exporter = Exporter::start(&address).expect("starts");
@@ -129,7 +129,7 @@ async fn what_a_collector_does_not_take_now_comes_again_and_what_has_no_room_is_
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_collector_refuses_is_not_sent_again() {
+async fn rejected_exports_are_not_retried() {
     advance_in_small_steps();
     let (address, mut asked) = collector(vec![StatusCode::BAD_REQUEST]).await;
     let exporter = Exporter::start(&address).expect("starts");

@@ -48,7 +48,7 @@ fn a_machine_that_joins_is_a_node_that_says_nothing_of_itself_yet() {
 }
 
 #[test]
-fn behaviour_110_a_rotated_token_is_another_for_that_role_alone() {
+fn behaviour_110_a_rotated_token_is_another_for_that_role_only() {
     let view = with_authority().view();
     let old = view.authority().expect("one").clone();
     let next = changed(admit_rotate_join_token(&view, NodeRole::Worker, secret(9)));

@@ -49,7 +49,7 @@ fn behaviour_106_setting_labels_and_availability_needs_the_current_version() {
 }
 
 #[test]
-fn what_managers_see_of_a_node_puts_no_update_of_a_user_out_of_sequence() {
+fn node_status_changes_do_not_conflict_with_user_updates() {
     let mut cluster = cluster("node n1");
     let read = n1(&cluster).meta.version;
     cluster.run("node n1 down\nnode n1 ready\nnode n1 memory=1g");
@@ -197,7 +197,7 @@ fn a_worker_that_is_there_is_promoted_and_no_other() {
 }
 
 #[test]
-fn a_worker_only_node_is_not_promoted_and_can_be_demoted_without_a_seat() {
+fn a_worker_only_node_is_not_promoted_and_can_be_demoted_outside_raft() {
     let mut cluster = managers(1);
     let mut node = named(&cluster, "w");
     node.description.advertise(&["wasip2"], &[], &[]);

@@ -23,7 +23,7 @@ fn with(settings: &[&str]) -> String {
 }
 
 #[test]
-fn behaviour_90_bad_values_are_refused_in_swarms_words() {
+fn behaviour_90_bad_values_are_refused_with_swarms_messages() {
     for (settings, text) in [
         ("image=", "ContainerSpec: image reference must be provided"),
         ("image=a//b", r#"ContainerSpec: "a//b" is not a valid repository/tag"#),

@@ -100,7 +100,7 @@ fn the_same_stack_again_changes_nothing_and_says_so() {
 }
 
 #[test]
-fn a_changed_stack_updates_its_services_and_prunes_when_told() {
+fn a_changed_stack_updates_its_services_and_prunes_on_request() {
     let mut cluster = cluster("node n1");
     deploy(&mut cluster, request());
     let mut next = request();

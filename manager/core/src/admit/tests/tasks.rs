@@ -26,7 +26,7 @@ fn a_task_on_a_node_is_killed_once_and_faster_if_asked_again() {
 }
 
 #[test]
-fn what_does_not_run_is_not_killed() {
+fn only_running_tasks_are_killed() {
     let cluster = cluster(
         "node n1\nsvc web replicas=3\ntask web.1 pending\ntask web.2 failed n1\n\
          task web.3 running n1 desired=shutdown",

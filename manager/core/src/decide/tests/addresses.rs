@@ -57,7 +57,7 @@ fn behaviour_133_a_port_of_hosts_is_neither_chosen_nor_given() {
 }
 
 #[test]
-fn behaviour_133_a_host_port_is_nobody_elses_on_other_nodes() {
+fn behaviour_133_a_host_port_may_be_published_by_two_services() {
     check("svc a host-port=80:80\nsvc b host-port=80:80\ndecide", expect_test::expect![""]);
 }
 

@@ -5,7 +5,7 @@ use expect_test::expect;
 use crate::testing::{check, cluster};
 
 #[test]
-fn an_update_goes_on_while_nodes_drain() {
+fn an_update_continues_while_nodes_drain() {
     check(
         "node n1
          node n2

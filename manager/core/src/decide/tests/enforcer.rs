@@ -233,7 +233,7 @@ fn after_a_day_the_tasks_of_a_node_that_is_down_are_orphaned() {
 }
 
 #[test]
-fn an_update_goes_on_at_once_when_the_task_it_waits_for_is_rejected() {
+fn an_update_continues_at_once_when_the_task_it_waits_for_is_rejected() {
     check(
         "node n1 memory=300m
          node n2

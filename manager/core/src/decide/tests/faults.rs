@@ -31,7 +31,7 @@ fn follows(compat: &str, policy: &str, event: &str) -> String {
 }
 
 #[test]
-fn what_became_of_a_task_decides_what_follows_it() {
+fn a_tasks_outcome_determines_its_successor() {
     let cases = [
         // event, condition, ours, Swarm's
         ("state web.1 failed", "any", "Restart after 5", "Restart after 5"),
@@ -73,7 +73,7 @@ fn tries(compat: &str, event: &str) -> usize {
 }
 
 #[test]
-fn what_its_node_did_to_a_task_uses_up_no_attempt() {
+fn node_faults_use_no_restart_attempt() {
     for (event, ours, swarms) in [
         ("state web.1 failed", 2, 2),
         ("state web.1 rejected", 6, 2),
@@ -87,7 +87,7 @@ fn what_its_node_did_to_a_task_uses_up_no_attempt() {
 }
 
 #[test]
-fn what_a_node_restarted_by_itself_counts() {
+fn local_restarts_count_as_attempts() {
     let mut cluster = cluster("node n1\nsvc web delay=0 attempts=3\nrun");
     let task = cluster.find("web.1");
     let status = skep_api::TaskStatus { failures: 2, restarts: 5, ..task.status.clone() };
@@ -191,7 +191,7 @@ fn a_task_of_another_spec_is_followed_by_one_of_the_current_spec() {
 }
 
 #[test]
-fn one_pass_makes_so_many_changes_at_most_and_the_next_one_goes_on() {
+fn one_pass_makes_so_many_changes_at_most_and_the_next_one_continues() {
     let replicas = 2 * PASS_CHANGES_MAX + 5;
     // Only a service that nodes take gets so many tasks at once.
     let mut cluster = cluster(&format!("node n1\nsvc web replicas={PASS_CHANGES_MAX}\ndecide"));

@@ -216,7 +216,7 @@ fn a_slot_with_the_tasks_of_two_overtaken_updates_gets_one_new_task() {
 }
 
 #[test]
-fn a_node_that_an_update_left_an_old_task_on_is_not_looked_at_for_ever() {
+fn a_node_that_an_update_left_an_old_task_on_is_not_looked_at_forever() {
     cluster(
         "node n1
          node n2

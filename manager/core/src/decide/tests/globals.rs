@@ -453,7 +453,7 @@ fn swarm_leaves_a_slot_that_its_policy_does_not_restart_empty_when_the_node_is_b
 }
 
 #[test]
-fn what_a_node_has_stays_while_it_is_unknown_disconnected_or_paused() {
+fn tasks_stay_on_an_unknown_disconnected_or_paused_node() {
     check(
         "node n1
          node n2

@@ -44,7 +44,7 @@ fn behaviour_56_a_job_that_is_gone_takes_its_tasks_along() {
 }
 
 #[test]
-fn behaviour_58_as_many_tasks_as_may_be_at_once_are_made_in_slots_of_their_own() {
+fn behaviour_58_as_many_tasks_as_may_be_at_once_are_created_in_slots_of_their_own() {
     check(
         "node n1
          svc few mode=job:2/5
@@ -363,7 +363,7 @@ fn a_job_that_completed_is_not_restarted_whatever_the_policy() {
 }
 
 #[test]
-fn a_job_that_fails_for_ever_keeps_a_bounded_history() {
+fn a_job_that_fails_forever_keeps_a_bounded_history() {
     let fail = "state batch.0 failed\nrun\n".repeat(7);
     check(
         &format!(

@@ -181,7 +181,7 @@ fn a_deadline_does_not_run_while_the_old_task_stops() {
 }
 
 #[test]
-fn what_managers_end_is_no_failure_of_the_new_spec() {
+fn tasks_stopped_by_managers_are_not_update_failures() {
     let script = "node n1
          node n2
          svc web replicas=2 update.parallelism=0

@@ -42,7 +42,7 @@ fn behaviour_32_an_update_takes_so_many_slots_at_once_and_says_how_it_goes() {
 }
 
 #[test]
-fn behaviour_32_every_pace_comes_to_the_same_end() {
+fn behaviour_32_every_update_config_converges() {
     for parallelism in [0, 1, 2, 3, 7] {
         for delay in [0, 4] {
             for monitor in [0, 5] {
@@ -211,7 +211,7 @@ fn behaviour_35_the_first_failing_task_pauses_the_update_until_the_spec_is_writt
 }
 
 #[test]
-fn behaviour_36_continue_goes_on_though_every_task_fails() {
+fn behaviour_36_continue_continues_though_every_task_fails() {
     check(
         "node n1
          svc web replicas=2 restart=none update.action=continue

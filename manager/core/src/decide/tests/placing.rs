@@ -268,7 +268,7 @@ fn behaviour_86_a_service_goes_where_its_constraints_hold() {
 }
 
 #[test]
-fn several_reasons_are_told_and_the_most_frequent_comes_first() {
+fn several_reasons_are_reported_and_the_most_frequent_comes_first() {
     check(
         "node n1 pause
          node n2 memory=1m
@@ -286,7 +286,7 @@ fn several_reasons_are_told_and_the_most_frequent_comes_first() {
 }
 
 #[test]
-fn reasons_are_told_as_they_are_once_everything_is_placed() {
+fn reasons_are_reported_as_they_are_once_everything_is_placed() {
     // Whichever of the two is placed first, the other one waits for room, and says so at once.
     check(
         "node n1 memory=64m

@@ -72,7 +72,7 @@ fn behaviour_3_scaling_down_removes_the_surplus_and_leaves_the_rest() {
 }
 
 #[test]
-fn behaviour_4_a_deleted_task_is_made_again() {
+fn behaviour_4_a_deleted_task_is_created_again() {
     check(
         "node n1\nsvc web replicas=2\nrun\nrm web.1\ndecide\nshow",
         expect![[r#"

@@ -164,7 +164,7 @@ fn a_spec_that_is_the_stored_one_changes_nothing() {
 }
 
 #[test]
-fn a_change_of_the_number_of_replicas_is_no_update() {
+fn a_change_of_the_number_of_replicas_is_not_an_update() {
     check(
         "node n1\nsvc web replicas=2\nrun\nupdate web replicas=3\nrun\nstatus web\nrollback web\nrun\nstatus web\nshow",
         expect![[r#"
@@ -212,7 +212,7 @@ fn a_rollback_replaces_what_failed_at_once_and_watches_what_it_makes() {
 }
 
 #[test]
-fn a_paused_update_goes_on_with_a_write_that_changes_nothing() {
+fn a_paused_update_continues_with_a_write_that_changes_nothing() {
     check(
         "node n1
          svc web replicas=3 delay=0 update.delay=10

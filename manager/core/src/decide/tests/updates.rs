@@ -96,7 +96,7 @@ fn behaviour_34_and_48_constraints_that_the_node_meets_replace_nothing() {
 }
 
 #[test]
-fn behaviour_47_what_is_no_part_of_a_task_replaces_nothing() {
+fn behaviour_47_what_is_not_part_of_a_task_replaces_nothing() {
     check(
         "node n1
          svc web replicas=1
@@ -207,7 +207,7 @@ fn behaviour_50_and_52_a_node_that_no_longer_meets_the_constraints_loses_the_tas
 }
 
 #[test]
-fn new_constraints_let_the_old_task_stop_in_order_whoever_looks() {
+fn new_constraints_let_the_old_task_stop_in_order_under_a_new_leader() {
     // A new leader looks at every node too, and must not evict the task instead.
     check(
         "node n1

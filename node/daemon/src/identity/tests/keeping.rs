@@ -76,7 +76,7 @@ async fn until(identity: &Identity, what: &str, is: impl Fn(&Credentials) -> boo
 }
 
 #[tokio::test]
-async fn a_node_renews_when_the_root_is_rotated_and_then_trusts_the_next_one_alone() {
+async fn a_node_renews_when_the_root_is_rotated_and_then_trusts_the_next_one_only() {
     let swarm = Swarm::new().await;
     let node = swarm.joined("node", NodeRole::Worker).await;
     let peer = node.current().peer;
@@ -151,7 +151,7 @@ async fn renewals_back_off_if_they_never_yield_the_desired_certificate() {
 }
 
 #[tokio::test]
-async fn behaviour_153_a_managers_key_is_sealed_while_the_swarm_is_autolocked() {
+async fn behaviour_153_a_managers_key_is_encrypted_while_the_swarm_is_autolocked() {
     let cluster = skep_api::ClusterSpec { autolock: true, ..Default::default() };
     let swarm = Swarm::with(Genesis { cluster, ..Genesis::default() }).await;
     let (dir, first) = (swarm.directory("first"), swarm.first());
@@ -230,7 +230,7 @@ async fn a_promoted_nodes_key_is_not_saved_before_its_cipher_is_known() {
 }
 
 #[tokio::test]
-async fn a_node_that_joins_as_a_manager_has_its_key_sealed_before_it_has_anything_else() {
+async fn a_node_that_joins_as_a_manager_has_its_key_encrypted_before_it_has_anything_else() {
     let cluster = skep_api::ClusterSpec { autolock: true, ..Default::default() };
     let swarm = Swarm::with(Genesis { cluster, ..Genesis::default() }).await;
     let (key, issued) = swarm.issued(NodeRole::Manager).await;

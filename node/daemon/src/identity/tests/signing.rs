@@ -1,7 +1,7 @@
 use super::*;
 
 #[tokio::test]
-async fn what_a_manager_signed_is_believed_and_nobody_elses() {
+async fn only_signatures_of_managers_are_accepted() {
     let (swarm, other) = (Swarm::new().await, Swarm::new().await);
     let (manager, stranger) = (swarm.first(), other.first());
     let worker = swarm.joined("worker", NodeRole::Worker).await;

@@ -63,7 +63,7 @@ impl Swarm {
             tracing::info!(old = old.advertise_addr, new = new.advertise_addr, ip = %new.ip(), "this node has a new address");
         }
         if old != new
-            && let Err(error) = self.machine().folder.remember(new)
+            && let Err(error) = self.machine().data_dir.remember(new)
         {
             tracing::warn!(%error, "this node's addresses were not stored");
         }

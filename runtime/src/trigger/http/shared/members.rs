@@ -220,7 +220,7 @@ impl<T: Copy + PartialEq> Members<T> {
         if observed.starves_another {
             self.is_draining = true;
         } else if self.is_draining && observed.is_queue_stuck {
-            // Streams can keep it for ever, and there is no room for its successor.
+            // Streams can keep it forever, and there is no room for its successor.
             self.is_draining = false;
             self.served = 0;
         }

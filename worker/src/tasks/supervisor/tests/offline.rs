@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use super::*;
-use crate::storage::assignment_cache::Keep;
+use crate::storage::assignment_cache::AssignmentCache;
 
 /// The test node's clock, in seconds.
 type Hour = Arc<AtomicU64>;
@@ -72,12 +72,12 @@ async fn a_node_without_managers_starts_what_it_knew_and_their_word_replaces_it(
         other => Some(other),
     };
     swarm.assign(all().into_iter().filter_map(ran).collect());
-    let restarted = |told: &[TaskReport]| {
-        [1, 2]
-            .iter()
-            .all(|id| told.iter().any(|r| r.task == Id::from_u128(*id) && r.status.restarts == 1))
+    let restarted = |reported: &[TaskReport]| {
+        [1, 2].iter().all(|id| {
+            reported.iter().any(|r| r.task == Id::from_u128(*id) && r.status.restarts == 1)
+        })
     };
-    swarm.managers.told("both run again", restarted).await;
+    swarm.managers.reported("both run again", restarted).await;
     assert_eq!((swarm.runs(), swarm.worker.tasks().await.len()), (3, 2));
 }
 
@@ -86,14 +86,14 @@ async fn a_node_without_managers_starts_what_it_knew_and_their_word_replaces_it(
 async fn secrets_that_were_lent_are_of_no_use_when_their_time_is_over() {
     use TaskState::{Assigned, Running};
     let hour = Hour::new(AtomicU64::new(5000));
-    let swarm = start_alone(tempfile::tempdir().expect("a folder"), &hour);
+    let swarm = start_alone(tempfile::tempdir().expect("a directory"), &hour);
     swarm.managers.away.store(false, Ordering::SeqCst);
     swarm.assign(all());
     swarm.reaches(3, Running).await;
     swarm.worker.stop(Parting::Silent).await;
     let kept = swarm.root.path().join("kept");
     let secrets = || {
-        let names = std::fs::read_dir(&kept).expect("a folder").map(|entry| entry.expect("one"));
+        let names = std::fs::read_dir(&kept).expect("a directory").map(|entry| entry.expect("one"));
         names.filter(|entry| entry.file_name().to_string_lossy().starts_with("secret-")).count()
     };
     assert_eq!(secrets(), 1);
@@ -175,7 +175,8 @@ async fn a_cache_that_cannot_record_the_end_of_a_job_loses_only_that_job() {
     swarm.reaches(1, TaskState::Complete).await;
 
     let key = SealKey::new(Zeroizing::new([7; SealKey::LEN]));
-    let kept = Keep::new(swarm.root.path().join("kept"), key).read().expect("it is readable");
+    let kept =
+        AssignmentCache::new(swarm.root.path().join("kept"), key).read().expect("it is readable");
     let keys = Vec::from_iter(kept.items.iter().map(AssignmentItem::key));
     assert_eq!(keys, [item(assignment(2, TaskState::Complete)).key()]);
 }
