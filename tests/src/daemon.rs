@@ -119,6 +119,11 @@ impl Daemon {
         self.dir.path()
     }
 
+    /// The released name of [`Self::dir`].
+    pub fn folder(&self) -> &Path {
+        self.dir()
+    }
+
     /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.setup.data.clone().unwrap_or_else(|| self.dir().join("data"))
