@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused_with_what_is() {
+    fn unknown_values_are_refused_with_the_known_ones() {
         let refused = |name, options: &[_]| {
             let error = resolve(name, options).expect_err("refused");
             format!("{} ({})", error.message, error.hint.unwrap_or_default())

@@ -426,17 +426,17 @@ mod tests {
 
     #[test]
     fn replicas_are_shown_by_mode() {
-        let told = |mode, max_replicas, running, desired, completed| {
+        let rendered = |mode, max_replicas, running, desired, completed| {
             let mut spec = ServiceSpec { mode, ..ServiceSpec::default() };
             spec.task.placement.max_replicas = max_replicas;
             let service = Service::new(skep_api::Id::from_u128(1), spec);
             replicas(&service, running, desired, completed)
         };
         let job = Mode::ReplicatedJob { max_concurrent: 2, total_completions: 5 };
-        assert_eq!(told(Mode::Replicated { replicas: 3 }, 0, 1, 3, 0), "1/3");
-        assert_eq!(told(Mode::Replicated { replicas: 3 }, 2, 1, 3, 0), "1/3 (max 2 per node)");
-        assert_eq!(told(Mode::Global, 0, 1, 1, 0), "1/1");
-        assert_eq!(told(job, 2, 1, 2, 3), "1/2 (3/5 completed)");
-        assert_eq!(told(Mode::GlobalJob, 0, 1, 2, 3), "1/2 (3/5 completed)");
+        assert_eq!(rendered(Mode::Replicated { replicas: 3 }, 0, 1, 3, 0), "1/3");
+        assert_eq!(rendered(Mode::Replicated { replicas: 3 }, 2, 1, 3, 0), "1/3 (max 2 per node)");
+        assert_eq!(rendered(Mode::Global, 0, 1, 1, 0), "1/1");
+        assert_eq!(rendered(job, 2, 1, 2, 3), "1/2 (3/5 completed)");
+        assert_eq!(rendered(Mode::GlobalJob, 0, 1, 2, 3), "1/2 (3/5 completed)");
     }
 }

@@ -18,14 +18,14 @@ const READ_MAX: usize = 128;
 /// The last events.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    kept: Mutex<VecDeque<Arc<Told>>>,
+    recent: Mutex<VecDeque<Arc<Told>>>,
     /// The total event count: the position after the last one.
     end: watch::Sender<u64>,
 }
 
 impl Default for Journal {
     fn default() -> Self {
-        Self { kept: Mutex::default(), end: watch::Sender::new(0) }
+        Self { recent: Mutex::default(), end: watch::Sender::new(0) }
     }
 }
 
@@ -45,11 +45,11 @@ impl Journal {
         if events.is_empty() {
             return;
         }
-        let mut kept = self.kept.lock();
+        let mut recent = self.recent.lock();
         let more = events.len() as u64;
-        kept.extend(events.into_iter().map(Arc::new));
-        let surplus = kept.len().saturating_sub(EVENTS_KEPT_MAX);
-        kept.drain(..surplus);
+        recent.extend(events.into_iter().map(Arc::new));
+        let surplus = recent.len().saturating_sub(EVENTS_KEPT_MAX);
+        recent.drain(..surplus);
         // Under the lock, so that a reader of the new end finds the events.
         self.end.send_modify(|end| *end += more);
     }
@@ -61,18 +61,18 @@ impl Journal {
 
     /// The position of the oldest retained event.
     pub(crate) fn oldest(&self) -> u64 {
-        let kept = self.kept.lock();
-        *self.end.borrow() - kept.len() as u64
+        let recent = self.recent.lock();
+        *self.end.borrow() - recent.len() as u64
     }
 
     /// A page of events from a position.
     pub(crate) fn read(&self, from: u64) -> Page {
-        let kept = self.kept.lock();
-        let oldest = *self.end.borrow() - kept.len() as u64;
+        let recent = self.recent.lock();
+        let oldest = *self.end.borrow() - recent.len() as u64;
         let missed = oldest.saturating_sub(from);
         let from = from.max(oldest);
         let skip = usize::try_from(from - oldest).unwrap_or(usize::MAX);
-        let events: Vec<_> = kept.iter().skip(skip).take(READ_MAX).cloned().collect();
+        let events: Vec<_> = recent.iter().skip(skip).take(READ_MAX).cloned().collect();
         Page { next: from + events.len() as u64, events, missed }
     }
 }
@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    fn told(number: usize) -> Told {
+    fn test_event(number: usize) -> Told {
         Told {
             kind: "service",
             action: "create",
@@ -100,11 +100,11 @@ mod tests {
     fn the_last_events_are_kept_and_the_reader_knows_what_it_missed() {
         let journal = Journal::default();
         assert_eq!((journal.oldest(), journal.read(0).next), (0, 0));
-        journal.add((0..10).map(told).collect());
+        journal.add((0..10).map(test_event).collect());
         let page = journal.read(7);
         let ids: Vec<_> = page.events.iter().map(|event| event.id.as_str()).collect();
         assert_eq!((ids, page.next, page.missed), (vec!["7", "8", "9"], 10, 0));
-        journal.add((10..EVENTS_KEPT_MAX + 25).map(told).collect());
+        journal.add((10..EVENTS_KEPT_MAX + 25).map(test_event).collect());
         assert_eq!(
             (journal.oldest(), *journal.watch().borrow()),
             (25, EVENTS_KEPT_MAX as u64 + 25)

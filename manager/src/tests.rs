@@ -225,7 +225,7 @@ async fn work(
     let request = pb::AssignRequest { session_id: session.clone(), ..Default::default() };
     let Ok(stream) = client.assign(request).await else { return };
     let mut stream = stream.into_inner();
-    let mut told: BTreeSet<(String, u32)> = BTreeSet::new();
+    let mut received: BTreeSet<(String, u32)> = BTreeSet::new();
     while let Ok(Some(message)) = stream.message().await {
         let mut reports = Vec::new();
         for item in message.set {
@@ -235,7 +235,7 @@ async fn work(
                     let running = TaskState::Running as u32;
                     let state =
                         if task.desired <= running { running } else { TaskState::Shutdown as u32 };
-                    if told.insert((task.task.clone(), state)) {
+                    if received.insert((task.task.clone(), state)) {
                         let status = pb::TaskStatus { state, ..Default::default() };
                         reports.push(pb::TaskReport {
                             task: task.task,
@@ -444,10 +444,10 @@ async fn a_stack_is_one_request_and_one_entry() {
         ..Default::default()
     };
     let done = world.control().deploy_stack(request.clone()).await.expect("deployed").into_inner();
-    let told: Vec<_> =
+    let received: Vec<_> =
         done.actions.iter().map(|a| format!("{} {} {}", a.verb, a.kind, a.name)).collect();
     assert_eq!(
-        told,
+        received,
         ["Creating network todo_default", "Creating config todo_c", "Creating service todo_web"]
     );
     let view = world.manager.view();

@@ -15,7 +15,7 @@ use tower::ServiceExt;
 use crate::Manager;
 use crate::access::{name_of, rights_of, tenant_of};
 use crate::raft::Group;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// The web UI of a manager's node.
 pub trait WebUi: Send + Sync {
@@ -73,14 +73,14 @@ impl pb::web_ui_server::WebUi for WebUiService {
     async fn create_sign_in_code(
         &self,
         request: tonic::Request<pb::OpenPageRequest>,
-    ) -> Answer<pb::OpenPageResponse> {
+    ) -> RpcResult<pb::OpenPageResponse> {
         answer(self.sign_in_code(caller(request.extensions())))
     }
 
     async fn get_caller(
         &self,
         request: tonic::Request<pb::GetCallerRequest>,
-    ) -> Answer<pb::GetCallerResponse> {
+    ) -> RpcResult<pb::GetCallerResponse> {
         let view = self.group.reader().view();
         let caller = caller(request.extensions());
         answer(Ok(pb::GetCallerResponse {

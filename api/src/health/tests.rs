@@ -43,7 +43,7 @@ fn tests_are_understood_as_what_they_do() {
 }
 
 #[test]
-fn what_can_not_be_done_is_refused_with_its_reason() {
+fn invalid_checks_are_refused_with_the_reason() {
     for (test, reason) in [
         (&["CMD"][..], "`CMD` needs arguments"),
         (&["HTTP"], "`HTTP` does not take 0 values"),

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_changed_is_noticed() {
+    fn missing_or_changed_data_is_detected() {
         let (mut opener, key) = SecretOpener::new();
         let mut sealer = SecretSealer::new(&key).expect("a key").expect("sealed");
         let mut first = message(&[b"bees"]);

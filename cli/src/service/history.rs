@@ -211,8 +211,8 @@ mod tests {
         new.task.component.env.push("A=1".to_owned());
         new.task.force_update = 1;
         new.labels.insert("a".to_owned(), "b".to_owned());
-        let told = "image web:1 (another digest), environment, labels, forced";
-        assert_eq!(changed(&old, &new), told);
+        let summary = "image web:1 (another digest), environment, labels, forced";
+        assert_eq!(changed(&old, &new), summary);
         assert_eq!(changed(&new, &new), "nothing");
     }
 }

@@ -352,8 +352,8 @@ fn deploy(spec: &ServiceSpec) -> Deploy {
         mode: mode.to_owned(),
         replicas,
         labels: labels.into_iter().filter(|(key, _)| !key.starts_with(OWN_LABEL_PREFIX)).collect(),
-        update_config: spec.update.as_ref().map(pace),
-        rollback_config: spec.rollback.as_ref().map(pace),
+        update_config: spec.update.as_ref().map(update_settings),
+        rollback_config: spec.rollback.as_ref().map(update_settings),
         resources: model::Resources {
             limits: (task.limits != Resources::default()).then(|| Limits {
                 cpus: cpus(&task.limits),
@@ -416,7 +416,7 @@ fn restart(spec: &ServiceSpec) -> Option<model::RestartPolicy> {
     })
 }
 
-fn pace(config: &skep_api::UpdateConfig) -> model::UpdateConfig {
+fn update_settings(config: &skep_api::UpdateConfig) -> model::UpdateConfig {
     let action = match config.failure_action {
         UpdateFailureAction::Pause => "pause",
         UpdateFailureAction::Continue => "continue",

@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_run_is_refused_with_the_reason() {
+    fn unrunnable_components_are_refused_with_the_reason() {
         for (wasm, reason) in [
             (b"".to_vec(), "is not WebAssembly: it is empty"),
             (b"#!/bin/sh\n".to_vec(), "does not begin with"),

@@ -58,7 +58,7 @@ const TASK: &str = "container";
 pub fn tell(before: &View, after: &View, events: &[Event]) -> Vec<Told> {
     // An object written twice in one entry yields one event.
     let mut seen = BTreeSet::new();
-    let told = events.iter().filter_map(|event| {
+    let emitted = events.iter().filter_map(|event| {
         let (kind, action, id, attributes) = match *event {
             Event::Object { key, happened } => object(before, after, key, happened)?,
             Event::Task(event) => task(before, after, event)?,
@@ -69,12 +69,12 @@ pub fn tell(before: &View, after: &View, events: &[Event]) -> Vec<Told> {
         };
         let stack = after.stack_of(key).or_else(|| before.stack_of(key));
         let stack = stack.unwrap_or_default().to_owned();
-        let told = Told { kind, action, id, attributes, stack, at: after.time() };
-        seen.insert((told.kind, told.id.clone(), action)).then_some(told)
+        let emitted = Told { kind, action, id, attributes, stack, at: after.time() };
+        seen.insert((emitted.kind, emitted.id.clone(), action)).then_some(emitted)
     });
     let runs = events.iter().filter_map(|event| runs(before, after, event)).flatten();
     let warnings = events.iter().filter_map(|event| crate::volumes::warning::event(after, event));
-    told.chain(runs).chain(warnings).collect()
+    emitted.chain(runs).chain(warnings).collect()
 }
 
 /// The runs whose state changed, if `event` wrote the record of a scheduled job.
@@ -253,18 +253,18 @@ mod tests {
     use crate::{Change, Entry, Object, Store};
 
     /// The events of an entry applied to a small swarm, one per line.
-    fn told(make: impl FnOnce(&View) -> Vec<Change>) -> Vec<String> {
+    fn emitted(make: impl FnOnce(&View) -> Vec<Change>) -> Vec<String> {
         let text = "node n1\nsvc web replicas=1\ntask web.1 starting n1\ntask web.2 failed n1";
         let view = cluster(text).view();
         let mut store = Store::restore(view.snapshot()).expect("what was stored");
         let entry = Entry { time: view.time(), changes: make(&view) };
         let before = store.view();
         let events = store.apply(view.version() + 1, &entry).expect("applies");
-        let line = |told: Told| {
+        let line = |emitted: Told| {
             let shown = ["name", "replicas.old", "replicas.new", "exitCode", "error", "state.new"];
-            let shown = shown.iter().filter_map(|key| told.attributes.get_key_value(*key));
+            let shown = shown.iter().filter_map(|key| emitted.attributes.get_key_value(*key));
             let shown: Vec<_> = shown.map(|(key, value)| format!("{key}={value}")).collect();
-            format!("{} {} {} {}", told.scope(), told.kind, told.action, shown.join(" "))
+            format!("{} {} {} {}", emitted.scope(), emitted.kind, emitted.action, shown.join(" "))
         };
         tell(&before, &store.view(), &events).into_iter().map(line).collect()
     }
@@ -275,18 +275,18 @@ mod tests {
 
     #[test]
     fn objects_that_change_are_reported_with_what_changed() {
-        let scaled = told(|view| {
+        let scaled = emitted(|view| {
             let mut service = web(view);
             service.spec_version = skep_api::SpecVersion(service.meta.version);
             Arc::make_mut(&mut service.spec).mode = Mode::Replicated { replicas: 4 };
             vec![Change::Update(Object::Service(service))]
         });
         assert_eq!(scaled, ["swarm service update name=web replicas.old=1 replicas.new=4"]);
-        let noted = told(|view| vec![Change::Update(Object::Service(web(view)))]);
+        let noted = emitted(|view| vec![Change::Update(Object::Service(web(view)))]);
         assert_eq!(noted, [""; 0], "nothing of it is a user's affair");
-        let gone = told(|view| vec![Change::Remove(Key::Service(web(view).id))]);
+        let gone = emitted(|view| vec![Change::Remove(Key::Service(web(view).id))]);
         assert_eq!(gone, ["swarm service remove name=web"]);
-        let down = told(|view| {
+        let down = emitted(|view| {
             let mut node = view.nodes().next().expect("n1").clone();
             node.status.state = skep_api::NodeState::Down;
             vec![Change::Update(Object::Node(node))]
@@ -307,7 +307,7 @@ mod tests {
             ..TaskStatus::default()
         };
         let mut name = String::new();
-        let lines = told(|view| {
+        let lines = emitted(|view| {
             let task = find(view, 1);
             name = task.name("web");
             let report = |status| Change::TaskStatus { task: task.id, status };
@@ -317,13 +317,13 @@ mod tests {
             ]
         });
         assert_eq!(lines[1], format!("local container kill name={name}"));
-        let failed = told(|view| {
+        let failed = emitted(|view| {
             let status = status(TaskState::Failed, Some(137), "task: non-zero exit (137)");
             vec![Change::TaskStatus { task: find(view, 1).id, status }]
         });
         let expected = "local container die name={} exitCode=137 error=task: non-zero exit (137)";
         assert_eq!(failed, [expected.replace("{}", &name)]);
-        let gone = told(|view| vec![Change::Remove(Key::Task(find(view, 2).id))]);
+        let gone = emitted(|view| vec![Change::Remove(Key::Task(find(view, 2).id))]);
         assert_eq!(gone.len(), 1);
         assert!(gone[0].starts_with("local container destroy name=web.2."), "{gone:?}");
     }

@@ -31,7 +31,7 @@ pub use self::token::{JoinToken, parse_unlock_key};
 pub(crate) use self::token::{SECRET_LEN, UNLOCK_KEY_LEN, reveal_unlock_key};
 use crate::crypt::random;
 use crate::raft::Group;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// Swarm's error for an autolocked manager that has not been given its unlock key.
 pub fn locked() -> Error {
@@ -119,7 +119,7 @@ impl Ca {
 
 #[tonic::async_trait]
 impl pb::ca_server::Ca for Ca {
-    async fn get_root(&self, _: Request<pb::GetRootRequest>) -> Answer<pb::GetRootResponse> {
+    async fn get_root(&self, _: Request<pb::GetRootRequest>) -> RpcResult<pb::GetRootResponse> {
         let view = self.0.group.reader().view();
         answer(
             authority(&view)
@@ -127,7 +127,7 @@ impl pb::ca_server::Ca for Ca {
         )
     }
 
-    async fn issue(&self, request: Request<pb::IssueRequest>) -> Answer<pb::IssueResponse> {
+    async fn issue(&self, request: Request<pb::IssueRequest>) -> RpcResult<pb::IssueResponse> {
         let caller = request.extensions().get().copied();
         answer(self.certify(caller, &request).await)
     }

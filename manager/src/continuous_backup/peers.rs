@@ -15,7 +15,7 @@ use skep_wire::{from_status, pb};
 use tonic::Request;
 
 use crate::raft::Group;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// How long a manager may take to check the directory.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ impl pb::backup_peers_server::BackupPeers for Peers {
     async fn check_backup_directory(
         &self,
         request: Request<pb::CheckBackupDirectoryRequest>,
-    ) -> Answer<pb::CheckBackupDirectoryResponse> {
+    ) -> RpcResult<pb::CheckBackupDirectoryResponse> {
         let probed = Box::pin(probe(request.into_inner())).await;
         answer(probed.map(|()| pb::CheckBackupDirectoryResponse {}))
     }

@@ -27,7 +27,7 @@ use super::session::{Activity, Confirmation, Session};
 use super::{Backups, disabled};
 use crate::access;
 use crate::logs::node;
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 
 /// The uploads of one node: twice what it starts, because cancelled ones take a moment to end.
 const NODE_UPLOADS_MAX: usize = 16;
@@ -101,7 +101,7 @@ impl pb::backup_broker_server::BackupBroker for Backups {
     async fn upload_backup(
         &self,
         request: Request<Streaming<pb::BackupUpload>>,
-    ) -> Answer<Self::UploadBackupStream> {
+    ) -> RpcResult<Self::UploadBackupStream> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let mut messages = Box::new(request.into_inner());
         let header = next(&mut messages).await.map_err(|error| to_status(&error))?;
@@ -116,7 +116,10 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         answer(Ok(stream::iter([Ok(response)]).chain(stream::once(stored)).boxed()))
     }
 
-    async fn report_backups(&self, request: Request<pb::BackupReport>) -> Answer<pb::BackupOrders> {
+    async fn report_backups(
+        &self,
+        request: Request<pb::BackupReport>,
+    ) -> RpcResult<pb::BackupOrders> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let report =
             pb::CoverageReport { report: Some(request.into_inner()), ..Default::default() };

@@ -28,11 +28,11 @@ pub(super) async fn stream(
     key: &str,
     (group, store): (&Arc<Group>, &ImageStore),
 ) -> Result<impl Stream<Item = Piece> + Send + use<>> {
-    let (key, told) = match key {
+    let (key, revealed) = match key {
         "" => {
             let key = BackupKey::fresh()?;
-            let told = key.reveal();
-            (key, told)
+            let revealed = key.reveal();
+            (key, revealed)
         }
         given => (BackupKey::parse(given)?, String::new()),
     };
@@ -47,7 +47,7 @@ pub(super) async fn stream(
             let _ = sender.send(Err(to_status(&error))).await;
         }
     }));
-    let first = pb::BackupChunk { key: told, images: missing, data: Vec::new() };
+    let first = pb::BackupChunk { key: revealed, images: missing, data: Vec::new() };
     let next = |mut pieces: mpsc::Receiver<_>| async {
         let piece = pieces.recv().await?;
         Some((piece, pieces))

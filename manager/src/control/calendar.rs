@@ -6,7 +6,7 @@ use skep_wire::{pb, to_status};
 use tonic::Request;
 
 use super::{Control, Inner};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 use crate::timekeeper;
 
 #[tonic::async_trait]
@@ -14,7 +14,7 @@ impl pb::calendar_server::Calendar for Control {
     async fn accept_time(
         &self,
         request: Request<pb::AcceptTimeRequest>,
-    ) -> Answer<pb::AcceptTimeResponse> {
+    ) -> RpcResult<pb::AcceptTimeResponse> {
         let control =
             self.for_caller(request.extensions(), "AcceptTime").map_err(|e| to_status(&e))?;
         answer(control.0.accept_time().await)

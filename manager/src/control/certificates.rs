@@ -7,18 +7,18 @@ use tonic::Request;
 
 use super::Control;
 use crate::certificates::{local_ca, now};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 #[tonic::async_trait]
 impl pb::certificates_server::Certificates for Control {
-    async fn get_local_ca(&self, _: Request<pb::GetLocalCaRequest>) -> Answer<pb::LocalCa> {
+    async fn get_local_ca(&self, _: Request<pb::GetLocalCaRequest>) -> RpcResult<pb::LocalCa> {
         answer(local_ca(&self.0.group).await.map(|ca| pb::LocalCa { pem: ca.certificate }))
     }
 
     async fn renew_certificate(
         &self,
         request: Request<pb::RenewCertificateRequest>,
-    ) -> Answer<pb::RenewCertificateResponse> {
+    ) -> RpcResult<pb::RenewCertificateResponse> {
         let control =
             self.for_caller(request.extensions(), "RenewCertificate").map_err(|e| to_status(&e))?;
         let host = request.get_ref().host.trim_end_matches('.').to_ascii_lowercase();

@@ -12,7 +12,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::Control;
 use crate::continuous_backup::{Backups, check_managers, disabled, open_target};
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 use crate::store_jobs::{Job, StoreJobs};
 
 /// The names in one message of a listing: 1 MB at most.
@@ -225,7 +225,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn enable_backups(
         &self,
         request: Request<pb::EnableBackupsRequest>,
-    ) -> Answer<pb::BackupStatus> {
+    ) -> RpcResult<pb::BackupStatus> {
         let this = self.called(request.extensions(), "EnableBackups").await?;
         answer(Box::pin(this.enable(request.into_inner())).await)
     }
@@ -233,7 +233,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn disable_backups(
         &self,
         request: Request<pb::DisableBackupsRequest>,
-    ) -> Answer<pb::BackupStatus> {
+    ) -> RpcResult<pb::BackupStatus> {
         let this = self.called(request.extensions(), "DisableBackups").await?;
         if BackupSettings::of(&this.control.view()).is_none() {
             return answer(Ok(this.backups.status()));
@@ -244,7 +244,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn request_backup(
         &self,
         request: Request<pb::RequestBackupRequest>,
-    ) -> Answer<pb::BackupStatus> {
+    ) -> RpcResult<pb::BackupStatus> {
         let this = self.called(request.extensions(), "RequestBackup").await?;
         answer(this.request().await)
     }
@@ -252,7 +252,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn retire_original(
         &self,
         request: Request<pb::RetireOriginalRequest>,
-    ) -> Answer<pb::BackupStatus> {
+    ) -> RpcResult<pb::BackupStatus> {
         let this = self.called(request.extensions(), "RetireOriginal").await?;
         let view = this.control.view();
         if BackupSettings::of(&view).is_some_and(|settings| settings.earlier_sets.is_empty()) {
@@ -267,7 +267,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn get_backup_status(
         &self,
         request: Request<pb::GetBackupStatusRequest>,
-    ) -> Answer<pb::BackupStatus> {
+    ) -> RpcResult<pb::BackupStatus> {
         let this = self.called(request.extensions(), "GetBackupStatus").await?;
         answer(Ok(match request.get_ref().check_managers {
             true => this.backups.checked_status().await,
@@ -278,7 +278,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn list_backup_objects(
         &self,
         request: Request<pb::BackupObjectName>,
-    ) -> Answer<Self::ListBackupObjectsStream> {
+    ) -> RpcResult<Self::ListBackupObjectsStream> {
         let prefix = request.into_inner().name;
         let target = self.target_for(&prefix).await.map_err(|error| to_status(&error))?;
         let names = target.list(&prefix).await.map_err(|error| to_status(&error))?;
@@ -291,7 +291,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn read_backup_object(
         &self,
         request: Request<pb::BackupObjectName>,
-    ) -> Answer<Self::ReadBackupObjectStream> {
+    ) -> RpcResult<Self::ReadBackupObjectStream> {
         let name = request.into_inner().name;
         let target = self.target_for(&name).await.map_err(|error| to_status(&error))?;
         let pieces = target.read(&name).await.map_err(|error| to_status(&error))?;
@@ -306,7 +306,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn advance_rebuild(
         &self,
         request: Request<pb::AdvanceRebuildRequest>,
-    ) -> Answer<pb::RebuildStatus> {
+    ) -> RpcResult<pb::RebuildStatus> {
         let this = self.called(request.extensions(), "AdvanceRebuild").await?;
         answer(this.advance(request.into_inner()).await)
     }
@@ -314,7 +314,7 @@ impl pb::backups_server::Backups for BackupService {
     async fn restore_volume(
         &self,
         request: Request<Streaming<pb::RestoreVolumeRequest>>,
-    ) -> Answer<pb::RestoreVolumeResponse> {
+    ) -> RpcResult<pb::RestoreVolumeResponse> {
         let (_, caller, upload) = request.into_parts();
         let this = self.called(&caller, "RestoreVolume").await?;
         answer(Box::pin(this.fill_volume(upload)).await.map(|()| pb::RestoreVolumeResponse {}))
@@ -326,7 +326,7 @@ impl pb::backup_coverage_server::BackupCoverage for BackupService {
     async fn follow_backup(
         &self,
         request: Request<pb::FollowBackupRequest>,
-    ) -> Answer<pb::BackupStatus> {
+    ) -> RpcResult<pb::BackupStatus> {
         let this = self.called(request.extensions(), "FollowBackup").await?;
         answer(match this.backups.has_inherited_request() {
             true => this.request().await,
@@ -337,7 +337,7 @@ impl pb::backup_coverage_server::BackupCoverage for BackupService {
     async fn report_coverage(
         &self,
         request: Request<pb::CoverageReport>,
-    ) -> Answer<pb::CoverageOrders> {
+    ) -> RpcResult<pb::CoverageOrders> {
         let node = crate::logs::node(&request).map_err(|error| to_status(&error))?;
         answer(self.backups.report(node, request.into_inner()).await)
     }

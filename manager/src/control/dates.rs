@@ -6,7 +6,7 @@ use skep_manager_core::View;
 use skep_wire::pb;
 
 use super::Control;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// A message that contains swarm times.
 pub(super) trait Dated {
@@ -16,7 +16,7 @@ pub(super) trait Dated {
 
 impl Control {
     /// Responds with a message whose swarm times are converted.
-    pub(super) fn dated<T: Dated>(&self, mut result: Result<T>) -> Answer<T> {
+    pub(super) fn dated<T: Dated>(&self, mut result: Result<T>) -> RpcResult<T> {
         if let Ok(message) = &mut result {
             message.convert(&self.0.group.reader().view());
         }

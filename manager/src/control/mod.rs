@@ -59,7 +59,7 @@ pub(crate) use self::stores::StoreService;
 pub(crate) use self::tenants::TenantService;
 use crate::ca::{self, UNLOCK_KEY_LEN};
 use crate::raft::Group;
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 
 /// The control service. Cheap to clone.
 #[derive(Clone)]
@@ -230,7 +230,7 @@ impl pb::control_server::Control for Control {
     async fn get_cluster(
         &self,
         _: Request<pb::GetClusterRequest>,
-    ) -> Answer<pb::GetClusterResponse> {
+    ) -> RpcResult<pb::GetClusterResponse> {
         let cluster = self.cluster();
         self.dated(Ok(pb::GetClusterResponse { cluster, leader: self.0.node.to_string() }))
     }
@@ -238,47 +238,50 @@ impl pb::control_server::Control for Control {
     async fn update_cluster(
         &self,
         request: Request<pb::UpdateClusterRequest>,
-    ) -> Answer<pb::Cluster> {
+    ) -> RpcResult<pb::Cluster> {
         self.dated(self.rewrite_cluster(request.into_inner()).await)
     }
 
     async fn get_join_tokens(
         &self,
         _: Request<pb::GetJoinTokensRequest>,
-    ) -> Answer<pb::JoinTokens> {
+    ) -> RpcResult<pb::JoinTokens> {
         answer(membership::join_tokens(&self.view()))
     }
 
     async fn rotate_join_token(
         &self,
         request: Request<pb::RotateJoinTokenRequest>,
-    ) -> Answer<pb::JoinTokens> {
+    ) -> RpcResult<pb::JoinTokens> {
         answer(self.0.rotate_join_token(request.into_inner()).await)
     }
 
-    async fn get_unlock_key(&self, _: Request<pb::GetUnlockKeyRequest>) -> Answer<pb::UnlockKey> {
+    async fn get_unlock_key(
+        &self,
+        _: Request<pb::GetUnlockKeyRequest>,
+    ) -> RpcResult<pb::UnlockKey> {
         answer(membership::unlock_key(&self.view()))
     }
 
     async fn rotate_unlock_key(
         &self,
         _: Request<pb::RotateUnlockKeyRequest>,
-    ) -> Answer<pb::UnlockKey> {
+    ) -> RpcResult<pb::UnlockKey> {
         answer(self.0.rotate_unlock_key().await)
     }
 
-    async fn get_root_ca(&self, _: Request<pb::GetRootCaRequest>) -> Answer<pb::RootCaState> {
+    async fn get_root_ca(&self, _: Request<pb::GetRootCaRequest>) -> RpcResult<pb::RootCaState> {
         answer(membership::root_ca(&self.view()))
     }
 
     async fn rotate_root_ca(
         &self,
         request: Request<pb::RotateRootCaRequest>,
-    ) -> Answer<pb::RootCaState> {
+    ) -> RpcResult<pb::RootCaState> {
         answer(self.0.rotate_root_ca(request.into_inner()).await)
     }
 
-    async fn backup(&self, request: Request<pb::BackupRequest>) -> Answer<Self::BackupStream> {
+    async fn backup(&self, request: Request<pb::BackupRequest>) -> RpcResult<Self::BackupStream> {
         let images = (&self.0.group, &self.0.store);
         let pieces = backup::stream(self.view(), &request.get_ref().key, images).await;
         answer(pieces.map(StreamExt::boxed))
@@ -287,18 +290,18 @@ impl pb::control_server::Control for Control {
     async fn create_service(
         &self,
         request: Request<pb::CreateServiceRequest>,
-    ) -> Answer<pb::CreateServiceResponse> {
+    ) -> RpcResult<pb::CreateServiceResponse> {
         answer(self.0.create_service(request.into_inner()).await)
     }
 
     async fn update_service(
         &self,
         request: Request<pb::UpdateServiceRequest>,
-    ) -> Answer<pb::UpdateServiceResponse> {
+    ) -> RpcResult<pb::UpdateServiceResponse> {
         answer(self.0.update_service(request.into_inner()).await)
     }
 
-    async fn remove_service(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_service(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let name = request.into_inner().name;
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_service(name).map(|o| (o.id, o.spec.name.clone()))
@@ -306,19 +309,19 @@ impl pb::control_server::Control for Control {
         answer(self.0.remove(&name, find, admit_remove_service).await)
     }
 
-    async fn get_service(&self, request: Request<pb::ByName>) -> Answer<pb::Service> {
+    async fn get_service(&self, request: Request<pb::ByName>) -> RpcResult<pb::Service> {
         self.dated(self.view().find_service(&request.get_ref().name).map(list::service))
     }
 
     async fn list_services(
         &self,
         request: Request<pb::ListRequest>,
-    ) -> Answer<pb::ListServicesResponse> {
+    ) -> RpcResult<pb::ListServicesResponse> {
         let services = list::services(&self.view(), request.get_ref());
         self.dated(Ok(pb::ListServicesResponse { services }))
     }
 
-    async fn explain(&self, request: Request<pb::ByName>) -> Answer<pb::ExplainResponse> {
+    async fn explain(&self, request: Request<pb::ByName>) -> RpcResult<pb::ExplainResponse> {
         let (view, reader) = (self.view(), self.0.group.reader());
         let service = view.find_service(&request.get_ref().name);
         // Another stack's objects may block a task's placement.
@@ -331,7 +334,7 @@ impl pb::control_server::Control for Control {
         }))
     }
 
-    async fn get_task(&self, request: Request<pb::ByName>) -> Answer<pb::TaskRow> {
+    async fn get_task(&self, request: Request<pb::ByName>) -> RpcResult<pb::TaskRow> {
         let view = self.view();
         self.dated(view.find_task(&request.get_ref().name).map(|task| list::task_row(&view, task)))
     }
@@ -339,7 +342,7 @@ impl pb::control_server::Control for Control {
     async fn list_tasks(
         &self,
         request: Request<pb::ListTasksRequest>,
-    ) -> Answer<pb::ListTasksResponse> {
+    ) -> RpcResult<pb::ListTasksResponse> {
         self.dated(Ok(pb::ListTasksResponse {
             tasks: list::tasks(&self.view(), request.get_ref()),
         }))
@@ -348,15 +351,18 @@ impl pb::control_server::Control for Control {
     async fn kill_task(
         &self,
         request: Request<pb::KillTaskRequest>,
-    ) -> Answer<pb::KillTaskResponse> {
+    ) -> RpcResult<pb::KillTaskResponse> {
         answer(self.kill(request.into_inner()).await)
     }
 
-    async fn get_node(&self, request: Request<pb::ByName>) -> Answer<pb::Node> {
+    async fn get_node(&self, request: Request<pb::ByName>) -> RpcResult<pb::Node> {
         self.dated(self.view().find_node(&request.get_ref().name).map(pb::Node::from))
     }
 
-    async fn list_nodes(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListNodesResponse> {
+    async fn list_nodes(
+        &self,
+        request: Request<pb::ListRequest>,
+    ) -> RpcResult<pb::ListNodesResponse> {
         let nodes = list::nodes(&self.view(), request.get_ref());
         self.dated(Ok(pb::ListNodesResponse {
             nodes,
@@ -365,14 +371,14 @@ impl pb::control_server::Control for Control {
         }))
     }
 
-    async fn update_node(&self, request: Request<pb::UpdateNodeRequest>) -> Answer<pb::Node> {
+    async fn update_node(&self, request: Request<pb::UpdateNodeRequest>) -> RpcResult<pb::Node> {
         let before = self.view();
         let node = self.dated(self.rewrite_node(request.into_inner()).await)?.into_inner();
         let warnings = stores::drain_warnings(&before, &self.view(), &node.id);
         Ok(skep_wire::with_warnings(node, &warnings))
     }
 
-    async fn remove_node(&self, request: Request<pb::RemoveNodeRequest>) -> Answer<pb::Removed> {
+    async fn remove_node(&self, request: Request<pb::RemoveNodeRequest>) -> RpcResult<pb::Removed> {
         let request = request.into_inner();
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_node(name).map(|node| (node.id, node.description.hostname.clone()))
@@ -386,31 +392,34 @@ impl pb::control_server::Control for Control {
         Ok(skep_wire::with_warnings(removed, &warnings.unwrap_or_default()))
     }
 
-    async fn create_secret(&self, request: Request<pb::SecretSpec>) -> Answer<pb::Created> {
+    async fn create_secret(&self, request: Request<pb::SecretSpec>) -> RpcResult<pb::Created> {
         let spec = SecretSpec::try_from(request.into_inner())?;
         answer(self.0.create(|view, ids| admit_create_secret(view, spec.clone(), ids)).await)
     }
 
-    async fn get_secret(&self, request: Request<pb::ByName>) -> Answer<pb::Secret> {
+    async fn get_secret(&self, request: Request<pb::ByName>) -> RpcResult<pb::Secret> {
         self.dated(self.view().find_secret(&request.get_ref().name).map(list::secret))
     }
 
     async fn list_secrets(
         &self,
         request: Request<pb::ListRequest>,
-    ) -> Answer<pb::ListSecretsResponse> {
+    ) -> RpcResult<pb::ListSecretsResponse> {
         let secrets = list::secrets(&self.view(), request.get_ref());
         self.dated(Ok(pb::ListSecretsResponse { secrets }))
     }
 
-    async fn update_secret(&self, request: Request<pb::UpdateSecretRequest>) -> Answer<pb::Secret> {
+    async fn update_secret(
+        &self,
+        request: Request<pb::UpdateSecretRequest>,
+    ) -> RpcResult<pb::Secret> {
         self.dated(self.relabel_secret(request.into_inner()).await)
     }
 
     async fn rotate_secret(
         &self,
         request: Request<pb::RotateRequest>,
-    ) -> Answer<pb::RotateResponse> {
+    ) -> RpcResult<pb::RotateResponse> {
         let pb::RotateRequest { name, data } = request.into_inner();
         let data = SecretBytes::new(data);
         let admit =
@@ -418,7 +427,7 @@ impl pb::control_server::Control for Control {
         answer(self.0.rotate(admit).await)
     }
 
-    async fn remove_secret(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_secret(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let name = request.into_inner().name;
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_secret(name).map(|o| (o.id, o.spec.name.clone()))
@@ -426,31 +435,34 @@ impl pb::control_server::Control for Control {
         answer(self.0.remove(&name, find, admit_remove_secret).await)
     }
 
-    async fn create_config(&self, request: Request<pb::ConfigSpec>) -> Answer<pb::Created> {
+    async fn create_config(&self, request: Request<pb::ConfigSpec>) -> RpcResult<pb::Created> {
         let spec = ConfigSpec::try_from(request.into_inner())?;
         answer(self.0.create(|view, ids| admit_create_config(view, spec.clone(), ids)).await)
     }
 
-    async fn get_config(&self, request: Request<pb::ByName>) -> Answer<pb::Config> {
+    async fn get_config(&self, request: Request<pb::ByName>) -> RpcResult<pb::Config> {
         self.dated(self.view().find_config(&request.get_ref().name).map(pb::Config::from))
     }
 
     async fn list_configs(
         &self,
         request: Request<pb::ListRequest>,
-    ) -> Answer<pb::ListConfigsResponse> {
+    ) -> RpcResult<pb::ListConfigsResponse> {
         let configs = list::configs(&self.view(), request.get_ref());
         self.dated(Ok(pb::ListConfigsResponse { configs }))
     }
 
-    async fn update_config(&self, request: Request<pb::UpdateConfigRequest>) -> Answer<pb::Config> {
+    async fn update_config(
+        &self,
+        request: Request<pb::UpdateConfigRequest>,
+    ) -> RpcResult<pb::Config> {
         self.dated(self.relabel_config(request.into_inner()).await)
     }
 
     async fn rotate_config(
         &self,
         request: Request<pb::RotateRequest>,
-    ) -> Answer<pb::RotateResponse> {
+    ) -> RpcResult<pb::RotateResponse> {
         let pb::RotateRequest { name, data } = request.into_inner();
         let data = Arc::new(data);
         let admit =
@@ -458,7 +470,7 @@ impl pb::control_server::Control for Control {
         answer(self.0.rotate(admit).await)
     }
 
-    async fn remove_config(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_config(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let name = request.into_inner().name;
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_config(name).map(|o| (o.id, o.spec.name.clone()))
@@ -466,12 +478,12 @@ impl pb::control_server::Control for Control {
         answer(self.0.remove(&name, find, admit_remove_config).await)
     }
 
-    async fn create_network(&self, request: Request<pb::NetworkSpec>) -> Answer<pb::Created> {
+    async fn create_network(&self, request: Request<pb::NetworkSpec>) -> RpcResult<pb::Created> {
         let spec = NetworkSpec::try_from(request.into_inner())?;
         answer(self.0.create(|view, ids| admit_create_network(view, spec.clone(), ids)).await)
     }
 
-    async fn get_network(&self, request: Request<pb::ByName>) -> Answer<pb::Network> {
+    async fn get_network(&self, request: Request<pb::ByName>) -> RpcResult<pb::Network> {
         let name = &request.get_ref().name;
         self.dated(
             refuse_predefined(name)
@@ -482,12 +494,12 @@ impl pb::control_server::Control for Control {
     async fn list_networks(
         &self,
         request: Request<pb::ListRequest>,
-    ) -> Answer<pb::ListNetworksResponse> {
+    ) -> RpcResult<pb::ListNetworksResponse> {
         let networks = list::networks(&self.view(), request.get_ref());
         self.dated(Ok(pb::ListNetworksResponse { networks }))
     }
 
-    async fn remove_network(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_network(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let name = request.into_inner().name;
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_network(name).map(|o| (o.id, o.spec.name.clone()))
@@ -498,11 +510,11 @@ impl pb::control_server::Control for Control {
     async fn put_image(
         &self,
         request: Request<pb::PutImageRequest>,
-    ) -> Answer<pb::PutImageResponse> {
+    ) -> RpcResult<pb::PutImageResponse> {
         answer(self.0.put_image(request.into_inner()).await.map(|()| pb::PutImageResponse {}))
     }
 
-    async fn remove_image(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_image(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let name = request.into_inner().name;
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             let image = view.image_named(name);
@@ -515,32 +527,35 @@ impl pb::control_server::Control for Control {
     async fn deploy_stack(
         &self,
         request: Request<pb::DeployStackRequest>,
-    ) -> Answer<pb::DeployStackResponse> {
+    ) -> RpcResult<pb::DeployStackResponse> {
         answer(self.0.deploy(request.into_inner(), None).await)
     }
 
     async fn remove_stack(
         &self,
         request: Request<pb::RemoveStackRequest>,
-    ) -> Answer<pb::RemoveStackResponse> {
+    ) -> RpcResult<pb::RemoveStackResponse> {
         answer(self.0.remove_stack(&request.get_ref().stack).await)
     }
 
-    async fn create_access(&self, request: Request<pb::CreateAccessRequest>) -> Answer<pb::Access> {
+    async fn create_access(
+        &self,
+        request: Request<pb::CreateAccessRequest>,
+    ) -> RpcResult<pb::Access> {
         self.dated(self.0.create_access(request.into_inner()).await)
     }
 
     async fn list_accesses(
         &self,
         _: Request<pb::ListAccessesRequest>,
-    ) -> Answer<pb::ListAccessesResponse> {
+    ) -> RpcResult<pb::ListAccessesResponse> {
         let view = self.view();
         let now = self.0.group.reader().clock.now();
         let accesses = view.accesses().map(|of| access::shown(&view, of, now)).collect();
         self.dated(Ok(pb::ListAccessesResponse { accesses }))
     }
 
-    async fn remove_access(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_access(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let name = request.into_inner().name;
         let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
             view.find_access(name).map(|o| (o.id, o.spec.name.clone()))
@@ -548,18 +563,21 @@ impl pb::control_server::Control for Control {
         answer(self.0.remove(&name, find, admit_remove_access).await)
     }
 
-    async fn list_deeds(&self, _: Request<pb::ListDeedsRequest>) -> Answer<pb::ListDeedsResponse> {
+    async fn list_deeds(
+        &self,
+        _: Request<pb::ListDeedsRequest>,
+    ) -> RpcResult<pb::ListDeedsResponse> {
         let view = self.view();
         let mut deeds: Vec<_> = view.deeds().collect();
         deeds.sort_by_key(|deed| (deed.meta.created_at, deed.id));
         self.dated(Ok(pb::ListDeedsResponse { deeds: deeds.into_iter().map(Into::into).collect() }))
     }
 
-    async fn watch(&self, _: Request<pb::WatchRequest>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, _: Request<pb::WatchRequest>) -> RpcResult<Self::WatchStream> {
         answer(Ok(moves(self.0.clone()).boxed()))
     }
 
-    async fn events(&self, request: Request<pb::EventsRequest>) -> Answer<Self::EventsStream> {
+    async fn events(&self, request: Request<pb::EventsRequest>) -> RpcResult<Self::EventsStream> {
         answer(events::stream(self.0.clone(), request.into_inner()).map(StreamExt::boxed))
     }
 }

@@ -7,7 +7,7 @@ use tonic::Request;
 
 use super::Control;
 use crate::ca::{issue_to, readmission};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// Anyone can call this service. A certificate, a signing request and a signature take about 1 KB.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
@@ -24,7 +24,7 @@ impl pb::readmission_server::Readmission for Control {
     async fn readmit_node(
         &self,
         request: Request<pb::ReadmitNodeRequest>,
-    ) -> Answer<pb::ReadmitNodeResponse> {
+    ) -> RpcResult<pb::ReadmitNodeResponse> {
         let control =
             self.for_caller(request.extensions(), "ReadmitNode").map_err(|e| to_status(&e))?;
         let pb::ReadmitNodeRequest { node, within_ns } = request.into_inner();
@@ -35,7 +35,7 @@ impl pb::readmission_server::Readmission for Control {
         answer(written.await)
     }
 
-    async fn reissue(&self, request: Request<pb::ReissueRequest>) -> Answer<pb::IssueResponse> {
+    async fn reissue(&self, request: Request<pb::ReissueRequest>) -> RpcResult<pb::IssueResponse> {
         let (group, request) = (&self.0.group, request.get_ref());
         let issued = async {
             let (view, now) = (group.reader().view(), group.reader().expiry_time());

@@ -9,11 +9,11 @@ use tonic::Request;
 
 use super::image::Found;
 use super::{Control, Inner};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 #[tonic::async_trait]
 impl pb::rollouts_server::Rollouts for Control {
-    async fn get_rollout(&self, request: Request<pb::GetRolloutRequest>) -> Answer<pb::Rollout> {
+    async fn get_rollout(&self, request: Request<pb::GetRolloutRequest>) -> RpcResult<pb::Rollout> {
         let control = self.current_for_caller(request.extensions(), "GetRollout").await?;
         answer(control.0.rollout(&request.get_ref().service))
     }
@@ -21,7 +21,7 @@ impl pb::rollouts_server::Rollouts for Control {
     async fn promote_rollout(
         &self,
         request: Request<pb::PromoteRolloutRequest>,
-    ) -> Answer<pb::Rollout> {
+    ) -> RpcResult<pb::Rollout> {
         let control = self.current_for_caller(request.extensions(), "PromoteRollout").await?;
         answer(control.0.promote_rollout(request.into_inner()).await)
     }
@@ -29,7 +29,7 @@ impl pb::rollouts_server::Rollouts for Control {
     async fn abort_rollout(
         &self,
         request: Request<pb::AbortRolloutRequest>,
-    ) -> Answer<pb::Rollout> {
+    ) -> RpcResult<pb::Rollout> {
         let control = self.current_for_caller(request.extensions(), "AbortRollout").await?;
         let aborted = control.0.abort_rollout(&request.get_ref().service).await;
         let (rollout, warnings) = aborted.map_err(|error| to_status(&error))?;

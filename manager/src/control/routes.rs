@@ -7,7 +7,7 @@ use skep_wire::{pb, to_status};
 use tonic::Request;
 
 use super::Control;
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 
 /// The routes in one message: below gRPC's 4 MiB even if each has every error.
 const BATCH_MAX: usize = 250;
@@ -19,7 +19,7 @@ impl pb::routes_server::Routes for Control {
     async fn list_routes(
         &self,
         request: Request<pb::ListRoutesRequest>,
-    ) -> Answer<Self::ListRoutesStream> {
+    ) -> RpcResult<Self::ListRoutesStream> {
         self.0.group.read().await.map_err(|error| to_status(&error.into()))?;
         let caller = self
             .for_caller(request.extensions(), "ListRoutes")
@@ -41,7 +41,7 @@ impl pb::route_retention_server::RouteRetention for Control {
     async fn list_retained_routes(
         &self,
         request: Request<pb::ListRoutesRequest>,
-    ) -> Answer<Self::ListRetainedRoutesStream> {
+    ) -> RpcResult<Self::ListRetainedRoutesStream> {
         let caller = self.current_for_caller(request.extensions(), "ListRetainedRoutes").await?;
         let (visible, view) = (caller.view(), self.0.group.reader().view());
         let retained = route_statuses(&view, &visible).into_iter().filter(|it| it.is_retained);

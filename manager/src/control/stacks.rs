@@ -4,14 +4,14 @@ use skep_wire::{pb, to_status};
 use tonic::Request;
 
 use super::{Control, list, pruned};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 #[tonic::async_trait]
 impl pb::stacks_server::Stacks for Control {
     async fn list_pruned_services(
         &self,
         request: Request<pb::ByName>,
-    ) -> Answer<pb::ListPrunedServicesResponse> {
+    ) -> RpcResult<pb::ListPrunedServicesResponse> {
         let control = self
             .for_caller(request.extensions(), "ListPrunedServices")
             .map_err(|e| to_status(&e))?;
@@ -27,7 +27,7 @@ impl pb::stacks_server::Stacks for Control {
     async fn rollback_stack(
         &self,
         request: Request<pb::RollbackStackRequest>,
-    ) -> Answer<pb::DeployStackResponse> {
+    ) -> RpcResult<pb::DeployStackResponse> {
         let control =
             self.for_caller(request.extensions(), "RollbackStack").map_err(|e| to_status(&e))?;
         answer(control.0.rollback_stack(request.into_inner()).await)

@@ -23,7 +23,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::Control;
 use crate::logs::node;
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 use crate::store_jobs::{Job, RunningJob, StoreJobs};
 
 /// Serves users and nodes. Cheap to copy.
@@ -143,14 +143,14 @@ impl pb::stores_server::Stores for StoreService {
     async fn list_stores(
         &self,
         request: Request<pb::ListStoresRequest>,
-    ) -> Answer<pb::ListStoresResponse> {
+    ) -> RpcResult<pb::ListStoresResponse> {
         let mut stores = self.called(request.extensions(), "ListStores").await?.list().await;
         stores.retain(|store| store.state() != pb::store_details::State::Unclaimed);
         let stores = stores.into_iter().filter_map(|store| store.info).collect();
         answer(Ok(pb::ListStoresResponse { stores }))
     }
 
-    async fn inspect_store(&self, request: Request<pb::StoreByName>) -> Answer<pb::StoreInfo> {
+    async fn inspect_store(&self, request: Request<pb::StoreByName>) -> RpcResult<pb::StoreInfo> {
         let this = self.called(request.extensions(), "InspectStore").await?;
         let (mut info, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
         match this.run(record, Job::Measure(record.id, this.grant(&info.stack))).await {
@@ -166,7 +166,7 @@ impl pb::stores_server::Stores for StoreService {
     async fn export_store(
         &self,
         request: Request<pb::StoreByName>,
-    ) -> Answer<Self::ExportStoreStream> {
+    ) -> RpcResult<Self::ExportStoreStream> {
         let this = self.called(request.extensions(), "ExportStore").await?;
         let (info, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
         let job = Job::Export(record.id, this.grant(&info.stack));
@@ -176,7 +176,7 @@ impl pb::stores_server::Stores for StoreService {
     async fn import_store(
         &self,
         request: Request<Streaming<pb::ImportStoreRequest>>,
-    ) -> Answer<pb::StoreInfo> {
+    ) -> RpcResult<pb::StoreInfo> {
         let (_, caller, upload) = request.into_parts();
         answer(self.called(&caller, "ImportStore").await?.import(upload).await)
     }
@@ -184,7 +184,7 @@ impl pb::stores_server::Stores for StoreService {
     async fn remove_store(
         &self,
         request: Request<pb::RemoveStoreRequest>,
-    ) -> Answer<pb::StoreInfo> {
+    ) -> RpcResult<pb::StoreInfo> {
         let this = self.called(request.extensions(), "RemoveStore").await?;
         answer(this.remove(request.into_inner()).await)
     }
@@ -197,7 +197,7 @@ impl pb::store_broker_server::StoreBroker for StoreService {
     async fn create_store(
         &self,
         request: Request<pb::CreateStoreRequest>,
-    ) -> Answer<pb::CreateStoreResponse> {
+    ) -> RpcResult<pb::CreateStoreResponse> {
         let this = self.called(request.extensions(), "CreateStore").await?;
         // Spawned, so that a cancelled request does not leave files without a record.
         let created = tokio::spawn(async move { this.create(request).await }).await;
@@ -210,7 +210,7 @@ impl pb::store_broker_server::StoreBroker for StoreService {
     async fn run_job(
         &self,
         request: Request<Streaming<pb::StoreJobReply>>,
-    ) -> Answer<Self::RunJobStream> {
+    ) -> RpcResult<Self::RunJobStream> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let mut replies = Box::new(request.into_inner());
         let Some(Reply::Job(id)) = replies.message().await?.and_then(|first| first.reply) else {

@@ -15,7 +15,7 @@ use tonic::{Request, Status};
 
 use super::{Control, Inner, hosting};
 use crate::logs::Logs;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// How long nodes have to report their usage. They measure for two seconds.
 const USAGE_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -238,7 +238,7 @@ impl pb::tenants_server::Tenants for TenantService {
     async fn list_tenants(
         &self,
         request: Request<pb::ListTenantsRequest>,
-    ) -> Answer<pb::ListTenantsResponse> {
+    ) -> RpcResult<pb::ListTenantsResponse> {
         let control = self.called(request.extensions(), "ListTenants").await?;
         answer(control.0.list_tenants(&request.get_ref().names))
     }
@@ -246,7 +246,7 @@ impl pb::tenants_server::Tenants for TenantService {
     async fn get_tenant_usage(
         &self,
         request: Request<pb::ListTenantsRequest>,
-    ) -> Answer<pb::ListTenantsResponse> {
+    ) -> RpcResult<pb::ListTenantsResponse> {
         let caller = request.extensions().clone();
         let mut list = self.list_tenants(request).await?.into_inner();
         if list.tenants.is_empty() {
@@ -258,12 +258,12 @@ impl pb::tenants_server::Tenants for TenantService {
     async fn put_tenants(
         &self,
         request: Request<pb::PutTenantsRequest>,
-    ) -> Answer<pb::PutTenantsResponse> {
+    ) -> RpcResult<pb::PutTenantsResponse> {
         let control = self.called(request.extensions(), "PutTenants").await?;
         answer(control.0.put_tenants(request.into_inner()).await)
     }
 
-    async fn remove_tenant(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_tenant(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let control = self.called(request.extensions(), "RemoveTenant").await?;
         answer(control.0.remove_tenant(&request.get_ref().name).await)
     }
@@ -271,7 +271,7 @@ impl pb::tenants_server::Tenants for TenantService {
     async fn update_tenant_defaults(
         &self,
         request: Request<pb::TenantSettings>,
-    ) -> Answer<pb::TenantSettings> {
+    ) -> RpcResult<pb::TenantSettings> {
         let control = self.called(request.extensions(), "UpdateTenantDefaults").await?;
         let (now, settings) = (control.0.group.reader().clock.now(), request.into_inner().values);
         let written = control.0.write(|view, _| admit_tenant_defaults(view, &settings, now)).await;

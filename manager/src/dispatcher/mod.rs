@@ -44,7 +44,7 @@ use self::sessions::{Goodbye, Lost, Session, SessionError, Sessions};
 pub use self::timing::Heartbeats;
 use crate::raft::{Group, ProposeError};
 use crate::relay::Relay;
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 
 /// The most attempts to write a node's object when other writers conflict. More than a few conflicts in
 /// a row do not occur in practice.
@@ -497,7 +497,10 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
     type SessionStream = Messages<pb::SessionMessage>;
     type AssignStream = Messages<pb::AssignmentsMessage>;
 
-    async fn session(&self, request: Request<pb::SessionRequest>) -> Answer<Self::SessionStream> {
+    async fn session(
+        &self,
+        request: Request<pb::SessionRequest>,
+    ) -> RpcResult<Self::SessionStream> {
         let talk = self.0.open(request).await;
         answer(talk.map(|talk| session::messages(self.0.clone(), talk).boxed()))
     }
@@ -505,14 +508,14 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
     async fn heartbeat(
         &self,
         request: Request<pb::HeartbeatRequest>,
-    ) -> Answer<pb::HeartbeatResponse> {
+    ) -> RpcResult<pb::HeartbeatResponse> {
         let period = self.0.heartbeat(&request);
         answer(period.map(|period| pb::HeartbeatResponse {
             period_ns: u64::try_from(period.as_nanos()).unwrap_or(u64::MAX),
         }))
     }
 
-    async fn assign(&self, request: Request<pb::AssignRequest>) -> Answer<Self::AssignStream> {
+    async fn assign(&self, request: Request<pb::AssignRequest>) -> RpcResult<Self::AssignStream> {
         let decode = |fragments: Vec<bytes::Bytes>| {
             let message = pb::AssignmentsMessage::decode(&fragments.concat()[..]);
             message.map_err(|error| Status::internal(error.to_string()))
@@ -521,18 +524,24 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
         answer(messages.map(|all| all.map(move |one| one.and_then(decode)).boxed()))
     }
 
-    async fn goodbye(&self, request: Request<pb::GoodbyeRequest>) -> Answer<pb::GoodbyeResponse> {
+    async fn goodbye(
+        &self,
+        request: Request<pb::GoodbyeRequest>,
+    ) -> RpcResult<pb::GoodbyeResponse> {
         answer(self.0.part(&request).map(|()| pb::GoodbyeResponse {}))
     }
 
-    async fn tell_use(&self, request: Request<pb::TellUseRequest>) -> Answer<pb::TellUseResponse> {
+    async fn tell_use(
+        &self,
+        request: Request<pb::TellUseRequest>,
+    ) -> RpcResult<pb::TellUseResponse> {
         answer(self.0.note_use(&request).await.map(|()| pb::TellUseResponse {}))
     }
 
     async fn update_task_status(
         &self,
         request: Request<pb::UpdateTaskStatusRequest>,
-    ) -> Answer<pb::UpdateTaskStatusResponse> {
+    ) -> RpcResult<pb::UpdateTaskStatusResponse> {
         match self.0.report(request).await {
             // This code tells the agent to keep its session and report again later.
             Err(error) if error.kind == ErrorKind::Unavailable && self.0.group.is_disk_full() => {

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
 use super::{Dispatcher, peer};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// How often the requests are judged during a roll-out: as often as a node may report them.
 const JUDGE_EVERY: Duration = Duration::from_millis(500);
@@ -104,14 +104,14 @@ impl NodeReports for Dispatcher {
     async fn report_volumes(
         &self,
         request: Request<pb::ReportVolumesRequest>,
-    ) -> Answer<pb::ReportVolumesResponse> {
+    ) -> RpcResult<pb::ReportVolumesResponse> {
         answer(self.store_volumes(request).await.map(|()| pb::ReportVolumesResponse {}))
     }
 
     async fn report_busy_tasks(
         &self,
         request: Request<pb::ReportBusyTasksRequest>,
-    ) -> Answer<pb::ReportBusyTasksResponse> {
+    ) -> RpcResult<pb::ReportBusyTasksResponse> {
         answer(peer(&request).map(|peer| {
             self.0.busy.set(&self.0.group.reader().view(), peer.node, &request.get_ref().tasks);
             pb::ReportBusyTasksResponse {}
@@ -124,7 +124,7 @@ impl RequestReports for Dispatcher {
     async fn report_requests(
         &self,
         request: Request<pb::ReportRequestsRequest>,
-    ) -> Answer<pb::ReportRequestsResponse> {
+    ) -> RpcResult<pb::ReportRequestsResponse> {
         answer(peer(&request).map(|peer| {
             let (view, mut tally) = (self.0.group.reader().view(), self.0.requests.lock());
             for row in &request.get_ref().tasks {
@@ -143,7 +143,7 @@ impl VolumeRemovals for Dispatcher {
     async fn check_volume_removal(
         &self,
         request: Request<pb::CheckVolumeRemovalRequest>,
-    ) -> Answer<pb::CheckVolumeRemovalResponse> {
+    ) -> RpcResult<pb::CheckVolumeRemovalResponse> {
         let checked = self.0.group.reader().view().check_volume_removal(&request.get_ref().name);
         answer(checked.map(|()| pb::CheckVolumeRemovalResponse {}))
     }

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_have_open_is_added_up_until_they_are_silent() {
+    fn open_connections_are_summed_until_nodes_are_silent() {
         let mut uses = Uses::default();
         let mut add = |service, node, open, at| {
             let key = (Id::from_u128(service), LoadMetric::Requests);

@@ -33,7 +33,7 @@ pub(crate) use self::sync::{Needed, fetch_listed, fetch_unnamed, follow, listed,
 pub(crate) use self::transfers::Transfers;
 use crate::control::ResolveImage;
 use crate::raft::Group;
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 
 /// The size of a blob's chunks.
 const PIECE_BYTES: usize = 64 << 10;
@@ -240,7 +240,7 @@ impl BlobSource for Manager {
 impl pb::blobs_server::Blobs for Blobs {
     type GetStream = Messages<pb::BlobPiece>;
 
-    async fn get(&self, request: Request<pb::GetBlobRequest>) -> Answer<Self::GetStream> {
+    async fn get(&self, request: Request<pb::GetBlobRequest>) -> RpcResult<Self::GetStream> {
         let caller = request.extensions().get::<Caller>().copied();
         let request = request.get_ref();
         answer(match request.engine.as_str() {
@@ -249,7 +249,7 @@ impl pb::blobs_server::Blobs for Blobs {
         })
     }
 
-    async fn hold(&self, request: Request<pb::HoldRequest>) -> Answer<pb::HoldResponse> {
+    async fn hold(&self, request: Request<pb::HoldRequest>) -> RpcResult<pb::HoldResponse> {
         let held = Blobs::hold(self, request.get_ref()).await;
         held.map(|()| Response::new(pb::HoldResponse {})).map_err(|error| to_status(&error))
     }

@@ -20,7 +20,7 @@ use tonic::Request;
 
 use super::compile::Code;
 use super::{Blobs, digest, loaded, may_have};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// How long a call waits for its payload: far less than the node waits for a response.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -135,20 +135,23 @@ impl Transfers {
 
 #[tonic::async_trait]
 impl pb::transfers_server::Transfers for Transfers {
-    async fn open(&self, request: Request<pb::OpenTransferRequest>) -> Answer<pb::TransferPayload> {
+    async fn open(
+        &self,
+        request: Request<pb::OpenTransferRequest>,
+    ) -> RpcResult<pb::TransferPayload> {
         answer(self.payload(request).await)
     }
 
     async fn read(
         &self,
         request: Request<pb::ReadTransferRequest>,
-    ) -> Answer<pb::ReadTransferResponse> {
+    ) -> RpcResult<pb::ReadTransferResponse> {
         answer(
             self.outbox.read(request.get_ref()).await.map(|data| pb::ReadTransferResponse { data }),
         )
     }
 
-    async fn get_loaded(&self, request: Request<pb::GetLoadedRequest>) -> Answer<pb::Image> {
+    async fn get_loaded(&self, request: Request<pb::GetLoadedRequest>) -> RpcResult<pb::Image> {
         let pb::GetLoadedRequest { name, tenant } = request.get_ref();
         answer(loaded(&self.blobs.store, name, tenant).map(|image| (&image).into()))
     }

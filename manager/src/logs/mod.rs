@@ -23,7 +23,7 @@ use self::broker::{Broker, Reading};
 use crate::access;
 use crate::load::Queue;
 use crate::raft::Group;
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 use crate::store_jobs::StoreJobs;
 
 /// The log services for readers and publishing nodes. Cheap to clone.
@@ -181,7 +181,7 @@ fn wanted(
 impl pb::logs_server::Logs for Logs {
     type ReadStream = Messages<pb::LogsMessage>;
 
-    async fn read(&self, request: Request<pb::LogsRequest>) -> Answer<Self::ReadStream> {
+    async fn read(&self, request: Request<pb::LogsRequest>) -> RpcResult<Self::ReadStream> {
         let reader = self.0.group.reader();
         let (view, caller) = (reader.view(), request.extensions().get());
         let stack = access::stack_of(&view, reader.expiry_time(), caller);
@@ -211,7 +211,7 @@ impl pb::log_broker_server::LogBroker for Logs {
     async fn subscribe(
         &self,
         request: Request<pb::SubscribeRequest>,
-    ) -> Answer<Self::SubscribeStream> {
+    ) -> RpcResult<Self::SubscribeStream> {
         answer(node(&request).map(|node| {
             let jobs = self.0.store_jobs.offers(node).map(Ok);
             stream::select(wanted(self.0.clone(), node), jobs).boxed()
@@ -221,7 +221,7 @@ impl pb::log_broker_server::LogBroker for Logs {
     async fn publish(
         &self,
         request: Request<Streaming<pb::PublishRequest>>,
-    ) -> Answer<pb::PublishResponse> {
+    ) -> RpcResult<pb::PublishResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let mut refusal = refusal(&self.0.group.reader().view(), node, &request);
         let mut messages = request.into_inner();

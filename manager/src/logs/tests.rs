@@ -120,10 +120,10 @@ async fn the_nodes_that_have_it_are_asked_once_and_the_reading_ends_with_them() 
     let (swarm, broker) = (Swarm::new(), Broker::default());
     let view = swarm.view();
     let mut reading = broker.open(&view, request(false)).expect("opened");
-    let (mut told, mut other) = (Vec::new(), Vec::new());
-    let news = broker.news(&view, Id::from_u128(1), &mut told).expect("asked");
+    let (mut received, mut other) = (Vec::new(), Vec::new());
+    let news = broker.news(&view, Id::from_u128(1), &mut received).expect("asked");
     assert_eq!(news.begin.len(), 1);
-    assert_eq!(broker.news(&view, Id::from_u128(1), &mut told), None, "once");
+    assert_eq!(broker.news(&view, Id::from_u128(1), &mut received), None, "once");
     assert_eq!(broker.news(&view, Id::from_u128(2), &mut other), None, "it has nothing");
     let id = news.begin[0].id;
     assert!(broker.publisher(id, Id::from_u128(2)).is_err(), "it was not asked");
@@ -134,7 +134,7 @@ async fn the_nodes_that_have_it_are_asked_once_and_the_reading_ends_with_them() 
     drop(publisher);
     assert_eq!(taken(&mut reading), (vec![], true));
     drop(reading);
-    let news = broker.news(&view, Id::from_u128(1), &mut told).expect("told");
+    let news = broker.news(&view, Id::from_u128(1), &mut received).expect("told");
     assert_eq!(news.end, [id]);
 }
 
@@ -142,10 +142,10 @@ async fn the_nodes_that_have_it_are_asked_once_and_the_reading_ends_with_them() 
 async fn a_subscriber_gets_the_later_tasks_of_other_nodes_too() {
     let (mut swarm, broker) = (Swarm::new(), Broker::default());
     let mut reading = broker.open(&swarm.view(), request(true)).expect("opened");
-    let mut told = Vec::new();
-    assert_eq!(broker.news(&swarm.view(), Id::from_u128(2), &mut told), None);
+    let mut received = Vec::new();
+    assert_eq!(broker.news(&swarm.view(), Id::from_u128(2), &mut received), None);
     swarm.run_on(2, 2);
-    let news = broker.news(&swarm.view(), Id::from_u128(2), &mut told).expect("asked");
+    let news = broker.news(&swarm.view(), Id::from_u128(2), &mut received).expect("asked");
     let publisher = broker.publisher(news.begin[0].id, Id::from_u128(2)).expect("asked for");
     assert!(publisher.send(line("two")).await);
     drop(publisher);
@@ -193,9 +193,9 @@ async fn a_usage_stream_includes_a_node_that_returns() {
     let mut reading = broker.open(&swarm.view(), request).expect("opened");
     // Each session subscribes again.
     for _ in 0..2 {
-        let mut told = Vec::new();
-        let news = broker.news(&swarm.view(), Id::from_u128(1), &mut told).expect("asked");
-        assert_eq!(broker.news(&swarm.view(), Id::from_u128(1), &mut told), None, "once");
+        let mut received = Vec::new();
+        let news = broker.news(&swarm.view(), Id::from_u128(1), &mut received).expect("asked");
+        assert_eq!(broker.news(&swarm.view(), Id::from_u128(1), &mut received), None, "once");
         let publisher = broker.publisher(news.begin[0].id, Id::from_u128(1)).expect("asked for");
         let message =
             pb::LogsMessage { usage: vec![pb::NodeUsage::default()], ..Default::default() };

@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::probes::Probes;
 use crate::raft::Group;
-use crate::response::{Answer, Messages};
+use crate::response::{Messages, RpcResult};
 
 /// Tunnels in all, and those opened by one node. Each holds two connections and their HTTP/2 windows.
 const TUNNELS_MAX: usize = 1024;
@@ -169,7 +169,10 @@ impl pb::relay_server::Relay for Relay {
     type ListenStream = Messages<pb::RelayInvitation>;
     type TunnelStream = Frames;
 
-    async fn listen(&self, request: Request<pb::RelayListenRequest>) -> Answer<Self::ListenStream> {
+    async fn listen(
+        &self,
+        request: Request<pb::RelayListenRequest>,
+    ) -> RpcResult<Self::ListenStream> {
         let (sender, mut invitations) = mpsc::channel(INVITATIONS_MAX);
         self.nodes.lock().entry(caller(&request)?).or_default().listener = Some(sender);
         let mut leadership = self.group.watch_leadership();
@@ -182,7 +185,7 @@ impl pb::relay_server::Relay for Relay {
     async fn call_back(
         &self,
         request: Request<pb::RelayCallBackRequest>,
-    ) -> Answer<pb::RelayCallBackResponse> {
+    ) -> RpcResult<pb::RelayCallBackResponse> {
         let (from, to) = (caller(&request)?, self.find(&request.get_ref().node)?);
         let addr = self.mesh_addr(from);
         let addr =
@@ -191,7 +194,7 @@ impl pb::relay_server::Relay for Relay {
         Ok(Response::new(pb::RelayCallBackResponse {}))
     }
 
-    async fn tunnel(&self, request: Request<Streaming<pb::RelayFrame>>) -> Answer<Frames> {
+    async fn tunnel(&self, request: Request<Streaming<pb::RelayFrame>>) -> RpcResult<Frames> {
         let (node, mut frames) = (caller(&request)?, request.into_inner());
         let theirs = match frames.message().await?.and_then(|frame| frame.content) {
             Some(Content::Invite(to)) => self.open(node, self.find(&to)?, frames.boxed()).await,

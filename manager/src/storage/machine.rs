@@ -123,7 +123,7 @@ impl StoreReader {
 #[derive(Default)]
 struct BatchEvents {
     events: Vec<Event>,
-    told: Vec<Told>,
+    emitted: Vec<Told>,
 }
 
 /// The state machine.
@@ -180,7 +180,7 @@ impl Machine {
             EntryPayload::Normal(changes) => {
                 let before = self.store.view();
                 let events = self.store.apply(entry.log_id.index, &changes)?;
-                batch.told.extend(tell(&before, &self.store.view(), &events));
+                batch.emitted.extend(tell(&before, &self.store.view(), &events));
                 batch.events.extend(events);
                 Ok(())
             }
@@ -211,7 +211,7 @@ impl RaftStateMachine<Types> for Machine {
         // Publish before responding, so that a writer reads its own write. Add the events after
         // that, so that a subscriber can read the change too.
         self.publish(|dirty| batch.events.iter().for_each(|event| dirty.mark(event)));
-        self.reader.journal.add(batch.told);
+        self.reader.journal.add(batch.emitted);
         Ok(results)
     }
 

@@ -23,9 +23,9 @@ impl World {
 
     /// Waits until the node is told whether to encrypt its key.
     async fn sealed(&self, sealed: bool) {
-        let told = self.manager.node_seal();
-        tokio::pin!(told);
-        let wait = async { while told.next().await.expect("there").is_some() != sealed {} };
+        let seal = self.manager.node_seal();
+        tokio::pin!(seal);
+        let wait = async { while seal.next().await.expect("there").is_some() != sealed {} };
         tokio::time::timeout(LIMIT, wait).await.expect("told in time");
     }
 

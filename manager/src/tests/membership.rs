@@ -81,7 +81,7 @@ async fn a_session_says_when_a_node_is_to_renew() {
     let (_, mut messages) = world.session().await.expect("a session");
     let request = pb::RotateRootCaRequest { cert: None, key: None };
     world.control().rotate_root_ca(request).await.expect("begun");
-    let told = async {
+    let notified = async {
         loop {
             let message = messages.message().await.expect("open").expect("a message");
             if message.renew {
@@ -89,9 +89,9 @@ async fn a_session_says_when_a_node_is_to_renew() {
             }
         }
     };
-    let told = tokio::time::timeout(LIMIT, told).await.expect("in time");
+    let notified = tokio::time::timeout(LIMIT, notified).await.expect("in time");
     let authority = world.manager.view().authority().expect("one").clone();
-    assert_eq!(told.roots, authority.roots());
-    assert_eq!(told.roots.len(), 2);
+    assert_eq!(notified.roots, authority.roots());
+    assert_eq!(notified.roots.len(), 2);
     world.manager.shutdown().await;
 }

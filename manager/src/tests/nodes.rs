@@ -76,16 +76,16 @@ async fn behaviour_119_and_126_assignments_are_sent_in_full_then_as_batches_of_c
         |session: &str| pb::AssignRequest { session_id: session.to_owned(), ..Default::default() };
     let refused = world.dispatcher().assign(ask("strange")).await.expect_err("no such session");
     assert_eq!((refused.code(), refused.message()), (Code::InvalidArgument, "session invalid"));
-    let told = world.dispatcher().assign(ask(&session)).await.expect("assignments");
-    let mut told = told.into_inner();
-    let first = told.message().await.expect("a message").expect("all of it");
+    let stream = world.dispatcher().assign(ask(&session)).await.expect("assignments");
+    let mut stream = stream.into_inner();
+    let first = stream.message().await.expect("a message").expect("all of it");
     assert!(first.complete && first.set.is_empty(), "{first:?}");
 
     create(&world, &spec("web", TASKS as u64)).await;
     let (mut last, mut messages) = (first.results_in, 0);
     let mut tasks = std::collections::BTreeSet::new();
     while tasks.len() < TASKS {
-        let next = told.message().await.expect("a message").expect("more to run");
+        let next = stream.message().await.expect("a message").expect("more to run");
         assert!(!next.complete && next.applies_to == last, "{next:?} after {last}");
         tasks.extend(next.set.into_iter().filter_map(|item| match item.item {
             Some(pb::assignment_item::Item::Task(task)) => Some(task.task),

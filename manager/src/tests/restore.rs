@@ -23,8 +23,8 @@ async fn a_backup_is_a_swarm_again_with_its_authority_and_continues_from_there()
     let world = World::new().await;
     create(&world, &spec("web", 1)).await;
     let (file, key) = backup(&world, "").await;
-    let (again, told) = backup(&world, &key).await;
-    assert_eq!(told, "", "a key that is given is not told");
+    let (again, revealed) = backup(&world, &key).await;
+    assert_eq!(revealed, "", "a key that is given is not told");
     let bad = world.control().backup(pb::BackupRequest { key: "x".to_owned() }).await;
     assert_eq!(from_status(&bad.expect_err("refused")).message, "invalid backup key");
     let before = world.manager.view();

@@ -83,7 +83,7 @@ async fn a_service_shows_the_specs_it_had_and_goes_back_to_any_of_them() {
 }
 
 #[tokio::test]
-async fn what_waits_is_explained() {
+async fn pending_tasks_are_explained() {
     let world = World::new().await;
     let (_session, _messages) = world.session().await.expect("a session");
     let mut picky = spec("web", 1);

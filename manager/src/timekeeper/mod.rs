@@ -172,8 +172,8 @@ impl Manager {
 /// Compares this clock with the calendar. The leader records a step, if there was one.
 pub(crate) async fn check(group: &Group) {
     let reader = group.reader();
-    let keeper = &reader.timekeeper;
-    let mut state = keeper.state.lock().await;
+    let timekeeper = &reader.timekeeper;
+    let mut state = timekeeper.state.lock().await;
     let view = reader.view();
     let leadership = group.leadership();
     let deviation = reader.deviation();
@@ -187,15 +187,15 @@ pub(crate) async fn check(group: &Group) {
             reader.clock.saw(reader.clock.wall());
             state.clock = SwarmClock::Current;
         }
-        keeper.trust_own_clock(true);
+        timekeeper.trust_own_clock(true);
     } else if leadership.own_term.is_none() {
         let is_contradicted = view.node(group.member.node).is_some_and(is_off);
-        keeper.trust_own_clock(leadership.leader.is_none() && !is_contradicted);
-        keeper.has_majority.store(false, Ordering::Relaxed);
+        timekeeper.trust_own_clock(leadership.leader.is_none() && !is_contradicted);
+        timekeeper.has_majority.store(false, Ordering::Relaxed);
         state.compared = None;
     } else if is_right && !is_disputed(&view) {
-        keeper.trust_own_clock(group.is_alone());
-        keeper.has_majority.store(true, Ordering::Relaxed);
+        timekeeper.trust_own_clock(group.is_alone());
+        timekeeper.has_majority.store(true, Ordering::Relaxed);
     } else if state.compared.is_none_or(|(at, seen)| {
         let moved =
             Duration::from_nanos(seen.as_nanos_ahead().abs_diff(deviation.as_nanos_ahead()));
@@ -209,7 +209,7 @@ pub(crate) async fn check(group: &Group) {
 /// Reads the managers' clocks, and records a step if they agree on one.
 async fn compare(group: &Group, state: &mut State) {
     let reader = group.reader();
-    let keeper = &reader.timekeeper;
+    let timekeeper = &reader.timekeeper;
     let (now, agreement) = peers::read_clocks(group).await;
     let view = reader.view();
     let step = Skew::between(agreement.date, view.date(now));
@@ -229,8 +229,8 @@ async fn compare(group: &Group, state: &mut State) {
         state.clock = SwarmClock::Current;
     }
     let is_own = Skew::between(reader.clock.wall(), agreement.date).size() <= SKEW_MAX;
-    keeper.trust_own_clock(group.is_alone() || (is_own && !is_recorded));
-    keeper.has_majority.store(agreement.has_majority && is_recorded, Ordering::Relaxed);
+    timekeeper.trust_own_clock(group.is_alone() || (is_own && !is_recorded));
+    timekeeper.has_majority.store(agreement.has_majority && is_recorded, Ordering::Relaxed);
 }
 
 /// Whether heartbeats show that a manager's clock disagrees with the calendar.

@@ -12,7 +12,7 @@ use skep_wire::pb::manager_clock_client::ManagerClockClient;
 use tonic::Request;
 
 use crate::raft::Group;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// How long a manager has to respond. A reading is off by half its round trip at most, which must
 /// not look like a step.
@@ -23,7 +23,10 @@ pub(crate) struct ClockService(pub(crate) Arc<Group>);
 
 #[tonic::async_trait]
 impl pb::manager_clock_server::ManagerClock for ClockService {
-    async fn read_clock(&self, _: Request<pb::ReadClockRequest>) -> Answer<pb::ReadClockResponse> {
+    async fn read_clock(
+        &self,
+        _: Request<pb::ReadClockRequest>,
+    ) -> RpcResult<pb::ReadClockResponse> {
         answer(Ok(pb::ReadClockResponse { date_ns: self.0.reader().clock.wall().as_nanos() }))
     }
 }

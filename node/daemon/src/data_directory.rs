@@ -296,16 +296,16 @@ mod tests {
 
         let (volume, key) =
             (directory.worker().join("volumes/v"), directory.manager().join("raft.key"));
-        let kept = directory.worker().join("kept/assignments");
+        let cache_path = directory.worker().join("kept/assignments");
         let (certificate, seal) = (directory.certificates().join("node.key"), directory.seal_key());
-        for file in [&volume, &key, &certificate, &directory.managers(), &kept, &seal] {
+        for file in [&volume, &key, &certificate, &directory.managers(), &cache_path, &seal] {
             fs::create_dir_all(file.parent().expect("a directory")).expect("made");
             fs::write(file, "x").expect("written");
         }
         directory.forget()?;
         assert_eq!(directory.place()?, None);
         assert!(volume.exists() && !key.exists() && !directory.certificates().exists());
-        assert!(!directory.managers().exists() && !kept.exists() && !seal.exists());
+        assert!(!directory.managers().exists() && !cache_path.exists() && !seal.exists());
         Ok(())
     }
 

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_input() {
         for (text, message) in [
             ("", "invalid JSON: got EOF while reading request body"),
             ("[]", "invalid JSON: the body of a request must be an object"),

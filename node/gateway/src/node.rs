@@ -143,8 +143,8 @@ pub(crate) async fn all(api: &Api, request: pb::ListRequest) -> Result<All, Fail
 
 /// The swarm's root, if any node reports its certificate's issuer.
 async fn root(api: &Api, nodes: &[skep_api::Node]) -> Option<Root> {
-    let is_told = nodes.iter().any(|node| node.description.issuer.is_some());
-    if is_told { Root::ask(api).await } else { None }
+    let has_issuer = nodes.iter().any(|node| node.description.issuer.is_some());
+    if has_issuer { Root::ask(api).await } else { None }
 }
 
 /// The lower-case values of a filter with a fixed set of values.

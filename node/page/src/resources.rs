@@ -16,10 +16,10 @@ use crate::rows::nanos_to_millis;
 /// The config bytes shown: more than a user reads in a browser.
 const CONFIG_BYTES_SHOWN: usize = 32 << 10;
 
-type Answer = Result<Json<Vec<Value>>, Failure>;
+type ListResult = Result<Json<Vec<Value>>, Failure>;
 
 /// With their content: configs are not secret.
-pub(crate) async fn configs(State(api): State<Api>) -> Answer {
+pub(crate) async fn configs(State(api): State<Api>) -> ListResult {
     let answer = api.control().list_configs(pb::ListRequest::default()).await.map_err(refused)?;
     let show = |config: pb::Config| {
         let pb::Config { meta, spec, .. } = config;
@@ -44,7 +44,7 @@ fn is_whole(data: &[u8]) -> bool {
 }
 
 /// Names only: managers never return the content.
-pub(crate) async fn secrets(State(api): State<Api>) -> Answer {
+pub(crate) async fn secrets(State(api): State<Api>) -> ListResult {
     let answer = api.control().list_secrets(pb::ListRequest::default()).await.map_err(refused)?;
     let show = |secret: pb::Secret| {
         let pb::Secret { meta, spec, .. } = secret;
@@ -71,7 +71,7 @@ pub(crate) async fn create_secret(
 }
 
 /// The dates at which stacks are removed.
-pub(crate) async fn stack_expiries(State(api): State<Api>) -> Answer {
+pub(crate) async fn stack_expiries(State(api): State<Api>) -> ListResult {
     let listed = api.stack_expiries().list_stack_expiries(pb::ListStackExpiriesRequest {}).await;
     // A released leader lacks the call, and so has no such stacks.
     let expiries = listed.map(|listed| listed.into_inner().expires_at_ns).unwrap_or_default();
@@ -80,7 +80,7 @@ pub(crate) async fn stack_expiries(State(api): State<Api>) -> Answer {
 }
 
 /// This manager's images, with their imports.
-pub(crate) async fn images(State(api): State<Api>) -> Answer {
+pub(crate) async fn images(State(api): State<Api>) -> ListResult {
     let request = pb::ListImagesRequest::default();
     let answer = api.node().list_images(request).await.map_err(refused)?;
     // A released leader lacks the call, and so shares none.
@@ -114,7 +114,7 @@ fn image_rows(image: &pb::Image, shared: &[String]) -> Vec<Value> {
 }
 
 /// The volumes of all nodes that respond. A tenant may only list its own, on this node.
-pub(crate) async fn volumes(State(api): State<Api>) -> Answer {
+pub(crate) async fn volumes(State(api): State<Api>) -> ListResult {
     let request = pb::LogsRequest { volumes: true, ..Default::default() };
     let mut volumes = Vec::new();
     let all = api.logs().read(request).await;
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_field_would_change_is_not_to_be_typed_over() {
+    fn content_that_a_field_would_alter_is_not_editable() {
         assert!(is_whole("a: ä\n".as_bytes()) && is_whole(b""));
         let long = vec![b'a'; CONFIG_BYTES_SHOWN + 1];
         for data in [&b"a\r\nb"[..], b"\xff\x00", &long] {

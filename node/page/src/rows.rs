@@ -191,8 +191,8 @@ mod tests {
         };
         let before = rows(&[("node/a", 1), ("node/b", 2), ("task/c", 3)]);
         let now = rows(&[("node/a", 1), ("node/b", 5), ("task/d", 4)]);
-        let told = difference(&before, &now);
-        assert_eq!(told.as_deref(), Some(r#"{"node/b":5,"task/d":4,"task/c":null}"#));
+        let delta = difference(&before, &now);
+        assert_eq!(delta.as_deref(), Some(r#"{"node/b":5,"task/d":4,"task/c":null}"#));
         assert_eq!(difference(&now, &now.clone()), None);
         assert_eq!(difference(&Rows::new(), &rows(&[])), None);
     }

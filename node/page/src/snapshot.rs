@@ -18,7 +18,7 @@ const EXPLAINED_MAX: usize = 20;
 /// them again.
 pub(crate) async fn build_rows(
     api: &Api,
-    told: &VecDeque<pb::Event>,
+    recent: &VecDeque<pb::Event>,
     before: &Rows,
 ) -> Result<Rows, Status> {
     let tasks = pb::ListTasksRequest { without_specs: true, ..Default::default() };
@@ -72,7 +72,7 @@ pub(crate) async fn build_rows(
     for message in networks.into_inner().networks {
         rows.push(network(&skep_api::Network::try_from(message)?));
     }
-    rows.extend(told.iter().map(event));
+    rows.extend(recent.iter().map(event));
     Ok(rows.into_iter().map(|(key, value)| row(before, key, value)).collect())
 }
 

@@ -36,8 +36,8 @@ fn main() -> ExitCode {
         )*};
     }
     run!(
-        what_is_compiled_aside_is_loaded_and_kept,
-        what_can_not_be_compiled_is_refused_as_it_is_inside,
+        code_from_the_compiler_process_is_loaded_and_cached,
+        compile_errors_match_those_of_in_process_compilation,
         a_small_component_that_needs_much_memory_is_refused,
         a_small_component_that_needs_much_time_is_refused_at_once_the_next_time,
         cancelling_a_preparation_stops_its_compiler,
@@ -133,7 +133,7 @@ fn explosive() -> Vec<u8> {
     ))
 }
 
-async fn what_is_compiled_aside_is_loaded_and_kept() {
+async fn code_from_the_compiler_process_is_loaded_and_cached() {
     let node = Node::new(ENOUGH);
     let component = node.prepare(&small()).await.unwrap();
     assert_eq!(component.kind(), WorkloadKind::Command);
@@ -145,7 +145,7 @@ async fn what_is_compiled_aside_is_loaded_and_kept() {
     node.prepare(&small()).await.unwrap();
 }
 
-async fn what_can_not_be_compiled_is_refused_as_it_is_inside() {
+async fn compile_errors_match_those_of_in_process_compilation() {
     let node = Node::new(ENOUGH);
     let error = node.prepare(b"hello").await.err();
     assert!(matches!(error, Some(PrepareError::Compile(_))), "{error:?}");

@@ -21,7 +21,7 @@ pub(crate) async fn prepare(
 }
 
 #[tokio::test]
-async fn what_can_not_run_here_is_refused_by_name() {
+async fn unsupported_components_are_refused_by_name() {
     let bench = Bench::new();
     let refused = async |wat| prepare(&bench, wat).await.err().unwrap();
     let error = refused("(module)").await;

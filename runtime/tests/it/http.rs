@@ -123,11 +123,11 @@ async fn a_request_that_fails_gets_a_response_is_logged_and_counted_and_the_task
         assert_eq!(get(&sandbox, path).await.0, StatusCode::INTERNAL_SERVER_ERROR, "{path}");
     }
     assert_eq!(get(&sandbox, "/count").await, (StatusCode::OK, "1".into()));
-    let told = output.of(OutputStream::Stderr).join("\n");
+    let stderr = output.of(OutputStream::Stderr).join("\n");
     for text in
         ["a request failed: task: trapped: wasm `unreachable`", "out of memory (limit 24 MiB)"]
     {
-        assert!(told.contains(text), "no `{text}` in:\n{told}");
+        assert!(stderr.contains(text), "no `{text}` in:\n{stderr}");
     }
     assert_eq!(sandbox.requests().failed, 3);
     assert_eq!(sandbox.stats().outcomes, skep_api::RequestOutcomes::new(3, 4));

@@ -46,7 +46,7 @@ async fn a_component_can_be_run_again_in_its_own_sandbox() {
     let sandbox =
         bench.start("rt-acts", stage.plan("rt-acts", &["bind", "0.0.0.0:80", "stdin"])).await;
     sandbox.wait().await;
-    let told = output.text();
+    let printed = output.text();
     let again = |words: &[&str]| {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         sandbox.run_again(words)
@@ -59,5 +59,5 @@ async fn a_component_can_be_run_again_in_its_own_sandbox() {
     let (_, text) = again(&["print", &long]).await;
     assert!(text.len() < 2 * skep_runtime::AGAIN_OUTPUT_MAX, "{}", text.len());
     // It is not part of the task's own output.
-    assert_eq!(output.text(), told);
+    assert_eq!(output.text(), printed);
 }

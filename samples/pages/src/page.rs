@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn times_are_told_roughly() {
-        let told = [59, 60, 7200, 200_000].map(ago);
-        assert_eq!(told, ["just now", "1 min ago", "2 h ago", "2 d ago"]);
+        let texts = [59, 60, 7200, 200_000].map(ago);
+        assert_eq!(texts, ["just now", "1 min ago", "2 h ago", "2 d ago"]);
     }
 }

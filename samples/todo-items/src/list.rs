@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_and_what_is_too_much_is_refused() {
+    fn missing_and_excess_items_are_refused() {
         let mut list = List::default();
         assert_eq!(list.check(&Record::Delete(ItemId(4))), Err(ListError::Missing(ItemId(4))));
         for at in 0..ITEMS_MAX {

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_says_what_would_be() {
+    fn invalid_commands_get_a_usage_hint() {
         for bad in ["", "LIST", "tick 1", "tick x done", "delete", "delete -1", "add  "] {
             assert!(Command::parse(bad).is_err(), "{bad}");
         }

@@ -73,7 +73,7 @@ mod tests {
     use todo_items::{ItemId, Title};
 
     #[test]
-    fn what_users_wrote_never_becomes_markup() {
+    fn user_input_never_becomes_markup() {
         let title = Title::new("<script>alert('\"&')</script>").expect("a title");
         let item = Item { id: ItemId(1), state: State::Open, added_secs: Some(0), title };
         let page = list(&[item], &Footer { task: "<t>", storage: "\"s\"" });

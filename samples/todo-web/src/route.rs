@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused_before_any_item_is_touched() {
+    fn invalid_requests_are_refused_before_any_item_is_touched() {
         assert_eq!(status("POST", "/add", "title=x", Origin::Foreign), 403);
         assert_eq!(status("POST", "/add", "title=+", Origin::Own), 400);
         assert_eq!(status("POST", "/tick", "id=1&state=maybe", Origin::Own), 400);

@@ -13,7 +13,7 @@ use crate::network::{Message, Session};
 use crate::worker::{Turn, Worker};
 
 /// The response timeout.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN_MS: u64 = 100;
 const BACKOFF_MAX_MS: u64 = 8_000;
 /// The heartbeat interval.
@@ -27,7 +27,7 @@ pub(crate) struct Agent {
     /// Its process, while there is one.
     pub(crate) worker: Option<Worker>,
     /// The assignments cached on its disk while the process is down.
-    pub(crate) kept: Option<Kept>,
+    pub(crate) cached: Option<Kept>,
     /// The clients at this node.
     pub(crate) clients: Clients,
     link: Link,
@@ -65,7 +65,7 @@ impl Agent {
             description,
             skew_ms,
             worker: Some(Worker::start(Time::ZERO, skew_ms, Default::default(), None)),
-            kept: None,
+            cached: None,
             clients: Clients::default(),
             link: Link::None { retry_at: Time::ZERO },
             tries: 0,
@@ -77,7 +77,7 @@ impl Agent {
     pub(crate) fn crash(&mut self, now: Time) {
         if let Some(worker) = self.worker.take() {
             self.description.compiled = worker.compiled().clone();
-            self.kept = Some(worker.kept(now));
+            self.cached = Some(worker.cached(now));
         }
         self.clients = Clients::default();
         self.link = Link::None { retry_at: Time::ZERO };
@@ -86,7 +86,7 @@ impl Agent {
 
     pub(crate) fn start(&mut self, now: Time) {
         let compiled = self.description.compiled.clone();
-        self.worker = Some(Worker::start(now, self.skew_ms, compiled, self.kept.take()));
+        self.worker = Some(Worker::start(now, self.skew_ms, compiled, self.cached.take()));
         self.tries = 0;
     }
 
@@ -102,7 +102,7 @@ impl Agent {
                     beat_at: turn.now,
                     beat_until: None,
                     reporting: None,
-                    first_until: turn.now.after(ANSWER_TIMEOUT),
+                    first_until: turn.now.after(RESPONSE_TIMEOUT),
                 });
                 self.linked_since = Some(turn.now);
                 worker.contact(Contact::Managed, turn);
@@ -156,7 +156,7 @@ impl Agent {
             Link::None { retry_at } if *retry_at <= turn.now => match turn.chance.any(leaders) {
                 Some(manager) => {
                     self.description.compiled = worker.compiled().clone();
-                    let until = turn.now.after(ANSWER_TIMEOUT);
+                    let until = turn.now.after(RESPONSE_TIMEOUT);
                     self.link = Link::Opening { manager, until };
                     let description = Box::new(self.description.clone());
                     sent.push((manager, Message::Open(self.node, description)));
@@ -168,17 +168,17 @@ impl Agent {
             Link::Open(open) => {
                 if open.beat_at <= turn.now {
                     open.beat_at = turn.now.after(BEAT);
-                    open.beat_until.get_or_insert(turn.now.after(ANSWER_TIMEOUT));
+                    open.beat_until.get_or_insert(turn.now.after(RESPONSE_TIMEOUT));
                     sent.push((open.manager, Message::Beat(self.node, open.session)));
                 }
-                let used = self.clients.tell(turn.now);
+                let used = self.clients.report_usage(turn.now);
                 if !used.is_empty() {
                     sent.push((open.manager, Message::Use(self.node, open.session, used)));
                 }
                 if open.reporting.is_none() && worker.has_reports() {
                     let reports = worker.reports(turn.now);
                     let message = Message::Report(self.node, open.session, reports.clone());
-                    open.reporting = Some((turn.now.after(ANSWER_TIMEOUT), reports));
+                    open.reporting = Some((turn.now.after(RESPONSE_TIMEOUT), reports));
                     sent.push((open.manager, message));
                 }
             }

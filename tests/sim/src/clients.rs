@@ -37,7 +37,7 @@ impl Clients {
     }
 
     /// The usage to report now.
-    pub(crate) fn tell(&mut self, now: Time) -> Vec<(Id<Service>, u64)> {
+    pub(crate) fn report_usage(&mut self, now: Time) -> Vec<(Id<Service>, u64)> {
         self.of.retain(|_, stay| stay.until > now);
         if self.report_at > now {
             return Vec::new();

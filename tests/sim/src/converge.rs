@@ -53,9 +53,9 @@ pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) 
         .or_else(|| view.services().find_map(|service| service_unmet(view, service)))
         .or_else(|| view.services().find_map(|service| scale_unmet(service, agents)))
         .or_else(|| {
-            let mut sleepers = view.services().filter(|s| s.scale_to_zero().is_some());
+            let mut scalable = view.services().filter(|s| s.scale_to_zero().is_some());
             let used = |id| agents.values().any(|agent| agent.clients.used(now).any(|u| u.0 == id));
-            sleepers.find_map(|service| idle_unmet(view, service, used(service.id)))
+            scalable.find_map(|service| idle_unmet(view, service, used(service.id)))
         })
 }
 

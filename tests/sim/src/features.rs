@@ -94,7 +94,7 @@ pub(crate) struct Habits {
     pub(crate) networks: Use,
     pub(crate) options: Use,
     /// Scale-to-zero services and their clients.
-    pub(crate) sleepers: Use,
+    pub(crate) scale_to_zero: Use,
     pub(crate) autoscaling: Use,
     pub(crate) schedules: Use,
     /// Services that stay on nodes that are down.
@@ -207,7 +207,7 @@ impl Habits {
             secrets: draw(),
             networks: draw(),
             options: draw(),
-            sleepers: draw(),
+            scale_to_zero: draw(),
             autoscaling: draw(),
             schedules: draw(),
             staying: draw(),

@@ -63,21 +63,21 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Worker {
-    /// Starts a process; `compiled` and `kept` come from its disk.
+    /// Starts a process; `compiled` and `cached` come from its disk.
     pub(crate) fn start(
         now: Time,
         skew_ms: u64,
         compiled: BTreeSet<Digest>,
-        kept: Option<Kept>,
+        cached: Option<Kept>,
     ) -> Self {
-        let recall = kept.map(|kept| (now.after(RECALL_AFTER), kept));
+        let recall = cached.map(|cached| (now.after(RECALL_AFTER), cached));
         Self { skew_ms, compiled, recall, ..Self::default() }
     }
 
     /// The cached assignments on its disk when the process exits.
-    pub(crate) fn kept(&self, now: Time) -> Kept {
+    pub(crate) fn cached(&self, now: Time) -> Kept {
         match &self.recall {
-            Some((_, kept)) => kept.clone(),
+            Some((_, cached)) => cached.clone(),
             None => {
                 let heard_at = if self.contact == Contact::Managed { now } else { self.heard_at };
                 let newest = |task| self.tasks.get(&task).map(|entry| entry.seen.status.clone());
@@ -126,10 +126,10 @@ impl Worker {
 
     /// Applies the cached assignments, because no manager has responded since the start.
     fn recall(&mut self, node: Id<Node>, turn: &mut Turn<'_>) {
-        let Some((_, kept)) = self.recall.take_if(|(at, _)| *at <= turn.now) else { return };
+        let Some((_, cached)) = self.recall.take_if(|(at, _)| *at <= turn.now) else { return };
         turn.said.push("goes by what it kept".to_owned());
         self.contact = Contact::CutOff;
-        let affected = self.wanted.recall(kept, node);
+        let affected = self.wanted.recall(cached, node);
         self.look_at(&affected.tasks, turn);
     }
 

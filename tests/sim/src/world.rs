@@ -189,7 +189,9 @@ impl World {
                 0..=3 => self.chance.millis(1, 60),
                 4..=8 => self.chance.millis(60, 500),
                 // No node could report a service's use during such a long jump.
-                _ if self.features.habits.sleepers == Use::Often => self.chance.millis(60, 500),
+                _ if self.features.habits.scale_to_zero == Use::Often => {
+                    self.chance.millis(60, 500)
+                }
                 _ => self.chance.millis(500, 1_500),
             });
             self.faults()?;
@@ -509,12 +511,12 @@ impl World {
             return;
         }
         let view = self.group.view();
-        let sleepers =
+        let scalable =
             view.services().filter(|s| s.scale_to_zero().is_some() || s.spec.autoscale().is_some());
-        let sleepers: Vec<_> = sleepers.map(|service| service.id).collect();
+        let scalable: Vec<_> = scalable.map(|service| service.id).collect();
         let up = self.agents.values().filter(|agent| agent.worker.is_some());
         let nodes: Vec<_> = up.map(|agent| agent.node).collect();
-        let (service, node) = (self.chance.any(&sleepers), self.chance.any(&nodes));
+        let (service, node) = (self.chance.any(&scalable), self.chance.any(&nodes));
         let Some((service, node)) = service.zip(node) else { return };
         let stay = Duration::from_secs(self.chance.pick(&[1, 5, 20, 60, 100_000]));
         let (open, until) = (self.chance.pick(&[1, 1, 200, 500]), self.now.after(stay));

@@ -79,7 +79,7 @@ pub(crate) fn new_spec(
     let can_sleep = matches!(spec.mode, Mode::Replicated { .. })
         && spec.endpoint.mode == EndpointMode::Vip
         && spec.endpoint.ports.iter().all(|port| port.mode == PublishMode::Ingress);
-    if can_sleep && habits.sleepers == Use::Often {
+    if can_sleep && habits.scale_to_zero == Use::Often {
         let sleeps = chance.pick(&["idle=1s,max=3", "idle=3s", "idle=10s,max=2", "idle=20s"]);
         spec.labels.insert("skep.scale_to_zero".to_owned(), sleeps.to_owned());
     }

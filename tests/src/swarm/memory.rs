@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_another_process_keeps_is_found() -> Result<()> {
+    fn data_in_another_process_is_found() -> Result<()> {
         // Put together by the shell: its arguments are memory too.
         let script = "word=7319; kept=\"bees-$word-queen\"; echo ready; read wait";
         let mut child = Command::new("sh")

@@ -424,9 +424,9 @@ mod tests {
 
     #[test]
     fn the_command_that_is_printed_is_found() -> Result<()> {
-        let told = "To add a worker to this swarm, run the following command:\n\n    \
+        let expected = "To add a worker to this swarm, run the following command:\n\n    \
                     skep swarm join --token SWMTKN-1-a-b 10.0.0.1:2377\n\nTo add a manager ...\n";
-        let args = printed_join(told)?;
+        let args = printed_join(expected)?;
         assert_eq!(args, ["swarm", "join", "--token", "SWMTKN-1-a-b", "10.0.0.1:2377"]);
         assert!(printed_join("nothing\n").is_err());
         Ok(())

@@ -232,7 +232,7 @@ impl Recording {
         let called = self.now();
         let finished = remote.run(args, b"content", WRITE_LIMIT);
         let answered = self.now();
-        let (outcome, told) = match finished {
+        let (outcome, summary) = match finished {
             Ok(finished) if finished.code == 0 => (Outcome::Done, String::new()),
             Ok(finished) => (refusal(&finished.stderr), finished.stderr),
             Err(error) => (Outcome::Unknown, format!("{error:#}")),
@@ -243,7 +243,7 @@ impl Recording {
             known.silence = known.silence.max(answered.saturating_sub(known.acknowledged_at));
             known.acknowledged_at = known.acknowledged_at.max(answered);
         }
-        let line = format!("{manager}: {} -> {outcome:?} {}", args.join(" "), told.trim());
+        let line = format!("{manager}: {} -> {outcome:?} {}", args.join(" "), summary.trim());
         known.note(called, answered, &line);
         let call = Call {
             client: manager.to_owned(),
@@ -299,12 +299,12 @@ impl Recording {
         let called = self.now();
         let answer = http::get_unix(remote.socket(), path);
         let answered = self.now();
-        let told = match &answer {
+        let summary = match &answer {
             Ok(answer) if answer.status == 200 => "read".to_owned(),
             Ok(answer) => format!("{} {}", answer.status, answer.body.trim()),
             Err(error) => format!("{error:#}"),
         };
-        self.known.lock().note(called, answered, &format!("{manager}: {path} -> {told}"));
+        self.known.lock().note(called, answered, &format!("{manager}: {path} -> {summary}"));
         let answer = answer?;
         ensure!(answer.status == 200, "{answer:?}");
         Ok((answer.json()?, called, answered))

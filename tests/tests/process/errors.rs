@@ -109,7 +109,7 @@ fn names_and_objects_in_use_are_reported_with_their_users() -> Result<()> {
 }
 
 #[test]
-fn what_is_too_large_empty_or_missing_is_reported_with_the_rule() -> Result<()> {
+fn oversized_empty_or_missing_input_is_reported_with_the_rule() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let large = vec![b'x'; 1_100_000];
     let secret = "secret data must be larger than 0 and less than 512000 bytes";
@@ -252,8 +252,8 @@ fn a_component_that_takes_too_much_to_compile_is_refused_by_the_limit() -> Resul
     daemon.init_swarm()?;
     daemon.load("todo-web", "web:1")?;
     daemon.skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
-    let told = || daemon.skep(&["service", "ps", "--no-trunc", "web"])?.ok();
+    let output = || daemon.skep(&["service", "ps", "--no-trunc", "web"])?.ok();
     let why = "compilation needs more than 14 MiB of memory";
-    wait_for("the limit's name", told, |table| table.contains(why))?;
+    wait_for("the limit's name", output, |table| table.contains(why))?;
     Ok(())
 }

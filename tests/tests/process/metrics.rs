@@ -63,8 +63,12 @@ fn a_node_reports_every_metric_and_promtool_finds_no_fault() -> Result<()> {
         ("process_resident_memory_bytes", 1e6),
         ("process_start_time_seconds", 1e9),
     ] {
-        let told = value(&page.body, series);
-        ensure!(told.is_some_and(|told| told >= least), "{series}: {told:?}\n{}", page.body);
+        let sample = value(&page.body, series);
+        ensure!(
+            sample.is_some_and(|sample| sample >= least),
+            "{series}: {sample:?}\n{}",
+            page.body
+        );
     }
     let documented = std::fs::read_to_string(repository().join("docs/metrics.md"))?;
     let rows = documented.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());

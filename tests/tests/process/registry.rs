@@ -207,7 +207,7 @@ fn refused(daemon: &Daemon, image: &str, text: &str) -> Result<()> {
 }
 
 #[test]
-fn what_can_never_run_is_refused_with_the_reason() -> Result<()> {
+fn unrunnable_images_are_refused_with_the_reason() -> Result<()> {
     let registry = Registry::start(Access::Open)?;
     let daemon = Daemon::start()?;
     let wasm = fs::read(guest("hello-http")?)?;

@@ -10,10 +10,10 @@ fn a_canary_is_promoted_and_a_bad_one_is_aborted() -> Result<()> {
     daemon.load("rt-http", "web:1")?;
     let skep = |line: &str| daemon.skep(&Vec::from_iter(line.split(' ')));
     let deploy = |version: &str| {
-        let pace = json!({"monitor": "1ms"});
+        let update = json!({"monitor": "1ms"});
         let file = json!({"services": {"web": {
             "image": "web:1", "environment": {"VERSION": version},
-            "deploy": {"replicas": 3, "update_config": pace, "rollback_config": pace},
+            "deploy": {"replicas": 3, "update_config": update, "rollback_config": update},
             "x-skep": {"rollout": [{"count": 1, "manual": true}]},
         }}});
         daemon.skep_input(&["stack", "deploy", "-c", "-", "shop"], file.to_string().as_bytes())

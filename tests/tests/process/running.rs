@@ -43,12 +43,12 @@ fn a_client_that_waits_returns_once_all_tasks_run() -> Result<()> {
         &["service", "update", "--replicas", "2", "e"],
         &["service", "update", "--env-add", "A=b", "e"],
     ] {
-        let told = daemon.skep(command)?.ok()?;
+        let output = daemon.skep(command)?.ok()?;
         // By its name, or by its id after `create`, as Docker's client prints it.
-        let converged = told.lines().last().is_some_and(|line| {
+        let converged = output.lines().last().is_some_and(|line| {
             line.starts_with("verify: Service ") && line.ends_with(" converged")
         });
-        assert!(converged, "{command:?}: {told}");
+        assert!(converged, "{command:?}: {output}");
     }
     daemon.wait_running("e", 2)?;
     Ok(())
@@ -62,10 +62,10 @@ fn a_watched_list_of_tasks_is_sent_again_when_one_changes() -> Result<()> {
     let file = daemon.dir().join("watched");
     let watch = ["service", "ps", "--watch", "--format", "{{.Name}} {{.DesiredState}}", "e"];
     let mut watching = daemon.client().args(watch).stdout(File::create(&file)?).spawn()?;
-    let told = || Ok(std::fs::read_to_string(&file)?);
-    wait_for("the first task", told, |told| told.contains("e.1 Running"))?;
+    let output = || Ok(std::fs::read_to_string(&file)?);
+    wait_for("the first task", output, |output| output.contains("e.1 Running"))?;
     daemon.skep(&["service", "scale", "-d", "e=2"])?.ok()?;
-    wait_for("the second task", told, |told| told.contains("e.2 Running"))?;
+    wait_for("the second task", output, |output| output.contains("e.2 Running"))?;
     daemon.skep(&["service", "rm", "e"])?.ok()?;
     let ended = wait_for("the end", || Ok(watching.try_wait()?), Option::is_some)?;
     assert_eq!(ended.and_then(|ended| ended.code()), Some(1));
@@ -97,8 +97,11 @@ fn each_way_to_end_is_distinguished() -> Result<()> {
         let task = ended(&daemon, name)?;
         let status = &task["Status"];
         assert_eq!(status["State"], state, "{task}");
-        let told = status["Err"].as_str().unwrap_or_default();
-        assert!(if error.is_empty() { told.is_empty() } else { told.starts_with(error) }, "{task}");
+        let output = status["Err"].as_str().unwrap_or_default();
+        assert!(
+            if error.is_empty() { output.is_empty() } else { output.starts_with(error) },
+            "{task}"
+        );
         let seen = status["ContainerStatus"]["ExitCode"].as_i64().unwrap_or(0);
         assert_eq!(seen, code, "{task}");
     }

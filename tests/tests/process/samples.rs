@@ -251,13 +251,16 @@ fn a_cache_is_there_while_its_release_changes() -> Result<()> {
     sample.set("CACHE_PORT", port);
     sample.deploy(&["compose.yml"])?.ok()?;
     // Each task has entries of its own: one connection stays with one of them.
-    let told = |line: &str| wait_for(line, || say(port, line), |_| true);
-    assert_eq!(told("set bee Apis mellifera")?, "ok");
+    let reply_to = |line: &str| wait_for(line, || say(port, line), |_| true);
+    assert_eq!(reply_to("set bee Apis mellifera")?, "ok");
     assert_eq!(
-        told("expire bee 1")?,
+        reply_to("expire bee 1")?,
         "error bad the commands are set, get, version and (since 2.0) expire"
     );
-    ensure!(told("version")?.starts_with("ok cache 1.0 cache_cache."), "it says which task it is");
+    ensure!(
+        reply_to("version")?.starts_with("ok cache 1.0 cache_cache."),
+        "it says which task it is"
+    );
 
     sample.set("CACHE_RELEASE", "2.0");
     sample.deploy_detached(&["compose.yml"])?.ok()?;
@@ -271,7 +274,7 @@ fn a_cache_is_there_while_its_release_changes() -> Result<()> {
         Ok(tasks.len())
     };
     wait_for("three tasks of the new release", ask, |count| *count == 3)?;
-    assert_eq!(told("expire bee 1")?, "error missing");
+    assert_eq!(reply_to("expire bee 1")?, "error missing");
     Ok(())
 }
 

@@ -71,9 +71,9 @@ fn begin(swarm: &Swarm, node: &str) -> Result<TcpStream> {
     client.write_all(
         b"POST / HTTP/1.1\r\nhost: web\r\ncontent-length: 4\r\nexpect: 100-continue\r\n\r\n",
     )?;
-    let mut told = [0; 25];
-    client.read_exact(&mut told)?;
-    ensure!(told == *b"HTTP/1.1 100 Continue\r\n\r\n", "{}", told.escape_ascii());
+    let mut received = [0; 25];
+    client.read_exact(&mut received)?;
+    ensure!(received == *b"HTTP/1.1 100 Continue\r\n\r\n", "{}", received.escape_ascii());
     client.write_all(b"bo")?;
     Ok(client)
 }

@@ -34,11 +34,11 @@ fn the_printed_commands_form_a_swarm_and_services_spread() -> Result<()> {
         swarm.add(name)?;
     }
     let address = swarm["m1"].address().to_string();
-    let told = swarm["m1"].skep(&["swarm", "init", "--advertise-addr", &address])?.ok()?;
-    ensure!(told.starts_with("Swarm initialized: current node ("), "{told}");
-    let as_worker = printed_join(&told)?;
-    let told = swarm["m1"].skep(&["swarm", "join-token", "manager"])?.ok()?;
-    let as_manager = printed_join(&told)?;
+    let output = swarm["m1"].skep(&["swarm", "init", "--advertise-addr", &address])?.ok()?;
+    ensure!(output.starts_with("Swarm initialized: current node ("), "{output}");
+    let as_worker = printed_join(&output)?;
+    let output = swarm["m1"].skep(&["swarm", "join-token", "manager"])?.ok()?;
+    let as_manager = printed_join(&output)?;
     ensure!(as_worker != as_manager, "the roles have their own tokens");
     for (name, command, role) in [
         ("w1", &as_worker, "a worker"),
@@ -47,8 +47,8 @@ fn the_printed_commands_form_a_swarm_and_services_spread() -> Result<()> {
         ("w2", &as_worker, "a worker"),
     ] {
         let args: Vec<&str> = command.iter().map(String::as_str).collect();
-        let told = swarm[name].skep(&args)?.ok()?;
-        ensure!(told.contains(&format!("This node joined a swarm as {role}.")), "{told}");
+        let output = swarm[name].skep(&args)?.ok()?;
+        ensure!(output.contains(&format!("This node joined a swarm as {role}.")), "{output}");
     }
     for by in ["m1", "m2", "m3"] {
         swarm.wait_settled(by)?;
@@ -149,8 +149,8 @@ fn an_address_where_no_manager_responds_is_named_with_its_port_and_the_fix() -> 
     // One listener never responds, and another hangs up.
     let address = SocketAddr::from((swarm.network().add("silent")?, 2377));
     let silent = swarm.network().inside("silent", || Ok(TcpListener::bind(address)?))?;
-    let told = address.to_string();
-    refused(&swarm, "new", &token, &told, &[&address.ip().to_string(), "2377", "hint: "])?;
+    let output = address.to_string();
+    refused(&swarm, "new", &token, &output, &[&address.ip().to_string(), "2377", "hint: "])?;
     let hang_up = std::thread::spawn(move || {
         // Until a connection tells the listener to stop.
         while let Ok((mut stream, _)) = silent.accept() {
@@ -160,7 +160,7 @@ fn an_address_where_no_manager_responds_is_named_with_its_port_and_the_fix() -> 
             }
         }
     });
-    refused(&swarm, "new", &token, &told, &[&address.ip().to_string(), "2377", "hint: "])?;
+    refused(&swarm, "new", &token, &output, &[&address.ip().to_string(), "2377", "hint: "])?;
     swarm.network().connect("silent", address)?.write_all(b"end")?;
     hang_up.join().map_err(|_| anyhow::anyhow!("who hangs up panicked"))?;
     // A worker is not a manager.
@@ -237,16 +237,16 @@ fn a_clock_two_days_off_does_the_swarm_no_harm() -> Result<()> {
         swarm.add_with(name, at_another_time(offset)?)?;
         let joined = join(&swarm, name, &token, &remote)?;
         // A slow clock sees the swarm's root as not yet valid.
-        let told = joined.code == 0 || joined.stderr.contains("clock");
-        ensure!(told, "the reason is told: {joined:?}");
+        let output = joined.code == 0 || joined.stderr.contains("clock");
+        ensure!(output, "the reason is told: {joined:?}");
         if joined.code == 0 {
             let info = || {
                 let info = swarm["m1"].skep(&["info"])?;
                 Ok(info.stdout + &info.stderr)
             };
-            let warns = |told: &String| {
-                told.contains(&format!("{name} (48h0m"))
-                    || told.contains(&format!("{name} (47h59m"))
+            let warns = |output: &String| {
+                output.contains(&format!("{name} (48h0m"))
+                    || output.contains(&format!("{name} (47h59m"))
             };
             wait_for("a warning of the clock", info, warns)?;
         }
@@ -275,8 +275,8 @@ fn a_worker_refuses_what_only_managers_do_with_dockers_messages() -> Result<()> 
         &["swarm", "ca"],
         &["swarm", "unlock-key"],
     ] {
-        let told = swarm["w1"].skep(args)?.refused()?;
-        ensure!(told.contains(text), "{args:?}: {told}");
+        let output = swarm["w1"].skep(args)?.refused()?;
+        ensure!(output.contains(text), "{args:?}: {output}");
     }
     // It serves node-local requests.
     for args in [&["info"][..], &["image", "ls"], &["volume", "ls"]] {

@@ -11,9 +11,9 @@ use skep_tests::{Setup, wait_for, wait_for_within};
 const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used.";
 
 /// The unlock key that a command printed.
-fn unlock_key(told: &str) -> Result<String> {
-    let key = told.split_whitespace().find(|word| word.starts_with("SWMKEY-1-"));
-    Ok(key.with_context(|| format!("no key in: {told}"))?.to_owned())
+fn unlock_key(output: &str) -> Result<String> {
+    let key = output.split_whitespace().find(|word| word.starts_with("SWMKEY-1-"));
+    Ok(key.with_context(|| format!("no key in: {output}"))?.to_owned())
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
@@ -34,8 +34,8 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 fn behaviour_153_a_locked_manager_opens_with_the_key_and_with_nothing_else() -> Result<()> {
     let mut swarm = Swarm::form(3, 1)?;
     swarm["m1"].skep_input(&["config", "create", "c", "-"], b"x")?.ok()?;
-    let told = swarm["m1"].skep(&["swarm", "unlock"])?.refused()?;
-    ensure!(told.contains("swarm is not locked"), "{told}");
+    let output = swarm["m1"].skep(&["swarm", "unlock"])?.refused()?;
+    ensure!(output.contains("swarm is not locked"), "{output}");
     let key = unlock_key(&swarm["m1"].skep(&["swarm", "update", "--autolock=true"])?.ok()?)?;
     let asked = swarm["m2"].skep(&["swarm", "unlock-key", "-q"])?.ok()?;
     ensure!(asked.trim() == key, "all managers tell the same key");
@@ -46,20 +46,20 @@ fn behaviour_153_a_locked_manager_opens_with_the_key_and_with_nothing_else() -> 
         let sealed = || {
             swarm[name].kill()?;
             swarm[name].restart()?;
-            let told = swarm[name].skep(&["node", "ls"])?;
-            locked = told.stderr.contains(LOCKED);
+            let output = swarm[name].skep(&["node", "ls"])?;
+            locked = output.stderr.contains(LOCKED);
             Ok(locked)
         };
         wait_for_within(RECOVERY, "the manager to be locked", sealed, |locked| *locked)?;
     }
-    let told = swarm["m2"].skep(&["node", "ls"])?.refused()?;
-    ensure!(told.contains("skep swarm unlock"), "the way out is told: {told}");
+    let output = swarm["m2"].skep(&["node", "ls"])?.refused()?;
+    ensure!(output.contains("skep swarm unlock"), "the way out is told: {output}");
     let info = swarm["m2"].skep(&["info"])?.ok()?;
     ensure!(info.contains("Swarm: locked"), "{info}");
     // Two of three are locked: there is no majority, and workers work.
     let wrong = format!("SWMKEY-1-{}", "A".repeat(43));
-    let told = swarm["m2"].skep_input(&["swarm", "unlock"], wrong.as_bytes())?.refused()?;
-    ensure!(told.contains("swarm could not be unlocked: invalid key provided"), "{told}");
+    let output = swarm["m2"].skep_input(&["swarm", "unlock"], wrong.as_bytes())?.refused()?;
+    ensure!(output.contains("swarm could not be unlocked: invalid key provided"), "{output}");
     for name in ["m2", "m3"] {
         swarm[name].skep_input(&["swarm", "unlock"], key.as_bytes())?.ok()?;
     }
@@ -102,11 +102,11 @@ fn a_manager_that_was_not_taken_in_yet_is_locked_all_the_same() -> Result<()> {
     swarm["m2"].skep(&[&nowhere[..], &[&remote]].concat())?.refused()?;
     swarm["m2"].kill()?;
     swarm["m2"].restart()?;
-    let told = swarm["m2"].skep(&["swarm", "leave"])?.refused()?;
-    ensure!(told.contains("Swarm is encrypted and locked."), "{told}");
+    let output = swarm["m2"].skep(&["swarm", "leave"])?.refused()?;
+    ensure!(output.contains("Swarm is encrypted and locked."), "{output}");
     let wrong = format!("SWMKEY-1-{}", "A".repeat(43));
-    let told = swarm["m2"].skep_input(&["swarm", "unlock"], wrong.as_bytes())?.refused()?;
-    ensure!(told.contains("swarm could not be unlocked: invalid key provided"), "{told}");
+    let output = swarm["m2"].skep_input(&["swarm", "unlock"], wrong.as_bytes())?.refused()?;
+    ensure!(output.contains("swarm could not be unlocked: invalid key provided"), "{output}");
     swarm["m2"].skep_input(&["swarm", "unlock"], key.as_bytes())?.ok()?;
     let info = swarm["m2"].skep(&["info"])?.ok()?;
     ensure!(info.contains("Swarm: active"), "{info}");
@@ -128,8 +128,8 @@ fn copied_directory_opens_nothing(swarm: &mut Swarm, key: &str) -> Result<()> {
     let others: Vec<&str> = names.iter().map(String::as_str).filter(|n| *n != "thief").collect();
     swarm.network().part(&["thief"], &others)?;
     for args in [&["node", "ls"][..], &["config", "ls"], &["swarm", "unlock-key"]] {
-        let told = swarm["thief"].skep(args)?.refused()?;
-        ensure!(told.contains(LOCKED), "{args:?}: {told}");
+        let output = swarm["thief"].skep(args)?.refused()?;
+        ensure!(output.contains(LOCKED), "{args:?}: {output}");
     }
     swarm["thief"].kill()?;
     swarm.network().heal()
@@ -154,13 +154,13 @@ fn behaviour_155_the_authority_is_replaced_while_the_swarm_runs() -> Result<()> 
     let renewed = |issuers: &BTreeSet<String>| one(issuers) && *issuers != old;
     wait_for_within(RECOVERY, "all nodes to have new certificates", || issuers(&swarm), renewed)?;
     let asked = || swarm["m2"].skep(&["swarm", "ca"])?.ok();
-    wait_for("the new authority to be the one", asked, |told| *told != root)?;
+    wait_for("the new authority to be the one", asked, |output| *output != root)?;
     // Its fingerprint is part of the tokens.
-    let told = swarm["m1"].skep(&["swarm", "join-token", "worker"])?.ok()?;
+    let output = swarm["m1"].skep(&["swarm", "join-token", "worker"])?.ok()?;
     swarm.add("w3")?;
     let error = swarm.join_with("w3", &token, &swarm["m1"].manager_addr())?.refused()?;
     ensure!(error.contains("remote CA does not match fingerprint"), "{error}");
-    let join = printed_join(&told)?;
+    let join = printed_join(&output)?;
     let join: Vec<&str> = join.iter().map(String::as_str).collect();
     swarm["w3"].skep(&join)?.ok()?;
     // After a restart they still trust each other.

@@ -23,13 +23,13 @@ fn write(swarm: &Swarm, through: &str, name: &str) -> Result<()> {
 fn behaviour_107_and_157_and_163_managers_are_promoted_and_demoted_in_any_order() -> Result<()> {
     let mut swarm = Swarm::form(3, 2)?;
     // A worker becomes a manager, and serves as one.
-    let told = on_m1(&swarm, &["node", "promote", "w1"])?.ok()?;
-    ensure!(told.contains("Node w1 promoted to a manager in the swarm."), "{told}");
+    let output = on_m1(&swarm, &["node", "promote", "w1"])?.ok()?;
+    ensure!(output.contains("Node w1 promoted to a manager in the swarm."), "{output}");
     swarm.wait_seen("m1", "w1", "a manager", Seen::is_manager)?;
     wait_for("w1 to answer as a manager", || swarm["w1"].skep(&["node", "ls"]), |f| f.code == 0)?;
     write(&swarm, "w1", "by-w1")?;
-    let told = on_m1(&swarm, &["node", "promote", "w1"])?;
-    ensure!(told.stdout.contains("already a manager"), "{told:?}");
+    let output = on_m1(&swarm, &["node", "promote", "w1"])?;
+    ensure!(output.stdout.contains("already a manager"), "{output:?}");
     // The leader among them is demoted, by itself or by another.
     for round in 0..2 {
         let managers: Vec<String> = managers(&swarm, if round == 0 { "m1" } else { "w1" })?;
@@ -37,9 +37,9 @@ fn behaviour_107_and_157_and_163_managers_are_promoted_and_demoted_in_any_order(
         let leader = swarm.wait_leader(&managers)?;
         let other = *managers.iter().find(|name| **name != leader).context("another")?;
         let by = if round == 0 { leader.as_str() } else { other };
-        let told = swarm[by].skep(&["node", "demote", &leader])?.ok()?;
+        let output = swarm[by].skep(&["node", "demote", &leader])?.ok()?;
         let text = format!("Manager {leader} demoted in the swarm.");
-        ensure!(told.contains(&text), "{told}");
+        ensure!(output.contains(&text), "{output}");
         swarm.wait_seen(other, &leader, "a worker", Seen::is_worker)?;
         let refused = || swarm[&leader].skep(&["node", "ls"]);
         let is_worker = |done: &Finished| done.stderr.contains("This node is not a swarm manager.");
@@ -59,8 +59,8 @@ fn behaviour_107_and_157_and_163_managers_are_promoted_and_demoted_in_any_order(
     };
     let last = left[0].as_str();
     write(&swarm, last, "alone")?;
-    let told = swarm[last].skep(&["node", "demote", last])?;
-    refused(&told, "attempting to demote the last manager of the swarm")?;
+    let output = swarm[last].skep(&["node", "demote", last])?;
+    refused(&output, "attempting to demote the last manager of the swarm")?;
     let listed = swarm[last].skep(&["config", "ls", "--format", "{{.Name}}"])?.ok()?;
     for name in ["by-w1", "after-0", "after-1", "alone"] {
         ensure!(listed.lines().any(|line| line == name), "{name} is gone: {listed}");
@@ -90,8 +90,8 @@ fn behaviour_105_a_majority_is_kept_and_an_unreachable_manager_is_reported() -> 
     let (gone, here) = (others[0].as_str(), others[1].as_str());
     swarm[gone].kill()?;
     swarm.wait_seen(&leader, gone, "unreachable", |seen| seen.reachability == "unreachable")?;
-    let told = swarm[&leader].skep(&["node", "demote", here])?;
-    refused(&told, "can't remove member from the raft: this would result in a loss of quorum")?;
+    let output = swarm[&leader].skep(&["node", "demote", here])?;
+    refused(&output, "can't remove member from the raft: this would result in a loss of quorum")?;
     let leads = swarm[here].nodes()?.into_iter().filter(|node| node.leads).count();
     ensure!(leads == 1, "{leads} lead");
     // A manager demoted while down returns as a worker.
@@ -107,8 +107,8 @@ fn behaviour_105_a_majority_is_kept_and_an_unreachable_manager_is_reported() -> 
 fn two_managers_are_warned_of() -> Result<()> {
     let swarm = Swarm::form(2, 0)?;
     let info = on_m1(&swarm, &["info"])?;
-    let told = info.stdout + &info.stderr;
-    ensure!(told.contains("two-manager configuration"), "{told}");
+    let output = info.stdout + &info.stderr;
+    ensure!(output.contains("two-manager configuration"), "{output}");
     Ok(())
 }
 
@@ -149,18 +149,18 @@ fn workers_leave_and_are_removed() -> Result<()> {
     let mut swarm = Swarm::form(1, 2)?;
     let id = swarm["w1"].id()?;
     refused(&on_m1(&swarm, &["node", "rm", "w1"])?, "is not down and can't be removed")?;
-    let told = on_m1(&swarm, &["swarm", "leave", "w1"])?;
-    refused(&told, "skep node rm --force")?;
+    let output = on_m1(&swarm, &["swarm", "leave", "w1"])?;
+    refused(&output, "skep node rm --force")?;
     swarm["w1"].skep(&["swarm", "leave"])?.ok()?;
     let info = swarm["w1"].skep(&["info"])?.ok()?;
     ensure!(info.contains("Swarm: inactive"), "{info}");
-    let told = swarm["w1"].skep(&["swarm", "leave"])?;
-    refused(&told, "This node is not part of a swarm")?;
+    let output = swarm["w1"].skep(&["swarm", "leave"])?;
+    refused(&output, "This node is not part of a swarm")?;
     // It stays listed until it is removed.
     swarm.wait_seen("m1", "w1", "down", |seen| seen.state == "down")?;
     on_m1(&swarm, &["node", "rm", "w1"])?.ok()?;
-    let told = on_m1(&swarm, &["node", "inspect", &id])?;
-    refused(&told, &format!("node {id} not found"))?;
+    let output = on_m1(&swarm, &["node", "inspect", &id])?;
+    refused(&output, &format!("node {id} not found"))?;
     // It rejoins as a new node.
     swarm.join("w1", "worker", "m1")?.ok()?;
     swarm.wait_seen("m1", "w1", "a worker", Seen::is_worker)?;
@@ -201,8 +201,8 @@ fn behaviour_102_and_103_a_removed_node_is_rejected() -> Result<()> {
     swarm.wait_tasks("m1", "s", 2, |node| node == "w2")?;
     // It cannot return, with or without a restart.
     let logged = || Ok(swarm["w1"].log());
-    let told = |log: &String| log.contains("removed from its swarm");
-    wait_for("w1 to hear that it was removed", logged, told)?;
+    let output = |log: &String| log.contains("removed from its swarm");
+    wait_for("w1 to hear that it was removed", logged, output)?;
     swarm["w1"].kill()?;
     swarm["w1"].restart()?;
     let create = ["service", "create", "-d", "--name", "t", "--replicas", "2"];
@@ -218,12 +218,12 @@ fn managers_are_removed_only_after_they_were_demoted() -> Result<()> {
     let text = "is a cluster manager and is a member of the raft cluster. It must be demoted to \
                 worker before removal";
     refused(&on_m1(&swarm, &["node", "rm", "--force", "m3"])?, text)?;
-    let told = swarm["m3"].skep(&["swarm", "leave"])?;
+    let output = swarm["m3"].skep(&["swarm", "leave"])?;
     refused(
-        &told,
+        &output,
         "You are attempting to leave the swarm on a node that is participating as a manager.",
     )?;
-    refused(&told, "Use `--force` to suppress this message.")?;
+    refused(&output, "Use `--force` to suppress this message.")?;
     // After a forced leave it still counts as a member, until it is demoted.
     swarm["m3"].skep(&["swarm", "leave", "--force"])?.ok()?;
     swarm.wait_seen("m1", "m3", "unreachable", |seen| seen.reachability == "unreachable")?;
@@ -237,8 +237,8 @@ fn managers_are_removed_only_after_they_were_demoted() -> Result<()> {
     write(&swarm, "m3", "c")?;
     // The last manager warns about the data loss.
     let alone = Swarm::form(1, 0)?;
-    let told = alone["m1"].skep(&["swarm", "leave"])?;
-    refused(&told, "Removing the last manager erases all current state of the swarm.")?;
+    let output = alone["m1"].skep(&["swarm", "leave"])?;
+    refused(&output, "Removing the last manager erases all current state of the swarm.")?;
     alone["m1"].skep(&["swarm", "leave", "--force"])?.ok()?;
     let info = alone["m1"].skep(&["info"])?.ok()?;
     ensure!(info.contains("Swarm: inactive"), "{info}");

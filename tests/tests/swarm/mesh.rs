@@ -240,8 +240,8 @@ fn check_without_udp(swarm: &Swarm) -> Result<()> {
     wait_for("b to be reached over TCP", tried, |(said, blocked)| said == "/" && *blocked)?;
     ensure!(act(swarm, b, "cwd")? == "/", "a published port leads there too");
     wait_for_echo(swarm, a)?;
-    let told = check()?.ok()?;
-    ensure!(told.contains("w2") && told.contains("over TCP: UDP is blocked"), "{told}");
+    let output = check()?.ok()?;
+    ensure!(output.contains("w2") && output.contains("over TCP: UDP is blocked"), "{output}");
     let around = |seen: &Seen| seen.all["Status"]["Message"].to_string().contains("UDP to w2:7946");
     swarm.wait_seen("m1", "w1", "known to go around", around)?;
     let ps = ["service", "ps", "--no-trunc", "t_a", "t_b", "t_c", "t_d"];

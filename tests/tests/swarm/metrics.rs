@@ -90,8 +90,8 @@ fn a_prometheus_that_scrapes_all_nodes_sees_one_swarm() -> Result<()> {
         ("min(skep_peer_bytes_total{direction=\"out\"} > 0)", 1000.0, 1e9),
     ] {
         let fits = |value: &f64| (least..=most).contains(value);
-        let told = wait_for(expression, || prometheus.ask(expression), fits);
-        ensure!(told.is_ok(), "{told:?}");
+        let result = wait_for(expression, || prometheus.ask(expression), fits);
+        ensure!(result.is_ok(), "{result:?}");
     }
     Ok(())
 }

@@ -56,8 +56,8 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     let before = create(&swarm)?;
     let traces = Traces::of(&[SECRET]);
     wait_ps(&swarm, "lent.1", &["Running"])?;
-    let (ran, kept) = (SystemTime::now(), swarm["w1"].data().join("worker/kept/assignments"));
-    wait_for("it to be kept", || Ok(kept.metadata()?.modified()?), |written| *written > ran)?;
+    let (ran, cache_path) = (SystemTime::now(), swarm["w1"].data().join("worker/kept/assignments"));
+    wait_for("it to be kept", || Ok(cache_path.metadata()?.modified()?), |written| *written > ran)?;
     swarm["w1"].kill()?;
     swarm["m1"].kill()?;
     traces.none_in(swarm["w1"].dir(), "on the worker, after a power cut")?;
@@ -94,8 +94,11 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
 
     // Leaving erases the cached assignments.
     swarm["w1"].skep(&["swarm", "leave"])?.ok()?;
-    let kept = swarm["w1"].data().join("worker/kept");
-    ensure!(!kept.exists() && !swarm["w1"].data().join("seal.key").exists(), "it is still there");
+    let cache_path = swarm["w1"].data().join("worker/kept");
+    ensure!(
+        !cache_path.exists() && !swarm["w1"].data().join("seal.key").exists(),
+        "it is still there"
+    );
     Ok(())
 }
 
@@ -130,8 +133,8 @@ fn a_node_that_is_restarted_keeps_its_tasks() -> Result<()> {
     let before = swarm.wait_tasks("m1", "s", 2, |_| true)?;
     for name in ["w1", "m1"] {
         let pid = swarm[name].pid()?;
-        let told = swarm[name].skep(&["daemon", "restart"])?.ok()?;
-        ensure!(told.contains(&format!("{name} restarted")), "{told}");
+        let output = swarm[name].skep(&["daemon", "restart"])?.ok()?;
+        ensure!(output.contains(&format!("{name} restarted")), "{output}");
         ensure!(
             swarm[name].pid()? == pid && swarm[name].log().contains("stopping for a restart"),
             "{name}"
@@ -181,10 +184,10 @@ fn a_worker_alone_wakes_a_service_and_serves_it_over_https_after_a_power_cut() -
 ";
     swarm["m1"].skep_input(&["stack", "deploy", "-c", "-", "t"], stack.as_bytes())?.ok()?;
     wait_for("a certificate", || https(&swarm, "shop.test"), |_| true)?;
-    let kept = swarm["w1"].data().join("worker/kept/assignments");
+    let cache_path = swarm["w1"].data().join("worker/kept/assignments");
     wait_for("the service to sleep", || ps(&swarm), |table| !table.contains("t_web"))?;
     let slept = SystemTime::now() - Duration::from_millis(100);
-    wait_for("that to be cached", || Ok(kept.metadata()?.modified()?), |at| *at > slept)?;
+    wait_for("that to be cached", || Ok(cache_path.metadata()?.modified()?), |at| *at > slept)?;
     swarm["m1"].kill()?;
     swarm["w1"].kill()?;
     Traces::of(&[b"PRIVATE KEY"]).none_in(&swarm["w1"].data().join("worker"), "in the cache")?;

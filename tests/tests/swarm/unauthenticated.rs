@@ -56,8 +56,8 @@ fn garbage_on_the_port_grants_no_access_and_does_no_harm() -> Result<()> {
         let ended = stream.read_to_end(&mut back);
         let timed_out = ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
         ensure!(!timed_out, "it waits for ever for more than {said:?}");
-        let told = String::from_utf8_lossy(&back);
-        ensure!(!told.contains("200 OK") && !told.contains("m1"), "{told}");
+        let reply = String::from_utf8_lossy(&back);
+        ensure!(!reply.contains("200 OK") && !reply.contains("m1"), "{reply}");
     }
     ensure!(swarm["m1"].seen("w1")?.is_worker(), "the worker is still there");
     is_well(&mut swarm, "w2")

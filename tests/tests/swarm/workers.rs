@@ -126,17 +126,17 @@ fn behaviour_135_and_136_logs_come_from_every_node() -> Result<()> {
     let all = |logs: &String| {
         ["m1", "w1", "w2"].iter().all(|node| logs.contains(&format!("env WHERE: {node}")))
     };
-    let told = wait_for("a line of each node", logs, all)?;
+    let output = wait_for("a line of each node", logs, all)?;
     for node in ["m1", "w1", "w2"] {
-        let count = told.matches(&format!("env WHERE: {node}")).count();
-        ensure!(count == 1, "{count} lines of {node}: {told}");
+        let count = output.matches(&format!("env WHERE: {node}")).count();
+        ensure!(count == 1, "{count} lines of {node}: {output}");
     }
     // A missing node is reported and blocks nothing.
     swarm["w1"].kill()?;
     swarm.wait_seen("m1", "w1", "down", down)?;
     let missing = swarm["m1"].skep(&["service", "logs", "s"])?;
-    let told = format!("{}{}", missing.stdout, missing.stderr);
-    ensure!(told.contains("env WHERE: w2") && told.contains("w1"), "{missing:?}");
+    let output = format!("{}{}", missing.stdout, missing.stderr);
+    ensure!(output.contains("env WHERE: w2") && output.contains("w1"), "{missing:?}");
     Ok(())
 }
 

@@ -277,8 +277,9 @@ impl<E: Engine> Agent<E> {
         };
         let limit = self.timing().open_timeout(self.tries.load(Ordering::Relaxed));
         let mut messages =
-            answer_within(limit, self.client.clone().session(request)).await?.into_inner();
-        let first = answer_within(limit, messages.message()).await?.ok_or(SessionError::Closed)?;
+            with_timeout(limit, self.client.clone().session(request)).await?.into_inner();
+        let first =
+            with_timeout(limit, messages.message()).await?.ok_or(SessionError::Closed)?;
         let id = first.session_id.clone();
         span.record("id", field::display(&id));
         tracing::debug!("a session opened");
@@ -287,7 +288,7 @@ impl<E: Engine> Agent<E> {
         let (secrets, secrets_key) = SecretOpener::new();
         let request = pb::AssignRequest { session_id: id.clone(), secrets_key };
         let assignments =
-            answer_within(limit, self.client.clone().assign(request)).await?.into_inner();
+            with_timeout(limit, self.client.clone().assign(request)).await?.into_inner();
         let (never, ..) = tokio::try_join!(
             self.watch(messages),
             self.watch_description(),
@@ -388,7 +389,7 @@ impl<E: Engine> Agent<E> {
             let limit = current.session().response_timeout();
             let beat = tokio::select! {
                 biased;
-                beat = answer_within(limit, client.heartbeat(request)) => beat?.into_inner(),
+                beat = with_timeout(limit, client.heartbeat(request)) => beat?.into_inner(),
                 () = self.detours.rejected(session) => return Err(SessionError::TimedOut),
             };
             self.detours.responded();
@@ -449,7 +450,7 @@ impl<E: Engine> Agent<E> {
                 reports: reports.iter().map(Into::into).collect(),
             };
             let mut client = self.client.clone();
-            match answer_within(REPORT_TIMEOUT, client.update_task_status(request)).await {
+            match with_timeout(REPORT_TIMEOUT, client.update_task_status(request)).await {
                 Ok(_) => self.ends.reports.arrived(),
                 // The leader's disk is full. The session still delivers assignments.
                 Err(SessionError::Refused(status)) if status.code() == Code::ResourceExhausted => {
@@ -489,10 +490,10 @@ impl<E: Engine> Agent<E> {
 async fn answer<T>(
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, SessionError> {
-    Ok(answer_within(RESPONSE_TIMEOUT, call).await?.into_inner())
+    Ok(with_timeout(RESPONSE_TIMEOUT, call).await?.into_inner())
 }
 
-async fn answer_within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, SessionError> {

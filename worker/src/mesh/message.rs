@@ -266,8 +266,8 @@ mod tests {
         assert!(read_opening(&mut &[0, 1, 0][..]).await.is_err(), "nonsense");
         assert_eq!(read_opening(&mut &[0, 0][..]).await.expect("read"), Opening::Packets);
         let manager = SocketAddr::from(([192, 0, 2, 1], 2377));
-        let told = read_opening(&mut &manager_bytes(manager)[..]).await.expect("read");
-        assert_eq!(told, Opening::Manager(manager));
+        let decoded = read_opening(&mut &manager_bytes(manager)[..]).await.expect("read");
+        assert_eq!(decoded, Opening::Manager(manager));
     }
 
     #[test]

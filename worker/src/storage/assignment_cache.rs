@@ -75,21 +75,21 @@ impl AssignmentCache {
     /// Returns the cached assignments, if they exist and are readable. Blocks.
     pub(crate) fn read(&mut self) -> Option<Kept> {
         let read = || -> io::Result<Option<Kept>> {
-            let Some(clear) = self.open(ASSIGNMENTS)? else { return Ok(None) };
-            let pb::Kept { heard_at, stored_at, items } = pb::Kept::decode(clear.as_slice())?;
+            let Some(plaintext) = self.open(ASSIGNMENTS)? else { return Ok(None) };
+            let pb::Kept { heard_at, stored_at, items } = pb::Kept::decode(plaintext.as_slice())?;
             let items = items.into_iter().map(AssignmentItem::try_from);
             let items = items.collect::<Result<_, _>>().map_err(io::Error::other)?;
             let [heard_at, stored_at] = [heard_at, stored_at].map(Time::from_nanos);
             Ok(Some(Kept { heard_at, stored_at, items }))
         };
-        let mut kept = read().unwrap_or_else(|error| {
+        let mut saved = read().unwrap_or_else(|error| {
             tracing::warn!(%error, dir = %self.dir.display(), "cannot read the cached assignments");
             None
         })?;
         for name in self.names().unwrap_or_default() {
             match self.content(&name) {
                 Ok(content) => {
-                    kept.items.extend(content);
+                    saved.items.extend(content);
                     self.sound.insert(name);
                 }
                 Err(error) => {
@@ -97,17 +97,17 @@ impl AssignmentCache {
                 }
             }
         }
-        Some(kept)
+        Some(saved)
     }
 
-    /// Replaces the whole cache with `kept`. Blocks.
-    pub(crate) fn write(&mut self, kept: &Kept) -> io::Result<()> {
+    /// Replaces the whole cache with `saved`. Blocks.
+    pub(crate) fn write(&mut self, saved: &Kept) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let there = self.names()?;
         let (mut named, mut room, mut items) = (BTreeSet::new(), CONTENTS_BYTES_MAX, Vec::new());
         // Extensions change, so they are stored with the assignments and not in files of their own.
-        let extensions = AssignmentItem::extension_keys(&kept.items);
-        for item in &kept.items {
+        let extensions = AssignmentItem::extension_keys(&saved.items);
+        for item in &saved.items {
             let content = named_content(item).filter(|_| !extensions.contains(&item.key()));
             let Some((name, content)) = content else {
                 items.push(item.into());
@@ -128,17 +128,17 @@ impl AssignmentCache {
             }
             named.insert(file);
         }
-        let [heard_at, stored_at] = [kept.heard_at, kept.stored_at].map(Time::as_nanos);
-        let clear = pb::Kept { heard_at, stored_at, items }.encode_to_vec();
-        if clear.len() > FILE_BYTES_MAX {
+        let [heard_at, stored_at] = [saved.heard_at, saved.stored_at].map(Time::as_nanos);
+        let plaintext = pb::Kept { heard_at, stored_at, items }.encode_to_vec();
+        if plaintext.len() > FILE_BYTES_MAX {
             // Otherwise the node would start from the outdated file.
             skep_durable::remove_if_exists(&self.dir.join(ASSIGNMENTS))?;
             return Err(io::Error::other(format!(
                 "{} bytes exceed the cache's limit",
-                clear.len()
+                plaintext.len()
             )));
         }
-        self.seal(ASSIGNMENTS, &clear)?;
+        self.seal(ASSIGNMENTS, &plaintext)?;
         self.shards.retain(|file, _| named.contains(file));
         there
             .difference(&named)
@@ -152,7 +152,9 @@ impl AssignmentCache {
             matches!(item, AssignmentItem::Task(task)
                 if tasks.contains(&task.task) && !task.status.state.is_terminal())
         };
-        if tasks.is_empty() || !self.read().is_some_and(|kept| kept.items.iter().any(is_live)) {
+        if tasks.is_empty()
+            || !self.read().is_some_and(|saved| saved.items.iter().any(is_live))
+        {
             return Ok(());
         }
         let Err(error) = self.remove_in_place(is_live) else { return Ok(()) };
@@ -164,11 +166,12 @@ impl AssignmentCache {
 
     /// A crash meanwhile leaves the old file, or an unreadable one.
     fn remove_in_place(&self, is_removed: impl Fn(&AssignmentItem) -> bool) -> io::Result<()> {
-        let clear = self.open(ASSIGNMENTS)?.ok_or(io::ErrorKind::NotFound)?;
-        let mut kept = pb::Kept::decode(clear.as_slice())?;
-        kept.items
+        let plaintext = self.open(ASSIGNMENTS)?.ok_or(io::ErrorKind::NotFound)?;
+        let mut saved = pb::Kept::decode(plaintext.as_slice())?;
+        saved
+            .items
             .retain(|item| !AssignmentItem::try_from(item.clone()).is_ok_and(|it| is_removed(&it)));
-        let record = self.encrypt(ASSIGNMENTS, &kept.encode_to_vec())?;
+        let record = self.encrypt(ASSIGNMENTS, &saved.encode_to_vec())?;
         let mut file = File::options().write(true).open(self.dir.join(ASSIGNMENTS))?;
         file.write_all(&record)?;
         file.set_len(record.len() as u64)?;
@@ -185,14 +188,14 @@ impl AssignmentCache {
         let Some((kind, id)) = name.to_str().and_then(|name| name.split_once('-')) else {
             return Ok(None);
         };
-        let Some(mut clear) = self.open(&format!("{kind}-{id}"))? else { return Ok(None) };
+        let Some(mut plaintext) = self.open(&format!("{kind}-{id}"))? else { return Ok(None) };
         Ok(match kind {
             "secret" => {
-                let bytes = SecretBytes::new(std::mem::take(&mut *clear));
+                let bytes = SecretBytes::new(std::mem::take(&mut *plaintext));
                 Some(AssignmentItem::Secret(id.parse().map_err(io::Error::other)?, bytes))
             }
             "config" => {
-                let bytes = Arc::new(std::mem::take(&mut *clear));
+                let bytes = Arc::new(std::mem::take(&mut *plaintext));
                 Some(AssignmentItem::Config(id.parse().map_err(io::Error::other)?, bytes))
             }
             _ => None,
@@ -212,29 +215,29 @@ impl AssignmentCache {
             let (nonce, rest) = record.split_first_chunk::<NONCE_LEN>()?;
             let (body, tag) = rest.split_last_chunk::<TAG_LEN>()?;
             let (nonce, tag) = (XNonce::from(*nonce), Tag::from(*tag));
-            let mut clear = Zeroizing::new(body.to_vec());
+            let mut plaintext = Zeroizing::new(body.to_vec());
             let cipher = self.key.cipher().ok()?;
-            let buffer = clear.as_mut_slice().into();
+            let buffer = plaintext.as_mut_slice().into();
             cipher.decrypt_inout_detached(&nonce, name.as_bytes(), buffer, &tag).ok()?;
-            Some(clear)
+            Some(plaintext)
         };
         let damaged = || io::Error::other("it is damaged, or encrypted with another key");
         opened().map(Some).ok_or_else(damaged)
     }
 
-    /// Encrypts `clear` and replaces the file atomically.
-    fn seal(&self, name: &str, clear: &[u8]) -> io::Result<()> {
+    /// Encrypts `plaintext` and replaces the file atomically.
+    fn seal(&self, name: &str, plaintext: &[u8]) -> io::Result<()> {
         skep_durable::replace(
             &self.dir.join(name),
-            &self.encrypt(name, clear)?,
+            &self.encrypt(name, plaintext)?,
             skep_durable::PRIVATE,
         )
     }
 
-    fn encrypt(&self, name: &str, clear: &[u8]) -> io::Result<Vec<u8>> {
+    fn encrypt(&self, name: &str, plaintext: &[u8]) -> io::Result<Vec<u8>> {
         let mut nonce = [0; NONCE_LEN];
         getrandom::fill(&mut nonce).map_err(io::Error::other)?;
-        let mut body = clear.to_vec();
+        let mut body = plaintext.to_vec();
         let cipher = self.key.cipher()?;
         let buffer = body.as_mut_slice().into();
         let tag = cipher.encrypt_inout_detached(&XNonce::from(nonce), name.as_bytes(), buffer);
@@ -269,7 +272,7 @@ mod tests {
         SealKey::new(Zeroizing::new([byte; SealKey::LEN]))
     }
 
-    fn kept(items: Vec<AssignmentItem>) -> Kept {
+    fn saved(items: Vec<AssignmentItem>) -> Kept {
         Kept { heard_at: Time::from_secs(5), stored_at: Time::from_secs(6), items }
     }
 
@@ -297,18 +300,18 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let mut cache = AssignmentCache::new(root.path().join("kept"), key(1));
         assert_eq!(cache.read(), None);
-        cache.write(&kept(all())).expect("written");
-        assert_eq!(cache.read(), Some(kept(all())));
+        cache.write(&saved(all())).expect("written");
+        assert_eq!(cache.read(), Some(saved(all())));
         for file in files(&cache.dir) {
             let bytes = fs::read(&file).expect("read");
-            for clear in [&b"hunter2"[..], b"site"] {
-                let found = bytes.windows(clear.len()).any(|window| window == clear);
+            for plaintext in [&b"hunter2"[..], b"site"] {
+                let found = bytes.windows(plaintext.len()).any(|window| window == plaintext);
                 assert!(!found, "{} has it in clear", file.display());
             }
         }
         // Unused files and leftovers from a crash are deleted.
         fs::write(cache.dir.join("secret-x.new"), "half").expect("written");
-        let fewer = kept(all()[..1].to_vec());
+        let fewer = saved(all()[..1].to_vec());
         cache.write(&fewer).expect("written");
         assert_eq!((cache.read(), files(&cache.dir).len()), (Some(fewer), 1));
     }
@@ -319,7 +322,7 @@ mod tests {
         let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
         for count in [1, 2] {
             let tombstones = Arc::new(Tombstones(vec![Tombstone::default(); count]));
-            let cached = kept(vec![Item::Tombstones(tombstones).encode()]);
+            let cached = saved(vec![Item::Tombstones(tombstones).encode()]);
             cache.write(&cached).expect("written");
             assert_eq!(cache.read(), Some(cached));
         }
@@ -334,7 +337,7 @@ mod tests {
             for not_after in [serial, serial + 1] {
                 let mut certificate = RouteCertificate::default();
                 certificate.not_after = not_after;
-                let cached = kept(vec![Item::certificates([certificate]).remove(0).encode()]);
+                let cached = saved(vec![Item::certificates([certificate]).remove(0).encode()]);
                 cache.write(&cached).expect("written");
                 assert_eq!(cache.read(), Some(cached));
             }
@@ -345,13 +348,13 @@ mod tests {
     fn a_modified_lost_or_foreign_cache_is_ignored() {
         let root = tempfile::tempdir().expect("a directory");
         let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
-        cache.write(&kept(all())).expect("written");
+        cache.write(&saved(all())).expect("written");
         let mut other = AssignmentCache::new(root.path().to_owned(), key(2));
         assert_eq!(other.read(), None);
-        other.write(&kept(all())).expect("written");
-        assert_eq!(other.read(), Some(kept(all())), "all is sealed anew");
+        other.write(&saved(all())).expect("written");
+        assert_eq!(other.read(), Some(saved(all())), "all is sealed anew");
         let mut cache = AssignmentCache::new(root.path().to_owned(), key(1));
-        cache.write(&kept(all())).expect("written");
+        cache.write(&saved(all())).expect("written");
         // A secret copied over another file is rejected.
         let [secret, config] = [3, 2].map(Id::<()>::from_u128);
         let [secret, config] = [format!("secret-{secret}"), format!("config-{config}")];

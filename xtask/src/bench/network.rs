@@ -31,8 +31,8 @@ pub(crate) fn run() -> Result<()> {
     let port = free_port()?;
     let publish = format!("{port}:80");
     let create = ["service", "create", "-d", "--name", "web", "--replicas", "10", "-p", &publish];
-    let pace = ["--update-parallelism", "2", "--update-monitor", "0s"];
-    daemon.skep(&[&create[..], &pace, &["web:1"]].concat())?.ok()?;
+    let update_flags = ["--update-parallelism", "2", "--update-monitor", "0s"];
+    daemon.skep(&[&create[..], &update_flags, &["web:1"]].concat())?.ok()?;
     daemon.wait_running("web", 10)?;
     // Warm-up.
     update(&daemon, port, "start-first", "warm-up")?;

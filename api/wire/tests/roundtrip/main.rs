@@ -149,7 +149,7 @@ proptest! {
 
 /// The error of each bad message.
 #[test]
-fn what_is_wrong_is_named() {
+fn errors_name_the_invalid_field() {
     let id = "0123456789abcdefghijklmno".to_owned();
     let meta = Some(pb::Meta::default());
     let task = pb::Task {

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_end_is_refused() {
+    fn unterminated_templates_are_refused() {
         let deep = format!("{}{}", "${B:-".repeat(100), "}".repeat(100));
         assert!(matches!(substitute(&deep, &lookup), Err(TemplateError::TooComplex)));
         assert_eq!(substitute(&"$LONG".repeat(9), &lookup), Err(TemplateError::TooLong));

@@ -30,7 +30,7 @@ impl Inner {
         // One at a time, so that each sees the space that the others took.
         let has_files = offer.layout.layers.iter().any(|(_, kind)| *kind != LayerKind::Wasm);
         let turn = match has_files {
-            true => Some(self.flight(Job::WriteFiles).lock_owned().await),
+            true => Some(self.job_lock(Job::WriteFiles).lock_owned().await),
             false => None,
         };
         let unpacked = on_files(self, move |inner| (inner.unpack(&shared), turn).0).await;

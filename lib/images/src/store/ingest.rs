@@ -208,8 +208,8 @@ impl Inner {
         what: &'static str,
         blob: Blob,
     ) -> Result<(), ImageError> {
-        let flight = self.flight(Job::Blob(blob.digest));
-        let _alone = flight.lock().await;
+        let job_lock = self.job_lock(Job::Blob(blob.digest));
+        let _guard = job_lock.lock().await;
         if self.blobs.verify(&blob.digest).await == Some(blob.size) {
             source.completed(blob, Transfer::Exists);
             return Ok(());

@@ -157,7 +157,7 @@ struct Shared {
     /// Blobs being imported, with reference counts.
     pins: Mutex<BTreeMap<Digest, usize>>,
     /// One lock per job in progress: twenty tasks of one image fetch and unpack it once.
-    flights: Mutex<BTreeMap<Job, Weak<Flight>>>,
+    job_locks: Mutex<BTreeMap<Job, Weak<JobLock>>>,
     pulls: Semaphore,
     unpacked: runnable::Unpacked,
     /// What the configs of recently resolved images claim, oldest first.
@@ -187,7 +187,7 @@ enum Job {
 }
 
 /// The lock of a job. It holds the image that the job fetched, for the callers that waited.
-type Flight = tokio::sync::Mutex<Option<Digest>>;
+type JobLock = tokio::sync::Mutex<Option<Digest>>;
 
 impl ImageStore {
     /// Opens or creates the store under `root`. One process at a time: the caller holds the data
@@ -215,7 +215,7 @@ impl ImageStore {
             index: RwLock::new(Arc::new(index)),
             writing: Mutex::new(()),
             pins: Mutex::new(BTreeMap::new()),
-            flights: Mutex::new(BTreeMap::new()),
+            job_locks: Mutex::new(BTreeMap::new()),
             pulls: Semaphore::new(PULLS_MAX),
             unpacked: runnable::Unpacked::open(root)?,
             claimed: Mutex::default(),
@@ -392,15 +392,15 @@ impl Inner {
     }
 
     /// The lock under which a job is done.
-    fn flight(&self, job: Job) -> Arc<Flight> {
-        let mut flights = self.flights.lock();
-        flights.retain(|_, flight| flight.strong_count() > 0);
-        if let Some(flight) = flights.get(&job).and_then(Weak::upgrade) {
-            return flight;
+    fn job_lock(&self, job: Job) -> Arc<JobLock> {
+        let mut job_locks = self.job_locks.lock();
+        job_locks.retain(|_, job_lock| job_lock.strong_count() > 0);
+        if let Some(job_lock) = job_locks.get(&job).and_then(Weak::upgrade) {
+            return job_lock;
         }
-        let flight = Arc::new(Flight::default());
-        flights.insert(job, Arc::downgrade(&flight));
-        flight
+        let job_lock = Arc::new(JobLock::default());
+        job_locks.insert(job, Arc::downgrade(&job_lock));
+        job_lock
     }
 }
 

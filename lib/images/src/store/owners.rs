@@ -123,7 +123,7 @@ impl Inner {
 
     /// A tenant adds one image at a time, so that its quota holds.
     pub(super) async fn tenant_turn(&self) -> Option<OwnedMutexGuard<Option<Digest>>> {
-        Some(self.flight(Job::Tenant(self.tenant.as_ref()?.id.clone())).lock_owned().await)
+        Some(self.job_lock(Job::Tenant(self.tenant.as_ref()?.id.clone())).lock_owned().await)
     }
 
     /// The tenant's whole quota, which bounds an image whose size is not known yet.

@@ -112,8 +112,8 @@ impl Inner {
         source: &dyn Source,
         pins: &mut Pins,
     ) -> Result<ImageInfo, ImageError> {
-        let flight = self.flight(Job::Adopt(image));
-        let mut adopted = flight.lock().await;
+        let job_lock = self.job_lock(Job::Adopt(image));
+        let mut adopted = job_lock.lock().await;
         if let (None, Some(Ok(info))) = (&name, adopted.map(|digest| self.info(digest))) {
             return Ok(info);
         }

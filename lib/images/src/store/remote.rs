@@ -174,8 +174,8 @@ impl ImageStore {
             }
             return self.inner.info(digest);
         };
-        let flight = self.inner.flight(Job::Pull(remote.to_string()));
-        let mut pulled = flight.lock().await;
+        let job_lock = self.inner.job_lock(Job::Pull(remote.to_string()));
+        let mut pulled = job_lock.lock().await;
         if let Some(Ok(info)) = pulled.map(|digest| self.inner.info(digest)) {
             return Ok(info);
         }

@@ -152,8 +152,8 @@ impl ImageStore {
             runnable.parts.push(inner.part(image.component.0, None));
             return Ok(Arc::new(runnable));
         }
-        let flight = inner.flight(Job::Unpack(digest));
-        let _alone = flight.lock().await;
+        let job_lock = inner.job_lock(Job::Unpack(digest));
+        let _guard = job_lock.lock().await;
         if let Some(runnable) = inner.unpacked.get(digest) {
             return Ok(runnable);
         }

@@ -96,7 +96,7 @@ async fn other_artifacts_are_refused_by_what_they_are() {
 }
 
 #[tokio::test]
-async fn what_the_config_hides_is_found_in_the_component() {
+async fn the_component_is_checked_even_if_the_config_hides_its_needs() {
     let handler = "wasi:http/incoming-handler@0.2.0";
     let foreign = component("", &["wasi:nn/graph@0.2.0"], handler);
     let module = wat::parse_str("(module)").expect("a module");

@@ -170,7 +170,7 @@ async fn a_spin_app_names_what_it_needs_of_a_node() {
 }
 
 #[tokio::test]
-async fn what_a_spin_app_lacks_is_named() {
+async fn missing_parts_of_a_spin_app_are_named() {
     let trigger = json!({"trigger_type": "http", "trigger_config": {}});
     for (pointer, value, reason) in [
         ("/triggers/0/trigger_type", json!("sqs"), "the `sqs` trigger"),

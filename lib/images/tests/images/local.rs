@@ -106,7 +106,7 @@ async fn a_reassigned_name_leaves_the_old_image_to_its_tasks() {
 }
 
 #[tokio::test]
-async fn what_cannot_run_is_refused_and_leaves_nothing() {
+async fn unrunnable_images_are_refused_and_leave_nothing() {
     let test = TestStore::new(plain());
     let handler = "wasi:http/incoming-handler@0.2.0";
     let module = wat::parse_str("(module)").expect("a module");

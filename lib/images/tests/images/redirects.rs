@@ -104,13 +104,13 @@ async fn credentials_are_sent_again_when_a_redirect_returns_to_the_registry() {
         redirect(&format!("http://{}{}", home.get().expect("set"), request.path))
     })
     .await;
-    let detour = other.host.clone();
+    let other_host = other.host.clone();
     let artifact = Artifact::of(&command(""));
     let registry = Fake::start(move |request| match request.path.as_str() {
         _ if request.authorization.is_none() => {
             with_header("401 No", "www-authenticate: Basic", "")
         }
-        path if path.starts_with("/v2/web") => redirect(&format!("http://{detour}/back{path}")),
+        path if path.starts_with("/v2/web") => redirect(&format!("http://{other_host}/back{path}")),
         _ => artifact.answer(request),
     })
     .await;

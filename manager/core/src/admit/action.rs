@@ -43,12 +43,12 @@ impl Verb {
 /// A request's actions so far.
 pub(super) struct Actions {
     draft: Draft,
-    told: Vec<Action>,
+    reported: Vec<Action>,
 }
 
 impl Actions {
     pub(super) fn new(view: &View) -> Self {
-        Self { draft: Draft::new(view, view.time()), told: Vec::new() }
+        Self { draft: Draft::new(view, view.time()), reported: Vec::new() }
     }
 
     /// The store with all actions applied. Drop it before adding the next.
@@ -69,10 +69,10 @@ impl Actions {
             }
             _ => None,
         };
-        let told = changes.iter().find_map(differs).unwrap_or_default();
+        let reported = changes.iter().find_map(differs).unwrap_or_default();
         drop(view);
         self.add(changes);
-        self.told.push(Action { verb, key, name: name.to_owned(), changes: told });
+        self.reported.push(Action { verb, key, name: name.to_owned(), changes: reported });
     }
 
     /// Adds changes that are not reported.
@@ -82,6 +82,6 @@ impl Actions {
 
     /// The changes to propose, in order, and the actions to report.
     pub(super) fn finish(self) -> (Vec<Change>, Vec<Action>) {
-        (self.draft.finish(), self.told)
+        (self.draft.finish(), self.reported)
     }
 }

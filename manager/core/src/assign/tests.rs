@@ -342,8 +342,8 @@ fn a_node_knows_where_those_are_that_its_tasks_have_to_do_with_and_no_others() {
         let node = cluster.view().find_node(node).expect(node).clone();
         (node.id, Some(format!("{}:7946", node.status.addr)))
     };
-    let told = peers(&on(&cluster, "n1"));
-    assert_eq!(told, [at(&cluster, "n2")], "its tasks start, and may call already");
+    let assigned = peers(&on(&cluster, "n1"));
+    assert_eq!(assigned, [at(&cluster, "n2")], "its tasks start, and may call already");
     let callers = names(&on(&cluster, "n1"))[0].callers.clone();
     assert_eq!(callers.len(), 2, "{callers:?}");
 

@@ -40,22 +40,22 @@ pub(super) fn is_owed(view: &View, service: &Service) -> bool {
 pub(super) fn conclude(
     view: &View,
     service: &Service,
-    pace: &UpdatePolicy,
+    policy: &UpdatePolicy,
     flights: &Flights<'_>,
     now: Time,
 ) -> Next {
-    let evidence = Evidence::of(view, service, pace);
-    let proven_at = evidence.settled_at(view, pace);
-    let failure = evidence.failure(pace);
+    let evidence = Evidence::of(view, service, policy);
+    let proven_at = evidence.settled_at(view, policy);
+    let failure = evidence.failure(policy);
     if let Some((_, task)) = failure.filter(|(at, _)| *at <= now) {
-        return Next::Stop(task.id, pace.action);
+        return Next::Stop(task.id, policy.action);
     }
-    let over_at = if flights.is_over(pace, now) { Some(now) } else { flights.over_at(pace) };
+    let over_at = if flights.is_over(policy, now) { Some(now) } else { flights.over_at(policy) };
     if over_at == Some(now) && proven_at.is_some_and(|at| at <= now) {
         return Next::Complete;
     }
     let completes_at = over_at.zip(proven_at).map(|(over, proven)| over.max(proven));
-    let moments = [completes_at, flights.fails_at(pace), failure.map(|(at, _)| at)];
+    let moments = [completes_at, flights.fails_at(policy), failure.map(|(at, _)| at)];
     let reason = match (flights.reason(now), evidence.starting.as_slice()) {
         (UpdateReason::Monitor, [first, more @ ..]) => {
             UpdateReason::Tasks { first: first.id, more: more.len() }
@@ -69,7 +69,7 @@ pub(super) fn conclude(
 pub(super) fn retrial(
     view: &View,
     service: &Service,
-    pace: &UpdatePolicy,
+    policy: &UpdatePolicy,
     flights: &Flights<'_>,
     now: Time,
 ) -> Option<Next> {
@@ -86,8 +86,9 @@ pub(super) fn retrial(
     });
     let mut slots = Vec::from_iter(failed.map(|task| task.slot));
     slots.dedup();
-    let next =
-        pace.is_too_much_of(slots.len(), 0).then(|| conclude(view, service, pace, flights, now));
+    let next = policy
+        .is_too_much_of(slots.len(), 0)
+        .then(|| conclude(view, service, policy, flights, now));
     next.filter(|next| !matches!(next, Next::Complete))
 }
 
@@ -127,7 +128,7 @@ struct Evidence<'a> {
 }
 
 impl<'a> Evidence<'a> {
-    fn of(view: &'a View, service: &Service, pace: &UpdatePolicy) -> Self {
+    fn of(view: &'a View, service: &Service, policy: &UpdatePolicy) -> Self {
         let is_owed = is_owed(view, service);
         let status = service.update_status.as_ref().filter(|status| {
             let waits_for_replicas = is_owed && status.state == UpdateState::Updating;
@@ -150,12 +151,12 @@ impl<'a> Evidence<'a> {
         let proofs = tasks.iter().copied().filter(counts).filter_map(|task| {
             // A return to a version finds the tasks that ran all along.
             let ran_before = task.status.started_at.is_some_and(|at| at < status.started_at);
-            if ran_before && !is_owed { Some(Time::ZERO) } else { proves_at(view, task, pace) }
+            if ran_before && !is_owed { Some(Time::ZERO) } else { proves_at(view, task, policy) }
         });
         let mut evidence = Self { proven_at: proofs.min(), ..Self::default() };
         let reported_at = evidence.proven_at.is_none().then(|| reports_due_at(view));
         for slot in tasks.chunk_by(|a, b| a.slot == b.slot) {
-            evidence.add(view, pace, slot.iter().copied().filter(counts), reported_at);
+            evidence.add(view, policy, slot.iter().copied().filter(counts), reported_at);
             let newest =
                 view.newest_in(service.id, slot[0].slot).filter(|it| !outdated.is_outdated(it));
             let is_over = slot.iter().all(|task| !task.is_wanted());
@@ -176,14 +177,14 @@ impl<'a> Evidence<'a> {
     fn add(
         &mut self,
         view: &View,
-        pace: &UpdatePolicy,
+        policy: &UpdatePolicy,
         tasks: impl Iterator<Item = &'a Task> + Clone,
         reported_at: Option<Time>,
     ) {
         let is_unproven = reported_at.is_some();
         let failures = tasks.clone().filter_map(|task| {
             let has_failed = if task.status.state.is_terminal() {
-                is_failure(view, task, pace) && (is_unproven || task.origin != Origin::Restart)
+                is_failure(view, task, policy) && (is_unproven || task.origin != Origin::Restart)
             } else {
                 is_unproven && task.status.failures > 0
             };
@@ -195,7 +196,7 @@ impl<'a> Evidence<'a> {
                 return None;
             }
             self.starting.push(task);
-            Some((pace.stalls_at(view, task)?.max(reported_at.unwrap_or(Time::ZERO)), task))
+            Some((policy.stalls_at(view, task)?.max(reported_at.unwrap_or(Time::ZERO)), task))
         });
         let first = failures.min_by_key(|(at, _)| *at);
         if first.is_none_or(|(at, _)| at > Time::ZERO) {
@@ -206,20 +207,20 @@ impl<'a> Evidence<'a> {
     }
 
     /// When the version is proven and each substitute has been watched or is late, if nothing happens.
-    fn settled_at(&self, view: &View, pace: &UpdatePolicy) -> Option<Time> {
+    fn settled_at(&self, view: &View, policy: &UpdatePolicy) -> Option<Time> {
         self.substitutes.iter().try_fold(self.proven_at?, |latest, task| {
-            let watched_at = task.status.started_at.map(|at| at.after(pace.watch));
-            Some(latest.max(watched_at.or_else(|| pace.stalls_at(view, task))?))
+            let watched_at = task.status.started_at.map(|at| at.after(policy.watch));
+            Some(latest.max(watched_at.or_else(|| policy.stalls_at(view, task))?))
         })
     }
 
     /// When there are too many failures if nothing happens, and the last of them.
-    fn failure(&self, pace: &UpdatePolicy) -> Option<(Time, &'a Task)> {
+    fn failure(&self, policy: &UpdatePolicy) -> Option<(Time, &'a Task)> {
         if self.proven_at.is_none() && self.given_up.len() as u64 == self.slots {
             return self.given_up.last().map(|task| (Time::ZERO, *task));
         }
         let mut failures = self.failures.iter().zip(1..);
-        failures.find(|(_, count)| pace.is_too_much_of(*count, self.slots)).map(|(it, _)| *it)
+        failures.find(|(_, count)| policy.is_too_much_of(*count, self.slots)).map(|(it, _)| *it)
     }
 }
 
@@ -242,18 +243,18 @@ fn is_substitute(view: &View, task: &Task) -> bool {
 }
 
 /// When a task proves its version, if nothing happens.
-fn proves_at(view: &View, task: &Task, pace: &UpdatePolicy) -> Option<Time> {
+fn proves_at(view: &View, task: &Task, policy: &UpdatePolicy) -> Option<Time> {
     let status = &task.status;
     let has_started = status.started_at.is_some() || restart::fate(task) == Fate::Ended;
     if restart::is_finished(view, task)
-        || (has_started && pace.tolerates_all())
-        || (status.started_at.is_some() && pace.watch.is_zero())
+        || (has_started && policy.tolerates_all())
+        || (status.started_at.is_some() && policy.watch.is_zero())
     {
         return Some(Time::ZERO);
     }
     let node = view.node(task.node?).filter(|node| node.status.state == NodeState::Ready)?;
     let since = status.started_at.filter(|_| task.is_active() && status.failures == 0)?;
     // A node that returns is ready before it has reported what happened meanwhile.
-    let reported_at = node.status.since.after(pace.watch.min(silence_max(view)));
-    Some(view.deadline(since, pace.watch).max(reported_at))
+    let reported_at = node.status.since.after(policy.watch.min(silence_max(view)));
+    Some(view.deadline(since, policy.watch).max(reported_at))
 }

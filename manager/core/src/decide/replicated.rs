@@ -98,8 +98,8 @@ pub(crate) fn remove_all(view: &View, service: Id<Service>) -> Vec<Change> {
 
 /// Marks a task for removal, unless it is already marked.
 pub(crate) fn removed(task: &Task) -> Option<Change> {
-    let told = task.desired >= TaskState::Remove;
-    (!told).then_some(Change::TaskDesired { task: task.id, desired: TaskState::Remove })
+    let is_removed = task.desired >= TaskState::Remove;
+    (!is_removed).then_some(Change::TaskDesired { task: task.id, desired: TaskState::Remove })
 }
 
 fn stands(view: &View, tasks: &[&Task], now: Time) -> bool {

@@ -128,7 +128,7 @@ pub fn start_at(view: &View, task: &Task) -> Option<Time> {
     if let Some(old) = prefetch::predecessor(view, task) {
         return prefetch::is_finished(view, task, old).then_some(earliest);
     }
-    let told_at = |old: &Task| match view.spec_of(task) {
+    let stop_time = |old: &Task| match view.spec_of(task) {
         // It kept running during the fetch.
         Some(spec) if prefetch::changes_image(view, old, spec) => {
             old.meta.updated_at.max(task.meta.created_at)
@@ -136,7 +136,7 @@ pub fn start_at(view: &View, task: &Task) -> Option<Time> {
         _ => task.meta.created_at,
     };
     let stopping = view.tasks_in(task.service, task.slot).filter(|other| stops(view, other));
-    Some(stopping.map(|old| told_at(old).after(STOP_WAIT_MAX)).fold(earliest, Time::max))
+    Some(stopping.map(|old| stop_time(old).after(STOP_WAIT_MAX)).fold(earliest, Time::max))
 }
 
 /// The slots that have exactly one task, which is wanted, live and not held. No reconciler has work

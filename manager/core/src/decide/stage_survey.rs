@@ -98,7 +98,7 @@ pub(super) struct Surveyor<'a, 'b> {
     pub(super) view: &'a View,
     pub(super) service: &'b Service,
     pub(super) record: &'b Rollout,
-    pub(super) pace: &'b UpdatePolicy,
+    pub(super) policy: &'b UpdatePolicy,
     /// The open stages, of which the last is `stage`.
     pub(super) open: &'b [RolloutStage],
     pub(super) stage: &'b RolloutStage,
@@ -151,7 +151,7 @@ impl<'a> Surveyor<'a, '_> {
             survey.is_reconnecting = true;
         }
         if let Some(task) = row.live {
-            let gives_up = self.pace.gives_up(self.view, task);
+            let gives_up = self.policy.gives_up(self.view, task);
             let ended_at = task.status.state.is_terminal().then_some(task.status.at);
             let landed_at = task.status.started_at.or(ended_at);
             if landed_at.is_none() {
@@ -162,7 +162,7 @@ impl<'a> Surveyor<'a, '_> {
                 let is_first = is_sound && (!row.has_run || takes_over);
                 survey.starting.push(Start { task, fails_at, is_first });
             }
-            let lands_at = landed_at.map(|at| at.after(self.pace.delay)).or(gives_up);
+            let lands_at = landed_at.map(|at| at.after(self.policy.delay)).or(gives_up);
             let has_moved = is_replica && task.origin == Origin::Move && is_sound && !row.has_run;
             if (task.origin == Origin::Update || has_moved) && lands_at.is_none_or(|at| at > now) {
                 survey.in_flight.push(lands_at);

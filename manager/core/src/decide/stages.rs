@@ -31,7 +31,7 @@ pub(super) fn next(view: &View, service: &Service, record: &Rollout, now: Time) 
         return next;
     }
     let Survey { starting, in_flight, due, .. } = &stage.survey;
-    if stage.pace.may_fall_back {
+    if stage.policy.may_fall_back {
         let blocked = order_fallback::blocked(view, starting.iter().map(|start| start.task));
         if !blocked.is_empty() {
             return Next::FallBack(blocked.iter().take(STEP_SLOTS_MAX).map(|t| t.id).collect());
@@ -118,7 +118,7 @@ struct Stage<'a> {
     stages: usize,
     rules: &'a RolloutStage,
     is_last: bool,
-    pace: UpdatePolicy,
+    policy: UpdatePolicy,
     survey: Survey<'a>,
 }
 
@@ -127,18 +127,18 @@ impl<'a> Stage<'a> {
         let stages = &view.spec_settings(service.id, service.spec_version)?.stages;
         let open = stages.get(..=record.stage).filter(|_| !record.is_ahead_of(service))?;
         let rules = open.last()?;
-        let pace = UpdatePolicy::new(view, service, service.spec.update.as_ref());
+        let policy = UpdatePolicy::new(view, service, service.spec.update.as_ref());
         let survey =
-            Surveyor { view, service, record, pace: &pace, open, stage: rules }.survey(now);
+            Surveyor { view, service, record, policy: &policy, open, stage: rules }.survey(now);
         let is_last = open.len() == stages.len();
-        Some(Self { view, service, record, stages: stages.len(), rules, is_last, pace, survey })
+        Some(Self { view, service, record, stages: stages.len(), rules, is_last, policy, survey })
     }
 
     /// What to do at `now`, if the store stays as it is until then.
     fn step(&self, now: Time) -> Option<Next> {
-        let Self { record, survey, pace, .. } = self;
+        let Self { record, survey, policy, .. } = self;
         if let Some(because) = record.halted.clone().or_else(|| self.failure(now)) {
-            return Some(Next::Halt(because, pace.action));
+            return Some(Next::Halt(because, policy.action));
         }
         let is_done = survey.due.is_empty() && self.first_starts(now) == 0;
         // Before the updates, which a steady flow of returning nodes would never finish.
@@ -157,10 +157,10 @@ impl<'a> Stage<'a> {
             }
         }
         let busy = survey.in_flight.iter().filter(|until| until.is_none_or(|at| at > now)).count();
-        let room = pace.parallelism.saturating_sub(busy).min(STEP_SLOTS_MAX);
+        let room = policy.parallelism.saturating_sub(busy).min(STEP_SLOTS_MAX);
         if room > 0 && !survey.due.is_empty() {
             let slots = survey.due.iter().copied().take(room).collect();
-            return Some(Next::Replace(slots, pace.order));
+            return Some(Next::Replace(slots, policy.order));
         }
         let is_observed = survey.observed_at.is_some() && !survey.is_reconnecting;
         (is_done && is_observed && record.watched_since.is_none()).then(|| {

@@ -248,23 +248,23 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
 }
 
 fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
-    let Some(pace) = UpdatePolicy::of(view, service) else { return Next::Nothing };
+    let Some(policy) = UpdatePolicy::of(view, service) else { return Next::Nothing };
     if gate::is_closed(view, service) {
         return behind_gate(view, service);
     }
-    if pace.action != UpdateFailureAction::Continue
+    if policy.action != UpdateFailureAction::Continue
         && let Some(because) = prefetch::untriable(view, service)
     {
-        return Next::Halt(because, pace.action);
+        return Next::Halt(because, policy.action);
     }
     if let Some(record) = Rollout::staged(view, service) {
         return stages::next(view, service, record, now);
     }
-    let flights = Flights::of(view, service, &pace, now);
-    if let Some(task) = flights.failed(&pace, now) {
-        return Next::Stop(task, pace.action);
+    let flights = Flights::of(view, service, &policy, now);
+    if let Some(task) = flights.failed(&policy, now) {
+        return Next::Stop(task, policy.action);
     }
-    if pace.may_fall_back {
+    if policy.may_fall_back {
         let blocked = order_fallback::blocked(view, flights.starting());
         if !blocked.is_empty() {
             return Next::FallBack(blocked.iter().take(STEP_SLOTS_MAX).map(|t| t.id).collect());
@@ -274,35 +274,35 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     let is_due = |slot: &Slot| is_work(view, service, &outdated, *slot, now);
     let busy = flights.busy(now);
     let overtaken = flights.overtaken(now).count();
-    let room = pace.parallelism.saturating_sub(busy - overtaken).min(STEP_SLOTS_MAX);
+    let room = policy.parallelism.saturating_sub(busy - overtaken).min(STEP_SLOTS_MAX);
     // A set: a slot that was overtaken more than once is one slot still.
     let overtaken: BTreeSet<_> = flights.overtaken(now).filter(is_due).collect();
     let taken: BTreeSet<_> = overtaken.into_iter().take(room).collect();
     let mut due: Vec<_> = taken.iter().copied().collect();
-    let room = pace.parallelism.saturating_sub(busy).min(STEP_SLOTS_MAX - due.len());
+    let room = policy.parallelism.saturating_sub(busy).min(STEP_SLOTS_MAX - due.len());
     // Even at the parallelism limit, remaining work determines the reason for waiting.
     let work = work(view, service, &outdated, flights.farthest(), now, room.max(1) + due.len());
     due.extend(work.iter().copied().filter(|slot| !taken.contains(slot)).take(room));
     let until = if !due.is_empty() {
-        let retrial = proof::retrial(view, service, &pace, &flights, now);
-        return retrial.unwrap_or(Next::Replace(due, pace.order));
+        let retrial = proof::retrial(view, service, &policy, &flights, now);
+        return retrial.unwrap_or(Next::Replace(due, policy.order));
     } else if !work.is_empty() {
         let takes_over = flights.overtaken(now).any(|slot| is_due(&slot));
-        let takeover = takes_over.then(|| flights.takeover_at(&pace, now)).flatten();
-        takeover.into_iter().chain(flights.room_at(&pace, now)).min()
+        let takeover = takes_over.then(|| flights.takeover_at(&policy, now)).flatten();
+        takeover.into_iter().chain(flights.room_at(&policy, now)).min()
     } else if let Some(reason) = disconnected(view, service, &outdated) {
-        return Next::Wait(UpdateWait { reason, until: flights.fails_at(&pace) });
+        return Next::Wait(UpdateWait { reason, until: flights.fails_at(&policy) });
     } else {
         let missed = slots(view, service).filter(is_due);
-        let missed: Vec<_> = missed.take(pace.parallelism.min(STEP_SLOTS_MAX)).collect();
+        let missed: Vec<_> = missed.take(policy.parallelism.min(STEP_SLOTS_MAX)).collect();
         if missed.is_empty() {
-            return proof::conclude(view, service, &pace, &flights, now);
-        } else if flights.is_over(&pace, now) {
-            return Next::Replace(missed, pace.order);
+            return proof::conclude(view, service, &policy, &flights, now);
+        } else if flights.is_over(&policy, now) {
+            return Next::Replace(missed, policy.order);
         }
-        flights.over_at(&pace)
+        flights.over_at(&policy)
     };
-    let until = until.into_iter().chain(flights.fails_at(&pace)).min();
+    let until = until.into_iter().chain(flights.fails_at(&policy)).min();
     Next::Wait(UpdateWait { reason: flights.reason(now), until })
 }
 

@@ -153,17 +153,17 @@ pub(super) struct Flights<'a> {
 }
 
 impl<'a> Flights<'a> {
-    pub(super) fn of(view: &'a View, service: &Service, pace: &UpdatePolicy, now: Time) -> Self {
+    pub(super) fn of(view: &'a View, service: &Service, policy: &UpdatePolicy, now: Time) -> Self {
         let (id, version) = (service.id, service.spec_version);
         let started = view.made(id, version, Progress::Starts, Time::ZERO).map(|(_, task)| task);
-        let start = |task: &'a Task| Start { task, gives_up: pace.gives_up(view, task) };
+        let start = |task: &'a Task| Start { task, gives_up: policy.gives_up(view, task) };
         let starting = started.filter(|task| task.is_wanted()).map(start);
         let overtaken = match view.compat() {
             Compat::Skep => view.made_before(id, version, Progress::Starts),
             Compat::Swarm => Vec::new(),
         };
         let overtaken = overtaken.into_iter().filter(|task| task.is_wanted()).map(start);
-        let from = before(now, pace.delay);
+        let from = before(now, policy.delay);
         let landed = [Progress::Runs, Progress::Ended].into_iter().flat_map(|progress| {
             let recent = view.made(id, version, progress, from);
             recent.map(|(since, task)| (since, task.slot))
@@ -176,14 +176,14 @@ impl<'a> Flights<'a> {
         let mut flights = Self {
             starting: starting.collect(),
             overtaken: overtaken.collect(),
-            landed: landed.filter(|(since, _)| since.after(pace.delay) > now).collect(),
+            landed: landed.filter(|(since, _)| since.after(policy.delay) > now).collect(),
             last: last.map(|(since, _)| since),
             last_slot: last.map(|(_, slot)| slot),
             failures: Vec::new(),
         };
-        if pace.action != UpdateFailureAction::Continue {
+        if policy.action != UpdateFailureAction::Continue {
             let ended = view.made(id, version, Progress::Ended, Time::ZERO);
-            let failed = ended.filter(|(_, task)| is_failure(view, task, pace));
+            let failed = ended.filter(|(_, task)| is_failure(view, task, policy));
             flights.failures = failed.map(|(_, task)| (task.status.at, task.id)).collect();
         }
         flights
@@ -227,42 +227,42 @@ impl<'a> Flights<'a> {
     }
 
     /// The task whose failure exceeds the limit.
-    pub(super) fn failed(&self, pace: &UpdatePolicy, now: Time) -> Option<Id<Task>> {
+    pub(super) fn failed(&self, policy: &UpdatePolicy, now: Time) -> Option<Id<Task>> {
         let late = self.starting.iter().filter(|start| start.is_late(now));
         let late = late.filter_map(|start| start.gives_up.map(|at| (at, start.task.id)));
         let all = self.failures.iter().copied().chain(late);
-        if pace.is_too_much(all.clone().count()) { all.max().map(|(_, task)| task) } else { None }
+        if policy.is_too_much(all.clone().count()) { all.max().map(|(_, task)| task) } else { None }
     }
 
     /// Whether every new task ran or failed, and was watched for long enough.
-    pub(super) fn is_over(&self, pace: &UpdatePolicy, now: Time) -> bool {
+    pub(super) fn is_over(&self, policy: &UpdatePolicy, now: Time) -> bool {
         self.all_starting().all(|start| start.is_late(now))
-            && self.last.is_none_or(|last| last.after(pace.rest()) <= now)
+            && self.last.is_none_or(|last| last.after(policy.rest()) <= now)
     }
 
     /// When there will be too many failures if nothing happens.
-    pub(super) fn fails_at(&self, pace: &UpdatePolicy) -> Option<Time> {
+    pub(super) fn fails_at(&self, policy: &UpdatePolicy) -> Option<Time> {
         let mut late: Vec<_> = self.starting.iter().filter_map(|start| start.gives_up).collect();
         late.sort_unstable();
-        let nth = (0..late.len()).find(|n| pace.is_too_much(self.failures.len() + n + 1))?;
+        let nth = (0..late.len()).find(|n| policy.is_too_much(self.failures.len() + n + 1))?;
         Some(late[nth])
     }
 
     /// When another slot may be taken if nothing happens, given that none may be now.
-    pub(super) fn room_at(&self, pace: &UpdatePolicy, now: Time) -> Option<Time> {
-        self.fewer_at(self.all_starting(), pace, now)
+    pub(super) fn room_at(&self, policy: &UpdatePolicy, now: Time) -> Option<Time> {
+        self.fewer_at(self.all_starting(), policy, now)
     }
 
     /// When another slot may be taken over from an update that was overtaken.
-    pub(super) fn takeover_at(&self, pace: &UpdatePolicy, now: Time) -> Option<Time> {
-        self.fewer_at(self.starting.iter(), pace, now)
+    pub(super) fn takeover_at(&self, policy: &UpdatePolicy, now: Time) -> Option<Time> {
+        self.fewer_at(self.starting.iter(), policy, now)
     }
 
     /// When fewer slots than may be are in flight, of those that landed and these.
     fn fewer_at<'b>(
         &self,
         starting: impl Iterator<Item = &'b Start<'a>>,
-        pace: &UpdatePolicy,
+        policy: &UpdatePolicy,
         now: Time,
     ) -> Option<Time>
     where
@@ -270,16 +270,16 @@ impl<'a> Flights<'a> {
     {
         let starting: Vec<_> = starting.filter(|start| !start.is_late(now)).collect();
         let busy = self.landed.len() + starting.len();
-        let landed = self.landed.iter().map(|(since, _)| since.after(pace.delay));
+        let landed = self.landed.iter().map(|(since, _)| since.after(policy.delay));
         let late = starting.into_iter().filter_map(|start| start.gives_up);
         let mut ends: Vec<_> = landed.chain(late).collect();
         ends.sort_unstable();
-        ends.get(busy.checked_sub(pace.parallelism)?).copied()
+        ends.get(busy.checked_sub(policy.parallelism)?).copied()
     }
 
     /// When [`Self::is_over`] will hold if nothing happens.
-    pub(super) fn over_at(&self, pace: &UpdatePolicy) -> Option<Time> {
-        let mut end = self.last.map(|last| last.after(pace.rest()));
+    pub(super) fn over_at(&self, policy: &UpdatePolicy) -> Option<Time> {
+        let mut end = self.last.map(|last| last.after(policy.rest()));
         for start in self.all_starting() {
             end = end.max(Some(start.gives_up?));
         }
@@ -294,14 +294,14 @@ impl Start<'_> {
 }
 
 /// Whether a terminated task counts as a failure of its spec.
-pub(super) fn is_failure(view: &View, task: &Task, pace: &UpdatePolicy) -> bool {
+pub(super) fn is_failure(view: &View, task: &Task, policy: &UpdatePolicy) -> bool {
     let by_managers = fate(task) == Fate::Moved || is_thrown_out(task);
     if (by_managers && view.compat() == Compat::Skep) || is_finished(view, task) {
         return false;
     }
-    task.status
-        .started_at
-        .is_none_or(|started| !pace.watch.is_zero() && task.status.at.since(started) <= pace.watch)
+    task.status.started_at.is_none_or(|started| {
+        !policy.watch.is_zero() && task.status.at.since(started) <= policy.watch
+    })
 }
 
 /// The earliest time at which a new task could have started: when its predecessors stopped, or the

@@ -74,8 +74,8 @@ fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
     nodes.sort_by_key(|(node, filter)| {
         (Reverse(filter.unwrap_or(LAST)), &node.description.hostname, node.id)
     });
-    let told = nodes.iter().take(NODES_MAX);
-    let mut lines: Vec<_> = told.map(|verdict| line(view, task, verdict)).collect();
+    let listed = nodes.iter().take(NODES_MAX);
+    let mut lines: Vec<_> = listed.map(|verdict| line(view, task, verdict)).collect();
     if nodes.len() > NODES_MAX {
         lines.push(format!("and {} more nodes that are no better suited", nodes.len() - NODES_MAX));
     }

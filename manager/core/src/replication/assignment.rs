@@ -23,7 +23,7 @@ pub(crate) fn assign_group(
     }
     let Some(group) = group(view) else { return Vec::new() };
     let is_member = group.members.contains(&node);
-    let (told, stores) = if is_member {
+    let (assigned, stores) = if is_member {
         let mut stores = hosted(StoreHome::Group);
         stores.wants_report = is_survey_pending(view);
         (group.clone(), stores)
@@ -31,12 +31,12 @@ pub(crate) fn assign_group(
         return Vec::new();
     } else {
         // Without the leader, so that an election changes only the members' assignments.
-        let mut told = StoreGroup::new(group.id);
-        told.members.clone_from(&group.members);
-        told.retired.extend(group.retired.get(&node).map(|id| (node, *id)));
-        (told, StoreTable::default())
+        let mut assigned = StoreGroup::new(group.id);
+        assigned.members.clone_from(&group.members);
+        assigned.retired.extend(group.retired.get(&node).map(|id| (node, *id)));
+        (assigned, StoreTable::default())
     };
-    table.group = Some(Box::new(StoreGroupTable::new(told, stores)));
+    table.group = Some(Box::new(StoreGroupTable::new(assigned, stores)));
     group.members.iter().copied().collect()
 }
 

@@ -13,7 +13,7 @@ use tonic::Request;
 use super::starter::{self, Prepared};
 use super::{proof, rates};
 use crate::control::{Control, Inner, names};
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// The credential of a tenant that is only tried. No token has this digest.
 pub(super) const TRIAL_PROOF: Digest = Digest([0; 32]);
@@ -192,7 +192,7 @@ impl pb::invitations_server::Invitations for Control {
     async fn create_invitation(
         &self,
         request: Request<pb::CreateInvitationRequest>,
-    ) -> Answer<pb::CreateInvitationResponse> {
+    ) -> RpcResult<pb::CreateInvitationResponse> {
         let control = self.current_for_caller(request.extensions(), "CreateInvitation").await?;
         answer(Box::pin(control.0.create_invitation(request.into_inner())).await)
     }
@@ -200,7 +200,7 @@ impl pb::invitations_server::Invitations for Control {
     async fn list_invitations(
         &self,
         request: Request<pb::ListInvitationsRequest>,
-    ) -> Answer<pb::ListInvitationsResponse> {
+    ) -> RpcResult<pb::ListInvitationsResponse> {
         let control = self.current_for_caller(request.extensions(), "ListInvitations").await?;
         let view = control.view();
         let all = Vec::from_iter(view.all::<Invitation>());
@@ -211,7 +211,7 @@ impl pb::invitations_server::Invitations for Control {
         answer(Ok(pb::ListInvitationsResponse { invitations }))
     }
 
-    async fn remove_invitation(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_invitation(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let control = self.current_for_caller(request.extensions(), "RemoveInvitation").await?;
         let name = request.into_inner().name;
         let removed = control.0.write(|view, _| {
@@ -228,14 +228,14 @@ impl pb::invitations_server::Invitations for Control {
     async fn preview_invitation(
         &self,
         request: Request<pb::InvitationToken>,
-    ) -> Answer<pb::InvitationPreview> {
+    ) -> RpcResult<pb::InvitationPreview> {
         answer(self.0.preview_invitation(request.get_ref()).await)
     }
 
     async fn accept_invitation(
         &self,
         request: Request<pb::AcceptInvitationRequest>,
-    ) -> Answer<pb::AcceptedInvitation> {
+    ) -> RpcResult<pb::AcceptedInvitation> {
         let from = rates::client_address(request.extensions().get());
         let control = self.for_caller(request.extensions(), "AcceptInvitation");
         let control = control.map_err(|error| skep_wire::to_status(&error))?;

@@ -17,7 +17,7 @@ pub(super) use self::deletions::blocked_deletions;
 pub(super) use self::rates::AcceptRates;
 use super::{Control, Inner};
 use crate::images::hold_by_most;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 impl Control {
     /// The services of this module, without a fallback.
@@ -100,7 +100,7 @@ impl pb::tenant_templates_server::TenantTemplates for Control {
     async fn put_tenant_template(
         &self,
         request: Request<pb::PutTenantTemplateRequest>,
-    ) -> Answer<pb::TenantTemplate> {
+    ) -> RpcResult<pb::TenantTemplate> {
         let control = self.current_for_caller(request.extensions(), "PutTenantTemplate").await?;
         answer(control.0.put_template(request.into_inner()).await)
     }
@@ -108,7 +108,7 @@ impl pb::tenant_templates_server::TenantTemplates for Control {
     async fn list_tenant_templates(
         &self,
         request: Request<pb::ListTenantTemplatesRequest>,
-    ) -> Answer<pb::ListTenantTemplatesResponse> {
+    ) -> RpcResult<pb::ListTenantTemplatesResponse> {
         let control = self.current_for_caller(request.extensions(), "ListTenantTemplates").await?;
         let provisioner = control.0.provisioner();
         let view = self.0.group.reader().view();
@@ -122,7 +122,7 @@ impl pb::tenant_templates_server::TenantTemplates for Control {
         answer(Ok(pb::ListTenantTemplatesResponse { templates: templates.collect() }))
     }
 
-    async fn remove_tenant_template(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+    async fn remove_tenant_template(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
         let control = self.current_for_caller(request.extensions(), "RemoveTenantTemplate").await?;
         let name = request.into_inner().name;
         let removed =
@@ -136,7 +136,7 @@ impl pb::shared_images_server::SharedImages for Control {
     async fn share_image(
         &self,
         request: Request<pb::ShareImageRequest>,
-    ) -> Answer<pb::ListSharedImagesResponse> {
+    ) -> RpcResult<pb::ListSharedImagesResponse> {
         let control = self.current_for_caller(request.extensions(), "ShareImage").await?;
         let shared = Box::pin(control.0.share_image(request.into_inner())).await;
         answer(shared.map(|()| control.0.shared_images()))
@@ -145,7 +145,7 @@ impl pb::shared_images_server::SharedImages for Control {
     async fn list_shared_images(
         &self,
         request: Request<pb::ListSharedImagesRequest>,
-    ) -> Answer<pb::ListSharedImagesResponse> {
+    ) -> RpcResult<pb::ListSharedImagesResponse> {
         let control = self.current_for_caller(request.extensions(), "ListSharedImages").await?;
         answer(Ok(control.0.shared_images()))
     }
@@ -156,7 +156,7 @@ impl pb::stack_expiries_server::StackExpiries for Control {
     async fn deploy_expiring_stack(
         &self,
         request: Request<pb::DeployExpiringStackRequest>,
-    ) -> Answer<pb::DeployStackResponse> {
+    ) -> RpcResult<pb::DeployStackResponse> {
         let control = self.current_for_caller(request.extensions(), "DeployStack").await?;
         let pb::DeployExpiringStackRequest { deploy, expires } = request.into_inner();
         crate::timekeeper::catch_up(&self.0.group).await;
@@ -166,7 +166,7 @@ impl pb::stack_expiries_server::StackExpiries for Control {
     async fn list_stack_expiries(
         &self,
         request: Request<pb::ListStackExpiriesRequest>,
-    ) -> Answer<pb::ListStackExpiriesResponse> {
+    ) -> RpcResult<pb::ListStackExpiriesResponse> {
         let control = self.current_for_caller(request.extensions(), "ListStackExpiries").await?;
         let view = control.view();
         let dates = Deletion::all(&view).filter_map(|(_, deletion)| {

@@ -81,7 +81,7 @@ async fn a_tag_is_pinned_when_the_lookup_says_so() {
 }
 
 #[tokio::test]
-async fn what_can_not_run_is_refused_and_what_is_not_found_is_a_warning() {
+async fn an_unrunnable_image_is_refused_and_a_missing_one_is_a_warning() {
     let registry = Registry::default();
     let (mut container, mut unknown) = (spec("redis", None), spec("gone:1", None));
     let mut found = Found::default();
@@ -178,13 +178,13 @@ fn an_image_that_asks_for_more_than_the_one_before_is_reported() {
         let mut found = Found::default();
         found.workloads.insert("web:2@sha256:new".to_owned(), workload(has));
         found.compare(&before, &spec("web:2@sha256:new", None));
-        let told = more.map(|interface| {
+        let messages = more.map(|interface| {
                 format!(
                     "image web:2 needs more access than the previous image: it imports {interface}: needs a \
                      network"
                 )
             });
-        assert_eq!(found.warnings, Vec::from_iter(told), "{had:?} {has:?}");
+        assert_eq!(found.warnings, Vec::from_iter(messages), "{had:?} {has:?}");
     }
 }
 

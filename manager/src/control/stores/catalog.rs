@@ -7,7 +7,7 @@ use skep_wire::{pb, to_status};
 use tonic::Request;
 
 use super::{StoreService, chunks, home, info, ready_node};
-use crate::response::{Answer, Messages, answer};
+use crate::response::{Messages, RpcResult, answer};
 use crate::store_jobs::{Job, RunningJob};
 
 #[tonic::async_trait]
@@ -17,7 +17,7 @@ impl pb::store_catalog_server::StoreCatalog for StoreService {
     async fn list_store_details(
         &self,
         request: Request<pb::ListStoresRequest>,
-    ) -> Answer<pb::StoreDetailsList> {
+    ) -> RpcResult<pb::StoreDetailsList> {
         let this = self.called(request.extensions(), "ListStoreDetails").await?;
         answer(Ok(pb::StoreDetailsList { stores: this.list().await }))
     }
@@ -25,7 +25,7 @@ impl pb::store_catalog_server::StoreCatalog for StoreService {
     async fn export_store_pages(
         &self,
         request: Request<pb::StoreByName>,
-    ) -> Answer<Self::ExportStorePagesStream> {
+    ) -> RpcResult<Self::ExportStorePagesStream> {
         let this = self.called(request.extensions(), "ExportStorePages").await?;
         let (_, record) = this.find(&request.get_ref().name).map_err(|e| to_status(&e))?;
         answer(this.send_pages(record, None).await.map(|job| chunks(job).boxed()))
@@ -34,17 +34,23 @@ impl pb::store_catalog_server::StoreCatalog for StoreService {
     async fn create_empty_store(
         &self,
         request: Request<pb::PlaceStoreRequest>,
-    ) -> Answer<pb::StoreInfo> {
+    ) -> RpcResult<pb::StoreInfo> {
         let this = self.called(request.extensions(), "CreateEmptyStore").await?;
         answer(this.create_empty(request.into_inner()).await)
     }
 
-    async fn move_store(&self, request: Request<pb::PlaceStoreRequest>) -> Answer<pb::StoreInfo> {
+    async fn move_store(
+        &self,
+        request: Request<pb::PlaceStoreRequest>,
+    ) -> RpcResult<pb::StoreInfo> {
         let this = self.called(request.extensions(), "MoveStore").await?;
         answer(this.move_named(request.into_inner()).await)
     }
 
-    async fn adopt_store(&self, request: Request<pb::AdoptStoreRequest>) -> Answer<pb::StoreInfo> {
+    async fn adopt_store(
+        &self,
+        request: Request<pb::AdoptStoreRequest>,
+    ) -> RpcResult<pb::StoreInfo> {
         let this = self.called(request.extensions(), "AdoptStore").await?;
         answer(this.adopt(request.into_inner()).await)
     }

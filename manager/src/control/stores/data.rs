@@ -10,7 +10,7 @@ use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
 use tonic::{Request, Response, Status};
 
 use super::{StoreService, ready_node};
-use crate::response::{Answer, Messages};
+use crate::response::{Messages, RpcResult};
 use crate::store_jobs::{Job, RunningJob};
 
 #[tonic::async_trait]
@@ -18,19 +18,19 @@ impl StoreData for StoreService {
     type RunSqlStream = Messages<pb::SqlOutput>;
     type ListKeysStream = Messages<pb::StoreKeys>;
 
-    async fn run_sql(&self, request: Request<pb::RunSqlRequest>) -> Answer<Self::RunSqlStream> {
+    async fn run_sql(&self, request: Request<pb::RunSqlRequest>) -> RpcResult<Self::RunSqlStream> {
         let this = self.called(request.extensions(), "RunSql").await?;
         let pb::RunSqlRequest { store, script } = request.into_inner();
         Ok(Response::new(this.access(&store, Access::Sql(script)).await?))
     }
 
-    async fn get_key(&self, request: Request<pb::GetKeyRequest>) -> Answer<pb::StoreValue> {
+    async fn get_key(&self, request: Request<pb::GetKeyRequest>) -> RpcResult<pb::StoreValue> {
         let this = self.called(request.extensions(), "GetKey").await?;
         let pb::GetKeyRequest { store, key } = request.into_inner();
         only(this.access(&store, Access::Get(key)).await?).await
     }
 
-    async fn set_key(&self, request: Request<pb::SetKeyRequest>) -> Answer<pb::SetKeyResponse> {
+    async fn set_key(&self, request: Request<pb::SetKeyRequest>) -> RpcResult<pb::SetKeyResponse> {
         let this = self.called(request.extensions(), "SetKey").await?;
         let pb::SetKeyRequest { store, key, value } = request.into_inner();
         only(this.access(&store, Access::Set(pb::StoreEntry { key, value })).await?).await
@@ -39,7 +39,7 @@ impl StoreData for StoreService {
     async fn list_keys(
         &self,
         request: Request<pb::ListKeysRequest>,
-    ) -> Answer<Self::ListKeysStream> {
+    ) -> RpcResult<Self::ListKeysStream> {
         let this = self.called(request.extensions(), "ListKeys").await?;
         let pb::ListKeysRequest { store, prefix } = request.into_inner();
         Ok(Response::new(this.access(&store, Access::List(prefix)).await?))
@@ -138,7 +138,7 @@ fn replies<M: Message + Default>(job: RunningJob) -> impl Stream<Item = Result<M
 }
 
 /// The reply of a job that has one, which it sends only on success.
-async fn only<M>(mut replies: Messages<M>) -> Answer<M> {
+async fn only<M>(mut replies: Messages<M>) -> RpcResult<M> {
     let reply = replies.try_next().await?;
     reply.map(Response::new).ok_or_else(|| Status::internal("the home node sent no reply"))
 }

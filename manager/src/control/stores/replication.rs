@@ -18,7 +18,7 @@ use tonic::Request;
 
 use super::StoreService;
 use crate::logs::node;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 use crate::store_jobs::Job;
 
 /// The least time between two looks at the state, each of which reads all services.
@@ -154,7 +154,7 @@ impl pb::store_replication_server::StoreReplication for StoreService {
     async fn get_store_group(
         &self,
         request: Request<pb::GetStoreGroupRequest>,
-    ) -> Answer<pb::StoreGroupInfo> {
+    ) -> RpcResult<pb::StoreGroupInfo> {
         let view = self.called(request.extensions(), "GetStoreGroup").await?.control.view();
         let member = |(node, state): (Id<Node>, &str)| pb::StoreGroupMember {
             node: node.to_string(),
@@ -170,7 +170,7 @@ impl pb::store_replication_server::StoreReplication for StoreService {
     async fn recover_stores(
         &self,
         request: Request<pb::RecoverStoresRequest>,
-    ) -> Answer<pb::RecoverStoresResponse> {
+    ) -> RpcResult<pb::RecoverStoresResponse> {
         let this = self.called(request.extensions(), "RecoverStores").await?;
         answer(Box::pin(this.recover(&request.get_ref().node)).await)
     }
@@ -181,7 +181,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
     async fn report_store_group(
         &self,
         request: Request<pb::StoreGroupStatus>,
-    ) -> Answer<pb::StoreGroupRevision> {
+    ) -> RpcResult<pb::StoreGroupRevision> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let this = self.called(request.extensions(), "ReportStoreGroup").await?;
         let status = request.into_inner();
@@ -203,7 +203,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
     async fn report_replicated_stores(
         &self,
         request: Request<pb::StoreReport>,
-    ) -> Answer<pb::StoreReportResponse> {
+    ) -> RpcResult<pb::StoreReportResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let this = self.called(request.extensions(), "ReportReplicatedStores").await?;
         let report = request.into_inner();
@@ -219,7 +219,7 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
     async fn report_group_copy(
         &self,
         request: Request<pb::StoreReport>,
-    ) -> Answer<pb::StoreReportResponse> {
+    ) -> RpcResult<pb::StoreReportResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let this = self.called(request.extensions(), "ReportGroupCopy").await?;
         if !replication::takes_group_copy(&this.control.view(), node) {

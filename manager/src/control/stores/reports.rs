@@ -9,7 +9,7 @@ use tonic::Request;
 use super::StoreService;
 use crate::logs::node;
 use crate::raft::ProposeError;
-use crate::response::{Answer, answer};
+use crate::response::{RpcResult, answer};
 
 /// The length of each text in a directory's identity. The longest valid name has about 160 bytes.
 const TEXT_BYTES_MAX: usize = 512;
@@ -23,7 +23,7 @@ impl pb::store_reports_server::StoreReports for StoreService {
     async fn report_stores(
         &self,
         request: Request<pb::StoreReport>,
-    ) -> Answer<pb::StoreReportResponse> {
+    ) -> RpcResult<pb::StoreReportResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let this = self.called(request.extensions(), "ReportStores").await?;
         answer(Box::pin(this.take_report(StoreHome::Node(node), request.into_inner())).await)

@@ -130,8 +130,8 @@ async fn a_write_that_loses_its_majority_under_way_is_unknown() {
     let changes = vec![create("between")];
     let error = swarm.one(leader).group.propose(changes).await.expect_err("no majority");
     assert!(matches!(error, ProposeError::Unknown | ProposeError::NoLeader), "{error}");
-    let told = Error::from(error);
-    assert_eq!(told.kind, ErrorKind::Unavailable);
+    let failure = Error::from(error);
+    assert_eq!(failure.kind, ErrorKind::Unavailable);
     swarm.links.cut_off(leader, &[1, 2, 3], false);
     swarm.write_surely(leader, "healed").await;
     swarm.stop().await;
@@ -179,8 +179,8 @@ async fn a_rolled_back_disk_is_rejected() {
     let why = tokio::time::timeout(LIMIT, swarm.one(victim).failed()).await.expect("refused");
     assert!(why.message.contains("restored from a backup"), "{why}");
     assert!(why.hint.is_some_and(|hint| hint.contains("skep swarm join")));
-    let told = swarm.write(victim, "itself").await.expect_err("refused");
-    assert_eq!(told.message, why.message);
+    let failure = swarm.write(victim, "itself").await.expect_err("refused");
+    assert_eq!(failure.message, why.message);
     swarm.write_surely(other, "without").await;
     swarm.stop().await;
 }

@@ -217,7 +217,7 @@ fn returned(spec: &ServiceSpec) -> Read {
 
 proptest! {
     #[test]
-    fn what_is_read_and_written_back_changes_nothing(spec in spec()) {
+    fn writing_back_a_read_spec_changes_nothing(spec in spec()) {
         let Read { spec: read, warnings } = returned(&spec);
         prop_assert_eq!(read, spec);
         prop_assert_eq!(warnings, Vec::<String>::new());

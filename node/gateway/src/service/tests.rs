@@ -138,7 +138,7 @@ fn an_update_shows_where_it_stands() {
 }
 
 #[test]
-fn what_was_not_stated_is_left_out_without_defaults() {
+fn unset_fields_are_omitted_without_defaults() {
     let shown = Shown::new(&web(), Defaults::AsStored, &Networks::new());
     let shown = serde_json::to_value(&shown).expect("JSON");
     let spec = &shown["Spec"];

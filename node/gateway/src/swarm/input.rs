@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_can_be_written_back() {
+    fn inspect_output_can_be_written_back() {
         let stored = ClusterSpec {
             task_history_limit: -1,
             compat: Compat::Swarm,

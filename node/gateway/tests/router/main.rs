@@ -268,7 +268,7 @@ async fn filters_choose() {
 }
 
 #[tokio::test]
-async fn what_is_refused_says_why() {
+async fn refusals_give_the_reason() {
     for (method, path, status, message) in [
         ("GET", "/services/nosuch", 404, "service nosuch not found"),
         ("GET", "/nodes/nosuch", 404, "node nosuch not found"),

@@ -82,7 +82,7 @@ async fn a_services_container_is_killed_by_its_id() {
 }
 
 #[tokio::test]
-async fn what_would_break_a_promise_is_refused_and_what_has_no_effect_is_reported() {
+async fn unsafe_fields_are_refused_and_ignored_ones_are_reported() {
     let with = |field: &str, value: Value| {
         let mut spec = spec();
         spec["TaskTemplate"]["ContainerSpec"][field] = value;
@@ -119,8 +119,8 @@ async fn what_would_break_a_promise_is_refused_and_what_has_no_effect_is_reporte
         let (status, body, _) =
             send(active(), "POST", "/services/create", &with(field, value)).await;
         assert_eq!(status, StatusCode::CREATED, "{field}: {body}");
-        let told = body.contains(&format!("{field} has no effect: "));
-        assert_eq!(told, warned, "{field}: {body}");
+        let reported = body.contains(&format!("{field} has no effect: "));
+        assert_eq!(reported, warned, "{field}: {body}");
     }
 }
 

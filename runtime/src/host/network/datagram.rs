@@ -90,7 +90,7 @@ impl Inbox {
 
     /// Keeps `value` until the guest's side ends.
     pub(crate) fn keep(&self, value: impl Send + 'static) {
-        self.0.state.lock().kept = Some(Box::new(value));
+        self.0.state.lock().guard = Some(Box::new(value));
     }
 
     /// The next datagram. `None` once the network has closed the inbox and it is empty.
@@ -122,7 +122,7 @@ impl Drop for Inbox {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.end = End::Guest;
-        state.kept = None;
+        state.guard = None;
         state.bytes = 0;
         state.waiting = VecDeque::new();
     }
@@ -143,7 +143,7 @@ struct State {
     bytes: usize,
     end: End,
     waker: Option<Waker>,
-    kept: Option<Box<dyn std::any::Any + Send>>,
+    guard: Option<Box<dyn std::any::Any + Send>>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

@@ -99,7 +99,7 @@ impl Listener {
 
     /// Keeps `value` until the guest's side ends.
     pub(crate) fn keep(&self, value: impl Send + 'static) {
-        self.0.state.lock().kept = Some(Box::new(value));
+        self.0.state.lock().guard = Some(Box::new(value));
     }
 
     /// A handle that can close this listener.
@@ -152,7 +152,7 @@ struct State {
     backlog: usize,
     closed: bool,
     waker: Option<Waker>,
-    kept: Option<Box<dyn std::any::Any + Send>>,
+    guard: Option<Box<dyn std::any::Any + Send>>,
 }
 
 impl Queue {
@@ -160,7 +160,7 @@ impl Queue {
     fn end(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        state.kept = None;
+        state.guard = None;
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }

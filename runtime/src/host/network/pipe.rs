@@ -56,7 +56,7 @@ impl Pipe {
 
     /// Keeps a value alive until both ends are dropped.
     pub fn keep(&self, value: impl Any + Send + Sync) {
-        self.writer.0.lock().kept = Some(Box::new(value));
+        self.writer.0.lock().guard = Some(Box::new(value));
     }
 
     /// The two halves of this end.
@@ -206,7 +206,7 @@ struct State {
     reader_gone: bool,
     reader_waker: Option<Waker>,
     writer_waker: Option<Waker>,
-    kept: Option<Box<dyn Any + Send + Sync>>,
+    guard: Option<Box<dyn Any + Send + Sync>>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]

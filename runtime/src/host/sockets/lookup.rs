@@ -53,16 +53,16 @@ impl Query {
     }
 }
 
-type Answer = Result<std::vec::IntoIter<IpAddr>, NetworkError>;
+type LookupResult = Result<std::vec::IntoIter<IpAddr>, NetworkError>;
 
 /// The result of one query.
 enum Lookup {
     Waiting(Pin<Box<dyn Future<Output = Result<Vec<IpAddr>, NetworkError>> + Send>>),
-    Done(Answer),
+    Done(LookupResult),
 }
 
 impl Lookup {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<&mut Answer> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<&mut LookupResult> {
         if let Self::Waiting(waiting) = self {
             let Poll::Ready(answer) = waiting.as_mut().poll(cx) else { return Poll::Pending };
             *self = Self::Done(answer.map(Vec::into_iter));

@@ -79,7 +79,7 @@ struct StreamState {
     receiver: Option<Waker>,
     sender: Option<Waker>,
     watcher: Option<Waker>,
-    kept: Option<Box<dyn Send>>,
+    guard: Option<Box<dyn Send>>,
 }
 
 /// A stream, closed on drop. One task at a time may wait in each of its methods.
@@ -119,9 +119,9 @@ impl Channel {
         let mut state = self.state.lock();
         state.is_closed = true;
         state.output.clear();
-        let kept: Vec<_> = state.streams.values_mut().map(StreamState::close).collect();
+        let guard: Vec<_> = state.streams.values_mut().map(StreamState::close).collect();
         drop(state);
-        drop(kept);
+        drop(guard);
     }
 
     pub(crate) fn open(self: &Arc<Self>, call: &impl Serialize) -> Stream {
@@ -224,9 +224,9 @@ impl Channel {
                 wake(&mut stream.sender);
             }
             CLOSE => {
-                let kept = stream.close();
+                let guard = stream.close();
                 drop(state);
-                drop(kept);
+                drop(guard);
             }
             _ => return Err(violation("an unknown frame")),
         }
@@ -244,7 +244,7 @@ impl StreamState {
     fn close(&mut self) -> Option<Box<dyn Send>> {
         self.is_closed = true;
         [&mut self.receiver, &mut self.sender, &mut self.watcher].into_iter().for_each(wake);
-        self.kept.take()
+        self.guard.take()
     }
 }
 
@@ -332,7 +332,7 @@ impl Stream {
         let mut state = self.channel.state.lock();
         let stream = state.stream(self.id);
         if !stream.is_closed {
-            stream.kept = Some(Box::new(value));
+            stream.guard = Some(Box::new(value));
         }
     }
 
@@ -351,8 +351,8 @@ impl Stream {
 
     pub(crate) fn close(&self) {
         self.queue(CLOSE, Bytes::new());
-        let kept = self.channel.state.lock().stream(self.id).close();
-        drop(kept);
+        let guard = self.channel.state.lock().stream(self.id).close();
+        drop(guard);
     }
 
     fn queue(&self, kind: u8, payload: Bytes) {

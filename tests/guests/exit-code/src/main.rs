@@ -20,8 +20,8 @@ wit_bindgen::generate!({
 });
 
 fn main() {
-    let told = std::env::args().nth(1).or_else(|| std::env::var("EXIT_CODE").ok());
-    let code: u8 = told.map_or(0, |text| text.parse().expect("the code is a number up to 255"));
+    let argument = std::env::args().nth(1).or_else(|| std::env::var("EXIT_CODE").ok());
+    let code: u8 = argument.map_or(0, |text| text.parse().expect("the code is a number up to 255"));
     println!("standard output before the end");
     eprintln!("ends with {code}");
     wasi::cli::exit::exit_with_code(code);

@@ -28,8 +28,9 @@ struct Sender<'a> {
 impl Drop for Sender<'_> {
     fn drop(&mut self) {
         let (link, successor) = (self.link, self.successor);
-        self.sim
-            .now(|world| world.send(move |world| world.tell(link, |it| it.end_sending(successor))));
+        self.sim.now(|world| {
+            world.send(move |world| world.with_home(link, |it| it.end_sending(successor)));
+        });
     }
 }
 
@@ -175,7 +176,7 @@ impl Sim {
         self.now(|world| {
             if outcome != ReportOutcome::default() && !world.fails(100) {
                 world.note(format!("{} is told {outcome:?}", world.host(home)));
-                world.send(move |world| world.tell(link, |home| home.settle(&outcome)));
+                world.send(move |world| world.with_home(link, |home| home.settle(&outcome)));
             }
         });
         for successor in successors {

@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Like [`Self::at`], for a message that has no response.
-    pub(super) fn tell(&mut self, link: Link, act: impl FnOnce(&mut Home)) {
+    pub(super) fn with_home(&mut self, link: Link, act: impl FnOnce(&mut Home)) {
         self.at(link, act).unwrap_or_default();
     }
 }

@@ -171,7 +171,7 @@ impl World {
         } else if !leads && has_majority && self.chance.permille(300) {
             self.note(format!("{} leads the group", self.host(StoreHome::Node(node))));
             self.replica(node).term = Some(self.tick);
-            self.tell(self.link(node, StoreHome::Group), Home::restart);
+            self.with_home(self.link(node, StoreHome::Group), Home::restart);
         }
     }
 
@@ -188,7 +188,7 @@ impl World {
             && replication::group(&self.log.view()).is_some_and(is_current);
         let wanted = changes.then(|| wanted.clone());
         if let Some(stores) = stores {
-            self.tell(self.link(node, StoreHome::Group), |home| home.assign(stores));
+            self.with_home(self.link(node, StoreHome::Group), |home| home.assign(stores));
         }
         if let Some(wanted) = wanted {
             let hosts = Vec::from_iter(wanted.iter().map(|it| self.host(StoreHome::Node(*it))));

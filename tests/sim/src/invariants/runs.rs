@@ -17,7 +17,7 @@ const STOP_MAX: Duration = Duration::from_secs(20);
 /// When tasks were told to stop, or removed.
 #[derive(Default)]
 pub(super) struct Runs {
-    told: BTreeMap<Id<Task>, Time>,
+    stop_at: BTreeMap<Id<Task>, Time>,
 }
 
 impl Runs {
@@ -26,12 +26,12 @@ impl Runs {
             let over = |task: &Task| task.desired >= TaskState::Shutdown;
             before.is_some_and(|task| !over(task)) && after.is_none_or(over)
         });
-        self.told.extend(touched.filter_map(|(before, _)| Some((before?.id, now))));
+        self.stop_at.extend(touched.filter_map(|(before, _)| Some((before?.id, now))));
     }
 
     /// Skips unobserved time.
     pub(super) fn sleep(&mut self, by: Duration) {
-        self.told.values_mut().for_each(|told| *told = told.after(by));
+        self.stop_at.values_mut().for_each(|stop_at| *stop_at = stop_at.after(by));
     }
 
     pub(super) fn check(
@@ -43,16 +43,16 @@ impl Runs {
         for agent in agents.values() {
             let (Some(worker), Some(since)) = (&agent.worker, agent.linked_since) else { continue };
             for id in worker.running() {
-                let told = self.told.get(&id).copied().unwrap_or(now);
+                let stop_at = self.stop_at.get(&id).copied().unwrap_or(now);
                 let gone = view.task(id).is_none_or(|task| task.desired >= TaskState::Shutdown);
-                if gone && now.since(told.max(since)) > STOP_MAX {
+                if gone && now.since(stop_at.max(since)) > STOP_MAX {
                     let what = view.task(id).map_or(id.to_string(), |task| name(view, task));
                     let host = &agent.description.hostname;
                     return Err(format!("{what} still runs on {host}, which was told to stop it"));
                 }
             }
         }
-        self.told.retain(|_, told| now.since(*told) < STOP_MAX * 400);
+        self.stop_at.retain(|_, stop_at| now.since(*stop_at) < STOP_MAX * 400);
         Ok(())
     }
 }

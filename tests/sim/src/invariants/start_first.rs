@@ -10,9 +10,9 @@ pub(super) fn check(applied: &Applied) -> Checked {
     let view = &applied.after;
     for (before, after) in applied.tasks() {
         let (Some(before), Some(task)) = (before, after) else { continue };
-        let told = before.is_wanted() && task.desired == TaskState::Shutdown;
+        let is_stopped = before.is_wanted() && task.desired == TaskState::Shutdown;
         let ran = before.status.state == TaskState::Running && can_stay(applied, before);
-        if !told
+        if !is_stopped
             || !ran
             || may_be_suspended(applied, task.service)
             || task.status.state.is_terminal()

@@ -132,7 +132,7 @@ impl World {
         if let Some(agent) = self.agents.get_mut(&node) {
             agent.crash(self.now);
             if loses {
-                agent.kept = None;
+                agent.cached = None;
                 agent.description.compiled.clear();
             }
             if self.chance.permille(faults.refit) {

@@ -307,7 +307,7 @@ fn a_task_that_ran_before_the_node_restarted_runs_again_and_counts_it() {
 #[test]
 fn a_transient_error_after_a_restart_is_reported_and_retried() {
     use TaskState::*;
-    let told = |at| {
+    let stopping = |at| {
         let mut seen = resumed(Running, refusal(Cause::Passing, at));
         seen.status.err = "No such image: x".to_owned();
         seen
@@ -319,8 +319,8 @@ fn a_transient_error_after_a_restart_is_reported_and_retried() {
             resumed(Running, refusal(Cause::Passing, NOW)),
             "report running `` err `No such image: x`",
         ),
-        (Running, told(NOW), "wait 1s"),
-        (Running, told(earlier), "prepare"),
+        (Running, stopping(NOW), "wait 1s"),
+        (Running, stopping(earlier), "prepare"),
         (
             Running,
             resumed(Running, refusal(Cause::Lasting, NOW)),
@@ -333,9 +333,9 @@ fn a_transient_error_after_a_restart_is_reported_and_retried() {
 fn trouble_around_a_running_task_is_reported_until_it_is_over() {
     let mut troubled = seen(TaskState::Running, Run::Running);
     troubled.notice = "port 8080 is in use by another process on this node".to_owned();
-    let mut told = troubled.clone();
-    told.status.err = told.notice.clone();
-    let mut over = told.clone();
+    let mut stopping = troubled.clone();
+    stopping.status.err = stopping.notice.clone();
+    let mut over = stopping.clone();
     over.notice.clear();
     check(&[
         (
@@ -343,7 +343,7 @@ fn trouble_around_a_running_task_is_reported_until_it_is_over() {
             troubled,
             "report running `before` err `port 8080 is in use by another process on this node`",
         ),
-        (TaskState::Running, told, "wait"),
+        (TaskState::Running, stopping, "wait"),
         (TaskState::Running, over, "report running `before`"),
     ]);
 }
@@ -469,12 +469,12 @@ fn a_task_killed_by_a_user_fails() {
         kill: Some(Duration::from_secs(grace)),
         ..wanted(TaskState::Running, TaskState::Assigned)
     };
-    let told = |grace, seen: &Observed| step(Wanted::Listed(&task(grace)), seen, NOW);
+    let stopping = |grace, seen: &Observed| step(Wanted::Listed(&task(grace)), seen, NOW);
     for run in [Run::Preparing, Run::Running] {
         let seen = seen(TaskState::Running, run);
-        assert_eq!(told(3, &seen), Step::Stop { grace: Duration::from_secs(3) });
+        assert_eq!(stopping(3, &seen), Step::Stop { grace: Duration::from_secs(3) });
     }
-    assert_eq!(told(0, &seen(TaskState::Running, Run::Stopping)), Step::Wait(None));
+    assert_eq!(stopping(0, &seen(TaskState::Running, Run::Stopping)), Step::Wait(None));
     let failed = "report failed `before` err `task: non-zero exit (137)` exit 137";
     for (state, run) in [
         (TaskState::Running, Run::Stopped(Some(ExitInfo { code: 0 }))),
@@ -482,10 +482,10 @@ fn a_task_killed_by_a_user_fails() {
         (TaskState::Accepted, Run::Idle),
         (TaskState::Ready, Run::Prepared),
     ] {
-        assert_eq!(words(&told(0, &seen(state, run))), failed, "{state:?}");
+        assert_eq!(words(&stopping(0, &seen(state, run))), failed, "{state:?}");
     }
     let by_itself = ended(Ending::Exited(0));
-    let done = words(&told(0, &seen(TaskState::Running, by_itself)));
+    let done = words(&stopping(0, &seen(TaskState::Running, by_itself)));
     assert_eq!(done, "report complete `finished` exit 0");
     let shut = Assignment { desired: TaskState::Shutdown, ..task(0) };
     let stopped = seen(TaskState::Running, Run::Stopped(None));

@@ -96,8 +96,8 @@ impl WantedSet {
     }
 
     /// Applies the cached assignments of `node`, until managers send new ones.
-    pub fn recall(&mut self, kept: Kept, node: Id<Node>) -> Affected {
-        let Kept { heard_at, items: set, .. } = kept;
+    pub fn recall(&mut self, snapshot: Kept, node: Id<Node>) -> Affected {
+        let Kept { heard_at, items: set, .. } = snapshot;
         let all = Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() };
         let affected = self.apply(all);
         self.recalled = Some(heard_at);
@@ -289,12 +289,12 @@ mod tests {
             (id == Id::from_u128(3))
                 .then(|| TaskStatus { state: TaskState::Failed, ..TaskStatus::default() })
         };
-        let secrets = |kept: &Kept| {
-            kept.items.iter().filter(|item| matches!(item, AssignmentItem::Secret(..))).count()
+        let secrets = |snapshot: &Kept| {
+            snapshot.items.iter().filter(|item| matches!(item, AssignmentItem::Secret(..))).count()
         };
-        let kept = set.keep(HEARD, at(99), |_| None);
-        assert_eq!((kept.heard_at, kept.stored_at, secrets(&kept)), (HEARD, at(99), 1));
-        for item in &kept.items {
+        let snapshot = set.keep(HEARD, at(99), |_| None);
+        assert_eq!((snapshot.heard_at, snapshot.stored_at, secrets(&snapshot)), (HEARD, at(99), 1));
+        for item in &snapshot.items {
             if let AssignmentItem::Task(task) = item {
                 assert_eq!(task.registry_auth, None);
             }
@@ -328,11 +328,11 @@ mod tests {
     }
 
     #[test]
-    fn what_the_disk_lost_is_waited_for() {
-        let mut kept = set().keep(HEARD, HEARD, |_| None);
-        kept.items.retain(|item| matches!(item, AssignmentItem::Task(_)));
+    fn items_missing_from_the_disk_are_awaited() {
+        let mut snapshot = set().keep(HEARD, HEARD, |_| None);
+        snapshot.items.retain(|item| matches!(item, AssignmentItem::Task(_)));
         let mut set = WantedSet::default();
-        set.recall(kept, NODE);
+        set.recall(snapshot, NODE);
         let lost = Some(Withheld::Lost);
         assert_eq!(why(&set, HEARD), [None, Some(Withheld::InMemory), lost, lost]);
     }
@@ -340,13 +340,13 @@ mod tests {
     #[test]
     fn the_managers_word_replaces_what_was_kept_and_touches_every_task() {
         let mut set = set();
-        let kept = set.keep(HEARD, HEARD, |_| None);
+        let snapshot = set.keep(HEARD, HEARD, |_| None);
         let said = Assignments {
             kind: AssignmentsKind::Complete,
-            set: kept.items.clone(),
+            set: snapshot.items.clone(),
             remove: Vec::new(),
         };
-        set.recall(kept, NODE);
+        set.recall(snapshot, NODE);
         assert!(set.is_recalled());
         let affected = set.apply(said);
         assert!(!set.is_recalled());

@@ -82,7 +82,7 @@ pub(super) struct MessageReader {
     /// The remaining body length, if known.
     length: Option<u64>,
     at: At,
-    _kept: Option<AbortOnDropHandle<io::Result<()>>>,
+    _guard: Option<AbortOnDropHandle<io::Result<()>>>,
 }
 
 /// The position in a body.
@@ -97,12 +97,12 @@ enum At {
 impl MessageReader {
     pub(super) fn new(from: impl AsyncRead + Unpin + Send + 'static) -> Self {
         let (from, buffer) = (Box::new(from), BytesMut::with_capacity(SHORT_BYTES));
-        Self { from, buffer, length: None, at: At::Piece(0), _kept: None }
+        Self { from, buffer, length: None, at: At::Piece(0), _guard: None }
     }
 
     /// Aborts `sending` with the body.
     pub(super) fn keep(&mut self, sending: AbortOnDropHandle<io::Result<()>>) {
-        self._kept = Some(sending);
+        self._guard = Some(sending);
     }
 
     pub(super) async fn byte(&mut self) -> io::Result<u8> {

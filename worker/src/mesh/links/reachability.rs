@@ -50,11 +50,11 @@ impl Links {
 
     /// Announces a manager to these nodes.
     pub(crate) async fn announce_manager(&self, others: Vec<PeerNode>, manager: SocketAddr) {
-        let told = &message::manager_bytes(manager);
+        let notice = &message::manager_bytes(manager);
         let telling = self.places(others).map(|place| async move {
             let line = Lifeline::default();
             let telling = async {
-                tcp_fallback::connect(place, &*self.0.passport, &line).await?.ask(told).await
+                tcp_fallback::connect(place, &*self.0.passport, &line).await?.ask(notice).await
             };
             // A node that does not respond is probably off.
             let _ = tokio::time::timeout(CONNECT_TIMEOUT, telling).await;

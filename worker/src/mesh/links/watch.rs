@@ -28,7 +28,7 @@ impl Links {
         let mut monitor = Monitor::default();
         let mut due = Instant::now();
         loop {
-            pace(&mut due, path_check::tick(link.connection.rtt())).await;
+            next_tick(&mut due, path_check::tick(link.connection.rtt())).await;
             match monitor.tick(counters(link)) {
                 Next::Tick => {}
                 Next::Rest => {
@@ -98,7 +98,7 @@ impl Links {
             if link.health() < Health::Lost {
                 self.send_keep_alive(link);
             }
-            pace(&mut due, path_check::step(link.connection.rtt())).await;
+            next_tick(&mut due, path_check::step(link.connection.rtt())).await;
             let before = std::mem::replace(&mut acks, counters(link).acks_received);
             let seen = Seen {
                 ack: acks != before,
@@ -128,7 +128,7 @@ async fn responds_to_pings(link: &Link) -> bool {
 
 /// Sleeps until `period` after `due`, so that late wake-ups on a busy machine do not add up. The peer
 /// always gets at least half a period.
-async fn pace(due: &mut Instant, period: Duration) {
+async fn next_tick(due: &mut Instant, period: Duration) {
     *due = (*due + period).max(Instant::now() + period / 2);
     sleep_until(*due).await;
 }

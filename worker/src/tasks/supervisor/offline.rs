@@ -44,7 +44,7 @@ pub(super) struct CacheWriter {
     rest_until: Instant,
     clock: ExpiryClock,
     /// When the node falls back to its cache, unless assignments arrive first.
-    recall_at: Option<Instant>,
+    restore_at: Option<Instant>,
     /// The time of the last contact with managers.
     heard_at: Time,
     changed: bool,
@@ -64,7 +64,7 @@ enum Written {
 /// The cache operation that is due.
 pub(super) enum Due {
     /// Apply the cached assignments.
-    Recall,
+    Restore,
     /// Write the current assignments.
     Write,
 }
@@ -82,7 +82,7 @@ impl CacheWriter {
             began: now,
             rest_until: now,
             clock: ExpiryClock::new(clock),
-            recall_at: Some(now + RECALL_AFTER),
+            restore_at: Some(now + RECALL_AFTER),
             heard_at: Time::ZERO,
             changed: false,
             stamp_at: None,
@@ -97,7 +97,7 @@ impl CacheWriter {
     /// Records that managers sent assignments, and returns whether the node had none before.
     pub(super) fn heard(&mut self) -> bool {
         self.changed = true;
-        self.recall_at.take().is_some()
+        self.restore_at.take().is_some()
     }
 
     /// Sends `reports` once the cache has their statuses.
@@ -112,8 +112,8 @@ impl CacheWriter {
     /// Waits until an operation is due. Cancel-safe.
     pub(super) async fn due(&mut self) -> Due {
         self.written().await;
-        let (due, at) = match (self.recall_at, self.changed, self.stamp_at) {
-            (Some(at), ..) => (Due::Recall, at),
+        let (due, at) = match (self.restore_at, self.changed, self.stamp_at) {
+            (Some(at), ..) => (Due::Restore, at),
             _ if !self.unsaved.is_empty() => (Due::Write, self.urgent_at),
             (None, true, _) => (Due::Write, self.rest_until),
             (None, false, Some(at)) => (Due::Write, at.max(self.rest_until)),
@@ -153,7 +153,7 @@ impl CacheWriter {
     }
 
     /// Starts a write, unless one is in progress.
-    fn write(&mut self, kept: Kept, stamp_every: Option<Duration>) {
+    fn write(&mut self, cached: Kept, stamp_every: Option<Duration>) {
         self.changed = false;
         self.began = Instant::now();
         self.stamp_at = stamp_every.map(|after| self.began + after);
@@ -164,7 +164,7 @@ impl CacheWriter {
         self.saving = std::mem::take(&mut self.unsaved);
         let ended = self.saving.iter().map(|report| report.task).collect();
         self.writing = Some(tokio::task::spawn_blocking(move || {
-            let Err(error) = disk.write(&kept) else { return (disk, Written::Saved) };
+            let Err(error) = disk.write(&cached) else { return (disk, Written::Saved) };
             tracing::warn!(%error, "cannot cache the assignments for an offline start");
             let Err(error) = disk.exclude(&ended) else { return (disk, Written::Harmless) };
             tracing::warn!(%error, "the end of a job cannot be saved, so it is not reported yet");
@@ -176,20 +176,20 @@ impl CacheWriter {
     pub(super) async fn read(&mut self) -> Option<Kept> {
         let mut disk = self.disk.take()?;
         let read = tokio::task::spawn_blocking(move || {
-            let kept = disk.read();
-            (disk, kept)
+            let cached = disk.read();
+            (disk, cached)
         });
-        let (disk, kept) = read.await.ok()?;
+        let (disk, cached) = read.await.ok()?;
         self.disk = Some(disk);
-        kept
+        cached
     }
 }
 
 impl<E: Engine> Supervisor<E> {
     pub(super) async fn sync_cache(&mut self, due: Due) {
         match due {
-            Due::Recall => self.recall().await,
-            Due::Write => self.write_kept(),
+            Due::Restore => self.restore_cache().await,
+            Due::Write => self.write_cache(),
         }
     }
 
@@ -208,16 +208,16 @@ impl<E: Engine> Supervisor<E> {
     }
 
     /// Applies the cached assignments, because none have arrived since this process started.
-    async fn recall(&mut self) {
-        self.cache.recall_at = None;
-        let Some(kept) = self.cache.read().await else { return };
+    async fn restore_cache(&mut self) {
+        self.cache.restore_at = None;
+        let Some(cached) = self.cache.read().await else { return };
         tracing::warn!(
-            heard_at = %kept.heard_at,
+            heard_at = %cached.heard_at,
             "no manager is reachable; running the cached assignments"
         );
-        self.cache.clock.advance_to(kept.stored_at);
+        self.cache.clock.advance_to(cached.stored_at);
         self.cache.changed = true;
-        let affected = self.wanted.recall(kept, self.parts.node);
+        let affected = self.wanted.recall(cached, self.parts.node);
         self.wanted.return_secrets(self.cache.now());
         self.look_at(affected).await;
     }
@@ -233,7 +233,7 @@ impl<E: Engine> Supervisor<E> {
         self.tasks.values_mut().for_each(|entry| entry.seen.contact = contact);
     }
 
-    fn write_kept(&mut self) {
+    fn write_cache(&mut self) {
         if self.contact() == Contact::Managed {
             self.cache.clock.reset();
             self.cache.heard_at = self.cache.now();
@@ -241,20 +241,20 @@ impl<E: Engine> Supervisor<E> {
         let now = self.cache.now();
         self.wanted.return_secrets(now);
         let newest = |task| self.tasks.get(&task).map(|entry| entry.seen.status.clone());
-        let mut kept = self.wanted.keep(self.cache.heard_at, now, newest);
+        let mut cached = self.wanted.keep(self.cache.heard_at, now, newest);
         let services = self.wanted.offline_services(self.cache.heard_at, now);
-        kept.items.extend(certificates::offline::items(&self.wanted, &services));
+        cached.items.extend(certificates::offline::items(&self.wanted, &services));
         // Expired certificates are no longer served.
         self.parts.publisher.update_routes(&self.wanted);
-        self.cache.write(kept, self.wanted.stamp_every());
+        self.cache.write(cached, self.wanted.stamp_every());
     }
 
     /// Writes pending changes before the node stops.
     pub(super) async fn keep_last(&mut self) {
         self.cache.written().await;
-        if (self.cache.changed || !self.cache.unsaved.is_empty()) && self.cache.recall_at.is_none()
+        if (self.cache.changed || !self.cache.unsaved.is_empty()) && self.cache.restore_at.is_none()
         {
-            self.write_kept();
+            self.write_cache();
             self.cache.written().await;
         }
     }

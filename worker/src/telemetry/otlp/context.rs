@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_clients_name_is_read_as_the_rules_say() {
+    fn client_trace_context_is_parsed_as_specified() {
         let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
         let read = |text: String| Context::parse(&text).map(|context| context.flags);
         assert_eq!(read(format!("00-{trace}-{span}-01")), Some(1));

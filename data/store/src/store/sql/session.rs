@@ -47,7 +47,7 @@ struct Guest {
     sql: Arc<Sql>,
     memory: Arc<SqlMemory>,
     state: SessionState,
-    kept: Option<GuestConnection>,
+    cached: Option<GuestConnection>,
     has_write_lock: bool,
     /// Held during a call on a store thread, and as long as it keeps a connection.
     permit: Option<OwnedSemaphorePermit>,
@@ -70,7 +70,7 @@ impl Session {
 
     /// Whether it has no connection, to SQLite or to a tenant's process, until its next call.
     pub(crate) fn holds_nothing(&self) -> bool {
-        self.pipe.is_none() && self.guest.as_ref().is_none_or(|guest| guest.kept.is_none())
+        self.pipe.is_none() && self.guest.as_ref().is_none_or(|guest| guest.cached.is_none())
     }
 
     /// The entry of the open transaction, unless it was interrupted.
@@ -123,7 +123,7 @@ impl Session {
         let call = Call::new(statement, guest.memory.clone());
         if self.reads_inline
             && call.kind == Kind::Query
-            && guest.kept.is_none()
+            && guest.cached.is_none()
             && let Some(response) = sql.read_inline(&call, guest.state.counters).await
         {
             self.guest = Some(guest);
@@ -131,15 +131,15 @@ impl Session {
         }
         // Boxed, to keep the future of an inline read small.
         let (mut guest, outcome) = Box::pin(guest.execute(sql, call)).await?;
-        if guest.kept.is_none() {
+        if guest.cached.is_none() {
             guest.permit = None;
         }
-        let kept = guest.kept.as_ref();
+        let cached = guest.cached.as_ref();
         // Closing the store rolls back, which the guest must acknowledge.
         let was_interrupted =
-            outcome.is_err() && kept.is_some_and(|it| it.confinement.is_cancelled());
+            outcome.is_err() && cached.is_some_and(|it| it.confinement.is_cancelled());
         self.in_transaction =
-            kept.is_some_and(|it| it.in_transaction) || (self.in_transaction && was_interrupted);
+            cached.is_some_and(|it| it.in_transaction) || (self.in_transaction && was_interrupted);
         self.state = guest.state;
         self.guest = Some(guest);
         outcome
@@ -157,7 +157,7 @@ impl Guest {
             sql: sql.clone(),
             memory: sql.budget(&statement.task, statement.memory_bytes),
             state,
-            kept: None,
+            cached: None,
             has_write_lock: false,
             permit: None,
         })
@@ -189,14 +189,14 @@ impl Guest {
         let caller = Caller(Arc::new(call));
         let kind = caller.0.kind;
         let mut writes = match kind {
-            Kind::Change | Kind::Creation => self.kept.is_none(),
+            Kind::Change | Kind::Creation => self.cached.is_none(),
             // A later statement cannot be prepared before the earlier ones have run.
             Kind::Script => true,
             Kind::Query | Kind::Other => false,
         };
         loop {
             let mut write_lock = None;
-            if writes && kind.is_plain() && self.kept.is_none() {
+            if writes && kind.is_plain() && self.cached.is_none() {
                 match sql.write(&caller.0, self.state.counters).await {
                     Written::Done((outcome, counters)) => {
                         self.state.counters = counters;
@@ -231,8 +231,8 @@ impl Guest {
     fn call(&mut self, call: &Call, acquired: WriteLock) -> StoreResult<Option<Response>> {
         let sql = self.sql.clone();
         let text = &call.statement.text;
-        let is_borrowed = self.kept.is_none();
-        let mut connection = self.kept.take().map_or_else(|| sql.pool.take(), Ok)?;
+        let is_borrowed = self.cached.is_none();
+        let mut connection = self.cached.take().map_or_else(|| sql.pool.take(), Ok)?;
         let cancelled = connection.handle.cancelled.clone();
         let run = |open: &Open<'_>, write_lock: &mut WriteLock| {
             *write_lock = acquired.or(write_lock.take());
@@ -285,7 +285,7 @@ impl Guest {
             self.sql.pool.renew();
         }
         match connection.is_bound() {
-            true => self.kept = Some(connection),
+            true => self.cached = Some(connection),
             false => self.sql.pool.put(connection, &self.memory),
         }
     }
@@ -293,7 +293,7 @@ impl Guest {
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        let Some(connection) = self.kept.take() else { return };
+        let Some(connection) = self.cached.take() else { return };
         let sql = self.sql.clone();
         drop(blocking(move || {
             if let Some(_write_lock) = connection.handle.close()

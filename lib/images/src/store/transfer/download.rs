@@ -140,8 +140,8 @@ impl Downloader {
         if payload.size > download.room + download.room / 100 + 1024 {
             return Err(download.overflow().into());
         }
-        let flight = self.store.inner.flight(Job::Receive(digest(&payload.digest)));
-        let _alone = flight.lock().await;
+        let job_lock = self.store.inner.job_lock(Job::Receive(digest(&payload.digest)));
+        let _guard = job_lock.lock().await;
         let received = self.receive(&payload, download).await?;
         let _decoding = self.decoding.lock().await;
         let mut prefix = Vec::new();

@@ -122,8 +122,8 @@ impl Outbox {
         base_tail: u64,
     ) -> Result<pb::TransferPayload> {
         let key = (digest, base.as_ref().map(|(blob, _)| *blob));
-        let flight = self.store.inner.flight(Job::Encode(digest));
-        let _alone = flight.lock().await;
+        let job_lock = self.store.inner.job_lock(Job::Encode(digest));
+        let _guard = job_lock.lock().await;
         if let Some((description, _)) = self.find(|payload| payload.key == key) {
             return Ok(description);
         }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use expect_test::expect;
 use skep_api::{Result, STACK_LABEL, SecretBytes};
 
-use super::stacks::told;
+use super::stacks::summary;
 use crate::testing::{Cluster, cluster, secret_spec, service_spec};
 use crate::*;
 
@@ -15,7 +15,7 @@ fn rotated_by(cluster: &mut Cluster, stack: Option<&str>, name: &str, data: &str
         admit_owner(&view, stack, &mut changes)?;
         Ok((changes, actions))
     });
-    told(cluster, owned)
+    summary(cluster, owned)
 }
 
 fn rotated(cluster: &mut Cluster, name: &str, data: &str) -> String {
@@ -77,7 +77,7 @@ fn all_services_that_use_a_secret_get_the_next_version_where_the_old_one_was() {
         Updating service api configs
         2 changes
     "#]]
-    .assert_eq(&told(&mut cluster, admitted));
+    .assert_eq(&summary(&mut cluster, admitted));
     assert_eq!(files(&cluster, "api"), "/app/key=key-v3 other=other /app/conf=key-v2");
 }
 
@@ -160,8 +160,8 @@ fn a_stacks_users_rotate_its_objects_unless_others_use_them() {
     let mut cluster = shared();
     // The result belongs to the stack, whichever caller rotates.
     for (stack, content) in [(None, "two"), (Some("shop"), "three")] {
-        let told = rotated_by(&mut cluster, stack, "shop_key", content);
-        assert!(told.ends_with("Updating service shop_web secrets\n2 changes\n"), "{told}");
+        let summary = rotated_by(&mut cluster, stack, "shop_key", content);
+        assert!(summary.ends_with("Updating service shop_web secrets\n2 changes\n"), "{summary}");
     }
     let view = cluster.view();
     for name in ["shop_key-v2", "shop_key-v3"] {
@@ -186,7 +186,7 @@ fn a_deploy_leaves_what_was_rotated_by_hand_unless_its_file_has_the_content() {
     };
     let deploy = |cluster: &mut Cluster, request| {
         let admitted = admit_stack(&cluster.view(), request, &mut cluster.ids);
-        told(cluster, admitted)
+        summary(cluster, admitted)
     };
     deploy(&mut cluster, request("hush"));
     rotated(&mut cluster, "key", "two");
@@ -214,7 +214,7 @@ fn a_new_reference_to_the_original_name_gets_the_newest_version() {
     rotated(&mut cluster, "key", "two");
     let content = Arc::new(b"two".to_vec());
     let admitted = admit_rotate_config(&cluster.view(), "conf", content, &mut cluster.ids);
-    told(&mut cluster, admitted);
+    summary(&mut cluster, admitted);
     assert!(create(&mut cluster, "new", &["secret=key", "config=conf"]).is_empty());
     assert_eq!(files(&cluster, "new"), "key=key-v2 conf=conf-v2");
 
@@ -252,7 +252,7 @@ fn an_external_secret_follows_its_own_versions_whichever_stack_owns_it() {
         let services = vec![service_spec(&name, &["secret=shop_key", "secret=key"])];
         let request = StackRequest { stack: stack.to_owned(), services, ..Default::default() };
         let admitted = admit_stack(&cluster.view(), request, &mut cluster.ids);
-        told(&mut cluster, admitted);
+        summary(&mut cluster, admitted);
         assert_eq!(files(&cluster, &name), "shop_key=shop_key-v2 key=key");
     }
     let key = cluster.view().secret_named("key").unwrap().id;
@@ -274,7 +274,7 @@ fn a_new_service_gets_the_content_that_a_stack_returned_to() {
             ..StackRequest::default()
         };
         let admitted = admit_stack(&cluster.view(), request, &mut cluster.ids);
-        told(&mut cluster, admitted);
+        summary(&mut cluster, admitted);
     }
     let view = cluster.view();
     assert!(rotation_warnings(&view, view.service_named("todo_web").unwrap().id).is_empty());

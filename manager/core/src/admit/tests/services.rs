@@ -176,8 +176,8 @@ fn publishing_a_port_warns_of_nodes_that_may_not_open_it() {
     let ports = ["port=80:80", "port=1024:80", "port=81", "host-port=82:80"];
     assert_eq!(closed(low, &ports), [format!("port 80 can't be opened on n1, n3: {remedy}")]);
     let more = format!("{low}node n4 lowest-port=1024\nnode n5 lowest-port=1024");
-    let told = closed(&more, &ports);
-    assert_eq!(told, [format!("port 80 can't be opened on n1, n3, n4 and 1 more: {remedy}")]);
+    let warnings = closed(&more, &ports);
+    assert_eq!(warnings, [format!("port 80 can't be opened on n1, n3, n4 and 1 more: {remedy}")]);
 }
 
 #[test]

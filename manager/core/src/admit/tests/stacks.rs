@@ -30,11 +30,11 @@ fn deploy(cluster: &mut Cluster, request: StackRequest) -> String {
     std::mem::swap(&mut ids, &mut cluster.ids);
     let admitted = admit_stack(&cluster.view(), request, &mut ids);
     std::mem::swap(&mut ids, &mut cluster.ids);
-    told(cluster, admitted)
+    summary(cluster, admitted)
 }
 
 /// Applies the changes; returns the actions.
-pub(super) fn told(
+pub(super) fn summary(
     cluster: &mut Cluster,
     admitted: skep_api::Result<(Vec<Change>, Vec<Action>)>,
 ) -> String {
@@ -218,7 +218,7 @@ fn a_removed_stack_leaves_nothing_behind() {
     cluster.run("run");
     let admitted = admit_remove_stack(&cluster.view(), "todo");
     check(
-        told(&mut cluster, admitted),
+        summary(&mut cluster, admitted),
         expect![[r#"
         Removing service todo_db
         Removing service todo_web
@@ -387,7 +387,7 @@ fn running_services_swap_their_ports_and_a_rollback_swaps_them_back() {
     assert!(admit("todo", &steps[..1]).unwrap_err().message.contains("already in use"));
     assert!(admit("other", &steps).unwrap_err().message.contains("not found"));
     let admitted = admit("todo", &steps);
-    told(&mut cluster, admitted);
+    summary(&mut cluster, admitted);
     assert_eq!(ports(&mut cluster), [80, 81]);
 }
 

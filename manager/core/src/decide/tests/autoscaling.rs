@@ -41,8 +41,11 @@ fn reason(swarm: &mut Cluster, act: impl FnOnce(&mut Cluster)) -> String {
     let before = swarm.view();
     act(swarm);
     let event = Event::Object { key: Key::Service(web(swarm).id), happened: Happened::Used };
-    let told = tell(&before, &swarm.view(), &[event]).remove(0).attributes;
-    format!("{} -> {}: {}", told["replicas.old"], told["replicas.new"], told["reason"])
+    let attributes = tell(&before, &swarm.view(), &[event]).remove(0).attributes;
+    format!(
+        "{} -> {}: {}",
+        attributes["replicas.old"], attributes["replicas.new"], attributes["reason"]
+    )
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn behaviour_71_a_branch_that_alone_has_room_takes_all() {
 }
 
 /// Sets the platform of `web`'s image, as its registry would, and the nodes' platforms.
-fn told(cluster: &mut Cluster, platform: &str, nodes: &[(&str, &[&str])]) {
+fn describe_nodes(cluster: &mut Cluster, platform: &str, nodes: &[(&str, &[&str])]) {
     let view = cluster.view();
     let web = view.service_named("web").expect("web").clone();
     let workload =
@@ -49,13 +49,13 @@ fn told(cluster: &mut Cluster, platform: &str, nodes: &[(&str, &[&str])]) {
 #[test]
 fn behaviour_78_a_component_goes_where_its_platform_is_run() {
     let mut cluster = cluster("node old\nnode silent\nsvc web replicas=2");
-    told(&mut cluster, "wasip2", &[("old", &["wasip1"])]);
+    describe_nodes(&mut cluster, "wasip2", &[("old", &["wasip1"])]);
     cluster.run("run");
     let waiting = cluster.find("web.1").status;
     assert_eq!(waiting.state, TaskState::Pending);
     assert_eq!(waiting.err, "no suitable node (unsupported platform on 2 nodes)");
     cluster.run("node new");
-    told(&mut cluster, "wasip2", &[("new", &["wasip1", "wasip2"])]);
+    describe_nodes(&mut cluster, "wasip2", &[("new", &["wasip1", "wasip2"])]);
     cluster.run("run");
     let new = cluster.view().find_node("new").map(|node| node.id).ok();
     assert_eq!([cluster.find("web.1").node, cluster.find("web.2").node], [new, new]);

@@ -403,7 +403,7 @@ fn a_large_job_is_begun_step_by_step_and_removed_before_it_starts_over() {
 }
 
 #[test]
-fn what_a_task_of_a_job_makes_room_for_is_found_without_looking_at_what_is_done() {
+fn the_next_task_of_a_job_is_found_without_scanning_finished_ones() {
     let mut cluster = cluster("node n1\nsvc batch mode=job:3/500\nrun");
     for slot in 0..300 {
         cluster.run(&format!("state batch.{slot} complete\nrun"));

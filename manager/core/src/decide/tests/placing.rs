@@ -510,7 +510,7 @@ fn a_host_port_passes_to_the_task_that_replaces_its_holder() {
 }
 
 #[test]
-fn what_one_service_gives_up_is_anothers_only_after_that_however_a_decision_is_cut() {
+fn resources_are_reused_only_after_release_however_a_decision_is_split() {
     // Both orders, since services are reconciled by ID. Each `run` also tests entry splits.
     check(
         "node n1 memory=1g

@@ -150,8 +150,8 @@ fn a_task_that_moves_is_warned_of_and_then_stays_with_its_new_data() {
     let changes = decide(&before, &swarm.dirty, swarm.now, &mut swarm.ids.clone()).changes;
     let mut store = Store::restore(before.snapshot()).unwrap();
     let events = store.apply(before.version() + 1, &Entry { time: swarm.now, changes }).unwrap();
-    let told = tell(&before, &store.view(), &events);
-    let event = told.iter().find(|event| event.action == "warning").unwrap();
+    let emitted = tell(&before, &store.view(), &events);
+    let event = emitted.iter().find(|event| event.action == "warning").unwrap();
     assert_eq!(event.attributes["message"], NEW_ON_N1);
 
     swarm.run("run");

@@ -122,7 +122,7 @@ fn global_services_and_jobs_wait_too() {
 }
 
 #[test]
-fn what_fails_behind_a_gate_is_replaced_and_waits_on() {
+fn a_task_that_fails_behind_a_gate_is_replaced_and_keeps_waiting() {
     check(
         "node n1
          svc web replicas=1 label=skep.depends_on:db

@@ -64,7 +64,7 @@ async fn the_confirmed_time_is_stored() {
     swarm.manager.shutdown().await;
 }
 
-fn told(swarm: &Swarm, role: NodeRole, renew: bool) -> Option<DesiredCertificate> {
+fn desired(swarm: &Swarm, role: NodeRole, renew: bool) -> Option<DesiredCertificate> {
     Some(DesiredCertificate { role, roots: swarm.roots(), renew })
 }
 
@@ -89,13 +89,13 @@ async fn a_node_renews_when_the_root_is_rotated_and_then_trusts_the_next_one_onl
 
     swarm.rotate().await;
     let next = skep_manager::root_digest(&swarm.roots()[1]);
-    tell.send_replace(told(&swarm, NodeRole::Worker, false));
+    tell.send_replace(desired(&swarm, NodeRole::Worker, false));
     until(&node, "knows both roots", |now| now.roots.len() == 2).await;
     assert_ne!(node.current().issuer, Some(next), "its turn has not come");
-    tell.send_replace(told(&swarm, NodeRole::Worker, true));
+    tell.send_replace(desired(&swarm, NodeRole::Worker, true));
     until(&node, "renewed", |now| now.issuer == Some(next)).await;
 
-    let mut over = told(&swarm, NodeRole::Worker, false).expect("told");
+    let mut over = desired(&swarm, NodeRole::Worker, false).expect("told");
     over.roots.remove(0);
     tell.send_replace(Some(over));
     until(&node, "over", |now| now.roots.len() == 1 && now.issuer == Some(next)).await;
@@ -109,19 +109,23 @@ async fn each_reason_to_renew_applies_once() {
     let swarm = Swarm::new().await;
     let node = swarm.joined("node", NodeRole::Worker).await;
     let (now, half) = (node.now(), renewal::renewal_at(node.current().validity, 0));
-    let why = |told: Option<DesiredCertificate>, now| {
-        renewal::renewal_reason(&node.current(), told.as_ref(), now, 0)
+    let why = |desired: Option<DesiredCertificate>, now| {
+        renewal::renewal_reason(&node.current(), desired.as_ref(), now, 0)
     };
     assert_eq!(why(None, now), None, "no manager was heard");
     assert_eq!(why(None, half), Some("it expires soon"));
-    assert_eq!(why(told(&swarm, NodeRole::Worker, false), now), None);
-    let promoted = told(&swarm, NodeRole::Manager, false);
+    assert_eq!(why(desired(&swarm, NodeRole::Worker, false), now), None);
+    let promoted = desired(&swarm, NodeRole::Manager, false);
     assert_eq!(why(promoted, now), Some("the node's role changed"));
-    assert_eq!(why(told(&swarm, NodeRole::Worker, true), now), None, "it comes from there already");
+    assert_eq!(
+        why(desired(&swarm, NodeRole::Worker, true), now),
+        None,
+        "it comes from there already"
+    );
     swarm.rotate().await;
     node.trust(&swarm.roots()).expect("both");
-    assert_eq!(why(told(&swarm, NodeRole::Worker, false), now), None, "its turn has not come");
-    let turn = told(&swarm, NodeRole::Worker, true);
+    assert_eq!(why(desired(&swarm, NodeRole::Worker, false), now), None, "its turn has not come");
+    let turn = desired(&swarm, NodeRole::Worker, true);
     assert_eq!(why(turn.clone(), now), Some("the root is rotated"));
     node.renew(swarm.ca(Caller::Node(node.current().peer))).await.expect("renewed");
     assert_eq!(why(turn, now), None, "managers have not heard yet that it is done");
@@ -133,7 +137,7 @@ async fn renewals_back_off_if_they_never_yield_the_desired_certificate() {
     let swarm = Swarm::new().await;
     let node = swarm.joined("node", NodeRole::Worker).await;
     let ca = swarm.ca(Caller::Node(node.current().peer));
-    let (_tell, told) = watch::channel(told(&swarm, NodeRole::Manager, false));
+    let (_sender, desired) = watch::channel(desired(&swarm, NodeRole::Manager, false));
     let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
     let start = tokio::time::Instant::now();
     let manager = move || {
@@ -141,7 +145,7 @@ async fn renewals_back_off_if_they_never_yield_the_desired_certificate() {
         Some(ca.clone())
     };
     let stop = CancellationToken::new();
-    let keeping = tokio::spawn(keep_renewed(node.clone(), told, manager, stop.clone()));
+    let keeping = tokio::spawn(keep_renewed(node.clone(), desired, manager, stop.clone()));
     for second in [0, 5, 15, 30, 50] {
         assert_eq!(requests.recv().await, Some(second));
     }

@@ -15,8 +15,8 @@ async fn only_signatures_of_managers_are_accepted() {
     assert_eq!(refused(b"mode", &proof), "the signature does not match");
     for (who, why) in [(&worker, "not valid for name"), (&stranger, "it is not a manager's")] {
         let theirs = who.current().sign(b"made").expect("signed");
-        let told = refused(b"made", &theirs);
-        assert!(told.contains(why), "{told}");
+        let message = refused(b"made", &theirs);
+        assert!(message.contains(why), "{message}");
         // The forger has a manager's certificate, but not its key.
         let stolen = pb::CodeProof { chain: proof.chain.clone(), ..theirs };
         assert_eq!(refused(b"made", &stolen), "the signature does not match");

@@ -91,9 +91,10 @@ async fn secrets_that_were_lent_are_of_no_use_when_their_time_is_over() {
     swarm.assign(all());
     swarm.reaches(3, Running).await;
     swarm.worker.stop(Parting::Silent).await;
-    let kept = swarm.root.path().join("kept");
+    let cached = swarm.root.path().join("kept");
     let secrets = || {
-        let names = std::fs::read_dir(&kept).expect("a directory").map(|entry| entry.expect("one"));
+        let names =
+            std::fs::read_dir(&cached).expect("a directory").map(|entry| entry.expect("one"));
         names.filter(|entry| entry.file_name().to_string_lossy().starts_with("secret-")).count()
     };
     assert_eq!(secrets(), 1);
@@ -175,9 +176,9 @@ async fn a_cache_that_cannot_record_the_end_of_a_job_loses_only_that_job() {
     swarm.reaches(1, TaskState::Complete).await;
 
     let key = SealKey::new(Zeroizing::new([7; SealKey::LEN]));
-    let kept =
+    let cached =
         AssignmentCache::new(swarm.root.path().join("kept"), key).read().expect("it is readable");
-    let keys = Vec::from_iter(kept.items.iter().map(AssignmentItem::key));
+    let keys = Vec::from_iter(cached.items.iter().map(AssignmentItem::key));
     assert_eq!(keys, [item(assignment(2, TaskState::Complete)).key()]);
 }
 
