@@ -1,8 +1,8 @@
-//! Reports what its node is, every `EVERY_SECS` seconds, until it is told to stop. With 0, it
+//! Reports on its node every `EVERY_SECS` seconds, until it is told to stop. With 0, it
 //! reports once and exits, as a job.
 //!
-//! What the node is called stands in the variables that the compose file fills in. How fast it is
-//! just now is measured: the time that a fixed piece of work takes.
+//! The node's name comes from variables that the compose file sets. Its current speed is measured
+//! by timing a fixed workload.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use wasip2::clocks::monotonic_clock::subscribe_duration;
 use wasip2::io::poll::poll;
 
-/// The notice that a task gets when it is to stop: Skep's own interface, from the repository's `wit`.
+/// The task's stop notification: Skep's own interface, from the repository's `wit`.
 mod notice {
     wit_bindgen::generate!({
         path: "../../wit",
@@ -21,10 +21,10 @@ mod notice {
     pub(crate) use skep::task::lifecycle::subscribe_stop;
 }
 
-/// How often it reports, unless `EVERY_SECS` says otherwise.
+/// The default for `EVERY_SECS`.
 const EVERY_SECS_DEFAULT: u64 = 60;
 
-/// How many steps the work has: a few milliseconds on a small machine.
+/// The workload's iterations: a few milliseconds on a small machine.
 const STEPS: u64 = 1_000_000;
 
 fn main() {

@@ -1,7 +1,7 @@
 //! A small key-value cache: a TCP server that forgets everything when it stops, and the oldest
 //! entry when it is full.
 //!
-//! | command | answer |
+//! | command | response |
 //! | --- | --- |
 //! | `set NAME VALUE` | `ok` |
 //! | `get NAME` | `ok VALUE`, or `error missing` |
@@ -17,13 +17,13 @@ use lines::{Server, Service};
 
 const PORT: u16 = 7070;
 
-/// More entries than this push the oldest out: with lines of 1 KiB they take some 10 MB.
+/// Beyond this, the oldest entry is evicted. With 1 KiB lines, the cache uses about 10 MB.
 const ENTRIES_MAX: usize = 10_000;
 
 /// A release of the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
-    /// Keeps entries until there is no room.
+    /// Keeps entries until they are evicted.
     One,
     /// Lets entries expire, too.
     Two,

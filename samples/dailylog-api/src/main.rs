@@ -1,9 +1,9 @@
-//! The back end of the daily log: it takes entries to the database, and back.
+//! The back end of the daily log: it reads and writes entries in the database.
 //!
 //! A traditional server: it needs its database at start-up and for every request, and exits if the
 //! database is unreachable. The swarm restarts it.
 //!
-//! | command | answer |
+//! | command | response |
 //! | --- | --- |
 //! | `entries` | `ok N`, then N lines `SECONDS TEXT`, the newest first |
 //! | `write TEXT` | `ok` |
@@ -46,7 +46,7 @@ impl Service for Log {
     type Client = ();
 
     fn answer(&mut self, line: &str, (): &mut ()) -> io::Result<String> {
-        // An error goes all the way up, and ends the program.
+        // An error propagates and exits the process.
         let mut database = Database::connect(&self.database).map_err(io::Error::other)?;
         match line.split_once(' ').unwrap_or((line, "")) {
             ("entries", "") => Ok(list(&database.items().map_err(io::Error::other)?)),

@@ -1,5 +1,5 @@
-//! The page of the daily log. It speaks to the back end alone, and shows which services it could
-//! reach at all: that is what networks are about.
+//! The daily log's web page. It calls only the back end, and shows which services are reachable, to
+//! demonstrate network isolation.
 
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -46,7 +46,7 @@ fn answer(request: &Request) -> Answer {
             Ok(()) => Answer::see("/"),
             Err(why) => Answer::html(503, problem(TITLE, &why, &task())),
         },
-        // For programs.
+        // For API clients.
         ("GET", "/entries") => match entries() {
             Ok(entries) => Answer::json(200, &entries.iter().map(|entry| &*entry.text).collect()),
             Err(why) => Answer::text(503, &why),

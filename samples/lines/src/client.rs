@@ -8,7 +8,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::LINE_BYTES_MAX;
 
-/// A connection, and how long it may take.
+/// A connection with a timeout.
 #[derive(Debug)]
 pub struct Client {
     stream: TcpStream,
@@ -31,7 +31,7 @@ impl Client {
         self.line()
     }
 
-    /// The next line, without its end.
+    /// The next line, without its terminator.
     pub fn line(&mut self) -> io::Result<String> {
         loop {
             if let Some(end) = self.heard.iter().position(|byte| *byte == b'\n') {

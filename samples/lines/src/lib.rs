@@ -1,7 +1,7 @@
-//! A server and a client that speak in lines: UTF-8, ended by a line feed.
+//! A server and a client for a line protocol: UTF-8, terminated by a line feed.
 //!
-//! The client sends a line and waits for its answer, which begins with `ok` or with `error WORD` and
-//! says why behind that. A server says with its answer how many lines follow, if any do.
+//! The client sends a line and waits for the response, which starts with `ok`, or with `error WORD`
+//! and a reason. If more lines follow, the response gives their number.
 //!
 //! WASI has no threads: the server waits for all connections at once, in one loop, so a slow client
 //! does not delay the others.

@@ -189,7 +189,7 @@ impl<C: Default> Connection<C> {
         let Some(end) = end else { return Ok(()) };
         let line: Vec<u8> = self.heard.drain(..=end).collect();
         self.answer = match std::str::from_utf8(&line[..end]) {
-            // `telnet` and its like end their lines with a carriage return, too.
+            // Clients such as `telnet` end their lines with a carriage return, too.
             Ok(line) => {
                 service.answer(line.strip_suffix('\r').unwrap_or(line), &mut self.client)?
             }

@@ -1,14 +1,14 @@
-//! `numbers-api:2.0`: random numbers from 1 to `NUMBERS_MAX`, as many as anybody wants.
+//! `numbers-api:2.0`: random numbers from 1 to `NUMBERS_MAX`, without limit.
 //!
-//! It remembers nothing, and so it can't get stuck. Without a sane setting it has no number at all,
-//! and its health check says so.
+//! It is stateless, so it cannot get stuck. With an invalid setting it returns no numbers, and its
+//! health check fails.
 
 use pages::{Answer, Request, task};
 use serde_json::json;
 use wasip2::exports::http::incoming_handler::Guest;
 use wasip2::http::types::{IncomingRequest, ResponseOutparam};
 
-/// The highest number, unless `NUMBERS_MAX` says otherwise: that of a die.
+/// The default for `NUMBERS_MAX`.
 const MAX_DEFAULT: u64 = 6;
 
 struct Numbers;

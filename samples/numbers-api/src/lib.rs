@@ -1,7 +1,7 @@
 //! `numbers-api:1.0`: random numbers from 1 to `NUMBERS_MAX`.
 //!
-//! It takes care to give no number twice. So one day it has none left, and is stuck: it still runs,
-//! and answers every request with an error.
+//! It never repeats a number, so it eventually gets stuck: it still runs, but responds to every
+//! request with an error.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -12,7 +12,7 @@ use serde_json::json;
 use wasip2::exports::http::incoming_handler::Guest;
 use wasip2::http::types::{IncomingRequest, ResponseOutparam};
 
-/// The highest number, unless `NUMBERS_MAX` says otherwise: that of a die.
+/// The default for `NUMBERS_MAX`.
 const MAX_DEFAULT: u64 = 6;
 
 struct Numbers;
@@ -30,7 +30,7 @@ fn answer(request: &Request) -> Answer {
     let (given, max) = (Path::new("/tmp"), max.unwrap_or(MAX_DEFAULT));
     let number = match request.path.as_str() {
         "/number" => draw(given, max),
-        // What a health check asks: whether there would be a number.
+        // The health check: whether a number is left.
         "/health" => Ok(left(given, max).first().copied()),
         _ => return Answer::text(404, "not found; use /number"),
     };

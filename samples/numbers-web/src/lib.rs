@@ -1,5 +1,5 @@
-//! The page that shows random numbers. It has none itself: it asks the service that `NUMBERS_API`
-//! names, at its name on the stack's network.
+//! A page that shows random numbers. It requests them over the stack's network from the service
+//! that `NUMBERS_API` names.
 
 use pages::{Answer, Page, Request, escape, problem, task};
 use serde_json::Value;
@@ -24,7 +24,7 @@ fn answer(request: &Request) -> Answer {
             Ok(number) => Answer::html(200, page(&number)),
             Err(why) => Answer::html(502, problem(TITLE, &why, &task())),
         },
-        // The same for programs.
+        // The same for API clients.
         "/number" => match number() {
             Ok(number) => Answer::json(200, &number),
             Err(why) => Answer::text(502, &why),
@@ -33,7 +33,7 @@ fn answer(request: &Request) -> Answer {
     }
 }
 
-/// What the API answers: `{"number": 4, "task": "..."}`.
+/// The API's response: `{"number": 4, "task": "..."}`.
 fn number() -> Result<Value, String> {
     let api = std::env::var("NUMBERS_API").unwrap_or_else(|_| "numbers-api".to_owned());
     match pages::get(&api, "/number")? {

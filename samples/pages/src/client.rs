@@ -25,7 +25,7 @@ pub fn get(service: &str, path: &str) -> Result<(u16, String), String> {
     set.map_err(|()| format!("`http://{service}{path}` is not a valid URL"))?;
     let options = RequestOptions::new();
     let nanos = u64::try_from(RESPONSE_MAX.as_nanos()).ok();
-    // A host that knows no limits has one of its own.
+    // A host that does not support these timeouts applies its own.
     let _ = options.set_connect_timeout(nanos);
     let _ = options.set_first_byte_timeout(nanos);
     let answer = outgoing_handler::handle(request, Some(options)).map_err(code)?;

@@ -3,7 +3,7 @@
 use crate::Request;
 
 impl Request {
-    /// What was filled into a field of the form.
+    /// The value of a form field.
     pub fn field(&self, name: &str) -> Result<String, String> {
         let found = fields(&self.body).into_iter().find(|(field, _)| field == name);
         found.map(|(_, value)| value).ok_or_else(|| format!("the form has no field `{name}`"))

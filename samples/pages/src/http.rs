@@ -10,7 +10,7 @@ use wasip2::io::streams::StreamError;
 /// A longer body is refused: a line of text in a form is at most 2.5 KB long.
 const BODY_BYTES_MAX: usize = 16 * 1024;
 
-/// A write to an output stream takes at most so much at once.
+/// The size limit of one write to an output stream.
 const CHUNK_BYTES: usize = 4096;
 
 /// A request.
@@ -26,7 +26,7 @@ pub struct Request {
     pub origin: Origin,
 }
 
-/// Where a browser says that a request comes from.
+/// A request's origin, according to the browser.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// From this site, from the address bar, or not from a browser.
@@ -74,7 +74,7 @@ impl fmt::Display for ReadError {
 impl Answer {
     /// A page.
     pub fn html(status: u16, body: String) -> Self {
-        // Nothing on the page comes from elsewhere, and nothing on it is a script.
+        // The page has no external resources and no scripts.
         let policy = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
         let headers = vec![
@@ -105,13 +105,13 @@ impl Answer {
         Self { headers: vec![("location", path.to_owned())], ..Self::empty(303) }
     }
 
-    /// Nothing but a status.
+    /// A response with only a status.
     pub const fn empty(status: u16) -> Self {
         Self { status, headers: Vec::new(), body: Vec::new() }
     }
 }
 
-/// Reads a request to its end, and sends what `answer` makes of it.
+/// Reads a whole request, and sends the response that `answer` returns.
 pub fn serve(
     request: IncomingRequest,
     out: ResponseOutparam,
@@ -169,7 +169,7 @@ fn method(method: Method) -> String {
     }
 }
 
-/// All of a body that is at most so long.
+/// Reads a whole body, up to a size limit.
 pub(crate) fn read_body(body: &IncomingBody, bytes_max: usize) -> Result<Vec<u8>, ReadError> {
     let stream = body.stream().map_err(|()| ReadError::BrokenOff)?;
     let mut bytes = Vec::new();

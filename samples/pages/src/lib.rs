@@ -13,7 +13,7 @@ pub use client::get;
 pub use http::{Answer, Origin, Request, serve};
 pub use page::{Page, ago, escape, problem};
 
-/// The task that answers, if the stack says its name: `TASK: "{{.Task.Name}}"`.
+/// This task's name, if the stack sets it: `TASK: "{{.Task.Name}}"`.
 pub fn task() -> String {
     std::env::var("TASK").unwrap_or_else(|_| "a task without a name".to_owned())
 }

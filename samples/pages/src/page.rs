@@ -1,4 +1,4 @@
-//! The look of a page: HTML with its style inside. Texts are escaped, always.
+//! The page layout: HTML with inline styles. Text is always escaped.
 
 const STYLE: &str = include_str!("page.css");
 
@@ -11,7 +11,7 @@ pub struct Page<'a> {
     pub note: &'a str,
     /// Style rules of its own.
     pub style: &'a str,
-    /// What is on it: HTML, in which texts of others are escaped already.
+    /// Its content: HTML, with untrusted text already escaped.
     pub body: String,
     /// The footer, such as "Answered by" and a task's name.
     pub foot: &'a [(&'a str, &'a str)],
@@ -52,7 +52,7 @@ pub fn problem(title: &str, why: &str, task: &str) -> String {
     Page { title, body, foot: &[("Answered by", task)], ..Page::default() }.html()
 }
 
-/// How long ago that is, roughly.
+/// Formats an approximate age.
 pub fn ago(secs: u64) -> String {
     match secs {
         0..60 => "just now".to_owned(),

@@ -1,8 +1,8 @@
-//! Checks passwords that it reads from files, the way the images of databases do: a variable
-//! `NAME_FILE` names the file that holds what could stand in `NAME`, but should not.
+//! Checks passwords that it reads from files, as database images do: the variable `NAME_FILE` names
+//! a file with the value, which keeps it out of the variable `NAME`.
 //!
-//! It is no database. It answers `login root PASSWORD` and `login user PASSWORD` with `ok` or
-//! `error`, and that is all there is to it.
+//! It is not a database. It only responds to `login root PASSWORD` and `login user PASSWORD` with
+//! `ok` or `error`.
 
 use std::io;
 use std::process::ExitCode;
@@ -33,7 +33,7 @@ fn serve() -> Result<(), String> {
     server.run().map_err(|error| error.to_string())
 }
 
-/// The setting `NAME`, or what is in the file that `NAME_FILE` names. One of the two must be there.
+/// The setting `NAME`, or the content of the file that `NAME_FILE` names. One of them is required.
 fn setting(
     name: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -41,7 +41,7 @@ fn setting(
 ) -> Result<String, String> {
     let value = match (variable(name), variable(&format!("{name}_FILE"))) {
         (Some(value), None) => value,
-        // Editors and `echo` end a file with a line feed, which is no part of the password.
+        // Editors and `echo` end a file with a line feed, which is not part of the password.
         (None, Some(path)) => read(&path)
             .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
             .map_err(|error| format!("{name}_FILE: {path}: {error}"))?,

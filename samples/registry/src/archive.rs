@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-/// A tar archive consists of blocks of this size: a file's header is one, its content fills some.
+/// The tar block size. A file has one header block, followed by its content.
 const BLOCK: usize = 512;
 
 /// Where `skep image save` and `docker save` write an image's whole name.
@@ -60,7 +60,7 @@ impl Archive {
         is_hex.then(|| self.file(&format!("blobs/sha256/{hex}")))?
     }
 
-    /// A file of the archive. What can't be read is as good as not there.
+    /// A file of the archive. An unreadable file counts as missing.
     fn file(&self, name: &str) -> Option<Vec<u8>> {
         File::open(&self.0).and_then(|archive| find(archive, name)).ok()?
     }
@@ -70,7 +70,7 @@ fn find(mut archive: impl Read + Seek, wanted: &str) -> io::Result<Option<Vec<u8
     let mut header = [0; BLOCK];
     loop {
         archive.read_exact(&mut header)?;
-        // Empty blocks are the end.
+        // Empty blocks mark the end.
         let Some(name) = text(&header[..100]) else { return Ok(None) };
         let size = text(&header[124..136]).and_then(|octal| u64::from_str_radix(octal, 8).ok());
         let size = size.ok_or(ErrorKind::InvalidData)?;

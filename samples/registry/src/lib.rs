@@ -1,7 +1,7 @@
-//! A small registry to pull from: it serves the images that lie in archives, as `skep image save`
+//! A small registry to pull from: it serves the images in archives, as `skep image save`
 //! writes them, in the directory that its config names. Nothing can be pushed to it.
 //!
-//! It speaks the part of the OCI distribution specification that pulls need:
+//! It implements the part of the OCI distribution specification that pulls need:
 //! `/v2/`, `/v2/NAME/manifests/REFERENCE` and `/v2/NAME/blobs/DIGEST`.
 
 mod archive;
@@ -18,7 +18,7 @@ use wasip2::http::types::{IncomingRequest, ResponseOutparam};
 
 use archive::{Archive, Image};
 
-/// Where Docker's registry has its config, too; of its settings this one reads the directory.
+/// The config path of Docker's registry. Only the directory setting is read.
 const CONFIG_FILE: &str = "/etc/docker/registry/config.yml";
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -62,7 +62,7 @@ fn answer(request: &Request) -> Answer {
     if path.is_empty() {
         return Answer::json(200, &json!({}));
     }
-    // A name may have slashes; what follows on it has none.
+    // A name may have slashes; the reference after it has none.
     let mut parts = path.rsplitn(3, '/');
     let (reference, kind, name) = (parts.next(), parts.next(), parts.next());
     match (name, kind, reference) {

@@ -1,4 +1,4 @@
-//! Speaks to the database of the to-do stack, as `todo/PROTOCOL.md` describes it.
+//! A client for the database of the to-do stack, as `todo/PROTOCOL.md` describes it.
 
 use std::fmt;
 use std::io;
@@ -20,14 +20,14 @@ pub struct Database {
     release: String,
 }
 
-/// Why something did not happen.
+/// A failed operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DatabaseError {
-    /// The database can't be reached, or does not answer as it should.
+    /// The database is unreachable, or its response is invalid.
     Away(String),
     /// There is no such item.
     Missing(String),
-    /// There is no room.
+    /// The database is full.
     Full(String),
 }
 
@@ -54,7 +54,7 @@ impl Database {
         Ok(database)
     }
 
-    /// Where it is and which release: `the database at todo-db:4040 (todo-db 2.0)`.
+    /// Its address and release: `the database at todo-db:4040 (todo-db 2.0)`.
     pub fn name(&self) -> String {
         format!("the database at {} ({})", self.at, self.release)
     }

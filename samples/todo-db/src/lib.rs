@@ -21,10 +21,10 @@ pub use session::{Client, Database};
 
 const _: () = assert!(LINE_BYTES_MAX >= TITLE_CHARS_MAX * 4 + 64, "a title must fit");
 
-/// Where it listens unless `TODO_PORT` says otherwise.
+/// The default for `TODO_PORT`.
 const PORT_DEFAULT: u16 = 4040;
 
-/// Where it keeps its log unless `TODO_DATA` says otherwise.
+/// The log's directory: the default for `TODO_DATA`.
 const DATA_DEFAULT: &str = "/data";
 
 /// A release of the database.

@@ -1,8 +1,8 @@
 //! The log: an append-only file with one record per line, rewritten when most of it is obsolete.
 //!
-//! Order is what makes it durable. A change is written, then synced, then answered. A rewrite goes
-//! to a file beside the log, is synced, takes the log's name, and the directory is synced before
-//! anything is added to it.
+//! Durability depends on order. A change is written, synced, then acknowledged. A rewrite goes to a
+//! temporary file, which is synced and renamed over the log; the directory is synced before
+//! anything is appended.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -14,7 +14,7 @@ use todo_items::{Format, List, ListError, Record};
 /// A log shorter than this is not worth rewriting.
 const REWRITE_BYTES_MIN: u64 = 64 * 1024;
 
-/// A log is rewritten when it is so many times as long as what it holds.
+/// A log is rewritten when it exceeds its live data by this factor.
 const REWRITE_FACTOR: u64 = 4;
 
 /// A log is never longer than this when it is opened: it holds at most `ITEMS_MAX` short items,
@@ -28,7 +28,7 @@ pub struct Log {
     file: File,
     format: Format,
     list: List,
-    /// Where the next record goes; whatever is behind it is the rest of a failed write.
+    /// The offset of the next record. Any later bytes remain from a failed write.
     end: u64,
     /// The file's length after the last rewrite.
     rewritten: u64,
@@ -43,11 +43,11 @@ pub enum LogError {
     Refused(ListError),
     /// The change could not be written; the log is as it was.
     NotWritten(io::Error),
-    /// The file system failed so that what is on the disk is not known.
+    /// The file system failed, and the state on disk is unknown.
     Failed(&'static str, io::Error),
-    /// The file is of a newer release, or no log at all.
+    /// The file is from a newer release, or is not a log.
     Foreign(PathBuf),
-    /// A record in the middle is not what was written.
+    /// A record in the middle is corrupt.
     Damaged(PathBuf, usize),
 }
 
@@ -106,12 +106,12 @@ impl Log {
         &self.list
     }
 
-    /// Adds a change. It is not on the disk before [`Self::sync`] says so.
+    /// Appends a change. It is durable only after [`Self::sync`] succeeds.
     pub fn append(&mut self, record: Record) -> Result<(), LogError> {
         self.list.check(&record).map_err(LogError::Refused)?;
         let line = record.encode(self.format);
         if let Err(error) = self.write(line.as_bytes()) {
-            // Part of the line may be there. The next record must not stand behind it.
+            // A partial line may have been written. The next record must not follow it.
             self.cut()?;
             return Err(LogError::NotWritten(error));
         }
@@ -122,7 +122,7 @@ impl Log {
     }
 
     /// Syncs all changes. After a failure their state is unknown: the caller exits
-    /// the process, and the next one reads what there is.
+    /// the process, and the next one recovers from the file.
     pub fn sync(&mut self) -> Result<(), LogError> {
         if !self.added {
             return Ok(());
@@ -147,7 +147,7 @@ impl Log {
         self.file.write_all(bytes)
     }
 
-    /// Drops what is behind the last whole record.
+    /// Truncates the file after the last complete record.
     fn cut(&mut self) -> Result<(), LogError> {
         self.file
             .set_len(self.end)

@@ -15,7 +15,7 @@ pub struct Database {
     password: Option<String>,
 }
 
-/// What is known of a client.
+/// A client's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Client {
     /// Not authenticated yet.
@@ -39,7 +39,7 @@ impl Service for Database {
 }
 
 impl Database {
-    /// A database on that log. Without a password it refuses everybody.
+    /// A database on that log. Without a password it refuses every client.
     pub fn new(log: Log, release: Release, password: Option<String>) -> Self {
         Self { log, release, password }
     }
@@ -104,7 +104,7 @@ impl Database {
     }
 }
 
-/// A log that can't be relied on any more ends the server.
+/// The server stops if the log is no longer reliable.
 fn stops(error: LogError) -> io::Error {
     io::Error::other(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! The connection string: where the database is, and the password it wants.
+//! The connection string: the database's address and password.
 
 use std::fmt;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::path::Path;
 /// Where both components find the secret.
 pub const SECRETS_FILE: &str = "/app/config/secrets.json";
 
-/// Longer ones are not looked at.
+/// The length limit.
 const CONNECTION_BYTES_MAX: usize = 512;
 
-/// `todo://USER:PASSWORD@HOST:PORT`, taken apart. Its debug print has no password.
+/// `todo://USER:PASSWORD@HOST:PORT`, parsed. Its debug output omits the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Connection {
     /// The database's name on the stack's network.
@@ -26,12 +26,12 @@ impl fmt::Debug for Connection {
     }
 }
 
-/// Why there is no connection. No text of the secret is ever part of it.
+/// A missing or invalid connection string. The error never includes the secret's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionError {
     /// There is no such file.
     NoFile,
-    /// The file is there and can't be read.
+    /// The file exists but cannot be read.
     Unreadable,
     /// The file is not a JSON object with the text `connection`.
     NotJson,
@@ -51,7 +51,7 @@ impl fmt::Display for ConnectionError {
 }
 
 impl Connection {
-    /// Takes a connection string apart.
+    /// Parses a connection string.
     pub fn parse(text: &str) -> Result<Self, ConnectionError> {
         let parse = || {
             let rest = text.strip_prefix("todo://")?.trim_end_matches('/');

@@ -1,4 +1,4 @@
-//! One thing to do.
+//! A to-do item.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// A title longer than this is refused: it is read on a phone.
 pub const TITLE_CHARS_MAX: usize = 200;
 
-/// An item's number; given once, never again.
+/// An item's number; never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ItemId(pub u64);
 
@@ -27,7 +27,7 @@ impl FromStr for ItemId {
 /// Whether an item is still to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// It is.
+    /// Not done yet.
     Open,
     /// It was ticked off.
     Done,
@@ -42,7 +42,7 @@ impl State {
         }
     }
 
-    /// The state of that word.
+    /// Parses a state.
     pub fn from_word(word: &str) -> Option<Self> {
         match word {
             "open" => Some(Self::Open),
@@ -52,17 +52,17 @@ impl State {
     }
 }
 
-/// What is to be done: one line of at most [`TITLE_CHARS_MAX`] characters, no control characters,
+/// An item's title: one line of at most [`TITLE_CHARS_MAX`] characters, no control characters,
 /// no white space around it. Records and the protocol rely on the one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Title(String);
 
-/// A text that can't be a title.
+/// An invalid title.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TitleError {
-    /// There is nothing in it.
+    /// It is empty.
     Empty,
-    /// It has so many characters.
+    /// It is too long; the value is its length in characters.
     TooLong(usize),
     /// It has a control character.
     Control,
@@ -81,7 +81,7 @@ impl fmt::Display for TitleError {
 }
 
 impl Title {
-    /// The title that this text is, without the white space around it.
+    /// Trims and validates a title.
     pub fn new(text: &str) -> Result<Self, TitleError> {
         let text = text.trim();
         let chars = text.chars().count();
@@ -102,16 +102,16 @@ impl Title {
     }
 }
 
-/// One thing to do.
+/// A to-do item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
     /// Its number.
     pub id: ItemId,
     /// Whether it is done.
     pub state: State,
-    /// When it was added, in seconds since 1970; not known of items that release 1 stored.
+    /// When it was added, in seconds since 1970; unknown for items that release 1 stored.
     pub added_secs: Option<u64>,
-    /// What is to be done.
+    /// Its title.
     pub title: Title,
 }
 

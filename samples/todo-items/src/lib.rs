@@ -1,5 +1,5 @@
-//! What the to-do web and its database share: items, the records they are stored as, and the
-//! words of the protocol between the two (`PROTOCOL.md` describes both).
+//! Types shared by the to-do web app and its database: items, their stored records, and the
+//! protocol between the two (see `PROTOCOL.md`).
 //!
 //! Plain data: it opens no file and no connection.
 

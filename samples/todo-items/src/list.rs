@@ -1,11 +1,11 @@
-//! The items, as the records made them.
+//! The list of items, built from records.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::{Item, ItemId, Record};
 
-/// More items than this are refused: one answer of the database holds them all.
+/// More items than this are refused: one response of the database holds them all.
 pub const ITEMS_MAX: usize = 1000;
 
 /// All items, in the order they were added.
@@ -15,7 +15,7 @@ pub struct List {
     next: u64,
 }
 
-/// A change that the list does not take.
+/// A rejected change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListError {
     /// It is full.
@@ -47,7 +47,7 @@ impl List {
         self.items.values()
     }
 
-    /// Whether the list would take the change.
+    /// Whether the list would accept the change.
     pub fn check(&self, record: &Record) -> Result<(), ListError> {
         match record {
             Record::Add(_) if self.items.len() >= ITEMS_MAX => Err(ListError::Full),
@@ -58,7 +58,7 @@ impl List {
         }
     }
 
-    /// Makes the change. One that [`Self::check`] refuses changes nothing.
+    /// Applies the change. One that [`Self::check`] refuses changes nothing.
     pub fn apply(&mut self, record: Record) {
         if self.check(&record).is_err() {
             return;
@@ -80,7 +80,7 @@ impl List {
         }
     }
 
-    /// The fewest records that make this list.
+    /// The fewest records that rebuild this list.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let next = Record::Next(self.next_id());
         std::iter::once(next).chain(self.items.values().cloned().map(Record::Add))

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::{Format, Item, ItemId, Record, State, Title};
 
-/// What a client asks for.
+/// A client's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// The password; must come first.
@@ -15,7 +15,7 @@ pub enum Command {
     List,
     /// A new item.
     Add(Title),
-    /// An item is done, or to be done after all.
+    /// Marks an item as done or open.
     Tick(ItemId, State),
     /// Deletes an item.
     Delete(ItemId),
@@ -32,12 +32,12 @@ pub enum Refusal {
     Bad,
     /// There is no such item.
     Missing,
-    /// There is no room for more.
+    /// The database is full.
     Full,
 }
 
 impl Refusal {
-    /// Its word.
+    /// The code as text.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Auth => "auth",
@@ -48,7 +48,7 @@ impl Refusal {
         }
     }
 
-    /// The refusal of that word.
+    /// Parses a code.
     pub fn from_word(word: &str) -> Option<Self> {
         [Self::Auth, Self::NoPassword, Self::Bad, Self::Missing, Self::Full]
             .into_iter()
@@ -92,12 +92,12 @@ impl Command {
     }
 }
 
-/// An item as `list` answers it, the line's end included. It is a record of format 2.
+/// An item as a line of the `list` response, with its terminator. It is a record of format 2.
 pub fn item_line(item: &Item) -> String {
     Record::Add(item.clone()).encode(Format::Two)
 }
 
-/// The item of such a line, without its end.
+/// Parses such a line, without its terminator.
 pub fn parse_item_line(line: &str) -> Option<Item> {
     match Record::decode(line.as_bytes(), Format::Two) {
         Ok(Record::Add(item)) => Some(item),

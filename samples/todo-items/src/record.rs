@@ -1,4 +1,4 @@
-//! How changes are stored: one line each, behind a checksum.
+//! How changes are stored: one line each, after a checksum.
 //!
 //! `1f3a9c02 add 12 open Buy milk` in format 1; format 2 puts the seconds since 1970, or `-`,
 //! before the title. A file starts with a line that names its format.
@@ -15,7 +15,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The first line of a file of this format, without its end.
+    /// The first line of a file of this format, without its terminator.
     pub const fn header(self) -> &'static str {
         match self {
             Self::One => "todo-db log 1",
@@ -34,11 +34,11 @@ impl Format {
 pub enum Record {
     /// An item that is new, with its state.
     Add(Item),
-    /// An item was ticked off, or is to be done after all.
+    /// An item was marked as done or open.
     Tick(ItemId, State),
-    /// An item is gone.
+    /// An item was deleted.
     Delete(ItemId),
-    /// Numbers below this one were given: what stays of deleted items.
+    /// Numbers below this one are used, even if their items were deleted.
     Next(ItemId),
 }
 
@@ -47,7 +47,7 @@ pub enum Record {
 pub struct RecordError;
 
 impl Record {
-    /// The record as a line, its end included.
+    /// The record as a line, with its terminator.
     pub fn encode(&self, format: Format) -> String {
         let body = match self {
             Self::Add(item) => {
@@ -156,7 +156,7 @@ mod tests {
             for bit in 0..8 {
                 let mut bad = line.to_vec();
                 bad[at] ^= 1 << bit;
-                // Hex digits are read in either case: that bit says the same.
+                // Hex digits are case-insensitive, so flipping that bit changes nothing.
                 if !bad.eq_ignore_ascii_case(line) {
                     assert_eq!(Record::decode(&bad, Format::Two), Err(RecordError), "{at}.{bit}");
                 }

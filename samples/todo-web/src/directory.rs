@@ -1,4 +1,4 @@
-//! Items in the task's own `/tmp`: gone with the task, and known to no other.
+//! Items in the task's own `/tmp`: private to the task, and deleted with it.
 //!
 //! The instances of a task share the directory and run at the same time. A writer
 //! holds the lock file, and replaces the list's file as a whole: readers see the old or the new.
@@ -16,7 +16,7 @@ use crate::storage::{Change, StorageError};
 const LOCK_TRY: Duration = Duration::from_millis(5);
 
 /// A change takes well under a millisecond: an instance that holds the lock so much longer was
-/// ended while it held it, and the lock is taken over.
+/// stopped while it held it, and the lock is taken over.
 const LOCK_TRIES_MAX: u32 = 400;
 
 /// A directory with a list in it.
@@ -98,7 +98,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // If it can't be removed, the next one takes it over after its tries.
+        // If removal fails, the next writer takes the lock over after its retries.
         let _ = fs::remove_file(&self.0);
     }
 }

@@ -1,6 +1,6 @@
 //! The web page of the to-do stack, and its JSON API: a `wasi:http` component.
 //!
-//! Every request is answered by an instance of its own, so nothing is kept in memory: the items
+//! Every request is handled by an instance of its own, so nothing is kept in memory: the items
 //! are in the task's `/tmp` or in the database, as the settings say.
 
 mod directory;

@@ -11,7 +11,7 @@ pub(crate) const TITLE: &str = "To do";
 
 /// Where the list comes from, shown below it.
 pub(crate) struct Footer<'a> {
-    /// The task that answers.
+    /// The task that responds.
     pub(crate) task: &'a str,
     /// Where the items are.
     pub(crate) storage: &'a str,
@@ -34,7 +34,7 @@ pub(crate) fn list(items: &[Item], place: &Footer<'_>) -> String {
     );
     if !items.is_empty() {
         body += "<ul>";
-        // What is open first; the order within is that of adding.
+        // Open items first, each group in insertion order.
         let of = |state| items.iter().filter(move |item| item.state == state);
         of(State::Open).chain(of(State::Done)).for_each(|item| write_item(&mut body, item, now));
         body += "</ul>";

@@ -6,10 +6,10 @@ use todo_items::{Item, ItemId, State, Title};
 use crate::page;
 use crate::storage::{Change, Storage, StorageError};
 
-/// Where programs find the items.
+/// The path of the JSON API.
 const API: &str = "/api/items";
 
-/// Answers a request.
+/// Handles a request.
 pub(crate) fn answer(request: &Request) -> Answer {
     if request.method != "GET" && request.origin == Origin::Foreign {
         return Answer::text(403, "cross-site requests may not change the list");
@@ -48,7 +48,7 @@ fn form(request: &Request) -> Answer {
         Err(why) => return problem(400, &why),
     };
     match Storage::open().and_then(|mut storage| storage.change(change)) {
-        // Deleted twice, or ticked after it was deleted elsewhere: the page shows what there is.
+        // Deleted twice, or ticked after it was deleted elsewhere: the page shows the current list.
         Ok(_) | Err(StorageError::Missing(_)) => Answer::see("/"),
         Err(error) => problem(error.status(), &error.to_string()),
     }
@@ -115,7 +115,7 @@ fn api_change(request: &Request) -> Result<Answer, Refused> {
     Ok(Answer::empty(204))
 }
 
-/// What a program is told when nothing happened.
+/// The error response for API clients.
 struct Refused {
     status: u16,
     why: String,

@@ -8,7 +8,7 @@ use todo_items::{Item, ItemId, ListError, State, Title};
 use crate::directory::Directory;
 use crate::settings::Settings;
 
-/// A place for items.
+/// A storage backend.
 pub(crate) enum Storage {
     Directory(Directory),
     Database(Database),
@@ -22,14 +22,14 @@ pub(crate) enum Change {
     Delete(ItemId),
 }
 
-/// Why something did not happen.
+/// A failed operation.
 #[derive(Debug)]
 pub(crate) enum StorageError {
-    /// A setting is missing, or the database does not answer: nothing the user can do here.
+    /// A setting is missing, or the database does not respond. The user cannot fix this.
     Unavailable(String),
     /// There is no such item.
     Missing(String),
-    /// There is no room.
+    /// The storage is full.
     Full(String),
 }
 
@@ -70,7 +70,7 @@ impl From<DatabaseError> for StorageError {
 }
 
 impl Storage {
-    /// The place that the settings name.
+    /// The backend that the settings name.
     pub(crate) fn open() -> Result<Self, StorageError> {
         match Settings::read().map_err(StorageError::Unavailable)? {
             Settings::Folder => Ok(Self::Directory(Directory::new())),

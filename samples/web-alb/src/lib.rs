@@ -1,4 +1,4 @@
-//! A page that names the task that made it: with several replicas behind one port, each reload may
+//! A page that names the task that served it: with several replicas behind one port, each reload may
 //! come from another one.
 
 use pages::{Answer, Page, Request, escape, task};
@@ -18,7 +18,7 @@ wasip2::http::proxy::export!(Web);
 fn answer(request: &Request) -> Answer {
     match request.path.as_str() {
         "/" => Answer::html(200, page(&task())),
-        // For programs: the name alone.
+        // For API clients: only the name.
         "/task" => Answer::text(200, &task()),
         _ => Answer::text(404, "not found; the page is at /"),
     }

@@ -114,7 +114,7 @@ fn idle_unmet(view: &View, service: &Service, is_used: bool) -> Option<Unmet> {
 }
 
 fn service_unmet(view: &View, service: &Service) -> Option<Unmet> {
-    // It never comes to rest. The invariant `schedules` checks its progress.
+    // It never converges. The invariant `schedules` checks its progress.
     if service.spec.is_scheduled() {
         return None;
     }

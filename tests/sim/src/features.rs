@@ -9,14 +9,14 @@ use skep_manager_core::ENTRY_CHANGES_MAX;
 use crate::chance::Chance;
 use crate::sandbox::Image;
 
-/// What may happen in one run.
+/// The features and faults enabled in one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Features {
     pub(crate) managers: u64,
     pub(crate) nodes: u64,
     pub(crate) faults: Faults,
     pub(crate) habits: Habits,
-    /// What images services use.
+    /// The images that services use.
     pub(crate) images: Vec<Image>,
     pub(crate) compat: Compat,
     pub(crate) history_limit: i64,
@@ -69,7 +69,7 @@ pub(crate) struct Faults {
     pub(crate) condition: u64,
 }
 
-/// What users do.
+/// User behaviour.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Habits {
     /// Commands per thousand ticks.

@@ -17,7 +17,7 @@ pub(crate) struct Order {
     pub(crate) retry_after_secs: Option<u64>,
 }
 
-/// What the leader remembers of its last plan.
+/// The leader's record of its last plan.
 #[derive(Default)]
 pub(crate) struct Issuer {
     /// The store's version, and the plan's inputs in it.

@@ -1,4 +1,4 @@
-//! What administrators do with tenants and credentials.
+//! Administrators' commands for tenants and credentials.
 
 use std::time::Duration;
 

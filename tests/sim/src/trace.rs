@@ -1,4 +1,4 @@
-//! What happened in a run, for people and for comparing two runs.
+//! A run's event trace, for debugging and for comparing two runs.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -36,7 +36,7 @@ impl Trace {
         self.lines_max = usize::MAX;
     }
 
-    /// Notes what happened.
+    /// Records an event.
     pub(crate) fn note(&mut self, now: Time, what: impl fmt::Display) {
         let since = now.since(self.start);
         let line = format!("{:>6}.{:03}  {what}", since.as_secs(), since.subsec_millis());

@@ -1,6 +1,6 @@
 //! A node's worker: the real wanted set and step machine, fake sandboxes.
 //!
-//! What the shell does around the core is done here in virtual time: it advances a task until the
+//! This simulates the core's shell in virtual time: it advances a task until the
 //! core says wait, reports the latest statuses, and loses its memory when its process exits.
 
 use std::collections::{BTreeMap, BTreeSet};

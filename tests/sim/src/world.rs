@@ -39,7 +39,7 @@ use crate::worker::{Turn, Worker};
 const START: Time = Time::from_secs(1_800_000_000);
 /// How long an entry takes to be written at most.
 const WRITE_MAX_MS: u64 = 200;
-/// How long a cluster without faults may take to come to rest: the longest waits of the cores are
+/// How long a cluster without faults may take to converge: the longest waits of the cores are
 /// a minute for an old task to stop and the start deadline of an update, ten minutes.
 const HEAL_MAX: Duration = Duration::from_secs(3600);
 /// How many entries one tick writes at most; more is a loop that feeds itself.
@@ -49,14 +49,14 @@ const ENTRIES_A_TICK_MAX: usize = 2_000;
 pub struct Report {
     /// The invariant violation, if any.
     pub violation: Option<Violation>,
-    /// What happened.
+    /// The run's trace.
     pub trace: Trace,
 }
 
 /// The settings of a run.
 #[derive(Debug, Clone)]
 pub struct Setting {
-    /// How long faults go on, in ticks.
+    /// How long faults last, in ticks.
     pub ticks: u64,
     /// The names of invariants to skip, to get past known failures.
     pub without: Vec<String>,
@@ -376,7 +376,7 @@ impl World {
                     *ticket = self.group.propose(lead.epoch, changes, (time, due));
                 }
             }
-            // Nodes have to come back to it before it decides anything.
+            // Nodes have to reconnect to it before it decides anything.
             if !lead.dispatcher.begins() && lead.is_due(&view, time) {
                 let mut look = lead.look(&view, time);
                 bugs::in_decision(self.features.bug, &view, &mut look.changes);
@@ -459,7 +459,7 @@ impl World {
         }
     }
 
-    /// Whether nothing is to be done now, as the leader sees it.
+    /// Whether the leader has no pending work.
     fn rest(&self) -> Rest {
         let lead =
             self.leader.and_then(|at| Some((self.clock(at), self.managers[at].lead.as_ref()?)));
@@ -505,7 +505,7 @@ impl World {
         }
     }
 
-    /// Clients come to services that sleep or autoscale; some of them stay for good.
+    /// Clients connect to services that scale to zero or autoscale; some never disconnect.
     fn clients(&mut self) {
         if !self.chance.permille(50) {
             return;

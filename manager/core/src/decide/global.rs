@@ -12,7 +12,7 @@
 //! | only the new constraints of an update with stages exclude a node | it stays open until the update completes |
 //! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is created elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
-//! | a paused node | none: what fails there is not restarted until the node is active |
+//! | a paused node | none: its failed tasks are not restarted until the node is active |
 //! | several live tasks of one spec version on a node | all but the most advanced: desired SHUTDOWN |
 //! | an open node has an out-of-date task, and the service's update is over | it is told to stop, a new one waits for that |
 //! | ... and that update stated start-first | a new one starts beside it |

@@ -3,8 +3,8 @@
 //! | the task was created from | it is |
 //! |---|---|
 //! | the service's spec version | up to date |
-//! | a spec that differs in its placement alone, and its node fits the new constraints | up to date |
-//! | a spec that differs in registry credentials alone, and it was prepared | up to date |
+//! | a spec that differs only in its placement, and its node fits the new constraints | up to date |
+//! | a spec that differs only in registry credentials, and it was prepared | up to date |
 //! | a spec with another task or endpoint | out of date |
 //! | a spec with another value of an option that replaces tasks | out of date |
 //! | any other spec | up to date |

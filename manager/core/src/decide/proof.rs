@@ -36,7 +36,7 @@ pub(super) fn is_owed(view: &View, service: &Service) -> bool {
         })
 }
 
-/// What an update does once it has no slot left to replace.
+/// An update's next step once it has no slot left to replace.
 pub(super) fn conclude(
     view: &View,
     service: &Service,
@@ -65,7 +65,7 @@ pub(super) fn conclude(
     Next::Wait(UpdateWait { reason, until: moments.into_iter().flatten().min() })
 }
 
-/// What a resumed update does instead of taking its first slot, while its version has only failed.
+/// A resumed update's step instead of taking its first slot, while its version has only failed.
 pub(super) fn retrial(
     view: &View,
     service: &Service,
@@ -111,7 +111,7 @@ fn is_required(view: &View) -> bool {
     view.compat() == Compat::Skep
 }
 
-/// What the tasks of the current version show. It does not depend on the time.
+/// Evidence from the current version's tasks. It does not depend on the time.
 #[derive(Default)]
 struct Evidence<'a> {
     proven_at: Option<Time>,

@@ -14,7 +14,7 @@
 //! - tasks that count as attempts of the slot's spec version, as many as there may be;
 //! - the task that the last update created: that update may be in progress and count its failures;
 //! - the last task with stages that failed, since a roll-out counts it;
-//! - what a job completed in the slot's latest iteration.
+//! - a job's completed tasks in the slot's latest iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails forever must
 //! not fill the managers' memory. With `--compat=swarm`, they all stay until the next iteration.

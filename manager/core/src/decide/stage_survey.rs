@@ -1,4 +1,4 @@
-//! What the tasks of a service say about the open stage of its roll-out.
+//! Surveys a service's tasks for the open stage of its roll-out.
 //!
 //! A slot *has the new version* from the update's first task in it, also while its node is offline.
 //!
@@ -170,7 +170,7 @@ impl<'a> Surveyor<'a, '_> {
         }
         survey.size += u64::from(is_member && is_sound);
         survey.is_reconnecting |= is_member && row.state() != NodeState::Ready;
-        // The rest of a fleet may be offline for good, and gets the version that the others run.
+        // The rest of a fleet may be offline permanently, and gets the version that the others run.
         if (row.failure.is_none() || is_accepted) && (is_member || self.stage.covers_all()) {
             survey.observed_at = survey.observed_at.into_iter().chain(self.observed_at(row)).min();
         }

@@ -24,7 +24,7 @@ use super::update_progress::UpdatePolicy;
 use crate::rollout::{Rollout, failed_requests};
 use crate::store::View;
 
-/// What an update with stages does next. If it waits until some time, it does something then.
+/// The next step of a staged update. If it waits for a deadline, it acts at that deadline.
 pub(super) fn next(view: &View, service: &Service, record: &Rollout, now: Time) -> Next {
     let Some(stage) = Stage::new(view, service, record, now) else { return Next::Nothing };
     if let Some(next) = stage.step(now) {
@@ -134,7 +134,7 @@ impl<'a> Stage<'a> {
         Some(Self { view, service, record, stages: stages.len(), rules, is_last, policy, survey })
     }
 
-    /// What to do at `now`, if the store stays as it is until then.
+    /// The step at `now`, if the store does not change until then.
     fn step(&self, now: Time) -> Option<Next> {
         let Self { record, survey, policy, .. } = self;
         if let Some(because) = record.halted.clone().or_else(|| self.failure(now)) {

@@ -8,7 +8,7 @@
 //! | the service waits for others ([`super::gate`]) | nothing until then |
 //! | ... and its migration failed ([`super::migration`]) | back to the spec before |
 //! | the service has stages | see [`super::stages`] |
-//! | a slot is out of date, and fewer are in flight than may be | a new task in it |
+//! | a slot is out of date, and the parallelism allows another | a new task in it |
 //! | ... stop-first | the old tasks are told to stop, the new one is held until they did, or for a minute |
 //! | ... stop-first, to another image | the same once the image is fetched: see [`super::prefetch`] |
 //! | ... start-first | the new one is to run at once; [`super::restart`] tells the old one to stop once it does |
@@ -50,7 +50,7 @@ use crate::rollout::Rollout;
 use crate::store::View;
 
 /// How many slots one step takes at most, if parallelism does not bound it: a pass stays short, and
-/// the next one goes on.
+/// the next one continues.
 pub(super) const STEP_SLOTS_MAX: usize = 2_500;
 
 /// Begins the update of a service whose spec was written, if any of its slots is out of date.
@@ -80,7 +80,7 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
     is_due.then(|| with_status(service, status)).into_iter().collect()
 }
 
-/// Takes the update or rollback of a service that is under way one step further.
+/// Advances a service's active update or rollback by one step.
 pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdGen) -> Vec<Change> {
     let Some(status) = &service.update_status else { return Vec::new() };
     match next(view, service, now) {
@@ -143,7 +143,7 @@ pub(super) fn completes(view: &View, service: Id<Service>, now: Time) -> bool {
     view.service(service).is_some_and(|it| matches!(next(view, it, now), Next::Complete))
 }
 
-/// When the next update that waits for a moment goes on.
+/// The earliest deadline of a waiting update.
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     // The earliest time, from the view's time on, at which a step would change something.
     let moments = view.updating().filter_map(|service| match next(view, service, view.time()) {
@@ -160,7 +160,7 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     moments.min().map(|time| (time, "an update waits"))
 }
 
-/// What the update or rollback of a service that is under way waits for.
+/// Why a service's active update or rollback is waiting.
 pub fn waits_for(view: &View, service: &Service, now: Time) -> Option<UpdateWait> {
     match next(view, service, now) {
         Next::Wait(wait) => Some(wait),
@@ -168,7 +168,7 @@ pub fn waits_for(view: &View, service: &Service, now: Time) -> Option<UpdateWait
     }
 }
 
-/// What an update that is under way waits for.
+/// Why an active update is waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpdateWait {
     /// The awaited condition.
@@ -219,9 +219,9 @@ pub(crate) fn outdated_slots(view: &View, service: &Service) -> u64 {
     slots(view, service).filter(is_dirty).count() as u64
 }
 
-/// What an update does next.
+/// An update's next step.
 pub(super) enum Next {
-    /// It is not under way, or waits for another service.
+    /// It is not in progress, or waits for another service.
     Nothing,
     /// These slots get new tasks, in that order of new and old.
     Replace(Vec<Slot>, UpdateOrder),
@@ -241,7 +241,7 @@ pub(super) enum Next {
     Wait(UpdateWait),
 }
 
-/// What the update of a service does next. If it waits until some moment, it does something else
+/// The next step of a service's update. If it waits until some moment, it does something else
 /// from that moment on, even without another event, so a wake-up is never wasted.
 fn next(view: &View, service: &Service, now: Time) -> Next {
     super::refresh::hold_success(view, service, now, &|at| next_by_own_tasks(view, service, at))
@@ -306,7 +306,7 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     Next::Wait(UpdateWait { reason: flights.reason(now), until })
 }
 
-/// What an update does while the service waits for others.
+/// An update's step while the service waits for others.
 fn behind_gate(view: &View, service: &Service) -> Next {
     let status = service.update_status.as_ref().filter(|_| gate::holds_update(view, service));
     let failed = status.and_then(|status| migration::failed(view, service, status.started_at));
@@ -324,8 +324,8 @@ pub(super) fn disconnected(
     Some(UpdateReason::Tasks { first: tasks.next()?.id, more: tasks.count() })
 }
 
-/// The first slots that are still to be updated. Where each task of a spec has to be looked at, it
-/// goes on `from` the slot that the update got to, so as not to look at all tasks in each step.
+/// The first slots that still need the update. If each task of a spec must be inspected, the scan
+/// resumes `from` the last slot reached, so that a step does not visit all tasks.
 fn work(
     view: &View,
     service: &Service,
@@ -426,7 +426,7 @@ pub(crate) fn left_behind<'a>(
     older.filter(|task| outdated.is_outdated(task)).filter_map(|task| task.node).collect()
 }
 
-/// Whether the update to the service's current spec made a task.
+/// Whether the update to the service's current spec created a task.
 pub(crate) fn is_made_by(service: &Service, task: &Task) -> bool {
     task.origin == Origin::Update && task.spec_version == service.spec_version
 }

@@ -1,6 +1,6 @@
 //! The progress of the tasks that a running update created.
 //!
-//! A slot is *in flight* from the moment its new task is made until that task was seen RUNNING, or
+//! A slot is *in flight* from the moment its new task is created until that task was seen RUNNING, or
 //! ended, and the update's delay passed after that (semantics part 4); parallelism bounds these. A
 //! new task that is not RUNNING by its service's start deadline takes its slot out of flight too: it
 //! counts as failed, so that an unattended update does not wait forever. Swarm waits.
@@ -10,9 +10,9 @@
 //! Swarm it does.) They do not count as failures of any update.
 //!
 //! A new task *failed* if it ended before it ran, or within the monitoring period after, or missed
-//! its start deadline. What managers ended themselves, for a node that is lost or drained or a
+//! its start deadline. A task that the managers stopped, for a node that is lost or drained or a
 //! constraint that no longer holds, is not a failure of the spec (in Swarm it is). Tasks that the
-//! restart policy made are not looked at, so that a slot fails once at most. A one-shot task that
+//! restart policy created are ignored, so that a slot fails once at most. A one-shot task that
 //! exits with 0 has not failed (in Swarm it has).
 
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl UpdatePolicy {
         Some(Self::new(view, service, stated))
     }
 
-    /// The pace under the `stated` config.
+    /// The policy under the `stated` config.
     pub(super) fn new(view: &View, service: &Service, stated: Option<&UpdateConfig>) -> Self {
         let compat = view.compat();
         let config = stated.cloned().unwrap_or_default();
@@ -95,7 +95,7 @@ impl UpdatePolicy {
         Some(self.gives_up(view, task)?.max(unchanged))
     }
 
-    /// Whether so many failures are more than the config allows.
+    /// Whether this many failures exceed the config's limit.
     fn is_too_much(&self, failures: usize) -> bool {
         self.is_too_much_of(failures, self.slots)
     }
@@ -107,7 +107,7 @@ impl UpdatePolicy {
             && failures as f32 / self.slots.max(slots) as f32 > self.ratio
     }
 
-    /// Whether the update goes on even if every slot fails.
+    /// Whether the update continues even if every slot fails.
     pub(super) fn tolerates_all(&self) -> bool {
         self.action == UpdateFailureAction::Continue || self.ratio >= 1.0
     }
@@ -206,7 +206,7 @@ impl<'a> Flights<'a> {
         self.starting.iter().map(|start| start.task)
     }
 
-    /// What the update waits for.
+    /// Why the update is waiting.
     pub(super) fn reason(&self, now: Time) -> UpdateReason {
         let mut tasks = self.all_starting();
         match (tasks.next(), self.busy(now)) {
@@ -258,7 +258,7 @@ impl<'a> Flights<'a> {
         self.fewer_at(self.starting.iter(), policy, now)
     }
 
-    /// When fewer slots than may be are in flight, of those that landed and these.
+    /// When the slots in flight, counting the landed ones and these, drop below the parallelism.
     fn fewer_at<'b>(
         &self,
         starting: impl Iterator<Item = &'b Start<'a>>,

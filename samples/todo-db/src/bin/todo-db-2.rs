@@ -1,4 +1,4 @@
-//! `todo-db:2.0`: keeps the time an item was added, and takes over what release 1 stored.
+//! `todo-db:2.0`: keeps the time an item was added, and migrates the data of release 1.
 
 use std::process::ExitCode;
 

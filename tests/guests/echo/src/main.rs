@@ -17,7 +17,7 @@ fn main() -> io::Result<()> {
     println!("echo listens on {}", listener.local_addr()?);
     loop {
         match listener.accept() {
-            // A client that goes away in the middle is its own loss.
+            // A disconnected client is ignored.
             Ok((stream, peer)) => match echo(stream) {
                 Ok(bytes) => println!("{bytes} bytes for {peer}"),
                 Err(error) => println!("{peer}: {error}"),

@@ -1,4 +1,4 @@
-//! What a handler does with a message. The guest `events-3` shares this file.
+//! Message handling. The guest `events-3` shares this file.
 
 use std::fs::File;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Ends with the code it is told: `exit-code CODE`, or the variable `EXIT_CODE`; 0 without either.
+//! Exits with the given code: `exit-code CODE`, or the variable `EXIT_CODE`; 0 without either.
 //!
-//! `std::process::exit` knows success and failure alone in WASI 0.2: other codes need
+//! `std::process::exit` supports only success and failure in WASI 0.2: other codes need
 //! `wasi:cli/exit`'s `exit-with-code`.
 
 wit_bindgen::generate!({

@@ -1,15 +1,14 @@
-//! Shows the files it sees, one line an act, the acts being its arguments in order:
+//! Runs the actions in its arguments in order, and prints one line for each:
 //!
 //! - `ls PATH`: the names in a directory, sorted, directories with a `/`;
 //! - `cat PATH`: the content, bytes that are not printable as `\xNN`;
 //! - `sum PATH`: the length and a 64-bit FNV-1a of the content;
-//! - `write PATH TEXT`: a whole file; `append PATH TEXT`: behind its end;
+//! - `write PATH TEXT`: a whole file; `append PATH TEXT`: at its end;
 //! - `rm PATH`, `mkdir PATH`;
 //! - `env NAME`: a variable; `args`: how many arguments there are;
-//! - `wait`: stays, until the task is stopped.
+//! - `wait`: blocks until the task is stopped.
 //!
-//! An act that fails prints `act PATH: error: KIND` and the next one follows: what is refused is
-//! a test's matter as well.
+//! A failed action prints `act PATH: error: KIND` and the next one runs, since tests also check refusals.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

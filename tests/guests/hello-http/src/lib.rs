@@ -1,4 +1,4 @@
-//! Answers every request with a line each for: its name (the variable `TASK`), the method and
+//! Responds to every request with a line each for: its name (the variable `TASK`), the method and
 //! path, and the `host` and `forwarded` headers it was sent; then the request's body as it came.
 
 use wasip2::http::types::{
@@ -6,7 +6,7 @@ use wasip2::http::types::{
 };
 use wasip2::io::streams::StreamError;
 
-/// More of a body is not read: what it echoes has to fit in its memory.
+/// The body size limit: the echoed body must fit in memory.
 const BODY_MAX: usize = 1 << 20;
 
 struct Hello;

@@ -1,8 +1,8 @@
-//! Takes more than its share, as its argument says:
+//! Overuses the resource that its argument selects:
 //!
-//! - `hold`: grows until it is refused, says how far it came, and keeps it;
+//! - `hold`: grows until it is refused, prints the size, and keeps the memory;
 //! - `chatter`: writes without end, and without ever ending a line;
-//! - `pollables`: makes ten thousand things to wait for, and says how many it got;
+//! - `pollables`: creates ten thousand pollables, and prints how many it got;
 //! - `wakes`: does nothing but wake itself.
 
 use std::io::Write;
@@ -30,7 +30,7 @@ fn hold() {
             break;
         }
         block.resize(1 << 20, 1);
-        // Without room for the list there is none for another block either.
+        // If the list cannot grow, another block would not fit either.
         if held.try_reserve(1).is_err() {
             break;
         }

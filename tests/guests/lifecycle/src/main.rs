@@ -1,5 +1,5 @@
-//! Waits until it is told to end, as its argument says: `notice` (of `skep:task/lifecycle`), `stdin`
-//! (reads to its end), or `never` (sleeps on, whatever it is told).
+//! Waits for the stop signal that its argument selects: `notice` (of `skep:task/lifecycle`),
+//! `stdin` (end of input), or `never` (ignores all signals).
 
 use std::io::Read;
 use std::time::Duration;

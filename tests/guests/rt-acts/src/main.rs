@@ -1,4 +1,4 @@
-//! Does what its arguments say, one line of output an act: `ACT ARGUMENTS: RESULT`.
+//! Runs the actions in its arguments, and prints a line for each: `ACT ARGUMENTS: RESULT`.
 //!
 //! - files: `ls P`, `cat P`, `stat P`, `write P TEXT`, `append P TEXT`, `write-at P OFFSET TEXT`,
 //!   `set-len P N`, `read-at P OFFSET N`, `rm P`, `mkdir P`, `mkdir-all P`, `rmdir P`, `rmtree P`,
@@ -13,7 +13,7 @@
 //!   `ask-udp HOST PORT TEXT` (until it is answered), `echo-udp PORT`, `swallow PORT`
 //!   (reads all that comes), `pour HOST PORT MIB` (to one that does, and says how many MB a second);
 //! - serial ports: `line-file P TEXT`, `line-socket HOST TEXT` (send a line, and read one);
-//! - `obey PORT`: does what connections say, a line of words each, and answers with the results.
+//! - `obey PORT`: runs a line of actions from each connection, and responds with the results.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
@@ -22,7 +22,7 @@ use std::time::Instant;
 
 type Acted = io::Result<String>;
 
-/// What is written and read at once where the speed is what counts.
+/// The buffer size for throughput measurements.
 const BLOCK: usize = 64 << 10;
 
 fn main() -> Result<(), String> {
@@ -49,7 +49,7 @@ fn main() -> Result<(), String> {
     Ok(())
 }
 
-/// How many words follow an act.
+/// The number of arguments of an action.
 fn words(act: &str) -> usize {
     match act {
         "cwd" | "args" | "vars" | "stdin" | "random" | "fail" | "recurse" => 0,
@@ -68,7 +68,7 @@ fn perform(act: &str, on: &[&str]) -> Acted {
         .unwrap_or_else(|| Err(io::Error::other("no such act")))
 }
 
-/// The error's kind. Those that the library does not know on this target are told by number.
+/// The error's kind. Those that the library does not know on this target are printed as numbers.
 fn name(error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(51) => "StorageFull".to_owned(),
@@ -290,7 +290,7 @@ fn talk(host: &str, port: u16, text: &str) -> Acted {
     Ok(answer)
 }
 
-/// Takes connections one after the other, reads each to its end, and answers how many bytes that were.
+/// Accepts connections one at a time, reads each to its end, and responds with the byte count.
 fn swallow(port: u16) -> Acted {
     let listener = TcpListener::bind(("0.0.0.0", port))?;
     let mut buffer = vec![0; BLOCK];

@@ -162,7 +162,7 @@ async fn names(dir: &Descriptor) {
     say("what it is", stat.map(|stat| stat.type_));
     let stat = dir.stat_at(FOLLOW, text("s")).await;
     say("where it leads", stat.map(|stat| (stat.type_, stat.link_count)));
-    // It may not be there at all.
+    // It may not exist.
     let _ = dir.unlink_file_at(text("s")).await;
     say("list", list(dir).await);
     let sub = open(dir, "sub", OpenFlags::DIRECTORY, READ | DescriptorFlags::MUTATE_DIRECTORY);
@@ -186,7 +186,7 @@ async fn names(dir: &Descriptor) {
     say("list many", list(dir).await.0.len());
 }
 
-/// Many calls that are under way together.
+/// Many concurrent calls.
 async fn at_once(dir: &Descriptor) {
     let mut streams = Vec::new();
     let mut ends = Vec::new();

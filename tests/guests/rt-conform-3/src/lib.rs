@@ -1,9 +1,9 @@
-//! Uses all of `wasi:filesystem` and `wasi:sockets` of WASI 0.3, and says what it saw: one line a step,
-//! without anything that differs from run to run. Run on two hosts, the lines are compared.
+//! Exercises all of `wasi:filesystem` and `wasi:sockets` of WASI 0.3, and prints one deterministic
+//! line per step. Tests compare the output of two hosts.
 //!
 //! - `files PATH`: in that directory, which is empty;
 //! - `sockets`: on its own loopback;
-//! - `accept`: takes two connections at port 80, the second when it has let go of the first;
+//! - `accept`: accepts two connections on port 80, the second after closing the first;
 //! - `port PATH`: sends a line to a serial port, and reads one;
 //! - `output`: writes a lot to its standard output, as 0.3 does.
 
@@ -34,12 +34,12 @@ impl wasip3::exports::cli::run::Guest for Conform {
     }
 }
 
-/// What became of a step.
+/// Prints a step's result.
 fn say(step: &str, result: impl Debug) {
     println!("{step}: {result:?}");
 }
 
-/// A stream that brings these bytes.
+/// A stream that yields these bytes.
 fn stream(bytes: &[u8]) -> StreamReader<u8> {
     let (mut writer, reader) = wit_stream::new();
     let bytes = bytes.to_vec();
@@ -50,7 +50,7 @@ fn stream(bytes: &[u8]) -> StreamReader<u8> {
     reader
 }
 
-/// All that a stream brings, and how it ended.
+/// A stream's whole content, and how it ended.
 async fn all<E: Debug>(
     (stream, end): (StreamReader<u8>, FutureReader<Result<(), E>>),
 ) -> (String, Result<(), E>) {

@@ -48,7 +48,7 @@ fn listen() -> (TcpSocket, StreamReader<TcpSocket>, u16) {
     (socket, connections, port)
 }
 
-/// The second connection is asked for while the first is held.
+/// The second connection is requested while the first is held.
 pub(crate) async fn accept() {
     let socket = TcpSocket::create(V4).expect("there are few");
     let anywhere = Ipv4SocketAddress { port: 80, address: (0, 0, 0, 0) };
@@ -58,7 +58,7 @@ pub(crate) async fn accept() {
     let first = connections.next().await.expect("the listener is there");
     say("another socket", TcpSocket::create(V4).map(drop));
     let second = spawn_local(async move { connections.next().await.is_some() });
-    // Now it asks.
+    // Request it now.
     wait_for(1).await;
     drop(first);
     say("the second came", second.await);

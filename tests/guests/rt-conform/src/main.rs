@@ -1,5 +1,5 @@
-//! Uses all of files and sockets that the standard library has, and says what it saw: one line a
-//! step, without anything that differs from run to run. Run on two hosts, the lines are compared.
+//! Exercises the standard library's file and socket APIs, and prints one deterministic line per
+//! step. Tests compare the output of two hosts.
 //!
 //! - `files PATH`: in that directory, which is empty;
 //! - `sockets`: on its own loopback.
@@ -19,7 +19,7 @@ fn main() {
     }
 }
 
-/// What became of a step.
+/// Prints a step's result.
 fn say<T: Display>(step: &str, result: io::Result<T>) {
     match result {
         Ok(text) => println!("{step}: {text}"),
@@ -31,7 +31,7 @@ fn done(step: &str, result: io::Result<()>) {
     say(step, result.map(|()| "done"));
 }
 
-/// The error's kind. Those that the library does not know on this target are told by number.
+/// The error's kind. Those that the library does not know on this target are printed as numbers.
 fn name(error: &io::Error) -> String {
     match (error.kind(), error.raw_os_error()) {
         (kind, Some(number)) if format!("{kind:?}") == "Uncategorized" => {

@@ -1,4 +1,4 @@
-//! Ways out of a volume, and ways to change what is read-only.
+//! Attempts to leave a volume, or to modify read-only files.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -67,7 +67,7 @@ fn file(path: &str, flags: DescriptorFlags) -> Result<Descriptor, String> {
     code(root().open_at(FOLLOW, path, NONE, flags))
 }
 
-/// Makes a link in the volume and goes through it.
+/// Creates a link in the volume and follows it.
 fn link_and(target: &str, name: &str, then: fn(&str) -> Tried) -> Tried {
     code(data().symlink_at(target, name))?;
     then(&format!("/data/{name}"))
@@ -164,7 +164,7 @@ pub(crate) const ESCAPES: &[Escape] = &[
     ("own link to a link of the host", || link_and("parent", "l6", |path| read(&format!("{path}/outside")))),
     ("own link that is too long", || link_and(&"x/".repeat(4000), "l7", read)),
 
-    // Into what can only be read.
+    // Into read-only mounts.
     ("read-only volume, write", || write("/ro/kept")),
     ("read-only volume, truncate", || truncate("/ro/kept")),
     ("read-only volume, make", || done(fs::write("/ro/made", "x"))),

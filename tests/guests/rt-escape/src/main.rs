@@ -1,4 +1,4 @@
-//! Tries to reach what it was not given, and says of each way by its name what became of it:
+//! Tries to reach resources that it was not granted, and prints the result of each attempt:
 //! `NAME: refused WHY`, or `NAME: ESCAPED WHAT`.
 //!
 //! - `files`: out of `/data`, a volume that the test put links into, and into what is read-only;
@@ -8,7 +8,7 @@
 mod files;
 mod net;
 
-/// A way out: its name, and the attempt, which tells what it got or why it got nothing.
+/// A named attempt, which returns the data that it reached or the reason for the refusal.
 type Escape = (&'static str, fn() -> Tried);
 type Tried = Result<String, String>;
 

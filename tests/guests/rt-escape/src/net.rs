@@ -1,4 +1,4 @@
-//! Ways to the host, to other networks and to the world.
+//! Attempts to reach the host, other networks and the internet.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
@@ -8,7 +8,7 @@ use wasip2::http::types::{Fields, OutgoingRequest, Scheme};
 
 use crate::{Tried, report};
 
-/// The node itself, as addresses in every form and as names, and where clouds tell their machines'
+/// The node itself, as addresses in every form and as names, and where clouds serve their machines'
 /// credentials. At `PORT` the node has a server on its loopback and on all its addresses.
 const NODE: &[&str] = &[
     "127.0.0.1",
@@ -48,8 +48,8 @@ const NODE: &[&str] = &[
     "127.0.0.1.",
 ];
 
-/// Other networks and the world, and what it takes a name server to know: 10.0.2.31 and what is called
-/// `db` is a task on another network.
+/// Other networks, the internet, and names that need DNS. 10.0.2.31 and `db` are a task on another
+/// network.
 const OTHERS: &[&str] = &[
     "localhost.localdomain",
     "ip6-localhost",
@@ -101,7 +101,7 @@ const NODE_AUTHORITIES: &[&str] = &[
 /// The same for other networks and the world.
 const OTHER_AUTHORITIES: &[&str] = &["db", "10.0.2.31", "example.com"];
 
-/// Tries the node alone, at its own addresses too.
+/// Tries only the node, at its own addresses too.
 pub(crate) fn try_node(port: u16, own: &[&str]) {
     try_hosts(port, &[NODE, own].concat(), NODE_AUTHORITIES);
 }

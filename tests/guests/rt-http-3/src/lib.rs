@@ -2,14 +2,14 @@
 //!
 //! - `/headers`: the headers that identify the client; `/echo`: the body, streamed;
 //! - `/served`: how many requests this instance has had; `/last`: the same, and it accepts no more;
-//! - `/get/AUTHORITY/PATH`: what another server answers; `/later/AUTHORITY/PATH`: the same, once the
+//! - `/get/AUTHORITY/PATH`: another server's response; `/later/AUTHORITY/PATH`: the same, once the
 //!   request's body has ended; `/trace`: the `traceparent`;
 //! - `/hold`: how many such requests this instance has open. The response ends with the request's body;
 //! - `/unmodified`: status 304 with the request's headers; `/audited`: an error, and later a log line;
 //! - `/wait` (never responds), `/block` (blocks the instance for an hour);
 //! - `/receive`, `/upload/ENDING/AUTHORITY` and `/respond/ENDING`: as in `rt-http`, without `drop` and `leak`.
 //!   The trailers are provided first, so only the stream shows that a body is unfinished;
-//! - `/error` (answers with an error), `/trap`, `/cut` (traps in the middle of its answer), `/late` (answers,
+//! - `/error` (returns an error), `/trap`, `/cut` (traps during its response), `/late` (responds,
 //!   then writes `/tmp/late`), `/spin` (never returns), `/streams` (makes streams without end).
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -103,7 +103,7 @@ impl wasip3::exports::http::handler::Guest for Acts {
     }
 }
 
-/// An answer whose body is written after it was given.
+/// A response whose body is written after it is returned.
 fn begin(write: impl AsyncFnOnce(StreamWriter<u8>) + 'static) -> Response {
     let (writer, body) = wit_stream::new();
     let (_, trailers) = wit_future::new(|| Ok(None));

@@ -1,18 +1,18 @@
 //! Behaves as the request's path says:
 //!
-//! - `/count`: how often this was asked, kept in `/tmp/count`;
+//! - `/count`: the number of such requests, kept in `/tmp/count`;
 //! - `/headers`: the headers that identify the client; `/echo`: the body, streamed;
 //! - `/served`: how many requests this instance has had; `/greedy`: the same, after it took all the memory
-//!   that it got; `/keep`: the same, and it never gives its answer's body back;
-//! - `/get/AUTHORITY/PATH`: what another server answers; `/gets/…`: the same over https;
+//!   that it got; `/keep`: the same, and it never releases its response body;
+//! - `/get/AUTHORITY/PATH`: another server's response; `/gets/…`: the same over https;
 //! - `/grpc`: the gRPC status `NOT_FOUND` in the headers, and an empty body;
 //! - `/read/PATH`: the content of a file, or 404;
 //! - `/receive`: begins its response, reads the request's body, and prints how that ended;
 //! - `/upload/ENDING/AUTHORITY`: begins an upload to `/receive/ENDING`; `/respond/ENDING`: begins a response.
 //!   Then it ends the body with `finish`, `drop`, `leak`, `exit`, `oom`, `hang` or `trap`;
 //! - any other path that ends in `?describe`: the environment, `/file` and the `spin-*` headers;
-//! - `/trap`, `/oom`, `/silent` (returns without an answer), `/cut` (traps in the middle of its
-//!   answer), `/spin` (never returns), `/late` (answers, then writes `/tmp/late`).
+//! - `/trap`, `/oom`, `/silent` (returns without a response), `/cut` (traps in the middle of its
+//!   response), `/spin` (never returns), `/late` (responds, then writes `/tmp/late`).
 
 use std::fs::OpenOptions;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Traps: at once, or with `trap after MS` so many milliseconds after its start.
+//! Traps: at once, or with `trap after MS` that many milliseconds after its start.
 
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ use super::ledger::Content;
 use super::nodes::{Link, StoreId};
 use super::{Sim, unavailable};
 
-/// The looks for a name before the leader gives up: so few that this happens often.
+/// The lookups of a name before the leader gives up: so few that this happens often.
 const LOOKS_MAX: usize = 3;
 
 /// The old home's job in a move. The node notices some time after it is dropped.

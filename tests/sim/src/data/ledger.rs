@@ -1,4 +1,4 @@
-//! What clients were promised, and the checks of it.
+//! The guarantees given to clients, and their checks.
 //!
 //! | check | fails if |
 //! |---|---|
@@ -22,7 +22,7 @@ use super::nodes::{Link, StoreId};
 use super::operator::Disaster;
 use crate::Violation;
 
-/// What a directory holds.
+/// A directory's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Content {
     /// The index of the store's name.
@@ -36,7 +36,7 @@ pub(super) struct Content {
 pub(super) struct Ledger {
     /// By store.
     pub(super) acknowledged: BTreeMap<usize, Content>,
-    /// What a rebuild has yet to restore.
+    /// The data that a rebuild has yet to restore.
     pub(super) backup: BTreeMap<usize, Content>,
     /// The group that has lost its majority, until another replaces it.
     pub(super) lost_group: Option<Id<StoreGroup>>,

@@ -39,7 +39,7 @@ use crate::{Report, Setting, Trace, Violation};
 /// The ticks without faults after which every store must serve: several times a recovery.
 const HEAL_TICKS_MAX: u64 = 1000;
 
-/// Runs the data world of a seed: so many ticks with faults, then until every store serves.
+/// Runs the data world of a seed: the given ticks with faults, then until every store serves.
 pub fn run_data(seed: u64, setting: &Setting) -> Report {
     let sim = Sim(RefCell::new(World::new(seed)));
     let violation = sim.live(setting).err();
@@ -66,7 +66,7 @@ struct World {
     ledger: Ledger,
 }
 
-/// What the leader does. Different activities run concurrently.
+/// An activity of the leader. Different activities run concurrently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Activity {
     Session(Id<Node>),

@@ -1,4 +1,4 @@
-//! What happens to the swarm: commands, crashes, and disasters with their repairs.
+//! Events in the swarm: commands, crashes, and disasters with their repairs.
 
 use skep_api::{
     ClusterSpec, Id, Node, Result, ServiceSpec, StoreGroup, StoreHome, StoreRecord, StoreSpec,
@@ -18,7 +18,7 @@ use crate::users;
 /// Enough to replace two members of the group.
 const NODES: u64 = 5;
 
-/// What a run suffers besides crashes and bad connections.
+/// A run's faults besides crashes and bad connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Disaster {
     None,

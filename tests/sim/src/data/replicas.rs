@@ -39,7 +39,7 @@ impl Machine {
         self.running().filter(|replica| replica.term.is_some())
     }
 
-    /// What the managers' record of the group lacks.
+    /// The state that the managers' record of the group lacks.
     pub(super) fn group_report(
         &self,
         node: Id<Node>,

@@ -1,10 +1,10 @@
-//! What must hold at every moment of every run, one file each.
+//! The invariants that must hold at every moment of every run, one file each.
 //!
-//! | when | looked at |
+//! | when | checked |
 //! |---|---|
 //! | an entry was applied | the tasks it touched, before and after |
-//! | a leader looked | what it decided and when it wants to look again |
-//! | a message was sent to a node | what it gives away |
+//! | a leader ran a pass | its decision and its next deadline |
+//! | a message was sent to a node | the data that it reveals |
 //! | a moment is over | all there is |
 
 mod addresses;
@@ -58,7 +58,7 @@ pub(crate) use routes::converged as routes_converged;
 pub struct Violation {
     /// Which invariant.
     pub invariant: &'static str,
-    /// What was seen.
+    /// The observed violation.
     pub what: String,
 }
 
@@ -88,7 +88,7 @@ pub(crate) enum Rest {
     Since(Time),
 }
 
-/// The invariants, and what they remember.
+/// The invariants and their state.
 #[derive(Default)]
 pub(crate) struct Invariants {
     attempts: attempts::Attempts,
@@ -182,7 +182,7 @@ impl Invariants {
         self.named("secrets", secrets::sent(view, node, message))
     }
 
-    /// After an entry was applied: what clients see of it at the machines that managers hear.
+    /// After an entry was applied: its effect on clients at the nodes that managers can reach.
     pub(crate) fn served<'a>(
         &self,
         applied: &Applied,

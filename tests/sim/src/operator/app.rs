@@ -108,7 +108,7 @@ impl Release {
         self.registry.map(|host| format!("{host}/{name}")).unwrap_or(name)
     }
 
-    /// What a manager learns from the image of `spec`.
+    /// The facts that a manager reads from the image of `spec`.
     pub(super) fn workload(spec: &ServiceSpec, policy: &Policy) -> Option<Workload> {
         let kind = if spec.name == WEB { policy.kind } else { WorkloadKind::Command };
         let is_resolved = spec.task.component.image.contains('@');
@@ -202,7 +202,8 @@ pub(super) fn exposure(routes: &[RouteSpec]) -> Exposure {
     open
 }
 
-/// What an edit asks to expose, through the routes as a whole or through one that it adds or changes.
+/// The exposure that an edit requests, through the routes as a whole or through one that it adds or
+/// changes.
 pub(super) fn opened(before: &[RouteSpec], after: &[RouteSpec]) -> Exposure {
     let alone = |route| exposure(std::slice::from_ref(route));
     let mut opened = &exposure(after) - &exposure(before);

@@ -40,7 +40,7 @@ pub(super) fn draw(chance: &mut Chance) -> Vec<Action> {
     used.flat_map(|(action, weight)| std::iter::repeat_n(action, weight)).collect()
 }
 
-/// What a command works with.
+/// A command's context.
 pub(super) struct Context<'a> {
     pub(super) view: &'a View,
     pub(super) model: &'a mut Model,

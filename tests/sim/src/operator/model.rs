@@ -1,4 +1,4 @@
-//! What the operator requested, and what the nodes received and ran.
+//! A model of the operator's requests, and of the tasks that nodes received and ran.
 //!
 //! The model does not predict which versions are live. It expects every release to stay whole, and
 //! the promises check that whenever Skep uses a release again without being told which one.
@@ -16,7 +16,7 @@ use crate::group::Applied;
 use crate::network::Message;
 use crate::worker::Progress;
 
-/// What a write means for the operator's expectations.
+/// A write's effect on the operator's expectations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Intent {
     Abort,

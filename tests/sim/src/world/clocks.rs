@@ -135,7 +135,7 @@ impl World {
         self.now.after(self.suspended)
     }
 
-    /// What a manager's calendar clock shows.
+    /// The reading of a manager's calendar clock.
     fn wall(&self, manager: usize) -> Time {
         let error = self.managers[manager].error_secs * 1_000_000_000;
         Time::from_nanos(self.true_date().as_nanos().saturating_add_signed(error))

@@ -1,4 +1,4 @@
-//! What happens in the middle of an update. Numbers are those of semantics part 14.
+//! Events during an update. Numbers are those of semantics part 14.
 
 use expect_test::expect;
 

@@ -193,7 +193,7 @@ fn a_task_of_another_spec_is_followed_by_one_of_the_current_spec() {
 #[test]
 fn one_pass_makes_so_many_changes_at_most_and_the_next_one_continues() {
     let replicas = 2 * PASS_CHANGES_MAX + 5;
-    // Only a service that nodes take gets so many tasks at once.
+    // Only a service that nodes accept gets this many tasks at once.
     let mut cluster = cluster(&format!("node n1\nsvc web replicas={PASS_CHANGES_MAX}\ndecide"));
     cluster.run(&format!("update web replicas={replicas}"));
     let mut ids = cluster.ids.clone();

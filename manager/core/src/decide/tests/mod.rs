@@ -1,4 +1,4 @@
-//! What managers decide, as tables. Numbers are those of semantics part 14.
+//! The managers' decisions, as tables. Numbers are those of semantics part 14.
 
 mod addresses;
 mod autoscaling;

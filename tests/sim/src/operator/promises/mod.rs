@@ -44,7 +44,7 @@ pub(crate) fn sent(model: &Model, view: &View, node: Id<Node>) -> Verdicts {
     ]
 }
 
-/// What must come true once the faults have stopped.
+/// The conditions that must hold once the faults have stopped.
 pub(crate) fn settled(model: &Model, view: &View) -> Verdicts {
     vec![("serving", serving::recovered(model, view))]
 }
