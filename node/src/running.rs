@@ -85,7 +85,7 @@ pub(crate) async fn promote(member: &MemberContext, ui: Arc<Ui>) -> Result<Runni
         Err(_) if skep_manager::has_interrupted_join(&member.machine.data_dir.manager()) => {
             member.unlock_key.lock().await.clone()
         }
-        told => told?,
+        result => result?,
     };
     member.unlock_key.lock().await.clone_from(&unlock_key);
     let dialer = Dialer::to(&member.identity);

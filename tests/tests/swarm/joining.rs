@@ -149,8 +149,8 @@ fn an_address_where_no_manager_responds_is_named_with_its_port_and_the_fix() -> 
     // One listener never responds, and another hangs up.
     let address = SocketAddr::from((swarm.network().add("silent")?, 2377));
     let silent = swarm.network().inside("silent", || Ok(TcpListener::bind(address)?))?;
-    let output = address.to_string();
-    refused(&swarm, "new", &token, &output, &[&address.ip().to_string(), "2377", "hint: "])?;
+    let target = address.to_string();
+    refused(&swarm, "new", &token, &target, &[&address.ip().to_string(), "2377", "hint: "])?;
     let hang_up = std::thread::spawn(move || {
         // Until a connection tells the listener to stop.
         while let Ok((mut stream, _)) = silent.accept() {
@@ -160,7 +160,7 @@ fn an_address_where_no_manager_responds_is_named_with_its_port_and_the_fix() -> 
             }
         }
     });
-    refused(&swarm, "new", &token, &output, &[&address.ip().to_string(), "2377", "hint: "])?;
+    refused(&swarm, "new", &token, &target, &[&address.ip().to_string(), "2377", "hint: "])?;
     swarm.network().connect("silent", address)?.write_all(b"end")?;
     hang_up.join().map_err(|_| anyhow::anyhow!("who hangs up panicked"))?;
     // A worker is not a manager.
@@ -237,8 +237,8 @@ fn a_clock_two_days_off_does_the_swarm_no_harm() -> Result<()> {
         swarm.add_with(name, at_another_time(offset)?)?;
         let joined = join(&swarm, name, &token, &remote)?;
         // A slow clock sees the swarm's root as not yet valid.
-        let output = joined.code == 0 || joined.stderr.contains("clock");
-        ensure!(output, "the reason is told: {joined:?}");
+        let explained = joined.code == 0 || joined.stderr.contains("clock");
+        ensure!(explained, "the reason is told: {joined:?}");
         if joined.code == 0 {
             let info = || {
                 let info = swarm["m1"].skep(&["info"])?;

@@ -201,8 +201,8 @@ fn behaviour_102_and_103_a_removed_node_is_rejected() -> Result<()> {
     swarm.wait_tasks("m1", "s", 2, |node| node == "w2")?;
     // It cannot return, with or without a restart.
     let logged = || Ok(swarm["w1"].log());
-    let output = |log: &String| log.contains("removed from its swarm");
-    wait_for("w1 to hear that it was removed", logged, output)?;
+    let is_removed = |log: &String| log.contains("removed from its swarm");
+    wait_for("w1 to hear that it was removed", logged, is_removed)?;
     swarm["w1"].kill()?;
     swarm["w1"].restart()?;
     let create = ["service", "create", "-d", "--name", "t", "--replicas", "2"];

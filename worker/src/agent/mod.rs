@@ -278,8 +278,7 @@ impl<E: Engine> Agent<E> {
         let limit = self.timing().open_timeout(self.tries.load(Ordering::Relaxed));
         let mut messages =
             with_timeout(limit, self.client.clone().session(request)).await?.into_inner();
-        let first =
-            with_timeout(limit, messages.message()).await?.ok_or(SessionError::Closed)?;
+        let first = with_timeout(limit, messages.message()).await?.ok_or(SessionError::Closed)?;
         let id = first.session_id.clone();
         span.record("id", field::display(&id));
         tracing::debug!("a session opened");

@@ -152,9 +152,7 @@ impl AssignmentCache {
             matches!(item, AssignmentItem::Task(task)
                 if tasks.contains(&task.task) && !task.status.state.is_terminal())
         };
-        if tasks.is_empty()
-            || !self.read().is_some_and(|saved| saved.items.iter().any(is_live))
-        {
+        if tasks.is_empty() || !self.read().is_some_and(|saved| saved.items.iter().any(is_live)) {
             return Ok(());
         }
         let Err(error) = self.remove_in_place(is_live) else { return Ok(()) };

@@ -23,7 +23,7 @@ use super::outdated::{Difference, Outdated};
 use super::restart::{self, Fate};
 use super::scale_to_zero::{reports_due_at, silence_max};
 use super::update::{Next, UpdateReason, UpdateWait, waits_for};
-use super::update_progress::{Flights, UpdatePolicy, is_failure};
+use super::update_progress::{InFlight, UpdatePolicy, is_failure};
 use crate::rollout::Rollout;
 use crate::store::View;
 
@@ -41,7 +41,7 @@ pub(super) fn conclude(
     view: &View,
     service: &Service,
     policy: &UpdatePolicy,
-    flights: &Flights<'_>,
+    in_flight: &InFlight<'_>,
     now: Time,
 ) -> Next {
     let evidence = Evidence::of(view, service, policy);
@@ -50,13 +50,14 @@ pub(super) fn conclude(
     if let Some((_, task)) = failure.filter(|(at, _)| *at <= now) {
         return Next::Stop(task.id, policy.action);
     }
-    let over_at = if flights.is_over(policy, now) { Some(now) } else { flights.over_at(policy) };
+    let over_at =
+        if in_flight.is_over(policy, now) { Some(now) } else { in_flight.over_at(policy) };
     if over_at == Some(now) && proven_at.is_some_and(|at| at <= now) {
         return Next::Complete;
     }
     let completes_at = over_at.zip(proven_at).map(|(over, proven)| over.max(proven));
-    let moments = [completes_at, flights.fails_at(policy), failure.map(|(at, _)| at)];
-    let reason = match (flights.reason(now), evidence.starting.as_slice()) {
+    let moments = [completes_at, in_flight.fails_at(policy), failure.map(|(at, _)| at)];
+    let reason = match (in_flight.reason(now), evidence.starting.as_slice()) {
         (UpdateReason::Monitor, [first, more @ ..]) => {
             UpdateReason::Tasks { first: first.id, more: more.len() }
         }
@@ -70,11 +71,11 @@ pub(super) fn retrial(
     view: &View,
     service: &Service,
     policy: &UpdatePolicy,
-    flights: &Flights<'_>,
+    in_flight: &InFlight<'_>,
     now: Time,
 ) -> Option<Next> {
     let record = Rollout::of(view, service)
-        .filter(|_| flights.farthest().is_none() && is_owed(view, service))?;
+        .filter(|_| in_flight.farthest().is_none() && is_owed(view, service))?;
     let outdated = Outdated::new(view, service);
     let failed = view.tasks_of(service.id).filter(|task| {
         // The failed task itself may have been reaped.
@@ -88,7 +89,7 @@ pub(super) fn retrial(
     slots.dedup();
     let next = policy
         .is_too_much_of(slots.len(), 0)
-        .then(|| conclude(view, service, policy, flights, now));
+        .then(|| conclude(view, service, policy, in_flight, now));
     next.filter(|next| !matches!(next, Next::Complete))
 }
 

@@ -40,7 +40,7 @@ use skep_api::{
 
 use super::outdated::{Difference, Outdated};
 use super::update_failure::{abandon, stop};
-use super::update_progress::{Flights, UpdatePolicy};
+use super::update_progress::{InFlight, UpdatePolicy};
 use super::{
     disconnect, gate, global, migration, order_fallback, prefetch, proof, restart, stages,
 };
@@ -260,50 +260,50 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     if let Some(record) = Rollout::staged(view, service) {
         return stages::next(view, service, record, now);
     }
-    let flights = Flights::of(view, service, &policy, now);
-    if let Some(task) = flights.failed(&policy, now) {
+    let in_flight = InFlight::of(view, service, &policy, now);
+    if let Some(task) = in_flight.failed(&policy, now) {
         return Next::Stop(task, policy.action);
     }
     if policy.may_fall_back {
-        let blocked = order_fallback::blocked(view, flights.starting());
+        let blocked = order_fallback::blocked(view, in_flight.starting());
         if !blocked.is_empty() {
             return Next::FallBack(blocked.iter().take(STEP_SLOTS_MAX).map(|t| t.id).collect());
         }
     }
     let outdated = Outdated::new(view, service);
     let is_due = |slot: &Slot| is_work(view, service, &outdated, *slot, now);
-    let busy = flights.busy(now);
-    let overtaken = flights.overtaken(now).count();
+    let busy = in_flight.busy(now);
+    let overtaken = in_flight.overtaken(now).count();
     let room = policy.parallelism.saturating_sub(busy - overtaken).min(STEP_SLOTS_MAX);
     // A set: a slot that was overtaken more than once is one slot still.
-    let overtaken: BTreeSet<_> = flights.overtaken(now).filter(is_due).collect();
+    let overtaken: BTreeSet<_> = in_flight.overtaken(now).filter(is_due).collect();
     let taken: BTreeSet<_> = overtaken.into_iter().take(room).collect();
     let mut due: Vec<_> = taken.iter().copied().collect();
     let room = policy.parallelism.saturating_sub(busy).min(STEP_SLOTS_MAX - due.len());
     // Even at the parallelism limit, remaining work determines the reason for waiting.
-    let work = work(view, service, &outdated, flights.farthest(), now, room.max(1) + due.len());
+    let work = work(view, service, &outdated, in_flight.farthest(), now, room.max(1) + due.len());
     due.extend(work.iter().copied().filter(|slot| !taken.contains(slot)).take(room));
     let until = if !due.is_empty() {
-        let retrial = proof::retrial(view, service, &policy, &flights, now);
+        let retrial = proof::retrial(view, service, &policy, &in_flight, now);
         return retrial.unwrap_or(Next::Replace(due, policy.order));
     } else if !work.is_empty() {
-        let takes_over = flights.overtaken(now).any(|slot| is_due(&slot));
-        let takeover = takes_over.then(|| flights.takeover_at(&policy, now)).flatten();
-        takeover.into_iter().chain(flights.room_at(&policy, now)).min()
+        let takes_over = in_flight.overtaken(now).any(|slot| is_due(&slot));
+        let takeover = takes_over.then(|| in_flight.takeover_at(&policy, now)).flatten();
+        takeover.into_iter().chain(in_flight.room_at(&policy, now)).min()
     } else if let Some(reason) = disconnected(view, service, &outdated) {
-        return Next::Wait(UpdateWait { reason, until: flights.fails_at(&policy) });
+        return Next::Wait(UpdateWait { reason, until: in_flight.fails_at(&policy) });
     } else {
         let missed = slots(view, service).filter(is_due);
         let missed: Vec<_> = missed.take(policy.parallelism.min(STEP_SLOTS_MAX)).collect();
         if missed.is_empty() {
-            return proof::conclude(view, service, &policy, &flights, now);
-        } else if flights.is_over(&policy, now) {
+            return proof::conclude(view, service, &policy, &in_flight, now);
+        } else if in_flight.is_over(&policy, now) {
             return Next::Replace(missed, policy.order);
         }
-        flights.over_at(&policy)
+        in_flight.over_at(&policy)
     };
-    let until = until.into_iter().chain(flights.fails_at(&policy)).min();
-    Next::Wait(UpdateWait { reason: flights.reason(now), until })
+    let until = until.into_iter().chain(in_flight.fails_at(&policy)).min();
+    Next::Wait(UpdateWait { reason: in_flight.reason(now), until })
 }
 
 /// An update's step while the service waits for others.

@@ -139,7 +139,7 @@ pub(super) struct Start<'a> {
 
 /// The tasks of a running update that still affect its progress.
 #[derive(Debug)]
-pub(super) struct Flights<'a> {
+pub(super) struct InFlight<'a> {
     /// Those that have not run yet and are still wanted.
     starting: Vec<Start<'a>>,
     /// The same for superseded updates.
@@ -152,7 +152,7 @@ pub(super) struct Flights<'a> {
     failures: Vec<(Time, Id<Task>)>,
 }
 
-impl<'a> Flights<'a> {
+impl<'a> InFlight<'a> {
     pub(super) fn of(view: &'a View, service: &Service, policy: &UpdatePolicy, now: Time) -> Self {
         let (id, version) = (service.id, service.spec_version);
         let started = view.made(id, version, Progress::Starts, Time::ZERO).map(|(_, task)| task);
@@ -173,7 +173,7 @@ impl<'a> Flights<'a> {
             .filter_map(|progress| view.last_made(id, version, progress))
             .map(|(since, task)| (since, task.slot))
             .max();
-        let mut flights = Self {
+        let mut in_flight = Self {
             starting: starting.collect(),
             overtaken: overtaken.collect(),
             landed: landed.filter(|(since, _)| since.after(policy.delay) > now).collect(),
@@ -184,13 +184,13 @@ impl<'a> Flights<'a> {
         if policy.action != UpdateFailureAction::Continue {
             let ended = view.made(id, version, Progress::Ended, Time::ZERO);
             let failed = ended.filter(|(_, task)| is_failure(view, task, policy));
-            flights.failures = failed.map(|(_, task)| (task.status.at, task.id)).collect();
+            in_flight.failures = failed.map(|(_, task)| (task.status.at, task.id)).collect();
         }
-        flights
+        in_flight
     }
 }
 
-impl<'a> Flights<'a> {
+impl<'a> InFlight<'a> {
     /// How many slots are in flight.
     pub(super) fn busy(&self, now: Time) -> usize {
         self.landed.len() + self.all_starting().filter(|start| !start.is_late(now)).count()

@@ -111,11 +111,11 @@ impl Switchboard {
     }
 
     pub(super) fn channel(&self, from: u8, addr: &str) -> Channel {
-        let (reader, addr) = (self.clone(), addr.to_owned());
+        let (board, addr) = (self.clone(), addr.to_owned());
         Endpoint::from_static("http://manager").connect_with_connector_lazy(tower::service_fn(
             move |_: Uri| {
-                let (reader, addr) = (reader.clone(), addr.clone());
-                async move { reader.connect(from, &addr).await.map(TokioIo::new) }
+                let (board, addr) = (board.clone(), addr.clone());
+                async move { board.connect(from, &addr).await.map(TokioIo::new) }
             },
         ))
     }

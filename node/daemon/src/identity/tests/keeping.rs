@@ -81,23 +81,23 @@ async fn a_node_renews_when_the_root_is_rotated_and_then_trusts_the_next_one_onl
     let node = swarm.joined("node", NodeRole::Worker).await;
     let peer = node.current().peer;
     let ca = swarm.ca(Caller::Node(peer));
-    let tell = watch::Sender::new(None);
+    let updates = watch::Sender::new(None);
     let stop = CancellationToken::new();
     let manager = move || Some(ca.clone());
-    let keeping = keep_renewed(node.clone(), tell.subscribe(), manager, stop.clone());
+    let keeping = keep_renewed(node.clone(), updates.subscribe(), manager, stop.clone());
     let keeping = tokio::spawn(keeping);
 
     swarm.rotate().await;
     let next = skep_manager::root_digest(&swarm.roots()[1]);
-    tell.send_replace(desired(&swarm, NodeRole::Worker, false));
+    updates.send_replace(desired(&swarm, NodeRole::Worker, false));
     until(&node, "knows both roots", |now| now.roots.len() == 2).await;
     assert_ne!(node.current().issuer, Some(next), "its turn has not come");
-    tell.send_replace(desired(&swarm, NodeRole::Worker, true));
+    updates.send_replace(desired(&swarm, NodeRole::Worker, true));
     until(&node, "renewed", |now| now.issuer == Some(next)).await;
 
     let mut over = desired(&swarm, NodeRole::Worker, false).expect("told");
     over.roots.remove(0);
-    tell.send_replace(Some(over));
+    updates.send_replace(Some(over));
     until(&node, "over", |now| now.roots.len() == 1 && now.issuer == Some(next)).await;
     stop.cancel();
     tokio::time::timeout(LIMIT, keeping).await.expect("it ends").expect("well");
