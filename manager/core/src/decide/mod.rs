@@ -522,6 +522,7 @@ impl Pass<'_> {
     /// Removes tasks beyond the history limit. No later step of this pass reads the result: slots
     /// are independent, and each removal starts another pass.
     fn reap(&mut self) {
+        let retaining = BTreeSet::from_iter(retaining(&self.draft.view()));
         for slot in &self.dirty.slots {
             if self.draft.len() >= PASS_CHANGES_MAX {
                 self.left.slots.insert(*slot);
@@ -531,7 +532,9 @@ impl Pass<'_> {
             let mut changes = reap::reconcile(&view, *slot);
             let warnings = volumes::warning::removals(&view, &changes);
             changes.splice(..0, warnings);
-            if update::is_relieved(&view, slot.0, &changes) {
+            // A record of retained settings may be needed only for a deleted task's spec.
+            let frees_record = !changes.is_empty() && retaining.contains(&slot.0);
+            if frees_record || update::is_relieved(&view, slot.0, &changes) {
                 self.left.updates.insert(slot.0);
             }
             drop(view);
