@@ -51,10 +51,11 @@ fn requests() -> impl Strategy<Value = pb::DeployStackRequest> {
     })
 }
 
-/// Everything that users write, without what the leader's loop adds in the background.
+/// Everything that users write, without what the leader's loop changes in the background.
 fn written(world: &World) -> Vec<String> {
     let describe = |object: Object| match object {
         Object::Task(_) | Object::Node(_) => None,
+        Object::Config(it) if it.spec.name.starts_with("retained-connectivity/") => None,
         Object::Service(service) => Some(format!("{:?}", (service.spec_version, service.spec))),
         Object::Network(network) => Some(format!("{:?}", network.spec)),
         other => Some(format!("{other:?}")),
