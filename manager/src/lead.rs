@@ -43,6 +43,7 @@ impl Duties {
         self.group.reader().stop_tracking();
         loop {
             let term = tokio::select! {
+                biased;
                 () = stop.cancelled() => return,
                 leads = leadership.wait_for(|leadership| leadership.own_term.is_some()) => match leads {
                     Ok(leadership) => leadership.own_term,

@@ -486,3 +486,19 @@ async fn a_directory_is_initialised_once_and_opened_by_one() {
     let left: Vec<_> = left.map(|file| file.expect("a file").file_name()).collect();
     assert_eq!(left, ["images"], "the node's image store, which the test made");
 }
+
+#[tokio::test]
+async fn a_stopping_leader_does_not_start_its_duties_again() {
+    let world = World::new().await;
+    let stop = tokio_util::sync::CancellationToken::new();
+    stop.cancel();
+    world.manager.group.watch_leadership().wait_for(|it| it.own_term.is_some()).await.unwrap();
+    // An unbiased `select!` would start them in half of the rounds.
+    for _ in 0..32 {
+        let (group, dispatcher) = (world.manager.group.clone(), world.manager.dispatcher.clone());
+        let (begun, mut terms) = tokio::sync::watch::channel(None);
+        crate::lead::Duties { group, dispatcher, begun }.run(stop.clone()).await;
+        assert!(terms.changed().await.is_err(), "the duties started");
+    }
+    world.manager.shutdown().await;
+}
