@@ -158,6 +158,19 @@ async fn a_released_home_that_reopens_its_store_runs_no_call_without_its_state()
 }
 
 #[tokio::test]
+async fn a_failed_write_on_a_released_home_is_no_loss_of_state() {
+    let (home, _root) = home();
+    let (mut session, mut state) = (released(&home), SessionState::default());
+    let insert = "INSERT INTO t VALUES (7)";
+    for (text, expected) in
+        [(SCHEMA, "[]"), (insert, "[]"), (insert, "UNIQUE"), ("SELECT changes()", "[Integer(0)]")]
+    {
+        let outcome = run(&mut session, &mut state, text).await;
+        assert!(outcome.contains(expected), "{text}: {outcome}");
+    }
+}
+
+#[tokio::test]
 async fn a_guard_keeps_parameters_and_deferred_foreign_keys() {
     let (home, _root) = home();
     let (mut session, mut state) = (released(&home), SessionState::default());

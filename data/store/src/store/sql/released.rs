@@ -6,7 +6,7 @@
 //!
 //! | the call | its guard checks |
 //! |---|---|
-//! | reads a counter | that counter |
+//! | reads a counter | that counter, or `total_changes()` for `changes()` |
 //! | sets a pragma or creates a temporary object, or follows such a call | that [`MARK`] has run |
 //! | does so in a transaction | nothing, since the node reports an interrupted transaction |
 
@@ -62,7 +62,8 @@ impl SessionState {
             checks.push("last_insert_rowid()".to_owned());
         }
         if self.counters.changes != 0 && reads("changes", changes_rows) {
-            checks.push("changes()".to_owned());
+            // A failed write resets `changes()` in the same session.
+            checks.push("total_changes()".to_owned());
         }
         if self.counters.total_changes != 0 && reads("total_changes", |_| false) {
             checks.push(format!("total_changes() >= {}", self.counters.total_changes));
