@@ -70,6 +70,15 @@ pub(super) fn warning(view: &View, tenant: &Tenant, service: &Service) -> Option
     {
         Err(error) => Some(format!("{error}; it is stopped until it or the policy is updated")),
         Ok(()) => {
+            let stopped = view.tasks_of(service.id).filter(|it| it.is_active()).find_map(|task| {
+                check_task(view, tenant, task).err()?;
+                // Its stated ports decide, because a port that Skep picked is only replaced.
+                let spec = view.spec_of(task)?;
+                Check { view, tenant, spec }.resources(&spec.endpoint.ports, &[]).err()
+            });
+            if let Some(error) = stopped {
+                return Some(format!("{error}; the tasks of its earlier version are stopped"));
+            }
             let error = check(view, tenant, spec).err()?;
             Some(format!("{error}; update or remove the service"))
         }

@@ -34,6 +34,16 @@ fn a_withdrawn_port_or_domain_stops_its_service_until_it_is_allowed_again() {
 }
 
 #[test]
+fn withdrawing_a_port_of_an_earlier_version_gives_a_warning() {
+    let mut swarm = swarm("ports=80-81");
+    create(&mut swarm, "ann", "ann_web port=80:80").unwrap();
+    assert_eq!(running(&mut swarm).len(), 1);
+    swarm.run("update ann_web image=web:2 no-port= port=81:80");
+    let warnings = put(&mut swarm, "ann", "ports=81").unwrap().concat();
+    assert!(warnings.contains("port 80") && warnings.contains("earlier version"), "{warnings}");
+}
+
+#[test]
 fn a_withdrawn_directory_stops_the_tasks_that_mount_it() {
     let mut swarm = swarm("bind-mounts=/srv/ann");
     let mut spec = service_spec("ann_web", &[]);
