@@ -1,6 +1,8 @@
-"""Serves an ASGI 3 app: the `http` scope, and the start-up half of `lifespan`."""
+"""Serves an ASGI app: the `http` scope, and the start-up half of `lifespan`."""
 
 import asyncio
+import inspect
+import sys
 import traceback
 from typing import Any
 from urllib.parse import unquote
@@ -9,6 +11,25 @@ from . import calls
 from .exchange import Exchange
 
 Message = dict[str, Any]
+
+
+def adapt(app: Any) -> Any:
+    """Returns `app` as an ASGI 3 callable, or None if it is a WSGI app."""
+    if inspect.iscoroutinefunction(app) or inspect.iscoroutinefunction(type(app).__call__):
+        return app
+
+    def accepts(count: int) -> bool:
+        try:
+            inspect.signature(app, follow_wrapped=False).bind(*range(count))
+        except (TypeError, ValueError):
+            return False
+        return True
+
+    if accepts(2):
+        return None
+    if accepts(1):
+        return lambda scope, receive, send: app(scope)(receive, send)
+    return app if accepts(3) else None
 
 
 class Server:
@@ -32,15 +53,18 @@ class Server:
             if message["type"] == "lifespan.startup.complete":
                 self.started.set_result(None)
             elif message["type"] == "lifespan.startup.failed":
-                self.started.set_result((message.get("message", "").strip() or "start-up failed").splitlines()[-1])
+                reason = message.get("message", "").strip() or "start-up failed"
+                print(reason, file=sys.stderr)
+                self.started.set_result(reason.splitlines()[-1])
             else:
                 raise RuntimeError(f"{message['type']} is not a start-up message")
 
+        scope = {"type": "lifespan", "asgi": {"version": "3.0", "spec_version": "2.0"}, "state": self.state}
         try:
-            await self.app({"type": "lifespan", "asgi": {"version": "3.0"}, "state": self.state}, events.get, send)
-        except (Exception, SystemExit):
-            # An app that raises without a reply does not support this scope.
-            if self.started.done():
+            await self.app(scope, events.get, send)
+        except (Exception, SystemExit, asyncio.CancelledError):
+            # An app that raises before it takes the event does not support this scope.
+            if events.empty():
                 traceback.print_exc()
         if not self.started.done():
             self.started.set_result(None)
@@ -53,6 +77,8 @@ class Server:
         try:
             if not failure:
                 await self.app(self.scope(exchange), connection.receive, connection.send)
+                if not connection.closed.is_set():
+                    print("the ASGI app returned before it completed its response", file=sys.stderr)
         except (Exception, SystemExit):
             traceback.print_exc()
         finally:
@@ -65,7 +91,7 @@ class Server:
             "type": "http",
             "asgi": {"version": "3.0", "spec_version": "2.3"},
             "http_version": "1.1",
-            "method": exchange.method,
+            "method": exchange.method.upper(),
             "scheme": exchange.scheme,
             "path": unquote(exchange.path),
             "raw_path": exchange.path.encode(),
@@ -98,6 +124,8 @@ class Connection:
         return {"type": "http.disconnect"}
 
     async def send(self, message: Message) -> None:
+        if self.exchange.has_ended:
+            return await asyncio.sleep(0)
         expected = "http.response.body" if self.exchange.has_started else "http.response.start"
         if message["type"] != expected:
             raise RuntimeError(f"expected the ASGI message {expected}, got {message['type']}")
@@ -119,6 +147,7 @@ class Connection:
             return None
 
     async def write(self, message: Message) -> None:
-        if not await self.exchange.write(bytes(message.get("body", b""))) or not message.get("more_body"):
+        body = bytes(memoryview(message.get("body", b"")))
+        if not await self.exchange.write(body) or not message.get("more_body"):
             self.exchange.end()
             self.closed.set()

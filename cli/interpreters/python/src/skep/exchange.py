@@ -54,6 +54,8 @@ class Exchange:
         return b""
 
     def start(self, status: int, headers: Iterable[tuple[str, bytes]]) -> None:
+        if not 200 <= status <= 999:
+            raise ValueError(f"a response's status must be between 200 and 999, got {status}")
         try:
             fields = http.Fields.from_list([pair for pair in headers if pair[0].lower() not in HOP_BY_HOP])
         except Err:

@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import inspect
 import json
 import pkgutil
 import traceback
@@ -54,7 +53,7 @@ def load() -> Any:
         gc.enable()
     if not callable(loaded):
         raise TypeError(f"{entry} is not a WSGI or ASGI app; set the build target to MODULE:NAME")
-    if not inspect.iscoroutinefunction(loaded) and not inspect.iscoroutinefunction(loaded.__call__):
+    if (asynchronous := asgi.adapt(loaded)) is None:
         return loaded
     calls.loop = loop
-    return asgi.Server(loaded, loop)
+    return asgi.Server(asynchronous, loop)

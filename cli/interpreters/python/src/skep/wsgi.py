@@ -97,7 +97,7 @@ async def respond(app: Any, environ: dict[str, Any], exchange: Exchange) -> None
     chunks = app(environ, start_response)
     try:
         for chunk in chunks:
-            if chunk and not await send(chunk):
+            if (chunk or pending) and not await send(chunk):
                 break
         if pending or not exchange.has_started:
             await send(b"")
