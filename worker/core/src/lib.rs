@@ -14,11 +14,13 @@
 //! It uses no clock, file, sandbox or connection.
 
 mod health;
+mod pause;
 mod pressure;
 mod step;
 mod wanted;
 
 pub use health::{Health, HealthState};
+pub use pause::{PAUSE_GRACE_MAX, step_paused};
 pub use pressure::{Pressure, Usage};
 pub use step::{
     Cause, Contact, Ending, Observed, RETRY_DELAY, Run, Step, Wanted, shortened_grace, step,

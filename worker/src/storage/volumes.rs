@@ -130,6 +130,8 @@ struct Inner {
     users: Mutex<BTreeMap<String, BTreeSet<Id<Task>>>>,
     /// Signals a change of the named volumes or their owners.
     changed: watch::Sender<()>,
+    /// The volumes whose tasks must pause, once for each restore that waits for that.
+    paused: watch::Sender<Vec<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -174,8 +176,8 @@ impl Volumes {
     pub fn open(root: &Path, reserve: DiskReserve) -> Result<Self, VolumeError> {
         let state = read_all(root).map_err(|source| VolumeError::Root(root.to_owned(), source))?;
         let (root, users) = (root.to_owned(), Mutex::default());
-        let changed = watch::Sender::new(());
-        Ok(Self(Arc::new(Inner { root, reserve, state: Mutex::new(state), users, changed })))
+        let (state, (changed, paused)) = (Mutex::new(state), Default::default());
+        Ok(Self(Arc::new(Inner { root, reserve, state, users, changed, paused })))
     }
 
     /// All volumes by name.

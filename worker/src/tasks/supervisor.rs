@@ -8,6 +8,7 @@ mod cpu_load;
 mod jobs;
 mod lifecycle;
 mod offline;
+mod pause;
 mod preparing;
 mod pressure;
 mod standby;
@@ -26,7 +27,7 @@ use skep_api::{
 use skep_runtime::{Outcome, PlanDir, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{
-    Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet, step,
+    Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -97,6 +98,7 @@ pub(crate) struct Supervisor<E> {
     look_at: Option<Time>,
     cpu_load: cpu_load::CpuLoad,
     triggers: triggers::Triggers,
+    paused: pause::Paused,
     cache: CacheWriter,
     /// The standby tasks that were started here, by service.
     woken: BTreeMap<Id<Service>, Id<Task>>,
@@ -166,6 +168,7 @@ impl<E: Engine> Supervisor<E> {
             look_at: None,
             cpu_load: cpu_load::CpuLoad::default(),
             triggers: triggers::Triggers::default(),
+            paused: pause::Paused::default(),
             sender,
             events,
         }
@@ -179,6 +182,7 @@ impl<E: Engine> Supervisor<E> {
         stop: CancellationToken,
     ) {
         let demands = self.parts.fabric.loads().demands().clone();
+        let mut pauses = self.parts.volumes.pauses();
         loop {
             let is_alone = self.contact() == Contact::CutOff;
             let wake_at = self.wakes.values().copied().chain(self.port_retry);
@@ -189,6 +193,7 @@ impl<E: Engine> Supervisor<E> {
                 Some(message) = assignments.recv() => self.assigned(message).await,
                 Some(event) = self.events.recv() => self.happened(event),
                 Ok(()) = self.parts.contact.changed() => self.contact_changed(),
+                Ok(()) = pauses.changed() => self.pause(&pauses),
                 Some(reply) = self.parts.asks.recv() => self.list_tasks(reply),
                 due = self.cache.due() => self.sync_cache(due).await,
                 () = demands.demanded(), if is_alone => self.wake_standbys().await,
@@ -390,7 +395,7 @@ impl<E: Engine> Supervisor<E> {
         while let Some(entry) = self.tasks.get_mut(&id) {
             let _span = entry.span.clone().entered();
             let wanted = self.wanted.wanted(id, self.cache.now());
-            match step(wanted, &entry.seen, clock::steady()) {
+            match self.paused.step(id, wanted, &entry.seen) {
                 Step::Report(status) => {
                     tracing::debug!(state = status.state.name(), "a task's status changed");
                     if status.state.is_terminal() {

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 
 use skep_api::Time;
 use skep_wire::pb;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::volume::VolumePlan;
 use super::rebuild;
@@ -31,29 +30,6 @@ pub(crate) struct Step {
     pub(crate) exists: bool,
     /// The time of the data.
     pub(crate) time: Time,
-}
-
-/// Catches the signals that would end the command while services are stopped.
-struct Signals([Signal; 2]);
-
-impl Signals {
-    fn catch() -> io::Result<Self> {
-        Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
-    }
-
-    /// Runs `work` until a signal arrives.
-    async fn cancel(&mut self, work: impl Future<Output = CliResult<()>>) -> CliResult<()> {
-        let [interrupt, terminate] = &mut self.0;
-        let code = tokio::select! {
-            biased;
-            outcome = work => return outcome,
-            _ = interrupt.recv() => 130,
-            _ = terminate.recv() => 143,
-        };
-        Err(CliError::new("the restore was interrupted")
-            .hint("no volume is partly restored; run the command again")
-            .code(code))
-    }
 }
 
 pub(crate) async fn run(client: &Client, verb: Restore) -> CliResult<()> {
@@ -145,7 +121,7 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
     plan.step.time = time;
     if approve(&[&plan.step], &args.flags)? {
         let archive = plan.download(&source).await?;
-        Box::pin(plan.apply(client, archive, &mut Signals::catch()?)).await?;
+        Box::pin(plan.apply(client, archive)).await?;
     }
     Ok(())
 }
@@ -194,19 +170,4 @@ fn approve(steps: &[&Step], flags: &RestoreFlags) -> CliResult<bool> {
     }
     Err(CliError::new("the restore replaces existing data and was not confirmed")
         .hint("nothing was changed; add `--force` to replace it"))
-}
-
-#[cfg(test)]
-mod tests {
-    use rustix::process;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_signal_ends_the_work_with_an_error() {
-        let kinds = [SignalKind::user_defined1(), SignalKind::user_defined2()];
-        let mut signals = Signals(kinds.map(|kind| signal(kind).unwrap()));
-        process::kill_process(process::getpid(), process::Signal::USR1).unwrap();
-        assert_eq!(signals.cancel(std::future::pending()).await.unwrap_err().code, 130);
-    }
 }

@@ -13,8 +13,8 @@ use skep_backup::layout::Subject;
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 
-use super::volume::{VolumePlan, copies, mounted};
-use super::{Signals, Step, approve, begin, jobs};
+use super::volume::{VolumePlan, copies, mounted, ready_nodes};
+use super::{Step, approve, begin, jobs};
 use crate::args::RestoreStack;
 use crate::backup::rebuild::load_image;
 use crate::backup_source::Source;
@@ -58,15 +58,14 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
     for store in stores {
         out::line(&format!("Restored store {}.", store.apply(client).await?))?;
     }
-    let mut signals = Signals::catch()?;
     for (volume, archive) in volumes.iter().zip(archives) {
-        Box::pin(volume.apply(client, archive, &mut signals)).await?;
+        Box::pin(volume.apply(client, archive)).await?;
     }
     let done = client.control().deploy_stack(saved.request).await?.into_inner();
     done.warnings.iter().for_each(|warning| out::note(warning));
     print_actions(&done.actions)?;
     let started = progress::wait_for_actions(client, &done.actions, After::Change, args.waiting);
-    signals.cancel(Box::pin(started)).await
+    Box::pin(started).await
 }
 
 /// The last readable state up to `at` that has the stack.
@@ -155,6 +154,7 @@ impl SavedStack<'_> {
     }
 
     async fn volumes(&self, client: &Client) -> CliResult<Vec<VolumePlan>> {
+        let ready = Vec::from_iter(ready_nodes(client).await?.iter().map(|it| it.id.to_string()));
         let named = self.services.iter().flat_map(mounted);
         let mut plans = Vec::new();
         for pattern in BTreeSet::from_iter(named) {
@@ -169,7 +169,9 @@ impl SavedStack<'_> {
             }
             for (name, node) in &saved {
                 let found = self.source.find(&Subject::Volume(name.clone(), *node), self.at);
-                if self.keeps_data && !copies(client, name).await?.is_empty() {
+                if self.keeps_data
+                    && is_held(&node.to_string(), &copies(client, name).await?, &ready)
+                {
                     out::note(&format!("Keep volume {name}"));
                 } else if let Some(backup) = found {
                     let plan = VolumePlan::new(client, backup, name, None).await?;
@@ -215,6 +217,12 @@ impl SavedStack<'_> {
     }
 }
 
+/// Whether the volume that `node` had exists. Another node's counts only if `node` is not ready,
+/// because an interrupted restore may have brought back some of the copies.
+fn is_held(node: &String, copies: &[pb::Volume], ready: &[String]) -> bool {
+    copies.iter().any(|copy| copy.node == *node || !ready.contains(node))
+}
+
 /// Whether a mount's source, which may be a template, names this volume of the stack.
 fn is_instance(source: &str, volume: &str, stack: &str) -> bool {
     let (Some((start, _)), Some((_, end))) = (source.split_once("{{"), source.rsplit_once("}}"))
@@ -226,4 +234,17 @@ fn is_instance(source: &str, volume: &str, stack: &str) -> bool {
 
 fn without_backup(kind: &str, name: &str) -> String {
     format!("warning: {kind} {name} has no backup from that time; if it is gone, it starts empty")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_restore_brings_back_the_remaining_copies_of_a_volume() {
+        let nodes = ["restored", "remaining", "lost"].map(str::to_owned);
+        let copies = [pb::Volume { node: nodes[0].clone(), ..Default::default() }];
+        let held = nodes.each_ref().map(|node| is_held(node, &copies, &nodes[..2]));
+        assert_eq!(held, [true, false, true]);
+    }
 }

@@ -1,4 +1,4 @@
-//! Replaces a volume's files, while the services that use it are stopped.
+//! Replaces a volume's files. Its node pauses the tasks that use it, so the client may end at any time.
 //!
 //! | situation | node |
 //! |---|---|
@@ -8,30 +8,23 @@
 //! | only one node is ready | that one |
 //! | otherwise | none: the user chooses |
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Seek};
-use std::time::Duration;
 
 use futures_util::StreamExt;
-use skep_api::{Mode, MountKind, Node, NodeState, RestartCondition, Service, ServiceSpec};
+use skep_api::{MountKind, Node, NodeState, Service, ServiceSpec};
 use skep_backup::VolumeIntent;
 use skep_backup::layout::{Snapshot, Subject};
 use skep_wire::pb;
-use tokio::time::Instant;
 use tonic::metadata::MetadataValue;
 
-use super::{Signals, Step};
+use super::Step;
 use crate::backup_source::Source;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::transfer::{blocking, upload};
 use crate::{all_nodes, out};
-
-const POLL: Duration = Duration::from_millis(500);
-/// How long tasks may take to stop: as long as `stack rm` waits for them.
-const STOP_TIME_MAX: Duration = Duration::from_secs(120);
-/// How long scaling back is retried: enough for a change of leader.
-const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct VolumePlan {
     pub(super) step: Step,
@@ -39,8 +32,6 @@ pub(super) struct VolumePlan {
     name: String,
     node: String,
     intent: VolumeIntent,
-    /// The services that use the volume.
-    users: Vec<Service>,
 }
 
 impl VolumePlan {
@@ -63,30 +54,31 @@ impl VolumePlan {
         let copy = copies.iter().find(|copy| copy.node == node);
         let intent = if copy.is_some() { VolumeIntent::Replace } else { VolumeIntent::Create };
         intent.check(&chosen.description.hostname, chosen.description.level)?;
-        let mut users = scalable_users(client, name).await?;
+        let mut users = BTreeSet::new();
         for task in copy.iter().flat_map(|copy| &copy.used_by) {
             let task = client.control().get_task(pb::ByName { name: task.clone() }).await?;
             let user = service(client, task.into_inner().task.unwrap_or_default().service).await?;
-            if users.iter().all(|known| known.id != user.id) {
-                users.push(user);
+            if user.spec.mode.is_job() {
+                let message = format!("volume {name} is in use by job {}", user.spec.name);
+                return Err(CliError::new(message)
+                    .hint("a restart would repeat its work; wait for its end, or remove it"));
             }
+            users.insert(user.spec.name.clone());
         }
         let mut what = format!("volume {name} on {}", chosen.description.hostname);
         if !users.is_empty() {
-            let names = Vec::from_iter(users.iter().map(|user| user.spec.name.as_str()));
-            what = format!("{what} (restarts {})", names.join(", "));
+            what = format!("{what} (restarts {})", Vec::from_iter(users).join(", "));
         }
         let step = Step { what, exists: copy.is_some(), time: snapshot.time };
-        Ok(Self { step, object: snapshot.name(set), name: name.to_owned(), node, intent, users })
+        Ok(Self { step, object: snapshot.name(set), name: name.to_owned(), node, intent })
     }
 
     pub(super) fn has_destination_of(&self, other: &Self) -> bool {
         (&self.name, &self.node) == (&other.name, &other.node)
     }
 
-    /// Fetches and authenticates the whole archive, so that no service stops for a damaged one.
+    /// Fetches and authenticates the whole archive, so that a damaged one changes nothing.
     pub(super) async fn download(&self, source: &Source) -> CliResult<File> {
-        self.replicas()?;
         let object = source.object(self.object.clone());
         let read = blocking(move || {
             let mut file = tempfile::tempfile()?;
@@ -96,46 +88,7 @@ impl VolumePlan {
         source.or_older(&self.object, read.await).await
     }
 
-    /// The services are scaled back whatever the outcome, because the node never keeps partial files.
-    pub(super) async fn apply(
-        &self,
-        client: &Client,
-        archive: File,
-        signals: &mut Signals,
-    ) -> CliResult<()> {
-        let replicas = self.replicas()?;
-        let mut outcome: CliResult<()> = async {
-            for (name, count) in &replicas {
-                out::note(&format!("Stopping {name} (replicas: {count})"));
-                scale(client, name, 0).await?;
-            }
-            signals.cancel(Box::pin(self.send(client, archive))).await
-        }
-        .await;
-        let began = Instant::now();
-        for (name, count) in replicas {
-            while let Err(error) = scale(client, name, count).await {
-                if began.elapsed() > RESUME_TIME_MAX {
-                    out::note(&format!("warning: run `skep service scale {name}={count}`"));
-                    outcome = outcome.and(Err(error));
-                    break;
-                }
-                tokio::time::sleep(POLL).await;
-            }
-        }
-        outcome?;
-        out::line(&format!("Restored volume {}.", self.name))
-    }
-
-    async fn send(&self, client: &Client, mut archive: File) -> CliResult<()> {
-        let began = Instant::now();
-        let is_used = |copy: &pb::Volume| copy.node == self.node && !copy.used_by.is_empty();
-        // After that time, the node's refusal names the task.
-        while began.elapsed() < STOP_TIME_MAX
-            && copies(client, &self.name).await?.iter().any(is_used)
-        {
-            tokio::time::sleep(POLL).await;
-        }
+    pub(super) async fn apply(&self, client: &Client, mut archive: File) -> CliResult<()> {
         let (name, node) = (self.name.clone(), self.node.clone());
         let message = move |data: Vec<u8>| {
             let (name, lost_node) = (name.clone(), node.clone());
@@ -151,23 +104,8 @@ impl VolumePlan {
                 backups.restore_volume(request).await
             },
         );
-        restored.await.map(drop)
-    }
-
-    fn replicas(&self) -> CliResult<Vec<(&str, u64)>> {
-        let mut all = Vec::new();
-        for user in &self.users {
-            let (volume, name) = (&self.name, user.spec.name.as_str());
-            let Some(replicas) = fixed_replicas(&user.spec) else {
-                let message = format!("volume {volume} is used by {name}, which cannot be scaled");
-                return Err(CliError::new(message).hint(format!(
-                    "stop its task first: `skep node update --availability drain {}`",
-                    self.node
-                )));
-            };
-            all.push((name, replicas));
-        }
-        Ok(all)
+        restored.await?;
+        out::line(&format!("Restored volume {}.", self.name))
     }
 }
 
@@ -185,27 +123,6 @@ pub(super) fn mounted(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
         MountKind::Volume { source, .. } => source.as_deref(),
         _ => None,
     })
-}
-
-fn fixed_replicas(spec: &ServiceSpec) -> Option<u64> {
-    match spec.mode {
-        Mode::Replicated { replicas } if spec.autoscale().is_none() => Some(replicas),
-        _ => None,
-    }
-}
-
-/// Includes those whose tasks wait or crash, whose start would make the node refuse the restore.
-/// One that may have finished is left alone, because scaling it back would run it again.
-async fn scalable_users(client: &Client, volume: &str) -> CliResult<Vec<Service>> {
-    let listed = client.control().list_services(pb::ListRequest::default()).await?.into_inner();
-    let services = listed.services.into_iter().filter_map(|row| row.service);
-    let mut users = services.map(Service::try_from).collect::<Result<Vec<_>, _>>()?;
-    users.retain(|it| {
-        fixed_replicas(&it.spec) > Some(0)
-            && it.spec.task.restart.condition == RestartCondition::Any
-            && mounted(&it.spec).any(|it| it == volume)
-    });
-    Ok(users)
 }
 
 /// A tenant that has taken over a name gets the earlier owner's data only through `--as`.
@@ -227,15 +144,20 @@ async fn check_owner(client: &Client, snapshot: &Snapshot, name: &str) -> CliRes
     Ok(())
 }
 
+pub(super) async fn ready_nodes(client: &Client) -> CliResult<Vec<Node>> {
+    let nodes = client.control().list_nodes(pb::ListRequest::default()).await?.into_inner().nodes;
+    let mut nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>()?;
+    nodes.retain(|node| node.status.state == NodeState::Ready);
+    Ok(nodes)
+}
+
 async fn choose_node(
     client: &Client,
     snapshot: &Snapshot,
     name: &str,
     copies: &[pb::Volume],
 ) -> CliResult<Node> {
-    let nodes = client.control().list_nodes(pb::ListRequest::default()).await?.into_inner().nodes;
-    let mut nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>()?;
-    nodes.retain(|node| node.status.state == NodeState::Ready);
+    let nodes = ready_nodes(client).await?;
     let only = |fits: &dyn Fn(&Node) -> bool| {
         let mut fitting = nodes.iter().filter(|node| fits(node));
         fitting.next().filter(|_| fitting.next().is_none()).cloned()
@@ -252,12 +174,4 @@ async fn choose_node(
 
 async fn service(client: &Client, name: String) -> CliResult<Service> {
     Ok(Service::try_from(client.control().get_service(pb::ByName { name }).await?.into_inner())?)
-}
-
-async fn scale(client: &Client, name: &str, replicas: u64) -> CliResult<()> {
-    let set = |spec: &mut ServiceSpec| {
-        spec.mode = Mode::Replicated { replicas };
-        Ok(())
-    };
-    crate::service::change(client, name, "", set).await.map(drop)
 }

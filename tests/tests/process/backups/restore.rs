@@ -23,12 +23,14 @@ fn a_volume_and_a_removed_stack_are_restored_and_files_need_no_swarm() -> Result
     let kinds = skep(&daemon, &format!("backup ls {key} --format {{{{.Kind}}}}"))?.ok()?;
     assert_eq!(kinds, "stack\nstore\nswarm\nvolume\n");
 
+    let tasks = || skep(&daemon, "service ps -q shop_web")?.ok();
+    let before = tasks()?;
     let later = note(&daemon).with_file_name("later");
     fs::rename(note(&daemon), &later)?;
     let volume = format!("restore volume shop_data {key}");
     refused(&daemon, &volume, "--force")?;
     refused(&daemon, &format!("{volume} --force --to 2200-01-01"), "in the future")?;
-    // The node fails after the service has stopped: a file has the name of its staging directory.
+    // The node fails, because a file has the name of its staging directory.
     fs::write(daemon.data().join("worker/volumes/.new-.0"), "")?;
     refused(&daemon, &format!("{volume} --force"), "cannot restore volume")?;
     get(port, "/default/get/n")?;
@@ -36,9 +38,8 @@ fn a_volume_and_a_removed_stack_are_restored_and_files_need_no_swarm() -> Result
     skep(&daemon, &format!("{volume} --force"))?.ok()?;
     assert!(!later.exists() && note(&daemon).exists());
     get(port, "/default/get/n")?;
+    assert_eq!(tasks()?, before, "the node restarts the task itself");
 
-    // The last state with the stack must not be one in which the restore had stopped its service.
-    skep(&daemon, "backup now")?.ok()?;
     skep(&daemon, "stack rm shop")?.ok()?;
     skep(&daemon, "store rm --force shop/default")?.ok()?;
     wait_for("its removal", || skep(&daemon, "volume rm shop_data"), |done| done.code == 0)?;

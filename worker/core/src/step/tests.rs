@@ -48,6 +48,25 @@ fn broken() -> Run {
     ended(Ending::Broken { code: 134, why: "trap: unreachable".to_owned() })
 }
 
+#[test]
+fn a_pause_ends_no_task_interrupts_no_job_and_delays_no_shutdown() {
+    use TaskState::{Complete, Ready, Running, Shutdown};
+    let stopped = || Run::Stopped(Some(ExitInfo { code: 0 }));
+    for (desired, state, run, expected) in [
+        (Running, Running, Run::Running, "stop 7s"),
+        (Running, Running, stopped(), "hold running"),
+        (Running, Running, Run::Idle, "wait"),
+        (Ready, Ready, Run::Prepared, "hold ready"),
+        (Complete, Running, Run::Running, "wait"),
+        (Running, Running, broken(), "report failed"),
+        (Shutdown, Running, stopped(), "report shutdown"),
+    ] {
+        let task = wanted(desired, state);
+        let step = words(&crate::step_paused(Wanted::Listed(&task), &seen(state, run), NOW));
+        assert!(step.to_lowercase().starts_with(expected), "{step}, not {expected}");
+    }
+}
+
 /// A step in a few words.
 fn words(step: &Step) -> String {
     match step {

@@ -4,9 +4,9 @@
 //! | the volume | result |
 //! |---|---|
 //! | is missing or empty | gets the archive's files |
-//! | has files, and the grant says to replace them | the same |
+//! | has files, and the grant says to replace them | the same; its tasks pause for the rename |
 //! | has files otherwise | the archive is imported into them |
-//! | is used by a task, or the disk has no room for the archive | refused, and unchanged |
+//! | is used by a task that does not pause, or the disk has no room for the archive | refused, and unchanged |
 //!
 //! Only the disk's reserve limits the new files, so that a full volume can be restored too.
 
@@ -14,20 +14,52 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
+use parking_lot::MutexGuard;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use skep_api::{Error, ErrorKind, StorageGrant};
 use skep_runtime::{FileTree, Space};
+use skep_worker_core::PAUSE_GRACE_MAX;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
-use super::{DATA, MAKING, VolumeError, Volumes, io_error, is_name, remove_all};
+use super::{DATA, MAKING, State, VolumeError, Volumes, io_error, is_name, remove_all};
 
 /// Keeps a repeated restore apart from one that is still ending.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+/// How long tasks may take to release a volume: their grace period, and the time to end them.
+const RELEASE_TIME_MAX: Duration = PAUSE_GRACE_MAX.saturating_add(Duration::from_secs(15));
+const RELEASE_POLL: Duration = Duration::from_millis(5);
+
+/// Pauses the tasks of a volume until it is dropped.
+struct Pause<'a>(&'a Volumes, &'a str);
+
+impl<'a> Pause<'a> {
+    fn begin(volumes: &'a Volumes, name: &'a str) -> Self {
+        volumes.0.paused.send_modify(|names| names.push(name.to_owned()));
+        Self(volumes, name)
+    }
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.0.paused.send_modify(|names| {
+            if let Some(index) = names.iter().position(|name| name == self.1) {
+                names.remove(index);
+            }
+        });
+    }
+}
 
 impl Volumes {
+    /// The names of the volumes whose tasks must pause.
+    pub(crate) fn pauses(&self) -> watch::Receiver<Vec<String>> {
+        self.0.paused.subscribe()
+    }
+
     pub(super) fn restore_files(
         &self,
         name: &str,
@@ -37,7 +69,9 @@ impl Volumes {
         if !is_name(name) {
             return Err(VolumeError::Name(name.chars().take(100).collect()).into());
         }
-        self.check_unused(name)?;
+        if !grant.replaces_files {
+            self.check_unused(name)?;
+        }
         let listed = fs::read_dir(self.0.root.join(name).join(DATA));
         if !grant.replaces_files && listed.is_ok_and(|mut files| files.next().is_some()) {
             self.claim_one(name, None, grant)?;
@@ -74,9 +108,9 @@ impl Volumes {
 
     fn swap(&self, name: &str, staged: &Path, grant: &StorageGrant) -> Result<(), Error> {
         self.claim_one(name, None, grant)?;
-        // A task holds a volume before it opens it, and opens it under this lock.
-        let mut state = self.0.state.lock();
-        self.check_unused(name)?;
+        let pause = grant.replaces_files.then(|| Pause::begin(self, name));
+        let patience = if pause.is_some() { RELEASE_TIME_MAX } else { Duration::ZERO };
+        let mut state = self.lock_unused(name, patience)?;
         let data = self.0.root.join(name).join(DATA);
         // A plain rename replaces only an empty directory.
         let swapped = match fs::rename(staged, &data) {
@@ -92,6 +126,20 @@ impl Volumes {
             quota.invalidate();
         }
         Ok(skep_durable::sync_parent(&data).map_err(io_error("sync", name))?)
+    }
+
+    /// A task holds a volume before it opens it, and opens it under this lock.
+    fn lock_unused(&self, name: &str, patience: Duration) -> Result<MutexGuard<'_, State>, Error> {
+        let began = Instant::now();
+        loop {
+            let state = self.0.state.lock();
+            match self.check_unused(name) {
+                // A worker that has stopped pauses no task.
+                Err(_) if began.elapsed() < patience && !self.0.paused.is_closed() => drop(state),
+                checked => return checked.map(|()| state),
+            }
+            std::thread::sleep(RELEASE_POLL);
+        }
     }
 
     fn check_unused(&self, name: &str) -> Result<(), Error> {
@@ -156,6 +204,7 @@ mod tests {
             assert!(outcome.unwrap_err().message.contains(reason), "{reason}");
         }
         assert_eq!([names(""), names("v/_data")], ["v", "newer"]);
+        assert!(volumes.pauses().borrow().is_empty());
         assert!(before.is_same_directory(&volumes.files("v").unwrap()));
         volumes.release(Id::from_u128(1));
         volumes.restore_files("v", &grant, &mut &tar[..]).unwrap();

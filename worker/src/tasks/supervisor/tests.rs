@@ -1,6 +1,7 @@
 //! A worker with a fake engine and fake managers: its actions and reports.
 
 mod offline;
+mod pause;
 mod stopping;
 mod timeouts;
 
