@@ -117,13 +117,13 @@ pub(crate) struct BackupExportVolume {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BackupDrill {
-    /// `s3://BUCKET/PREFIX`, or an absolute directory (default: the swarm's backup directory)
+    /// `s3://BUCKET/PREFIX`, or an absolute directory (default: the swarm's target)
     pub(crate) target: Option<String>,
     /// URL of the S3 server (default: Amazon's)
-    #[arg(long, value_name = "URL", requires = "target")]
+    #[arg(long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
     /// Region of the bucket (default us-east-1)
-    #[arg(long, requires = "target")]
+    #[arg(long)]
     pub(crate) region: Option<String>,
     /// The file that `skep backup keygen` wrote
     #[arg(long, value_name = "FILE")]
@@ -137,6 +137,9 @@ pub(crate) struct BackupDrill {
     /// Rebuild the swarm as it was at this time, such as `2026-12-27 22:42` or `5 minutes ago`
     #[arg(long, value_name = "TIME")]
     pub(crate) to: Option<String>,
+    /// Give up a store, volume, image or lost node, and continue without it (repeatable)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) abandon: Vec<String>,
 }
 
 #[derive(Debug, Clone, Args)]

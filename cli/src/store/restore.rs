@@ -181,10 +181,10 @@ fn explain(error: RebuildError) -> CliError {
         }
         RebuildError::Read { reached: Some(time), .. } => {
             message = with_usable(&error, *time).message;
-            format!("the backup is intact up to there: `skep store restore --to {time}`")
+            format!("the backup is intact up to there: restore it with `--to {time}`")
         }
         RebuildError::Write(_) => "set TMPDIR to a directory with room for the store".to_owned(),
-        _ => "`skep store restore --to` with an earlier time may use an older snapshot".to_owned(),
+        _ => "`--to` with an earlier time may use an older snapshot".to_owned(),
     };
     CliError::new(message).hint(hint)
 }

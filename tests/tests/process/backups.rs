@@ -218,6 +218,9 @@ fn a_drill_runs_beside_the_original_and_a_rebuild_from_a_copy_makes_no_backups()
     let error =
         new.run(new.client().env("TMPDIR", scratch.path()).args(line.split(' ')))?.refused()?;
     ensure!(error.contains("the drill failed"), "{error}");
+    let line = format!("{line} --abandon shop/default");
+    let done = new.run(new.client().env("TMPDIR", scratch.path()).args(line.split(' ')))?;
+    ensure!(done.code == 0 && done.stderr.contains("does not cover shop/default"), "{done:?}");
     assert_eq!(fs::read_dir(scratch.path())?.count(), 0);
     assert_eq!(fs::read_dir(vault.path("target"))?.count(), 1, "a drill starts no set");
 

@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use super::isolated_node::IsolatedNode;
-use super::{Chosen, advance, place, report, restore_data, swarm, unrecorded_stores, warnings};
+use super::{Chosen, advance, apply_abandon, place, report, restore_data, swarm, warnings};
 use crate::args::{AddressFlags, BackupDrill, BackupTarget};
 use crate::backup_source::{open_target, read_key, time};
 use crate::client::Client;
@@ -47,8 +47,14 @@ async fn locate(connected: &Client, args: &BackupDrill) -> CliResult<(String, Op
     let request = pb::GetBackupStatusRequest::default();
     let status = connected.backups().get_backup_status(request).await;
     let status = status.map_err(|status| CliError::from(status).hint(hint))?.into_inner();
-    if !Path::new(&status.target).is_dir() {
-        let message = "the swarm is not backed up to a directory on this machine";
+    let is_bucket = status.target.starts_with("s3://");
+    // The status lacks the bucket's server, and the default may be another provider's.
+    if is_bucket && args.endpoint.is_none() && args.region.is_none() {
+        return Err(CliError::new(format!("the drill needs the server of {}", status.target))
+            .hint("add `--endpoint URL`, or for Amazon `--region REGION`"));
+    }
+    if !is_bucket && !Path::new(&status.target).is_dir() {
+        let message = "the swarm is not backed up to a bucket or a directory on this machine";
         return Err(CliError::new(message).hint(hint));
     }
     Ok((status.target, args.set.clone().or(Some(status.set))))
@@ -64,9 +70,7 @@ async fn drill(connected: &Client, args: &BackupDrill) -> CliResult<()> {
     let chosen = swarm::choose(&target, &key, set.as_deref(), time(args.to.as_deref())?).await?;
     let node = IsolatedNode::start().await?;
     let client = &node.client;
-    let loaded = Box::pin(swarm::load_images(client, &chosen, &[])).await;
-    let mut failures =
-        loaded.map_err(|error| error.hint("`skep backup verify` checks each image"))?.len();
+    let mut failures = Box::pin(swarm::load_images(client, &chosen, &args.abandon)).await?.len();
     let addresses = AddressFlags {
         advertise_addr: Some("127.0.0.1".to_owned()),
         listen_addr: Some("0.0.0.0:2377".to_owned()),
@@ -74,11 +78,17 @@ async fn drill(connected: &Client, args: &BackupDrill) -> CliResult<()> {
         ..AddressFlags::default()
     };
     Box::pin(swarm::restore_state(client, &chosen, &addresses, None, false)).await?;
-    let status = advance(client, pb::AdvanceRebuildRequest::default()).await?;
-    warnings::print_omitted(&chosen, &status.pending);
+    let (abandon, unrecorded) = apply_abandon(client, &chosen, &args.abandon).await?;
+    let status = advance(client, pb::AdvanceRebuildRequest { abandon, ..Default::default() }).await;
+    // The leader's hints name commands for its swarm, which ends with the drill.
+    let status = status.map_err(|error| match args.abandon.is_empty() {
+        true => error,
+        false => error.hint("a drill without `--abandon` prints the names"),
+    })?;
+    warnings::print_omitted(&chosen);
     let mut items = place(client, &chosen, &status).await?.pending;
     let mut unplaced = Vec::from_iter(items.extract_if(.., |item| item.node.is_empty()));
-    for store in unrecorded_stores(client, &chosen).await? {
+    for store in unrecorded {
         match StoreIdentity::split_name(&store.name).1.is_some() {
             true => unplaced.push(store),
             false => items.push(store),
@@ -93,7 +103,13 @@ async fn drill(connected: &Client, args: &BackupDrill) -> CliResult<()> {
         return Err(CliError::new(format!(
             "the drill failed: {failures} of the images, stores and volumes could not be restored"
         ))
-        .hint("check that TMPDIR has room, and run `skep backup verify` in the swarm"));
+        .hint(
+            "if TMPDIR has room, replace damaged backups with `skep backup now` in the swarm; or \
+             rehearse with `--to TIME` or `--abandon NAME`",
+        ));
+    }
+    if !args.abandon.is_empty() {
+        out::note(&format!("warning: the drill does not cover {}", args.abandon.join(", ")));
     }
     let seconds = began.elapsed().as_secs();
     out::line(&format!("The drill passed in {seconds}s. It started no task and changed no backup."))
@@ -111,9 +127,9 @@ async fn unpack(
     let (set, snapshot) =
         chosen.source.find_volume(&item.name, Some(&item.lost_node), chosen.at)?;
     let (object, scratch) = (chosen.source.object(snapshot.name(set)), node.scratch()?);
-    blocking(move || {
+    let unpacked = blocking(move || {
         node_api::extract_volume(&mut object.open()?, scratch.path()).map_err(std::io::Error::other)
-    })
-    .await?;
+    });
+    chosen.source.or_older(&snapshot.name(set), unpacked.await).await?;
     Ok(chosen.volume_time(set, snapshot))
 }

@@ -69,12 +69,7 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
     crate::swarm::backup::print_backup_target(client).await?;
 
     let request = pb::AdvanceRebuildRequest { replacements, ..Default::default() };
-    let mut unrecorded = unrecorded_stores(client, &chosen).await?;
-    let mut abandon = args.abandon.clone();
-    abandon.retain(|name| {
-        !chosen.has_image(name) && unrecorded.iter().all(|store| store.name != *name)
-    });
-    unrecorded.retain(|store| !args.abandon.contains(&store.name));
+    let (abandon, mut unrecorded) = apply_abandon(client, &chosen, &args.abandon).await?;
     let is_per_node =
         |store: &mut pb::PendingRestore| StoreIdentity::split_name(&store.name).1.is_some();
     for store in unrecorded.extract_if(.., is_per_node) {
@@ -94,7 +89,8 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
         status = advance(client, request.clone()).await?;
     }
     if is_first_run {
-        warnings::print_omitted(&chosen, &status.pending);
+        warnings::print_omitted(&chosen);
+        warnings::print_not_set_back(&chosen, &status.pending, &args.abandon);
     }
     let pb::RebuildStatus { mut pending, holding, .. } = place(client, &chosen, &status).await?;
     pending.retain(|item| !item.node.is_empty());
@@ -110,6 +106,22 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
         warnings::print_unavailable(client).await?;
     }
     conclude(&status, failures, &lost_images)
+}
+
+/// Returns the `names` that the leader must abandon, and the unrecorded stores that remain.
+async fn apply_abandon(
+    client: &Client,
+    chosen: &Chosen,
+    names: &[String],
+) -> CliResult<(Vec<String>, Vec<pb::PendingRestore>)> {
+    let mut unrecorded = unrecorded_stores(client, chosen).await?;
+    let mut abandon = names.to_vec();
+    abandon.retain(|name| {
+        !chosen.header.images.iter().any(|image| swarm::is_named(image, name))
+            && unrecorded.iter().all(|store| store.name != *name)
+    });
+    unrecorded.retain(|store| !names.contains(&store.name));
+    Ok((abandon, unrecorded))
 }
 
 /// Names the data that has no backup on purpose, and has the leader choose nodes for the rest.
@@ -164,8 +176,8 @@ async fn already_in_swarm(client: &Client, target: &Target) -> CliResult<()> {
             "This swarm was already rebuilt from backup set {set}. Nothing was changed."
         )),
         _ => Err(CliError::new("this node is already part of a swarm").hint(
-            "rebuild on a node with an empty data directory, or restore one store with `skep store \
-             restore`",
+            "rebuild on a node with an empty data directory, or restore one store with `skep restore \
+             store`",
         )),
     }
 }
@@ -195,11 +207,6 @@ impl Chosen {
                 _ => None,
             })
             .collect()
-    }
-
-    fn has_image(&self, name: &str) -> bool {
-        let mut images = self.header.images.iter();
-        images.any(|it| it.names.iter().any(|it| it == name) || it.digest.to_string() == name)
     }
 
     /// What the swarm remembers of this choice: the state's name, and the time if there is one.

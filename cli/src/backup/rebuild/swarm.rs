@@ -199,7 +199,9 @@ pub(super) async fn load_images(
             is_missing || (loaded.is_err() && chosen.is_image_damaged(image, &blobs).await);
         match loaded {
             Ok(()) => {}
-            Err(_) if abandon.contains(&name) => out::note(&format!("warning: no image {name}")),
+            Err(_) if abandon.iter().any(|it| is_named(image, it)) => {
+                out::note(&format!("warning: no image {name}"))
+            }
             Err(_) if is_missing && is_removed => warnings::print_deleted(&format!("image {name}")),
             Err(error) if is_lost => {
                 out::note(&format!("cannot restore image {name}: {error}"));
@@ -212,6 +214,11 @@ pub(super) async fn load_images(
         }
     }
     Ok(lost)
+}
+
+/// Whether `name` is one of an image's names, or its digest.
+pub(super) fn is_named(image: &StateImage, name: &str) -> bool {
+    image.names.iter().any(|it| it == name) || image.digest.to_string() == name
 }
 
 /// Returns the node's ID. The swarm continues its backups only if their target is `writable`.

@@ -48,8 +48,8 @@ pub(super) async fn print_fresh_starts(client: &Client, header: &StateHeader) ->
     Ok(())
 }
 
-/// Names the backups that are not among the `pending` ones, where users could expect them.
-pub(super) fn print_omitted(chosen: &Chosen, pending: &[pb::PendingRestore]) {
+/// Names the backups that are left out, where users could expect them.
+pub(super) fn print_omitted(chosen: &Chosen) {
     let header = &chosen.header;
     let volumes = BTreeSet::from_iter(header.volumes.iter().map(|(name, _)| name));
     let own = chosen.source.snapshots().filter(|(set, _)| *set == chosen.source.own().0);
@@ -60,7 +60,7 @@ pub(super) fn print_omitted(chosen: &Chosen, pending: &[pb::PendingRestore]) {
     for name in BTreeSet::from_iter(unused) {
         out::note(&format!(
             "warning: volume {name} is not restored, because no service backed it up at that time; \
-             `skep backup export-volume` gives its last backup"
+             `skep restore volume` gives its last backup"
         ));
     }
     let of_new_tenants = chosen.source.own().1.all().flatten().filter(|it| {
@@ -82,11 +82,21 @@ pub(super) fn print_omitted(chosen: &Chosen, pending: &[pb::PendingRestore]) {
             chosen.state.time
         ));
     }
-    let pending = BTreeSet::from_iter(pending.iter().map(|item| &item.name));
-    for name in header.stores.iter().chain(volumes).filter(|name| !pending.contains(name)) {
+}
+
+/// Names the data that is neither `pending` nor abandoned, because a node still has it.
+pub(super) fn print_not_set_back(
+    chosen: &Chosen,
+    pending: &[pb::PendingRestore],
+    abandon: &[String],
+) {
+    let (Some(at), header) = (chosen.at, &chosen.header) else { return };
+    let volumes = BTreeSet::from_iter(header.volumes.iter().map(|(name, _)| name));
+    let settled = BTreeSet::from_iter(pending.iter().map(|item| &item.name).chain(abandon));
+    for name in header.stores.iter().chain(volumes).filter(|name| !settled.contains(name)) {
         out::note(&format!(
             "warning: {name} is not set back to {at}: a node that still has it keeps its newer \
-             data; use `skep store restore --to` or `skep backup export-volume --to`"
+             data; use `skep restore store --to` or `skep restore volume --to`"
         ));
     }
 }
