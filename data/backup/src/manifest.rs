@@ -248,6 +248,29 @@ mod tests {
     }
 
     #[test]
+    fn the_golden_manifest_keeps_its_bytes_and_its_meaning() {
+        let stored = include_bytes!("../../../tests/golden/level-7.manifest");
+        let manifest = Manifest::decode(stored).unwrap();
+        assert_eq!(manifest.encode().unwrap(), stored);
+        let catalog = manifest.catalog();
+        let [state, store, volume] = Vec::from_iter(catalog.all().flatten())[..] else {
+            panic!("{catalog:?}");
+        };
+        let sum = |content: &str| {
+            let mut sum = Checksum::default();
+            sum.update(content.as_bytes());
+            sum.finish()
+        };
+        assert_eq!(manifest.entry(state).unwrap().checksum, Some(sum("data").1));
+        let mut logs = LogSummary::default();
+        logs.push(sum("one"));
+        logs.push(sum("two"));
+        assert_eq!((manifest.entry(store).unwrap().recorded, manifest.position(store)), (logs, 2));
+        assert_eq!(manifest.confirmed(volume), Time::from_secs(9));
+        assert!(manifest.is_damaged(&Blob::new(sum("blob").1, None).name(&manifest.set)));
+    }
+
+    #[test]
     fn a_listing_is_compared_as_the_table_says() {
         let name = |ordinal| Snapshot::new(Subject::State, ordinal, Time::ZERO).name("s");
         let mut manifest = Manifest::new("s");
