@@ -2,6 +2,7 @@
 
 mod fallback;
 mod manifest;
+mod order;
 mod time;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -174,7 +175,7 @@ impl Source {
     /// Like [`Self::snapshots`], for those that began by `at`.
     pub(crate) fn until(&self, at: Option<Time>) -> impl Iterator<Item = (&str, &Snapshot)> {
         let order = at.and_then(|at| {
-            last_position(self.snapshots().map(|it| (it.1.time, self.position(it))), at)
+            order::last_position(self.snapshots().map(|it| (it.1.time, self.position(it))), at)
         });
         self.snapshots().filter(move |it| {
             at.is_none_or(|at| it.1.time <= at && Some(self.position(*it)) <= order)
@@ -340,12 +341,6 @@ impl Source {
         let interruption = self.interruption.clone();
         Object { origin, key, tokio: Handle::current(), name, download: None, interruption }
     }
-}
-
-/// The position of the last upload by `at`: that of the one dated closest before it. A later upload
-/// with an earlier date was made while the clock was behind.
-fn last_position<P: Ord>(uploads: impl Iterator<Item = (Time, P)>, at: Time) -> Option<P> {
-    uploads.filter(|(time, _)| *time <= at).max().map(|(_, position)| position)
 }
 
 impl Interruption {
@@ -571,20 +566,5 @@ mod tests {
         }
         let cut = read(Err(Error::new(ErrorKind::Unavailable, "timed out"))).unwrap_err();
         assert_eq!(cut, "cannot read a/1: timed out");
-    }
-
-    #[test]
-    fn a_wrong_clock_hides_no_upload() {
-        for (dates, at, expected) in [
-            ([100, 200, 300], 250, Some(1)),
-            ([100, 200, 300], 50, None),
-            ([100, 100, 300], 100, Some(1)),
-            ([100, 5, 300], 150, Some(0)),
-            ([100, 5, 300], 300, Some(2)),
-            ([100, 9000, 300], 350, Some(2)),
-        ] {
-            let uploads = dates.into_iter().map(Time::from_secs).zip(0..);
-            assert_eq!(last_position(uploads, Time::from_secs(at)), expected, "{dates:?} {at}");
-        }
     }
 }

@@ -198,11 +198,12 @@ impl Session {
         Ok(session)
     }
 
-    /// Names a snapshot whose upload begins now.
-    pub(super) fn begin(&self, subject: Subject, date: Time) -> Snapshot {
+    /// Names a snapshot whose upload begins now. The clock is read under the lock, because a
+    /// restore takes a later ordinal with an earlier date for a wrong clock.
+    pub(super) fn begin(&self, subject: Subject, clock: impl FnOnce() -> Time) -> Snapshot {
         let mut known = self.known.lock();
         known.last_ordinal += 1;
-        Snapshot::new(subject, known.last_ordinal, date)
+        Snapshot::new(subject, known.last_ordinal, clock())
     }
 
     /// Records a snapshot that is complete on the target, and that began after `request`.

@@ -83,7 +83,7 @@ impl Backups {
     async fn upload_state(&self, session: &Session) -> Result<Duration> {
         // A deposed leader's state must not become the newest.
         self.group.read().await?;
-        let snapshot = session.begin(Subject::State, self.date());
+        let snapshot = session.begin(Subject::State, || self.date());
         let view = self.view();
         session.target.check_set(&session.set).await?;
         let mut stored = Stored::list(session).await?;

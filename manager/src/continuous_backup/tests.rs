@@ -34,7 +34,10 @@ async fn open(root: &Path, set: &str) -> Session {
 }
 
 async fn upload(session: &Session, subject: Subject, date: Time) -> String {
-    let mut snapshot = session.begin(subject, date);
+    let mut snapshot = session.begin(subject, || {
+        assert!(session.known.is_locked(), "dates and ordinals must have one order");
+        date
+    });
     if snapshot.subject != Subject::State {
         (snapshot.node, snapshot.store) = (Some(Id::from_u128(1)), Some(Id::from_u128(2)));
     }

@@ -146,7 +146,7 @@ impl Backups {
             if !is_due(&session, settings, node, &volume, date) {
                 return Err(Error::new(ErrorKind::AlreadyExists, "the volume is not due"));
             }
-            let mut snapshot = session.begin(Subject::Volume(volume.name, node), date);
+            let mut snapshot = session.begin(Subject::Volume(volume.name, node), || self.date());
             snapshot.owner = volume.tenant;
             let host = view.node(node).map(|node| node.description.hostname.clone());
             snapshot.host = host.unwrap_or_default();
@@ -155,7 +155,7 @@ impl Backups {
             let (id, name, owner) = held_store(&session, &view, node, &header.store)?;
             let subject = Subject::Store(name);
             check_rate(session.known.lock().catalog.series(&subject), node, date)?;
-            let mut snapshot = session.begin(subject, date);
+            let mut snapshot = session.begin(subject, || self.date());
             (snapshot.owner, snapshot.node, snapshot.store) = (owner, Some(node), Some(id));
             snapshot
         } else if header.sequence == 0 {
@@ -170,6 +170,7 @@ impl Backups {
                 header.sequence - 1,
             )?
         };
+        let date = if header.generation.is_empty() { snapshot.time } else { date };
         Ok(Accepted { session, node, header, snapshot, date, request: settings.requested, slots })
     }
 
