@@ -103,7 +103,7 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
         Some(pb::RestoreSwarmRequest { data, ..Default::default() })
     });
     let pieces = futures_util::stream::iter(std::iter::once(first).chain(more));
-    let done = client.node().restore_swarm(pieces).await?.into_inner();
+    let done = client.node().restore_swarm(reporting_target(pieces)).await?.into_inner();
     out::line(&format!(
         "Swarm restored: current node ({}) is now its only manager.\n\nExisting nodes \
              reconnect automatically. Remove lost managers with\n`skep node rm --force`, and \
@@ -113,10 +113,21 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
     print_backup_target(client).await
 }
 
+/// A request of a command that calls [`print_backup_target`].
+pub(crate) fn reporting_target<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert(skep_backup::REPORTS_TARGET_HEADER, 1_u32.into());
+    request
+}
+
 /// Says where a restored swarm writes its continuous backups.
 pub(crate) async fn print_backup_target(client: &Client) -> CliResult<()> {
-    let status = client.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await;
+    let request = pb::GetBackupStatusRequest { check_managers: true };
+    let status = client.backups().get_backup_status(request).await;
     match status.map(tonic::Response::into_inner) {
+        Ok(pb::BackupStatus { enabled: true, target, error, .. }) if !error.is_empty() => {
+            out::note(&format!("warning: backups to {target} are enabled, but fail: {error}"));
+        }
         Ok(pb::BackupStatus { enabled: true, target, set, .. }) => {
             out::line(&format!("Backups continue to {target}, in the new set {set}."))?;
         }
