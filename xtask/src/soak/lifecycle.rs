@@ -16,7 +16,8 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     install::test_programs()?;
     let mut tests = release::ignored_tests("swarm", "lifecycle::")?;
     if args.first() == Some(&"0") {
-        tests.env("SKEP_SOAK_ROUNDS", "1");
+        // The rounds of one seed.
+        tests.env("SKEP_SOAK_ROUNDS", "20");
     }
     command::run(
         tests

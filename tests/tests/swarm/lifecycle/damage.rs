@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::process::Command;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;
 use skep_api::IdGen;
 use skep_backup::{Credentials, Location, Target};
 use skep_tests::swarm::Swarm;
-use skep_tests::{LIMIT, files_below, run, wait_for};
+use skep_tests::{LIMIT, files_below, run, wait_for, wait_for_within};
 
 use super::plan::Random;
 use crate::backups::{LOGIN, SeaweedFs, skep};
@@ -39,6 +39,25 @@ enum Damage {
     ZeroBlock,
 }
 
+/// The check that an error comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Check {
+    BackupSucceeds,
+    VerifyPasses,
+    RestoreSucceeds,
+    StoreBackupEqualsModel,
+    VolumeBackupEqualsModel,
+    StoreEqualsModel,
+    StoreResponds,
+    CopiesReturn,
+}
+
+impl std::fmt::Display for Check {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the check {self:?} failed")
+    }
+}
+
 struct World {
     bucket: Option<SeaweedFs>,
     swarm: Swarm,
@@ -47,6 +66,8 @@ struct World {
     rows: BTreeMap<u64, String>,
     /// The one member that may have damage that nobody has found yet.
     damaged: Option<&'static str>,
+    /// How long a store may take to respond, or to get its copies back.
+    patience: Duration,
 }
 
 #[test]
@@ -56,7 +77,7 @@ fn random_damage_makes_no_claim_false() -> Result<()> {
     let rounds = number("SKEP_SOAK_ROUNDS", 200);
     for seed in first..first + rounds.div_ceil(ROUNDS_PER_SEED) {
         let mut world = World::new(seed)?;
-        for round in 0..ROUNDS_PER_SEED {
+        for round in 0..ROUNDS_PER_SEED.min(rounds - (seed - first) * ROUNDS_PER_SEED) {
             let started = Instant::now();
             world.round().with_context(|| format!("seed {seed} failed in round {round}"))?;
             println!("seed {seed}, round {round} passed in {:.0?}", started.elapsed());
@@ -65,13 +86,50 @@ fn random_damage_makes_no_claim_false() -> Result<()> {
     Ok(())
 }
 
+/// The control: each check passes at first, and fails for a fault that Skep cannot repair.
+#[test]
+#[ignore = "`cargo xtask soak lifecycle` runs it"]
+fn each_check_fails_when_its_claim_is_false() -> Result<()> {
+    let fails = |check: Check, outcome: Result<()>| {
+        let error = outcome.err().with_context(|| format!("{check:?} missed its fault"))?;
+        ensure!(error.downcast_ref() == Some(&check), "expected {check:?}: {error:#}");
+        println!("{check:?} noticed its fault");
+        Ok(())
+    };
+    let mut world = World::new(1)?;
+    world.write()?;
+    world.back_up()?;
+    world.skep("backup disable")?;
+    world.check_backup()?;
+    fails(Check::BackupSucceeds, world.back_up())?;
+    fs::write(world.swarm["m1"].data().join(VOLUME_FILE), "not backed up")?;
+    fails(Check::VolumeBackupEqualsModel, world.check_backup())?;
+    world.write()?;
+    fails(Check::StoreBackupEqualsModel, world.check_backup())?;
+    // Each call damages one directory in five.
+    (0..100).try_for_each(|_| world.damage_objects())?;
+    fails(Check::VerifyPasses, world.check_backup())?;
+    fails(Check::RestoreSucceeds, world.check_restores())?;
+
+    world.check_store()?;
+    world.sql(REPLICATED, "DELETE FROM t WHERE id = (SELECT max(id) FROM t)")?;
+    // This leaves the member stopped.
+    fails(Check::StoreEqualsModel, world.lose_member(MEMBERS[0]))?;
+    world.wait_for_copies("2/3")?;
+    world.patience = Duration::ZERO;
+    fails(Check::CopiesReturn, world.lose_member(MEMBERS[1]))?;
+    world.swarm[MEMBERS[1]].kill()?;
+    fails(Check::StoreResponds, world.write())
+}
+
 impl World {
     fn new(seed: u64) -> Result<Self> {
         let swarm = Swarm::form(1, 3)?;
         let bucket =
             seed.is_multiple_of(BUCKET_PERIOD).then(|| SeaweedFs::start(&swarm)).transpose()?;
         let random = Random(IdGen::from_u64(seed));
-        let world = Self { bucket, swarm, random, rows: BTreeMap::new(), damaged: None };
+        let world =
+            Self { bucket, swarm, random, rows: BTreeMap::new(), damaged: None, patience: LIMIT };
         let manager = &world.swarm["m1"];
         manager.load("store-client", "app:1")?;
         manager.skep_input(&["secret", "create", "s3", "-"], LOGIN.as_bytes())?.ok()?;
@@ -92,7 +150,8 @@ impl World {
         let public = world.skep("backup keygen -o key")?;
         world
             .skep(&format!("backup enable {} --recipient {public}", world.target("--secret s3")))?;
-        world.skep("backup now")?;
+        world.back_up()?;
+        world.wait_for_copies("3/3")?;
         Ok(world)
     }
 
@@ -105,9 +164,14 @@ impl World {
         if self.random.one_in(2) {
             self.write()?;
         }
-        self.skep("backup now --timeout 150s")?;
+        self.back_up()?;
         self.check_backup()?;
-        self.lose_member()
+        let node = self.random.pick(&MEMBERS);
+        self.lose_member(node)
+    }
+
+    fn back_up(&self) -> Result<()> {
+        self.skep("backup now --timeout 150s").map(drop).context(Check::BackupSucceeds)
     }
 
     fn write(&mut self) -> Result<()> {
@@ -137,24 +201,23 @@ impl World {
         if is_stopped {
             self.swarm[node].stop()?;
         }
-        let mut files = files_below(&self.swarm[node].data().join("worker/replicas/member/stores"))
-            .unwrap_or_default();
+        let copies = self.swarm[node].data().join("worker/replicas/member/stores");
+        let mut files =
+            wait_for("a file to damage", || files_below(&copies), |all| !all.is_empty())?;
         files.sort();
-        if !files.is_empty() {
-            let path = self.random.pick(&Vec::from_iter(&files));
-            let damage = self.random.damage();
-            println!("  {damage:?} {:?} on {node}, stopped: {is_stopped}", path.file_name());
-            // The node may have replaced the file since it was listed.
-            if let Ok(file) = fs::File::options().read(true).write(true).open(path) {
-                let at = self.random.0.below(file.metadata()?.len().max(1));
-                let mut byte = [0];
-                file.read_at(&mut byte, at)?;
-                match damage {
-                    Damage::Delete => ensure!(fs::remove_file(path).is_ok() || !path.exists()),
-                    Damage::Truncate => file.set_len(at)?,
-                    Damage::FlipBit => file.write_all_at(&[byte[0] ^ 1], at)?,
-                    Damage::ZeroBlock => file.write_all_at(&[0; 4096], at / 4096 * 4096)?,
-                }
+        let path = self.random.pick(&Vec::from_iter(&files));
+        let damage = self.random.damage();
+        println!("  {damage:?} {:?} on {node}, stopped: {is_stopped}", path.file_name());
+        // The node may have replaced the file since it was listed.
+        if let Ok(file) = fs::File::options().read(true).write(true).open(path) {
+            let at = self.random.0.below(file.metadata()?.len().max(1));
+            let mut byte = [0];
+            file.read_at(&mut byte, at)?;
+            match damage {
+                Damage::Delete => ensure!(fs::remove_file(path).is_ok() || !path.exists()),
+                Damage::Truncate => file.set_len(at)?,
+                Damage::FlipBit => file.write_all_at(&[byte[0] ^ 1], at)?,
+                Damage::ZeroBlock => file.write_all_at(&[0; 4096], at / 4096 * 4096)?,
             }
         }
         if is_stopped {
@@ -176,11 +239,16 @@ impl World {
     }
 
     fn check_backup(&self) -> Result<()> {
-        self.skep("backup verify --key-file key")?;
+        self.skep("backup verify --key-file key").context(Check::VerifyPasses)?;
+        self.check_restores()
+    }
+
+    fn check_restores(&self) -> Result<()> {
         let from = self.target("--credentials-file login");
         let file = self.swarm["m1"].dir().join("restored");
         let restore = |what: &str, reader: &mut Command| {
-            self.skep(&format!("restore {what} --from {from} --key-file key -o restored"))?;
+            self.skep(&format!("restore {what} --from {from} --key-file key -o restored"))
+                .context(Check::RestoreSucceeds)?;
             let content = run(reader, b"", LIMIT)?.ok()?;
             fs::remove_file(&file)?;
             anyhow::Ok(content)
@@ -190,32 +258,41 @@ impl World {
                 &format!("store {store}"),
                 Command::new("sqlite3").arg(&file).arg(CONTENT),
             )?;
-            ensure!(content == self.text(), "the backup of {store} differs from the model");
+            (content == self.text())
+                .then_some(())
+                .context(store)
+                .context(Check::StoreBackupEqualsModel)?;
         }
         let content = restore("volume uploads", Command::new("tar").arg("-xOf").arg(&file))?;
         let expected = fs::read_to_string(self.swarm["m1"].data().join(VOLUME_FILE))?;
-        ensure!(content == expected, "the volume's backup differs from the model");
+        ensure!(content == expected, Check::VolumeBackupEqualsModel);
         Ok(())
     }
 
-    fn lose_member(&mut self) -> Result<()> {
-        self.wait_for_copies()?;
-        let (node, loses_copies) = (self.random.pick(&MEMBERS), self.random.one_in(3));
+    fn check_store(&self) -> Result<()> {
+        ensure!(self.sql(REPLICATED, CONTENT)? == self.text(), Check::StoreEqualsModel);
+        Ok(())
+    }
+
+    fn lose_member(&mut self, node: &str) -> Result<()> {
+        self.wait_for_copies("3/3")?;
+        let loses_copies = self.random.one_in(3);
         println!("  killing {node}, with its copies: {loses_copies}");
         self.swarm[node].kill()?;
-        ensure!(self.sql(REPLICATED, CONTENT)? == self.text(), "the store differs from the model");
+        self.check_store()?;
         self.write()?;
         if loses_copies {
             fs::remove_dir_all(self.swarm[node].data().join("worker/replicas/member"))?;
             self.damaged.take_if(|damaged| *damaged == node);
         }
         self.swarm[node].restart()?;
-        self.wait_for_copies()
+        self.wait_for_copies("3/3")
     }
 
-    fn wait_for_copies(&self) -> Result<()> {
+    fn wait_for_copies(&self, wanted: &str) -> Result<()> {
         let copies = || self.skep("store ls -f name=service:app/default --format {{.Copies}}");
-        wait_for("3/3", copies, |copies| copies == "3/3\n").map(drop)
+        let shown = wait_for_within(self.patience, wanted, copies, |it| it.trim() == wanted);
+        shown.map(drop).context(Check::CopiesReturn)
     }
 
     fn text(&self) -> String {
@@ -232,7 +309,8 @@ impl World {
     /// Runs a script that is safe to repeat, until it succeeds.
     fn sql(&self, store: &str, script: &str) -> Result<String> {
         let args = ["store", "sql", "--format", "{{.line}}", store];
-        wait_for(store, || self.swarm["m1"].skep_input(&args, script.as_bytes())?.ok(), |_| true)
+        let send = || self.swarm["m1"].skep_input(&args, script.as_bytes())?.ok();
+        wait_for_within(self.patience, store, send, |_| true).context(Check::StoreResponds)
     }
 
     fn skep(&self, line: &str) -> Result<String> {
