@@ -45,7 +45,9 @@ cargo xtask TASK
   bench edge       size, memory, idle traffic and disk writes on a small device
   bench routes     HTTPS against Caddy with wasmtime, and with 10,000 routes (--seconds N)
   bench mesh       one stream between two nodes, against plain TLS
-  bench stores     cost of a key-value read, of replication and of backups; failover time
+  bench stores     cost of a key-value read, of replication and of backups; failover time.
+                   `bench stores [--mb N] PART...` runs some of: reads, writes, etcd, failover,
+                   backup, loss, idle, and with a store of 1,000 (or N) MB, restore and catch-up
   bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants, then
                    200 visitors of an invitation; `bench tenants visitors [N]` runs only that
   bench page       cost of the web UI with 1,000 constantly changing tasks on 50 nodes
@@ -92,7 +94,7 @@ fn main() -> ExitCode {
         ["bench", "sandbox"] => bench::sandbox(),
         ["bench", "routes"] => bench::routes::run("4"),
         ["bench", "routes", "--seconds", seconds] => bench::routes::run(seconds),
-        ["bench", "stores"] => bench::stores::run(),
+        ["bench", "stores", args @ ..] => bench::stores::run(args),
         ["bench", "fleet"] => bench::fleet(),
         ["bench", "edge"] => bench::edge::run(),
         ["bench", "mesh"] => bench::mesh::run(),

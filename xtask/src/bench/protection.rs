@@ -11,8 +11,9 @@ use super::etcd::Etcd;
 use super::stores::requests_per_second;
 use super::{median, memory, worst};
 
+pub(super) const PARTS: [&str; 6] = ["writes", "etcd", "failover", "backup", "loss", "idle"];
 pub(super) const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
-const WORKER: &str = "w1";
+pub(super) const WORKER: &str = "w1";
 /// Each node serves its own task of the service `app` at this port.
 pub(super) const PORT: u16 = 8080;
 pub(super) const CONNECTIONS: usize = 32;
@@ -27,7 +28,7 @@ const IDLE_TIME: Duration = Duration::from_secs(75);
 /// several uploads.
 const WRITE_TIME: Duration = Duration::from_secs(5);
 
-pub(super) fn run(setup: &Setup) -> Result<()> {
+pub(super) fn run(setup: &Setup, parts: &[&str]) -> Result<()> {
     let mut swarm = Swarm::form_with(3, 1, setup, &[])?;
     swarm["m1"].load("store-client", "app:1")?;
     let stores = r#"{"default": {"replicated": true}, "plain": {}, "remote": {}}"#;
@@ -39,17 +40,35 @@ pub(super) fn run(setup: &Setup) -> Result<()> {
     wait_for_write(&swarm, WORKER, "remote")?;
 
     let rate = |store| write_rate(&swarm, &leader, store);
-    ratio("replicated writes", "0.5", || rate("default"), || rate("plain"))?;
-    let etcd = Etcd::start(&swarm)?;
-    ratio("replicated writes, against etcd", "2", || rate("default"), || etcd.write_rate(&swarm))?;
-    drop(etcd);
-    let times: Result<Vec<_>> = (0..ROUNDS).map(|_| fail_over(&mut swarm)).collect();
-    print_times("writes resume after the home node is killed", "3 s", &times?);
-    backup(&mut swarm)?;
-    idle_memory(&swarm)
+    if parts.contains(&"writes") {
+        ratio("replicated writes", "0.5", || rate("default"), || rate("plain"))?;
+    }
+    if parts.contains(&"etcd") {
+        let etcd = Etcd::start(&swarm)?;
+        ratio(
+            "replicated writes, against etcd",
+            "2",
+            || rate("default"),
+            || etcd.write_rate(&swarm),
+        )?;
+    }
+    if parts.contains(&"failover") {
+        let times: Result<Vec<_>> = (0..ROUNDS).map(|_| fail_over(&mut swarm)).collect();
+        print_times("writes resume after the home node is killed", "3 s", &times?);
+    }
+    backup(&mut swarm, parts)?;
+    if parts.contains(&"idle") {
+        idle_memory(&swarm)?;
+    }
+    stop(swarm)
 }
 
-fn backup(swarm: &mut Swarm) -> Result<()> {
+/// A daemon that is dropped while it runs prints its log, as for a failure.
+pub(super) fn stop(mut swarm: Swarm) -> Result<()> {
+    MANAGERS.into_iter().chain([WORKER]).try_for_each(|node| swarm[node].kill())
+}
+
+fn backup(swarm: &mut Swarm, parts: &[&str]) -> Result<()> {
     let target = swarm["m1"].dir().join("backups");
     std::fs::create_dir(&target)?;
     let recipient = skep(swarm, &["backup", "keygen", "-o", "key"])?;
@@ -64,10 +83,14 @@ fn backup(swarm: &mut Swarm) -> Result<()> {
         write_rate(swarm, WORKER, "remote")
     };
     let disable = ["backup", "disable"];
-    ratio("writes with backup on", "0.95", || rate_after(&enable), || rate_after(&disable))?;
-    skep(swarm, &enable)?;
-    let lost: Result<Vec<_>> = (0..ROUNDS).map(|round| lose_home(swarm, round)).collect();
-    print_times("writes missing from the backup of a lost node", "5 s", &lost?);
+    if parts.contains(&"backup") {
+        ratio("writes with backup on", "0.95", || rate_after(&enable), || rate_after(&disable))?;
+    }
+    if parts.contains(&"loss") {
+        skep(swarm, &enable)?;
+        let lost: Result<Vec<_>> = (0..ROUNDS).map(|round| lose_home(swarm, round)).collect();
+        print_times("writes missing from the backup of a lost node", "5 s", &lost?);
+    }
     skep(swarm, &disable).map(drop)
 }
 

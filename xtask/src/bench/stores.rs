@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use skep_tests::{Daemon, Setup, free_port, http, wait_for};
+use skep_tests::{Daemon, Setup, free_port, guest, http, wait_for};
 
 use super::{protection, recovery};
 use crate::{command, guests, install, release};
@@ -15,15 +15,37 @@ const ROUNDS: usize = 7;
 const PATHS: [&str; 2] = ["/", "/default/get/greeting"];
 
 /// Measures the binary in `SKEP_BIN`, or else a release build.
-pub(crate) fn run() -> Result<()> {
-    install::test_programs()?;
+pub(crate) fn run(args: &[&str]) -> Result<()> {
+    let (size, parts) = match args {
+        ["--mb", size, parts @ ..] => (*size, parts),
+        parts => ("1000", parts),
+    };
+    let megabytes = size.parse::<usize>().ok().filter(|size| (10..=1500).contains(size));
+    let megabytes = megabytes.with_context(|| format!("--mb {size} must be from 10 to 1500"))?;
+    let all = [&["reads"][..], &protection::PARTS, &recovery::PARTS].concat();
+    for part in parts {
+        ensure!(all.contains(part), "unknown part `{part}`: choose from {}", all.join(", "));
+    }
+    let parts = if parts.is_empty() { &all[..] } else { parts };
     ensure!(install::is_root()?, "the nodes' network namespaces need root");
-    ensure!(command::found("etcd"), "etcd is not on PATH; conda-forge packages it");
-    guests::build()?;
+    let lacks_etcd = parts.contains(&"etcd") && !command::found("etcd");
+    ensure!(!lacks_etcd, "etcd is not on PATH; conda-forge packages it");
+    install::programs(&[("ip", "iproute2"), ("nft", "nftables"), ("wrk", "wrk")])?;
+    // An existing binary is measured with the existing guest, so that nothing is compiled.
+    if std::env::var_os("SKEP_BIN").is_none() || guest("store-client").is_err() {
+        guests::build()?;
+    }
     let setup = Setup { binary: Some(release::build()?), ..Setup::default() };
-    reads(&setup)?;
-    protection::run(&setup)?;
-    recovery::run(&setup)
+    if parts.contains(&"reads") {
+        reads(&setup)?;
+    }
+    if parts.iter().any(|part| protection::PARTS.contains(part)) {
+        protection::run(&setup, parts)?;
+    }
+    if parts.iter().any(|part| recovery::PARTS.contains(part)) {
+        recovery::run(&setup, parts, megabytes)?;
+    }
+    Ok(())
 }
 
 fn reads(setup: &Setup) -> Result<()> {
