@@ -5,6 +5,7 @@
 //! | exists | is kept | is replaced |
 //! | is gone | is restored | is restored |
 //! | has no backup from that time | a warning | a warning |
+//! | cannot be restored | an error, or with `--abandon` a warning | the same |
 
 use std::collections::BTreeSet;
 
@@ -35,6 +36,7 @@ struct SavedStack<'a> {
     services: Vec<ServiceSpec>,
     at: Option<Time>,
     keeps_data: bool,
+    abandon: &'a [String],
 }
 
 pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
@@ -49,7 +51,8 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
     }
     let mut archives = Vec::new();
     for volume in &volumes {
-        archives.push(volume.download(&source).await?);
+        let archive = saved.or_abandon("volume", &volume.name, volume.download(&source).await)?;
+        archives.extend(archive.map(|archive| (volume, archive)));
     }
     Box::pin(saved.load_images(client)).await?;
     // No data is replaced for a stack that the managers would refuse.
@@ -58,7 +61,7 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
     for store in stores {
         out::line(&format!("Restored store {}.", store.apply(client).await?))?;
     }
-    for (volume, archive) in volumes.iter().zip(archives) {
+    for (volume, archive) in archives {
         Box::pin(volume.apply(client, archive)).await?;
     }
     let done = client.control().deploy_stack(saved.request).await?.into_inner();
@@ -72,7 +75,7 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
 async fn find<'a>(
     client: &Client,
     source: &'a Source,
-    args: &RestoreStack,
+    args: &'a RestoreStack,
     at: Option<Time>,
 ) -> CliResult<SavedStack<'a>> {
     let name = &args.name;
@@ -106,7 +109,17 @@ async fn find<'a>(
         notes.iter().for_each(|note| out::note(note));
         request.services = deployed.iter().map(Into::into).collect();
         let (time, keeps_data) = (state.time, args.keep_data || at.is_none());
-        return Ok(SavedStack { source, set, time, header, request, services, at, keeps_data });
+        return Ok(SavedStack {
+            source,
+            set,
+            time,
+            header,
+            request,
+            services,
+            at,
+            keeps_data,
+            abandon: &args.abandon,
+        });
     }
     if let Some(error) = damage.filter(|_| !has_read_one) {
         return Err(error);
@@ -122,6 +135,18 @@ async fn is_tenant(client: &Client, name: &str) -> CliResult<bool> {
 }
 
 impl SavedStack<'_> {
+    /// Names an item that cannot be restored. Only the user may let services start without it.
+    fn or_abandon<T>(&self, kind: &str, name: &str, outcome: CliResult<T>) -> CliResult<Option<T>> {
+        let Err(error) = outcome else { return outcome.map(Some) };
+        let message = format!("cannot restore {kind} {name}: {}", error.message);
+        if self.abandon.iter().any(|it| it == name) {
+            out::note(&format!("warning: {message}; the stack is restored without this backup"));
+            return Ok(None);
+        }
+        let fix = error.hint.map(|hint| format!("{hint}; or ")).unwrap_or_default();
+        Err(CliError::new(message).hint(format!("{fix}add `--abandon {name}` to restore the rest")))
+    }
+
     async fn step(&self, client: &Client) -> CliResult<Step> {
         let pb::DeployStackRequest { stack, services, secrets, configs, .. } = &self.request;
         let (services, secrets, configs) = (services.len(), secrets.len(), configs.len());
@@ -147,7 +172,8 @@ impl SavedStack<'_> {
             } else if self.source.find(&Subject::Store(name.clone()), self.at).is_none() {
                 out::note(&without_backup("store", name));
             } else {
-                plans.push(StorePlan::new(client, self.source, name, self.at, name, None).await?);
+                let plan = StorePlan::new(client, self.source, name, self.at, name, None).await;
+                plans.extend(self.or_abandon("store", name, plan)?);
             }
         }
         Ok(plans)
@@ -174,7 +200,8 @@ impl SavedStack<'_> {
                 {
                     out::note(&format!("Keep volume {name}"));
                 } else if let Some(backup) = found {
-                    let plan = VolumePlan::new(client, backup, name, None).await?;
+                    let plan = VolumePlan::new(client, backup, name, None).await;
+                    let Some(plan) = self.or_abandon("volume", name, plan)? else { continue };
                     if plans.iter().any(|other| plan.has_destination_of(other)) {
                         return Err(CliError::new(format!(
                             "several backups of volume {name} would go to one node"
@@ -210,8 +237,9 @@ impl SavedStack<'_> {
                     names.push(name.clone());
                 }
             }
+            let name = image.names.first().unwrap_or(&digest);
             let image = StateImage::new(image.digest, names, image.blobs.clone());
-            load_image(client, self.source, &blobs, &image).await?;
+            self.or_abandon("image", name, load_image(client, self.source, &blobs, &image).await)?;
         }
         Ok(())
     }

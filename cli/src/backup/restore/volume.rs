@@ -29,7 +29,7 @@ use crate::{all_nodes, out};
 pub(super) struct VolumePlan {
     pub(super) step: Step,
     object: String,
-    name: String,
+    pub(super) name: String,
     node: String,
     intent: VolumeIntent,
 }

@@ -54,6 +54,12 @@ fn a_volume_and_a_removed_stack_are_restored_and_files_need_no_swarm() -> Result
 
     fs::write(note(&daemon), "jam")?;
     skep(&daemon, "backup now")?.ok()?;
+    damage(&vault, "/snapshots/volume/")?;
+    let stack = format!("restore stack shop -d --force --to now {key}");
+    refused(&daemon, &stack, "--abandon shop_data")?;
+    skep(&daemon, &format!("{stack} --abandon shop_data"))?.ok()?;
+    assert_eq!(fs::read_to_string(note(&daemon))?, "jam");
+    skep(&daemon, "backup now")?.ok()?;
     daemon.kill()?;
     let (target, file) = (vault.path("target"), vault.path("file"));
     for (what, start) in [("store shop/default", "SQLite format 3"), ("volume shop_data", "note")] {
