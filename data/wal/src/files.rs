@@ -95,7 +95,16 @@ impl StoreFiles {
 
     /// The write-ahead log, if it exists. SQLite holds no lock on it.
     pub(crate) fn log(&self, file: StoreFile) -> io::Result<Option<File>> {
-        match open(&self.directory.join(file.log_name()), OFlags::RDONLY) {
+        self.open_existing(file.log_name())
+    }
+
+    /// The file with the log's seal, if it has one.
+    pub(crate) fn sums(&self, file: StoreFile) -> io::Result<Option<File>> {
+        self.open_existing(&format!("{}-sums", file.name()))
+    }
+
+    fn open_existing(&self, name: &str) -> io::Result<Option<File>> {
+        match open(&self.directory.join(name), OFlags::RDONLY) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => opened.map(Some),
         }

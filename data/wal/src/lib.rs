@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `segment` | the unit of transfer, and its encoding |
 //! | `files` | opens a store's files safely |
-//! | `log` | reads committed transactions from a write-ahead log |
+//! | `log`, `seal` | read committed transactions from a write-ahead log, and notice damage |
 //! | `source` | finds the newest committed version of each page of one database |
 //! | `follower`, `page_set` | the pages that one follower still needs |
 //! | `capture` | a store with its followers, and the rules for checkpoints |
@@ -22,6 +22,7 @@ mod follower;
 mod history;
 mod log;
 mod page_set;
+mod seal;
 mod segment;
 mod source;
 #[cfg(test)]

@@ -96,8 +96,7 @@ impl Log {
             && read_at(&self.file, &mut frame, self.offset(number))?
             && pair_at(&frame, 8) == cursor.salts
         {
-            let checksum = self.checksum(cursor.checksum, &frame[..8]);
-            let checksum = self.checksum(checksum, &frame[FRAME_HEADER_BYTES..]);
+            let checksum = self.frame_checksum(cursor.checksum, &frame);
             let [page, file_pages] = pair_at(&frame, 0);
             if page == 0 || checksum != pair_at(&frame, 16) {
                 break;
@@ -112,12 +111,23 @@ impl Log {
         Ok(None)
     }
 
-    /// Reads the page in a frame, counted from 1.
+    /// Reads the page in a committed frame, counted from 1. It may have been damaged since its scan.
     pub(crate) fn read_page(&self, frame: u32, page: &mut [u8]) -> io::Result<()> {
-        match read_at(&self.file, page, self.offset(frame) + FRAME_HEADER_BYTES as u64)? {
-            true => Ok(()),
-            false => Err(invalid("the store's write-ahead log was truncated")),
+        // One read, from the checksum in the previous header on.
+        let before = if frame == 1 { 8 } else { 8 + page.len() };
+        let mut bytes = vec![0; before + FRAME_HEADER_BYTES + page.len()];
+        let is_whole = read_at(&self.file, &mut bytes, self.offset(frame) - before as u64)?;
+        let frame = &bytes[before..];
+        let expected = (self.start().salts, self.frame_checksum(pair_at(&bytes, 0), frame));
+        if !is_whole || (pair_at(frame, 8), pair_at(frame, 16)) != expected {
+            return Err(damaged());
         }
+        page.copy_from_slice(&frame[FRAME_HEADER_BYTES..]);
+        Ok(())
+    }
+
+    fn frame_checksum(&self, previous: [u32; 2], frame: &[u8]) -> [u32; 2] {
+        self.checksum(self.checksum(previous, &frame[..8]), &frame[FRAME_HEADER_BYTES..])
     }
 
     fn offset(&self, frame: u32) -> u64 {
@@ -138,6 +148,10 @@ impl Log {
         }
         [first, second]
     }
+}
+
+pub(crate) fn damaged() -> io::Error {
+    invalid("the store's write-ahead log is damaged; check the disk of its home node")
 }
 
 fn pair_at(bytes: &[u8], offset: usize) -> [u32; 2] {

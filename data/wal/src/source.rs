@@ -4,13 +4,15 @@
 //! needs no lock against SQLite, as long as every frame is scanned before it is checkpointed.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
 use crate::files::{Stamp, missing, read_at};
-use crate::log::{Cursor, Log, Transaction};
+use crate::log::{Cursor, Log, Transaction, damaged};
 use crate::page_set::PageSet;
+use crate::seal::Seal;
 use crate::segment::check_size;
 use crate::{StoreFile, StoreFiles, invalid};
 
@@ -28,6 +30,8 @@ const ATTEMPTS_MAX: usize = 3;
 pub(crate) struct Source {
     file: StoreFile,
     inode: u64,
+    /// The file with the log's seal.
+    sums: Option<File>,
     pub(crate) page_size: u32,
     /// The committed length.
     pub(crate) pages: u32,
@@ -96,6 +100,7 @@ impl Source {
         Ok(Self {
             file,
             inode: stamp.inode,
+            sums: files.sums(file)?,
             page_size,
             pages: pages as u32,
             cursor: None,
@@ -113,6 +118,23 @@ impl Source {
         &mut self,
         files: &StoreFiles,
         mut before: impl FnMut(&Self, &Log, &Transaction) -> io::Result<()>,
+    ) -> io::Result<u64> {
+        let mut count = 0;
+        for _ in 0..ATTEMPTS_MAX {
+            // Read first, because SQLite may commit or restart the log meanwhile.
+            let seal = Seal::read(self.sums.as_ref())?;
+            count += self.scan_log(files, &mut before)?;
+            if seal.is_reached(self.cursor) {
+                return Ok(count);
+            }
+        }
+        Err(damaged())
+    }
+
+    fn scan_log(
+        &mut self,
+        files: &StoreFiles,
+        before: &mut impl FnMut(&Self, &Log, &Transaction) -> io::Result<()>,
     ) -> io::Result<u64> {
         let Some(log) = self.current_log(files)? else { return Ok(0) };
         let mut count = 0;
@@ -258,6 +280,10 @@ impl Source {
         if start.map(|start| start.salts) == self.cursor.map(|cursor| cursor.salts) {
             return Ok(());
         }
+        let seal = Seal::read(self.sums.as_ref())?;
+        if self.cursor.is_some_and(|cursor| seal.is_for(cursor)) {
+            return Err(damaged());
+        }
         if !self.may_restart || log.is_some_and(|log| log.page_size() != self.page_size) {
             return Err(foreign_change(self.file));
         }
@@ -299,6 +325,7 @@ impl Source {
         let end = log.transaction(start)?.map(|transaction| transaction.end);
         match end == self.cursor || !log.is_current()? {
             true => Ok(()),
+            false if self.sums.is_some() => Err(damaged()),
             false => Err(withdrawn_commit()),
         }
     }

@@ -9,6 +9,7 @@
 //! The directory has hard links to the copy's files, which SQLite changes only in checkpoints of
 //! committed pages. A tenant's process could write them at any time, so it gets private files.
 //! Either way, SQLite checks the pages that it reads against [`PageSums`] in the directory.
+//! Damage to one of its logs ends the mount, which loses nothing that the group has committed.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -70,6 +71,8 @@ pub(super) struct Mount {
     lengths: [AtomicU64; 2],
     /// Whether an error of SQLite has started a check.
     is_suspected: AtomicBool,
+    /// Why SQLite has no checksums. Its writes could then spread damage, and are refused.
+    unchecked: OnceLock<StoreError>,
     /// A tenant's private files, opened before its process could replace them.
     private: [OnceLock<Arc<(fs::File, PageSums)>>; 2],
     pub(super) usage: Mutex<Usage>,
@@ -133,6 +136,7 @@ impl Mount {
             bytes_max,
             lengths: Default::default(),
             is_suspected: AtomicBool::new(false),
+            unchecked: OnceLock::new(),
             private: Default::default(),
             usage,
             end,
@@ -329,7 +333,11 @@ impl Mount {
                     }
                     Ok(_) => {}
                     // A full disk must not prevent reads.
-                    Err(error) => tracing::warn!(store = %this.id, %error, "reads are not checked"),
+                    Err(error) => {
+                        tracing::warn!(store = %this.id, %error, "reads are not checked");
+                        let message = format!("the leader's disk is full or faulty: {error}");
+                        this.unchecked.get_or_init(|| StoreError::Full(message));
+                    }
                 }
             }
             if this.tenant.is_some() {
@@ -415,6 +423,7 @@ impl Mount {
     /// SQLite keeps to the size limit, but a tenant's process is not trusted to. Nor does SQLite
     /// know about the other members' disks.
     fn check(&self, segment: &Segment) -> StoreResult<()> {
+        self.unchecked.get().cloned().map_or(Ok(()), Err)?;
         let bytes = u64::from(segment.file_pages()) * u64::from(segment.page_size());
         let before = self.lengths[segment.file().index()].swap(bytes, Ordering::Relaxed);
         if bytes > before {

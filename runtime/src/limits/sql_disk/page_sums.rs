@@ -1,7 +1,8 @@
 //! Fails SQLite's read of a damaged page, in a database that has a `-sums` file beside it.
 //!
-//! That file has big-endian numbers of 8 bytes: the page size, then each page's checksum, or 0 if it
-//! is unknown. SQLite's writes update it. It is never synced, so it must not outlive a crash.
+//! That file has big-endian numbers of 8 bytes: the page size, two for the seal of `log_sums`, then
+//! each page's checksum, or 0 if it is unknown. SQLite's writes update it. It is never synced, so it
+//! must not outlive a crash.
 #![expect(unsafe_code, reason = "SQLite takes a file's methods as C callbacks")]
 
 use std::collections::BTreeMap;
@@ -16,10 +17,11 @@ use std::{io, slice};
 use parking_lot::Mutex;
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods};
 
+use super::log_sums::{EMPTY_SEAL, LogSums};
 use super::no_wait;
 use super::vfs::{Methods, code, sums_of};
 
-const UNKNOWN: u64 = 0;
+pub(super) const UNKNOWN: u64 = 0;
 /// SQLite reads a database's header without a lock, and later again as a part of its page.
 const HEADER_BYTES: u64 = 100;
 
@@ -30,8 +32,9 @@ static OPEN: Mutex<BTreeMap<(u64, u64), Weak<PageSums>>> = Mutex::new(BTreeMap::
 /// The checksums against which [`crate::SqlDisk::vfs`] checks a database's pages, in any process.
 #[derive(Debug)]
 pub struct PageSums {
-    file: File,
-    page_size: u64,
+    pub(super) file: File,
+    pub(super) page_size: u64,
+    pub(super) log: Mutex<LogSums>,
 }
 
 impl PageSums {
@@ -44,9 +47,10 @@ impl PageSums {
     pub fn create(database: &Path, page_size: u32, sums: &[u64]) -> io::Result<Self> {
         let (path, page_size) = (sums_path(database), u64::from(page_size));
         let file = options().create_new(true).open(&path)?;
-        let bytes = Vec::from_iter([page_size].iter().chain(sums).flat_map(|it| it.to_be_bytes()));
+        let numbers = [&page_size].into_iter().chain(&EMPTY_SEAL).chain(sums);
+        let bytes = Vec::from_iter(numbers.flat_map(|it| it.to_be_bytes()));
         file.write_all_at(&bytes, 0).inspect_err(|_| drop(fs::remove_file(&path)))?;
-        Ok(Self { file, page_size })
+        Ok(Self { file, page_size, log: Mutex::default() })
     }
 
     /// Whether a page, counted from 1, is damaged. SQLite may write it meanwhile. Blocks.
@@ -72,7 +76,9 @@ impl PageSums {
         let mut open = OPEN.lock();
         open.retain(|_, sums| sums.strong_count() > 0);
         let shared = open.entry((metadata.dev(), metadata.ino())).or_default();
-        let sums = shared.upgrade().unwrap_or_else(|| Arc::new(Self { file, page_size }));
+        let sums = shared
+            .upgrade()
+            .unwrap_or_else(|| Arc::new(Self { file, page_size, log: Mutex::default() }));
         *shared = Arc::downgrade(&sums);
         Ok(Some(sums))
     }
@@ -101,7 +107,7 @@ impl PageSums {
     }
 
     fn get(&self, page: u64) -> io::Result<u64> {
-        let (mut sum, offset) = ([0_u8; 8], (8 * page).cast_signed());
+        let (mut sum, offset) = ([0_u8; 8], slot(page).cast_signed());
         // SAFETY: the file is open, and `sum` has 8 bytes.
         let count =
             unsafe { no_wait::read(self.file.as_raw_fd(), sum.as_mut_ptr().cast(), 8, offset) };
@@ -109,8 +115,12 @@ impl PageSums {
     }
 
     fn set(&self, page: u64, sum: u64) -> c_int {
-        code(self.file.write_all_at(&sum.to_be_bytes(), 8 * page))
+        code(self.file.write_all_at(&sum.to_be_bytes(), slot(page)))
     }
+}
+
+fn slot(page: u64) -> u64 {
+    8 * (page + EMPTY_SEAL.len() as u64)
 }
 
 fn sums_path(database: &Path) -> PathBuf {
@@ -119,7 +129,7 @@ fn sums_path(database: &Path) -> PathBuf {
     path.into()
 }
 
-fn options() -> OpenOptions {
+pub(super) fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
     options
@@ -195,7 +205,7 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, len: i64) -> c_int {
     // SAFETY: `attach` has prepared `file`.
     unsafe {
         let sums = &**sums_of(file);
-        match code(sums.file.set_len(8 * (len as u64 / sums.page_size + 1))) {
+        match code(sums.file.set_len(slot(len as u64 / sums.page_size + 1))) {
             ffi::SQLITE_OK => truncate(file, len),
             failure => failure,
         }

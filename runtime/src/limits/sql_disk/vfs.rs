@@ -1,4 +1,4 @@
-//! SQLite's `unix-excl` VFS, with our own temporary files, checks on pages and on writes to the
+//! SQLite's `unix-excl` VFS, with our own temporary files, checks on pages and on the
 //! log, and no waiting in inline statements.
 #![expect(unsafe_code, reason = "SQLite takes a VFS as C callbacks")]
 
@@ -14,6 +14,7 @@ use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
 use super::temporary_file::TemporaryFile;
 use super::{Call, PageSums, no_wait};
 use crate::SqlMemory;
+use crate::limits::sql_memory::is_inline;
 
 const NAME: &CStr = c"skep";
 
@@ -108,14 +109,29 @@ unsafe extern "C" fn open(
             (*file).pMethods = ptr::null();
             return ffi::SQLITE_CANTOPEN;
         };
+        // A log borrows the checksums of its database, which SQLite closes later.
+        let borrowed: *const PageSums = match flags & ffi::SQLITE_OPEN_WAL {
+            0 => ptr::null(),
+            _ => *sums_of(ffi::sqlite3_database_file_object(name)),
+        };
+        if borrowed.as_ref().is_some_and(|sums| sums.open_log(path).is_err()) {
+            (*file).pMethods = ptr::null();
+            return ffi::SQLITE_IOERR_READ;
+        }
         let outcome = open(parent, name, file, flags, granted);
+        sums_of(file).write(borrowed);
         if let Some(sums) = sums.flatten().filter(|_| outcome == ffi::SQLITE_OK) {
             sums.attach(file);
         }
         if outcome == ffi::SQLITE_OK && flags & ffi::SQLITE_OPEN_WAL != 0 {
             let methods = LOG_METHODS.get_or_init(|| {
                 let original = (*file).pMethods.read();
-                let checked = sqlite3_io_methods { xWrite: Some(write_log), ..original };
+                let checked = sqlite3_io_methods {
+                    xRead: Some(read_log),
+                    xWrite: Some(write_log),
+                    xTruncate: Some(truncate_log),
+                    ..original
+                };
                 Methods { original, checked }
             });
             (*file).pMethods = &raw const methods.checked;
@@ -124,7 +140,7 @@ unsafe extern "C" fn open(
     }
 }
 
-/// Where a database keeps its checksums: after the parent's part of `file`.
+/// Where a database or its log keeps its checksums, or null: after the parent's part of `file`.
 ///
 /// # Safety
 ///
@@ -153,8 +169,59 @@ unsafe extern "C" fn write_log(
     if Call::current().is_some_and(|call| !call.allows_log_write(len as u64, growth)) {
         return ffi::SQLITE_FULL;
     }
-    // SAFETY: the parent opened `file`, and gets SQLite's arguments.
-    unsafe { write(file, data, len, offset) }
+    // SAFETY: `open` has prepared `file`, `data` has `len` bytes, and the parent gets SQLite's arguments.
+    unsafe {
+        let Some(sums) = (*sums_of(file)).as_ref() else { return write(file, data, len, offset) };
+        let content = slice::from_raw_parts(data.cast::<u8>(), len as usize);
+        if offset == 0 && sums.restart_log().is_err() {
+            return ffi::SQLITE_IOERR_WRITE;
+        }
+        match write(file, data, len, offset) {
+            ffi::SQLITE_OK => code(sums.record_log(content, offset as u64)),
+            failure => failure,
+        }
+    }
+}
+
+unsafe extern "C" fn read_log(
+    file: *mut sqlite3_file,
+    buffer: *mut c_void,
+    len: c_int,
+    offset: i64,
+) -> c_int {
+    let Some(read) = LOG_METHODS.get().and_then(|it| it.original.xRead) else {
+        return ffi::SQLITE_IOERR_READ;
+    };
+    // SAFETY: `open` has prepared `file`, and a successful read fills the `len` bytes of `buffer`.
+    unsafe {
+        let outcome = read(file, buffer, len, offset);
+        let Some(sums) = (*sums_of(file)).as_ref() else { return outcome };
+        let is_damaged = match outcome {
+            ffi::SQLITE_OK => {
+                let data = slice::from_raw_parts(buffer.cast::<u8>(), len as usize);
+                !sums.is_log_intact(data, offset as u64)
+            }
+            _ => !is_inline(),
+        };
+        if is_damaged {
+            sums.condemn_log();
+            return ffi::SQLITE_IOERR_READ;
+        }
+        outcome
+    }
+}
+
+unsafe extern "C" fn truncate_log(file: *mut sqlite3_file, len: i64) -> c_int {
+    let Some(truncate) = LOG_METHODS.get().and_then(|it| it.original.xTruncate) else {
+        return ffi::SQLITE_IOERR_TRUNCATE;
+    };
+    // SAFETY: `open` has prepared `file`, and the parent gets SQLite's arguments.
+    unsafe {
+        if len == 0 && (*sums_of(file)).as_ref().is_some_and(|sums| sums.restart_log().is_err()) {
+            return ffi::SQLITE_IOERR_TRUNCATE;
+        }
+        truncate(file, len)
+    }
 }
 
 /// # Safety

@@ -46,7 +46,7 @@ fn database(node: &Node) -> PathBuf {
     node.directory(STORE).join(StoreFile::Sql.name())
 }
 
-fn spoil(path: PathBuf, offset: u64) {
+pub(super) fn spoil(path: PathBuf, offset: u64) {
     OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"bad", offset).unwrap();
 }
 

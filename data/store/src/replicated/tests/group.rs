@@ -33,13 +33,13 @@ struct Link {
     addr: String,
 }
 
-struct Swarm {
+pub(super) struct Swarm {
     members: Vec<Arc<Member>>,
     network: Network,
     _root: TempDir,
 }
 
-struct Client(Arc<Member>, ServedSession);
+pub(super) struct Client(Arc<Member>, ServedSession);
 
 #[async_trait]
 impl Transport for Link {
@@ -68,7 +68,7 @@ async fn eventually<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
 }
 
 impl Swarm {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let root = tempfile::tempdir().unwrap();
         let network = Network::default();
         let mut members = Vec::new();
@@ -109,7 +109,7 @@ impl Swarm {
         Self { members, network, _root: root }
     }
 
-    async fn leader_except(&self, other: Option<&Arc<Member>>) -> Arc<Member> {
+    pub(super) async fn leader_except(&self, other: Option<&Arc<Member>>) -> Arc<Member> {
         let leads = |member: &&Arc<Member>| {
             member.term().is_some() && other.is_none_or(|other| other.owner != member.owner)
         };
@@ -123,7 +123,7 @@ impl Swarm {
     }
 
     /// Stops the members, and checks that their files are the same.
-    async fn finish(self) {
+    pub(super) async fn finish(self) {
         let copy = |member: &Arc<Member>| member.machine.0.get(STORE).unwrap();
         let versions = || self.members.iter().map(|it| copy(it).lock().state.version);
         eventually("all copies", || (versions().min() == versions().max()).then_some(())).await;
@@ -142,12 +142,12 @@ impl Swarm {
 }
 
 impl Client {
-    fn new(member: &Arc<Member>) -> Self {
+    pub(super) fn new(member: &Arc<Member>) -> Self {
         Self(member.clone(), ServedSession::default())
     }
 
     /// The values of the result, the error, `refused` or `lost`.
-    async fn sql(&mut self, text: &str) -> String {
+    pub(super) async fn sql(&mut self, text: &str) -> String {
         let request =
             Request::Sql(pb::SqlStatement { text: text.to_owned(), ..Default::default() });
         match Box::pin(self.0.call(STORE, &mut self.1, request)).await {

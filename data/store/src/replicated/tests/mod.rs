@@ -3,6 +3,7 @@
 mod copies;
 mod damage;
 mod group;
+mod log_damage;
 
 use skep_api::Id;
 use skep_data_core::member::Owner;
