@@ -6,7 +6,7 @@
 //! | does not list it as a member | anything | keep it closed |
 //! | lists it | nothing, or this group | run |
 //! | names it as the survivor of a recovery | the group to recover | recover |
-//! | lists it, and a leader has called | this group, damaged | delete, and catch up as a new member |
+//! | lists it, and a leader has called | this group, damaged | replace: catch up as a new member, and then delete |
 //! | lists it, and a leader has called or it is the founder | another group or node | set aside |
 //! | lists it | anything else | keep it closed, for `skep store recover` |
 //!
@@ -49,6 +49,8 @@ pub enum Step {
     Recover(Owner),
     /// Delete it.
     Delete,
+    /// Start empty, and keep it until the new copy is complete and intact.
+    Replace,
     /// Keep it under another name, and start empty.
     SetAside,
 }
@@ -82,7 +84,7 @@ pub fn next_step(
         (Disk::Empty, _) => Step::Run(own),
         (Disk::Intact(owner), _) if owner == own => Step::Run(own),
         (Disk::Intact(owner), Some(Some(old))) if owner.group == old => Step::Recover(own),
-        (Disk::Damaged(Some(owner)), _) if owner == own && is_called => Step::Delete,
+        (Disk::Damaged(Some(owner)), _) if owner == own && is_called => Step::Replace,
         _ if is_called || recovers == Some(None) => Step::SetAside,
         _ => Step::Close,
     }
@@ -118,7 +120,7 @@ mod tests {
             (Some(&outside), Disk::Intact(own), [Step::Close; 2]),
             (Some(&member), Disk::Empty, [Step::Run(own); 2]),
             (Some(&member), Disk::Intact(own), [Step::Run(own); 2]),
-            (Some(&member), Disk::Damaged(Some(own)), [Step::Close, Step::Delete]),
+            (Some(&member), Disk::Damaged(Some(own)), [Step::Close, Step::Replace]),
             (Some(&member), Disk::Damaged(None), [Step::Close, Step::SetAside]),
             (Some(&member), Disk::Intact(earlier), [Step::Close, Step::SetAside]),
             (Some(&member), Disk::Intact(rejoined), [Step::Close, Step::SetAside]),

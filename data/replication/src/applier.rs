@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::entry::{Batch, index_of};
 use crate::log::{Log, stopped};
-use crate::{Entry, RaftEntry, StateMachine, StorageError, Stream, Types};
+use crate::{Entry, RaftEntry, SnapshotSpace, StateMachine, StorageError, Stream, Types};
 
 /// The bytes that are loaded for one call of the state machine.
 const CHUNK_BYTES_MAX: usize = 2 << 20;
@@ -176,9 +176,9 @@ impl Installation<'_> {
     pub(crate) async fn run(
         mut self,
         stream: &mut dyn Stream,
-        reserve_bytes: u64,
+        space: SnapshotSpace,
     ) -> io::Result<()> {
-        self.applier.machine.install_snapshot_within(stream, reserve_bytes).await?;
+        self.applier.machine.install_snapshot_within(stream, space).await?;
         self.applied.received = self.checkpoint;
         Ok(())
     }

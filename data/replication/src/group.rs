@@ -201,6 +201,15 @@ impl Group {
         applied >= self.member.stored_last
     }
 
+    /// Whether this member votes, and has applied the log up to the entry that says so.
+    pub fn has_joined(&self) -> bool {
+        let Some(raft) = self.member.shell.raft() else { return false };
+        let metrics = raft.metrics().borrow().clone();
+        let stored = &metrics.membership_config;
+        let is_voter = stored.membership().voter_ids().any(|id| id == self.id());
+        is_voter && metrics.last_applied >= *stored.log_id()
+    }
+
     /// Tells the other members whether this one has [`CopyFault::Damaged`].
     pub fn set_damaged(&self, is_damaged: bool) {
         self.member.faults.lock().is_damaged = is_damaged;

@@ -19,6 +19,17 @@ pub trait Transport: Send + Sync + 'static {
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>>;
 }
 
+/// The disk space that a snapshot may use.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct SnapshotSpace {
+    /// What must stay free.
+    pub reserve_bytes: u64,
+    /// Whether the old state may give way before the new one is complete, because a majority holds
+    /// the state without this member.
+    pub may_overwrite: bool,
+}
+
 /// The replicated state.
 ///
 /// Calls of `apply`, `sync` and `install_snapshot` never overlap.
@@ -45,12 +56,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// entries that follow those applied so far must still produce the right state.
     async fn install_snapshot(&self, stream: &mut dyn Stream) -> io::Result<()>;
 
-    /// As [`Self::install_snapshot`], but leaves that many bytes free on the disk, or fails with
+    /// As [`Self::install_snapshot`], but keeps within the given space, or fails with
     /// [`io::ErrorKind::StorageFull`]. The group calls this one.
     async fn install_snapshot_within(
         &self,
         stream: &mut dyn Stream,
-        _reserve_bytes: u64,
+        _space: SnapshotSpace,
     ) -> io::Result<()> {
         self.install_snapshot(stream).await
     }

@@ -37,7 +37,7 @@ pub use self::entry::{ENTRY_BYTES_MAX, Entry, Term};
 pub use self::error::GroupError;
 pub use self::fault::CopyFault;
 pub use self::group::{Group, GroupConfig, MemberStatus, Status};
-pub use self::interface::{StateMachine, Stream, Transport};
+pub use self::interface::{SnapshotSpace, StateMachine, Stream, Transport};
 pub use self::log::{last_append, replay_log};
 pub use self::proposer::{Leadership, Proposal};
 

@@ -200,6 +200,7 @@ impl RaftNetwork<Types> for PeerClient {
             to: self.id,
             vote: Some(vote_to_pb(&vote)),
             meta: Some(snapshot_meta_to_pb(&snapshot.meta)),
+            is_redundant: self.member.is_redundant(self.id, snapshot.meta.last_log_id),
         };
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),

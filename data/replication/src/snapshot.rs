@@ -21,11 +21,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::Stream;
 use crate::links::{accepted, need, unavailable};
 use crate::member::Member;
 use crate::server::refusal;
 use crate::wire::{self, Call, Response, SnapshotHeader};
+use crate::{SnapshotSpace, Stream};
 
 /// How long one side waits for the other, which may be syncing a large file.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -61,6 +61,7 @@ impl Member {
         self.log.measure_free_space().await;
         let reserve = self.snapshot_reserve();
         let room = self.log.free().saturating_sub(reserve);
+        let space = SnapshotSpace { reserve_bytes: reserve, may_overwrite: header.is_redundant };
         let needed = match self.needed_snapshot(header, room) {
             Ok(needed) => needed,
             Err(error) => return finish(stream, &refusal(error)).await,
@@ -75,7 +76,7 @@ impl Member {
         let wanted = Response { wants_snapshot: true, ..Response::default() };
         wire::write(&mut stream, &wire::frame(&wanted)).await?;
         let mut stream = Supervised::new(stream, cancel);
-        let outcome = installation.run(&mut stream, reserve).await;
+        let outcome = installation.run(&mut stream, space).await;
         match outcome.as_ref().map_err(DiskFault::of) {
             Err(fault) if fault == DiskFault::FULL => {
                 self.faults.lock().note_shortage(room, Instant::now());

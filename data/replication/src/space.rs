@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use skep_api::essential_task;
-use skep_raft::DiskFault;
+use skep_raft::{DiskFault, LogId};
 
 use crate::GroupError;
 use crate::log::FREE_BYTES_MIN;
@@ -47,6 +47,18 @@ impl Member {
     /// The bytes that a snapshot must leave free.
     pub(crate) fn snapshot_reserve(&self) -> u64 {
         if self.is_spare(self.peers_below(u64::MAX)) { self.log.reserve() } else { FREE_BYTES_MIN }
+    }
+
+    /// On the leader, whether a majority without `peer` has reached `checkpoint` and has no fault.
+    pub(crate) fn is_redundant(&self, peer: u64, checkpoint: Option<LogId>) -> bool {
+        let matched =
+            self.shell.raft().and_then(|raft| raft.metrics().borrow().replication.clone());
+        let Some(mut behind) = matched else { return false };
+        behind.retain(|id, matched| *id != self.shell.id && *matched < checkpoint);
+        let mut excluded = BTreeSet::from_iter(behind.into_keys().chain([peer]));
+        excluded.extend(self.faults.lock().peers.keys());
+        excluded.extend(self.faults.lock().own().map(|_| self.shell.id));
+        self.others_suffice(&excluded)
     }
 
     /// Whether the group works without this member and the `excluded` ones.

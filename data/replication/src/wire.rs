@@ -73,6 +73,9 @@ pub(crate) struct SnapshotHeader {
     pub(crate) vote: Option<pb::Vote>,
     #[prost(message, optional, tag = "4")]
     pub(crate) meta: Option<pb::SnapshotMeta>,
+    /// Whether a majority holds the state without the receiver.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_redundant: bool,
 }
 
 /// Holds an error, or the fields that belong to the call.

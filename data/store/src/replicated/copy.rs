@@ -27,6 +27,7 @@ use super::StoreId;
 use super::checksums::{Checksums, Digest, LOST, UNKNOWN};
 use super::entry::{Batch, Description};
 use super::index::{Index, Saved, create_file};
+use super::patch::patch_path;
 
 pub(super) struct StoreCopy {
     id: StoreId,
@@ -36,6 +37,8 @@ pub(super) struct StoreCopy {
     /// Whether the state in the index needs each journal.
     is_journal_saved: [bool; 2],
     is_dirty: bool,
+    /// Whether pages of a snapshot still wait beside the files.
+    pub(super) has_patches: bool,
     pub(super) unfinished: Option<Unfinished>,
     /// The snapshots that read the files and journals.
     pub(super) pins: usize,
@@ -108,6 +111,7 @@ impl StoreCopy {
         for file in StoreFile::ALL {
             let has_sums = copy.sums[file.index()].load(copy.state.version)?;
             let is_emptied = copy.ensure_file(file)?.len() == 0
+                && !copy.has_patches
                 && copy.state.journal_bytes[file.index()] == 0
                 && copy.state.description.is_some();
             let digests = copy.read_journal(file, |_| Ok(()))?;
@@ -136,6 +140,7 @@ impl StoreCopy {
             damaged_stores: watch::Sender::default(),
             lacks_pages: false,
             modified: [None; 2],
+            has_patches: StoreFile::ALL.iter().any(|file| patch_path(&directory, *file).exists()),
             directory,
             is_journal_saved: state.journal_bytes.map(|bytes| bytes > 0),
             state,
@@ -162,6 +167,7 @@ impl StoreCopy {
         if self.holder.is_some_and(|holder| holder != Holder::Leading(batch.term)) {
             self.holder = Some(Holder::Deposed);
         }
+        self.merge_patches(index)?;
         let segment = &batch.segment;
         let file = segment.file();
         self.begin_change(file)?;
@@ -219,6 +225,7 @@ impl StoreCopy {
 
     /// Makes the files complete. SQLite must not have them open.
     pub(super) fn redo(&mut self, index: &Index) -> io::Result<()> {
+        self.merge_patches(index)?;
         for file in StoreFile::ALL {
             let bytes = self.state.journal_bytes[file.index()];
             if bytes == 0 {

@@ -4,23 +4,26 @@
 //! content of its files and lists the pages that it wants, and the sender sends those as segments.
 //!
 //! They are staged in a sparse file, which a later attempt reuses. The old copy stays whole until
-//! they are merged into it: at the end, or earlier if the disk has no room for both. From then on it
-//! is *torn*, until this snapshot, another one or the log completes it.
+//! all have arrived and were read back intact, and that file becomes the new copy's `patch`.
+//!
+//! If the disk has no room for both and a majority holds the store elsewhere, they are merged
+//! earlier. The old copy is then *torn*, until this snapshot, another one or the log completes it.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use skep_api::Bytes;
-use skep_replication::Stream;
+use skep_replication::{SnapshotSpace, Stream};
 use skep_runtime::DiskReserve;
 use skep_wal::{End, Segment, StoreFile};
 
 use super::checksums::{BATCH_BYTES, Checksums, Shape, UNKNOWN, checksum};
 use super::index::{create_directory, create_file};
 use super::machine::{Machine, SharedCopy};
+use super::patch::{self, patch_path};
 use super::wire::{read_json, write_json};
 use super::{StoreId, on_disk};
 use crate::sqlite::database::free_bytes;
@@ -37,7 +40,7 @@ pub(super) struct Patch {
     old: Option<SharedCopy>,
     /// The version that all listed pages belong to.
     version: u64,
-    reserve: u64,
+    space: SnapshotSpace,
     staging: PathBuf,
     /// The directory of the new copy.
     directory: PathBuf,
@@ -93,16 +96,16 @@ impl Patch {
         machine: Machine,
         (id, version, shapes): (StoreId, u64, [Shape; 2]),
         directory: PathBuf,
-        reserve: u64,
+        mut space: SnapshotSpace,
     ) -> io::Result<Self> {
         if !shapes.into_iter().all(Shape::is_valid) {
             return Err(io::ErrorKind::InvalidData.into());
         }
         let (old, staging) = (machine.0.get(id), machine.0.index.staging_directory(id));
         create_directory(&staging)?;
-        let open = |directory: &Path, file: StoreFile| {
-            OpenOptions::new().read(true).write(true).open(directory.join(file.name()))
-        };
+        // A copy that is torn already has nothing to lose.
+        space.may_overwrite |= old.as_ref().is_some_and(|old| old.lock().state.is_torn());
+        let open = |directory: &Path, file: StoreFile| patch::open(&directory.join(file.name()));
         let (mut parts, mut needed) = (Vec::new(), 0_u64);
         for (file, shape) in StoreFile::ALL.into_iter().zip(shapes) {
             let staged_bytes = create_file(&staging.join(file.name()))?.metadata()?.blocks() * 512;
@@ -121,8 +124,8 @@ impl Patch {
                 sums,
             });
         }
-        check_room(&staging, needed, reserve)?;
-        Ok(Self { machine, old, version, reserve, staging, directory, parts })
+        check_room(&staging, needed, space.reserve_bytes)?;
+        Ok(Self { machine, old, version, space, staging, directory, parts })
     }
 
     /// The counterpart of [`send`].
@@ -153,14 +156,17 @@ impl Patch {
 
     /// Puts the databases into the new directory, whose journals lead to `version`.
     pub(super) fn finish(mut self, version: u64) -> io::Result<()> {
-        self.merge()?;
+        self.check_staged()?;
         for (file, part) in StoreFile::ALL.into_iter().zip(&mut self.parts) {
-            part.old.as_ref().unwrap_or(&part.staged).set_len(part.sums.shape.bytes())?;
             part.sums.save(version)?;
-            let to = self.directory.join(file.name());
-            match &self.old {
-                Some(old) => fs::hard_link(old.lock().directory.join(file.name()), to)?,
-                None => fs::rename(self.staging.join(file.name()), to)?,
+            let (staged, to) = (self.staging.join(file.name()), self.directory.join(file.name()));
+            if let Some(old) = &self.old {
+                part.staged.sync_all()?;
+                fs::hard_link(old.lock().directory.join(file.name()), to)?;
+                fs::rename(staged, patch_path(&self.directory, file))?;
+            } else {
+                part.staged.set_len(part.sums.shape.bytes())?;
+                fs::rename(staged, to)?;
             }
         }
         fs::remove_dir_all(&self.staging)
@@ -196,13 +202,15 @@ impl Patch {
     fn stage(&mut self, n: usize, segment: &Segment) -> io::Result<()> {
         let bytes = segment.as_bytes().len() as u64;
         let has_unmerged = self.parts.iter().any(|part| !part.unmerged.is_empty());
-        let is_short = |needed| check_room(&self.staging, needed, self.reserve).is_err();
+        let is_short =
+            |needed| check_room(&self.staging, needed, self.space.reserve_bytes).is_err();
         if is_short(bytes + MARGIN_BYTES) {
             // Without unmerged pages, merging only frees what an earlier attempt has staged.
-            if has_unmerged || is_short(bytes) {
+            let merges = if has_unmerged { self.space.may_overwrite } else { is_short(bytes) };
+            if merges {
                 self.merge()?;
             }
-            check_room(&self.staging, bytes, self.reserve)?;
+            check_room(&self.staging, bytes, self.space.reserve_bytes)?;
         }
         let part = &mut self.parts[n];
         for (page, data) in segment.pages() {
@@ -215,24 +223,29 @@ impl Patch {
         Ok(())
     }
 
-    /// Moves the staged pages into the old files, last first, so that staging shrinks as they grow.
-    fn merge(&mut self) -> io::Result<()> {
-        let Some(copy) = &self.old else { return Ok(()) };
-        copy.lock().tear(self.version, &self.machine.0.index)?;
-        for part in &mut self.parts {
-            let (Some(old), shape) = (&part.old, part.sums.shape) else { continue };
-            let mut moved = 0_u64;
-            while let Some(page) = part.unmerged.pop_last() {
-                old.write_all_at(&shape.read(&part.staged, page)?, shape.offset(page))?;
-                moved += u64::from(shape.page_size);
-                if moved.is_multiple_of(BATCH_BYTES.into()) {
-                    part.staged.set_len(shape.offset(page))?;
-                }
-                if moved.is_multiple_of(WINDOW_BYTES.into()) {
-                    old.sync_data()?;
+    /// Reads the unmerged pages back. The next attempt fetches a damaged one again.
+    fn check_staged(&self) -> io::Result<()> {
+        for part in &self.parts {
+            let pages = Vec::from_iter(part.unmerged.iter().copied());
+            for (&page, sum) in pages.iter().zip(part.sums.get(&pages)?) {
+                if checksum(&part.sums.shape.read(&part.staged, page)?) != sum {
+                    return Err(io::Error::other(format!("page {page} was damaged on this disk")));
                 }
             }
-            part.staged.set_len(0)?;
+        }
+        Ok(())
+    }
+
+    /// Moves the staged pages into the old files, to make room.
+    fn merge(&mut self) -> io::Result<()> {
+        self.check_staged()?;
+        for part in &mut self.parts {
+            let Some((copy, old)) = self.old.as_ref().zip(part.old.as_ref()) else { continue };
+            let pages = Vec::from_iter(std::mem::take(&mut part.unmerged));
+            if !pages.is_empty() {
+                copy.lock().tear(self.version, &self.machine.0.index)?;
+            }
+            patch::merge(&part.staged, old, &part.sums, &pages)?;
         }
         Ok(())
     }

@@ -1,17 +1,18 @@
 //! Starts and stops this node's membership and changes its directory, as [`next_step`] decides.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use std::{fs, io};
 
 use skep_api::StoreGroup;
 use skep_data_core::member::{Disk, Owner, Step, next_step};
 use skep_replication::{Group, GroupConfig, GroupError};
 
-use super::index::{Index, create_directory, remove_directory, store_directory};
+use super::index::{Index, remove_directory, store_directory};
 use super::machine::Machine;
 use super::member::Member;
+use super::set_aside::{self, REPLACED, keep_member};
 use super::wire::{Hello, MeshTransport};
 use super::{Replicas, Tombstoned, on_disk};
 
@@ -68,7 +69,7 @@ impl Replicas {
                 return self.purge_closed(Vec::new()).await;
             }
             self.close().await;
-            let (from, aside) = (directory.clone(), self.root.join("set-aside"));
+            let from = directory.clone();
             match step {
                 Step::Close => return self.purge_closed(vec![directory]).await,
                 Step::Run(owner) | Step::Recover(owner) => {
@@ -82,7 +83,8 @@ impl Replicas {
                     continue;
                 }
                 Step::Delete => on_disk(move || delete(&from)).await?,
-                Step::SetAside => on_disk(move || set_aside(&from, &aside)).await?,
+                Step::Replace => on_disk(move || keep_member(&from, REPLACED)).await?,
+                Step::SetAside => on_disk(move || keep_member(&from, "")).await?,
             }
             self.disk.send_replace(Disk::Empty);
         }
@@ -179,10 +181,9 @@ impl Replicas {
         if tombstoned.tenants.is_empty() {
             return Ok(());
         }
-        let aside = self.root.join("set-aside");
+        let member = self.member_directory();
         on_disk(move || {
-            let set_aside = fs::read_dir(aside).into_iter().flatten().flatten();
-            directories.extend(set_aside.map(|entry| entry.path()));
+            directories.extend(set_aside::list(&member));
             directories.iter().try_for_each(|directory| purge(directory, &tombstoned))
         })
         .await
@@ -229,26 +230,13 @@ fn read(directory: &Path) -> io::Result<Disk> {
 
 /// Renames first, so that an interruption leaves no member with half of its files.
 fn delete(directory: &Path) -> io::Result<()> {
+    set_aside::delete_replaced(directory)?;
     let deleted = directory.with_extension("deleted");
     remove_directory(&deleted)?;
     if directory.exists() {
         skep_durable::rename(directory, &deleted)?;
     }
     remove_directory(&deleted)
-}
-
-fn set_aside(directory: &Path, parent: &Path) -> io::Result<()> {
-    if Index::read(directory).is_ok_and(|index| index.is_none()) {
-        return delete(directory);
-    }
-    create_directory(parent)?;
-    let mut names = (1_u64..).map(|number| parent.join(number.to_string()));
-    let to = names.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
-    skep_durable::rename(directory, &to)?;
-    skep_durable::sync_parent(directory)?;
-    let path = to.display();
-    tracing::warn!(%path, "set aside a copy of the replicated stores; delete it if no data is missing");
-    Ok(())
 }
 
 fn purge(directory: &Path, tombstoned: &Tombstoned) -> io::Result<()> {

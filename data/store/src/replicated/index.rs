@@ -5,6 +5,7 @@
 //! | `member.json` | this index |
 //! | `log/` | the Raft log |
 //! | `stores/ID/GENERATION/` | a copy. A snapshot replaces it by the next generation. |
+//! | in it, `DB`, `DB.pages`, `DB.sums`, `DB.patch` | each database, with its journal, checksums and unmerged pages |
 //! | `stores/ID/incoming/` | the pages that an unfinished snapshot has brought |
 //!
 //! A directory that the index does not name is unfinished or obsolete. Every method blocks.
@@ -88,6 +89,10 @@ impl Index {
             return Err(io::Error::new(io::ErrorKind::Unsupported, message));
         }
         Ok(Some(Self { directory: directory.to_owned(), content: Mutex::new(content) }))
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     pub(super) fn owner(&self) -> Owner {

@@ -13,8 +13,9 @@ use skep_wal::StoreFile;
 
 use super::copy::journal_path;
 use super::entry::Entry;
-use super::index::{Index, create_directory};
+use super::index::Index;
 use super::machine::Machine;
+use super::set_aside::{NO_LOG, copy_files};
 use super::{StoreId, on_disk};
 
 /// Returns a directory whose database files have all writes of the store in `directory`. A member's
@@ -59,14 +60,13 @@ fn replay(directory: &Path, scratch: &Path) -> io::Result<Option<(Machine, Store
     let index = Index::create(&scratch.join("member"), source.owner())?;
     if let Some(saved) = source.stores().remove(&id) {
         let to = index.copy_directory(id, saved.generation);
-        create_directory(&to)?;
-        for file in fs::read_dir(source.copy_directory(id, saved.generation))? {
-            let file = file?;
-            fs::copy(file.path(), to.join(file.file_name()))?;
-        }
+        copy_files(&source.copy_directory(id, saved.generation), &to)?;
         index.set(id, Some(saved));
     }
     let machine = Machine::open(index)?;
+    if member.join(NO_LOG).exists() {
+        return Ok(Some((machine, id)));
+    }
     replay_log(&member.join("log"), &mut |entry| match Entry::decode(entry.data.clone()) {
         Some(other) if other.store != id => Ok(()),
         _ => machine.0.apply(&entry),

@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use skep_replication::{StateMachine, Stream};
+use skep_replication::{SnapshotSpace, StateMachine, Stream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::copy::StoreCopy;
 use super::entry::{Change, Description, Entry};
 use super::index::{Index, Saved};
-use super::{StoreId, on_disk, snapshot};
+use super::{StoreId, on_disk, set_aside, snapshot};
 
 pub(super) type SharedCopy = Arc<Mutex<StoreCopy>>;
 
@@ -46,7 +46,10 @@ impl Machine {
         let machine = Copies { index, copies, catalog, term, damaged, damaged_stores };
         for (id, saved) in machine.index.stores() {
             let directory = machine.index.copy_directory(id, saved.generation);
-            machine.insert(id, StoreCopy::open(id, directory, saved)?);
+            let mut copy = StoreCopy::open(id, directory, saved)?;
+            // On a full disk, the copy counts as damaged until its repair tries again.
+            let _ = copy.merge_patches(&machine.index);
+            machine.insert(id, copy);
         }
         Ok(Self(Arc::new(machine)))
     }
@@ -165,14 +168,20 @@ impl StateMachine for Machine {
     }
 
     async fn install_snapshot(&self, stream: &mut dyn Stream) -> io::Result<()> {
-        snapshot::install(self, stream, 0).await
+        snapshot::install(self, stream, SnapshotSpace::default()).await
     }
 
     async fn install_snapshot_within(
         &self,
         stream: &mut dyn Stream,
-        reserve_bytes: u64,
+        space: SnapshotSpace,
     ) -> io::Result<()> {
-        snapshot::install(self, stream, reserve_bytes).await
+        let outcome = snapshot::install(self, stream, space).await;
+        if space.may_overwrite
+            && outcome.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::StorageFull)
+        {
+            self.run(|copies| set_aside::delete_replaced(copies.index.directory())).await?;
+        }
+        outcome
     }
 }

@@ -11,7 +11,8 @@
 //! | `jobs` | moves stores into and out of the group |
 //! | `directory` | starts and stops the membership, as the node's table says |
 //! | `machine`, `entry`, `snapshot`, `delta` | the state machine |
-//! | `copy`, `index`, `checksums` | its files |
+//! | `copy`, `index`, `checksums`, `patch` | its files |
+//! | `set_aside` | old copies that may hold the only intact data |
 //! | `verify`, `compare`, `repair` | find damaged pages, and replace them |
 //!
 //! A non-member has no file, thread, timer or connection for them.
@@ -30,8 +31,10 @@ mod leader;
 mod machine;
 mod member;
 mod mount;
+mod patch;
 mod repair;
 mod server;
+mod set_aside;
 mod snapshot;
 mod status;
 #[cfg(test)]

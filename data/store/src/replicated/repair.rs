@@ -1,4 +1,4 @@
-//! Finds damaged pages in the background, and fetches them from the other members.
+//! Finds damaged pages in the background, and fetches them from old copies or the other members.
 //!
 //! A page is accepted only if it has the checksum that this member expects. So any member can supply
 //! it, whatever its role or position, and copies with different damage repair each other. A checksum
@@ -8,14 +8,15 @@
 //! |---|---|---|
 //! | was just found | | close the store, and fetch its pages |
 //! | is not repaired within moments | are an intact majority | hand over, if this member leads |
-//! | lacks pages after several attempts | are an intact majority | give up the directory, and join again |
+//! | lacks pages after several attempts | are an intact majority | set the directory aside, and join again |
 //! | lacks pages | are not | keep trying, and serve the other stores |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
@@ -24,13 +25,13 @@ use skep_replication::{Stream, Transport};
 use skep_wal::StoreFile;
 use tokio::time::{sleep, timeout};
 
-use super::StoreId;
 use super::checksums::{BATCH_BYTES, LOST, checksum};
 use super::compare::{Listing, verdict};
 use super::copy::{StoreCopy, Trust};
 use super::machine::Machine;
 use super::member::Member;
 use super::wire::{read_json, write_json};
+use super::{StoreId, set_aside};
 use crate::store::remote::{read, write};
 
 /// The pause after each batch of the background check, which so reads at most 2 MiB a second.
@@ -72,14 +73,36 @@ impl Member {
                 sleep(BUSY_PAUSE).await;
             }
             tokio::select! {
-                never = Box::pin(scrub(&self.machine)) => never,
-                never = Box::pin(watch_files(&self.machine)) => never,
-                never = Box::pin(self.compare_stores(transport)) => never,
-                never = Box::pin(self.announce_damage()) => never,
-                never = Box::pin(self.repair_stores(transport)) => never,
-            }
+                            never = Box::pin(scrub(&self.machine)) => never,
+                            never = Box::pin(watch_files(&self.machine)) => never,
+                            never = Box::pin(self.compare_stores(transport)) => never,
+            never = Box::pin(self.delete_predecessors()) => never,
+                            never = Box::pin(self.announce_damage()) => never,
+                            never = Box::pin(self.repair_stores(transport)) => never,
+                        }
         };
         self.stopping.run_until_cancelled(work).await;
+    }
+
+    /// Deletes the directories that this member replaces, once it has all stores and they are intact.
+    async fn delete_predecessors(&self) -> Infallible {
+        let machine = &self.machine;
+        loop {
+            let old = machine.run(|copies| Ok(set_aside::replaced(copies.index.directory()))).await;
+            if old.is_ok_and(|old| old.is_empty()) {
+                return std::future::pending().await;
+            }
+            let mut is_intact =
+                self.group.has_joined() && machine.0.damaged_stores.borrow().is_empty();
+            for (id, _) in machine.0.all() {
+                is_intact = is_intact && matches!(machine.verify(id).await, Ok(true));
+            }
+            if is_intact {
+                // After a failure, they are still listed.
+                let _ = machine.run(|it| set_aside::delete_replaced(it.index.directory())).await;
+            }
+            sleep(WATCH_PAUSE).await;
+        }
     }
 
     async fn announce_damage(&self) -> Infallible {
@@ -226,6 +249,13 @@ pub(super) async fn repair(
         let shape = machine.shape(id, file).await?;
         for pages in shape.runs(BATCH_BYTES) {
             let mut damaged = machine.check_pages(id, file, pages).await?.damaged;
+            if !damaged.is_empty() {
+                let salvaged = machine.with_copy(id, move |copy, copies| {
+                    let old = set_aside::copies_of(copies.index.directory(), id);
+                    old.iter().try_fold(damaged, |pages, old| salvage(copy, file, pages, old))
+                });
+                damaged = salvaged.await?;
+            }
             let mut next = 0;
             while !damaged.is_empty() && next < peers.len() {
                 let request = Request::Pages(id, file, damaged.clone());
@@ -345,6 +375,25 @@ async fn fetch(
     let response = timeout(FETCH_TIMEOUT, exchange).await.ok()?.ok()?;
     peers.insert(index, stream);
     Some(response)
+}
+
+/// As [`rewrite`], with the pages of the copy in the directory `old`.
+fn salvage(
+    copy: &mut StoreCopy,
+    file: StoreFile,
+    pages: Vec<u32>,
+    old: &Path,
+) -> io::Result<Vec<u32>> {
+    let Ok(database) = File::open(old.join(file.name())) else { return Ok(pages) };
+    // No copy has this version, so these pages correct no checksum.
+    let mut data = u64::MAX.to_be_bytes().to_vec();
+    for &page in &pages {
+        if let Ok(content) = copy.sums[file.index()].shape.read(&database, page) {
+            data.put_u32(page);
+            data.extend(content);
+        }
+    }
+    rewrite(copy, file, &pages, &data)
 }
 
 /// Writes those of `pages` whose content in `data` is right. Returns the ones that are still damaged.

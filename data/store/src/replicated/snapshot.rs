@@ -6,7 +6,8 @@
 //!
 //! The files travel as a `delta`, or whole if either side runs release 0.3.0. The sender checks all
 //! that it sends against its checksums. A store that it has failed to repair travels without its
-//! damaged pages, so that the others can follow, and counts as damaged on the receiver too.
+//! damaged pages, so that the others can follow, and counts as damaged on the receiver too. The
+//! receiver first sets its older copy aside, which may be the last intact one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -16,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use skep_replication::Stream;
+use skep_replication::{SnapshotSpace, Stream};
 use skep_wal::StoreFile;
 
 use super::checksums::{BATCH_BYTES, Shape};
@@ -27,7 +28,7 @@ use super::index::{Saved, create_directory, create_file, remove_directory};
 use super::machine::{Machine, SharedCopy};
 use super::verify::damaged;
 use super::wire::{read_json, write_json};
-use super::{StoreId, on_disk};
+use super::{StoreId, on_disk, set_aside};
 use crate::store::remote::{read, write};
 
 /// The size of a piece of a file: small enough not to delay other traffic on a slow link.
@@ -139,7 +140,7 @@ pub(super) async fn send(machine: &Machine, mut stream: &mut dyn Stream) -> io::
 pub(super) async fn install(
     machine: &Machine,
     stream: &mut dyn Stream,
-    reserve: u64,
+    space: SnapshotSpace,
 ) -> io::Result<()> {
     let versions = machine.run(|copies| {
         let version = |(id, copy): (StoreId, SharedCopy)| (id, copy.lock().state.version);
@@ -164,7 +165,7 @@ pub(super) async fn install(
             }
             Message::Store(id) => {
                 absent.remove(&id);
-                unsynced += install_store(machine, id, None, stream, reserve).await?;
+                unsynced += install_store(machine, id, None, stream, space).await?;
                 if unsynced > UNSYNCED_BYTES_MAX {
                     machine.run(|copies| copies.index.save()).await?;
                     unsynced = 0;
@@ -172,11 +173,15 @@ pub(super) async fn install(
             }
             Message::Delta { id, version, shapes, lacks_pages } => {
                 absent.remove(&id);
-                install_store(machine, id, Some((version, shapes)), stream, reserve).await?;
+                if lacks_pages {
+                    machine
+                        .run(move |copies| set_aside::keep_store(copies, id, space.reserve_bytes))
+                        .await?;
+                }
+                install_store(machine, id, Some((version, shapes)), stream, space).await?;
                 if lacks_pages {
                     machine.0.damaged_stores.send_if_modified(|stores| stores.insert(id));
                 }
-                // The old copy shares its files with the new one, and must not return after a crash.
                 machine.run(|copies| copies.index.save()).await?;
             }
             Message::Stores(ids) => {
@@ -203,7 +208,7 @@ async fn install_store(
     id: StoreId,
     delta: Option<(u64, [Shape; 2])>,
     stream: &mut dyn Stream,
-    reserve: u64,
+    space: SnapshotSpace,
 ) -> io::Result<u64> {
     let owner = machine.clone();
     let prepared = machine.run(move |copies| {
@@ -226,7 +231,7 @@ async fn install_store(
     });
     let (generation, directory, _pin) = prepared.await?;
     let received =
-        Box::pin(receive_files(machine, (id, directory.clone()), delta, stream, reserve)).await;
+        Box::pin(receive_files(machine, (id, directory.clone()), delta, stream, space)).await;
     let (state, bytes) = match received {
         Ok((state, bytes)) => (Saved { generation, ..state }, bytes),
         Err(error) => return on_disk(move || remove_directory(&directory)).await.and(Err(error)),
@@ -242,8 +247,9 @@ async fn install_store(
             copies.index.discard(old.directory.clone());
         }
         drop(old);
+        let merged = copy.merge_patches(&copies.index);
         copies.insert(id, copy);
-        Ok(())
+        merged
     });
     replaced.await.map(|()| bytes)
 }
@@ -254,14 +260,13 @@ async fn receive_files(
     (id, directory): (StoreId, PathBuf),
     delta: Option<(u64, [Shape; 2])>,
     mut stream: &mut dyn Stream,
-    reserve: u64,
+    space: SnapshotSpace,
 ) -> io::Result<(Saved, u64)> {
-    let (mut patch, mut bytes) = (None, 0);
+    let (mut patch, mut bytes, reserve) = (None, 0, space.reserve_bytes);
     if let Some((version, shapes)) = delta {
         let (machine, directory) = (machine.clone(), directory.clone());
         patch = Some(
-            on_disk(move || Patch::begin(machine, (id, version, shapes), directory, reserve))
-                .await?,
+            on_disk(move || Patch::begin(machine, (id, version, shapes), directory, space)).await?,
         );
     }
     for file in StoreFile::ALL {

@@ -137,7 +137,7 @@ impl World {
         let machine = self.machine(node);
         match step {
             Step::Close => machine.replica.iter_mut().for_each(|replica| replica.is_open = false),
-            Step::Delete => machine.replica = None,
+            Step::Delete | Step::Replace => machine.replica = None,
             Step::SetAside => {
                 let replica = machine.replica.take().into_iter();
                 machine.aside.extend(replica.flat_map(|it| it.home.contents.into_values()));

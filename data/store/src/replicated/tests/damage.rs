@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use skep_replication::{StateMachine, Stream};
+use skep_replication::{SnapshotSpace, StateMachine, Stream};
 use skep_wal::{End, Segment, StoreFile};
 use tokio::io::{AsyncReadExt, copy, duplex, split};
 
@@ -14,6 +14,7 @@ use super::copies::{Log, Node};
 use crate::replicated::copy::{Holder, journal_path};
 use crate::replicated::entry::{Batch, Change};
 use crate::replicated::repair::{compare, repair, serve};
+use crate::replicated::set_aside;
 use crate::store::remote::{read, write};
 
 const PAGES: u32 = 2000;
@@ -74,7 +75,9 @@ async fn transfer(from: &Node, to: &Node, limit: u64, reserve: u64) -> io::Resul
         limit - sent.limit()
     };
     let send = async move { from.machine.send_snapshot(&mut sender).await };
-    let install = async move { to.machine.install_snapshot_within(&mut receiver, reserve).await };
+    let mut space = SnapshotSpace::default();
+    space.reserve_bytes = reserve;
+    let install = async move { to.machine.install_snapshot_within(&mut receiver, space).await };
     let (bytes, _, installed) = tokio::join!(link, send, install);
     installed.map(|()| bytes)
 }
@@ -249,4 +252,57 @@ async fn a_member_without_room_refuses_before_any_page_is_sent() {
     let ([leader], _) = members().await;
     let error = transfer(&leader, &Node::new(), 1000, u64::MAX).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StorageFull);
+}
+
+#[tokio::test]
+async fn an_intact_older_copy_outlives_a_replacement_that_lacks_pages() {
+    let ([leader, follower, old], mut log) = members().await;
+    fill(&mut log, 3, 1, 3);
+    leader.apply(&log, 0).await;
+    spoil(database(&leader), 700);
+    assert!(repair(&leader.machine, STORE, &mut Vec::new()).await.is_err());
+    transfer(&leader, &follower, u64::MAX, 0).await.unwrap();
+    assert!(repair(&follower.machine, STORE, &mut Vec::new()).await.is_err());
+    let kept = set_aside::copies_of(follower.machine.0.index.directory(), STORE).remove(0);
+    let scratch = tempfile::tempdir().unwrap();
+    let whole = crate::complete_store(kept, scratch.path().to_owned()).await.unwrap();
+    assert!(fs::read(whole.join("sqlite.db")).unwrap() == fs::read(database(&old)).unwrap());
+}
+
+#[tokio::test]
+async fn no_old_page_is_overwritten_before_the_index_names_the_new_copy() {
+    for is_saved in [false, true] {
+        let ([leader, mut follower, old], mut log) = members().await;
+        fill(&mut log, 3, 7, 3);
+        leader.apply(&log, 0).await;
+        let index = follower.machine.0.index.directory().join("member.json");
+        let content = fs::read(&index).unwrap();
+        fs::remove_file(&index).and_then(|()| fs::create_dir(&index)).unwrap();
+        assert!(transfer(&leader, &follower, u64::MAX, 0).await.is_err());
+        fs::remove_dir(&index).and_then(|()| fs::write(&index, content)).unwrap();
+        if is_saved {
+            follower.machine.0.index.save().unwrap();
+        }
+        follower.machine = follower.reopen().unwrap();
+        assert_equal(&follower, if is_saved { &leader } else { &old }).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_directory_supplies_the_pages_that_no_member_has() {
+    let ([leader, old, intact], _) = members().await;
+    spoil(database(&leader), 700);
+    assert!(repair(&leader.machine, STORE, &mut Vec::new()).await.is_err());
+    let new = Node::new();
+    let member = new.machine.0.index.directory();
+    let former = member.with_file_name("former");
+    fs::rename(old.machine.0.index.directory(), &former).unwrap();
+    set_aside::keep_member(&former, set_aside::REPLACED).unwrap();
+    // Without a majority elsewhere, a lack of room is no reason to delete it.
+    assert!(transfer(&leader, &new, u64::MAX, u64::MAX).await.is_err());
+    transfer(&leader, &new, u64::MAX, 0).await.unwrap();
+    repair(&new.machine, STORE, &mut Vec::new()).await.unwrap();
+    assert_equal(&new, &intact).await;
+    set_aside::delete_replaced(member).unwrap();
+    assert!(set_aside::list(member).is_empty());
 }
