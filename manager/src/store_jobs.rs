@@ -97,10 +97,23 @@ impl StoreJobs {
 
     /// Runs a job on `node`, and returns all the data that it replies.
     pub(crate) async fn call(&self, node: Id<Node>, job: Job) -> Result<Vec<u8>> {
+        self.call_while_active(node, job, Duration::MAX).await
+    }
+
+    /// As [`Self::call`], but fails once the node has sent nothing for `silence_max`.
+    pub(crate) async fn call_while_active(
+        &self,
+        node: Id<Node>,
+        job: Job,
+        silence_max: Duration,
+    ) -> Result<Vec<u8>> {
         let mut running = self.begin(node, job).await?;
         let mut result = Vec::new();
         while result.len() <= RESULT_BYTES_MAX {
-            let chunk = running.chunk().await?;
+            let chunk =
+                tokio::time::timeout(silence_max, running.chunk()).await.map_err(|_| {
+                    Error::new(ErrorKind::Unavailable, format!("node {node} stopped responding"))
+                })??;
             result.extend(chunk.data);
             if chunk.end {
                 return Ok(result);

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | one leads a majority | is refused as unnecessary |
 //! | none is usable, or they are of different groups and none was chosen | is refused |
-//! | otherwise | starts a new group from the chosen or the longest one |
+//! | otherwise | starts a new group from the chosen one, or the longest intact one, or the longest |
 //!
 //! A retired copy is not usable: the table that has its node delete it may be on its way.
 
@@ -24,23 +24,26 @@ pub struct Survivor {
     pub age: Option<Duration>,
     group: Id<StoreGroup>,
     position: u64,
-    leads: bool,
+    /// Whether it leads a majority.
+    pub leads: bool,
+    /// Whether it is complete, and its check found no damage.
+    pub is_intact: bool,
 }
 
 impl Survivor {
     /// The copy of `group` on `node`, whose log ends at `position`. A node `leads` only while a
     /// majority follows it.
     pub fn new(node: Id<Node>, group: Id<StoreGroup>, position: u64, leads: bool) -> Self {
-        Self { node, age: None, group, position, leads }
+        Self { node, age: None, group, position, leads, is_intact: position > 0 }
     }
 
-    /// What a recovery from this copy loses. A damaged or incomplete copy has position 0.
+    /// What a recovery from this copy loses.
     pub fn warnings(&self) -> Vec<String> {
         let age = self.age.map_or("at an unknown time".to_owned(), |age| {
             format!("{} ago", human_duration(age).to_lowercase())
         });
         let mut warnings = vec![format!("this copy last changed {age}; any later write is lost")];
-        if self.position == 0 {
+        if !self.is_intact {
             let damage = "this copy is damaged or incomplete; restore each store that refuses calls \
                           with `skep store restore`";
             warnings.push(damage.to_owned());
@@ -48,12 +51,33 @@ impl Survivor {
         warnings
     }
 
+    /// A warning for each of `copies` that has later writes than this one.
+    pub fn passed_over(
+        &self,
+        copies: &[Self],
+        host_name: &dyn Fn(Id<Node>) -> String,
+    ) -> Vec<String> {
+        let warning = |copy: &Self| {
+            let (node, state) =
+                (host_name(copy.node), if copy.is_intact { "an intact" } else { "a damaged" });
+            format!(
+                "node {node} has {state} copy with later writes; once it is in that node's \
+                 `worker/replicas/set-aside`, `skep store import` reads its intact stores"
+            )
+        };
+        copies
+            .iter()
+            .filter(|it| it.group == self.group && it.position > self.position)
+            .map(warning)
+            .collect()
+    }
+
     fn is_retired(&self, current: Option<&StoreGroup>) -> bool {
         current.is_some_and(|group| group.retired.get(&self.node) == Some(&self.group))
     }
 }
 
-/// The copy from which to recover: that of the `chosen` node, or else the longest.
+/// The copy from which to recover: that of the `chosen` node, or else the best.
 pub fn choose_survivor(
     current: Option<&StoreGroup>,
     copies: &[Survivor],
@@ -68,7 +92,8 @@ pub fn choose_survivor(
     let mut eligible = Vec::from_iter(copies.iter().copied());
     eligible
         .retain(|copy| !copy.is_retired(current) && chosen.is_none_or(|node| node == copy.node));
-    let Some(best) = eligible.iter().copied().max_by_key(|copy| copy.position) else {
+    let Some(best) = eligible.iter().copied().max_by_key(|copy| (copy.is_intact, copy.position))
+    else {
         let holder = chosen.map_or("no available node has a".to_owned(), |node| {
             format!("node {} has no", host_name(node))
         });
@@ -134,8 +159,21 @@ mod tests {
     fn a_recovery_names_the_age_and_damage_of_its_copy() {
         let mut copy = Survivor::new(Id::from_u128(1), Id::from_u128(7), 0, false);
         assert!(copy.warnings()[0].contains("unknown") && copy.warnings()[1].contains("damaged"));
-        (copy.age, copy.position) = (Some(Duration::from_secs(7200)), 9);
+        (copy.age, copy.is_intact) = (Some(Duration::from_secs(7200)), true);
         assert!(matches!(&copy.warnings()[..], [age] if age.contains("2 hours ago")));
+    }
+
+    #[test]
+    fn a_recovery_prefers_an_intact_copy_and_names_a_later_one() {
+        let name = |node: Id<Node>| node.to_string();
+        for (intact, expected) in [([true, true], 0), ([false, true], 1), ([false, false], 0)] {
+            let mut copies = [9, 8]
+                .map(|n: u64| Survivor::new(Id::from_u128(n.into()), Id::from_u128(7), n, false));
+            [copies[0].is_intact, copies[1].is_intact] = intact;
+            let chosen = choose_survivor(None, &copies, None, &name).unwrap();
+            assert_eq!(chosen, copies[expected]);
+            assert_eq!(chosen.passed_over(&copies, &name).len(), expected);
+        }
     }
 
     #[test]

@@ -94,11 +94,7 @@ impl NodeStores {
                 let loaded = Box::pin(replicas.load_store(id, home, tenant)).await;
                 catalog.delete(id).await.and(loaded)
             }
-            Job::FindCopy => {
-                let age = replicas.copy_age().await;
-                streams.send(Box::pin(replicas.find_copy()).await?).await?;
-                streams.send(age).await
-            }
+            Job::FindCopy => Box::pin(replicas.find_copy(streams)).await,
             Job::Access(store, access) => Box::pin(self.access_store(store, access, streams)).await,
             Job::RestoreVolume(job) => {
                 Box::pin(restore_volume(&self.volumes, job, streams)).await.map_err(failed)

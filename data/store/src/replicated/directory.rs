@@ -155,13 +155,12 @@ impl Replicas {
         }
     }
 
-    /// The group of which this node has a usable copy, and how far its log reaches. A torn or
-    /// damaged copy has position 0, so that it is the last choice for a recovery.
-    pub(super) async fn survivor(&self) -> io::Result<Option<(Owner, u64)>> {
-        let _turn = self.directory_turn.lock().await;
+    /// The group of which this node has a usable copy, how far its log reaches, and the copy. The
+    /// caller holds the directory's turn.
+    pub(super) async fn survivor(&self) -> io::Result<Option<(Owner, u64, Machine)>> {
         if let Some(member) = self.member() {
-            let position = rank(&member.machine, member.group.status().log_position).await?;
-            return Ok(Some((member.owner, position)));
+            let position = member.group.status().log_position;
+            return Ok(Some((member.owner, position, member.machine.clone())));
         }
         let Disk::Intact(owner) = *self.disk.borrow() else { return Ok(None) };
         let directory = self.member_directory();
@@ -172,7 +171,7 @@ impl Replicas {
         let group = group.map_err(io::Error::other)?;
         let position = group.status().log_position;
         group.stop().await;
-        Ok(Some((owner, rank(&machine, position).await?)))
+        Ok(Some((owner, position, machine)))
     }
 
     /// Deletes removed tenants' stores from `directories` and from those that were set aside.
@@ -209,10 +208,6 @@ async fn failure(member: Option<Arc<Member>>) -> (Owner, GroupError) {
             (member.owner, GroupError::Damaged("a store's data is missing or damaged".to_owned()))
         }
     }
-}
-
-async fn rank(machine: &Machine, position: u64) -> io::Result<u64> {
-    machine.run(move |copies| Ok(if copies.is_whole() { position } else { 0 })).await
 }
 
 fn is_damage(error: &io::Error) -> bool {

@@ -11,12 +11,13 @@ use skep_replication::Term;
 use skep_runtime::StoreResult;
 use skep_wal::{Segment, Snapshot, StoreFile};
 use skep_wire::pb;
-use tokio::time::{Instant, timeout};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use super::entry::{Batch, Change, Description};
 use super::inspect::last_change;
 use super::member::{Member, not_replicated, not_serving};
-use super::{Replicas, StoreId, on_disk};
+use super::{Replicas, StoreId, on_disk, survey};
 use crate::call::failed;
 use crate::home::Home;
 use crate::sqlite::database::{blocking, check_space, free_bytes};
@@ -28,8 +29,8 @@ const FRESH_TIME: Duration = Duration::from_secs(60);
 /// The parts of an arriving store that are proposed before their commit is awaited. It bounds the
 /// delay that they cause for other stores' writes, and what is left when the move holds calls.
 const PARTS_IN_FLIGHT_MAX: u64 = 4;
-/// How long a copy is checked before a recovery. Managers wait 30 s for the reply.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(15);
+/// How often managers hear that the check of a copy advances. They wait 30 s for each reply.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Marks a store as being received or sent.
 struct Running {
@@ -81,32 +82,44 @@ impl Replicas {
         outcome.map_err(failed)?
     }
 
-    /// This node's copy, from which a recovery could start.
-    pub(crate) async fn find_copy(&self) -> StoreResult<pb::GroupCopy> {
-        if let Some(member) =
-            self.member().filter(|it| it.term().is_none() && it.group.has_replayed())
-        {
-            let check = async {
-                for (id, _) in member.machine.0.all() {
-                    // The machine notes any damage, which lowers the copy's position.
-                    let _ = member.machine.verify(id).await;
-                }
-            };
-            let _ = timeout(CHECK_TIME_MAX, Box::pin(check)).await;
+    /// Checks and describes this node's copy, from which a recovery could start.
+    pub(crate) async fn find_copy(&self, streams: &mut JobStreams<'_>) -> StoreResult<()> {
+        let mut age = pb::GroupCopyAge { seconds: self.copy_age().await, damaged_position: 0 };
+        let _turn = self.directory_turn.lock().await;
+        let found = Box::pin(self.survivor()).await.map_err(failed)?;
+        let Some((owner, mut position, machine)) = found else { return Ok(()) };
+        let progress = Notify::new();
+        let report = async {
+            while streams.send_piece(Vec::new()).await.is_ok() {
+                sleep(PROGRESS_PERIOD).await;
+                progress.notified().await;
+            }
+        };
+        let check = async {
+            match self.serving_term(owner.group) {
+                Some(_) => Ok(()),
+                None => Box::pin(survey::check(&machine, &progress)).await,
+            }
+        };
+        let checked = tokio::select! {
+            checked = check => checked,
+            () = report => return Err(failed("the job was cancelled")),
+        };
+        if let Err(error) = checked {
+            tracing::warn!(%error, "this node's copy is the last choice for a recovery");
+            age.damaged_position = std::mem::take(&mut position);
         }
-        let copy = Box::pin(self.survivor()).await.map_err(failed)?;
-        let leads = copy.is_some_and(|(of, _)| self.serving_term(of.group).is_some());
-        let group = copy.map(|(owner, _)| owner.group.to_string()).unwrap_or_default();
-        let position = copy.map_or(0, |(_, position)| position);
-        Ok(pb::GroupCopy { group, position, leads })
+        let leads = self.serving_term(owner.group).is_some();
+        streams.send(pb::GroupCopy { group: owner.group.to_string(), position, leads }).await?;
+        streams.send(age).await
     }
 
-    /// The time since this node's copy last changed, by this node's clock alone.
-    pub(crate) async fn copy_age(&self) -> pb::GroupCopyAge {
+    /// The seconds since this node's copy last changed, by this node's clock alone.
+    async fn copy_age(&self) -> u64 {
         let directory = self.member_directory();
         let changed = on_disk(move || Ok(last_change(&directory))).await.ok().flatten();
         let age = changed.and_then(|at| at.elapsed().ok());
-        pb::GroupCopyAge { seconds: age.map_or(0, |age| age.as_secs().max(1)) }
+        age.map_or(0, |age| age.as_secs().max(1))
     }
 
     fn leading(&self) -> StoreResult<(Arc<Member>, Term)> {

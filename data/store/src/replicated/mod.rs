@@ -7,7 +7,7 @@
 //! | `mount` | a store that the leader has open: proposes its pages, and holds responses |
 //! | `member` | this node in the group |
 //! | `leader`, `status` | the leader's duties, and what managers are told |
-//! | `inspect` | reads a member's directory for an import or a recovery |
+//! | `inspect`, `survey` | read and check a member's directory, for an import or a recovery |
 //! | `jobs` | moves stores into and out of the group |
 //! | `directory` | starts and stops the membership, as the node's table says |
 //! | `machine`, `entry`, `snapshot`, `delta` | the state machine |
@@ -37,6 +37,7 @@ mod server;
 mod set_aside;
 mod snapshot;
 mod status;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod verify;

@@ -19,7 +19,6 @@ use skep_wal::StoreFile;
 use super::StoreId;
 use super::checksums::{BATCH_BYTES, Shape, UNKNOWN, checksum};
 use super::copy::{StoreCopy, Trust};
-use super::index::Saved;
 use super::machine::{Copies, Machine};
 
 /// Checking this much delays a store's first call by a few milliseconds.
@@ -124,12 +123,6 @@ impl StoreCopy {
 impl Copies {
     pub(super) fn is_damaged(&self, id: StoreId) -> bool {
         self.damaged_stores.borrow().contains(&id)
-    }
-
-    /// Whether no copy is torn, or known to be damaged.
-    pub(super) fn is_whole(&self) -> bool {
-        let is_torn = self.index.stores().values().any(Saved::is_torn);
-        !is_torn && self.damaged_stores.borrow().is_empty()
     }
 }
 

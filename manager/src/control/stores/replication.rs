@@ -3,10 +3,10 @@
 //! A conversion is a move whose source or destination is the group, and so is as safe against a
 //! crash at any step. The decisions are in [`skep_manager_core::replication`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
 use skep_api::{Error, ErrorKind, Id, Node, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreName, View, replication};
@@ -26,7 +26,7 @@ const LOOK_PERIOD: Duration = Duration::from_millis(100);
 /// The first and the longest pause before a failed conversion or write is tried again.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How long a node may take to open its copy and describe it.
+/// How long a node may be silent while it opens and checks its copy.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a recovery is awaited. The survivor first replays its log.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -117,9 +117,11 @@ impl StoreService {
         let chosen = (!from.is_empty()).then(|| view.find_node(from)).transpose()?.map(|it| it.id);
         let mut nodes = replication::possible_survivors(&view);
         nodes.extend(chosen);
-        let copies = join_all(nodes.into_iter().map(|node| self.find_copy(node))).await;
-        let copies = Vec::from_iter(copies.into_iter().flatten());
+        let (copies, unread) = self.find_copies(&view, nodes).await;
         let survivor = replication::choose_survivor(&view, &copies, chosen)?;
+        let mut warnings = survivor.warnings();
+        warnings.extend(survivor.passed_over(&copies, &|node| replication::host_name(&view, node)));
+        warnings.extend(unread);
         let admit = |view: &View, ids: &mut _| {
             Ok((vec![replication::admit_recovery(view, survivor, seen, ids)?], ()))
         };
@@ -137,20 +139,34 @@ impl StoreService {
             Error::new(ErrorKind::Unavailable, message)
                 .hint("see its log and `skep store ls`; if it has failed, run this command again")
         })?;
-        Ok(with_warnings(pb::RecoverStoresResponse { node_name }, &survivor.warnings()))
+        Ok(with_warnings(pb::RecoverStoresResponse { node_name }, &warnings))
     }
 
-    async fn find_copy(&self, node: Id<Node>) -> Option<replication::Survivor> {
-        let call = self.jobs.call(node, Job::FindGroupCopy);
-        let reply = timeout(SURVEY_TIMEOUT, call).await.ok()?;
-        let reply = reply.inspect_err(|error| tracing::warn!(%node, %error, "cannot read a copy"));
-        let reply = reply.ok()?;
-        let copy = pb::GroupCopy::decode(&reply[..]).ok()?;
-        let seconds = pb::GroupCopyAge::decode(&reply[..]).ok()?.seconds;
-        let mut survivor =
-            replication::Survivor::new(node, copy.group.parse().ok()?, copy.position, copy.leads);
-        survivor.age = (seconds > 0).then_some(Duration::from_secs(seconds));
-        Some(survivor)
+    /// The copies on `nodes`, and a warning for each node that gave no result.
+    async fn find_copies(
+        &self,
+        view: &View,
+        nodes: BTreeSet<Id<Node>>,
+    ) -> (Vec<replication::Survivor>, Vec<String>) {
+        let find = |node: Id<Node>| async move {
+            (node, self.jobs.call_while_active(node, Job::FindGroupCopy, SURVEY_TIMEOUT).await)
+        };
+        let mut replies = FuturesUnordered::from_iter(nodes.into_iter().map(find));
+        let (mut copies, mut unread) = (Vec::<replication::Survivor>::new(), Vec::new());
+        // A leader makes the other nodes' checks unnecessary.
+        while !copies.last().is_some_and(|copy| copy.leads)
+            && let Some((node, reply)) = replies.next().await
+        {
+            match reply {
+                Ok(reply) => copies.extend(decode_copy(node, &reply)),
+                Err(error) => {
+                    tracing::warn!(%node, %error, "cannot read a copy");
+                    let name = replication::host_name(view, node);
+                    unread.push(format!("node {name} was not considered: {}", error.message));
+                }
+            }
+        }
+        (copies, unread)
     }
 }
 
@@ -232,6 +248,16 @@ impl pb::store_group_reports_server::StoreGroupReports for StoreService {
         }
         answer(this.take_group_copy(node, request.into_inner()).await)
     }
+}
+
+fn decode_copy(node: Id<Node>, reply: &[u8]) -> Option<replication::Survivor> {
+    let (copy, age) = (pb::GroupCopy::decode(reply).ok()?, pb::GroupCopyAge::decode(reply).ok()?);
+    let position = copy.position.max(age.damaged_position);
+    let mut survivor =
+        replication::Survivor::new(node, copy.group.parse().ok()?, position, copy.leads);
+    survivor.age = (age.seconds > 0).then_some(Duration::from_secs(age.seconds));
+    survivor.is_intact = copy.position > 0;
+    Some(survivor)
 }
 
 /// Waits for the next write, and lets a burst of them pass.

@@ -326,3 +326,36 @@ async fn an_import_of_a_leaders_copy_has_the_writes_in_its_journal_and_log() {
     drop(client);
     swarm.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_checks_each_page_that_the_log_does_not_replace() {
+    let swarm = Box::pin(Swarm::start()).await;
+    let leader = swarm.leader_except(None).await;
+    let mut client = Client::new(&leader);
+    let progress = tokio::sync::Notify::new();
+    let is_intact =
+        async |machine: &Machine| super::super::survey::check(machine, &progress).await.is_ok();
+    assert_eq!(client.sql("CREATE TABLE t (a); CREATE TABLE u (a)").await, "");
+    let follower = swarm.members.iter().find(|it| it.owner != leader.owner).unwrap();
+    let copy = |member: &Member| member.machine.0.get(STORE).unwrap();
+    let version = |member: &Member| copy(member).lock().state.version;
+    eventually("the tables", || (version(follower) == version(&leader)).then_some(())).await;
+    follower.machine.run(|copies| copies.sync()).await.unwrap();
+    assert_eq!(client.sql("INSERT INTO t VALUES (1)").await, "");
+    eventually("the row", || (version(follower) == version(&leader)).then_some(())).await;
+
+    assert!(is_intact(&leader.machine).await);
+    let journal = copy(&leader).lock().directory.join("sqlite.db.pages");
+    super::damage::spoil(journal.clone(), journal.metadata().unwrap().len() - 100);
+    assert!(!is_intact(&leader.machine).await);
+
+    // As after a crash, the page of `t` is ahead of its checksum.
+    let index = Index::read(follower.machine.0.index.directory()).unwrap().unwrap();
+    let restarted = Machine::open(index).unwrap();
+    assert!(is_intact(&restarted).await);
+    super::damage::spoil(copy(follower).lock().directory.join("sqlite.db"), 2 * 4096 + 100);
+    assert!(!is_intact(&restarted).await);
+    for member in &swarm.members {
+        member.stop().await;
+    }
+}
