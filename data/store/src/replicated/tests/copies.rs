@@ -43,7 +43,7 @@ impl Log {
     }
 
     /// Sets a page of the SQL file.
-    fn write(
+    pub(super) fn write(
         &mut self,
         term: u64,
         (base, part): (u64, u32),

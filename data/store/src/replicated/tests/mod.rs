@@ -2,6 +2,7 @@
 
 mod copies;
 mod damage;
+mod golden;
 mod group;
 mod log_damage;
 
