@@ -34,6 +34,8 @@ pub const PACKED_ITEMS: &str = "packed-items";
 pub const REDIS_TLS: &str = "redis-tls";
 /// The node can hold copies of replicated stores, and finds their leader without managers.
 pub const REPLICATED_STORES: &str = "replicated-stores";
+/// The node keeps the logs of removed tasks, and sends the log of its daemon.
+pub const RETAINED_LOGS: &str = "retained-logs";
 /// The node applies the [options](crate::RouteSpec::options) of routes.
 pub const ROUTE_OPTIONS: &str = "route-options";
 /// The node matches the routes of a Spin app that split a segment at its dots.
@@ -72,6 +74,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (STORES, 4),
     (REDIS_TLS, 6),
     (REPLICATED_STORES, 6),
+    (RETAINED_LOGS, 7),
     (STORE_CATALOG, 6),
     (STANDBY, 6),
     (TEMPLATES, 4),

@@ -14,6 +14,7 @@ mod error;
 mod field;
 mod grant;
 mod image;
+mod log_source;
 pub mod mesh_ping;
 mod object;
 mod packed;
@@ -32,6 +33,7 @@ mod volume_report;
 mod warnings;
 
 pub use error::WireError;
+pub use log_source::LogSource;
 pub use packed::{SharedItem, Unpacker};
 pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};
