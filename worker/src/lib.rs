@@ -59,7 +59,7 @@ pub use tasks::confined::run_tenant_if_asked;
 pub use tasks::inventory::{ServiceLoad, Usage};
 pub use telemetry::history::process_use;
 pub use telemetry::logs::{
-    Follow, LOG_MAX_DEFAULT, LogLine, LogOptions, LogSelection, LogStream, Logs,
+    DaemonLog, Follow, LOG_MAX_DEFAULT, LogLine, LogOptions, LogSelection, LogStream, Logs,
 };
 pub use telemetry::otlp::{Exported, Exporter};
 pub use telemetry::traffic::Traffic;

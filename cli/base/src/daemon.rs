@@ -2,6 +2,7 @@
 
 mod config_file;
 mod join;
+mod log_writer;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -349,7 +350,7 @@ fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
     use tracing_subscriber::prelude::*;
     let asked = std::env::var("SKEP_LOG").ok().and_then(|asked| log_filter(&asked));
     let filter = asked.or_else(|| filter.parse().ok()).unwrap_or_default();
-    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let layer = tracing_subscriber::fmt::layer().with_writer(|| log_writer::LogWriter);
     let log = tracing_subscriber::registry().with(filter);
     let result = match format {
         "json" => log.with(layer.json().with_span_list(false)).try_init(),

@@ -9,7 +9,7 @@ use skep_api::Result;
 use skep_api::membership::RELOAD_FAILED;
 use skep_images::{ImageStore, ImagesConfig, RegistryOptions, default_docker_config};
 use skep_runtime::{Runtime, RuntimeConfig};
-use skep_worker::{Binds, Exporter, Parting, sockets};
+use skep_worker::{Binds, DaemonLog, Exporter, Parting, sockets};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -40,7 +40,13 @@ impl Edition {
         options: NodeOptions,
         stop: impl Future<Output = ()>,
     ) -> Result<Ending> {
-        Box::pin(run(self, config, options, stop)).await
+        let ending = Box::pin(run(self, config, options, stop)).await;
+        if let Err(error) = &ending {
+            // The caller prints it, outside the log.
+            DaemonLog::global().record(&format!("the daemon failed: {error}"));
+        }
+        DaemonLog::global().flush();
+        ending
     }
 }
 
@@ -61,6 +67,7 @@ async fn run(
         tracing::warn!("{}", warning.trim_start_matches("WARNING: "));
     }
     let data_dir = DataDirectory::open(&config.data_root)?;
+    DaemonLog::persist_in(data_dir.root().join("daemon-log"));
     let binds = Binds::new(&config.allow_binds, &config.data_root)?;
     let images = open_images(&config, &options, &data_dir)?;
     let runtime = runtime(&config, &data_dir);
@@ -80,8 +87,7 @@ async fn run(
         config: config.clone(),
     };
     // It is polled again after it completes.
-    let stop = stop.fuse();
-    tokio::pin!(stop);
+    let mut stop = std::pin::pin!(stop.fuse());
     let swarm = match Box::pin(start(machine, &routes, &serving)).await {
         Err(error) if reload::can_fall_back() && stop.as_mut().now_or_never().is_some() => {
             tracing::error!(%error, "the reload failed, and the daemon was told to stop");

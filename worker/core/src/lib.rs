@@ -14,12 +14,14 @@
 //! It uses no clock, file, sandbox or connection.
 
 mod health;
+mod log_retention;
 mod pause;
 mod pressure;
 mod step;
 mod wanted;
 
 pub use health::{Health, HealthState};
+pub use log_retention::{LOG_AGE_MAX, RetainedLog, expired_logs};
 pub use pause::{PAUSE_GRACE_MAX, step_paused};
 pub use pressure::{Pressure, Usage};
 pub use step::{

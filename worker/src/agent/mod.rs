@@ -24,7 +24,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use skep_api::{Assignments, ErrorCode, Id, LoadMetric, Node, NodeCondition, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
-use skep_wire::pb::log_broker_client::LogBrokerClient;
 use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
 use skep_worker_core::Contact;
 use tokio::sync::{Notify, mpsc, watch};
@@ -65,8 +64,8 @@ pub(crate) struct Agent<E> {
     engine: Arc<E>,
     ends: Ends,
     session: Line,
-    /// The task logs that managers may request, and the client that publishes them.
-    sources: (Sources, LogBrokerClient<Channel>),
+    /// The task logs that managers may request, and the channel that publishes them.
+    sources: (Sources, Channel),
     /// Attempts since the last successful session.
     tries: AtomicU32,
     timing: watch::Sender<Timing>,
@@ -190,7 +189,7 @@ impl<E: Engine> Agent<E> {
         sources: Sources,
         ends: Ends,
     ) -> Self {
-        let sources = (sources, LogBrokerClient::new(channel.clone()));
+        let sources = (sources, channel.clone());
         let client = DispatcherClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let session = Line { client: client.clone(), session: Arc::default() };
         let (tries, timing) = (AtomicU32::new(0), watch::Sender::default());
@@ -349,9 +348,9 @@ impl<E: Engine> Agent<E> {
 
     /// Publishes logs on request. A failure is retried here and does not end the session.
     async fn publish_logs(&self) -> Result<Infallible, SessionError> {
-        let (sources, broker) = &self.sources;
+        let (sources, channel) = &self.sources;
         loop {
-            let Err(error) = publish::serve(sources, broker.clone()).await;
+            let Err(error) = publish::serve(sources, channel.clone()).await;
             tracing::debug!(error = %from_status(&error), "cannot subscribe to log requests");
             tokio::time::sleep(self.timing().backoff_max()).await;
         }

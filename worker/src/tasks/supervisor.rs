@@ -182,6 +182,7 @@ impl<E: Engine> Supervisor<E> {
         stop: CancellationToken,
     ) {
         let demands = self.parts.fabric.loads().demands().clone();
+        let _sweeper = self.parts.logs.start_sweeper(self.parts.volumes.reserve());
         let mut pauses = self.parts.volumes.pauses();
         loop {
             let is_alone = self.contact() == Contact::CutOff;
@@ -251,7 +252,6 @@ impl<E: Engine> Supervisor<E> {
                 let entry =
                     self.tasks.entry(*id).or_insert_with(|| Box::new(Entry::new(task, contact)));
                 entry.seen.stop_grace = task.grant.stop_grace;
-                self.parts.logs.know(*id, task.service);
                 self.parts.fabric.outside().regrant(*id, &task.grant);
                 self.parts.fabric.outside().close_denied(*id, &task.grant, task.desired);
                 if !task.status.state.is_terminal() {
@@ -302,7 +302,7 @@ impl<E: Engine> Supervisor<E> {
             self.wanted.tasks().map(|task| task.task).chain(self.tasks.keys().copied()).collect();
         on_disk(|| {
             self.parts.volumes.retain(&listed);
-            self.parts.logs.retain(&listed);
+            self.parts.logs.retire_unlisted();
         });
     }
 
@@ -442,7 +442,7 @@ impl<E: Engine> Supervisor<E> {
         self.parts.volumes.release(id);
         on_disk(|| {
             self.parts.volumes.remove_of(id);
-            self.parts.logs.remove(id);
+            self.parts.logs.retire(id);
         });
     }
 

@@ -1,8 +1,8 @@
 //! The tasks' output on this node: written line by line, read back in time order, followed.
 //!
 //! Each task has a directory of a few numbered files of bounded size. When the last is full, a new
-//! one starts and the oldest is deleted. They outlive the task and the daemon, and are removed when
-//! the task is no longer assigned. Each line is one record:
+//! one starts and the oldest is deleted. They outlive the task and the daemon, for as long as
+//! [`retention`] allows. After a [header](origin), each line is one record:
 //!
 //! ```text
 //! 01732174323000000000 o what the task wrote
@@ -18,11 +18,15 @@
 //! except `none`.
 
 mod cursor;
+mod daemon;
 mod follow;
+mod hold;
 mod journald;
+mod origin;
 pub(crate) mod publish;
 mod read;
 mod record;
+mod retention;
 mod server;
 mod writer;
 
@@ -37,13 +41,16 @@ use skep_api::{
     Assignment, Bytes, Error, ErrorKind, Id, LogFiles, LogGrant, Node, Service, Task, Time,
 };
 use skep_runtime::{Output, OutputStream};
-use skep_wire::pb;
+use skep_wire::{LogSource, pb};
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+pub use daemon::DaemonLog;
 use follow::Followers;
 use journald::Journal;
-use writer::{LogLimits, TaskLog};
+use writer::{Files, LogLimits, TaskLog};
 
 use crate::telemetry::otlp::Tracer;
 
@@ -124,7 +131,11 @@ struct Inner {
     root: PathBuf,
     file_max: Bytes,
     node: Id<Node>,
-    services: Mutex<BTreeMap<Id<Task>, Id<Service>>>,
+    tasks: Mutex<BTreeMap<Id<Task>, retention::Entry>>,
+    /// Signals changes of `tasks`.
+    changed: watch::Sender<()>,
+    /// The date up to which logs were too old by the managers' calendar, and when they said so.
+    cutoff: Mutex<Option<(Time, Instant)>>,
     followers: Arc<Followers>,
     /// Where the machine's journal listens.
     journal: PathBuf,
@@ -155,7 +166,9 @@ impl Logs {
             root: root.to_owned(),
             file_max,
             node,
-            services: Mutex::default(),
+            tasks: Mutex::new(retention::scan(root)),
+            changed: watch::Sender::default(),
+            cutoff: Mutex::default(),
             followers: Arc::default(),
             journal: PathBuf::from(journald::SOCKET),
         })))
@@ -167,13 +180,22 @@ impl Logs {
         selection: LogSelection,
         options: LogOptions,
     ) -> Result<ReceiverStream<io::Result<Vec<LogLine>>>, Error> {
+        self.read_from(LogSource::ListedTasks, selection, options)
+    }
+
+    fn read_from(
+        &self,
+        source: LogSource,
+        selection: LogSelection,
+        options: LogOptions,
+    ) -> Result<ReceiverStream<io::Result<Vec<LogLine>>>, Error> {
         // Subscribe before listing tasks, so that one added in between is not missed.
         let follower = self.0.followers.add(selection.clone());
-        let tasks = self.selected(&selection);
-        if tasks.len() > READ_TASKS_MAX {
+        let tasks = self.selected(source, &selection);
+        if tasks.assigned.len() > READ_TASKS_MAX {
             let text = format!(
                 "logs are limited to {READ_TASKS_MAX} tasks at once, but this request is for {}",
-                tasks.len()
+                tasks.assigned.len()
             );
             return Err(
                 Error::invalid(text).hint("select individual tasks: `skep service logs TASK`")
@@ -192,7 +214,7 @@ impl Logs {
         &self,
         request: pb::LogsRequest,
     ) -> Result<impl Stream<Item = Result<pb::LogsMessage, Status>> + Send + use<>, Status> {
-        server::messages(self, request)
+        server::messages(self, LogSource::ListedTasks, request)
     }
 
     /// The log output that a task's grant selects.
@@ -222,47 +244,34 @@ impl Logs {
 
     /// The files that the lines of a task go to.
     fn writer(&self, task: Id<Task>, service: Id<Service>, files: LogFiles) -> Arc<TaskLog> {
-        self.know(task, service);
-        let limits = LogLimits {
+        let header = self.know(task, service).header();
+        let files = Files { dir: self.dir(task), limits: self.limits(files), header };
+        Arc::new(TaskLog::new(files, (task, service), self.0.followers.clone()))
+    }
+
+    fn limits(&self, files: LogFiles) -> LogLimits {
+        LogLimits {
             size: files.size.unwrap_or(self.0.file_max),
             count: files.count.unwrap_or(FILES_DEFAULT),
-        };
-        let followers = self.0.followers.clone();
-        Arc::new(TaskLog::new(self.dir(task), limits, (task, service), followers))
-    }
-
-    /// Registers an assigned task, which may have earlier logs.
-    pub(crate) fn know(&self, task: Id<Task>, service: Id<Service>) {
-        self.0.services.lock().insert(task, service);
-    }
-
-    /// Removes a task's lines.
-    pub(crate) fn remove(&self, task: Id<Task>) {
-        self.0.services.lock().remove(&task);
-        if let Err(error) = remove_dir(&self.dir(task)) {
-            tracing::warn!(%task, %error, "cannot remove the task's log");
         }
     }
 
-    /// Removes the logs of all tasks except these assigned ones.
-    pub(crate) fn retain(&self, tasks: &BTreeSet<Id<Task>>) {
-        let entries = match std::fs::read_dir(&self.0.root) {
-            Ok(entries) => entries,
-            Err(error) => return tracing::warn!(%error, "the logs can't be listed"),
+    fn selected(&self, source: LogSource, selection: &LogSelection) -> read::Tasks {
+        let tasks = self.0.tasks.lock();
+        let mut selected = read::Tasks::default();
+        let pick =
+            |task: Id<Task>, service| selection.has(task, service).then_some((task, service));
+        // A task that is requested by its ID may not be assigned yet after a restart.
+        let is_listed = |task: &Id<Task>, entry: &retention::Entry| {
+            entry.retained.is_none() || selection.tasks.contains(task)
         };
-        for entry in entries.flatten() {
-            // Keep anything that is not a task's directory.
-            let task = entry.file_name().to_str().and_then(|name| name.parse().ok());
-            if let Some(task) = task.filter(|task| !tasks.contains(task)) {
-                self.remove(task);
-            }
+        let listed = tasks.iter().filter(|(task, entry)| is_listed(task, entry));
+        selected.assigned.extend(listed.filter_map(|(task, it)| pick(*task, it.origin.service)));
+        if source == LogSource::AllTasks {
+            let rest = retention::newest_first(&tasks).filter(|(task, it, _)| !is_listed(task, it));
+            selected.removed.extend(rest.filter_map(|(task, it, _)| pick(task, it.origin.service)));
         }
-    }
-
-    fn selected(&self, selection: &LogSelection) -> Vec<(Id<Task>, Id<Service>)> {
-        let services = self.0.services.lock();
-        let all = services.iter().map(|(task, service)| (*task, *service));
-        all.filter(|(task, service)| selection.has(*task, *service)).collect()
+        selected
     }
 
     fn dir(&self, task: Id<Task>) -> PathBuf {
@@ -273,13 +282,6 @@ impl Logs {
 impl LogSelection {
     fn has(&self, task: Id<Task>, service: Id<Service>) -> bool {
         self.tasks.contains(&task) || self.services.contains(&service)
-    }
-}
-
-fn remove_dir(dir: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) fn install_hook() {
             PANICS.fetch_add(1, Ordering::Relaxed);
             let location = panic.location().map(ToString::to_string);
             tracing::error!(reason = panic.payload_as_str(), location, "panic");
+            skep_worker::DaemonLog::global().flush();
             previous(panic);
             // Here, because unwinding would close the sockets or abort the process.
             crate::reload::fall_back(&panic.to_string());

@@ -26,7 +26,9 @@ impl<E: Engine> Supervisor<E> {
             self.parts.stores.set_backup_plan(extension.backup);
         }
         self.parts.stores.assign(self.wanted.stores());
-        for extension in changed.iter().filter_map(|task| self.wanted.extension(*task).ok()) {
+        for task in changed.iter().filter_map(|task| self.wanted.task(*task)) {
+            let extension = self.wanted.extension(task.task).unwrap_or_default();
+            self.parts.logs.assign(task, extension.tenant.as_deref());
             if let Some(tenant) = &extension.storage.tenant {
                 on_disk(|| self.parts.volumes.set_quota(tenant));
             }

@@ -273,7 +273,7 @@ async fn how_a_run_ends_is_reported() {
 }
 
 #[tokio::test]
-async fn a_task_that_is_shut_down_keeps_its_log_until_it_is_forgotten() {
+async fn a_forgotten_task_loses_its_anonymous_volume_and_keeps_its_log() {
     let swarm = Swarm::start();
     let mut task = assignment(1, TaskState::Running);
     let source = DirSource::Anonymous;
@@ -295,7 +295,7 @@ async fn a_task_that_is_shut_down_keeps_its_log_until_it_is_forgotten() {
     // The next task's report says that the removal before it is done.
     swarm.assign(vec![wanted(2)]);
     swarm.reaches(2, TaskState::Running).await;
-    assert!(!log.exists());
+    assert!(log.exists());
     assert_eq!(swarm.worker.volumes().list(), []);
 }
 

@@ -33,8 +33,8 @@ impl Cursor {
         Ok(cursor)
     }
 
-    /// Moves on to the last `tail` lines that match.
-    pub(super) fn skip_to_tail(&mut self, tail: u64, options: &LogOptions) -> io::Result<()> {
+    /// Moves on to the last `tail` lines that match, and returns how many there are.
+    pub(super) fn skip_to_tail(&mut self, tail: u64, options: &LogOptions) -> io::Result<u64> {
         let keep = usize::try_from(tail).unwrap_or(usize::MAX);
         let mut starts: VecDeque<(usize, u64)> = VecDeque::new();
         let mut ends = Vec::new();
@@ -55,12 +55,12 @@ impl Cursor {
         }
         let last = ends.len().saturating_sub(1);
         let end = ends.last().map(|end| (last, *end));
-        let Some((index, at)) = starts.front().copied().or(end) else { return Ok(()) };
+        let Some((index, at)) = starts.front().copied().or(end) else { return Ok(0) };
         self.files.drain(..index);
         for (place, file) in self.files.iter_mut().enumerate() {
             file.seek(SeekFrom::Start(if place == 0 { at } else { 0 }))?;
         }
-        Ok(())
+        Ok(starts.len() as u64)
     }
 
     /// The next line that matches; none at the current end.

@@ -9,13 +9,13 @@ use futures_util::{Stream, StreamExt};
 use skep_api::PeerNode;
 use skep_store::NodeStores;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
-use skep_wire::{LOG_REFUSAL_KEY, from_status, pb};
+use skep_wire::{LOG_REFUSAL_KEY, LogSource, from_status, pb};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::{Logs, server};
+use super::{DaemonLog, Logs, hold, server};
 use crate::mesh::Links;
 use crate::storage::volumes::Volumes;
 use crate::telemetry::history::History;
@@ -52,15 +52,15 @@ impl Sources {
 }
 
 /// Serves managers' requests, for as long as it is polled.
-pub(crate) async fn serve(
-    sources: &Sources,
-    mut broker: LogBrokerClient<Channel>,
-) -> Result<Infallible, Status> {
+pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infallible, Status> {
+    let mut broker = LogBrokerClient::new(channel.clone());
     let mut wanted = broker.subscribe(pb::SubscribeRequest {}).await?.into_inner();
     // After subscribing, because the leader may answer a report with a job.
     let _reporting = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(
         sources.stores.clone().keep_reporting(),
     )));
+    let holding = hold::keep_reporting(sources.logs.clone(), channel);
+    let _holding = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(holding)));
     let mut readings: BTreeMap<u64, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(message) = wanted.message().await? {
         readings.retain(|id, reading| !message.end.contains(id) && !reading.is_finished());
@@ -109,7 +109,17 @@ async fn publish(
 ) -> Result<(), Status> {
     // Sent immediately: a node without lines must still respond.
     let first = pb::PublishRequest { subscription: id, ..Default::default() };
-    let lines = match server::messages(&logs, request) {
+    let lines = match LogSource::of(id) {
+        LogSource::Daemon => {
+            let batches = DaemonLog::global().read(logs.0.node, &request);
+            Ok(batches
+                .map(|lines| pb::LogsMessage { lines, ..Default::default() })
+                .map(Ok::<_, Status>)
+                .left_stream())
+        }
+        source => server::messages(&logs, source, request).map(StreamExt::right_stream),
+    };
+    let lines = match lines {
         Ok(lines) => lines,
         // The reader waits for this node, so a refusal must be published too.
         Err(status) => {

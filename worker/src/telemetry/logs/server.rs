@@ -6,7 +6,7 @@ use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
 use skep_api::{Error, Id, Node, Time};
-use skep_wire::{pb, to_status};
+use skep_wire::{LogSource, pb, to_status};
 use tonic::{Request, Response, Status};
 
 use super::{Follow, LogLine, LogOptions, LogSelection, LogStream, Logs};
@@ -26,17 +26,18 @@ impl pb::logs_server::Logs for Server {
         &self,
         request: Request<pb::LogsRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
-        Ok(Response::new(Box::pin(messages(&self.0, request.into_inner())?)))
+        Ok(Response::new(Box::pin(self.0.messages(request.into_inner())?)))
     }
 }
 
 /// The lines that a request asks for.
 pub(super) fn messages(
     logs: &Logs,
+    source: LogSource,
     request: pb::LogsRequest,
 ) -> Result<impl Stream<Item = Result<pb::LogsMessage, Status>> + Send + use<>, Status> {
     let (selection, options) = parse(request).map_err(|e| to_status(&e))?;
-    let lines = logs.read(selection, options).map_err(|e| to_status(&e))?;
+    let lines = logs.read_from(source, selection, options).map_err(|e| to_status(&e))?;
     let node = logs.0.node;
     Ok(lines.map(move |batch| message(node, batch)))
 }

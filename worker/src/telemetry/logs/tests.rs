@@ -303,21 +303,104 @@ async fn a_follower_that_fell_behind_misses_only_what_rotation_took() {
     assert!(numbers.is_sorted(), "{numbers:?}");
 }
 
-#[tokio::test]
-async fn lines_go_with_their_task() {
-    let (root, logs) = logs(1 << 20);
-    for id in 1..=3 {
-        out(&logs.writer(task(id), service(), LogFiles::default()), "x");
+/// The service's lines, with those of removed tasks.
+async fn history(logs: &Logs, tail: Option<u64>) -> Vec<String> {
+    let options = LogOptions { tail, ..LogOptions::default() };
+    let lines = logs.read_from(LogSource::AllTasks, services(), options).expect("starts");
+    lines.map(|batch| batch.expect("read")).concat().await.into_iter().map(text).collect()
+}
+
+/// Has each task write its number, and removes it.
+fn run_tasks(logs: &Logs, ids: std::ops::RangeInclusive<u128>) {
+    for id in ids {
+        out(&logs.writer(task(id), service(), LogFiles::default()), &id.to_string());
+        logs.retire(task(id));
     }
-    logs.remove(task(1));
-    assert_eq!(read(&logs, services(), LogOptions::default()).await.len(), 2);
-    // After a restart, unassigned tasks' logs remain.
+}
+
+#[tokio::test]
+async fn lines_outlive_their_task_and_go_with_their_service() {
+    let (root, logs) = logs(1 << 20);
+    run_tasks(&logs, 1..=3);
     let logs = open(root.path(), 1 << 20);
     std::fs::create_dir(root.path().join("not-a-task")).expect("made");
+    // Before the assignments arrive, any log may be that of a running task.
+    logs.sweep(0);
     logs.know(task(2), service());
-    logs.retain(&[task(2)].into());
-    assert_eq!(read(&logs, services(), LogOptions::default()).await, ["x"]);
-    assert_eq!(std::fs::read_dir(root.path()).expect("listed").count(), 2);
+    logs.retire_unlisted();
+    logs.sweep(u64::MAX);
+    assert_eq!(history(&logs, None).await, ["1", "2", "3"]);
+    assert_eq!(read(&logs, services(), LogOptions::default()).await, ["2"]);
+
+    logs.orphan(&[service()].into());
+    logs.sweep(u64::MAX);
+    assert_eq!(history(&logs, None).await, ["2"]);
+    logs.retire(task(2));
+    logs.sweep(u64::MAX);
+    assert_eq!(std::fs::read_dir(root.path()).expect("listed").count(), 1);
+}
+
+#[tokio::test]
+async fn removed_tasks_share_one_tail_and_do_not_count_towards_the_limit_of_a_read() {
+    let (_root, logs) = logs(1 << 20);
+    run_tasks(&logs, 1..=1001);
+    assert_eq!(history(&logs, None).await, Vec::from_iter((1..=1001).map(|id| id.to_string())));
+    assert_eq!(history(&logs, Some(2)).await, ["1000", "1001"]);
+}
+
+#[tokio::test]
+async fn the_log_of_an_earlier_release_is_retained_if_its_task_is_known() {
+    let (root, logs) = logs(1 << 20);
+    for id in [1, 2] {
+        std::fs::create_dir(logs.dir(task(id))).expect("made");
+        std::fs::write(logs.dir(task(id)).join("0"), "00000000000000000009 o old\n")
+            .expect("written");
+    }
+    logs.know(task(1), service());
+    logs.retire_unlisted();
+    logs.retire(task(1));
+    assert!(!logs.dir(task(2)).exists());
+    assert_eq!(history(&open(root.path(), 1 << 20), None).await, ["old"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stored_log_expires_by_its_date_unless_the_clock_was_wrong() {
+    use std::time::{Duration, UNIX_EPOCH};
+    let (root, logs) = logs(1 << 20);
+    for (id, secs) in [(1, 7), (2, 1_800_000_000), (3, 1_900_000_000)] {
+        std::fs::create_dir(logs.dir(task(id))).expect("made");
+        let path = logs.dir(task(id)).join("0");
+        let stored = include_str!("../../../../tests/golden/level-7.task-log.txt");
+        std::fs::write(&path, stored).expect("written");
+        let file = std::fs::File::open(path).expect("opens");
+        file.set_modified(UNIX_EPOCH + Duration::from_secs(secs)).expect("dated");
+    }
+    let logs = open(root.path(), 1 << 20);
+    assert_eq!(history(&logs, None).await, ["failed"; 3]);
+    logs.retire_unlisted();
+    *logs.0.cutoff.lock() = Some((Time::from_secs(1_850_000_000), Instant::now()));
+    for (hours, kept) in [(0, [true; 3]), (1, [true, false, true]), (7 * 24, [false; 3])] {
+        tokio::time::advance(Duration::from_hours(hours)).await;
+        logs.sweep(u64::MAX);
+        assert_eq!([1, 2, 3].map(|id| logs.dir(task(id)).exists()), kept);
+    }
+}
+
+#[tokio::test]
+async fn a_tenants_share_applies_after_a_restart() {
+    let (root, logs) = logs(1 << 20);
+    let mut tenant = skep_api::TenantGrant::default();
+    tenant.disk_bytes = 128 << 10;
+    for id in 1..=3 {
+        let assigned = Assignment { task: task(id), service: service(), ..assignment(1, &[]) };
+        logs.assign(&assigned, Some(&tenant));
+        logs.assign(&assigned, None);
+    }
+    run_tasks(&logs, 1..=3);
+    let logs = open(root.path(), 1 << 20);
+    logs.retire_unlisted();
+    logs.sweep(u64::MAX);
+    assert_eq!(history(&logs, None).await, ["2", "3"]);
 }
 
 #[tokio::test]

@@ -35,12 +35,20 @@ pub(super) struct LogLimits {
     pub(super) count: u32,
 }
 
+/// The rotating files of one log.
+#[derive(Debug)]
+pub(super) struct Files {
+    pub(super) dir: PathBuf,
+    pub(super) limits: LogLimits,
+    /// The start of each file.
+    pub(super) header: Vec<u8>,
+}
+
 /// Where the lines of one task go. The file is opened with the first line: a task that is silent
 /// costs none.
 #[derive(Debug)]
 pub(super) struct TaskLog {
-    dir: PathBuf,
-    limits: LogLimits,
+    files: Files,
     task: Id<Task>,
     service: Id<Service>,
     followers: Arc<Followers>,
@@ -60,12 +68,11 @@ struct State {
 
 impl TaskLog {
     pub(super) fn new(
-        dir: PathBuf,
-        limits: LogLimits,
+        files: Files,
         (task, service): (Id<Task>, Id<Service>),
         followers: Arc<Followers>,
     ) -> Self {
-        Self { dir, limits, task, service, followers, state: Mutex::default() }
+        Self { files, task, service, followers, state: Mutex::default() }
     }
 
     /// Writes a line. A line that can't be written is lost: the task must continue.
@@ -77,7 +84,7 @@ impl TaskLog {
         let mut bytes = Vec::with_capacity(record::HEADER_LEN + text.len() + 1);
         record::encode(&mut bytes, at, stream, text);
         state.last_at = at;
-        if let Err(error) = self.append(&mut state, &bytes) {
+        if let Err(error) = self.files.append(&mut state, &bytes) {
             // A partial record may have been written; reopening repairs that.
             state.file = None;
             state.lost += 1;
@@ -90,7 +97,9 @@ impl TaskLog {
         drop(state);
         self.followers.wrote(self.task, self.service);
     }
+}
 
+impl Files {
     fn append(&self, state: &mut State, bytes: &[u8]) -> io::Result<()> {
         let len = bytes.len() as u64;
         let mut file = match state.file.take() {
@@ -102,6 +111,10 @@ impl TaskLog {
         };
         if state.size > 0 && state.size + len > self.limits.size.0 {
             file = self.open(state, state.number + 1)?;
+        }
+        if state.size == 0 {
+            file.write_all(&self.header)?;
+            state.size = self.header.len() as u64;
         }
         file.write_all(bytes)?;
         state.size += len;
@@ -138,6 +151,11 @@ impl Output for TaskLog {
         };
         self.write(stream, text);
     }
+}
+
+/// Appends encoded records to a log that has no header, and keeps no file open.
+pub(super) fn append_records(dir: &Path, limits: LogLimits, records: &[u8]) -> io::Result<()> {
+    Files { dir: dir.to_owned(), limits, header: Vec::new() }.append(&mut State::default(), records)
 }
 
 /// The names of a task's files, in the order they were written. Empty without a directory.
