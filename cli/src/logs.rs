@@ -1,18 +1,22 @@
-//! `service logs` and `stack logs`.
+//! `service logs`, `stack logs` and `node logs`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use skep_api::{Task, Time, parse_long_duration};
+use skep_api::{Id, Service, Task, Time, parse_long_duration};
 use skep_wire::pb;
 
 use crate::args::{LogFlags, Logs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{escape, node, out};
 
 /// Prints the log of a service or a task.
-pub(crate) async fn run(client: &Client, Logs { flags: args, name }: &Logs) -> CliResult<()> {
+pub(crate) async fn run(
+    client: &Client,
+    Logs { flags: args, name }: &Logs,
+    nodes: &[String],
+) -> CliResult<()> {
     let mut names = Names::default();
     let mut request = request(args)?;
     let by_name = pb::ByName { name: name.clone() };
@@ -31,38 +35,82 @@ pub(crate) async fn run(client: &Client, Logs { flags: args, name }: &Logs) -> C
         }
         Err(status) => return Err(status.into()),
     }
-    stream(client, request, names, args).await
+    stream(client, request, nodes, names, args).await
 }
 
 /// Prints the logs of the services with these IDs, from one stream.
 pub(crate) async fn of_services(
     client: &Client,
     services: Vec<String>,
+    nodes: &[String],
     args: &LogFlags,
 ) -> CliResult<()> {
-    stream(client, pb::LogsRequest { services, ..request(args)? }, Names::default(), args).await
+    stream(client, pb::LogsRequest { services, ..request(args)? }, nodes, Names::default(), args)
+        .await
+}
+
+/// Prints the log of a node's daemon.
+pub(crate) async fn of_daemon(
+    client: &Client,
+    name: &str,
+    lines: pb::LogsRequest,
+) -> CliResult<()> {
+    let (follows, node) = (lines.follow, node::find(client, name).await?);
+    let request = pb::RetainedLogsRequest { lines: Some(lines), nodes: vec![node.id.to_string()] };
+    let mut stream = client.retained_logs().read_daemon_log(request).await?.into_inner();
+    while let Some(message) = stream.message().await? {
+        if let Some(warning) = message.warnings.into_iter().next() {
+            return Err(CliError::new(warning));
+        }
+        for line in message.lines {
+            out::line(&String::from_utf8_lossy(&line.text))?;
+        }
+    }
+    if follows {
+        return Err(CliError::new(format!("node {} has disconnected", node.description.hostname))
+            .hint("run the command again when `skep node ls` shows it as ready"));
+    }
+    Ok(())
 }
 
 async fn stream(
     client: &Client,
     mut request: pb::LogsRequest,
+    node_names: &[String],
     mut names: Names,
     args: &LogFlags,
 ) -> CliResult<()> {
     names.read(client, &request, args).await?;
     if request.tasks.is_empty() {
-        request.tasks = names.0.keys().cloned().collect();
+        request.tasks = names.prefixes.keys().cloned().collect();
     }
-    let mut stream = client.logs().read(request.clone()).await?.into_inner();
+    let mut nodes = Vec::new();
+    for name in node_names {
+        nodes.push(node::find(client, name).await?.id.to_string());
+    }
+    let retained = pb::RetainedLogsRequest { lines: Some(request.clone()), nodes: nodes.clone() };
+    let opened = match client.retained_logs().read_service_logs(retained).await {
+        // A released manager sends the lines of all nodes.
+        Err(status) if skep_wire::is_unknown_call(&status) => {
+            client.logs().read(request.clone()).await
+        }
+        opened => opened,
+    };
+    let mut stream = opened?.into_inner();
     while let Some(message) = stream.message().await? {
         for warning in &message.warnings {
             out::note(warning);
         }
-        for line in message.lines {
-            if !names.0.contains_key(&line.task) {
-                names.read(client, &request, args).await?;
+        if message.lines.iter().any(|line| !names.prefixes.contains_key(&line.task)) {
+            names.read(client, &request, args).await?;
+        }
+        for line in
+            message.lines.into_iter().filter(|it| nodes.is_empty() || nodes.contains(&it.node))
+        {
+            if !names.prefixes.contains_key(&line.task) {
+                names.add_removed(client, &line, args).await;
             }
-            print(&line, names.0.get(&line.task), args)?;
+            print(&line, names.prefixes.get(&line.task), args)?;
         }
     }
     Ok(())
@@ -70,12 +118,16 @@ async fn stream(
 
 /// A request for the lines that the flags select, without its tasks or services.
 pub(crate) fn request(args: &LogFlags) -> CliResult<pb::LogsRequest> {
+    Ok(pb::LogsRequest { follow: args.follow, ..range(args.since.as_deref(), &args.tail)? })
+}
+
+/// A request for the lines that `--since` and `--tail` select.
+pub(crate) fn range(since: Option<&str>, count: &str) -> CliResult<pb::LogsRequest> {
     Ok(pb::LogsRequest {
-        follow: args.follow,
         stdout: true,
         stderr: true,
-        since_ns: args.since.as_deref().map(|text| moment(text, "--since")).transpose()?,
-        tail: tail(&args.tail)?,
+        since_ns: since.map(|text| moment(text, "--since")).transpose()?,
+        tail: tail(count)?,
         ..Default::default()
     })
 }
@@ -99,9 +151,13 @@ pub(crate) fn print(line: &pb::LogLine, name: Option<&String>, args: &LogFlags) 
     out::raw(&text)
 }
 
-/// The prefix of each task's lines, by task ID.
 #[derive(Default)]
-struct Names(BTreeMap<String, String>);
+struct Names {
+    /// The prefix of each task's lines, by task ID.
+    prefixes: BTreeMap<String, String>,
+    /// The names of the services and nodes of removed tasks, by ID.
+    resolved: BTreeMap<String, String>,
+}
 
 impl Names {
     async fn read(
@@ -124,18 +180,40 @@ impl Names {
     fn add(&mut self, row: pb::TaskRow, args: &LogFlags) -> CliResult<()> {
         let task = Task::try_from(row.task.unwrap_or_default())?;
         let service = if args.no_resolve { task.service.to_string() } else { row.service_name };
-        let mut name = task.short_name(&service);
-        if !args.no_task_ids {
-            let id = if args.no_trunc { task.id.to_string() } else { task.id.short() };
-            name = format!("{name}.{id}");
-        }
         let node = match task.node {
             Some(node) if args.no_resolve => node.to_string(),
             _ => row.node_name,
         };
-        self.0.insert(task.id.to_string(), format!("{name}@{node}"));
+        let name = task.short_name(&service);
+        self.prefixes.insert(task.id.to_string(), prefix(&name, task.id, &node, args));
         Ok(())
     }
+
+    /// Names a task that managers no longer list. An ID stands for a name that cannot be read.
+    async fn add_removed(&mut self, client: &Client, line: &pb::LogLine, args: &LogFlags) {
+        let Ok(task) = line.task.parse() else { return };
+        if !args.no_resolve && !self.resolved.contains_key(&line.service) {
+            let found =
+                client.control().get_service(pb::ByName { name: line.service.clone() }).await;
+            let service = found.ok().and_then(|it| Service::try_from(it.into_inner()).ok());
+            self.resolved.extend(service.map(|it| (line.service.clone(), it.spec.name.clone())));
+        }
+        if !args.no_resolve && !self.resolved.contains_key(&line.node) {
+            let node = node::find(client, &line.node).await.ok();
+            self.resolved.extend(node.map(|it| (line.node.clone(), it.description.hostname)));
+        }
+        let [service, node] =
+            [&line.service, &line.node].map(|id| self.resolved.get(id).unwrap_or(id));
+        self.prefixes.insert(line.task.clone(), prefix(service, task, node, args));
+    }
+}
+
+fn prefix(name: &str, task: Id<Task>, node: &str, args: &LogFlags) -> String {
+    escape::field(&match (args.no_task_ids, args.no_trunc) {
+        (true, _) => format!("{name}@{node}"),
+        (false, true) => format!("{name}.{task}@{node}"),
+        (false, false) => format!("{name}.{}@{node}", task.short()),
+    })
 }
 
 fn tail(text: &str) -> CliResult<Option<u64>> {

@@ -22,6 +22,11 @@ pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
         args::Node::Ls { list, wide } => list::run(client, &list, wide).await,
         args::Node::Inspect(inspect) => show(client, inspect).await,
         args::Node::Ps { list, nodes } => ps(client, &list, nodes).await,
+        args::Node::Logs { follow, since, tail, node } => {
+            let request =
+                pb::LogsRequest { follow, ..crate::logs::range(since.as_deref(), &tail)? };
+            crate::logs::of_daemon(client, &node, request).await
+        }
         args::Node::Update(args) => update(client, &args).await,
         args::Node::Promote(names) => change_roles(client, &names.names, NodeRole::Manager).await,
         args::Node::Demote(names) => change_roles(client, &names.names, NodeRole::Worker).await,
@@ -38,7 +43,7 @@ async fn own_id(client: &Client) -> CliResult<String> {
 }
 
 /// Finds a node by name, ID or `self`.
-async fn find(client: &Client, name: &str) -> CliResult<Node> {
+pub(crate) async fn find(client: &Client, name: &str) -> CliResult<Node> {
     let name = if name == "self" { own_id(client).await? } else { name.to_owned() };
     let node = client.control().get_node(pb::ByName { name }).await?.into_inner();
     Ok(Node::try_from(node)?)

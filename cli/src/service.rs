@@ -35,7 +35,7 @@ pub(crate) async fn run(client: &Client, verb: args::Service) -> CliResult<()> {
         args::Service::Ps { watch: false, list, services } => ps(client, &list, &services).await,
         args::Service::Ps { watch: true, list, services } => watch(client, &list, &services).await,
         args::Service::Inspect(inspect) => show(client, &inspect).await,
-        args::Service::Logs(logs) => logs::run(client, &logs).await,
+        args::Service::Logs { logs, nodes } => logs::run(client, &logs, &nodes).await,
         args::Service::Scale { waiting, scales } => scale::run(client, waiting, &scales).await,
         args::Service::Update(update) => self::update(client, &update).await,
         args::Service::Restart { waiting, services } => restart(client, &services, waiting).await,

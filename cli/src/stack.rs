@@ -39,8 +39,8 @@ pub(crate) async fn run(client: &Client, verb: args::Stack) -> CliResult<()> {
         args::Stack::History { list, stack } => {
             revisions::history(client, &list, &name::to_read(&stack)?).await
         }
-        args::Stack::Logs { flags, services, stack } => {
-            show_logs(client, &name::to_read(&stack)?, &services, &flags).await
+        args::Stack::Logs { flags, nodes, services, stack } => {
+            show_logs(client, &name::to_read(&stack)?, &services, &nodes, &flags).await
         }
         args::Stack::Ls(format) => ls(client, &format).await,
         args::Stack::Ps { list, stack } => ps(client, &list, &name::to_read(&stack)?).await,
@@ -181,6 +181,7 @@ async fn show_logs(
     client: &Client,
     stack: &str,
     selected: &[String],
+    nodes: &[String],
     flags: &LogFlags,
 ) -> CliResult<()> {
     let mut services = list_services(client, stack).await?;
@@ -203,7 +204,7 @@ async fn show_logs(
         services.retain(|service| selected.iter().any(|name| is_named(service, name)));
     }
     let ids = services.iter().map(|service| service.id.to_string()).collect();
-    logs::of_services(client, ids, flags).await
+    logs::of_services(client, ids, nodes, flags).await
 }
 
 /// A service's name in its compose file.

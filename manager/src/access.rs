@@ -71,6 +71,8 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.RequestReports/", &[Manager, Worker]),
     rule("/skep.v1.VolumeRemovals/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
+    rule("/skep.v1.RetainedLogs/HoldLogs", &[Manager, Worker]),
+    rule("/skep.v1.RetainedLogs/", &[User]),
     rule("/skep.v1.Rollouts/", &[User]),
     rule("/skep.v1.Routes/", &[User]),
     rule("/skep.v1.RouteRetention/", &[User]),
@@ -156,6 +158,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     // Renewals count against the rate limits of the whole swarm.
     (Operator, Scope::Swarm, "/skep.v1.Certificates/", &["RenewCertificate"]),
     (Viewer, Scope::Stack, "/skep.v1.Logs/", &["Read"]),
+    (Viewer, Scope::Stack, "/skep.v1.RetainedLogs/", &["ReadServiceLogs"]),
     (Viewer, Scope::Stack, "/skep.v1.Rollouts/", &["GetRollout"]),
     (Operator, Scope::Stack, "/skep.v1.Rollouts/", &["PromoteRollout", "AbortRollout"]),
     (Viewer, Scope::Stack, "/skep.v1.Routes/", &["ListRoutes"]),

@@ -256,6 +256,7 @@ impl Manager {
             .add_service(self.dispatcher.relay().server())
             .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))
+            .add_service(pb::retained_logs_server::RetainedLogsServer::new(self.logs.clone()))
             .add_service(
                 pb::log_broker_server::LogBrokerServer::new(self.logs.clone())
                     .max_decoding_message_size(MESSAGE_BYTES_MAX),

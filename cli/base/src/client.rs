@@ -21,6 +21,7 @@ use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::rebuild_client::RebuildClient;
+use skep_wire::pb::retained_logs_client::RetainedLogsClient;
 use skep_wire::pb::rollouts_client::RolloutsClient;
 use skep_wire::pb::route_retention_client::RouteRetentionClient;
 use skep_wire::pb::routes_client::RoutesClient;
@@ -166,6 +167,10 @@ impl Client {
 
     pub fn logs(&self) -> LogsClient<Way> {
         LogsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub fn retained_logs(&self) -> RetainedLogsClient<Way> {
+        RetainedLogsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub fn store_replication(&self) -> StoreReplicationClient<Way> {

@@ -25,6 +25,21 @@ pub(crate) enum Node {
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
     },
+    /// Show the log of a node's daemon (administrators only)
+    Logs {
+        /// Follow new output
+        #[arg(short, long)]
+        follow: bool,
+        /// Start time: RFC 3339, a Unix timestamp, or a duration ago such as `10m`
+        #[arg(long, value_name = "TIME")]
+        since: Option<String>,
+        /// Number of recent lines, or `all`
+        #[arg(short = 'n', long, default_value = "all", value_name = "N")]
+        tail: String,
+        /// Node name or ID
+        #[arg(default_value = "self")]
+        node: String,
+    },
     /// Update a node
     Update(NodeUpdate),
     /// Promote workers to managers

@@ -30,7 +30,13 @@ pub(crate) enum Service {
     /// Show service details
     Inspect(Inspect),
     /// Show the logs of a service or task
-    Logs(Logs),
+    Logs {
+        #[command(flatten)]
+        logs: Logs,
+        /// Show only the lines from this node (repeatable)
+        #[arg(long = "node", value_name = "NODE")]
+        nodes: Vec<String>,
+    },
     /// Set the number of replicas of services
     Scale {
         #[command(flatten)]

@@ -34,6 +34,9 @@ pub(crate) enum Stack {
     Logs {
         #[command(flatten)]
         flags: LogFlags,
+        /// Show only the lines from this node (repeatable)
+        #[arg(long = "node", value_name = "NODE")]
+        nodes: Vec<String>,
         /// Show only this service, named as in the compose file (repeatable)
         #[arg(short, long = "service", value_name = "SERVICE")]
         services: Vec<String>,

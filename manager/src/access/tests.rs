@@ -94,6 +94,8 @@ fn each_method_admits_exactly_its_callers() {
             ("BackupCoverage", "TuneBackups") => &[User],
             ("BackupBroker" | "BackupCoverage", _) => &[Manager, Worker],
             ("BackupPeers", _) => &[Manager],
+            ("RetainedLogs", "HoldLogs") => &[Manager, Worker],
+            ("RetainedLogs", _) => &[User],
             ("Relay", _) => &[Manager, Worker],
             ("Rollouts" | "RouteRetention" | "Routes", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),
@@ -119,6 +121,11 @@ fn the_role_table_lists_only_existing_methods() {
             assert!(calls.contains(&format!("{service}{method}")), "{service}{method}");
         }
     }
+}
+
+#[test]
+fn only_administrators_read_the_log_of_a_daemon() {
+    assert_eq!(needed("/skep.v1.RetainedLogs/ReadDaemonLog"), (Admin, Scope::Swarm));
 }
 
 #[test]

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState};
+use skep_api::{
+    Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState, capability,
+};
 use skep_manager_core::{View, mesh_places};
-use skep_wire::pb;
+use skep_wire::{LogSource, pb};
 use tokio::sync::{mpsc, watch};
 
 use crate::load::Queue;
@@ -31,6 +33,49 @@ pub(super) struct Broker {
 struct State {
     next: u64,
     open: BTreeMap<u64, Open>,
+    /// The services that each node last reported logs of. It stays while the node is down.
+    held: BTreeMap<Id<Node>, BTreeSet<Id<Service>>>,
+}
+
+/// The log that a subscription reads, and where.
+#[derive(Debug, Default)]
+pub(super) struct Scope {
+    pub(super) source: LogSource,
+    /// Empty for all nodes.
+    pub(super) nodes: BTreeSet<Id<Node>>,
+}
+
+impl Scope {
+    fn allows(&self, node: Id<Node>) -> bool {
+        self.nodes.is_empty() || self.nodes.contains(&node)
+    }
+}
+
+impl State {
+    /// The nodes that a new subscription waits for.
+    fn publishers(&self, view: &View, wanted: &Selection, scope: &Scope) -> BTreeSet<Id<Node>> {
+        if scope.source == LogSource::Daemon {
+            return scope.nodes.clone();
+        }
+        let mut nodes = wanted.nodes(view);
+        nodes.retain(|node| scope.allows(*node));
+        if scope.source != LogSource::AllTasks || wanted.services.is_empty() {
+            return nodes;
+        }
+        let mut unreported = Vec::new();
+        for node in view.nodes().filter(|node| scope.allows(node.id)) {
+            match self.held.get(&node.id) {
+                Some(held) if !held.is_disjoint(&wanted.services) => nodes.extend([node.id]),
+                None if node.description.has(capability::RETAINED_LOGS) => unreported.push(node.id),
+                _ => {}
+            }
+        }
+        // These have been away since the election. Naming them in every read would be noise.
+        if nodes.is_empty() || !scope.nodes.is_empty() {
+            nodes.extend(unreported);
+        }
+        nodes
+    }
 }
 
 /// An open subscription.
@@ -39,6 +84,7 @@ struct Open {
     tenant: Option<String>,
     request: pb::LogsRequest,
     wanted: Selection,
+    scope: Scope,
     /// Taken when no more is expected; publishers hold clones until they finish.
     sender: Option<mpsc::Sender<pb::LogsMessage>>,
     nodes: BTreeMap<Id<Node>, Progress>,
@@ -53,6 +99,8 @@ enum Progress {
     Publishing,
     /// It has finished or failed.
     Done,
+    /// It was not available, and has sent nothing. A follower gets its lines when it returns.
+    Absent,
 }
 
 /// The selected tasks.
@@ -123,6 +171,13 @@ impl Publisher {
         }
         self.sender.send(message).await.is_ok()
     }
+
+    /// Tells a reader of retained logs that the node's lines end early.
+    pub(super) async fn interrupt(&self, warning: String) {
+        if LogSource::of(self.id) != LogSource::ListedTasks {
+            self.send(pb::LogsMessage { warnings: vec![warning], ..Default::default() }).await;
+        }
+    }
 }
 
 impl Drop for Publisher {
@@ -144,9 +199,10 @@ impl Open {
         self.request.follow && self.request.usage != pb::UsageOf::UsageNone as i32
     }
 
-    /// Closes once every node is done, unless the reader follows.
+    /// Closes once every node is done, unless the reader follows tasks, which may start elsewhere.
     fn close_if_done(&mut self) {
-        if !self.request.follow && self.nodes.values().all(|p| *p == Progress::Done) {
+        let waits = self.request.follow && self.scope.source != LogSource::Daemon;
+        if !waits && self.nodes.values().all(|p| matches!(p, Progress::Done | Progress::Absent)) {
             self.sender = None;
         }
     }
@@ -164,9 +220,19 @@ impl Broker {
         Queue { length, limit: READINGS_MAX }
     }
 
+    /// Records the services that `node` has logs of.
+    pub(super) fn hold(&self, view: &View, node: Id<Node>, mut services: BTreeSet<Id<Service>>) {
+        services.retain(|service| view.service(*service).is_some());
+        let mut state = self.state.lock();
+        // Forgets removed nodes whenever the table doubles.
+        if state.held.insert(node, services).is_none() && state.held.len().is_power_of_two() {
+            state.held.retain(|node, _| view.node(*node).is_some());
+        }
+    }
+
     #[cfg(test)]
     pub(super) fn open(&self, view: &View, request: pb::LogsRequest) -> Result<Reading> {
-        self.open_for(view, None, request)
+        self.open_for(view, None, request, Scope::default())
     }
 
     /// Subscribes, within the limits of `tenant` if there is one.
@@ -175,6 +241,7 @@ impl Broker {
         view: &View,
         tenant: Option<&skep_api::Tenant>,
         mut request: pb::LogsRequest,
+        scope: Scope,
     ) -> Result<Reading> {
         let of_all = match (request.volumes, request.ways, request.usage()) {
             (true, ..) => Some("its volumes are not listed"),
@@ -201,11 +268,12 @@ impl Broker {
             of_all,
         };
         let (sender, lines) = mpsc::channel(MESSAGES_MAX);
-        let nodes = wanted.nodes(view).into_iter().map(|node| (node, Progress::Expected)).collect();
-        let tenant = tenant.map(|tenant| tenant.id.clone());
-        let mut open = Open { request, tenant, wanted, sender: Some(sender), nodes };
-        open.close_if_done();
         let mut state = self.state.lock();
+        let nodes = state.publishers(view, &wanted, &scope);
+        let nodes = nodes.into_iter().map(|node| (node, Progress::Expected)).collect();
+        let tenant = tenant.map(|tenant| tenant.id.clone());
+        let mut open = Open { request, tenant, wanted, scope, sender: Some(sender), nodes };
+        open.close_if_done();
         let others = state.open.values().map(|other| &other.tenant);
         let own = others.clone().filter(|other| **other == open.tenant).count();
         let (count, limit) = match open.tenant {
@@ -220,7 +288,7 @@ impl Broker {
             );
         }
         state.next += 1;
-        let id = state.next;
+        let id = open.scope.source.subscription(state.next);
         state.open.insert(id, open);
         drop(state);
         self.moved.send_replace(());
@@ -236,7 +304,7 @@ impl Broker {
             let stored = view.node(*node);
             let here = stored.is_some_and(|stored| stored.status.state == NodeState::Ready);
             if *progress == Progress::Expected && !here {
-                *progress = Progress::Done;
+                *progress = Progress::Absent;
                 let name =
                     stored.map_or_else(|| node.to_string(), |n| n.description.hostname.clone());
                 warnings.push(match open.wanted.of_all {
@@ -303,13 +371,16 @@ impl Open {
         match self.nodes.get(&node) {
             Some(Progress::Expected) => true,
             Some(Progress::Publishing) => false,
+            Some(Progress::Absent) => self.request.follow && self.sender.is_some(),
             Some(Progress::Done) => self.asks_again(),
-            None => self.request.follow && self.wanted.includes(view, node),
+            None => {
+                self.request.follow && self.scope.allows(node) && self.wanted.includes(view, node)
+            }
         }
     }
 }
 
-fn ids<T>(what: &str, texts: &[String]) -> Result<BTreeSet<Id<T>>> {
+pub(super) fn ids<T>(what: &str, texts: &[String]) -> Result<BTreeSet<Id<T>>> {
     let parsed = texts.iter().map(|text| text.parse());
     parsed
         .collect::<std::result::Result<_, _>>()

@@ -6,6 +6,7 @@
 //! publishers.
 
 mod broker;
+mod retained;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +20,7 @@ use skep_wire::{LOG_REFUSAL_KEY, pb, to_status};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use self::broker::{Broker, Reading};
+use self::broker::{Broker, Publisher, Reading, Scope};
 use crate::access;
 use crate::load::Queue;
 use crate::raft::Group;
@@ -52,6 +53,33 @@ impl Logs {
     pub(crate) fn readings(&self) -> Queue {
         self.0.broker.readings()
     }
+
+    /// Subscribes to the part of a request that its caller may read.
+    fn open(
+        &self,
+        request: Request<pb::LogsRequest>,
+        scope: Scope,
+    ) -> Result<Messages<pb::LogsMessage>> {
+        let reader = self.0.group.reader();
+        let (view, caller) = (reader.view(), request.extensions().get());
+        let stack = access::stack_of(&view, reader.expiry_time(), caller);
+        let opened = stack.and_then(|stack| {
+            stack.as_ref().map_or(Ok(()), |stack| is_of(&view, stack, request.get_ref()))?;
+            is_kept(&view, request.get_ref())?;
+            let tenant = stack.as_ref().and_then(|stack| view.tenant_of_stack(stack));
+            Ok((self.0.broker.open_for(&view, tenant, request.into_inner(), scope)?, stack))
+        });
+        opened.map(|(opened, stack)| {
+            let (inner, messages) = (self.0.clone(), reading(self.0.clone(), opened));
+            let part = move |mut message: pb::LogsMessage| {
+                if let Some(stack) = &stack {
+                    retain_stack_usage(&inner.group.reader().view(), stack, &mut message.usage);
+                }
+                message
+            };
+            messages.map(move |message| message.map(&part)).boxed()
+        })
+    }
 }
 
 /// The node that calls.
@@ -68,8 +96,13 @@ pub(crate) fn node<T>(request: &Request<T>) -> Result<Id<Node>> {
 /// The warning for the reader, if the node refuses to publish its lines.
 fn refusal<T>(view: &View, node: Id<Node>, request: &Request<T>) -> Option<String> {
     let reason = request.metadata().get_bin(LOG_REFUSAL_KEY)?.to_bytes().ok()?;
-    let name = &view.node(node)?.description.hostname;
-    Some(format!("incomplete log stream: node {name}: {}", String::from_utf8_lossy(&reason)))
+    Some(incomplete(view, node, &String::from_utf8_lossy(&reason)))
+}
+
+fn incomplete(view: &View, node: Id<Node>, reason: &str) -> String {
+    let name =
+        view.node(node).map_or_else(|| node.to_string(), |it| it.description.hostname.clone());
+    format!("incomplete log stream: node {name}: {reason}")
 }
 
 /// Denies a stack's credentials the logs of other stacks.
@@ -182,25 +215,7 @@ impl pb::logs_server::Logs for Logs {
     type ReadStream = Messages<pb::LogsMessage>;
 
     async fn read(&self, request: Request<pb::LogsRequest>) -> RpcResult<Self::ReadStream> {
-        let reader = self.0.group.reader();
-        let (view, caller) = (reader.view(), request.extensions().get());
-        let stack = access::stack_of(&view, reader.expiry_time(), caller);
-        let opened = stack.and_then(|stack| {
-            stack.as_ref().map_or(Ok(()), |stack| is_of(&view, stack, request.get_ref()))?;
-            is_kept(&view, request.get_ref())?;
-            let tenant = stack.as_ref().and_then(|stack| view.tenant_of_stack(stack));
-            Ok((self.0.broker.open_for(&view, tenant, request.into_inner())?, stack))
-        });
-        answer(opened.map(|(opened, stack)| {
-            let (inner, messages) = (self.0.clone(), reading(self.0.clone(), opened));
-            let part = move |mut message: pb::LogsMessage| {
-                if let Some(stack) = &stack {
-                    retain_stack_usage(&inner.group.reader().view(), stack, &mut message.usage);
-                }
-                message
-            };
-            messages.map(move |message| message.map(&part)).boxed()
-        }))
+        answer(self.open(request, Scope::default()))
     }
 }
 
@@ -225,8 +240,14 @@ impl pb::log_broker_server::LogBroker for Logs {
         let node = node(&request).map_err(|error| to_status(&error))?;
         let mut refusal = refusal(&self.0.group.reader().view(), node, &request);
         let mut messages = request.into_inner();
-        let mut publishing = None;
-        while let Some(message) = messages.message().await? {
+        let mut publishing: Option<Publisher> = None;
+        while let Some(message) = messages.message().await.transpose() {
+            if let (Err(_), Some(publisher)) = (&message, &publishing) {
+                let warning =
+                    incomplete(&self.0.group.reader().view(), node, "the connection was lost");
+                publisher.interrupt(warning).await;
+            }
+            let message = message?;
             let id = message.subscription;
             let publisher = match &mut publishing {
                 Some(publisher) => publisher,

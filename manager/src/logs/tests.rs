@@ -5,9 +5,10 @@ use skep_api::{
     ServiceSpec, Slot, Task, TaskState, TaskStatus, Time,
 };
 use skep_manager_core::{Change, Entry, Object, Store, View};
-use skep_wire::pb;
+use skep_wire::{LogSource, pb};
 
-use super::broker::{Broker, Reading};
+use super::broker::{Broker, Reading, Scope};
+use super::retained::expect_daemon_log;
 use super::{is_kept, retain_stack_usage};
 
 const SERVICE: u128 = 100;
@@ -249,4 +250,43 @@ async fn volumes_are_asked_of_all_nodes_that_are_there() {
     drop(publisher);
     assert_eq!(reading.lines.recv().await, Some(message));
     assert_eq!(reading.lines.recv().await, None, "all that are there have answered");
+}
+
+#[test]
+fn a_read_involves_only_the_selected_nodes_that_hold_the_log() {
+    let (view, broker) = (Swarm::new().view(), Broker::default());
+    let asked = |source: LogSource, nodes: &[u128]| {
+        let scope = Scope { source, nodes: nodes.iter().copied().map(Id::from_u128).collect() };
+        let _reading = broker.open_for(&view, None, request(true), scope).expect("opened");
+        [1, 2].map(|node| {
+            let news = broker.news(&view, Id::from_u128(node), &mut Vec::new());
+            news.inspect(|news| assert_eq!(LogSource::of(news.begin[0].id), source)).is_some()
+        })
+    };
+    assert_eq!(asked(LogSource::AllTasks, &[]), [true, false]);
+    assert_eq!(asked(LogSource::Daemon, &[2]), [false, true]);
+    broker.hold(&view, Id::from_u128(2), [Id::from_u128(SERVICE)].into());
+    assert_eq!(asked(LogSource::AllTasks, &[]), [true, true]);
+    assert_eq!(asked(LogSource::AllTasks, &[2]), [false, true]);
+    assert_eq!(asked(LogSource::ListedTasks, &[]), [true, false]);
+}
+
+#[test]
+fn a_follower_gets_the_lines_of_a_node_that_was_down_at_first() {
+    let (mut swarm, broker) = (Swarm::new(), Broker::default());
+    let ready = swarm.view();
+    swarm.lose(1);
+    let reading = broker.open(&swarm.view(), request(true)).expect("opened");
+    assert!(broker.review(&reading, &swarm.view()).is_some());
+    assert!(broker.news(&ready, Id::from_u128(1), &mut Vec::new()).is_some());
+}
+
+#[test]
+fn the_daemon_log_of_a_released_or_absent_node_is_an_error() {
+    let mut swarm = Swarm::new();
+    swarm.lose(2);
+    for (node, words) in [(1, "n1 runs a release"), (2, "n2 is not available"), (3, "not found")] {
+        let error = expect_daemon_log(&swarm.view(), &[Id::from_u128(node)].into()).unwrap_err();
+        assert!(error.message.contains(words), "{error}");
+    }
 }

@@ -5,6 +5,7 @@ use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::invitations_client::InvitationsClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::retained_logs_client::RetainedLogsClient;
 use skep_wire::pb::rollouts_client::RolloutsClient;
 use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::shared_images_client::SharedImagesClient;
@@ -88,6 +89,11 @@ impl Api {
 
     pub(crate) fn web_ui(&self) -> WebUiClient<UserChannel> {
         WebUiClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// What tasks wrote, including removed ones.
+    pub(crate) fn retained_logs(&self) -> RetainedLogsClient<UserChannel> {
+        RetainedLogsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// What tasks wrote.

@@ -61,7 +61,12 @@ pub(crate) async fn follow(
     } else {
         request.tasks = vec![task];
     }
-    let messages = api.logs().read(request).await.map_err(refused)?.into_inner();
+    let retained = pb::RetainedLogsRequest { lines: Some(request.clone()), nodes: Vec::new() };
+    let opened = match api.retained_logs().read_service_logs(retained).await {
+        Err(status) if skep_wire::is_unknown_call(&status) => api.logs().read(request).await,
+        opened => opened,
+    };
+    let messages = opened.map_err(refused)?.into_inner();
     let lines = stream::unfold(Some(messages), |messages| async {
         let mut messages = messages?;
         match messages.message().await {

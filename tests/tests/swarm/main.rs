@@ -33,6 +33,7 @@ mod placement;
 mod readings;
 mod readmission;
 mod replicated_stores;
+mod retained_logs;
 mod routes;
 mod secrets;
 mod sick_links;

@@ -69,6 +69,8 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Readmission", "ReadmitNode Reissue"),
     (Closed, "Rebuild", "RebuildSwarm"),
     (Closed, "Relay", "Listen CallBack Tunnel"),
+    (Closed, "RetainedLogs", "ReadDaemonLog HoldLogs"),
+    (Owned, "RetainedLogs", "ReadServiceLogs"),
     (Owned, "Rollouts", "GetRollout PromoteRollout AbortRollout"),
     (Filtered, "RouteRetention", "ListRetainedRoutes"),
     (Filtered, "Routes", "ListRoutes"),
@@ -235,6 +237,11 @@ impl Own {
             "ListPrunedServices" => message!(ByName { name: "neighbour" }),
             "Events" => message!(EventsRequest { since_ns: 1 }),
             "Read" => message!(LogsRequest { services: [name], stdout: true }),
+            "ReadServiceLogs" => {
+                let lines =
+                    pb::LogsRequest { services: vec![name], stdout: true, ..Default::default() };
+                message!(RetainedLogsRequest { lines: lines })
+            }
             "LoadImage" => message!(LoadImageRequest { tag: name, data: self.wasm.clone() }),
             "PutImage" => message!(PutImageRequest {
                 name: name,
