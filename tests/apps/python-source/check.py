@@ -12,12 +12,13 @@ import threading
 import unittest
 import zoneinfo
 
-from skep import db, wsgi
+from skep import asgi, db, wsgi
 
 raises = unittest.TestCase().assertRaises
 
 assert hashlib.pbkdf2_hmac("sha256", b"key", b"salt", 100, 8).hex() == "81d4f4eaff30f67f"
 assert hashlib.pbkdf2_hmac("sha512", b"k" * 200, b"", 2, 72)[64:].hex() == "da1db977c208f43e"
+assert hashlib.pbkdf2_hmac("SHA3-256", b"key", b"salt", 3, 40)[32:].hex() == "1db6a023af0f9ca8"
 assert hashlib.scrypt(b"key", salt=b"salt", n=64, r=8, p=2, dklen=8).hex() == "0ef460669ae95c88"
 raises(ValueError, hashlib.scrypt, b"", salt=b"", n=3, r=8, p=1)
 
@@ -44,6 +45,21 @@ with contextlib.suppress(db.OperationalError):
     store.execute("INSERT INTO names VALUES ('undone', 3)")
 store.rollback()
 assert db.connect().execute("SELECT name FROM names WHERE rowid > 1").fetchall() == [("kept",)]
+
+raises(db.ProgrammingError, store.execute, "SELECT :name", {})
+raises(db.ProgrammingError, db.connect, 1)
+cursor = store.execute("SELECT 'a', 1.5")
+assert [column[1] for column in cursor.description] == [db.STRING, db.NUMBER]
+cursor.close()
+raises(db.ProgrammingError, cursor.fetchall)
+raises(db.ProgrammingError, cursor.execute, "SELECT 1")
+store.close()
+for operation in (store.commit, store.rollback, store.cursor):
+    raises(db.ProgrammingError, operation)
+
+assert asgi.adapt(lambda environ, start_response: []) is None
+for app in (lambda scope, receive, send: scope + send, lambda scope: lambda receive, send: scope + send):
+    assert asgi.adapt(app)(1, 2, 3) == 4
 
 raises(ssl.SSLError, ssl.create_default_context, cafile="/app/cacert.pem")
 connection = type("Custom", (http.client.HTTPSConnection,), {"default_port": 8443})("api.test")

@@ -17,16 +17,29 @@ from skep_wit.imports import fermyon_spin_sqlite_2_0_0 as host
 
 apilevel, paramstyle, threadsafety = "2.0", "qmark", 1
 Timestamp = datetime.datetime
+# SQLite's values have types, and its columns do not, so `description` shows those of the first row.
+STRING = DATETIME = "TEXT"
+NUMBER = ROWID = "NUMERIC"
+BINARY = "BLOB"
+TYPES = {str: STRING, int: NUMBER, float: NUMBER, bytes: BINARY}
 
 # Literals, quoted names and comments, or else a word or a named parameter.
 TOKEN = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]|--[^\n]*|/\*.*?\*/|([:@$]?\w+)""", re.S)
 WRITES = {"INSERT", "UPDATE", "DELETE", "REPLACE"}
+ERRORS = {
+    "constraint failed": IntegrityError,
+    "datatype mismatch": IntegrityError,
+    "string or blob too big": DataError,
+    "number of parameters": ProgrammingError,
+}
 
 
 class Connection:
     """A write starts a transaction, unless `isolation_level` is None."""
 
     def __init__(self, database: str = "default", *, isolation_level: str | None = "IMMEDIATE") -> None:
+        if not isinstance(database, str):
+            raise ProgrammingError(f"the database must be a store's name, such as 'default', got {database!r}")
         self.database, self.isolation_level = database, isolation_level
         self.in_transaction = False
         self.row_factory: Any = None
@@ -36,6 +49,7 @@ class Connection:
             raise translate(error.value, database) from None
 
     def cursor(self, factory: Any = None) -> "Cursor":
+        self._check_open()
         return (factory or Cursor)(self)
 
     def execute(self, sql: str, parameters: Any = ()) -> "Cursor":
@@ -48,10 +62,12 @@ class Connection:
         return self.cursor().executescript(script)
 
     def commit(self) -> None:
+        self._check_open()
         if self.in_transaction:
             self.execute("COMMIT")
 
     def rollback(self) -> None:
+        self._check_open()
         if self.in_transaction:
             self.in_transaction = False
             try:
@@ -73,6 +89,10 @@ class Connection:
         finally:
             self.rollback()
 
+    def _check_open(self) -> None:
+        if self._handle is None:
+            raise ProgrammingError("the connection is closed")
+
     def _ask_for_transaction(self) -> None:
         """Only `BEGIN` reveals it. After any failure, a commit must be attempted."""
         self.in_transaction = True
@@ -82,8 +102,7 @@ class Connection:
             self.in_transaction = False
 
     def _call(self, sql: str, parameters: Iterable[Any] = ()) -> tuple[list[str], list[tuple[Any, ...]]]:
-        if self._handle is None:
-            raise ProgrammingError("the connection is closed")
+        self._check_open()
         try:
             result = self._handle.execute(sql.encode().decode(), [encode(value) for value in parameters])
         except Err as error:
@@ -98,18 +117,23 @@ class Cursor:
     arraysize, rowcount = 1, -1
     description: Any = None
     lastrowid: int | None = None
+    _is_closed = False
 
     def __init__(self, connection: Connection) -> None:
         self.connection, self.row_factory = connection, connection.row_factory
         self._rows: Iterator[Any] = iter(())
 
     def execute(self, sql: str, parameters: Any = ()) -> "Cursor":
+        self._check_open()
         connection = self.connection
         keywords = map(str.upper, words(sql))
         verb = next(keywords, "")
         is_write = verb in WRITES or (verb == "WITH" and not {"INTO", "UPDATE", "DELETE"}.isdisjoint(keywords))
         if isinstance(parameters, Mapping):
-            parameters = [parameters[word[1:]] for word in dict.fromkeys(words(sql)) if word[0] in ":@$"]
+            try:
+                parameters = [parameters[word[1:]] for word in dict.fromkeys(words(sql)) if word[0] in ":@$"]
+            except KeyError as name:
+                raise ProgrammingError(f"the parameter {name} has no value") from None
         if (is_write or verb == "SAVEPOINT") and connection.isolation_level is not None:
             if not connection.in_transaction:
                 connection.execute(f"BEGIN {connection.isolation_level}")
@@ -126,15 +150,17 @@ class Cursor:
             connection.in_transaction = verb in ("BEGIN", "SAVEPOINT")
         if is_write:
             _, [(self.rowcount, self.lastrowid)] = connection._call("SELECT changes(), last_insert_rowid()")
-        self.description = tuple((name, *[None] * 6) for name in columns) or None
+        first = itertools.zip_longest(columns, rows[0] if rows else ())
+        self.description = tuple((name, TYPES.get(type(value)), *[None] * 5) for name, value in first) or None
         self._rows = iter(rows)
         return self
 
     def executemany(self, sql: str, rows: Iterable[Any]) -> "Cursor":
-        self.rowcount = sum(self.execute(sql, row).rowcount for row in rows)
+        self.rowcount = max(sum(self.execute(sql, row).rowcount for row in rows), -1)
         return self
 
     def executescript(self, script: str) -> "Cursor":
+        self._check_open()
         self.connection.commit()
         try:
             self.connection._call(script)
@@ -152,7 +178,7 @@ class Cursor:
         return list(self)
 
     def close(self) -> None:
-        self._rows = iter(())
+        self._rows, self._is_closed = iter(()), True
 
     def setinputsizes(self, *sizes: Any) -> None:
         """SQLite needs no sizes."""
@@ -163,9 +189,15 @@ class Cursor:
         return self
 
     def __next__(self) -> Any:
+        self._check_open()
         row = next(self._rows)
         factory = Row if self.row_factory is sqlite3.Row else self.row_factory
         return factory(self, row) if factory else row
+
+    def _check_open(self) -> None:
+        self.connection._check_open()
+        if self._is_closed:
+            raise ProgrammingError("the cursor is closed")
 
 
 class Row(tuple[Any, ...]):
@@ -197,7 +229,9 @@ def words(sql: str) -> Iterator[str]:
 def encode(value: Any) -> Any:
     """Checks a value too, because one that does not fit its WIT type would trap."""
     if isinstance(value, datetime.date | datetime.time):
-        value = str(value)
+        adapter = sqlite3.adapters.get((type(value), sqlite3.PrepareProtocol))
+        if adapter is None or getattr(adapter, "__module__", "") == "sqlite3.dbapi2":  # Those are deprecated.
+            value = str(value)
     match value := sqlite3.adapt(value, sqlite3.PrepareProtocol, value):
         case None:
             return host.Value_Null()
@@ -217,7 +251,7 @@ def encode(value: Any) -> Any:
 def translate(error: Any, store: str) -> Error:
     if isinstance(error, host.Error_Io):
         # The interface gives only SQLite's text.
-        return (IntegrityError if "constraint failed" in error.value else OperationalError)(error.value)
+        return next((kind for text, kind in ERRORS.items() if text in error.value), OperationalError)(error.value)
     if isinstance(error, host.Error_DatabaseFull):
         return OperationalError(f"store {store!r} is full; delete data or raise its size")
     if isinstance(error, host.Error_InvalidConnection):

@@ -1,6 +1,7 @@
 """The functions of `hashlib` that otherwise need OpenSSL."""
 
 import hashlib
+import hmac
 
 import _skep_hashes
 
@@ -9,14 +10,22 @@ SCRYPT_MEMORY_MAX = 32 * 1024 * 1024
 
 
 def pbkdf2_hmac(hash_name: str, password: bytes, salt: bytes, iterations: int, dklen: int | None = None) -> bytes:
-    digest = hashlib.new(hash_name)
+    digest = hashlib.new(hash_name.lower().replace("sha-", "sha").replace("-", "_"))
+    if not digest.digest_size:
+        raise ValueError(f"PBKDF2 needs a hash of fixed length, got {hash_name}")
     size = digest.digest_size if dklen is None else dklen
     if iterations < 1 or size < 1:
         raise ValueError(f"iterations and dklen must be positive, got {iterations} and {size}")
-    key = _skep_hashes.pbkdf2(digest.name, bytes(memoryview(password)), bytes(memoryview(salt)), iterations, size)
-    if key is None:
-        raise ValueError(f"PBKDF2 supports MD5, SHA-1 and SHA-2, got {hash_name}")
-    return key
+    password, salt = bytes(memoryview(password)), bytes(memoryview(salt))
+    key = _skep_hashes.pbkdf2(digest.name, password, salt, iterations, size) or b""
+    # The native code has only MD5, SHA-1 and SHA-2.
+    while len(key) < size:
+        last, block = salt + (len(key) // digest.digest_size + 1).to_bytes(4), 0
+        for _ in range(iterations):
+            last = hmac.digest(password, last, digest.name)
+            block ^= int.from_bytes(last)
+        key += block.to_bytes(digest.digest_size)
+    return key[:size]
 
 
 def scrypt(password: bytes, *, salt: bytes, n: int, r: int, p: int, maxmem: int = 0, dklen: int = 64) -> bytes:
