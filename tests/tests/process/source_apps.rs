@@ -162,6 +162,9 @@ fn frameworks_serve_a_page_and_receive_a_large_upload() -> Result<()> {
         ("vite", None),
     ] {
         shell(&daemon, &format!("VITE_GREETING=hello skep build -t app:1 frameworks/{name}"))?;
+        if name == "django" {
+            shell(&daemon, "skep run --rm app:1 python compare.py")?;
+        }
         let port = serve(&daemon)?;
         let page = http::get(port, "/")?.body;
         ensure!(page.contains("hello"), "{name}: {page}");

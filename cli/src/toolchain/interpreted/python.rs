@@ -33,6 +33,7 @@ pub(super) const SOURCES: &[(&str, &str)] = embed![
     "src/skep/django/__init__.py",
     "src/skep/django/base.py",
     "src/skep/django/operations.py",
+    "src/skep/django/zones.py",
     "src/skep/exchange.py",
     "src/skep/hashes.py",
     "src/skep/loop.py",

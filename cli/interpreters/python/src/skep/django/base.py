@@ -1,6 +1,7 @@
 """Django's SQLite backend, on `skep.db`."""
 
 import sqlite3
+import warnings
 from collections.abc import Mapping
 from typing import Any
 
@@ -19,18 +20,31 @@ class Connection(db.Connection):
 
 class Cursor(db.Cursor):
     def execute(self, sql: str, parameters: Any = None) -> db.Cursor:
-        if isinstance(parameters, Mapping):
-            sql %= {name: f":{name}" for name in parameters}
-        elif parameters is not None:
-            sql %= ("?",) * len(parameters)
-        return super().execute(sql, parameters or ())
+        if parameters is not None:
+            names = list(parameters) if isinstance(parameters, Mapping) else None
+            sql = base.SQLiteCursorWrapper.convert_query(self, sql, param_names=names)
+        try:
+            return super().execute(sql, parameters or ())
+        except db.OperationalError as error:
+            # The interface gives only SQLite's text.
+            if "no such function" in str(error):
+                raise db.NotSupportedError(f"{error}; a store has only SQLite's own, so compute it in Python") from None
+            raise
+
+
+class DatabaseFeatures(base.DatabaseFeatures):
+    # SQLite would accept these as a column's default, and then fail every insert.
+    supports_uuid4_function = supports_uuid7_function = False
 
 
 class DatabaseWrapper(base.DatabaseWrapper):
+    features_class = DatabaseFeatures
     ops_class = DatabaseOperations
 
     @async_unsafe
     def get_new_connection(self, parameters: dict[str, Any]) -> Connection:
+        for option in self.settings_dict["OPTIONS"].keys() - {"init_command", "transaction_mode"}:
+            warnings.warn(f"the option {option!r} has no effect on a store; remove it from DATABASES")
         connection = Connection(parameters["database"])
         if script := self.settings_dict["OPTIONS"].get("init_command"):
             connection.executescript(script)

@@ -1,24 +1,23 @@
 """Dates and times in plain SQL. Django's own backend registers Python functions, which a store cannot call.
 
-In the templates, `@` is the operand.
+In the templates, `@` is the operand, and `#` a second one. They have no subqueries, in which a window function would
+see only one row, and which indexes and generated columns do not allow.
 """
 
-import bisect
-import datetime
-import functools
-import zoneinfo
+import re
+from collections.abc import Callable
 from typing import Any
 
+from django.core.exceptions import FieldError
 from django.db import NotSupportedError
 from django.db.backends.sqlite3 import operations
-from django.db.backends.utils import split_tzname_delta
+from django.db.models.expressions import DurationExpression
 from django.db.models.functions import Random
+
+from .zones import offset_template
 
 Sql = tuple[str, tuple[Any, ...]]
 
-DAY = 86400
-# The years 1970 to 2069. Earlier and later times have the nearest offset.
-ZONE_DAYS = range(0, 36525 * DAY, DAY)
 FORMATS = dict(year="Y", iso_year="G", month="m", week="V", day="d", iso_week_day="u", hour="H", minute="M", second="S")
 PARTS = {part: f"(strftime('%%{letter}', @) + 0)" for part, letter in FORMATS.items()} | {
     "quarter": "((strftime('%%m', @) + 2) / 3)",
@@ -63,12 +62,9 @@ class DatabaseOperations(operations.DatabaseOperations):
 
     def combine_duration_expression(self, connector: str, sub_expressions: list[str]) -> str:
         left, right = sub_expressions
-        if connector not in "+-":
-            return f"({left} {connector} {right})"
-        a, b = (f"iif(typeof(@) = 'text', {MICROSECONDS}, @)".replace("@", name) for name in "ab")
-        rest = "((n %% 1000000 + 1000000) %% 1000000)"
-        text = f"datetime((n - {rest}) / 1000000, 'unixepoch') || iif({rest}, '.' || substr(1000000 + {rest}, 2), '')"
-        return f"(SELECT {text} FROM (SELECT {a} {connector} {b} AS n FROM (SELECT {left} AS a, {right} AS b)))"
+        if connector not in ("*", "/"):
+            raise NotSupportedError(f"a store applies `{connector} duration` only to a DateField or a DateTimeField")
+        return f"{left} * {right}" if connector == "*" else f"{left} * 1.0 / {right}"
 
     def local(self, tzname: str | None) -> str:
         """The template of an operand in a time zone, in whole seconds."""
@@ -76,30 +72,50 @@ class DatabaseOperations(operations.DatabaseOperations):
             return WHOLE
         if self.connection.timezone_name != "UTC":
             raise NotSupportedError("a store converts times only from UTC; remove TIME_ZONE from DATABASES")
-        return f"datetime({WHOLE}, {offset_template(tzname)} || ' seconds')"
+        return f"datetime(substr(@, 1, 19), {offset_template(tzname)} || ' seconds')"
 
 
-def fill(template: str, sql: str, params: Any) -> Sql:
-    return template.replace("@", f"({sql})"), tuple(params) * template.count("@")
+def fill(template: str, sql: str, params: Any, second: Sql = ("", ())) -> Sql:
+    operands = {"@": (sql, params), "#": second}
+    values = tuple(value for mark in re.findall("[@#]", template) for value in operands[mark][1])
+    return re.sub("[@#]", lambda mark: f"({operands[mark[0]][0]})", template), values
 
 
-@functools.cache
-def offset_template(tzname: str) -> str:
-    name, sign, shift = split_tzname_delta(tzname)
-    zone = zoneinfo.ZoneInfo(name or "UTC")
-    extra = sum(int(sign + part) * unit for part, unit in zip(shift.split(":"), (3600, 60))) if shift else 0
+def shift(expression: Any, compiler: Any) -> Sql | None:
+    """Adds or subtracts a duration. As in Python, a date moves by the duration's whole days, and stays a date."""
+    moment, sign, duration = expression.lhs, expression.connector, expression.rhs
+    if sign == "+" and type_of(moment) == "DurationField":
+        moment, duration = duration, moment
+    if sign not in ("+", "-") or type_of(moment) not in ("DateField", "DateTimeField"):
+        return None
+    # The bias makes the divisions round down.
+    days, delta = 10**7, "CAST(# AS INTEGER)"
+    seconds, bias = days * 86400, days * 86400 * 10**6
+    date = f"date(@, {sign}(({delta} + {bias}) / 86400000000 - {days}) || ' days')"
+    total = f"(CAST(round(substr(@, 20) * 1000000) AS INTEGER) {sign} {delta} + {bias})"
+    whole = f"datetime(substr(@, 1, 19), ({total} / 1000000 - {seconds}) || ' seconds')"
+    fraction = f"ifnull('.' || nullif(substr({total}, -6), '000000'), '')"
+    sql, params = compiler.compile(moment)
+    return fill(f"iif(length(@) = 10, {date}, {whole} || {fraction})", sql, params, compiler.compile(duration))
 
-    def offset(second: int) -> int:
-        delta = datetime.datetime.fromtimestamp(second, zone).utcoffset() or datetime.timedelta()
-        return int(delta.total_seconds()) + extra
 
-    changes = [(-(2**62), offset(0))]
-    for day in ZONE_DAYS:
-        if (after := offset(day + DAY)) != changes[-1][1]:
-            changes.append((day + bisect.bisect_left(range(day, day + DAY), True, key=lambda s: offset(s) == after), after))
-    cases = " ".join(f"WHEN t >= {start} THEN {seconds}" for start, seconds in reversed(changes))
-    # OFFSET keeps SQLite from copying the operand into each case.
-    return f"(SELECT CASE {cases} END FROM (SELECT unixepoch({WHOLE}) AS t LIMIT 1 OFFSET 0))"
+def type_of(expression: Any) -> str:
+    try:
+        return expression.output_field.get_internal_type()
+    except (AttributeError, FieldError):
+        return "Field"
 
 
-Random.as_sqlite = lambda *args, **options: ("(random() / 18446744073709551616.0 + 0.5)", ())
+def override(kind: Any, on_store: Callable[[Any, Any], Sql | None]) -> None:
+    """Compiles `kind` differently for stores. Other SQLite databases keep Django's functions."""
+    original = kind.as_sqlite
+
+    def as_sqlite(self: Any, compiler: Any, connection: Any, **options: Any) -> Sql:
+        own = isinstance(connection.ops, DatabaseOperations) and on_store(self, compiler)
+        return own or original(self, compiler, connection, **options)
+
+    kind.as_sqlite = as_sqlite
+
+
+override(DurationExpression, shift)
+override(Random, lambda expression, compiler: (f"((random() & {2**53 - 1}) / {2**53}.0)", ()))
