@@ -7,7 +7,9 @@ mod inputs;
 mod interpreted;
 mod kind;
 mod npm;
+mod package;
 mod python;
+mod server;
 mod site;
 mod sources;
 pub(crate) mod spin;
@@ -24,8 +26,10 @@ use skep_images::SourceImage;
 use tokio::process::Command;
 
 pub(crate) use self::build_files::BuildFiles;
+pub(crate) use self::interpreted::add_instance_volume;
 use self::kind::Kind;
 pub(crate) use self::kind::project_marker;
+pub(crate) use self::sources::is_generated;
 use crate::error::{CliError, CliResult};
 use crate::out;
 

@@ -1,12 +1,15 @@
 """Runs on the user's machine, with Python 3.9 or later, in a directory with the interpreter's sources.
 
-    build.py interpreter                 writes interpreter.wasm
-    build.py dependencies TOOLS PROJECT  writes out/deps, out/warnings.txt and, for pydantic 2, out/interpreter.wasm
+    build.py interpreter                          writes interpreter.wasm
+    build.py dependencies TOOLS PROJECT MANIFEST  writes out/deps, out/warnings.txt and, for pydantic 2,
+                                                  out/interpreter.wasm; MANIFEST may be empty
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -17,6 +20,7 @@ PYTHON_VERSION = "3.14"  # The one in componentize-py.
 WIT = "spin-sdk==5.0.0"
 ZIG = "ziglang==0.14.1"  # SHA-256 is many times slower with 0.15.2.
 UV = "uv==0.13.15"
+PACKAGING = "packaging==25.0"
 LINK = ["-shared", "--experimental-pic", "--unresolved-symbols=import-dynamic", "--strip-debug"]
 EXTENSION = ".cpython-314-wasm32-wasi.so"
 RUST_TARGET = "wasm32-wasip2"
@@ -48,22 +52,25 @@ def build_interpreter() -> None:
     shutil.rmtree(tools)
 
 
-def build_dependencies(tools: Path, project: Path) -> None:
+def build_dependencies(tools: Path, project: Path, manifest: str) -> None:
     deps = Path("out/deps").resolve()
     if not tools.exists():
-        install(Path("tools"), COMPONENTIZE, UV)
+        install(Path("tools"), COMPONENTIZE, UV, PACKAGING)
+        os.sync()
         os.rename("tools", tools)
-    resolve(tools / "bin/uv", project, deps)
+    resolve(tools / "bin/uv", project, manifest, deps)
     native = remove_native_code(deps)
     if version := native.pop("pydantic-core", None):
         interpreter = tools.with_name(f"pydantic-core-{version}.wasm")
         if not interpreter.exists():
             build_pydantic_core(version)
             build_interpreter()
+            os.sync()
             os.rename("interpreter.wasm", interpreter)
         os.link(interpreter, "out/interpreter.wasm")
-    warning = "{} {} has native code, which cannot run on Skep; if the app needs it, use a package in pure Python\n"
-    Path("out/warnings.txt").write_text("".join(warning.format(*package) for package in native.items()))
+    warning = "{} {} has native code, which cannot run on Skep; if the app needs it, use a package in pure Python"
+    warnings = [warning.format(*package) for package in native.items()] + ignored_settings(tools, project, manifest)
+    Path("out/warnings.txt").write_text("\n".join(warnings))
     shutil.rmtree(deps / "bin", ignore_errors=True)
     if (deps / "django").is_dir():
         shutil.copytree("src/skep/django", deps / "skep/django")
@@ -98,28 +105,42 @@ def build_pydantic_core(version: str) -> None:
     )
 
 
-def resolve(uv: Path, project: Path, deps: Path) -> None:
+def resolve(uv: Path, project: Path, manifest: str, deps: Path) -> None:
     os.environ.setdefault("UV_SYSTEM_CERTS", "1")
     index = os.environ.get("PIP_INDEX_URL") or output(sys.executable, "-m", "pip", "config", "get", "global.index-url")
     if index:
         os.environ.setdefault("UV_DEFAULT_INDEX", index)
     base: list[str | Path] = [uv, "--quiet", "--directory", project]
     command = [*base, "pip", "install", "--python", sys.executable, "--link-mode=copy", "--target", deps, "tzdata"]
-    if (project / "requirements.txt").exists():
-        command += ["--no-editable", "-r", "requirements.txt"]
-    elif (project / "uv.lock").exists():
+    if manifest == "uv.lock":
         locked = Path("locked.txt").resolve()
         run(*base, "export", "--frozen", "--no-dev", "--no-emit-project", "--no-editable", "-o", locked)
         command += ["-r", locked]
-    elif (project / "pyproject.toml").exists() and "dependencies" in (project / "pyproject.toml").read_text("utf-8"):
-        command += ["-r", "pyproject.toml"]
-    elif (project / "Pipfile").exists():
-        sys.exit("Skep does not read a Pipfile; run `pipenv requirements > requirements.txt`")
+    elif manifest:
+        command += ["--no-editable", "-r", manifest]
     target = ["--python-version", PYTHON_VERSION, "--python-platform", "x86_64-manylinux_2_28"]
     first = subprocess.run([*command, *target], stderr=subprocess.PIPE, text=True)
     # An older release has wheels only for older versions of Python. Its Python files are the same.
     if first.returncode and subprocess.run(command, stderr=subprocess.DEVNULL).returncode:
         sys.exit(first.stderr)
+
+
+def ignored_settings(tools: Path, project: Path, manifest: str) -> list[str]:
+    sys.path.insert(0, str(tools))
+    from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
+    warnings = [
+        f"the versions in {tool}.lock are not used; run `{tool} export -o requirements.txt`"
+        for tool in ("pdm", "poetry")
+        if manifest == "pyproject.toml" and (project / f"{tool}.lock").exists()
+    ]
+    metadata = project / "pyproject.toml"
+    text = metadata.read_text("utf-8", "replace") if metadata.exists() else ""
+    for wanted in re.findall(r"""^requires-python\s*=\s*["'](.*?)["']""", text, re.M):
+        with contextlib.suppress(InvalidSpecifier):
+            if PYTHON_VERSION not in SpecifierSet(wanted):
+                warnings.append(f"requires-python is `{wanted}`, but the app runs on Python {PYTHON_VERSION}")
+    return warnings
 
 
 def remove_native_code(deps: Path) -> dict[str, str]:
@@ -174,4 +195,4 @@ if __name__ == "__main__":
     if sys.argv[1] == "interpreter":
         build_interpreter()
     else:
-        build_dependencies(Path(sys.argv[2]), Path(sys.argv[3]))
+        build_dependencies(Path(sys.argv[2]), Path(sys.argv[3]), sys.argv[4])

@@ -14,7 +14,7 @@ use skep_wire::pb;
 use crate::args::{ComposeFiles, Dialect};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::toolchain::{BuildFiles, project_marker, spin};
+use crate::toolchain::{BuildFiles, add_instance_volume, project_marker, spin};
 use crate::user_file::{decode, read_bounded};
 use crate::{flags, out};
 
@@ -257,9 +257,14 @@ fn source_text(file: &str) -> CliResult<String> {
     }
     if is_marker(file) {
         // A tenant gets its own stack, and a free one of its ports.
-        let name = tenant.map(|name| format!("name: {name:?}\n")).unwrap_or_default();
-        let port = if tenant.is_some() { 0 } else { 8080 };
-        return Ok(format!("{name}services: {{web: {{build: ., ports: ['{port}:80']}}}}"));
+        let ports = [if tenant.is_some() { "0:80" } else { "8080:80" }];
+        let mut compose =
+            serde_json::json!({ "services": { "web": { "build": ".", "ports": ports } } });
+        if let Some(name) = tenant {
+            compose["name"] = name.as_str().into();
+        }
+        add_instance_volume(&std::path::absolute(file)?.with_file_name(""), &mut compose);
+        return Ok(format!("{compose:#}"));
     }
     let read = match file {
         "-" => read_bounded(std::io::stdin()),

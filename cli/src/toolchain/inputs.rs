@@ -20,6 +20,7 @@ use std::path::{Component, Path, PathBuf};
 use ignore::{DirEntry, WalkBuilder};
 use skep_api::Digest;
 
+use super::sources::{is_environment, is_generated};
 use super::{BuildFiles, Job, Unchanged, cache_directory, digest_of, write_cache};
 use crate::error::CliResult;
 use crate::out;
@@ -198,8 +199,12 @@ impl Scan {
             if path.is_dir() {
                 self.visited.insert(path.to_owned());
                 // These are usually ignored by git.
-                for name in PACKAGE_DIRECTORIES {
-                    self.add_packages(&path.join(name))?;
+                for child in path.read_dir().into_iter().flatten().flatten() {
+                    if is_one_of(&child.file_name(), &PACKAGE_DIRECTORIES)
+                        || is_environment(&child.path())
+                    {
+                        self.add_packages(&child.path())?;
+                    }
                 }
                 env_files(path).iter().try_for_each(|file| self.add_source(file))?;
             } else {
@@ -324,7 +329,7 @@ fn is_own(entry: &DirEntry, nested: &[PathBuf]) -> bool {
     !is_derived(entry)
         && !nested.iter().any(|other| other == entry.path())
         && !is_one_of(entry.file_name(), &PACKAGE_DIRECTORIES)
-        && !entry.path().join("CACHEDIR.TAG").exists()
+        && !is_generated(entry.path())
 }
 
 /// Whether an entry is the result of a build, or describes a deployment.
@@ -433,6 +438,7 @@ mod tests {
             ("node_modules/a/index.js", true),
             ("../node_modules/b/index.js", true),
             (".venv/lib/a.py", true),
+            ("env/pyvenv.cfg", true),
             ("../shared/util.ts", true),
             ("../shared/helper.js", true),
             ("generated/api.py", true),
@@ -456,6 +462,7 @@ mod tests {
         }
         write("app.js", "import './api/app.js';");
         assert!(step.scan().unwrap().sources.contains_key(&project.join("api/app.js")));
+        assert!(!step.scan().unwrap().sources.contains_key(&project.join("env/pyvenv.cfg")));
         write("package.json", r#"{"dependencies": {"all": "file:.."}}"#);
         assert!(step.scan().is_none());
     }

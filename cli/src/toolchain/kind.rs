@@ -6,16 +6,17 @@
 //! | `Cargo.toml` | Rust |
 //! | a module for componentize-py, or a build script that writes a component | that component |
 //! | `go.mod` | Go |
-//! | a bundler and no server, or `index.html` and no manifest | a site |
+//! | a bundler and no server, or `index.html` and no manifest or server | a site |
 //! | an entry point in Python, or else in JavaScript | an interpreted app |
 //! | `app.py` or a build script | a component |
-//! | `index.html`, also in a directory such as `public` | a site |
+//! | `index.html`, also in a directory such as `public` | a site, unless its build finds the sources of a server or a bundler |
 
 use std::path::Path;
 
 use super::interpreted::App;
-use super::npm::Package;
+use super::package::Package;
 use super::site::{DIRECTORIES, INDEX, Site};
+use super::sources::is_generated;
 use super::{python, spin};
 use crate::error::CliResult;
 
@@ -30,7 +31,7 @@ const PYTHON_FILES: [&str; 8] = [
     "asgi.py",
 ];
 const SERVER_FILES: [&str; 4] = ["package.json", "server.js", "server.mjs", "server.ts"];
-/// Beside an `index.html`, these are meant for the browser.
+/// Beside an `index.html`, these are usually meant for the browser.
 const SCRIPT_FILES: [&str; 5] = ["app.js", "app.ts", "index.js", "index.mjs", "index.ts"];
 
 pub(super) enum Kind {
@@ -57,12 +58,28 @@ pub(crate) fn project_marker(directory: &Path) -> Option<String> {
 
 /// The file or directory with the entry point of an app that has no manifest.
 fn entry_marker(directory: &Path) -> Option<String> {
-    let python = has_python(directory).then(|| App::python(directory, None).ok()?).flatten();
-    let file = python.and_then(|app| app.file(directory));
-    // One in a subdirectory may be a project of its own.
-    let file = file.filter(|file| !file.contains('/'));
+    let python = App::python(directory, None).ok().flatten();
+    let file = python
+        .and_then(|app| app.file(directory))
+        .filter(|file| file.split_once('/').is_none_or(|(name, _)| is_part(directory, name)));
     let file = file.or_else(|| App::javascript(directory, None).ok()??.file(directory))?;
     file.split('/').next().map(str::to_owned)
+}
+
+/// Whether the subdirectory `name` is a part of one project, and not a project among others.
+fn is_part(directory: &Path, name: &str) -> bool {
+    let is_other = |entry: std::fs::DirEntry| {
+        let other = entry.file_name();
+        other != name
+            && !other.to_string_lossy().starts_with('.')
+            && entry.path().is_dir()
+            && !is_generated(&entry.path())
+    };
+    let is_django = directory.join(name).join("manage.py").is_file();
+    ["requirements", "setup.py"].iter().any(|it| directory.join(it).exists())
+        || (is_django
+            && (directory.join(".git").exists()
+                || !directory.read_dir().into_iter().flatten().flatten().any(is_other)))
 }
 
 /// What to do about a project that has no [`Kind`].
@@ -97,47 +114,57 @@ impl Kind {
 
     fn detect(project: &Path, target: Option<&str>) -> CliResult<Option<Self>> {
         let has = |name: &str| project.join(name).is_file();
-        let package = Package::read(project);
         let module = format!("{}.py", target.unwrap_or("app"));
+        if has("Cargo.toml") {
+            return Ok(Some(Self::Rust));
+        } else if python::is_component(project, &module) {
+            return Ok(Some(Self::PythonComponent));
+        }
+        let package = match Package::read(project) {
+            Err(_) if has("go.mod") => Package::default(),
+            read => read?,
+        };
+        let has_script = || matches!(App::javascript(project, target), Ok(Some(_)));
         let names_component = target.is_some_and(|target| target.ends_with(".wasm"));
         let may_be_site =
             target.is_none() && !PYTHON_FILES.into_iter().any(has) && !package.has_server();
         let output = format!("{}.wasm", target.unwrap_or("app"));
         let site = |name: &str| Self::Site(Site::Static(name.to_owned()));
-        Ok(Some(if has("Cargo.toml") {
-            Self::Rust
-        } else if python::is_component(project, &module) {
-            Self::PythonComponent
-        } else if package.builds_component(project, &output)
-            || (names_component && has("package.json"))
-        {
-            Self::NpmComponent
-        } else if has("go.mod") {
-            Self::Go
-        } else if may_be_site && package.builds_site() {
-            Self::Site(Site::Bundled)
-        } else if may_be_site
-            && has(INDEX)
-            && !SERVER_FILES.into_iter().any(has)
-            && !has_python(project)
-        {
-            site(".")
-        } else if let Some(app) = App::python(project, target)? {
-            match app.has_only_scripts() && python::may_be_component(project, &module) {
-                true => Self::PythonComponent,
-                false => Self::Interpreted(app),
-            }
-        } else if python::may_be_component(project, &module) {
-            Self::PythonComponent
-        } else if let Some(app) = App::javascript(project, target)? {
-            Self::Interpreted(app)
-        } else if has(&module) {
-            Self::PythonComponent
-        } else if package.has_build() {
-            Self::NpmComponent
-        } else {
-            return Ok(site_directory(project).filter(|_| may_be_site).map(site));
-        }))
+        Ok(Some(
+            if package.builds_component(project, &output)
+                || (names_component && has("package.json"))
+            {
+                Self::NpmComponent
+            } else if has("go.mod") {
+                Self::Go
+            } else if may_be_site && package.builds_site() {
+                Self::Site(Site::Bundled)
+            } else if may_be_site
+                && has(INDEX)
+                && !SERVER_FILES.into_iter().any(has)
+                && !has_python(project)
+                && !has_script()
+            {
+                site(".")
+            } else if let Some(app) = App::python(project, target)?
+                .filter(|app| !app.is_in_subdirectory() || !has_script())
+            {
+                match app.has_only_scripts() && python::may_be_component(project, &module) {
+                    true => Self::PythonComponent,
+                    false => Self::Interpreted(app),
+                }
+            } else if python::may_be_component(project, &module) {
+                Self::PythonComponent
+            } else if let Some(app) = App::javascript(project, target)? {
+                Self::Interpreted(app)
+            } else if has(&module) {
+                Self::PythonComponent
+            } else if package.has_build() {
+                Self::NpmComponent
+            } else {
+                return Ok(site_directory(project).filter(|_| may_be_site).map(site));
+            },
+        ))
     }
 }
 
@@ -172,6 +199,9 @@ mod tests {
             (vec!["hello.py"], Some("hello.py")),
             (vec!["src/index.ts"], Some("src")),
             (vec!["worker.js"], Some("worker.js")),
+            (vec!["site/manage.py", "site/shop/wsgi.py", "env/pyvenv.cfg"], Some("site")),
+            (vec!["site/manage.py", "site/shop/wsgi.py", "other/a"], None),
+            (vec!["shop/app.py", "requirements/production.txt"], Some("shop")),
             (vec!["test.py", "other/app.py"], None),
         ] {
             let project = project_with(&files, "app = 1");
@@ -195,10 +225,16 @@ mod tests {
         let flask = ("app.py", "from flask import Flask\nfrom db import Run\napp = Flask('a')\n");
         let express = ("package.json", r#"{"dependencies": {"express": "5"}}"#);
         let make = ("package.json", r#"{"scripts": {"build": "make"}}"#);
+        let main = ("package.json", r#"{"main": "app.js"}"#);
+        let server = ("app.js", "const express = require('express')");
         let tools = ("requirements.txt", "componentize-py");
         for (files, target, expected) in [
             (vec![], "", "none"),
             (vec![page, express, ("app.js", "")], "", "none"),
+            (vec![page, express, server], "", "interpreted"),
+            (vec![page, server], "", "interpreted"),
+            (vec![page, main, server], "", "interpreted"),
+            (vec![page, main, ("app.js", "alert(1)")], "", r#"Static(".")"#),
             (vec![page, ("shop.py", flask.1)], "", "interpreted"),
             (vec![page, ("resize.py", "")], "", r#"Static(".")"#),
             (vec![("app.py", "from jobs import Run")], "", "component"),

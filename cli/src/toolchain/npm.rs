@@ -1,99 +1,43 @@
-//! Reads `package.json`, and runs its build script.
+//! Runs the build script of `package.json`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-
-use serde_json::Value;
+use std::path::PathBuf;
 
 use super::inputs::Step;
+use super::package::{INCOMPLETE, Package, is_installed};
 use super::{Job, execute};
 use crate::error::{CliError, CliResult};
 use crate::out;
 
 const INSTALL: &str = "install Node.js and npm from https://nodejs.org, or with `apt install npm`";
-/// A script that writes a component mentions one of these.
-const COMPONENT_WORDS: [&str; 5] = ["SKEP_OUTPUT", "componentize", "jco ", "j2w", "javy "];
-/// Files that a script reads without naming them.
-const TOOL_FILES: [&str; 4] = ["Makefile", "asconfig.json", "justfile", "webpack.config.js"];
-const BUNDLERS: [&str; 10] = [
-    "astro",
-    "docusaurus",
-    "eleventy",
-    "parcel",
-    "react-scripts",
-    "rsbuild",
-    "vite",
-    "vitepress",
-    "vue-cli-service",
-    "webpack",
-];
-const SERVERS: [&str; 4] = ["express", "fastify", "hono", "koa"];
 
-/// A `package.json`. A missing or invalid one is empty; the build reports that.
-pub(super) struct Package(Value);
-
-impl Package {
-    pub(super) fn read(project: &Path) -> Self {
-        let bytes = fs::read(project.join("package.json")).unwrap_or_default();
-        let text = String::from_utf8_lossy(&bytes);
-        Self(serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default())
+/// Installs missing packages, and runs the build script.
+pub(super) async fn build(job: &Job<'_>, package: &Package) -> CliResult<()> {
+    if !package.build_dependencies().all(|name| is_installed(job.context, name)) {
+        install(job).await?;
     }
+    let output = execute(job.command("npm").args(["run", "build"]), INSTALL).await?;
+    if output.status.success() { Ok(()) } else { Err(job.failure("`npm run build`", &output)) }
+}
 
-    pub(super) fn has_build(&self) -> bool {
-        self.0["scripts"]["build"].is_string()
+async fn install(job: &Job<'_>) -> CliResult<()> {
+    let (packages, marker) = (job.context.join("node_modules"), job.context.join(INCOMPLETE));
+    let failed = |error: std::io::Error| CliError::io("write", &packages, &error);
+    // npm would take a half-unpacked package for a whole one.
+    if marker.exists() {
+        out::note("The last `npm install` was interrupted; creating node_modules again");
+        fs::remove_dir_all(&packages).map_err(failed)?;
     }
-
-    /// Whether the build writes a component, which is expected in the file `output`.
-    pub(super) fn builds_component(&self, project: &Path, output: &str) -> bool {
-        let mentions = |text: &str| {
-            text.contains(output) || COMPONENT_WORDS.iter().any(|word| text.contains(word))
-        };
-        let words = self.scripts().flat_map(|script| script.split([' ', '"', '\'', ';', '&', '=']));
-        let mut files =
-            words.chain(TOOL_FILES).map(|word| project.join(word)).filter(|file| file.is_file());
-        self.has_build()
-            && (["wit", output].iter().any(|name| project.join(name).exists())
-                || self.scripts().chain(self.dependencies()).any(mentions)
-                || files.any(|file| fs::read_to_string(file).is_ok_and(|text| mentions(&text))))
+    fs::create_dir_all(&marker).map_err(failed)?;
+    let arguments = ["install", "--no-save", "--include=dev", "--no-audit", "--no-fund"];
+    let output = execute(job.command("npm").args(arguments), INSTALL).await;
+    // After an ordinary failure, npm undoes its changes.
+    let was_killed = output.as_ref().is_ok_and(|output| output.status.code().is_none());
+    if !was_killed && marker.exists() {
+        fs::remove_dir(&marker).map_err(failed)?;
     }
-
-    pub(super) fn builds_site(&self) -> bool {
-        self.has_build()
-            && self.scripts().flat_map(str::split_whitespace).any(|word| BUNDLERS.contains(&word))
-    }
-
-    pub(super) fn has_server(&self) -> bool {
-        SERVERS.iter().any(|name| !self.0["dependencies"][*name].is_null())
-    }
-
-    /// Installs missing packages, and runs the build script.
-    pub(super) async fn build(&self, job: &Job<'_>) -> CliResult<()> {
-        let is_installed = |name: &str| {
-            job.context.ancestors().any(|parent| parent.join("node_modules").join(name).exists())
-        };
-        let install = "install --no-save --include=dev --no-audit --no-fund";
-        let install = (!self.dependencies().all(is_installed)).then_some(install);
-        for arguments in install.into_iter().chain(["run build"]) {
-            let output = execute(job.command("npm").args(arguments.split(' ')), INSTALL).await?;
-            if !output.status.success() {
-                return Err(job.failure(&format!("`npm {arguments}`"), &output));
-            }
-        }
-        Ok(())
-    }
-
-    /// `build` and the scripts that it may run, such as `postbuild` and `build:web`.
-    fn scripts(&self) -> impl Iterator<Item = &str> {
-        let build = self.0["scripts"]["build"].as_str().unwrap_or_default();
-        let all = self.0["scripts"].as_object().into_iter().flatten();
-        all.filter(move |(name, _)| name.contains("build") || build.contains(name.as_str()))
-            .filter_map(|(_, script)| script.as_str())
-    }
-
-    fn dependencies(&self) -> impl Iterator<Item = &str> {
-        let tables = ["dependencies", "devDependencies"].map(|key| self.0[key].as_object());
-        tables.into_iter().flatten().flat_map(|table| table.keys().map(String::as_str))
-    }
+    let output = output?;
+    if output.status.success() { Ok(()) } else { Err(job.failure("`npm install`", &output)) }
 }
 
 /// Builds a project whose script writes a component, and returns its path.
@@ -112,7 +56,7 @@ pub(super) async fn component(job: &Job<'_>) -> CliResult<PathBuf> {
 
 async fn write_component(job: &Job<'_>, file: &str) -> CliResult<()> {
     let is_affected = |name: &str| name.ends_with("/componentize-js") || name.ends_with("/jco");
-    if Package::read(job.context).dependencies().any(is_affected) {
+    if Package::read(job.context)?.build_dependencies().any(is_affected) {
         out::note(
             "Warning: with componentize-js, `request.formData()` corrupts uploaded files, a \
              module's top level runs at build time, and every edit compiles the engine again. To \

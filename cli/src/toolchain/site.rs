@@ -8,9 +8,10 @@ use std::time::SystemTime;
 use skep_images::SourceImage;
 
 use super::inputs::{env_files, normalized};
-use super::npm::Package;
+use super::package::Package;
+use super::server::is_server_source;
 use super::sources::Sources;
-use super::{Artifact, BuildFiles, Job};
+use super::{Artifact, BuildFiles, Job, npm};
 use crate::error::{CliError, CliResult};
 use crate::out;
 
@@ -19,6 +20,9 @@ pub(super) const INDEX: &str = "index.html";
 pub(super) const DIRECTORIES: [&str; 6] = [".", "public", "dist", "build", "out", "_site"];
 const HINT: &str =
     "name the site's directory with `build.target` or --target, such as `static:www`";
+
+/// Reaches `api/src/index.js`. Deeper files tend to be the examples of a copied library.
+const SERVER_DEPTH_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(super) enum Site {
@@ -30,13 +34,13 @@ pub(super) enum Site {
 
 impl Site {
     pub(super) async fn build(&self, job: &Job<'_>) -> CliResult<Artifact> {
-        let package = Package::read(job.context);
+        let package = Package::read(job.context)?;
         let before = DIRECTORIES.map(|name| BuildFiles::stamp(&job.context.join(name).join(INDEX)));
         let started = Some(SystemTime::now());
         if package.has_build() {
             job.announce_as(&"`npm run build`");
             job.files.add_inputs(env_files(job.context));
-            package.build(job).await?;
+            npm::build(job, &package).await?;
         }
         let directory = match self {
             Self::Static(name) | Self::SinglePage(name) => name.as_str(),
@@ -61,6 +65,9 @@ impl Site {
             let message = format!("cannot build {}: {} has no files", job.name, root.display());
             return Err(CliError::new(message).hint(HINT));
         }
+        if job.target.is_empty() && DIRECTORIES[..2].contains(&directory) {
+            check_guess(&package, &sources, directory)?;
+        }
         let is_output = DIRECTORIES[2..].iter().any(|name| root.ends_with(name))
             || sources
                 .files()
@@ -77,6 +84,28 @@ impl Site {
     }
 }
 
+/// Fails if `directory` only looks like a site, and serving it would publish a program's sources.
+fn check_guess(package: &Package, sources: &Sources, directory: &str) -> CliResult<()> {
+    let otherwise =
+        format!("to publish the files as they are, use the target `static:{directory}`");
+    if let Some(bundler) = package.bundler() {
+        let message = format!("package.json uses {bundler}, but has no `build` script");
+        return Err(CliError::new(message)
+            .hint(format!("add a script `build` that runs {bundler}'s build; {otherwise}")));
+    }
+    match sources.within(SERVER_DEPTH_MAX).find(|file| is_server_source(file)) {
+        None => Ok(()),
+        Some(file) => Err(CliError::new(format!(
+            "{} belongs to a server, and a static site would publish it",
+            file.display()
+        ))
+        .hint(format!(
+            "name a Python or JavaScript entry point with `build.target` or --target, or list the \
+             server in .dockerignore; {otherwise}"
+        ))),
+    }
+}
+
 fn newest_output(project: &Path) -> CliResult<&'static str> {
     let stamp = |name: &str| BuildFiles::stamp(&project.join(name).join(INDEX));
     let written = DIRECTORIES.into_iter().skip(2).filter_map(|name| Some((stamp(name)?, name)));
@@ -84,4 +113,37 @@ fn newest_output(project: &Path) -> CliResult<&'static str> {
         let names = DIRECTORIES[2..].join(", ");
         CliError::new(format!("`npm run build` did not write {INDEX} to any of {names}")).hint(HINT)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn sources_are_not_taken_for_a_site() {
+        for (name, text, is_site) in [
+            ("package.json", r#"{"scripts": {"dev": "vite"}}"#, false),
+            ("package.json", r#"{"devDependencies": {"parcel": "2"}}"#, false),
+            ("package.json", r#"{"scripts": {"dev": "serve"}}"#, true),
+            ("api/src/shop.ts", "import { Hono } from 'hono'", false),
+            ("web.js", "require('http').createServer()", false),
+            ("app.js", "export default { load() { fetch('http') } }", true),
+            ("api/shop.py", "from flask import Flask", false),
+            ("resize.py", "import sys", true),
+            ("contact.php", "", false),
+            ("api/go.mod", "", false),
+            ("ignored/go.mod", "", true),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            let root = project.path();
+            fs::create_dir_all(root.join(name).with_file_name("")).unwrap();
+            fs::write(root.join(name), text).unwrap();
+            fs::write(root.join(".dockerignore"), "ignored").unwrap();
+            let sources = Sources::list(root, root, &[]).unwrap();
+            let checked = check_guess(&Package::read(root).unwrap(), &sources, ".");
+            assert_eq!(checked.is_ok(), is_site, "{name}: {text}");
+        }
+    }
 }

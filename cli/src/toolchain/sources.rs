@@ -26,8 +26,9 @@ use crate::out;
 const IGNORE_FILE: &str = ".dockerignore";
 /// An image holds no more.
 const ENTRIES_MAX: usize = 100_000;
-const EXCLUDED_NAMES: [&str; 5] =
-    [IGNORE_FILE, ".DS_Store", ".venv", "__pycache__", "node_modules"];
+const EXCLUDED_NAMES: [&str; 4] = [IGNORE_FILE, ".DS_Store", ".coverage", ".idea"];
+const GENERATED_NAMES: [&str; 7] =
+    [".hypothesis", ".nox", ".parcel-cache", ".tox", ".venv", "__pycache__", "node_modules"];
 /// A compose file is often above its projects, as with `services/web`.
 const COMPOSE_LEVELS: usize = 3;
 
@@ -115,6 +116,12 @@ impl Sources {
         self.entries.iter().map(|name| self.root.join(name)).chain([self.ignore_file.clone()])
     }
 
+    /// The entries at most `depth` levels below the root.
+    pub(super) fn within(&self, depth: usize) -> impl Iterator<Item = PathBuf> {
+        let near = self.entries.iter().filter(move |name| name.components().count() <= depth);
+        near.map(|name| self.root.join(name))
+    }
+
     pub(super) fn copy(&self) -> CliResult<TempDir> {
         let copy = TempDir::with_prefix("skep-build-")?;
         for name in &self.entries {
@@ -130,6 +137,18 @@ impl Sources {
     }
 }
 
+/// Whether a directory holds installed packages or a cache.
+pub(crate) fn is_generated(directory: &Path) -> bool {
+    GENERATED_NAMES.iter().any(|name| directory.ends_with(name))
+        || is_environment(directory)
+        || directory.join("CACHEDIR.TAG").exists()
+}
+
+/// Whether a directory is a Python environment, under any name.
+pub(super) fn is_environment(directory: &Path) -> bool {
+    ["pyvenv.cfg", "conda-meta"].iter().any(|name| directory.join(name).exists())
+}
+
 /// Whether `path` is a link to a directory through which it was reached.
 fn is_cycle(path: &Path, target: &Path) -> bool {
     let mut parents = path.ancestors().skip(1).filter_map(|parent| parent.canonicalize().ok());
@@ -138,10 +157,9 @@ fn is_cycle(path: &Path, target: &Path) -> bool {
 
 fn is_excluded(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let is_generated = || ["pyvenv.cfg", "CACHEDIR.TAG"].iter().any(|it| path.join(it).exists());
     EXCLUDED_NAMES.contains(&&*name)
         || ["~", "#", ".swp"].iter().any(|suffix| name.ends_with(suffix))
-        || if path.is_dir() { is_generated() } else { !path.is_file() }
+        || if path.is_dir() { is_generated(path) } else { !path.is_file() }
 }
 
 fn resolve(path: &Path) -> CliResult<PathBuf> {

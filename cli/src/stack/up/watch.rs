@@ -5,6 +5,7 @@
 //! named as an input: compose files, `.env`, a `.wasm` build context | yes
 //! in the list of a build's inputs | yes
 //! git-ignored, hidden, an editor's backup, or known build output | no
+//! in a virtual environment, installed packages or a cache | no
 //! in a writable bind mount | no
 //! receives this process's output | no
 //! rewritten by every build | only between builds
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 use ignore::WalkBuilder;
 
 use crate::out;
-use crate::toolchain::BuildFiles;
+use crate::toolchain::{BuildFiles, is_generated};
 
 /// Between these, polling takes about a twentieth of a core.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -31,8 +32,7 @@ const FILES_MAX: usize = 50_000;
 const REWRITES_MAX: u32 = 2;
 /// How much of the end of a changed file is searched for the banner.
 const TAIL_BYTES_MAX: u64 = 1 << 20;
-const BUILD_DIRECTORIES: [&str; 3] = ["target", "node_modules", "__pycache__"];
-const IGNORED_SUFFIXES: [&str; 3] = [".wasm", "~", "#"];
+const IGNORED_SUFFIXES: [&str; 5] = [".egg-info", ".pyc", ".wasm", "~", "#"];
 
 /// The modification time and size of each file.
 type Snapshot = BTreeMap<PathBuf, (Option<SystemTime>, u64)>;
@@ -155,7 +155,9 @@ impl Watcher {
         walk.require_git(in_repository).parents(in_repository).follow_links(true);
         walk.filter_entry(move |entry| {
             let name = entry.file_name().to_string_lossy();
-            !BUILD_DIRECTORIES.contains(&&*name)
+            let is_derived = entry.file_type().is_some_and(|kind| kind.is_dir())
+                && (name == "target" || is_generated(entry.path()));
+            !is_derived
                 && !IGNORED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
                 && !excluded.contains(entry.path())
         });
@@ -207,6 +209,10 @@ mod tests {
         write(&at("output.txt"), &banner());
         for name in [
             "target/x",
+            "env/pyvenv.cfg",
+            "env/lib/a.py",
+            "cache/CACHEDIR.TAG",
+            "shop.egg-info/PKG-INFO",
             ".hidden",
             "Cargo.lock",
             "dist/x",

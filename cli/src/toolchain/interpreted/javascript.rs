@@ -9,9 +9,11 @@ use std::{fs, io};
 use serde_json::json;
 
 pub(super) use self::entry::{Entry, detect};
+use super::cache;
 use crate::error::{CliError, CliResult};
 use crate::out;
 use crate::toolchain::digest_of;
+use crate::toolchain::package::is_installed;
 
 macro_rules! sources {
     ($($name:literal,)*) => {
@@ -103,10 +105,7 @@ pub(super) fn prepare(
 
 /// Returns a directory from which the dependencies resolve. It never changes the project.
 fn install(project: &Path, entry: &Entry, cache: &Path) -> CliResult<PathBuf> {
-    let is_installed = |name: &str| {
-        project.ancestors().any(|directory| directory.join("node_modules").join(name).exists())
-    };
-    let Some(missing) = entry.dependencies.iter().find(|name| !is_installed(name)) else {
+    let Some(missing) = entry.dependencies.iter().find(|name| !is_installed(project, name)) else {
         return Ok(project.to_owned());
     };
     if let Some((file, tool)) =
@@ -125,8 +124,7 @@ fn install(project: &Path, entry: &Entry, cache: &Path) -> CliResult<PathBuf> {
     }
     out::note("Installing the dependencies in package.json");
     let failed = |error: io::Error| CliError::io("cannot write", cache, &error);
-    fs::create_dir_all(cache).map_err(failed)?;
-    let draft = tempfile::tempdir_in(cache).map_err(failed)?;
+    let draft = cache::draft(cache)?;
     for (name, content) in NPM_INPUTS.iter().zip(&inputs) {
         if let Some(content) = content {
             fs::write(draft.path().join(name), content).map_err(failed)?;
@@ -136,7 +134,7 @@ fn install(project: &Path, entry: &Entry, cache: &Path) -> CliResult<PathBuf> {
     run(npm.args(["install", "--omit=dev"]).args(NPM_FLAGS), "install the dependencies")?;
     // It may hold a registry's token.
     fs::write(draft.path().join(".npmrc"), "").map_err(failed)?;
-    fs::rename(draft.path(), &installed).map_err(failed)?;
+    cache::commit(draft.path(), &installed)?;
     Ok(installed)
 }
 

@@ -9,19 +9,21 @@
 //! | `cache` | the dependencies of projects |
 //! | `digests` | the digests of both as layers |
 
+mod cache;
 mod javascript;
 mod python;
 
 use std::fmt;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use skep_api::Digest;
 use skep_images::SourceImage;
 use tempfile::TempDir;
 
+pub(crate) use self::python::add_instance_volume;
 use super::sources::Sources;
-use super::{Artifact, Job, cache_directory, digest_of, read};
+use super::{Artifact, Job, cache_directory, digest_of};
 use crate::error::{CliError, CliResult};
 use crate::out;
 
@@ -76,6 +78,10 @@ impl App {
         }
     }
 
+    pub(super) fn is_in_subdirectory(&self) -> bool {
+        matches!(&self.0, Entry::Python(entry) if !entry.root.is_empty())
+    }
+
     pub(super) fn has_only_scripts(&self) -> bool {
         matches!(&self.0, Entry::Python(entry) if entry.app.is_none())
     }
@@ -100,11 +106,11 @@ impl App {
         let directory = interpreter.directory()?;
         let cache = directory.join("cache");
         fs::create_dir_all(&cache).map_err(|error| CliError::io("create", &cache, &error))?;
-        let _lock = lock(&directory.join("lock"))?;
+        let _lock = cache::Lock::acquire(&directory.join("lock"))?;
         let app = sources.copy()?;
         let (component, deps) = match &self.0 {
             Entry::Python(entry) => {
-                let deps = python::prepare(project, entry, &cache, app.path())?;
+                let deps = python::prepare(project, entry, &cache)?;
                 let own = python::own_interpreter(&deps);
                 (own.map_or_else(|| interpreter.component(&directory), Ok)?, deps)
             }
@@ -172,7 +178,7 @@ impl Interpreter {
         for (name, text) in self.sources {
             write(&work.join(name), text.as_bytes())?;
         }
-        write(&component, &read(&(self.build)(&work)?)?)?;
+        cache::commit(&(self.build)(&work)?, &component)?;
         Ok(component)
     }
 }
@@ -181,16 +187,6 @@ fn write(path: &Path, content: &[u8]) -> CliResult<()> {
     skep_durable::create_directories(&path.with_file_name(""))
         .and_then(|()| skep_durable::replace(path, content, skep_durable::SHARED))
         .map_err(|error| CliError::io("write", path, &error))
-}
-
-fn lock(path: &Path) -> CliResult<File> {
-    let failed = |error: std::io::Error| CliError::io("lock", path, &error);
-    let file = File::options().create(true).append(true).open(path).map_err(failed)?;
-    if file.try_lock().is_err() {
-        out::note("Waiting for another build that uses this interpreter");
-        file.lock().map_err(failed)?;
-    }
-    Ok(file)
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ def execute(words: list[str]) -> None:
         case ["-m", module, *arguments]:
             sys.argv = [module, *arguments]
             runpy.run_module(module, run_name="__main__", alter_sys=True)
-        case [path, *_] if os.path.isfile(path):
+        case [path, *_] if os.path.isfile(path) or os.path.isfile(path := f"/app/{path}"):
             sys.path.insert(0, os.path.dirname(os.path.abspath(path)))
             runpy.run_path(path, run_name="__main__")
         case [name, *_] if scripts := importlib.metadata.entry_points(group="console_scripts", name=name):

@@ -9,6 +9,7 @@ import hashlib
 import importlib
 import importlib.machinery
 import importlib.util
+import json
 import os
 import random
 import socket
@@ -48,20 +49,28 @@ def install() -> None:
 
 
 @functools.cache
+def settings() -> dict[str, Any]:
+    """What the build found: the `app`, and its directory `root`."""
+    with open("/deps/skep-app.json") as file:
+        return json.load(file)
+
+
+@functools.cache
 def start() -> None:
     """Runs in each instance, before the app."""
     random.seed()
-    os.chdir("/app")
+    os.chdir(f"/app/{settings()['root']}")
     # Uploads pass through temporary files, and /tmp is small.
     if os.path.isdir("/var/tmp"):
         os.environ.setdefault("TMPDIR", "/var/tmp")
     extra = [path for path in os.environ.get("PYTHONPATH", "").split(":") if path]
-    sys.path[:] = [os.path.abspath(path) for path in ("/app", *extra, "/app/src", "/deps") if os.path.isdir(path)]
+    paths = dict.fromkeys(map(os.path.abspath, (".", *extra, "src", "/app", "/deps")))
+    sys.path[:] = filter(os.path.isdir, paths)
     sys.path_importer_cache.clear()
     sys.modules["skep"].__path__ = ["/deps/skep"]
     sys.argv, sys.dont_write_bytecode = ["skep"], True
     # The app's modules take precedence over the standard library's, which are already imported.
-    for name in os.listdir("/app"):
+    for name in os.listdir():
         module = name.removesuffix(".py")
         if module in sys.stdlib_module_names and (module != name or os.path.exists(f"{name}/__init__.py")):
             sys.modules.pop(module, None)

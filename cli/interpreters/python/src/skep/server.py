@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import json
 import pkgutil
 import traceback
 from typing import Any
@@ -37,8 +36,7 @@ async def handle(request: Any) -> None:
 
 def load() -> Any:
     compat.start()
-    with open("/deps/skep-app.json") as file:
-        entry = json.load(file)["app"]
+    entry = compat.settings()["app"]
     if not entry:
         raise LookupError("the image has no WSGI or ASGI app; set a command, or the build target MODULE:NAME")
     loop = Loop()

@@ -6,18 +6,21 @@
 //! | `main` in Wrangler's configuration | `main = "src/index.ts"` |
 //! | the script `start`, then `dev` | `node ./bin/www`, `tsx watch src/index.ts` |
 //! | `main` in package.json | `server.js` |
-//! | a usual name; beside index.html, only `server` | `index.js`, `src/app.ts` |
+//! | a usual name | `index.js`, `src/app.ts` |
+//!
+//! In a directory with index.html, the last two rows apply only to a file that looks like a server.
 //!
 //! A compiler's output, such as `dist/index.js`, stands for its TypeScript source, because the
 //! output may be stale.
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::{fmt, fs, io};
-
-use serde_json::Value;
+use std::{fmt, fs};
 
 use crate::error::{CliError, CliResult};
+use crate::toolchain::package::Package;
+use crate::toolchain::server::is_server_source;
+use crate::toolchain::site::INDEX;
 
 const EXTENSIONS: [&str; 8] = ["ts", "tsx", "mts", "cts", "js", "mjs", "cjs", "jsx"];
 const USUAL_NAMES: [&str; 5] = ["server", "index", "main", "app", "worker"];
@@ -46,35 +49,24 @@ impl fmt::Display for Entry {
 
 /// Returns `None` if the project, or the entry point that the user names, is not JavaScript.
 pub(crate) fn detect(project: &Path, entry: Option<&str>) -> CliResult<Option<Entry>> {
-    let package = read_package(project)?;
+    let package = Package::read(project)?;
     let file = match entry {
         Some(name) => chosen(project, name)?,
-        None => declared(project, &package).or_else(|| usual(project)),
+        None => declared(project, &package).or_else(|| implied(project, &package)),
     };
-    let members = |key: &str| package[key].as_object().into_iter().flatten();
-    let scripts = members("scripts")
+    let scripts = package
+        .scripts()
         .filter(|(name, _)| !TOOL_SCRIPTS.iter().any(|tool| name.split(':').next() == Some(*tool)))
         .filter_map(|(name, script)| {
             // A task has no shell.
             let script =
-                script.as_str().filter(|it| !it.contains(['&', '|', ';', '$', '"', '\'', '>']))?;
+                Some(script).filter(|it| !it.contains(['&', '|', ';', '$', '"', '\'', '>']))?;
             RUNNERS.contains(&script.split(' ').next()?).then_some(())?;
-            Some((name.clone(), program(project, script)?))
+            Some((name.to_owned(), program(project, script)?))
         })
         .collect();
-    let dependencies = members("dependencies").map(|(name, _)| name.clone()).collect();
+    let dependencies = package.dependencies().map(str::to_owned).collect();
     Ok(file.map(|file| Entry { file, scripts, dependencies }))
-}
-
-fn read_package(project: &Path) -> CliResult<Value> {
-    let path = project.join("package.json");
-    match fs::read_to_string(&path) {
-        Ok(text) => serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
-            CliError::new(format!("{} is not valid JSON: {error}", path.display()))
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Value::Null),
-        Err(error) => Err(CliError::io("open", &path, &error)),
-    }
 }
 
 fn chosen(project: &Path, name: &str) -> CliResult<Option<String>> {
@@ -91,7 +83,7 @@ fn chosen(project: &Path, name: &str) -> CliResult<Option<String>> {
     Ok(file)
 }
 
-fn declared(project: &Path, package: &Value) -> Option<String> {
+fn declared(project: &Path, package: &Package) -> Option<String> {
     let wrangler = |name: &str| {
         let text = fs::read_to_string(project.join(name)).ok()?;
         // One reading fits TOML, and JSON with comments.
@@ -102,22 +94,37 @@ fn declared(project: &Path, package: &Value) -> Option<String> {
         })
     };
     let script = |name: &str| {
-        let last = package["scripts"][name].as_str()?.rsplit("&&").next()?;
+        let last = package.script(name)?.rsplit("&&").next()?;
         program(project, last)?.into_iter().next()
     };
     ["wrangler.jsonc", "wrangler.json", "wrangler.toml"]
         .into_iter()
         .find_map(wrangler)
         .or_else(|| ["start", "dev"].into_iter().find_map(script))
-        .or_else(|| source_of(project, package["main"].as_str()?))
 }
 
-fn usual(project: &Path) -> Option<String> {
-    let names =
-        if project.join("index.html").exists() { &USUAL_NAMES[..1] } else { &USUAL_NAMES[..] };
-    names.iter().find_map(|name| {
-        with_extension(project, name).or_else(|| with_extension(project, &format!("src/{name}")))
-    })
+/// `npm init` sets `main` to any script that it finds, so that alone does not show a server.
+fn implied(project: &Path, package: &Package) -> Option<String> {
+    let main = package.main().filter(|name| {
+        !name.contains(".config.") && !["Gruntfile.js", "gulpfile.js"].contains(name)
+    });
+    let main = main.and_then(|name| source_of(project, name));
+    let is_started = package.script("start").is_some_and(|script| script.ends_with("node ."));
+    let usual = USUAL_NAMES.iter().flat_map(|name| [(*name).to_owned(), format!("src/{name}")]);
+    let usual = usual.filter_map(|stem| with_extension(project, &stem));
+    main.clone()
+        .into_iter()
+        .chain(usual)
+        .find(|name| {
+            let file = Path::new(name);
+            let is_in_site =
+                file.ancestors().any(|parent| project.join(parent).join(INDEX).exists());
+            !is_in_site
+                || file.with_extension("").ends_with("server")
+                || is_server_source(&project.join(file))
+                || (is_started && main.as_ref() == Some(name))
+        })
+        .or_else(|| main.filter(|_| package.has_server()))
 }
 
 /// The file that a command line runs, followed by its arguments.
@@ -195,6 +202,11 @@ mod tests {
             ("wrangler.jsonc w.ts", r#"{ "name": "a", "main": "w.ts" } // b"#.into(), Some("w.ts")),
             ("src/app.ts src/server.ts", String::new(), Some("src/server.ts")),
             ("index.html app.js", String::new(), None),
+            ("index.html app.js", "import Koa from 'koa'".into(), Some("app.js")),
+            ("package.json index.html app.js", start("serve"), None),
+            ("package.json index.html app.js", start("node ."), Some("app.js")),
+            ("package.json public/index.html app.js", start("serve"), Some("app.js")),
+            ("package.json a.config.js", r#"{"main": "a.config.js"}"#.into(), None),
             ("app.py", String::new(), None),
         ] {
             let entry = detect_in(files, &content, None).expect("a valid project");

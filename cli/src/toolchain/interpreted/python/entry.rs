@@ -7,6 +7,8 @@
 //! | a `Procfile` whose `web` line has `MODULE:NAME` | that one |
 //! | a usual file with `app`, `application` or a factory | the first; Django's `wsgi.py` comes first |
 //! | other Python files, and nothing of another language | none: the image runs commands |
+//!
+//! If one subdirectory has Django's `manage.py`, and no app is outside it, the rows apply there.
 
 use std::path::Path;
 use std::{fmt, fs};
@@ -17,22 +19,27 @@ const MODULES: [&str; 6] = ["wsgi", "asgi", "app", "main", "server", "applicatio
 const NAMES: [&str; 4] = ["application", "app", "create_app()", "make_app()"];
 /// The directories on the interpreter's `sys.path`.
 const ROOTS: [&str; 2] = ["", "src/"];
+const EXTRAS: [&str; 4] = ["docs", "examples", "test", "tests"];
 const OTHER_LANGUAGES: [&str; 4] = ["package.json", "Cargo.toml", "go.mod", "index.html"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) app: Option<String>,
+    /// The working directory within the project: empty, or a name and a slash.
+    pub(crate) root: String,
 }
 
 impl Entry {
     pub(crate) fn file(&self, project: &Path) -> Option<String> {
-        module_file(project, self.app.as_ref()?.split(':').next()?)
+        let file = module_file(&project.join(&self.root), self.app.as_ref()?.split(':').next()?)?;
+        Some(format!("{}{file}", self.root))
     }
 }
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.app {
+            Some(app) if !self.root.is_empty() => write!(f, "Python app `{app}` in {}", self.root),
             Some(app) => write!(f, "Python app `{app}`"),
             None => f.write_str("Python scripts, with no WSGI or ASGI app"),
         }
@@ -40,13 +47,35 @@ impl fmt::Display for Entry {
 }
 
 pub(crate) fn detect(project: &Path, entry: Option<&str>) -> CliResult<Option<Entry>> {
+    let outer = detect_in(project, String::new(), entry);
+    let Some(root) = django_directory(project) else { return outer };
+    let file = outer.as_ref().ok().and_then(|found| found.as_ref()?.file(project));
+    if file.is_some_and(|file| !file.starts_with(&root)) {
+        return outer;
+    }
+    let entry = entry.map(|it| it.trim_start_matches("./").strip_prefix(&root).unwrap_or(it));
+    match detect_in(project, root, entry) {
+        Ok(Some(inner)) => Ok(Some(inner)),
+        _ => outer,
+    }
+}
+
+fn django_directory(project: &Path) -> Option<String> {
+    let is_django = |name: &str| project.join(name).join("manage.py").is_file();
+    let mut found = names(project);
+    found.retain(|name| is_django(name) && !EXTRAS.contains(&name.as_str()));
+    (found.len() == 1 && !is_django("")).then(|| format!("{}/", found[0]))
+}
+
+fn detect_in(top: &Path, root: String, entry: Option<&str>) -> CliResult<Option<Entry>> {
+    let project = &top.join(&root);
     let is_python =
         names(project).iter().any(|name| name.ends_with(".py") || name == "pyproject.toml")
             && !OTHER_LANGUAGES.iter().any(|file| project.join(file).exists());
     let Some(target) = entry else {
-        let app = from_procfile(project)
+        let app = from_procfile(top, project)
             .or_else(|| candidates(project).iter().find_map(|module| find_app(project, module)));
-        return Ok((app.is_some() || is_python).then_some(Entry { app }));
+        return Ok((app.is_some() || is_python).then_some(Entry { app, root }));
     };
     let (file, name) = target.split_once(':').unwrap_or((target, ""));
     let module = file.trim_start_matches("./").trim_end_matches(".py").replace('/', ".");
@@ -62,11 +91,11 @@ pub(crate) fn detect(project: &Path, entry: Option<&str>) -> CliResult<Option<En
             return Err(CliError::new(message).hint(hint));
         }
     };
-    Ok(Some(Entry { app }))
+    Ok(Some(Entry { app, root }))
 }
 
-fn from_procfile(project: &Path) -> Option<String> {
-    let text = read_text(&project.join("Procfile"))?;
+fn from_procfile(top: &Path, project: &Path) -> Option<String> {
+    let text = read_text(&top.join("Procfile")).or_else(|| read_text(&project.join("Procfile")))?;
     let command = text.lines().find_map(|line| line.strip_prefix("web:"))?;
     let app = command.split([' ', '"', '\'']).find(|word| {
         word.split_once(':').is_some_and(|(module, _)| source(project, module).is_some())
@@ -77,7 +106,7 @@ fn from_procfile(project: &Path) -> Option<String> {
 fn candidates(project: &Path) -> Vec<String> {
     let mut modules = Vec::from(MODULES.map(str::to_owned));
     for package in ROOTS.iter().flat_map(|root| names(&project.join(root))) {
-        let is_extra = ["docs", "examples", "src", "test", "tests"].contains(&package.as_str());
+        let is_extra = package == "src" || EXTRAS.contains(&package.as_str());
         if !is_extra && !package.contains('.') {
             modules.extend(MODULES.map(|module| format!("{package}.{module}")));
             modules.push(package);
@@ -143,7 +172,7 @@ fn module_file(project: &Path, module: &str) -> Option<String> {
 }
 
 /// A directory's entries, sorted.
-fn names(directory: &Path) -> Vec<String> {
+pub(super) fn names(directory: &Path) -> Vec<String> {
     let entries = directory.read_dir().into_iter().flatten().flatten();
     let mut names: Vec<_> =
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
@@ -167,6 +196,10 @@ mod tests {
             ("wsgi.py>from shop import app as application", None, "wsgi:application"),
             ("manage.py>|app.py>app = 1|s/wsgi.py>application = 1", None, "s.wsgi:application"),
             ("Procfile>web: gunicorn -b :80 'w:api'|w.py>|app.py>app = 1", None, "w:api"),
+            ("b/manage.py>|b/s/wsgi.py>application = 1", None, "s.wsgi:application"),
+            ("b/manage.py>|b/s/asgi.py>", Some("s.asgi:application"), "s.asgi:application"),
+            ("b/manage.py>|b/s/asgi.py>app = 1", Some("b/s/asgi.py"), "s.asgi:app"),
+            ("b/manage.py>|b/s/wsgi.py>application = 1|app.py>app = 1", None, "app:app"),
             ("job.py>apple = 1\n  app = 1", None, "scripts"),
             ("job.py>|package.json>", None, "other"),
             ("job.py>|package.json>", Some("server.js"), "other"),
