@@ -79,7 +79,7 @@ impl FullNode {
         manager: (Manager, Bound),
     ) -> Result<State> {
         self.swarm.machine().data_dir.remember(&place)?;
-        self.swarm.remotes()?.set(vec![place.advertise_addr.clone()]);
+        self.swarm.remotes().set(vec![place.advertise_addr.clone()]);
         self.swarm.member(place, identity, Some(self.own(manager))).await.map(State::Member)
     }
 
@@ -118,7 +118,7 @@ impl FullNode {
         let config =
             manager_config(self.swarm.machine(), place.node_id, &dialer, unlock_key.as_ref());
         let manager = Manager::open_alone_at(config, &place.advertise_addr).await?;
-        self.swarm.remotes()?.set(vec![place.advertise_addr.clone()]);
+        self.swarm.remotes().set(vec![place.advertise_addr.clone()]);
         let node_id = place.node_id;
         let manager = Some(self.own((manager, bound)));
         *state = State::Member(self.swarm.member(place, identity, manager).await?);

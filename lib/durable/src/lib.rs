@@ -56,6 +56,14 @@ pub fn create_directories(path: &Path) -> io::Result<()> {
     missing.into_iter().try_for_each(sync_parent)
 }
 
+/// The same for a directory that a node can start without. Returns whether the disk allowed it.
+pub fn create_directories_unless_read_only(path: &Path) -> io::Result<bool> {
+    match create_directories(path) {
+        Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => Ok(false),
+        created => created.map(|()| true),
+    }
+}
+
 /// Makes the content of an open file durable. A pipe, terminal or socket has none.
 pub fn sync_file(file: &File) -> io::Result<()> {
     let kind = file.metadata()?.file_type();

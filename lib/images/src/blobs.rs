@@ -55,11 +55,12 @@ impl Blobs {
         let finished = root.join("blobs").join("sha256");
         let partial = root.join("partial");
         for dir in [&finished, &partial] {
-            skep_durable::create_directories(dir)
+            skep_durable::create_directories_unless_read_only(dir)
                 .map_err(ImageError::io("create the directory", dir))?;
         }
-        for entry in read_dir(&partial)? {
-            std::fs::remove_file(&entry).map_err(ImageError::io("remove", &entry))?;
+        for entry in read_dir(&partial).unwrap_or_default() {
+            // On a read-only disk, it stays until it is overwritten.
+            let _ = std::fs::remove_file(entry);
         }
         Ok(Self { finished, partial, incoming: root.join("incoming"), next: AtomicU64::new(0) })
     }

@@ -13,7 +13,7 @@ use skep_api::{Bytes, Digest, ImageInfo, Need, TriggerSummary, Workload, Workloa
 use crate::ImageError;
 use crate::component::platform_of;
 
-const FILE: &str = "images.json";
+pub(crate) const FILE: &str = "images.json";
 const VERSION: u32 = 1;
 
 /// The limit on images, and on names. Each change rewrites the file; at a few KiB per image, this

@@ -12,6 +12,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind, Result};
 
+use crate::spare;
 use crate::swarm::addressing::{Addressing, NodeAddresses};
 
 /// The layout this version writes and reads. Raised when an older version must not touch it.
@@ -22,7 +23,7 @@ pub(crate) const MANAGER: &str = "manager";
 const LOCK: &str = "lock";
 
 /// The marker file.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Marker {
     format: u32,
     /// The node's id, once it is in a swarm.
@@ -78,6 +79,13 @@ impl DataDirectory {
             .write(true)
             .mode(0o600)
             .open(root.join(LOCK))
+            .or_else(|error| match error.kind() {
+                // The node still starts, so that it can report its disk.
+                io::ErrorKind::ReadOnlyFilesystem => {
+                    File::open(root.join(LOCK)).or_else(|_| File::open(root))
+                }
+                _ => Err(error),
+            })
             .map_err(|error| failed("cannot lock the data directory", &error))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
             Error::new(
@@ -90,6 +98,7 @@ impl DataDirectory {
         if marker.is_none() {
             directory.write(&Marker::outside())?;
         }
+        spare::repair(&root.join(MARKER), |file| parse_marker(root, file));
         Ok(directory)
     }
 
@@ -118,6 +127,7 @@ impl DataDirectory {
         self.erase(&self.certificates())?;
         self.erase(&self.worker().join("logs"))?;
         self.erase_assignment_cache()?;
+        self.erase(&spare::path(&self.managers()))?;
         self.erase(&self.managers())
     }
 
@@ -155,7 +165,7 @@ impl DataDirectory {
         let result = text.and_then(|text| {
             skep_durable::replace(&self.root.join(MARKER), &text, skep_durable::PRIVATE)
         });
-        result.map_err(|error: io::Error| {
+        result.map(|()| spare::update(&self.root.join(MARKER))).map_err(|error: io::Error| {
             let message = format!("can't write {}: {error}", self.root.join(MARKER).display());
             Error::new(ErrorKind::Unavailable, message)
         })
@@ -228,9 +238,11 @@ fn is_empty(root: &Path) -> io::Result<bool> {
 
 /// The membership that a data directory records. This needs no lock, so the node may be running.
 pub(crate) fn read_place(root: &Path) -> Result<Option<NodeAddresses>> {
-    let Some(Marker { node_id: Some(id), advertise_addr, listen_addr, addressing, .. }) =
-        read_marker(root)?
-    else {
+    read_marker(root)?.map_or(Ok(None), |marker| place_of(root, marker))
+}
+
+fn place_of(root: &Path, marker: Marker) -> Result<Option<NodeAddresses>> {
+    let Marker { node_id: Some(id), advertise_addr, listen_addr, addressing, .. } = marker else {
         return Ok(None);
     };
     let node_id = id.parse().map_err(|error| damaged(root, &error))?;
@@ -240,14 +252,22 @@ pub(crate) fn read_place(root: &Path) -> Result<Option<NodeAddresses>> {
     Ok(Some(NodeAddresses { node_id, advertise_addr, listen_addr, addressing }))
 }
 
-fn read_marker(root: &Path) -> Result<Option<Marker>> {
-    let path = root.join(MARKER);
-    let text = match fs::read(&path) {
+fn parse_marker(root: &Path, file: &Path) -> Result<Option<Marker>> {
+    let text = match fs::read(file) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(damaged(root, &error)),
     };
     let marker: Marker = serde_json::from_slice(&text).map_err(|error| damaged(root, &error))?;
+    if marker.format == FORMAT {
+        place_of(root, marker.clone())?;
+    }
+    Ok(Some(marker))
+}
+
+fn read_marker(root: &Path) -> Result<Option<Marker>> {
+    let marker = spare::read(&root.join(MARKER), |file| parse_marker(root, file))?;
+    let Some(marker) = marker else { return Ok(None) };
     if marker.format != FORMAT {
         return Err(Error::new(
             ErrorKind::FailedPrecondition,

@@ -45,6 +45,7 @@ mod routes;
 mod run;
 mod seal_key;
 mod serial_ports;
+mod spare;
 mod swarm;
 mod system;
 mod tasks;

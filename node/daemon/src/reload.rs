@@ -143,9 +143,13 @@ pub(crate) fn omit_vanished(config: &mut NodeConfig, options: &mut NodeOptions) 
 }
 
 /// Opens the access log. After a failed restart, the daemon runs without one that is unusable.
+/// So does one that boots after the log's disk has become read-only.
 pub fn open_access_log(path: &Path) -> io::Result<Option<AccessLog>> {
+    let boots_read_only = |error: &io::Error| {
+        error.kind() == io::ErrorKind::ReadOnlyFilesystem && INHERITED.is_none() && path.exists()
+    };
     match AccessLog::open(path.to_owned()) {
-        Err(error) if failure().is_some() => {
+        Err(error) if failure().is_some() || boots_read_only(&error) => {
             tracing::error!(%error, "the daemon runs without its access log {}", path.display());
             Ok(None)
         }

@@ -22,6 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::connection::{self, Connection};
 use crate::identity::Identity;
+use crate::spare;
 
 /// The most managers remembered; a sensible swarm has at most seven.
 const MANAGERS_MAX: usize = 64;
@@ -82,17 +83,16 @@ impl Drop for Own {
 }
 
 impl Remotes {
-    /// Loads the saved list.
-    pub(crate) fn load(file: PathBuf) -> io::Result<Self> {
-        let managers = match std::fs::read(&file) {
-            Ok(text) => serde_json::from_slice(&text).map_err(io::Error::other)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(error),
-        };
-        Ok(Self {
-            file: Mutex::new(file),
-            state: Mutex::new(State { managers, ..State::default() }),
-        })
+    /// Loads the saved list. If it is lost, the first manager that responds sends it again.
+    pub(crate) fn load(file: PathBuf) -> Self {
+        spare::repair(&file, read);
+        let managers = spare::read(&file, read).unwrap_or_else(|error| {
+            tracing::warn!(%error, file = %file.display(), "the list of managers is damaged");
+            spare::set_aside(&file);
+            None
+        });
+        let state = State { managers: managers.unwrap_or_default(), ..State::default() };
+        Self { file: Mutex::new(file), state: Mutex::new(state) }
     }
 
     /// Replaces the managers. The last one used stays first.
@@ -285,8 +285,16 @@ impl Remotes {
     }
 }
 
+fn read(file: &Path) -> io::Result<Option<Vec<String>>> {
+    match std::fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => Ok(Some(serde_json::from_slice(&text?)?)),
+    }
+}
+
 fn write(file: &Path, managers: &[String]) -> io::Result<()> {
     skep_durable::replace(file, &serde_json::to_vec(managers)?, skep_durable::PRIVATE)
+        .map(|()| spare::update(file))
 }
 
 /// A channel to whichever manager can be reached. Connects when it is first used, and again when a
@@ -372,7 +380,7 @@ mod tests {
     #[tokio::test]
     async fn a_responding_manager_is_found_at_once_and_then_preferred() {
         let dir = tempfile::tempdir().expect("a directory");
-        let remotes = Remotes::load(dir.path().join("managers.json")).expect("loads");
+        let remotes = Remotes::load(dir.path().join("managers.json"));
         assert_eq!(reached(&remotes, &[], &[]).await, None);
         remotes.set(named(&["a", "b", "c"]));
         assert_eq!(reached(&remotes, &[], &[]).await.as_deref(), Some("a"));
@@ -385,7 +393,7 @@ mod tests {
     #[tokio::test]
     async fn a_manager_that_cant_serve_is_left_for_the_next_one() {
         let dir = tempfile::tempdir().expect("a directory");
-        let remotes = Remotes::load(dir.path().join("managers.json")).expect("loads");
+        let remotes = Remotes::load(dir.path().join("managers.json"));
         remotes.set(named(&["a", "b", "c"]));
         remotes.switch_manager();
         assert_eq!(remotes.list(), ["a", "b", "c"], "there is no connection that could be left");
@@ -405,7 +413,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_leaves_its_own_manager_after_two_failures_and_returns_after_the_next() {
         let dir = tempfile::tempdir().expect("a directory");
-        let remotes = Remotes::load(dir.path().join("managers.json")).expect("loads");
+        let remotes = Remotes::load(dir.path().join("managers.json"));
         remotes.set(named(&["own"]));
         remotes.set_own_addresses(named(&["own"]));
         remotes.set_own(Some(Box::new(|_, _| Box::pin(std::future::pending()))));
@@ -436,10 +444,10 @@ mod tests {
     fn managers_survive_a_restart_and_an_empty_list_changes_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("managers.json");
-        let remotes = Remotes::load(file.clone()).expect("loads");
+        let remotes = Remotes::load(file.clone());
         remotes.set(named(&["a", "b"]));
         remotes.set(Vec::new());
-        let again = Remotes::load(file).expect("loads");
+        let again = Remotes::load(file);
         assert_eq!(again.list(), ["a", "b"]);
         again.hear_of("b".to_owned());
         again.hear_of("d".to_owned());

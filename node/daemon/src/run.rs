@@ -69,7 +69,7 @@ async fn run(
     let data_dir = DataDirectory::open(&config.data_root)?;
     DaemonLog::persist_in(data_dir.root().join("daemon-log"));
     let binds = Binds::new(&config.allow_binds, &config.data_root)?;
-    let images = open_images(&config, &options, &data_dir)?;
+    let images = open_images(&config, &options, &data_dir).await?;
     let runtime = runtime(&config, &data_dir);
     let routes = Routes::new();
     let serving = CancellationToken::new();
@@ -233,13 +233,18 @@ pub(crate) fn image_settings(
     (images, registries)
 }
 
-fn open_images(
+async fn open_images(
     config: &NodeConfig,
     options: &NodeOptions,
     data_dir: &DataDirectory,
 ) -> Result<ImageStore> {
     let (images, registries) = image_settings(config, options);
-    let store = ImageStore::open_with(&data_dir.images(), images, &registries)?;
+    // On other nodes, the names of loaded images are all that keeps their only copies.
+    let is_worker = data_dir.place()?.is_some() && !data_dir.manager().exists();
+    let store = match is_worker {
+        true => ImageStore::open_or_rebuild(&data_dir.images(), images, &registries).await?,
+        false => ImageStore::open_with(&data_dir.images(), images, &registries)?,
+    };
     let disk = rustix::fs::statvfs(data_dir.images());
     let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
     store.set_disk_reserve(skep_api::Bytes(config.disk_reserve.of(disk_bytes)));

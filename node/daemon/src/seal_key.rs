@@ -120,7 +120,9 @@ fn read(path: &Path) -> io::Result<Bytes> {
 fn generate(path: &Path) -> io::Result<Bytes> {
     let mut key = Bytes::default();
     getrandom::fill(&mut *key).map_err(io::Error::other)?;
-    skep_durable::replace(path, &*key, skep_durable::PRIVATE)?;
+    if let Err(error) = skep_durable::replace(path, &*key, skep_durable::PRIVATE) {
+        tracing::warn!(%error, "the sealing key was not saved: the next start will need a manager");
+    }
     Ok(key)
 }
 

@@ -146,7 +146,7 @@ impl Swarm {
         let mut place = NodeAddresses { node_id: peer.node, ..place };
         place.addressing.joined_at = Some(remote.clone());
         // The marker is written last: a member that knows no manager could never connect.
-        self.remotes()?.set(vec![remote]);
+        self.remotes().set(vec![remote]);
         self.machine.data_dir.remember(&place)?;
         let member = self.member(place, identity, None).await?;
         let ready = member.ready(peer.role).await;
@@ -219,7 +219,7 @@ impl Swarm {
             }
         });
         let (machine, description) = (self.machine.clone(), self.description.clone());
-        let remotes = self.remotes()?;
+        let remotes = self.remotes();
         let configured = machine.options.join.iter().filter_map(|addr| remote_address(addr).ok());
         remotes.set_fallbacks(configured.chain(place.addressing.joined_at.clone()).collect());
         let parts = Parts { machine, place, identity, remotes, description, show };
@@ -237,16 +237,8 @@ impl Swarm {
     }
 
     /// Loads the list of managers.
-    pub fn remotes(&self) -> Result<Arc<Remotes>> {
-        let file = self.machine.data_dir.managers();
-        let loaded = Remotes::load(file.clone());
-        loaded.map(Arc::new).map_err(|error| {
-            Error::new(
-                ErrorKind::FailedPrecondition,
-                format!("{} is damaged: {error}", file.display()),
-            )
-            .hint("leave the swarm and join again, or restore the file")
-        })
+    pub fn remotes(&self) -> Arc<Remotes> {
+        Arc::new(Remotes::load(self.machine.data_dir.managers()))
     }
 
     fn set_routes(self: &Arc<Self>, part: ServedRole) {

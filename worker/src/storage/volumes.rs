@@ -461,13 +461,17 @@ fn anonymous_name(task: Id<Task>, target: &str) -> String {
 }
 
 fn read_all(root: &Path) -> io::Result<State> {
-    skep_durable::create_directories(root)?;
     let mut state = State::default();
+    if !skep_durable::create_directories_unless_read_only(root)? {
+        return Ok(state);
+    }
     for entry in fs::read_dir(root)? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
         if name.starts_with(MAKING) || name.starts_with(DELETING) {
-            remove_all(&entry.path())?;
+            if let Err(error) = remove_all(&entry.path()) {
+                tracing::warn!(%error, name, "cannot remove the remains of a volume");
+            }
         } else if is_name(&name) && entry.path().join(DATA).is_dir() {
             state.volumes.insert(name, read_metadata(&entry.path()));
         }

@@ -161,7 +161,7 @@ impl Output for Nowhere {
 impl Logs {
     /// Opens or creates the logs under `root`.
     pub(crate) fn open(root: &Path, file_max: Bytes, node: Id<Node>) -> io::Result<Self> {
-        std::fs::create_dir_all(root)?;
+        skep_durable::create_directories_unless_read_only(root)?;
         Ok(Self(Arc::new(Inner {
             root: root.to_owned(),
             file_max,

@@ -12,6 +12,7 @@ mod local;
 mod manifest_cache;
 mod owners;
 mod peers;
+mod rebuild;
 mod remote;
 mod requirements;
 mod runnable;
@@ -204,9 +205,21 @@ impl ImageStore {
         config: ImagesConfig,
         options: &RegistryOptions,
     ) -> Result<Self, ImageError> {
-        let settings = Self::settings(&config, options)?;
         // The index first: a damaged store is reported before anything in it is touched.
-        let mut index = Index::read(root)?;
+        let store = Self::with_index(root, Index::read(root)?, config, options)?;
+        if let Err(error) = store.inner.sweep() {
+            tracing::warn!(%error, "cannot remove unused blobs");
+        }
+        Ok(store)
+    }
+
+    fn with_index(
+        root: &Path,
+        mut index: Index,
+        config: ImagesConfig,
+        options: &RegistryOptions,
+    ) -> Result<Self, ImageError> {
+        let settings = Self::settings(&config, options)?;
         let blobs = Blobs::open(root)?;
         forget_incomplete(&mut index, &blobs);
         let shared = Arc::new(Shared {
@@ -219,7 +232,7 @@ impl ImageStore {
             pins: Mutex::new(BTreeMap::new()),
             job_locks: Mutex::new(BTreeMap::new()),
             pulls: Semaphore::new(PULLS_MAX),
-            unpacked: runnable::Unpacked::open(root)?,
+            unpacked: runnable::Unpacked::open(root),
             claimed: Mutex::default(),
             reserve_bytes: AtomicU64::new(0),
             steady_secs: AtomicU64::new(u64::MAX),
@@ -227,9 +240,7 @@ impl ImageStore {
             rollbacks: Mutex::default(),
             abandoned: Mutex::default(),
         });
-        let store = Self { inner: Arc::new(Inner { shared, settings, tenant: None }) };
-        store.inner.sweep()?;
-        Ok(store)
+        Ok(Self { inner: Arc::new(Inner { shared, settings, tenant: None }) })
     }
 
     /// Checks the settings as [`Self::open_with`] does, without opening a store.

@@ -4,7 +4,7 @@
 //! restart. So they need no syncing, and damage to them does not outlast the process.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -140,19 +140,15 @@ pub(super) struct Unpacked {
 }
 
 impl Unpacked {
-    pub(super) fn open(store: &Path) -> Result<Self, ImageError> {
+    pub(super) fn open(store: &Path) -> Self {
         let root = store.join("unpacked");
-        match std::fs::remove_dir_all(&root) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(ImageError::io("remove", root)(error))
-            }
-            _ => Ok(Self {
-                root,
-                next: AtomicU64::new(0),
-                images: Mutex::default(),
-                layers: Mutex::default(),
-            }),
-        }
+        // What a read-only disk retains is never used again, even if the disk recovers.
+        let _ = std::fs::remove_dir_all(&root);
+        let left = std::fs::read_dir(&root).into_iter().flatten().flatten();
+        let after =
+            |it: std::fs::DirEntry| it.file_name().to_str()?.parse::<u64>().ok()?.checked_add(1);
+        let next = AtomicU64::new(left.filter_map(after).max().unwrap_or(0));
+        Self { root, next, images: Mutex::default(), layers: Mutex::default() }
     }
 
     pub(super) fn fresh_path(&self) -> PathBuf {

@@ -266,3 +266,24 @@ async fn an_archive_gives_back_what_was_saved() {
     }
     assert_eq!((third.list(), third.size().await.expect("a size").0), (vec![], 0));
 }
+
+#[tokio::test]
+async fn a_lost_index_is_rebuilt_from_the_intact_images() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (index, options) =
+        (root.path().join("images.json"), skep_images::RegistryOptions::default());
+    let store = ImageStore::open(root.path(), plain()).expect("opened");
+    let intact = store.load("a:1", command("a").as_slice()).await.expect("loaded");
+    let broken = store.load("b:1", command("b").as_slice()).await.expect("loaded");
+    std::fs::write(store.blob(&broken.component).expect("there"), "").expect("written");
+    std::fs::write(&index, "{").expect("written");
+    for fault in ["damaged", "missing"] {
+        let rebuilt = ImageStore::open_or_rebuild(root.path(), plain(), &options).await;
+        for store in [rebuilt, ImageStore::open(root.path(), plain())] {
+            let images = store.expect(fault).list();
+            assert_eq!(Vec::from_iter(images.iter().map(|it| it.digest)), [intact.digest]);
+        }
+        std::fs::remove_file(&index).expect("removed");
+    }
+    assert_eq!(std::fs::read(root.path().join("images.json.damaged")).expect("kept"), b"{");
+}

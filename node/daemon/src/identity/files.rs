@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! node.pem    the certificate chain and the key (encrypted under autolock)
-//! roots.pem   the trusted roots
+//! roots.pem   the trusted roots, which also have a spare
 //! seen        the last time that a handshake confirmed, in seconds since 1970
 //! ```
 //!
@@ -19,7 +19,9 @@ use skep_api::{Error, ErrorKind, Result, Time};
 use zeroize::Zeroizing;
 
 use super::key::NodeKey;
-use super::{Credentials, NodeSeal};
+use super::tls::Trusted;
+use super::{Credentials, NodeSeal, der, validity_of};
+use crate::spare;
 
 const NODE: &str = "node.pem";
 const ROOTS: &str = "roots.pem";
@@ -69,12 +71,8 @@ impl Files {
     /// Loads the identity, if there is one. An encrypted key is decrypted with one of `seals`.
     pub(super) fn load(&self, seals: &[NodeSeal], locked: fn() -> Error) -> Result<Option<Stored>> {
         let Some(node) = self.read(NODE, NODE_HEADER)? else { return Ok(None) };
-        let roots =
-            self.read(ROOTS, ROOTS_HEADER)?.ok_or_else(|| self.damaged(ROOTS, &"it is missing"))?;
-        let blocks = |name, text: &str| pem::parse_many(text).map_err(|e| self.damaged(name, &e));
-        let roots = blocks(ROOTS, &roots)?.into_iter().map(Pem::into_contents).collect();
         let (mut chain, mut key, mut seal) = (Vec::new(), None, None);
-        for block in blocks(NODE, &node)? {
+        for block in pem::parse_many(node.as_str()).map_err(|e| self.damaged(NODE, &e))? {
             match block.tag() {
                 CERTIFICATE => chain.push(block.into_contents()),
                 KEY => key = Some(NodeKey::from_pkcs8(block.into_contents())),
@@ -88,7 +86,25 @@ impl Files {
             }
         }
         let key = key.ok_or_else(|| self.damaged(NODE, &"it has no key"))?;
+        let (file, parse) = (self.0.join(ROOTS), |file: &Path| self.roots(file, &chain));
+        spare::repair(&file, parse);
+        let roots = spare::read(&file, parse)?;
+        let roots = roots.ok_or_else(|| self.damaged(ROOTS, &"it is missing"))?;
         Ok(Some(Stored { key, chain, roots, seal }))
+    }
+
+    /// The roots in `file`, which count as damaged unless they vouch for the node's own `chain`.
+    fn roots(&self, file: &Path, chain: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>> {
+        let leaf = chain.first().ok_or_else(|| self.damaged(NODE, &"it has no certificate"))?;
+        let validity = validity_of(leaf).map_err(|e| self.damaged(NODE, &e))?;
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        let Some(text) = self.read(&name, ROOTS_HEADER)? else { return Ok(None) };
+        let blocks = pem::parse_many(text.as_str()).map_err(|e| self.damaged(&name, &e))?;
+        let roots = Vec::from_iter(blocks.into_iter().map(Pem::into_contents));
+        Trusted::new(&der(&roots), None)
+            .and_then(|trusted| trusted.check_own(&der(chain), validity))
+            .map_err(|e| self.damaged(&name, &e))?;
+        Ok(Some(roots))
     }
 
     /// Saves the identity durably. The roots come first, because the new certificate may depend on
@@ -106,7 +122,9 @@ impl Files {
         let chain = certificates(&stored.chain);
         let node = Zeroizing::new(format!("{NODE_HEADER}{chain}{}", key.as_str()));
         self.write(ROOTS, roots.as_bytes())?;
-        self.write(NODE, node.as_bytes())
+        self.write(NODE, node.as_bytes())?;
+        spare::update(&self.0.join(ROOTS));
+        Ok(())
     }
 
     /// The last confirmed time. If the file is unreadable, certificates are validated by the wall

@@ -39,7 +39,14 @@ async fn damaged_foreign_and_newer_files_are_named_and_not_touched() {
         assert_eq!(std::fs::read_to_string(dir.join("node.pem")).expect("read"), bad);
     }
     std::fs::write(dir.join("node.pem"), &good).expect("written");
-    std::fs::remove_file(dir.join("roots.pem")).expect("removed");
+    for bad in ["", "skep roots 1\n"] {
+        std::fs::write(dir.join("roots.pem"), bad).expect("written");
+        let again = load(&dir, &[]).expect("the spare is read").expect("there");
+        assert_eq!(again.current().roots, swarm.roots());
+    }
+    for name in ["roots.pem", "roots.pem.spare"] {
+        std::fs::remove_file(dir.join(name)).expect("removed");
+    }
     assert!(load(&dir, &[]).is_err(), "without roots");
     swarm.manager.shutdown().await;
 }
