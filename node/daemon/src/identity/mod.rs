@@ -217,13 +217,8 @@ impl Identity {
     /// Requests and installs a certificate for a new key.
     pub(crate) async fn renew(&self, manager: Channel) -> Result<()> {
         let key = NodeKey::generate()?;
-        let request = pb::IssueRequest { csr: key.request()?, ..Default::default() };
-        let mut client = CaClient::new(manager);
-        let response = tokio::time::timeout(renewal::ISSUE_TIMEOUT, client.issue(request));
-        let response = response.await.map_err(|_| {
-            Error::new(ErrorKind::Unavailable, "no manager responded to the certificate request")
-        })?;
-        self.replace(key, response.map_err(|status| from_status(&status))?.into_inner())
+        let issued = request_renewal(manager, &key).await?;
+        self.replace(key, issued)
     }
 
     /// Forgets a confirmed time that is after `date`, because the clock was ahead then.
@@ -242,6 +237,16 @@ impl Identity {
             tokio::task::spawn_blocking(move || files.save_seen(seen));
         }
     }
+}
+
+async fn request_renewal(manager: Channel, key: &NodeKey) -> Result<pb::IssueResponse> {
+    let request = pb::IssueRequest { csr: key.request()?, ..Default::default() };
+    let mut client = CaClient::new(manager);
+    let response = tokio::time::timeout(renewal::ISSUE_TIMEOUT, client.issue(request));
+    let response = response.await.map_err(|_| {
+        Error::new(ErrorKind::Unavailable, "no manager responded to the certificate request")
+    })?;
+    Ok(response.map_err(|status| from_status(&status))?.into_inner())
 }
 
 fn credentials(

@@ -67,7 +67,10 @@ pub(super) async fn seek_readmission(common: Arc<MemberContext>) {
 async fn request_readmission(common: &MemberContext, key: &NodeKey) -> Result<()> {
     let mut outcome = Err(skep_api::Error::new(ErrorKind::Unavailable, "no manager is known"));
     for manager in common.remotes.candidates() {
-        outcome = common.identity.request_readmission(&manager, key).await;
+        outcome = match common.identity.is_dated_past(&manager).await {
+            true => common.identity.request_date(&manager, key).await,
+            false => common.identity.request_readmission(&manager, key).await,
+        };
         if outcome.is_ok() {
             break;
         }

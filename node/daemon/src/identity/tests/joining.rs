@@ -182,3 +182,34 @@ fn addresses_to_join_at_are_read() {
         assert!(error.hint.is_some(), "{bad}");
     }
 }
+
+#[tokio::test]
+async fn only_a_new_certificate_under_a_trusted_root_lowers_the_confirmed_time() {
+    let (swarm, foreign) = (Swarm::new().await, Swarm::new().await);
+    let (first, joined) = (swarm.first(), swarm.joined("node", NodeRole::Worker).await);
+    let port = Port::open(&swarm, first.clone()).await;
+    let ahead = first.current().validity.until.after(LIMIT);
+    let misdated = |name| {
+        files::Files::new(&swarm.directory(name)).save_seen(ahead);
+        load(&swarm.directory(name), &[]).expect("read").expect("there")
+    };
+    let (manager, node) = (misdated("first"), misdated("node"));
+    assert!(node.is_dated_past(&port.addr).await);
+    assert!(!joined.is_dated_past(&port.addr).await && !manager.is_dated_past(&port.addr).await);
+
+    let key = NodeKey::generate().expect("a key");
+    // Both founders have the same ID.
+    let forged = foreign.manager.issue_own(&key.request().expect("a request")).expect("issued");
+    manager.take_date(&key, forged).expect_err("another root");
+    let replayed = pb::IssueResponse { chain: node.current().chain.clone(), ..Default::default() };
+    node.take_date(&key, replayed).expect_err("another key");
+    let (other_key, of_other) = swarm.issued(NodeRole::Worker).await;
+    node.take_date(&other_key, of_other).expect_err("another node");
+    assert_eq!([manager.now(), node.now()], [ahead; 2]);
+
+    Box::pin(node.request_date(&port.addr, &key)).await.expect("certified");
+    let restarted = load(&swarm.directory("node"), &[]).expect("read").expect("there");
+    restarted.connect(&port.addr).await.expect("the manager's certificate is valid again");
+    swarm.manager.shutdown().await;
+    foreign.manager.shutdown().await;
+}
