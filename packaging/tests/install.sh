@@ -29,6 +29,7 @@ wait_for 127.0.0.1:8080/api/items guest_web
 dpkg -i skep.deb
 test "$(systemctl show --value -p MainPID skep)" = "$pid"
 test "$(readlink "/proc/$pid/exe")" = /usr/bin/skep
+cmp /usr/bin/skep /usr/lib/skep/releases/skep-wasmtime-*
 wait_for 127.0.0.1/api/items milk
 
 systemctl stop skep.service
@@ -37,6 +38,7 @@ systemctl start skep.service
 pid=$(systemctl show --value -p MainPID skep)
 dpkg --purge skep
 test ! -e "/proc/$pid"
+test ! -e /usr/lib/skep
 test "$(systemctl show --value -p ActiveState skep.socket)" = inactive
 test ! -L /etc/systemd/system/sockets.target.wants/skep.socket
 dpkg -i skep.deb

@@ -254,6 +254,11 @@ impl Daemon {
         self.setup.args = args;
     }
 
+    /// Replaces [`Setup::launcher`] for the next start.
+    pub fn set_launcher(&mut self, launcher: Vec<String>) {
+        self.setup.launcher = launcher;
+    }
+
     /// Kills the daemon, as a power cut would.
     pub fn kill(&mut self) -> Result<()> {
         let mut child = self.child.take().context("the daemon is not running")?;

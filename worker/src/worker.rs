@@ -34,6 +34,7 @@ use crate::storage::volumes::Volumes;
 use crate::tasks::engine::{Engine, Sandboxes};
 use crate::tasks::fetch::Fetcher;
 use crate::tasks::inventory::{Present, ServiceLoad, Usage};
+use crate::tasks::precompiled::Compilers;
 use crate::tasks::supervisor::{Parts, Supervisor};
 use crate::telemetry::history::History;
 use crate::telemetry::logs::Logs;
@@ -102,6 +103,8 @@ pub struct WorkerOptions {
     pub web_ui: Option<Channel>,
     /// The node's conditions, which the worker reports to the managers.
     pub conditions: skep_api::NodeConditions,
+    /// Whether managers compile for the node even if this build has a compiler.
+    pub never_compiles: bool,
 }
 
 /// A task as its node sees it.
@@ -128,6 +131,7 @@ pub struct Worker {
     calls: Meters,
     links: Option<Links>,
     pulls: Arc<Durations>,
+    compilers: Option<Compilers>,
     contact: watch::Receiver<Contact>,
     standing: watch::Receiver<Standing>,
     asks: mpsc::Sender<oneshot::Sender<Vec<TaskHere>>>,
@@ -158,18 +162,25 @@ impl Worker {
     ) -> Result<Self, Error> {
         let pulls = Arc::<Durations>::default();
         let tracer = tracer(&config);
+        let fetcher = Arc::new(Fetcher::new(&images, &channel));
+        let needs_code = options.never_compiles || !cfg!(feature = "compiler");
+        let compilers = config.mesh.as_ref().filter(|_| needs_code).map(|mesh| Compilers {
+            fetcher: fetcher.clone(),
+            images: images.clone(),
+            runtime: runtime.clone(),
+            passport: mesh.passport.clone(),
+        });
         let engine = Sandboxes {
             tenants: Tenants::new(runtime.clone()),
-            fetcher: Arc::new(Fetcher::new(&images, &channel)),
+            fetcher,
             images,
             runtime,
-            #[cfg(not(feature = "compiler"))]
-            passport: config.mesh.as_ref().map(|mesh| mesh.passport.clone()),
+            compilers: compilers.clone(),
             pulls: pulls.clone(),
             tracer,
         };
         let mut worker = Self::start_on(engine, config, options, channel)?;
-        worker.pulls = pulls;
+        (worker.pulls, worker.compilers) = (pulls, compilers);
         Ok(worker)
     }
 
@@ -187,7 +198,7 @@ impl Worker {
         let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
         let stores =
             start_stores(&config, &options, &channel, links.as_ref(), &volumes, tenants.clone());
-        let (query_sender, asks) = mpsc::channel(QUERIES_MAX);
+        let ((query_sender, asks), stop) = (mpsc::channel(QUERIES_MAX), CancellationToken::new());
         let node_reports = NodeReports::new(node, &channel, &volumes, &fabric, &present);
         let (ends, assignments) =
             connect_agent(&config, &options, &reports, node_reports, &fabric, contact);
@@ -221,7 +232,6 @@ impl Worker {
             conditions: options.conditions,
             tracer,
         };
-        let stop = CancellationToken::new();
         let running = Supervisor::new(parts, disk, config.clock).run(assignments, stop.clone());
         let tasks = spawn(running, agent, history, (stores.clone(), links.clone()), stop.clone());
         Ok(Self {
@@ -235,6 +245,7 @@ impl Worker {
             calls,
             links,
             pulls: Arc::default(),
+            compilers: None,
             contact: contacts,
             standing: standings,
             asks: query_sender,
@@ -327,6 +338,11 @@ impl Worker {
     /// How long it took to fetch images that tasks needed.
     pub fn pulls(&self) -> DurationCounts {
         self.pulls.read()
+    }
+
+    /// The source of the node's code, unless it compiles its own.
+    pub fn compilers(&self) -> Option<Compilers> {
+        self.compilers.clone()
     }
 
     /// Whether managers can be reached.

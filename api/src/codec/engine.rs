@@ -1,10 +1,14 @@
 //! Which nodes can compile for which, from two engine labels: `skep.engine`, such as
-//! `wasmtime-48.0.12-3a-x86_64+v3`, and `skep.compiles_for`, a list of architectures.
+//! `wasmtime-48.0.12-3a-x86_64+v3`, and `skep.compiles_for`, a list of architectures. A node that keeps
+//! binaries of other releases lists their engines in `skep.kept_compilers`.
+
+use std::collections::BTreeSet;
 
 use crate::NodeDescription;
 
 const ENGINE_LABEL: &str = "skep.engine";
 const COMPILES_FOR_LABEL: &str = "skep.compiles_for";
+const KEPT_LABEL: &str = "skep.kept_compilers";
 
 /// The wasmtime version of Skep 0.1.0, which has neither label.
 const UNLABELLED_WASMTIME: &str = "48.0.8";
@@ -34,6 +38,30 @@ impl NodeDescription {
                 && (self.has_async_engine() || !worker.has_async_engine())
         });
         fits && self.wasmtime_version() == worker.wasmtime_version()
+            && self.generation().zip(worker.generation()).is_none_or(|(own, other)| own == other)
+    }
+
+    /// Records the engines that the node's binaries of other releases compile for.
+    pub fn set_kept_compilers(&mut self, engines: &[String]) {
+        let baselines = BTreeSet::from_iter(engines.iter().map(|engine| baseline(engine)));
+        if baselines.is_empty() {
+            self.engine_labels.remove(KEPT_LABEL);
+        } else {
+            self.engine_labels.insert(KEPT_LABEL.to_owned(), Vec::from_iter(baselines).join(","));
+        }
+    }
+
+    /// Whether this node can serve `worker` with the binary of another release.
+    pub fn keeps_compiler_for(&self, worker: &Self) -> bool {
+        let Some(kept) = self.engine_labels.get(KEPT_LABEL) else { return false };
+        match worker.engine_labels.get(ENGINE_LABEL).map(|engine| baseline(engine)) {
+            Some(wanted) => kept.split(',').any(|engine| engine == wanted),
+            None => kept.contains(&format!("-{UNLABELLED_WASMTIME}-1-")),
+        }
+    }
+
+    fn generation(&self) -> Option<&str> {
+        Some(self.engine_part(2)?.trim_end_matches(char::is_alphabetic))
     }
 
     fn has_async_engine(&self) -> bool {
@@ -43,4 +71,9 @@ impl NodeDescription {
     fn engine_part(&self, index: usize) -> Option<&str> {
         self.engine_labels.get(ENGINE_LABEL)?.split(['-', '+']).nth(index)
     }
+}
+
+/// An engine without its CPU level and compact memories, which do not depend on the compiler's build.
+fn baseline(engine: &str) -> String {
+    engine.split('+').next().unwrap_or_default().replace("c-", "-")
 }

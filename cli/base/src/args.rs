@@ -101,6 +101,12 @@ pub struct Daemon {
     /// Memory limit for compiling a component (default: 50% of the machine or cgroup)
     #[arg(long, value_name = "SIZE")]
     pub compile_memory: Option<String>,
+    /// Directory with binaries of other Skep releases (default /usr/lib/skep/releases)
+    ///
+    /// A manager uses them to compile for workers of those releases. A worker without a compiler
+    /// runs its previous one until it has the code for an upgrade.
+    #[arg(long, value_name = "DIR")]
+    pub releases_dir: Option<PathBuf>,
     /// Registry for unqualified image names that are not in the local store
     #[arg(long, value_name = "HOST")]
     pub default_registry: Option<String>,
@@ -151,6 +157,9 @@ pub struct Daemon {
     /// Exit successfully: tells a restarting daemon that this binary adopts its sockets
     #[arg(long, hide = true)]
     pub check_socket_handover: bool,
+    /// Print the engine's name and whether this binary compiles, for a daemon of another release
+    #[arg(long, hide = true)]
+    pub print_engine: bool,
     /// Feature level to announce, for upgrade tests
     #[arg(long, value_name = "LEVEL", hide = true)]
     pub feature_level: Option<u32>,

@@ -48,6 +48,7 @@ struct Settings {
     default_task_memory: Option<String>,
     guest_memory: Option<String>,
     compile_memory: Option<String>,
+    releases_dir: Option<PathBuf>,
     default_registry: Option<String>,
     #[serde(default)]
     insecure_registry: Vec<String>,
@@ -104,6 +105,9 @@ impl Settings {
 pub fn run(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
     if args.check_socket_handover {
         return Ok(());
+    }
+    if args.print_engine {
+        return out::line(&edition.engine());
     }
     reload::prepare();
     start(edition, connect, args).inspect_err(|error| {
@@ -216,6 +220,7 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
     options.acme_dns_hook = args.acme_dns_hook.clone().or_else(|| file.acme_dns_hook.clone());
+    options.releases_dir = args.releases_dir.clone().or_else(|| file.releases_dir.clone());
     for text in args.allow_devices.iter().chain(&file.allow_device) {
         options.serial_ports.push(text.parse::<skep_api::SerialPort>()?);
     }

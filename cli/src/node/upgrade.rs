@@ -1,13 +1,21 @@
-//! Finds nodes without a compiler that no manager can compile for.
+//! Finds nodes without a compiler that no manager's own compiler serves.
 
 use skep_api::NodeDescription;
 
-/// What `node ls` says about `node`, if it cannot get compiled code.
+/// What `node ls` says about `node`, if it needs an upgrade.
 pub(super) fn warning(node: &NodeDescription, managers: &[&NodeDescription]) -> Option<String> {
     if node.has_compiler() == Some(true)
         || managers.iter().any(|manager| manager.compiles_for(node))
     {
         return None;
+    }
+    if managers.iter().any(|manager| manager.keeps_compiler_for(node)) {
+        return Some(format!(
+            "WARNING: node {} (wasmtime {}) depends on the compiler of another release, which gets \
+             no security fixes. Upgrade it to the managers' version of Skep.",
+            node.hostname.escape_debug(),
+            node.wasmtime_version().escape_debug(),
+        ));
     }
     let condition =
         if node.has_compiler().is_none() { " unless it has its own compiler" } else { "" };
@@ -51,5 +59,14 @@ mod tests {
         ] {
             assert!(warning(&worker, &[&manager]).unwrap().contains("new images. Upgrade it"));
         }
+    }
+
+    #[test]
+    fn a_node_that_a_kept_compiler_serves_is_still_asked_to_upgrade() {
+        let mut manager = node("60.0.0-3a-x86_64", "x86_64,aarch64");
+        manager.set_kept_compilers(&["wasmtime-48.0.12-3ac-aarch64+lse".to_owned()]);
+        assert_eq!(manager.engine_labels["skep.kept_compilers"], "wasmtime-48.0.12-3a-aarch64");
+        let warning = warning(&node("48.0.12-3a-aarch64+dotprod", ""), &[&manager]).unwrap();
+        assert!(warning.contains("no security fixes. Upgrade it"), "{warning}");
     }
 }

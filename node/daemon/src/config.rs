@@ -102,6 +102,8 @@ pub struct NodeOptions {
     pub listen_addr: Option<String>,
     /// The program that publishes ACME's DNS-01 challenges while this node is the leader.
     pub acme_dns_hook: Option<PathBuf>,
+    /// The directory with the binaries of other releases; by default the one that the packages fill.
+    pub releases_dir: Option<PathBuf>,
 }
 
 /// Where clients reach a node.

@@ -117,7 +117,7 @@ impl NodeControl for Service {
     }
 
     async fn restart(&self, _: Request<pb::RestartRequest>) -> Reply<pb::RestartResponse> {
-        self.swarm.restart().ask().await.map_err(status)?;
+        self.swarm.restart().ask(&self.swarm).await.map_err(status)?;
         Ok(Response::new(pb::RestartResponse {}))
     }
 

@@ -56,6 +56,17 @@ impl Edition {
         install(config, routes, stop).map(Some)
     }
 
+    /// The output of `daemon --print-engine`, which other releases read.
+    pub fn engine(self) -> String {
+        let compiler = if self.compiles() { "compiler" } else { "no-compiler" };
+        format!("{} {compiler}", skep_runtime::engine_name())
+    }
+
+    /// A worker-only node never does, even if it was built along with a package that has the compiler.
+    pub(crate) fn compiles(self) -> bool {
+        !self.is_worker_only() && !skep_runtime::compiler_architectures().is_empty()
+    }
+
     pub(crate) fn is_worker_only(self) -> bool {
         matches!(self, Self::WorkerOnly)
     }

@@ -45,6 +45,7 @@ impl Swarm {
         info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
         info.warnings.extend(crate::serial_ports::warnings(&machine.options.serial_ports));
         info.warnings.extend(crate::reload::failure().map(|why| format!("{RELOAD_FAILED}{why}")));
+        info.warnings.extend(self.restart().engine_switch.warning());
         let state = self.state().await;
         info.state = match &*state {
             State::Outside => "inactive",

@@ -9,7 +9,7 @@
 //! cargo feature, because the released `skep-node` has one even without its default features.
 //!
 //! A restart executes the next release, so `SKEP_SOCKETS`, `SKEP_RELOAD`, the warning
-//! `RELOAD_FAILED`, `--check-socket-handover` and `--validate` are contracts with it.
+//! `RELOAD_FAILED`, `--check-socket-handover`, `--print-engine` and `--validate` are contracts with it.
 
 mod addr;
 mod archives;
@@ -23,6 +23,7 @@ mod data_directory;
 mod disk_probe;
 mod disk_usage;
 mod edition;
+mod engine_switch;
 mod garbage_collection;
 mod generic;
 mod host_ports;
@@ -38,6 +39,7 @@ mod metrics;
 #[doc(hidden)]
 pub mod plugin;
 mod port;
+mod releases;
 pub mod reload;
 mod remotes;
 mod restart;

@@ -124,6 +124,7 @@ impl Member {
         let mut options =
             crate::host_ports::worker_options(&machine.options, place.listen_addr.port());
         options.addr = Some(addr.subscribe());
+        options.never_compiles = !machine.edition.compiles();
         options.conditions = machine.conditions.clone();
         options.relay = Some(relay_dialer(remotes.clone(), identity.clone()));
         options.detours = Some(detour_dialer(remotes.clone(), identity.clone()));

@@ -17,7 +17,9 @@ use skep_worker::sockets;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use crate::engine_switch::{self, EngineSwitch};
 use crate::reload;
+use crate::swarm::Swarm;
 
 /// The time limit for a binary to print its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +52,7 @@ pub(crate) struct Restart {
     pub(crate) start: String,
     /// Cancelled once the start can no longer fail.
     pub(crate) started: CancellationToken,
+    pub(crate) engine_switch: EngineSwitch,
 }
 
 impl Restart {
@@ -63,6 +66,7 @@ impl Restart {
             hands_over: AtomicBool::new(false),
             start,
             started: CancellationToken::new(),
+            engine_switch: EngineSwitch::default(),
         })
     }
 
@@ -72,12 +76,12 @@ impl Restart {
     }
 
     /// Requests a restart for each signal.
-    pub(crate) async fn ask_on(&self, mut hangups: Option<Signal>) -> Infallible {
+    pub(crate) async fn ask_on(&self, swarm: &Swarm, mut hangups: Option<Signal>) -> Infallible {
         while let Some(signal) = &mut hangups
             && signal.recv().await.is_some()
         {
             // A refusal is logged.
-            let _ = self.ask().await;
+            let _ = self.ask(swarm).await;
         }
         std::future::pending().await
     }
@@ -95,11 +99,16 @@ impl Restart {
     }
 
     /// Requests a restart if the binary can be started. One that can't would take the node down.
-    pub(crate) async fn ask(&self) -> Result<()> {
-        self.check_and_ask().await.inspect_err(|error| tracing::error!("{error}"))
+    pub(crate) async fn ask(&self, swarm: &Swarm) -> Result<()> {
+        self.ask_within(swarm, engine_switch::WAIT_MAX).await
     }
 
-    async fn check_and_ask(&self) -> Result<()> {
+    /// The same, with a `limit` on the wait for the binary's compiled code.
+    pub(crate) async fn ask_within(&self, swarm: &Swarm, limit: Duration) -> Result<()> {
+        self.check_and_ask(swarm, limit).await.inspect_err(|error| tracing::error!("{error}"))
+    }
+
+    async fn check_and_ask(&self, swarm: &Swarm, limit: Duration) -> Result<()> {
         let (program, _) = command_line();
         let version = try_binary(&program, ["--version"]).await;
         let trouble = match &version {
@@ -112,6 +121,9 @@ impl Restart {
                 format!("`{program} --version` fails, so the node was not restarted: {trouble}");
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
                 .hint("install a binary that runs on this machine, then try again"));
+        }
+        if !swarm.machine().edition.compiles() {
+            self.engine_switch.prepare(swarm, limit).await?;
         }
         let adopts = try_binary(&program, PROBE).await.is_ok_and(|ran| ran.status.success());
         if adopts {
@@ -158,13 +170,13 @@ pub(crate) fn hangups() -> Result<Option<Signal>> {
     hangups.map_err(|error| Error::internal(format!("cannot handle SIGHUP: {error}")))
 }
 
-fn is_daemon() -> bool {
+pub(crate) fn is_daemon() -> bool {
     command_line().1.any(|arg| arg == "daemon")
 }
 
 /// Refuses settings that would stop the next daemon as it starts. A binary that adopts sockets also
 /// has `daemon --validate`.
-async fn validate_settings(binary: &OsStr) -> Result<()> {
+pub(crate) async fn validate_settings(binary: &OsStr) -> Result<()> {
     let mut args = Vec::from_iter(command_line().1);
     if !is_daemon() {
         return Ok(());
@@ -180,7 +192,7 @@ async fn validate_settings(binary: &OsStr) -> Result<()> {
     Err(Error::new(ErrorKind::FailedPrecondition, message))
 }
 
-async fn try_binary(
+pub(crate) async fn try_binary(
     binary: &OsStr,
     args: impl IntoIterator<Item = impl AsRef<OsStr>>,
 ) -> io::Result<Output> {

@@ -18,7 +18,9 @@ use crate::data_directory::DataDirectory;
 use crate::restart::Ending;
 use crate::routes::Routes;
 use crate::swarm::{Machine, Swarm, addressing, auto_join};
-use crate::{Edition, disk_probe, garbage_collection, listen, metrics, reload, system};
+use crate::{
+    Edition, disk_probe, engine_switch, garbage_collection, listen, metrics, reload, system,
+};
 
 /// Completes when the process receives SIGTERM or SIGINT.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
@@ -61,6 +63,7 @@ async fn run(
     edition.check(&config)?;
     reload::omit_vanished(&mut config, &mut options);
     options.check_consistency(&config)?;
+    engine_switch::resume_previous(edition, &config.data_root, &options).await?;
     metrics::panics::install_hook();
     system::set_limits();
     for warning in system::warnings() {
@@ -70,14 +73,12 @@ async fn run(
     DaemonLog::persist_in(data_dir.root().join("daemon-log"));
     let binds = Binds::new(&config.allow_binds, &config.data_root)?;
     let images = open_images(&config, &options, &data_dir).await?;
-    let runtime = runtime(&config, &data_dir);
-    let routes = Routes::new();
-    let serving = CancellationToken::new();
+    let (routes, serving) = (Routes::new(), CancellationToken::new());
     let plugin = edition.install(&config, &routes, &serving)?;
     let machine = Machine {
+        runtime: runtime(&config, &data_dir),
         data_dir,
         images,
-        runtime,
         binds,
         edition,
         plugin,
@@ -100,7 +101,8 @@ async fn run(
     let mut ending = tokio::select! {
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,
-        never = swarm.restart().ask_on(hangups) => match never {},
+        never = swarm.restart().ask_on(&swarm, hangups) => match never {},
+        never = engine_switch::run(&swarm) => match never {},
         never = auto_join::run(&swarm) => match never {},
         error = addressing::follow_machine(&swarm) => return Err(error),
         never = crate::clock::report_unset(&swarm.machine().conditions) => match never {},
@@ -128,6 +130,10 @@ async fn start(
     routes: &Routes,
     serving: &CancellationToken,
 ) -> Result<Arc<Swarm>> {
+    #[cfg(feature = "compiler")]
+    if machine.edition.compiles() {
+        crate::releases::keep_compilers(&machine.options, &machine.runtime).await;
+    }
     let stored = machine.data_dir.place()?;
     let swarm = Swarm::new(machine, routes.clone())?;
     let weak = Arc::downgrade(&swarm);

@@ -81,7 +81,9 @@ impl Swarm {
         let mut description = system::describe(&machine.config);
         if machine.edition.is_worker_only() {
             description.add_capability(skep_api::capability::WORKER_ONLY);
+            description.set_engine(skep_runtime::engine_name(), &[]);
         }
+        description.set_kept_compilers(&machine.runtime.kept_engines());
         description.offer_serial_ports(&crate::serial_ports::paths(&machine.options.serial_ports));
         let swarm = Arc::new(Self {
             machine: Arc::new(machine),

@@ -28,6 +28,12 @@ impl NodeOptions {
             let message = format!("{} is not a directory", config.data_root.display());
             return Err(Error::invalid(message).hint("choose another one with --data-root"));
         }
+        if let Some(dir) = &self.releases_dir
+            && let Err(error) = crate::releases::list(dir)
+        {
+            return Err(Error::invalid(format!("--releases-dir {}: {error}", dir.display()))
+                .hint("give the path of a directory with mode 755"));
+        }
         let listeners = check_listeners(config)?;
         self.check_swarm_addresses(config)?;
         let (images, registries) = run::image_settings(config, self);

@@ -7,6 +7,8 @@
 //! renamed, because a node without a compiler cannot replace a lost one while it is offline. If the
 //! directory is not writable, nothing is cached.
 //!
+//! Binaries of other releases write and read these entries, so the layout is a contract with them.
+//!
 //! Code that only one tenant may run is `<component>.<layer>.cwasm`. The compiler keeps its packs of
 //! functions in the same directory, also under the name of a component and a layer.
 
@@ -19,8 +21,6 @@ use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
 use skep_api::Digest;
-
-use crate::code::target::{Target, fingerprints};
 
 /// The size of the cache. The oldest entry is removed first; a running task keeps its mapping.
 pub const CODE_CACHE_MAX: u64 = 1 << 30;
@@ -43,21 +43,19 @@ pub(crate) struct CodeCache {
 }
 
 impl CodeCache {
-    /// Opens the cache for a target. Removes the code of engines that this build does not compile
-    /// for, which an upgrade has made useless.
-    pub(crate) fn open(cache_dir: &Path, target: &Target) -> Self {
-        Self::open_among(cache_dir, target.fingerprint(), &fingerprints().collect::<Vec<_>>())
-    }
-
-    fn open_among(cache_dir: &Path, fingerprint: u64, known: &[u64]) -> Self {
-        let directory = |fingerprint: &u64| cache_dir.join(format!("{fingerprint:016x}"));
+    /// Removes the code of all engines except the `known` ones.
+    pub(crate) fn retain_engines(cache_dir: &Path, known: &[u64]) {
         for other in directories(cache_dir) {
-            if !known.iter().any(|known| directory(known) == other) {
+            if !known.iter().any(|known| directory(cache_dir, *known) == other) {
                 // A directory that cannot be removed only wastes space.
                 let _ = fs::remove_dir_all(other);
             }
         }
-        let dir = directory(&fingerprint);
+    }
+
+    /// Opens the cache of the engine with this fingerprint.
+    pub(crate) fn open(cache_dir: &Path, fingerprint: u64) -> Self {
+        let dir = directory(cache_dir, fingerprint);
         if let Err(error) = fs::create_dir_all(&dir) {
             tracing::warn!(%error, dir = %dir.display(), "cannot create the compiled code cache directory");
         }
@@ -285,6 +283,10 @@ pub(crate) fn trailer(fingerprint: u64, len: u64, digest: &[u8]) -> Vec<u8> {
     [&fingerprint.to_le_bytes(), &len.to_le_bytes()[..], digest, MAGIC].concat()
 }
 
+fn directory(cache_dir: &Path, fingerprint: u64) -> PathBuf {
+    cache_dir.join(format!("{fingerprint:016x}"))
+}
+
 /// The directories of all engines.
 fn directories(cache_dir: &Path) -> impl Iterator<Item = PathBuf> {
     let directories = fs::read_dir(cache_dir).into_iter().flatten().flatten();
@@ -335,7 +337,8 @@ mod tests {
 
     /// A cache that knows only the engine with that fingerprint.
     fn open(dir: &Path, fingerprint: u64) -> CodeCache {
-        CodeCache::open_among(dir, fingerprint, &[fingerprint])
+        CodeCache::retain_engines(dir, &[fingerprint]);
+        CodeCache::open(dir, fingerprint)
     }
 
     /// The path of the valid entry.
@@ -418,7 +421,7 @@ mod tests {
     #[test]
     fn code_for_other_architectures_is_cached_separately() {
         let dir = tempfile::tempdir().unwrap();
-        let of = |fingerprint| CodeCache::open_among(dir.path(), fingerprint, &[1, 2]);
+        let of = |fingerprint| CodeCache::open(dir.path(), fingerprint);
         let (own, other) = (store(&of(1), &COMPONENT, b"code"), store(&of(2), &COMPONENT, b"more"));
         assert_eq!((find(&of(1), &COMPONENT), find(&of(2), &COMPONENT)), (Some(own), Some(other)));
     }

@@ -122,9 +122,13 @@ const OWN_MACHINE: Machine = if cfg!(all(feature = "pulley", target_pointer_widt
 impl Target {
     /// The name of the engine that runs its code.
     pub(crate) fn engine(&self) -> String {
+        self.engine_in(&format!("wasmtime-{}-{GENERATION}", wasmtime_environ::VERSION))
+    }
+
+    /// Its name in the release whose engine names begin with `family`.
+    fn engine_in(&self, family: &str) -> String {
         format!(
-            "wasmtime-{}-{GENERATION}{}{}-{}{}",
-            wasmtime_environ::VERSION,
+            "{family}{}{}-{}{}",
             if self.is_async { "a" } else { "" },
             if self.is_compact { "c" } else { "" },
             self.machine.name,
@@ -140,8 +144,7 @@ impl Target {
 
     /// A number for [`Self::engine`].
     pub(crate) fn fingerprint(&self) -> u64 {
-        let digest = Sha256::digest(self.engine());
-        digest.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
+        fingerprint(&self.engine())
     }
 
     pub(crate) fn triple(&self) -> Option<&'static str> {
@@ -173,7 +176,22 @@ impl Target {
     }
 }
 
-/// The fingerprints of all targets whose code this node caches.
+/// A number for an engine's name, which is the same in every release.
+pub(crate) fn fingerprint(engine: &str) -> u64 {
+    Sha256::digest(engine).iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// The engines of a family such as `wasmtime-48.0.12-3`, in groups that a build has as a whole or not
+/// at all. Each begins with its baseline.
+#[cfg(feature = "compiler")]
+pub(crate) fn engine_groups(family: &str) -> Vec<Vec<String>> {
+    let group = |machine, is_async| {
+        Vec::from_iter(variants(machine, is_async).map(|target| target.engine_in(family)))
+    };
+    [X86_64, AARCH64, PULLEY64, PULLEY32].map(|it| [group(it, false), group(it, true)]).concat()
+}
+
+/// The fingerprints of this build's targets.
 pub(crate) fn fingerprints() -> impl Iterator<Item = u64> {
     targets().map(|target| target.fingerprint())
 }
@@ -186,15 +204,15 @@ fn machines() -> impl Iterator<Item = Machine> {
 }
 
 fn targets() -> impl Iterator<Item = Target> {
-    let synchronous = machines().flat_map(|machine| {
-        (0..=machine.cpu_levels.len()).flat_map(move |cpu_level| {
-            let target = Target { machine, is_async: false, is_compact: false, cpu_level };
-            [target, Target { is_compact: true, ..target }]
-        })
-    });
-    synchronous
-        .flat_map(|target| [target, Target { is_async: true, ..target }])
+    machines()
+        .flat_map(|machine| variants(machine, false).chain(variants(machine, true)))
         .filter(|target| cfg!(feature = "wasi-0-3") || !target.is_async)
+}
+
+fn variants(machine: Machine, is_async: bool) -> impl Iterator<Item = Target> {
+    (0..=machine.cpu_levels.len()).flat_map(move |cpu_level| {
+        [false, true].map(|is_compact| Target { machine, is_async, is_compact, cpu_level })
+    })
 }
 
 #[cfg(test)]

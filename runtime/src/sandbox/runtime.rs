@@ -1,7 +1,10 @@
 //! The entry point of the crate: prepares components and starts them.
 
 #[cfg(feature = "compiler")]
+mod kept_compilers;
+#[cfg(feature = "compiler")]
 mod local;
+mod next_engine;
 mod unloaded;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +24,7 @@ use crate::code::compiler::{CompileElsewhere, CompileLimit, CompileQueue, compil
 #[cfg(feature = "compiler")]
 use crate::code::compiler::{Compiler, Owner};
 use crate::code::error::{PrepareError, blocking};
-use crate::code::target::{OWN, Target};
+use crate::code::target::{OWN, Target, fingerprint, fingerprints};
 use crate::host::engine::{Engines, GuestResources};
 use crate::host::plan::{Plan, PlanExtension, StartError};
 use crate::limits::memory::MEMORY_DEFAULT;
@@ -73,6 +76,10 @@ struct Inner {
     config: RuntimeConfig,
     engines: Arc<Engines>,
     cache: OnceLock<CodeCache>,
+    /// The binaries of other releases, by each engine that they compile for.
+    kept_compilers: Mutex<BTreeMap<String, PathBuf>>,
+    /// The engine that the node is about to switch to.
+    next_engine: Mutex<Option<String>>,
     compiles: CompileQueue,
     /// Chosen by digest, so that two downloads never share a draft.
     downloads: [tokio::sync::Mutex<()>; 32],
@@ -151,6 +158,8 @@ impl Runtime {
             config,
             engines,
             cache: OnceLock::new(),
+            kept_compilers: Mutex::default(),
+            next_engine: Mutex::default(),
             compiles: CompileQueue::new(),
             downloads: Default::default(),
             components: Mutex::default(),
@@ -208,7 +217,8 @@ impl Runtime {
     /// The cached result of [`Self::compile_for`], unverified.
     #[cfg(feature = "compiler")]
     pub fn code_for(&self, engine: &str, component: &Digest) -> Option<std::fs::File> {
-        std::fs::File::open(self.0.cache_of(&Target::of_engine(engine)?).path(component)).ok()
+        self.compiler_of(engine).ok()?;
+        std::fs::File::open(self.0.cache_named(engine).path(component)).ok()
     }
 
     /// The size of each component's cached code. Blocks.
@@ -217,10 +227,18 @@ impl Runtime {
         sizes.into_iter().map(|(component, bytes)| (component, Bytes(bytes))).collect()
     }
 
-    /// Removes the cached code of all components that are not `wanted`. Running tasks keep theirs.
-    /// Blocks.
+    /// Removes the cached code of all components that are not `wanted`, and that of engines which an
+    /// upgrade has made useless. Running tasks keep theirs. Blocks.
     pub fn retain_code(&self, wanted: impl Fn(&Digest) -> bool) {
+        let others = self.kept_engines().into_iter().chain(self.0.next_engine.lock().clone());
+        let known = Vec::from_iter(fingerprints().chain(others.map(|it| fingerprint(&it))));
+        CodeCache::retain_engines(&self.0.config.cache_dir, &known);
         CodeCache::retain(&self.0.config.cache_dir, wanted);
+    }
+
+    /// The engines that it compiles for with the binaries of other releases.
+    pub fn kept_engines(&self) -> Vec<String> {
+        self.0.kept_compilers.lock().keys().cloned().collect()
     }
 
     /// Its statistics and current load.
@@ -372,7 +390,9 @@ impl Runtime {
             CodeSource::Others(others) => {
                 let draft = new_draft(cache, &digest)?;
                 let file = draft.file().map_err(cache_error)?;
-                compile_elsewhere(others.as_ref(), target, digest, file).await.map(|()| draft)
+                compile_elsewhere(others.as_ref(), target.engine(), digest, file)
+                    .await
+                    .map(|()| draft)
             }
             #[cfg(feature = "compiler")]
             CodeSource::Own(wasm, owner) => {
@@ -400,7 +420,11 @@ impl Inner {
     }
 
     fn cache_of(&self, target: &Target) -> CodeCache {
-        CodeCache::open(&self.config.cache_dir, target)
+        CodeCache::open(&self.config.cache_dir, target.fingerprint())
+    }
+
+    fn cache_named(&self, engine: &str) -> CodeCache {
+        CodeCache::open(&self.config.cache_dir, fingerprint(engine))
     }
 }
 

@@ -105,3 +105,26 @@ async fn code_for_an_unknown_engine_is_not_compiled() {
     assert_eq!(error.kind, skep_api::ErrorKind::Unavailable);
     assert!(error.message.contains("not for `wasmtime-1.0.0-1-x86_64`"), "{error}");
 }
+
+#[tokio::test]
+async fn code_for_the_next_engine_is_fetched_once_and_outlasts_a_collection() {
+    let (there, here) = (Bench::new(), tempfile::tempdir().unwrap());
+    let (digest, wasm) = guest_file("exit-code");
+    let (friend, engine) = (Friend::new(&there, wasm), skep_runtime::engine_name());
+    let before = runtime(here.path());
+    before.fetch_for(&engine, digest, &Forger(friend.clone())).await.unwrap_err();
+    friend.asked.store(0, Ordering::Relaxed);
+    for _ in 0..2 {
+        before.fetch_for(&engine, digest, friend.as_ref()).await.unwrap();
+    }
+    runtime(here.path()).prepare_elsewhere(digest, friend.clone()).await.unwrap();
+    assert_eq!(friend.asked.load(Ordering::Relaxed), 1);
+
+    let code = before.code_path(&digest);
+    let engines = || code.ancestors().nth(2).unwrap().read_dir().unwrap().count();
+    before.fetch_for("wasmtime-99.0.0-1-x86_64", digest, friend.as_ref()).await.unwrap_err();
+    before.retain_code(|_| true);
+    assert_eq!(engines(), 2);
+    runtime(here.path()).retain_code(|_| true);
+    assert_eq!(engines(), 1);
+}

@@ -8,6 +8,7 @@ mod addresses;
 mod backups;
 mod clocks;
 mod compiled;
+mod device_recovery;
 mod disk;
 mod docker;
 mod edge;

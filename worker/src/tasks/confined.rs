@@ -51,6 +51,9 @@ impl Sandboxes {
         for local in &image.parts {
             #[cfg(feature = "compiler")]
             let mut part = match storage.is_image_shared {
+                _ if self.compilers.is_some() => {
+                    tenant.prepare_elsewhere(local.digest, self.compilers(name)?).await?
+                }
                 true => tenant.prepare_shared(local.digest, &local.path).await?,
                 false => tenant.prepare(local.digest, &local.path).await?,
             };

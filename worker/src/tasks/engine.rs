@@ -158,9 +158,8 @@ pub(crate) struct Sandboxes {
     pub(crate) runtime: Runtime,
     pub(crate) tenants: Tenants,
     pub(crate) fetcher: Arc<Fetcher>,
-    /// Verifies that managers signed the code that they send.
-    #[cfg(not(feature = "compiler"))]
-    pub(crate) passport: Option<Arc<dyn crate::mesh::Passport>>,
+    /// `None` if this node compiles its own code.
+    pub(crate) compilers: Option<super::precompiled::Compilers>,
     /// How long it took to fetch images.
     pub(crate) pulls: Arc<Durations>,
     /// Exports traces, if a collector is set.
@@ -261,33 +260,22 @@ impl Sandboxes {
         }
     }
 
-    /// The code of a pinned image's component, compiled here.
-    #[cfg(feature = "compiler")]
-    async fn compiled(&self, _: &str, local: &RunnablePart) -> Result<Component, Error> {
-        Ok(self.runtime.prepare(local.digest, &local.path).await?)
-    }
-
-    /// The code of a pinned image's component, which managers compile.
-    #[cfg(not(feature = "compiler"))]
+    /// The code of a pinned image's component.
     async fn compiled(&self, image: &str, local: &RunnablePart) -> Result<Component, Error> {
+        #[cfg(feature = "compiler")]
+        if self.compilers.is_none() {
+            return Ok(self.runtime.prepare(local.digest, &local.path).await?);
+        }
         Ok(self.runtime.prepare_elsewhere(local.digest, self.compilers(image)?).await?)
     }
 
     /// The managers, as the compilers of a pinned image.
-    #[cfg(not(feature = "compiler"))]
     pub(super) fn compilers(
         &self,
         image: &str,
     ) -> Result<Arc<dyn skep_runtime::CompileElsewhere>, Error> {
         let no_source = || Error::internal("this node has no trusted source of compiled code");
-        let passport = self.passport.clone().ok_or_else(no_source)?;
-        let mut bases = self.images.rollback_images(super::fetch::digest_of(image)?);
-        bases.retain(|base| {
-            self.images.components(base).iter().all(|part| self.runtime.has_code(part))
-        });
-        let (fetcher, runtime, image) =
-            (self.fetcher.clone(), self.runtime.clone(), image.to_owned());
-        Ok(Arc::new(super::precompiled::Managers { fetcher, runtime, image, bases, passport }))
+        self.compilers.as_ref().ok_or_else(no_source)?.of(image)
     }
 }
 

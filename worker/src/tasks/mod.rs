@@ -6,7 +6,6 @@ pub(crate) mod fetch;
 pub(crate) mod health;
 pub(crate) mod inventory;
 pub(crate) mod plan;
-#[cfg(not(feature = "compiler"))]
-mod precompiled;
+pub(crate) mod precompiled;
 pub(crate) mod supervisor;
 mod templates;

@@ -1,26 +1,78 @@
 //! Code for nodes without a compiler, compiled and signed by managers.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::fs::File;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use prost::Message;
-use skep_api::{Bytes, Digest, Error};
+use skep_api::{Bytes, Digest, Error, ErrorKind};
+use skep_images::ImageStore;
 use skep_runtime::{CODE_CACHE_MAX, CompileElsewhere, Compiled, Runtime};
 use skep_wire::pb;
 
 use super::fetch::{Fetcher, Reporter, digest_of};
 use crate::mesh::Passport;
 
-/// The managers as compilers of an image.
-pub(crate) struct Managers {
+/// The managers, as the compilers of a node that has none.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Compilers {
     pub(crate) fetcher: Arc<Fetcher>,
+    pub(crate) images: ImageStore,
     pub(crate) runtime: Runtime,
-    pub(crate) image: String,
-    /// Earlier images whose compiled code is here.
-    pub(crate) bases: Vec<Digest>,
     /// Verifies managers' signatures.
     pub(crate) passport: Arc<dyn Passport>,
+}
+
+/// The managers as compilers of an image.
+struct Managers {
+    node: Compilers,
+    image: String,
+    /// Earlier images whose compiled code is here.
+    bases: Vec<Digest>,
+}
+
+impl Compilers {
+    /// Fetches the code that the node's tasks need under another `engine`. Calls must not overlap.
+    ///
+    /// The managers tell which images those are, standby tasks included: they deny that the others
+    /// exist. For an image that is `in_use`, that is an error too.
+    pub async fn fetch_for(&self, engine: &str, in_use: &[String]) -> Result<(), Error> {
+        let mut done = BTreeSet::new();
+        // Images may arrive meanwhile.
+        while let Some(image) = self.images.list().into_iter().find(|it| done.insert(it.digest)) {
+            let pinned = format!("@{}", image.digest);
+            let is_in_use = in_use.iter().any(|name| name.ends_with(&pinned));
+            let managers = Managers { node: self.clone(), image: pinned, bases: Vec::new() };
+            let mut components = self.images.components(&image.digest);
+            components.retain(|component| self.runtime.has_code(component));
+            for component in components {
+                let fetched = self.runtime.fetch_for(engine, component, &managers).await;
+                match fetched.map_err(Error::from) {
+                    Err(error) if error.kind == ErrorKind::NotFound && !is_in_use => break,
+                    fetched => fetched?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The source of a pinned image's code.
+    pub(super) fn of(&self, image: &str) -> Result<Arc<dyn CompileElsewhere>, Error> {
+        let mut bases = self.images.rollback_images(digest_of(image)?);
+        bases.retain(|base| {
+            self.images.components(base).iter().all(|part| self.runtime.has_code(part))
+        });
+        Ok(Arc::new(Managers { node: self.clone(), image: image.to_owned(), bases }))
+    }
+}
+
+impl fmt::Debug for Compilers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Compilers").finish_non_exhaustive()
+    }
 }
 
 #[async_trait]
@@ -38,15 +90,15 @@ impl CompileElsewhere for Managers {
             base_images: self.bases.iter().map(|image| image.0.to_vec()).collect(),
             ..Default::default()
         };
-        let code_path = |component: &Digest| self.runtime.code_path(component);
+        let code_path = |component: &Digest| self.node.runtime.code_path(component);
         let (entry, reporter) =
-            ((entry, Bytes(CODE_CACHE_MAX)), Reporter(&self.fetcher, &self.image));
-        self.fetcher.downloader.code(request, &code_path, entry, &reporter).await
+            ((entry, Bytes(CODE_CACHE_MAX)), Reporter(&self.node.fetcher, &self.image));
+        self.node.fetcher.downloader.code(request, &code_path, entry, &reporter).await
     }
 
     fn check(&self, made: &Compiled, proof: &[u8]) -> Result<(), Error> {
         let proof = pb::CodeProof::decode(proof)
             .map_err(|error| Error::invalid(format!("cannot decode its signature: {error}")))?;
-        self.passport.check_manager(&made.signed(), &proof)
+        self.node.passport.check_manager(&made.signed(), &proof)
     }
 }

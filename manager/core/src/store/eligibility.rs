@@ -91,7 +91,10 @@ impl Fields {
                 tasks_max: node.description.tasks_max,
                 lowest_port: node.description.lowest_port,
                 lacks_compiler: node.description.has_compiler() == Some(false)
-                    && !managers.iter().any(|it| it.description.compiles_for(&node.description)),
+                    && !managers.iter().any(|it| {
+                        it.description.compiles_for(&node.description)
+                            || it.description.keeps_compiler_for(&node.description)
+                    }),
                 has_condition: !node.conditions().is_empty(),
                 node: Arc::clone(node),
             };

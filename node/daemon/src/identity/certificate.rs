@@ -68,7 +68,6 @@ pub(super) fn issuer_of(certificate: &[u8], roots: &[Vec<u8>]) -> Option<Digest>
 }
 
 /// The certificate's public key.
-#[cfg(any(test, not(feature = "compiler")))]
 pub(super) fn public_key_of(certificate: &[u8]) -> Result<Vec<u8>> {
     Ok(parse(certificate)?.public_key().subject_public_key.data.to_vec())
 }

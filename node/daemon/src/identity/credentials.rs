@@ -24,7 +24,6 @@ impl Passport for Identity {
         (peer.cluster == self.current().peer.cluster).then_some(peer.node)
     }
 
-    #[cfg(not(feature = "compiler"))]
     fn check_manager(
         &self,
         signed: &[u8],

@@ -23,7 +23,6 @@ impl Credentials {
 
     /// Verifies that a manager of this swarm signed `bytes`. Its certificate may have expired
     /// since.
-    #[cfg(any(test, not(feature = "compiler")))]
     pub(crate) fn check_manager(&self, bytes: &[u8], proof: &pb::CodeProof) -> Result<()> {
         use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 

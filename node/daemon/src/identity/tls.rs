@@ -79,10 +79,7 @@ impl Trusted {
             ))
         })
     }
-}
 
-#[cfg(any(test, not(feature = "compiler")))]
-impl Trusted {
     /// Rejects a chain unless it was valid for a manager of this swarm when it was issued.
     pub(super) fn check_manager(&self, chain: &[Certificate]) -> Result<()> {
         let missing = || Error::invalid("no certificate was presented");

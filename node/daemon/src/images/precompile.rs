@@ -16,7 +16,7 @@ static TURN: Semaphore = Semaphore::const_new(1);
 /// Starts to compile the components of `image`. A task that needs one meanwhile joins that
 /// compilation, and it is the task that reports a failure.
 pub(crate) fn start(machine: &Machine, image: Digest) {
-    let Ok(waiting) = WAITING.try_acquire() else { return };
+    let (true, Ok(waiting)) = (machine.edition.compiles(), WAITING.try_acquire()) else { return };
     let (images, runtime) = (machine.images.clone(), machine.runtime.clone());
     tokio::spawn(skep_api::boxed(async move {
         for component in images.components(&image) {

@@ -33,7 +33,7 @@ pub use self::precompiled::{CompileElsewhere, Compiled};
 #[cfg(feature = "compiler")]
 pub use self::process::compile_if_asked;
 #[cfg(feature = "compiler")]
-pub(crate) use self::process::compile_in_child;
+pub(crate) use self::process::{OWN_BINARY, compile_in_child, knows_engine};
 pub(crate) use self::queue::CompileQueue;
 #[cfg(feature = "compiler")]
 pub(crate) use self::reuse::{Owner, Plan, Planner};

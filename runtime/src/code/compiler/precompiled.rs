@@ -7,7 +7,7 @@ use skep_api::{Digest, Error};
 
 use crate::code::cache::{prove_entry, read_entry};
 use crate::code::error::{PrepareError, blocking};
-use crate::code::target::Target;
+use crate::code::target::fingerprint;
 
 /// Compiles on behalf of a node that has no compiler.
 #[async_trait]
@@ -48,16 +48,15 @@ impl Compiled {
 /// Has another node compile a cache entry.
 pub(crate) async fn compile_elsewhere(
     others: &dyn CompileElsewhere,
-    target: &Target,
+    engine: String,
     component: Digest,
     entry: File,
 ) -> Result<(), PrepareError> {
     let unkept = |error: std::io::Error| PrepareError::Keep(error.to_string());
-    let engine = target.engine();
     let writing = entry.try_clone().map_err(unkept)?;
     let proof = others.compile(component, &engine, writing).await;
     let proof = proof.map_err(PrepareError::Elsewhere)?;
-    let fingerprint = target.fingerprint();
+    let fingerprint = fingerprint(&engine);
     let reading = move || read_entry(&entry, fingerprint).map(|valid| (entry, valid));
     let (entry, valid) = blocking(move || reading().map_err(unkept)).await?;
     let made = Compiled { component, engine, code: valid.code };

@@ -3,6 +3,9 @@
 //! Its arguments give the limits and the job's files. It writes the code to standard output, which is
 //! the new cache entry, and an error to standard error; the exit code gives the kind of error. Its
 //! standard input carries no data and closes when the node exits, which ends the process.
+//!
+//! Managers also run the binaries of other releases, so all this is a contract between releases.
+//! `runtime/tests/compiler/releases.rs` pins both sides.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -17,7 +20,7 @@ use skep_api::{Bytes, Digest};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{CompileLimit, CompileLimits, Job};
+use super::{CompileLimit, CompileLimits, Job, Plan};
 use crate::PrepareError;
 use crate::code::cache::CODE_CACHE_MAX;
 use crate::code::target::Target;
@@ -26,7 +29,7 @@ use crate::os::kernel::{Confinement, close_inherited_descriptors};
 /// The first argument of a compiler process.
 const VERB: &str = "compile-component";
 /// The running binary, even if another version has replaced it on disk.
-const PROGRAM: &str = "/proc/self/exe";
+pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
 /// Half the CPU weight of a serving thread: requests go first, but a busy node still deploys.
 const NICENESS: i32 = 3;
 /// The length of its error message.
@@ -38,13 +41,13 @@ const NO_MEMORY: &str = "memory allocation of ";
 /// process.
 pub(crate) async fn compile_in_child(
     limits: CompileLimits,
-    target: &Target,
+    (binary, engine): (&Path, &str),
     job: &Job,
     entry: File,
 ) -> Result<(), PrepareError> {
     let wasm = fs::metadata(&job.wasm).map_err(|error| PrepareError::Read(error.to_string()))?;
     let limits = limits.scaled(Bytes(wasm.len()));
-    let mut child = start(limits, target, job, entry).map_err(no_compiler)?;
+    let mut child = start(limits, (binary, engine), job, entry.into()).map_err(no_compiler)?;
     // Waiting for the process would close it.
     let lifeline = child.stdin.take();
     let end = tokio::time::timeout(limits.time(), wait_for_exit(&mut child)).await;
@@ -58,15 +61,30 @@ pub(crate) async fn compile_in_child(
     }
 }
 
+/// Whether `binary` compiles for `engine`: only then does it get as far as reading its input.
+pub(crate) async fn knows_engine(binary: &Path, engine: &str) -> io::Result<bool> {
+    let job = Plan::default().job(Digest([0; 32]), Path::new(""));
+    let limits = CompileLimits::new(Bytes::mib(512));
+    let mut child = start(limits, (binary, engine), &job, Stdio::null())?;
+    let _lifeline = child.stdin.take();
+    let (status, text) = tokio::time::timeout(limits.cpu, wait_for_exit(&mut child)).await??;
+    Ok(matches!(result_of_exit(status, &text, job.component, limits), Err(PrepareError::Read(_))))
+}
+
 fn no_compiler(error: io::Error) -> PrepareError {
     PrepareError::Engine(format!("cannot start the compiler process: {error}"))
 }
 
-fn start(limits: CompileLimits, target: &Target, job: &Job, entry: File) -> io::Result<Child> {
+fn start(
+    limits: CompileLimits,
+    (binary, engine): (&Path, &str),
+    job: &Job,
+    entry: Stdio,
+) -> io::Result<Child> {
     let (memory, seconds) = (limits.memory.0.to_string(), limits.cpu.as_secs().to_string());
-    Command::new(PROGRAM)
+    Command::new(binary)
         .arg0("skep")
-        .args([VERB, &target.engine(), &job.component.to_string(), &memory, &seconds])
+        .args([VERB, engine, &job.component.to_string(), &memory, &seconds])
         .arg(&job.wasm)
         .arg(job.write.as_deref().unwrap_or(Path::new("")))
         .args(&job.reads)

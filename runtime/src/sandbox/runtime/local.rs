@@ -5,10 +5,11 @@ use std::path::Path;
 
 use skep_api::Digest;
 
+use super::kept_compilers::EngineCompiler;
 use super::{CodeSource, Runtime, blocking, cache_error, new_draft};
 use crate::code::cache::{CodeCache, Draft};
-use crate::code::compiler::{Job, Owner, Plan, Planner, compile_in_child};
-use crate::code::target::{OWN, Target};
+use crate::code::compiler::{Job, OWN_BINARY, Owner, Plan, Planner, compile_in_child};
+use crate::code::target::Target;
 use crate::{Compiled, Compiler, PrepareError};
 
 impl Runtime {
@@ -21,11 +22,8 @@ impl Runtime {
         component: Digest,
         wasm: &Path,
     ) -> Result<(Compiled, File), PrepareError> {
-        let target = Target::of_engine(engine).ok_or_else(|| PrepareError::OtherEngine {
-            asked: engine.to_owned(),
-            own: OWN.engine(),
-        })?;
-        let cache = self.0.cache_of(&target);
+        let compiler = self.compiler_of(engine)?;
+        let cache = self.0.cache_named(engine);
         let find = || {
             let cache = cache.clone();
             blocking(move || Ok(cache.find(&component)))
@@ -38,8 +36,19 @@ impl Runtime {
             let _turn = self.0.compiles.turn(Some(wasm)).await;
             // An earlier turn may have compiled the same component.
             if find().await?.is_none() {
-                let by = CodeSource::Own(wasm.to_owned(), Owner::Unknown);
-                let draft = self.compile(&cache, &target, component, &by).await?;
+                let draft = match compiler {
+                    EngineCompiler::Own(target) => {
+                        let by = CodeSource::Own(wasm.to_owned(), Owner::Unknown);
+                        self.compile(&cache, &target, component, &by).await?
+                    }
+                    EngineCompiler::Kept(binary, limits) => {
+                        let draft = new_draft(Some(&cache), &component)?;
+                        let job = Plan::default().job(component, wasm);
+                        let entry = draft.file().map_err(cache_error)?;
+                        compile_in_child(limits, (&binary, engine), &job, entry).await?;
+                        draft
+                    }
+                };
                 let cache = cache.clone();
                 blocking(move || cache.keep(draft).map(drop).map_err(cache_error)).await?;
             }
@@ -98,7 +107,10 @@ impl Runtime {
 
     async fn run(&self, target: &Target, job: Job, entry: File) -> Result<(), PrepareError> {
         match self.0.config.compiler {
-            Compiler::Aside(limits) => compile_in_child(limits, target, &job, entry).await,
+            Compiler::Aside(limits) => {
+                compile_in_child(limits, (Path::new(OWN_BINARY), &target.engine()), &job, entry)
+                    .await
+            }
             Compiler::Inside => {
                 let target = *target;
                 blocking(move || job.open()?.compile(&target, &entry)).await

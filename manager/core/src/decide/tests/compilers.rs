@@ -93,3 +93,23 @@ fn the_worker_gets_further_tasks_only_of_images_that_it_ran() {
     assert_eq!(swarm.find("other.1").status.state, Running);
     assert_ne!(swarm.find("other.1").node, swarm.find("web.1").node);
 }
+
+#[test]
+fn a_new_image_reaches_the_worker_if_a_manager_keeps_a_compiler_for_its_engine() {
+    for (engine, state) in [
+        (OLD, Running),
+        ("wasmtime-48.0.8-2ac-x86_64+v3", Running),
+        ("wasmtime-48.0.8-2a-aarch64", Pending),
+        ("wasmtime-48.0.9-2a-x86_64", Pending),
+        ("wasmtime-48.0.12-1a-x86_64", Pending),
+    ] {
+        let mut swarm = upgraded("replicas=1");
+        set_engine(&mut swarm, "w1", engine, &[]);
+        swarm.run("svc other image=other@2\nrun");
+        let mut manager = swarm.view().nodes().find(|node| node.seat.is_some()).unwrap().clone();
+        manager.description.set_kept_compilers(&[format!("{OLD}+v2")]);
+        swarm.apply(vec![Change::Update(Object::Node(manager))]);
+        swarm.run("run");
+        assert_eq!(swarm.find("other.1").status.state, state, "{engine}");
+    }
+}
