@@ -111,18 +111,25 @@ def resolve(uv: Path, project: Path, manifest: str, deps: Path) -> None:
     if index:
         os.environ.setdefault("UV_DEFAULT_INDEX", index)
     base: list[str | Path] = [uv, "--quiet", "--directory", project]
-    command = [*base, "pip", "install", "--python", sys.executable, "--link-mode=copy", "--target", deps, "tzdata"]
+    installer = [*base, "pip", "install", "--python", sys.executable, "--link-mode=copy", "--target", deps]
     if manifest == "uv.lock":
         locked = Path("locked.txt").resolve()
         run(*base, "export", "--frozen", "--no-dev", "--no-emit-project", "--no-editable", "-o", locked)
-        command += ["-r", locked]
+        install_manifest([*installer, "-r", locked], manifest)
     elif manifest:
-        command += ["--no-editable", "-r", manifest]
+        install_manifest([*installer, "--no-editable", "-r", manifest], manifest)
+    # The manifest may pin it, or require hashes.
+    if not (deps / "tzdata").exists():
+        run(*installer, "tzdata")
+
+
+def install_manifest(command: list[str | Path], manifest: str) -> None:
     target = ["--python-version", PYTHON_VERSION, "--python-platform", "x86_64-manylinux_2_28"]
     first = subprocess.run([*command, *target], stderr=subprocess.PIPE, text=True)
     # An older release has wheels only for older versions of Python. Its Python files are the same.
     if first.returncode and subprocess.run(command, stderr=subprocess.DEVNULL).returncode:
-        sys.exit(first.stderr)
+        hint = "With Poetry, run `poetry export -o requirements.txt`" if manifest == "pyproject.toml" else ""
+        sys.exit(first.stderr + hint)
 
 
 def ignored_settings(tools: Path, project: Path, manifest: str) -> list[str]:
@@ -134,6 +141,9 @@ def ignored_settings(tools: Path, project: Path, manifest: str) -> list[str]:
         for tool in ("pdm", "poetry")
         if manifest == "pyproject.toml" and (project / f"{tool}.lock").exists()
     ]
+    has_markers = manifest and b"python_" in (project / manifest).read_bytes()
+    if has_markers and len(list(Path("out/deps").glob("*.dist-info"))) == 1:
+        warnings.append(f"{manifest} has no package for Python {PYTHON_VERSION}; check its `python_version` markers")
     metadata = project / "pyproject.toml"
     text = metadata.read_text("utf-8", "replace") if metadata.exists() else ""
     for wanted in re.findall(r"""^requires-python\s*=\s*["'](.*?)["']""", text, re.M):
