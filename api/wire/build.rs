@@ -8,7 +8,7 @@ use protox::prost_reflect::{DescriptorPool, MessageDescriptor};
 
 /// Messages with a field that holds a secret: their `Debug` is written by hand in
 /// `src/redact.rs`, so that no debug print shows one.
-const NO_DERIVED_DEBUG: [&str; 23] = [
+const NO_DERIVED_DEBUG: [&str; 24] = [
     "skep.v1.SecretSpec",
     "skep.v1.StoreReport",
     "skep.v1.ComponentSpec",
@@ -20,6 +20,7 @@ const NO_DERIVED_DEBUG: [&str; 23] = [
     "skep.v1.RootCa",
     "skep.v1.IssueRequest",
     "skep.v1.JoinTokens",
+    "skep.v1.NamedTokenText",
     "skep.v1.UnlockKey",
     "skep.v1.RotateRootCaRequest",
     "skep.v1.JoinSwarmRequest",

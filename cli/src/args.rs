@@ -50,7 +50,9 @@ pub(crate) use service::{
 };
 pub(crate) use stack::{ComposeFiles, Dialect, NameFiles, Stack, StackDeploy, StackName};
 pub(crate) use store::{RestoreStore, Store, StoreSet, StoreSql};
-pub(crate) use swarm::{Backup, Ca, Settings, Swarm, SwarmInit, SwarmUpdate};
+pub(crate) use swarm::{
+    Backup, Ca, Settings, Swarm, SwarmInit, SwarmToken, SwarmUpdate, TokenCreate,
+};
 pub(crate) use system::{Events, InspectAny, System, Task};
 pub(crate) use tenant::{Tenant, TenantApply, TenantSettings, TenantTemplate};
 #[cfg(feature = "node")]

@@ -17,6 +17,7 @@ mod backup;
 mod backup_source;
 mod context;
 mod cp;
+mod enrolment;
 mod events;
 mod filter;
 mod flags;

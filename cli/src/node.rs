@@ -12,7 +12,7 @@ use skep_wire::pb;
 use crate::args::{self, Inspect, NodeUpdate, TaskListArgs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
-use crate::{filter, flags, inspect, out, pretty, tasks};
+use crate::{enrolment, filter, flags, inspect, out, pretty, tasks};
 
 /// The only node label that Skep interprets.
 const HEARTBEAT_LABEL: &str = "skep.heartbeat";
@@ -30,6 +30,9 @@ pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
         args::Node::Update(args) => update(client, &args).await,
         args::Node::Promote(names) => change_roles(client, &names.names, NodeRole::Manager).await,
         args::Node::Demote(names) => change_roles(client, &names.names, NodeRole::Worker).await,
+        args::Node::Pending(list) => enrolment::pending(client, &list).await,
+        args::Node::Approve(names) => enrolment::approve(client, &names.names).await,
+        args::Node::Reject(names) => enrolment::reject(client, &names.names).await,
         args::Node::Readmit { expires, names } => {
             readmit::run(client, &expires, &names.names).await
         }
@@ -92,7 +95,7 @@ async fn update(client: &Client, args: &NodeUpdate) -> CliResult<()> {
 }
 
 /// Unknown `skep.` labels are not refused, because constraints may already use them.
-fn label_warning(key: &str, value: &str) -> Option<String> {
+pub(crate) fn label_warning(key: &str, value: &str) -> Option<String> {
     if key == skep_api::StoreGroup::NODE_LABEL {
         return (value != "true" && value != "false").then(|| {
             format!("WARNING: `{key}={value}` has no effect; only `{key}=true` places stores here")

@@ -32,6 +32,7 @@ pub(crate) async fn run(client: &Client, verb: Swarm) -> CliResult<()> {
         Swarm::JoinToken { rotate, quiet, role } => {
             keys::join_token(client, &role, rotate, quiet).await
         }
+        Swarm::Token(verb) => crate::enrolment::token(client, verb).await,
         Swarm::Leave { force, nodes } => leave(client, force, &nodes).await,
         Swarm::Backup(args) => backup::write(client, &args).await,
         Swarm::Update(args) => update(client, &args).await,

@@ -104,6 +104,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Transfers/GetLoaded", &[Manager]),
     rule("/skep.v1.Transfers/", &[Manager, Worker]),
     rule("/skep.v1.Relay/", &[Manager, Worker]),
+    rule("/skep.v1.Enrolment/", &[User]),
     rule("/skep.v1.Readmission/ReadmitNode", &[User]),
     // The request proves the expired certificate's key, and needs an admin's approval.
     rule("/skep.v1.Readmission/Reissue", &[Anonymous]),

@@ -142,6 +142,12 @@ enum Passed {
 
 impl Forward {
     async fn serve(&self, request: Request, next: Next) -> Response {
+        let caller = request.extensions().get::<Caller>().copied();
+        if let Some(Caller::Node(peer)) = caller
+            && let Err(error) = crate::ca::join::resume(&self.group, peer.node).await
+        {
+            return refuse(&error);
+        }
         if let Some(peer) = speaks_as_manager(&request)
             && let Err(error) = expect_manager(&self.group.reader().view(), peer)
         {

@@ -252,6 +252,7 @@ impl Manager {
             .add_service(self.dispatcher.request_reports_server())
             .add_service(self.dispatcher.volume_removals_server())
             .add_service(self.ca_server())
+            .add_service(pb::enrolment_server::EnrolmentServer::new(self.control.clone()))
             .add_service(self.control.readmission_server())
             .add_service(self.dispatcher.relay().server())
             .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))

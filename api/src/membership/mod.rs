@@ -18,6 +18,9 @@ pub const SWARM_PORTS: [(Protocol, u16); 3] =
 /// The request header with which a joining node says that it cannot be a manager.
 pub const WORKER_ONLY_HEADER: &str = "skep-worker-only";
 
+/// The request header with a joining node's host name. Its sender repeats a join with the same key.
+pub const JOINING_HOST_HEADER: &str = "skep-joining-host-bin";
+
 /// Begins the warning in the info of a node that returned to its previous settings. The reason
 /// follows. Clients of other releases look for this text.
 pub const RELOAD_FAILED: &str =

@@ -39,6 +39,13 @@ impl fmt::Debug for pb::Content {
     }
 }
 
+impl fmt::Debug for pb::NamedTokenText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { text } = self;
+        f.debug_struct("NamedTokenText").field("text", &Hidden(text.len())).finish()
+    }
+}
+
 impl fmt::Debug for pb::InvitationToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { text } = self;

@@ -15,6 +15,7 @@ use skep_wire::pb::backups_client::BackupsClient;
 use skep_wire::pb::calendar_client::CalendarClient;
 use skep_wire::pb::certificates_client::CertificatesClient;
 use skep_wire::pb::control_client::ControlClient;
+use skep_wire::pb::enrolment_client::EnrolmentClient;
 use skep_wire::pb::invitations_client::InvitationsClient;
 use skep_wire::pb::local_stores_client::LocalStoresClient;
 use skep_wire::pb::logs_client::LogsClient;
@@ -228,6 +229,10 @@ impl Client {
 
     pub fn calendar(&self) -> CalendarClient<Way> {
         CalendarClient::new(self.way())
+    }
+
+    pub fn enrolment(&self) -> EnrolmentClient<Way> {
+        EnrolmentClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub fn readmission(&self) -> ReadmissionClient<Way> {

@@ -46,6 +46,12 @@ pub(crate) enum Node {
     Promote(Names),
     /// Demote managers to workers
     Demote(Names),
+    /// List the joins that have not completed (filters: name, state, token)
+    Pending(ListArgs),
+    /// Let machines join that wait for approval
+    Approve(Names),
+    /// Refuse pending joins
+    Reject(Names),
     /// Let nodes with expired certificates rejoin, keeping their identity
     Readmit {
         /// How long the nodes have to connect, such as 12h or 7d; 0 withdraws the approval

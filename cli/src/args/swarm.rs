@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{AddressFlags, SwarmJoin};
+use super::{AddressFlags, ListArgs, Names, SwarmJoin};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Swarm {
@@ -25,6 +25,9 @@ pub(crate) enum Swarm {
         #[arg(value_name = "(worker|manager)")]
         role: String,
     },
+    /// Manage named join tokens for workers
+    #[command(subcommand)]
+    Token(SwarmToken),
     /// Leave the swarm
     Leave {
         /// Leave even if the swarm would lose quorum or its last manager
@@ -58,6 +61,37 @@ pub(crate) enum Swarm {
         #[arg(short, long)]
         quiet: bool,
     },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SwarmToken {
+    /// Create a join token and print it once
+    Create(TokenCreate),
+    /// List join tokens (filters: name, state)
+    #[command(visible_alias = "list")]
+    Ls(ListArgs),
+    /// Revoke join tokens; nodes that have joined stay
+    #[command(visible_alias = "remove")]
+    Rm(Names),
+}
+
+/// The terms of a named join token.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct TokenCreate {
+    /// Give each node that joins a label, KEY=VALUE
+    #[arg(short, long = "label", value_name = "LABEL")]
+    pub(crate) labels: Vec<String>,
+    /// How long the token is valid, such as 12h or 30d (default: until it is revoked)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) expires: Option<String>,
+    /// How many nodes may join with it (default: no limit)
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) uses: Option<u64>,
+    /// Make each node wait for `skep node approve`
+    #[arg(long)]
+    pub(crate) approval: bool,
+    /// Token name
+    pub(crate) name: String,
 }
 
 /// The settings of a new swarm.

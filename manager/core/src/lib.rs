@@ -31,6 +31,7 @@ mod change;
 mod cron;
 mod decide;
 mod draft;
+pub mod enrolment;
 mod events;
 mod expand;
 mod explain;

@@ -86,7 +86,7 @@ fn each_method_admits_exactly_its_callers() {
             ("WebUi", _) => &[User],
             ("StoreBroker", _) => &[Manager, Worker],
             ("ManagerClock" | "Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],
-            ("Readmission", "ReadmitNode") => &[User],
+            ("Enrolment", _) | ("Readmission", "ReadmitNode") => &[User],
             ("Readmission", "Reissue") => &[Anonymous],
             ("LocalStores" | "StoreCatalog" | "StoreData" | "StoreReplication", _) => &[User],
             ("StoreGroupReports" | "StoreReports", _) => &[Manager, Worker],

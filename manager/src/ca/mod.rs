@@ -4,6 +4,7 @@
 //! node renews with its current one. The transport has already authenticated the request's
 //! [`Caller`]. The CA's keys are read from the store when needed and are never cached.
 
+pub(crate) mod join;
 mod leaf;
 pub(crate) mod readmission;
 mod root;
@@ -13,15 +14,14 @@ mod token;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use pem::{EncodeConfig, LineEnding, Pem};
-use skep_api::membership::{WORKER_ONLY_HEADER, manager_token_refused};
 use skep_api::{
-    Authority, Availability, Caller, ClusterSpec, Error, ErrorCode, ErrorKind, Id, IdGen, Meta,
-    Node, NodeRole, Peer, Result, SecretBytes, Time,
+    Authority, Caller, ClusterSpec, Error, ErrorCode, ErrorKind, Id, IdGen, Meta, Node, Peer,
+    Result, SecretBytes, Time,
 };
-use skep_manager_core::{Admitted, View, admit_join};
+use skep_manager_core::View;
 use skep_wire::pb;
+use tokio::sync::Mutex;
 use tonic::Request;
 
 pub(crate) use self::leaf::issue;
@@ -53,6 +53,7 @@ pub struct Ca(Arc<Inner>);
 
 struct Inner {
     group: Arc<Group>,
+    /// Held during a join, because those with the same named token would conflict.
     ids: Mutex<IdGen>,
 }
 
@@ -83,37 +84,6 @@ impl Ca {
             }
         };
         issue_to(&view, node, &request.get_ref().csr, self.0.group.reader().expiry_time())
-    }
-
-    /// Creates a node with the role of the request's join token.
-    async fn join(&self, request: &Request<pb::IssueRequest>) -> Result<Id<Node>> {
-        let is_worker_only = request.metadata().contains_key(WORKER_ONLY_HEADER);
-        let request = request.get_ref();
-        let view = self.0.group.reader().view();
-        let token: Option<JoinToken> = request.token.parse().ok();
-        let role = token.and_then(|token| token.role(authority(&view).ok()?));
-        let role = role.ok_or_else(|| {
-            Error::invalid("A valid join token is necessary to join this cluster").hint(
-                "tokens change when they are rotated; a manager shows the current one: \
-                 `skep swarm join-token worker`",
-            )
-        })?;
-        if is_worker_only && role == NodeRole::Manager {
-            return Err(manager_token_refused());
-        }
-        let availability = pb::Availability::try_from(request.availability)
-            .map(Availability::from)
-            .map_err(|_| Error::invalid("IssueRequest.availability has an unknown value"))?;
-        // Reject an invalid CSR before a node is created for it.
-        leaf::public_key(&request.csr)?;
-        let admitted = {
-            let mut ids = self.0.ids.lock();
-            admit_join(role, availability, &mut ids)?
-        };
-        let Admitted { id, changes } = admitted;
-        self.0.group.propose(changes).await?;
-        tracing::info!(node = %id, role = leaf::role_name(role), "a node joined");
-        Ok(id)
     }
 }
 

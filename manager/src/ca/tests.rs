@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ECDSA_P384_SHA384};
-use skep_api::{Cluster, NodeRole};
+use skep_api::{Availability, Cluster, NodeRole};
 use skep_manager_core::{Change, Key, Object};
 use skep_wire::pb::ca_server::Ca as _;
 use tempfile::TempDir;

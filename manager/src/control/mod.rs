@@ -10,6 +10,7 @@ mod calendar;
 mod certificates;
 mod continuous_backup;
 mod dates;
+mod enrolment;
 mod events;
 mod exposure;
 mod hosting;

@@ -181,6 +181,20 @@ impl DataDirectory {
         self.root.join("certs")
     }
 
+    /// The key of a join that has not completed.
+    pub(crate) fn join_key(&self) -> PathBuf {
+        self.root.join("join.key")
+    }
+
+    /// Erases that key. A member does not use it, so a failure does not stop one.
+    pub(crate) fn erase_join_key(&self) {
+        if self.join_key().exists()
+            && let Err(error) = self.erase(&self.join_key())
+        {
+            tracing::warn!(%error, "the key of the completed join stays on disk");
+        }
+    }
+
     /// The managers that it knows.
     pub(crate) fn managers(&self) -> PathBuf {
         self.root.join("managers.json")

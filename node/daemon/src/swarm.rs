@@ -19,7 +19,9 @@ use self::addressing::NodeAddresses;
 use crate::config::NodeConfig;
 use crate::control::Service;
 use crate::data_directory::DataDirectory;
-use crate::identity::{Identity, download_root, remote_address, request_certificate};
+use crate::identity::{
+    Applicant, Identity, NodeKey, download_root, remote_address, request_certificate,
+};
 use crate::member::{Member, Parts};
 use crate::plugin::{LocalManager, OwnManager, Plugin};
 use crate::remotes::Remotes;
@@ -101,6 +103,7 @@ impl Swarm {
     /// Resumes the state that the node stopped in.
     pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
         if let Some(place) = self.machine.data_dir.place()? {
+            self.machine.data_dir.erase_join_key();
             let mut state = self.state.write().await;
             *state = self.resume(place, None).await?;
         }
@@ -129,16 +132,25 @@ impl Swarm {
                 .await?;
         // Bound again when the node starts its manager.
         drop(bound);
-        self.machine.data_dir.forget()?;
         let root = download_root(&remote, &token).await?;
-        let edition = self.machine.edition;
-        let joined = request_certificate(&remote, root, &token, join.availability, edition).await?;
+        // Saved before the request, so that the managers recognise a repeated join.
+        let key = NodeKey::load_or_generate(&self.machine.data_dir.join_key())?;
+        let applicant = Applicant {
+            key: &key,
+            hostname: &self.description.hostname,
+            availability: join.availability,
+            edition: self.machine.edition,
+        };
+        let issued = request_certificate(&remote, root, &token, applicant).await?;
+        self.machine.data_dir.forget()?;
         let certificates = self.machine.data_dir.certificates();
-        let identity = Arc::new(Identity::found(&certificates, joined.key, joined.issued)?);
+        let identity = Arc::new(Identity::found(&certificates, key, issued)?);
         let peer = identity.current().peer;
         match (peer.role, &self.machine.plugin) {
             (NodeRole::Worker, _) => identity.seal(None)?,
             (NodeRole::Manager, Some(plugin)) => {
+                // Under autolock, a manager must not keep a key that was on disk in plaintext.
+                Box::pin(identity.renew(identity.channel(&remote))).await?;
                 let parse = |key: &str| plugin.parse_unlock_key(key);
                 identity.seal_to_join(identity.channel(&remote), parse).await?;
             }
@@ -150,6 +162,7 @@ impl Swarm {
         // The marker is written last: a member that knows no manager could never connect.
         self.remotes().set(vec![remote]);
         self.machine.data_dir.remember(&place)?;
+        self.machine.data_dir.erase_join_key();
         let member = self.member(place, identity, None).await?;
         let ready = member.ready(peer.role).await;
         *state = State::Member(member);

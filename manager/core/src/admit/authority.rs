@@ -35,17 +35,22 @@ pub fn admit_join(
     availability: Availability,
     ids: &mut IdGen,
 ) -> Result<Admitted<Node>> {
-    let node = Node {
-        id: ids.next(),
+    let id = ids.next();
+    let spec = NodeSpec { role, availability, ..NodeSpec::default() };
+    Ok(Admitted { id, changes: vec![new_node(id, spec)] })
+}
+
+/// Creates a node, which describes itself when it opens a session.
+pub(crate) fn new_node(id: Id<Node>, spec: NodeSpec) -> Change {
+    Change::Create(Object::Node(Node {
+        id,
         meta: Meta::default(),
-        spec: NodeSpec { role, availability, ..NodeSpec::default() },
-        // The node describes itself when it opens a session.
+        role: spec.role,
+        spec,
         description: NodeDescription::default(),
         status: NodeStatus::default(),
-        role,
         seat: None,
-    };
-    Ok(Admitted { id: node.id, changes: vec![Change::Create(Object::Node(node))] })
+    }))
 }
 
 /// Admits the rotation of a role's join token. `secret` is 16 new random bytes.
@@ -110,7 +115,7 @@ fn check_next(next: &NextRoot, now: Time) -> Result<()> {
 
 /// Lists a node as removed for as long as its certificate may be valid, and drops expired entries
 /// from that list.
-pub(super) fn remember_removed(view: &View, node: Id<Node>) -> Option<Change> {
+pub(crate) fn remember_removed(view: &View, node: Id<Node>) -> Option<Change> {
     let (mut authority, now) = (view.authority()?.clone(), view.time());
     let spec = view.cluster().map(|cluster| &cluster.spec);
     let life =

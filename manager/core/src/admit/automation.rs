@@ -82,7 +82,7 @@ fn check_llm_token(spec: &ServiceSpec, endpoint: &LlmEndpoint) -> Result<()> {
 }
 
 /// An older manager that became the leader would ignore the option.
-fn check_level(view: &View, label: &str, needed: u32) -> Result<()> {
+pub(crate) fn check_level(view: &View, label: &str, needed: u32) -> Result<()> {
     let level = view.level();
     if level >= needed {
         return Ok(());

@@ -8,8 +8,8 @@
 pub(crate) mod access;
 mod action;
 mod audit;
-mod authority;
-mod automation;
+pub(crate) mod authority;
+pub(crate) mod automation;
 mod config;
 mod current_version;
 mod diff;

@@ -43,7 +43,7 @@ pub(super) fn check_file(name: &str) -> Result<()> {
 }
 
 /// Checks labels: any text is a value, but a key is needed to find it.
-pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
+pub(crate) fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
     super::limits::check_labels(labels)?;
     match labels.get("") {
         Some(value) => Err(Error::invalid(format!("label with the value `{value}` has no key"))),

@@ -108,6 +108,7 @@ pub fn state_inputs(view: &View) -> Vec<u64> {
     inputs.extend(records::<SwarmSettings>(view).chain(records::<TenantDefaults>(view)));
     inputs.extend(records::<BackupSettings>(view).chain(records::<LostNode>(view)));
     inputs.extend(records::<RouteCertificate>(view).chain(records::<NodeVolumes>(view)));
+    inputs.extend(records::<crate::enrolment::NamedToken>(view));
     inputs.extend(records::<Rollout>(view).chain(records::<VolumeHome>(view)));
     inputs
 }

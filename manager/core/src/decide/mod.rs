@@ -104,7 +104,7 @@ use crate::draft::Draft;
 use crate::live::{connectivity, retaining};
 use crate::routes::retention::{self, Author};
 use crate::store::View;
-use crate::{rollback_workload, rollout, tenancy, volumes};
+use crate::{enrolment, rollback_workload, rollout, tenancy, volumes};
 
 /// The changes after which a pass leaves the rest to the next one; it finishes the current step
 /// first. This is 50 Raft entries, so that a service of a million tasks neither fills the memory
@@ -152,6 +152,7 @@ pub fn decide_with(
     if !std::mem::take(&mut pass.dirty.networks).is_empty() {
         pass.step(|view, _, _| subnet::allocate(view));
     }
+    pass.step(|view, now, _| enrolment::reconcile(view, now));
     if std::mem::take(&mut pass.dirty.authority) || !pass.dirty.nodes.is_empty() {
         pass.step(|view, _, ids| rotation::finish(view, ids));
     }
@@ -205,6 +206,7 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         triggers::wake_at(view),
         rebalance::wake_at(view),
         expiry::wake_at(view),
+        enrolment::wake_at(view),
     ];
     deadlines.into_iter().flatten().min()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, ClientConfig};
-use skep_api::membership::{JoinToken, WORKER_ONLY_HEADER, role_name};
+use skep_api::membership::{JOINING_HOST_HEADER, JoinToken, WORKER_ONLY_HEADER, role_name};
 use skep_api::{Availability, Digest, Error, ErrorKind, NodeRole, Result, Time};
 use skep_wire::pb::ca_client::CaClient;
 use skep_wire::{from_status, pb};
@@ -31,13 +31,13 @@ const _: () = assert!(CONNECT_TIMEOUT.as_secs() + ROOT_TIMEOUT.as_secs() < 10);
 /// The largest response that is accepted from the server while it is unauthenticated.
 const ROOT_BYTES_MAX: usize = 64 << 10;
 
-/// The result of a join.
-#[derive(Debug)]
-pub(crate) struct Joined {
-    /// The node's key.
-    pub(crate) key: NodeKey,
-    /// Its certificates and IDs.
-    pub(crate) issued: pb::IssueResponse,
+/// The machine that joins.
+pub(crate) struct Applicant<'a> {
+    /// The same in each attempt.
+    pub(crate) key: &'a NodeKey,
+    pub(crate) hostname: &'a str,
+    pub(crate) availability: Availability,
+    pub(crate) edition: Edition,
 }
 
 /// Normalises an address to `HOST:PORT`. It accepts `192.0.2.1`, `192.0.2.1:2377`,
@@ -91,18 +91,19 @@ pub(crate) async fn request_certificate(
     addr: &str,
     root: Vec<u8>,
     token: &JoinToken,
-    availability: Availability,
-    edition: Edition,
-) -> Result<Joined> {
+    applicant: Applicant<'_>,
+) -> Result<pb::IssueResponse> {
+    let Applicant { key, hostname, availability, edition } = applicant;
     let clock = Arc::new(ValidationClock::new(Time::ZERO));
     let trusted = Trusted::new(&[CertificateDer::from(root)], None)?;
     let channel = open(addr, anonymous_config(&trusted, &clock)?).await?;
-    let key = NodeKey::generate()?;
     let mut request = tonic::Request::new(pb::IssueRequest {
         csr: key.request()?,
         token: token.reveal(),
         availability: pb::Availability::from(availability).into(),
     });
+    let hostname = MetadataValue::from_bytes(hostname.as_bytes());
+    request.metadata_mut().insert_bin(JOINING_HOST_HEADER, hostname);
     if edition.is_worker_only() {
         request.metadata_mut().insert(WORKER_ONLY_HEADER, MetadataValue::from_static("1"));
     }
@@ -113,8 +114,7 @@ pub(crate) async fn request_certificate(
         Error::new(ErrorKind::Unavailable, message)
             .hint("check that the swarm has a leader: `skep node ls` on a manager")
     })?;
-    let issued = response.map_err(|status| from_status(&status))?.into_inner();
-    Ok(Joined { key, issued })
+    Ok(response.map_err(|status| from_status(&status))?.into_inner())
 }
 
 /// Opens one connection eagerly, so that its failure can be reported precisely.

@@ -1,10 +1,11 @@
 //! The node's private key, which is generated on the node and never leaves it.
 
 use std::fmt;
+use std::path::Path;
 
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use skep_api::{Error, Result, SecretBytes};
+use skep_api::{Error, ErrorKind, Result, SecretBytes};
 
 /// An ECDSA P-256 key.
 #[derive(Clone, PartialEq, Eq)]
@@ -17,6 +18,20 @@ impl NodeKey {
         let made =
             made.map_err(|error| Error::internal(format!("cannot generate a key: {error}")))?;
         Ok(Self::from_pkcs8(made.serialize_der()))
+    }
+
+    /// The key in `path`. If that file is missing or damaged, a new key is saved there first.
+    pub(crate) fn load_or_generate(path: &Path) -> Result<Self> {
+        let stored = std::fs::read(path).ok().map(Self::from_pkcs8);
+        if let Some(key) = stored.filter(|key| key.request().is_ok()) {
+            return Ok(key);
+        }
+        let key = Self::generate()?;
+        skep_durable::replace(path, key.pkcs8(), skep_durable::PRIVATE).map_err(|error| {
+            Error::new(ErrorKind::Unavailable, format!("can't write {}: {error}", path.display()))
+                .hint("check whether the disk is full")
+        })?;
+        Ok(key)
     }
 
     /// Wraps a stored key in PKCS #8 DER. It is validated only when it is used.

@@ -42,7 +42,7 @@ use self::certificate::{issuer_of, read_peer, validity_of};
 pub use self::cipher::{KeyCipher, NodeSeal};
 use self::clock::ValidationClock;
 use self::files::{Files, Stored};
-pub(crate) use self::join::{download_root, remote_address, request_certificate};
+pub(crate) use self::join::{Applicant, download_root, remote_address, request_certificate};
 pub use self::key::NodeKey;
 pub(crate) use self::renewal::{DesiredCertificate, keep_renewed};
 

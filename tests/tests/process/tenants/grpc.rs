@@ -50,6 +50,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "Control", "GetCluster GetRootCa ListServices ListTasks ListNodes ListSecrets
         ListConfigs ListNetworks Watch Events"),
     (Closed, "Dispatcher", "Session Heartbeat Assign UpdateTaskStatus TellUse Goodbye"),
+    (Closed, "Enrolment", "CreateNamedToken ListNamedTokens RemoveNamedToken ListJoins ApproveJoin RejectJoin"),
     (Closed, "Invitations", "CreateInvitation ListInvitations RemoveInvitation"),
     (Owned, "Invitations", "PreviewInvitation AcceptInvitation"),
     (Closed, "LocalStores", "ListLocalStores"),

@@ -13,6 +13,7 @@ use super::{PrunedService, ReadmissionApproval, RecordError, decode, kind_and_ke
 use crate::backup::{BackupSettings, LostNode, Rebuild};
 use crate::calendar::{Calendar, Expired};
 use crate::certificates::{AcmeAccount, DnsChallenge, LocalCa, Renewal, Retired};
+use crate::enrolment::{Join, NamedToken};
 use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTemplate};
 use crate::live::connectivity::RetainedConnectivity;
 use crate::live::rotation::Rotation;
@@ -153,6 +154,8 @@ record_kinds! {
     dns_challenges: DnsChallenge => Nothing, Nothing, 6;
     expired: Expired => Nothing, Nothing, 6;
     invitations: Invitation => Nothing, Nothing, 6;
+    joins: Join => Nothing, Nothing, 7;
+    join_tokens: NamedToken => Nothing, Nothing, 7;
     local_cas: LocalCa => Nothing, Nothing, 4;
     node_volumes: NodeVolumes => Nothing, Nothing, 6;
     lost_nodes: LostNode => Nothing, Nothing, 6;

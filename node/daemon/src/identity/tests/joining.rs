@@ -1,7 +1,10 @@
 use super::*;
-use crate::identity::join::Joined;
 
 const FULL: crate::Edition = crate::Edition::Full(|_, _, _| unreachable!("no node runs"));
+
+fn applicant(key: &NodeKey) -> Applicant<'_> {
+    Applicant { key, hostname: "pi", availability: Availability::Drain, edition: FULL }
+}
 
 /// The swarm's port of a manager, on loopback.
 struct Port {
@@ -52,8 +55,15 @@ async fn behaviour_149_a_machine_joins_over_the_port_and_renews_what_it_got() {
     let token = swarm.token(NodeRole::Worker).await;
     let root = download_root(&port.addr, &token).await.expect("the root");
     assert_eq!(root, swarm.roots()[0]);
-    let joined = request_certificate(&port.addr, root, &token, Availability::Drain, FULL).await;
-    let Joined { key, issued } = joined.expect("a certificate");
+    let card = tempfile::tempdir().expect("a directory");
+    let file = card.path().join("join.key");
+    skep_durable::replace(&file, b"damaged", skep_durable::PRIVATE).expect("written");
+    let key = NodeKey::load_or_generate(&file).expect("a key");
+    let lost = request_certificate(&port.addr, root.clone(), &token, applicant(&key)).await;
+    let key = NodeKey::load_or_generate(&file).expect("a key");
+    let issued = request_certificate(&port.addr, root, &token, applicant(&key)).await;
+    let issued = issued.expect("a certificate");
+    assert_eq!(issued.node_id, lost.expect("a certificate").node_id, "the same join");
     let dir = swarm.directory("joined");
     let node = swarm.stored("joined", key, issued);
     let peer = node.current().peer;
@@ -88,7 +98,8 @@ async fn behaviour_151_a_root_that_is_not_the_tokens_is_refused() {
     assert!(error.hint.is_some_and(|hint| hint.contains(&port.addr)));
     // A man in the middle serves the right root, but has no certificate under it.
     let root = other.roots().remove(0);
-    let error = request_certificate(&port.addr, root, &token, Availability::Active, FULL).await;
+    let key = NodeKey::generate().expect("a key");
+    let error = request_certificate(&port.addr, root, &token, applicant(&key)).await;
     let error = error.expect_err("refused");
     assert_eq!(error.kind, ErrorKind::PermissionDenied);
     assert!(error.message.contains("cannot prove that it is a manager of that swarm"), "{error}");
@@ -106,7 +117,8 @@ async fn behaviour_149_a_rotated_token_is_refused_as_such() {
     text.push(last);
     let wrong: JoinToken = text.parse().expect("a token all the same");
     let root = download_root(&port.addr, &wrong).await.expect("the digest is right");
-    let error = request_certificate(&port.addr, root, &wrong, Availability::Active, FULL).await;
+    let key = NodeKey::generate().expect("a key");
+    let error = request_certificate(&port.addr, root, &wrong, applicant(&key)).await;
     let error = error.expect_err("refused");
     assert_eq!(error.message, "A valid join token is necessary to join this cluster");
     assert!(error.hint.is_some_and(|hint| hint.contains("join-token")));

@@ -1,0 +1,23 @@
+//! How a machine becomes a node: named join tokens, approval, and joins that are interrupted.
+
+mod approval;
+mod join;
+#[cfg(test)]
+mod tests;
+mod token;
+mod unfinished;
+
+use skep_api::{Error, ErrorKind};
+
+pub use self::approval::{approve_join, reject_join};
+pub use self::join::{Join, JoinRequest, JoinState, request_join};
+pub use self::token::{NamedToken, TokenState, TokenTerms, create_token, remove_token};
+pub use self::unfinished::resume_join;
+pub(crate) use self::unfinished::{reconcile, wake_at};
+
+/// The feature level from which managers store named tokens and joins.
+const LEVEL: u32 = 7;
+
+fn precondition(message: String) -> Error {
+    Error::new(ErrorKind::FailedPrecondition, message)
+}
