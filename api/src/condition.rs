@@ -25,12 +25,19 @@ pub enum NodeCondition {
     DiskStalled,
     /// The node's calendar time is wrong.
     ClockWrong,
+    /// Several daemons use the node's certificate. Only the leader can tell.
+    DuplicateIdentity,
 }
 
 impl NodeCondition {
     /// Every condition.
-    pub const ALL: &'static [Self] =
-        &[Self::DiskReadOnly, Self::DiskFull, Self::DiskStalled, Self::ClockWrong];
+    pub const ALL: &'static [Self] = &[
+        Self::DiskReadOnly,
+        Self::DiskFull,
+        Self::DiskStalled,
+        Self::ClockWrong,
+        Self::DuplicateIdentity,
+    ];
 
     /// Its name in tables, events, metrics and stored data.
     pub const fn name(self) -> &'static str {
@@ -39,6 +46,7 @@ impl NodeCondition {
             Self::DiskFull => "disk-full",
             Self::DiskStalled => "disk-stalled",
             Self::ClockWrong => "clock-wrong",
+            Self::DuplicateIdentity => "duplicate-identity",
         }
     }
 
@@ -57,6 +65,10 @@ impl NodeCondition {
             }
             Self::DiskStalled => "check `dmesg` and the disk's load on the node",
             Self::ClockWrong => "set the node's clock, for example with NTP",
+            Self::DuplicateIdentity => {
+                "run `skep swarm leave --force` on each machine with a copy of its disk, and join \
+                 again there"
+            }
         }
     }
 }
@@ -69,6 +81,7 @@ impl fmt::Display for NodeCondition {
             Self::DiskFull => "disk is full",
             Self::DiskStalled => "disk is stalled",
             Self::ClockWrong => "clock is wrong",
+            Self::DuplicateIdentity => "identity is in use on several machines",
         })
     }
 }

@@ -1,5 +1,6 @@
 //! `skep node`.
 
+mod dates;
 mod list;
 mod readmit;
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! Nodes therefore still list each platform with and without `+apps`, and add their names in an
 //! engine label. A workload's platform is `PLATFORM[+apps][,INTERFACE]...`.
 
+use super::node_dates::{CERTIFICATE_EXPIRY, LAST_SEEN};
 use super::released;
 use crate::capability::{APPS, FEATURES};
 use crate::{NodeDescription, Workload, WorkloadKind};
@@ -55,9 +56,10 @@ impl NodeDescription {
 
     /// The engine labels, except those that carry the capabilities and the conditions.
     pub fn plain_engine_labels(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.engine_labels
-            .iter()
-            .filter(|(key, _)| ![LABEL, super::conditions::LABEL].contains(&key.as_str()))
+        self.engine_labels.iter().filter(|(key, _)| {
+            ![LABEL, super::conditions::LABEL, LAST_SEEN, CERTIFICATE_EXPIRY]
+                .contains(&key.as_str())
+        })
     }
 }
 

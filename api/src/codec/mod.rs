@@ -11,6 +11,7 @@
 //! | A node's capabilities | An engine label; for released nodes, their level and platforms | `capabilities` |
 //! | The capabilities that an image needs | Suffixes of its platform | `capabilities` |
 //! | A node's conditions | An engine label | `conditions` |
+//! | When a node was last seen, and when its certificate expires | Engine labels | `node_dates` |
 //! | A node's engine and compiler | Engine labels | `engine` |
 //! | A node's route ports and their error | Engine labels | `fields` |
 //! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
@@ -29,6 +30,7 @@ mod devices;
 mod engine;
 mod fields;
 mod items;
+mod node_dates;
 mod provisioner;
 mod released;
 mod routes;

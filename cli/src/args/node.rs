@@ -11,7 +11,7 @@ pub(crate) enum Node {
     Ls {
         #[command(flatten)]
         list: ListArgs,
-        /// Also show CPU cores, memory and WASI versions
+        /// Also show CPU cores, memory, WASI versions and when each node was last seen
         #[arg(short, long)]
         wide: bool,
     },

@@ -9,7 +9,7 @@ use sha2::Digest as _;
 use skep_api::{Digest, Node, NodeState};
 use skep_wire::pb;
 
-use super::upgrade;
+use super::{dates, upgrade};
 use crate::args::ListArgs;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -37,6 +37,7 @@ const WIDE: &[Column] = &[
     ("TasksMax", "TASKS MAX"),
     ("WASI", "WASI"),
     ("EngineVersion", "ENGINE VERSION"),
+    ("LastSeen", "LAST SEEN"),
 ];
 
 /// Tables have it only while a node has a condition, and otherwise match Docker's.
@@ -46,6 +47,8 @@ const FURTHER: &[Column] = &[
     CONDITIONS,
     ("Self", "SELF"),
     ("TLSStatus", "TLS STATUS"),
+    ("LastSeen", "LAST SEEN"),
+    ("CertificateExpiresAt", "CERTIFICATE EXPIRES"),
     ("CPUs", "CPUS"),
     ("Memory", "MEMORY"),
     ("TasksMax", "TASKS MAX"),
@@ -81,6 +84,7 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
         }
         if shows_all {
             row.extend(more(node));
+            row.extend(dates::fields(node));
         }
         row
     });
@@ -95,6 +99,9 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
         out::note(&format!("note: {}: {}", node.description.hostname, node.status.message));
     }
     for node in nodes.iter().filter(|_| is_table) {
+        if let Some(warning) = dates::warning(node) {
+            out::note(&warning);
+        }
         for condition in node.conditions() {
             let name = &node.description.hostname;
             out::note(&format!("warning: {name}: its {condition}; {}", condition.remedy()));
@@ -146,7 +153,7 @@ fn shows_tls(args: &ListArgs) -> bool {
 
 /// Whether a template uses Skep-only fields. JSON lines omit them, to match Docker's.
 fn shows_more(format: Option<&str>) -> bool {
-    [".CPUs", ".Memory", ".TasksMax", ".WASI"]
+    [".CPUs", ".Memory", ".TasksMax", ".WASI", ".LastSeen", ".CertificateExpiresAt"]
         .iter()
         .any(|key| format.is_some_and(|format| format.contains(key)))
 }
@@ -201,6 +208,7 @@ impl RowContext {
 
     fn tls_status(&self, node: &Node) -> &'static str {
         match (node.description.issuer, self.root) {
+            _ if dates::expired_at(node).is_some() => "Expired",
             (Some(issuer), Some(root)) if issuer == root => "Ready",
             (Some(_), Some(_)) => "Needs Rotation",
             _ => "Unknown",

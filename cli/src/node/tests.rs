@@ -226,3 +226,18 @@ fn an_unknown_reserved_label_is_accepted_with_a_warning() {
     assert_eq!(label_warning("skep.stores", "true"), None);
     assert!(label_warning("skep.stores", "yes").expect("a warning").contains("has no effect"));
 }
+
+#[test]
+fn a_node_that_is_down_shows_when_it_was_seen_and_that_its_certificate_expired() {
+    let mut device = node(1, NodeRole::Worker);
+    let seen = |device: &skep_api::Node| super::dates::fields(device)["LastSeen"].to_string();
+    device.status.state = skep_api::NodeState::Ready;
+    device.description.set_certificate_expiry(skep_api::Time::from_secs(9));
+    assert!(seen(&device).contains("now") && super::dates::warning(&device).is_none());
+    device.status.state = skep_api::NodeState::Down;
+    assert!(seen(&device).contains("or earlier"));
+    assert!(super::dates::warning(&device).unwrap().contains("skep node readmit"));
+    device.description.set_last_seen(skep_api::Time::from_secs(1));
+    device.description.set_certificate_expiry(skep_api::Time::from_nanos(u64::MAX));
+    assert!(seen(&device).ends_with("years ago\"") && super::dates::warning(&device).is_none());
+}

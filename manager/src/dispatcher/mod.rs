@@ -11,6 +11,7 @@ mod feed;
 mod node_reports;
 mod node_writes;
 mod ping;
+mod presence;
 mod reachability;
 mod reports;
 mod service_load;
@@ -18,6 +19,7 @@ mod session;
 mod sessions;
 mod timing;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +28,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use prost::Message;
 use skep_api::{
-    Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, NodeStatus, Peer,
-    Result, Skew, TaskReport, Time,
+    Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, Peer, Result, Skew,
+    TaskReport, Time,
 };
 use skep_manager_core::{Change, Object};
 use skep_wire::{pb, to_status};
@@ -61,6 +63,7 @@ pub struct Dispatcher(Arc<Inner>);
 struct Inner {
     group: Arc<Group>,
     sessions: Mutex<Sessions>,
+    presence: Mutex<BTreeMap<Id<Node>, presence::Presence>>,
     ids: Mutex<IdGen>,
     /// Notified when the next session deadline may have changed.
     moved: Notify,
@@ -92,6 +95,7 @@ impl Dispatcher {
             slow_load: Notify::new(),
             group,
             sessions: Mutex::default(),
+            presence: Mutex::default(),
             ids: Mutex::new(ids),
             moved: Notify::new(),
             ping_moved: Notify::new(),
@@ -126,6 +130,7 @@ impl Dispatcher {
     /// Closes all sessions after a loss of leadership. Nodes then connect to the new leader.
     pub(crate) fn end(&self) {
         self.0.sessions.lock().clear();
+        self.0.presence.lock().clear();
     }
 
     /// Marks a node down, as if that had been decided before its current session.
@@ -234,11 +239,15 @@ impl Inner {
     /// Marks a node down in the store.
     async fn lose(&self, node: Id<Node>, why: Lost) {
         tracing::warn!(%node, reason = why.message(), "node is down");
-        let down = move |status: &mut NodeStatus| {
-            status.state = NodeState::Down;
-            status.message = why.message().to_owned();
+        let seen = self.last_seen(node);
+        let down = move |node: &mut Node| {
+            node.status.state = NodeState::Down;
+            node.status.message = why.message().to_owned();
+            if let Some(date) = seen {
+                node.description.set_last_seen(date);
+            }
         };
-        match self.nodes.update(node, move |node| down(&mut node.status)).await {
+        match self.nodes.update(node, down).await {
             // A session opened during this write saw the node as ready and wrote nothing, so the node
             // must register again.
             Ok(()) if self.sessions.lock().is_open(node) => self.require_registration(node),
@@ -283,7 +292,7 @@ impl Inner {
     async fn open(&self, request: Request<pb::SessionRequest>) -> Result<SessionHandle> {
         let peer = peer(&request)?;
         let forwarder = crate::forward::passed_on_by(request.extensions());
-        let request = request.into_inner();
+        let (headers, _, request) = request.into_parts();
         let node: Id<Node> = request.node_id.parse().map_err(|_| removed())?;
         if node != peer.node {
             return Err(Error::new(
@@ -294,10 +303,11 @@ impl Inner {
         let description = request
             .description
             .ok_or_else(|| Error::invalid("SessionRequest.description is missing"))?;
-        let description = NodeDescription::try_from(description)?;
+        let mut description = NodeDescription::try_from(description)?;
         if self.group.reader().view().node(node).is_none() {
             return Err(removed());
         }
+        self.note_request(node, &headers, &mut description);
         self.busy.forget(node);
         let id = self.ids.lock().next::<Session>();
         let (now, period) = (self.now(), self.period(node));
@@ -347,6 +357,7 @@ impl Inner {
             self.require_registration(talk.node);
             return Err(SessionError::Invalid.into());
         }
+        self.note_beat(talk.node);
         self.compare_clock(talk.node, request.get_ref().clock);
         self.note_reachability(talk.node, &request.get_ref().around);
         let (now, period) = (self.now(), self.period(talk.node));
@@ -373,7 +384,7 @@ impl Inner {
         if !stored.is_some_and(|stored| clocks::is_news(stored, judged)) {
             return;
         }
-        self.note(node, move |status| status.clock = judged);
+        self.note(node, move |node| node.status.clock = judged);
     }
 
     /// Notes in a node's status that the mesh cannot reach it, or that it has fallen back to TCP.
@@ -382,21 +393,17 @@ impl Inner {
         let message =
             self.relay.status_message(node).unwrap_or_else(|| reachability::message(&view, around));
         if view.node(node).is_some_and(|node| node.status.message != message) {
-            self.note(node, move |status| status.message.clone_from(&message));
+            self.note(node, move |node| node.status.message.clone_from(&message));
         }
     }
 
-    /// Updates a ready node's status with heartbeat data. The write runs in the background, so that it
+    /// Updates a ready node with heartbeat data. The write runs in the background, so that it
     /// does not delay the response.
-    fn note(
-        self: &Arc<Self>,
-        node: Id<Node>,
-        edit: impl Fn(&mut NodeStatus) + Send + Sync + 'static,
-    ) {
+    fn note(self: &Arc<Self>, node: Id<Node>, edit: impl Fn(&mut Node) + Send + Sync + 'static) {
         let inner = self.clone();
         let edit = move |node: &mut Node| {
             if node.status.state == NodeState::Ready {
-                edit(&mut node.status);
+                edit(node);
             }
         };
         tokio::spawn(skep_api::boxed(async move {

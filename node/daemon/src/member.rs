@@ -113,7 +113,7 @@ impl Member {
     /// Starts the member. A manager's port opens first, since the worker connects to it.
     pub(crate) async fn start(parts: Parts, manager: Option<OwnManager>) -> Result<Self> {
         let Parts { machine, place, identity, remotes, mut description, show } = parts;
-        description.issuer = identity.current().issuer;
+        identity.current().describe(&mut description);
         let description = watch::Sender::new(description);
         let running = manager.map(|serve| serve(&machine, &identity, &remotes));
         let channel = remotes::channel(remotes.clone(), identity.clone());
@@ -344,10 +344,7 @@ impl MemberContext {
     /// Starts or stops the manager to match the certificate.
     async fn follow_role(&self) -> Result<()> {
         let credentials = self.identity.current();
-        let issuer = credentials.issuer;
-        self.description.send_if_modified(|description| {
-            std::mem::replace(&mut description.issuer, issuer) != issuer
-        });
+        self.description.send_if_modified(|description| credentials.describe(description));
         let mut running = self.running.lock().await;
         match (credentials.peer.role, running.is_some()) {
             (NodeRole::Manager, false) => {

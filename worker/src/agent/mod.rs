@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use skep_api::membership::START_ID_HEADER;
 use skep_api::{Assignments, ErrorCode, Id, LoadMetric, Node, NodeCondition, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
@@ -68,6 +69,8 @@ pub(crate) struct Agent<E> {
     sources: (Sources, Channel),
     /// Attempts since the last successful session.
     tries: AtomicU32,
+    /// Tells this daemon from one that runs from a copy of its disk.
+    start_id: u64,
     timing: watch::Sender<Timing>,
     detours: Arc<Detours>,
 }
@@ -204,6 +207,7 @@ impl<E: Engine> Agent<E> {
             session,
             sources,
             tries,
+            start_id: getrandom::u64().unwrap_or_default(),
             timing,
             detours,
         }
@@ -274,6 +278,8 @@ impl<E: Engine> Agent<E> {
             addr: self.place.addr.borrow().clone(),
             mesh_port: self.place.mesh_port.into(),
         };
+        let mut request = tonic::Request::new(request);
+        request.metadata_mut().insert(START_ID_HEADER, self.start_id.into());
         let limit = self.timing().open_timeout(self.tries.load(Ordering::Relaxed));
         let mut messages =
             with_timeout(limit, self.client.clone().session(request)).await?.into_inner();

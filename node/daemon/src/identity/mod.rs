@@ -29,7 +29,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
-use skep_api::{Digest, Error, ErrorKind, NodeRole, Peer, Result, SecretBytes, Time};
+use skep_api::{
+    Digest, Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, SecretBytes, Time,
+};
 use skep_wire::pb::ca_client::CaClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::{from_status, pb};
@@ -63,6 +65,21 @@ pub struct Credentials {
     client: Arc<ClientConfig>,
     mesh_server: Arc<ServerConfig>,
     mesh_client: Arc<ClientConfig>,
+}
+
+impl Credentials {
+    /// Adds the certificate's issuer and expiry to `node`. Returns whether managers must be told,
+    /// which takes a new session. Those are rate-limited, so renewals within a minute do not count.
+    pub(crate) fn describe(&self, node: &mut NodeDescription) -> bool {
+        let until = self.validity.until;
+        let is_near = |known: Time| until.since(known).max(known.since(until)).as_secs() < 60;
+        if node.issuer == self.issuer && node.certificate_expiry().is_some_and(is_near) {
+            return false;
+        }
+        node.issuer = self.issuer;
+        node.set_certificate_expiry(until);
+        true
+    }
 }
 
 /// The node's identity, shared by all its clients and servers.

@@ -21,7 +21,9 @@ pub(super) async fn text(swarm: &Swarm) -> String {
         page.single(&table::DISK_FREE, disk.f_bavail * disk.f_frsize);
     }
     let mut conditions = page.family(&table::CONDITION);
-    for condition in NodeCondition::ALL {
+    // A node cannot tell that it has a copy.
+    for condition in NodeCondition::ALL.iter().filter(|it| **it != NodeCondition::DuplicateIdentity)
+    {
         conditions.add(&[condition.name()], machine.conditions.has(*condition).into());
     }
     page.single(&table::PANICS, super::panics::count());

@@ -1,0 +1,33 @@
+//! When a node was last seen, and whether its certificate has expired.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Map, Value};
+use skep_api::{Node, NodeState, Time};
+
+use crate::ago::ago;
+use crate::out::row;
+
+pub(super) fn fields(node: &Node) -> Map<String, Value> {
+    let seen = match node.description.last_seen() {
+        _ if node.status.state == NodeState::Ready => "now".to_owned(),
+        _ if node.description.hostname.is_empty() => "never".to_owned(),
+        Some(date) => ago(date),
+        // It was already gone when the leader changed.
+        None => format!("{} or earlier", ago(node.status.since)),
+    };
+    let expiry = node.description.certificate_expiry().map(|date| date.to_string());
+    row([("LastSeen", seen.into()), ("CertificateExpiresAt", expiry.unwrap_or_default().into())])
+}
+
+/// When the certificate expired. That of a ready node is valid, whatever the client's clock shows.
+pub(super) fn expired_at(node: &Node) -> Option<Time> {
+    let now = Time::ZERO.after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let expiry = node.description.certificate_expiry();
+    expiry.filter(|date| *date <= now && node.status.state != NodeState::Ready)
+}
+
+pub(super) fn warning(node: &Node) -> Option<String> {
+    let (name, when, id) = (&node.description.hostname, ago(expired_at(node)?), node.id);
+    Some(format!("warning: {name}: its certificate expired {when}; run `skep node readmit {id}`"))
+}
