@@ -91,7 +91,9 @@ pub use certificate::{
     AcmeDns, AcmeSettings, CertificateSource, CertificateStatus, DnsProvider, ExternalAccount,
     KeyText, RouteCertificate, TsigKey,
 };
-pub use codec::{Detail, ErrorCode, ItemDecoder, Notice, Provisioner, Subject, TaskCause};
+pub use codec::{
+    Detail, ErrorCode, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause,
+};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use condition::{NodeCondition, NodeConditions, RaisedCondition};
 pub use demand::{Demand, ScaleToZero};

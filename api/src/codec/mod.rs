@@ -14,6 +14,7 @@
 //! | When a node was last seen, and when its certificate expires | Engine labels | `node_dates` |
 //! | A node's engine and compiler | Engine labels | `engine` |
 //! | A node's route ports and their error | Engine labels | `fields` |
+//! | The node labels that a task reads | A generic resource with the amount zero | `frozen_labels` |
 //! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
 //! | The store group as a store's home | A reserved node ID | `store_home` |
 //! | A restart delay without back-off | One more nanosecond | `fields` |
@@ -29,6 +30,7 @@ mod decoder;
 mod devices;
 mod engine;
 mod fields;
+mod frozen_labels;
 mod items;
 mod node_dates;
 mod provisioner;
@@ -38,6 +40,7 @@ mod store_home;
 mod texts;
 
 pub use self::decoder::ItemDecoder;
+pub use self::frozen_labels::FrozenLabels;
 pub use self::provisioner::Provisioner;
 pub(crate) use self::texts::DiskSymptom;
 pub use self::texts::{Detail, ErrorCode, Notice, Subject, TaskCause};

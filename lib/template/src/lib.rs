@@ -14,6 +14,7 @@ mod eval;
 mod format;
 mod functions;
 mod lex;
+mod lookups;
 mod parse;
 mod value;
 

@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use skep_api::{FileTemplates, ServiceSpec, Task};
 
+use crate::node_labels::LABEL_BYTES_MAX;
 use crate::store::View;
+
+pub(crate) const NODE_LABELS: &str = ".Node.Labels";
 
 /// Why a text can't be expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +31,8 @@ pub(crate) struct Context<'a> {
     pub(crate) node_hostname: &'a str,
     pub(crate) node_os: &'a str,
     pub(crate) node_arch: &'a str,
+    /// From [`crate::node_labels::values`], for a template that reads them.
+    pub(crate) node_labels: Option<BTreeMap<String, String>>,
     pub(crate) task_id: String,
     pub(crate) task_name: String,
     pub(crate) task_slot: String,
@@ -45,6 +50,7 @@ impl<'a> Context<'a> {
             node_hostname: node.map_or("", |node| &node.hostname),
             node_os: node.map_or("", |node| &node.os),
             node_arch: node.map_or("", |node| &node.arch),
+            node_labels: None,
             task_id: task.id.to_string(),
             task_name: task.name(&spec.name),
             // The slot of a global service is a node's ID.
@@ -54,7 +60,7 @@ impl<'a> Context<'a> {
 
     /// The templated files at `paths`, with these values as the data that a node renders them with.
     pub(crate) fn for_files(&self, paths: Vec<String>) -> FileTemplates {
-        let context = json!({
+        let mut context = json!({
             "Service": {
                 "ID": self.service_id,
                 "Name": self.service_name,
@@ -67,6 +73,9 @@ impl<'a> Context<'a> {
             },
             "Task": {"ID": self.task_id, "Name": self.task_name, "Slot": self.task_slot},
         });
+        if let Some(labels) = &self.node_labels {
+            context["Node"]["Labels"] = json!(labels);
+        }
         FileTemplates { paths, context }
     }
 }
@@ -82,6 +91,7 @@ pub(crate) fn check(text: &str) -> Result<(), ExpandError> {
         node_hostname: "",
         node_os: "",
         node_arch: "",
+        node_labels: None,
         task_id: String::new(),
         task_name: String::new(),
         task_slot: String::new(),
@@ -106,13 +116,26 @@ pub(crate) fn expand(text: &str, context: &Context<'_>) -> Result<String, Expand
     Ok(expanded)
 }
 
-/// How many bytes of labels the templates in a text insert.
+/// How many bytes of labels the templates in a text can insert.
 pub(crate) fn label_bytes(text: &str, labels: &BTreeMap<String, String>) -> usize {
-    let actions = text.split("}}").filter_map(|part| Some(part.split_once("{{")?.1));
-    actions.filter_map(|action| label(action.trim(), labels)).map(str::len).sum()
+    let of_service = actions(text).filter_map(|action| label(action, labels)).map(str::len);
+    of_service.sum::<usize>() + node_label_keys(text).count() * LABEL_BYTES_MAX
+}
+
+/// The keys of the node labels that the templates in a text read.
+pub(crate) fn node_label_keys(text: &str) -> impl Iterator<Item = &str> {
+    actions(text).filter_map(|action| key(action, NODE_LABELS))
+}
+
+fn actions(text: &str) -> impl Iterator<Item = &str> {
+    text.split("}}").filter_map(|part| Some(part.split_once("{{")?.1.trim()))
 }
 
 fn value<'c>(action: &str, context: &'c Context<'_>) -> Option<&'c str> {
+    if let Some(key) = key(action, NODE_LABELS) {
+        let value = context.node_labels.as_ref().and_then(|labels| labels.get(key));
+        return Some(value.map_or("", String::as_str));
+    }
     let field = match action {
         ".Service.ID" => &context.service_id,
         ".Service.Name" => context.service_name,
@@ -128,20 +151,19 @@ fn value<'c>(action: &str, context: &'c Context<'_>) -> Option<&'c str> {
     Some(field)
 }
 
-/// `index .Service.Labels "key"` and, where the key is a word, `.Service.Labels.key`. A label that
-/// is not there is empty.
+/// A label of the service. One that is not there is empty.
 fn label<'c>(action: &str, labels: &'c BTreeMap<String, String>) -> Option<&'c str> {
+    Some(labels.get(key(action, ".Service.Labels")?).map_or("", String::as_str))
+}
+
+/// The key in `index MAP "key"` and, where it is a word, in `MAP.key`.
+fn key<'a>(action: &'a str, map: &str) -> Option<&'a str> {
     let word = |key: &&str| key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    let key = match action.strip_prefix(".Service.Labels.") {
-        Some(key) => Some(key).filter(word).filter(|key| !key.is_empty())?,
-        None => {
-            let quoted = action.strip_prefix("index")?.trim_start();
-            let quoted = quoted.strip_prefix(".Service.Labels")?.trim_start();
-            let key = quoted.strip_prefix('"')?.strip_suffix('"')?;
-            Some(key).filter(|key| !key.contains(['"', '\\']))?
-        }
-    };
-    Some(labels.get(key).map_or("", String::as_str))
+    if let Some(field) = action.strip_prefix(map) {
+        return field.strip_prefix('.').filter(word).filter(|key| !key.is_empty());
+    }
+    let quoted = action.strip_prefix("index")?.trim_start().strip_prefix(map)?.trim_start();
+    quoted.strip_prefix('"')?.strip_suffix('"').filter(|key| !key.contains(['"', '\\']))
 }
 
 /// Enough of a text to recognise it in an error.
@@ -165,6 +187,7 @@ mod tests {
             node_hostname: "host",
             node_os: "linux",
             node_arch: "x86_64",
+            node_labels: Some([("a.b".to_owned(), "{{d}}".to_owned())].into()),
             task_id: "tid".to_owned(),
             task_name: "web.2.tid".to_owned(),
             task_slot: "2".to_owned(),
@@ -178,6 +201,7 @@ mod tests {
                 "host/linux/x86_64",
             ),
             (r#"{{index .Service.Labels "a.b"}}{{.Service.Labels.tier}}"#, "cfront"),
+            (r#"{{index .Node.Labels "a.b"}}"#, "{{d}}"),
             (r#"{{index .Service.Labels "none"}}."#, "."),
         ] {
             assert_eq!(expand(text, &context).as_deref(), Ok(expanded), "{text}");

@@ -37,6 +37,7 @@ mod expand;
 mod explain;
 pub mod hosting;
 mod live;
+mod node_labels;
 mod path;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
@@ -87,6 +88,7 @@ pub use decide::{
 pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};
 pub use live::live_images;
+pub use node_labels::node_label_warning;
 pub use revise::REVISIONS_MAX;
 pub use rollback_workload::note_rollback_workloads;
 pub use rollout::failed_requests::RequestTally;

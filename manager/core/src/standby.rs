@@ -21,6 +21,7 @@ use skep_api::{
 
 use crate::change::Change;
 use crate::decide::constraint::Constraint;
+use crate::node_labels::LabelReads;
 use crate::store::{View, networks};
 use crate::tenancy::tasks::is_barred;
 
@@ -133,7 +134,8 @@ fn task(view: &View, service: &Service, node: Id<Node>, slot: u64) -> Option<Tas
         let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network)?;
         task.addresses.push(TaskAddress { network, addr: vip.addr });
     }
-    (!is_barred(view, &task)).then_some(task)
+    let has_labels = LabelReads::of_task(view, &task, &service.spec).obstacle(node).is_none();
+    (has_labels && !is_barred(view, &task)).then_some(task)
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use skep_manager_core::{
     StackRequest, Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
     admit_remove_stack, admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits,
     admit_update_service, backup, closed_ports, conceal_names, excluded_imports_warning,
-    missing_imports_warning, note_scoped_deed, removal_warnings, rotation_warnings, route_warnings,
-    tenant_warnings, unapplied_network_changes, volume_warnings,
+    missing_imports_warning, node_label_warning, note_scoped_deed, removal_warnings,
+    rotation_warnings, route_warnings, tenant_warnings, unapplied_network_changes, volume_warnings,
 };
 use skep_wire::pb;
 use tokio::sync::OwnedMutexGuard;
@@ -202,6 +202,7 @@ impl Inner {
     ) -> Result<()> {
         found.warnings.extend(route_warnings(&self.group.reader().view(), spec));
         found.warnings.extend(closed_ports(&self.group.reader().view(), spec));
+        found.warnings.extend(node_label_warning(&self.group.reader().view(), spec));
         found.warnings.extend(volume_warnings(&self.group.reader().view(), spec));
         found.warnings.extend(backup::warnings(&self.group.reader().view(), spec));
         found

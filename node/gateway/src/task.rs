@@ -148,7 +148,7 @@ impl Task {
             status: Status::from(task),
             desired_state: task.desired.name(),
             networks_attachments: task.addresses.iter().filter_map(attachment).collect(),
-            generic_resources: generic::held(&task.generic),
+            generic_resources: generic::held(&task.generic_resources()),
             job_iteration: is_job.then_some(Version { index: task.job_iteration }),
         }
     }

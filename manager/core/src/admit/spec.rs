@@ -166,6 +166,10 @@ fn check_mounts(component: &ComponentSpec) -> Result<()> {
         }
         for text in [Some(target.as_str()), source].into_iter().flatten() {
             expand::check(text).map_err(|error| in_template("mount", error))?;
+            // The owner of a volume is checked by its name, which a label could change later.
+            if expand::node_label_keys(text).next().is_some() {
+                return refuse(format!("`{text}` cannot use .Node.Labels; use .Node.Hostname"));
+            }
         }
         let place = match path::mount_point(target) {
             Ok(place) => place,
@@ -248,6 +252,7 @@ fn check_update(update: &UpdateConfig) -> Result<()> {
 fn in_template(place: &str, error: expand::ExpandError) -> Error {
     Error::invalid(format!("{place}: {error}")).hint(
         "templates can use .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, \
-               .Node.Platform.OS, .Node.Platform.Architecture, .Task.ID, .Task.Name and .Task.Slot",
+         .Node.Labels.KEY, .Node.Platform.OS, .Node.Platform.Architecture, .Task.ID, \
+         .Task.Name and .Task.Slot",
     )
 }

@@ -29,6 +29,8 @@ pub(super) fn check_new(
     }
     check_syntax(&content)
         .map_err(|why| Error::invalid(format!("`{name}` is not a valid template: {why}")))?;
+    let (Content::Config(bytes) | Content::Secret(bytes)) = content;
+    crate::node_labels::LabelReads::of_file(bytes).check_supported(view)?;
     // Level 0 is a node that has not described itself yet.
     let mut described = view.nodes().filter(|node| node.description.level != 0);
     let old = described.find(|node| !node.description.has(capability::TEMPLATES));

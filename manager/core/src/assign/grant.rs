@@ -8,7 +8,7 @@ use skep_api::{
 };
 
 use super::egress::egress;
-use crate::expand::{Context, expand};
+use crate::expand::{Context, expand, node_label_keys};
 use crate::live::connectivity::Connectivity;
 use crate::path::{self, CONFIGS_DIR, SECRETS_DIR};
 use crate::store::{ServiceSettings, View};
@@ -157,7 +157,7 @@ impl Expander<'_> {
                 order.push(key);
             }
         }
-        let given = resources(&self.task.generic);
+        let given = resources(&self.task.generic_resources());
         let kept = order.into_iter().filter_map(|key| {
             let value = values.get(key).copied().flatten()?;
             let own = given.iter().all(|(name, _)| name != key);
@@ -211,7 +211,10 @@ impl Expander<'_> {
         if !text.contains("{{") {
             return text.to_owned();
         }
-        let context = Context::of(self.view, self.task, self.spec);
+        let mut context = Context::of(self.view, self.task, self.spec);
+        if node_label_keys(text).next().is_some() {
+            context.node_labels = crate::node_labels::values(self.view, self.task, self.spec);
+        }
         expand(text, &context).unwrap_or_else(|_| text.to_owned())
     }
 }

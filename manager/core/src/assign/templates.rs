@@ -14,5 +14,6 @@ pub(super) fn templates(view: &View, task: &Task, spec: &ServiceSpec) -> Option<
         return None;
     }
     view.node(task.node?)?;
-    Some(Context::of(view, task, spec).for_files(paths))
+    let node_labels = crate::node_labels::values(view, task, spec);
+    Some(Context { node_labels, ..Context::of(view, task, spec) }.for_files(paths))
 }

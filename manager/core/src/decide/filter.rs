@@ -15,6 +15,7 @@ use super::candidate::Candidates;
 use super::constraint::Constraint;
 use super::{devices, prefetch};
 use crate::backup::Hold;
+use crate::node_labels::LabelReads;
 use crate::rollout;
 use crate::store::{NodeSummary, View, host_ports};
 
@@ -28,6 +29,7 @@ pub(crate) enum Filter {
     Resources,
     Constraints,
     Capabilities,
+    Labels,
     Devices,
     LowPorts,
     HostPorts,
@@ -77,6 +79,7 @@ impl Filter {
             Self::Resources => format!("insufficient resources on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
             Self::Capabilities => format!("unsupported platform on {on}"),
+            Self::Labels => format!("templates not satisfied on {on}"),
             Self::Devices => format!("serial port not offered on {on}"),
             Self::DevicesInUse => format!("serial port already in use on {on}"),
             Self::LowPorts => format!("host-mode port too low for {on}"),
@@ -94,6 +97,7 @@ pub(super) struct Want<'a> {
     stages: Option<Vec<Constraint<'a>>>,
     /// The capabilities that a node must have.
     pub(super) needs: Vec<&'a str>,
+    pub(super) labels: LabelReads,
     pub(super) ports: Vec<(Protocol, u16)>,
     pub(super) devices: &'a [skep_api::Device],
     pub(super) tenant: Option<&'a skep_api::Tenant>,
@@ -120,6 +124,7 @@ impl<'a> Want<'a> {
             // Admission refuses a constraint that does not parse.
             constraints: constraints.filter_map(|text| Constraint::parse(text).ok()).collect(),
             stages: rollout::stage_nodes(view, task),
+            labels: LabelReads::of_task(view, task, spec),
             ports: host_ports(ports).collect(),
             devices: devices::of(view, task),
             tenant: view.tenant_of_service(task.service),
@@ -207,6 +212,11 @@ impl<'a> Want<'a> {
     /// The message for the `nodes` that `filter` rejected, with the capabilities that they lack.
     pub(super) fn explain(&self, filter: Filter, nodes: &[&Node]) -> String {
         let message = filter.explain(nodes.len());
+        if filter == Filter::Labels
+            && let Some(obstacle) = nodes.first().and_then(|node| self.labels.obstacle(node))
+        {
+            return format!("{message}: {obstacle}");
+        }
         let mut missing = BTreeSet::new();
         for node in nodes.iter().filter(|_| filter == Filter::Capabilities) {
             if self.missing(node).all(|name| !BASIC_PLATFORMS.contains(&name)) {
@@ -254,6 +264,9 @@ impl<'a> Want<'a> {
         predecessor: Option<&Task>,
     ) -> Option<Filter> {
         let (summary, at) = (candidates.summary(index), candidates.get(index));
+        if self.labels.obstacle(&summary.node).is_some() {
+            return Some(Filter::Labels);
+        }
         if devices::missing(&summary.node, self.devices).is_some() {
             return Some(Filter::Devices);
         }

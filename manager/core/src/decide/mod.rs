@@ -15,6 +15,7 @@
 //! | `update`, `update_progress`, `order_fallback` | The next step of an update or rollback |
 //! | `proof` | Whether an update's version has run, without which it does not complete |
 //! | `refresh` | Which tasks of earlier versions restart for a rotated secret or config |
+//! | `relabel` | Which tasks restart for a changed node label |
 //! | `stages`, `stage_survey` | Which slots an update with stages reaches, and when a stage passes or fails. A `Rollout` record holds the open stage and keeps the previous spec. |
 //! | `prefetch` | Whether an old task runs on while its successor, held at READY, fetches the image |
 //! | `scale_to_zero`, `autoscale` | The task count in `Service.demand`, from the nodes' load reports; a new leader first waits for those |
@@ -60,6 +61,7 @@ mod rank;
 mod reap;
 mod rebalance;
 pub(crate) mod refresh;
+mod relabel;
 mod replicated;
 pub(crate) mod restart;
 mod role;
@@ -422,6 +424,7 @@ impl Pass<'_> {
             self.step(|view, now, ids| global::on_node(view, node, now, ids));
             self.dirty.slots.extend(nodes::slots_of_unfit(&self.draft.view(), node));
             self.step(|view, now, _| nodes::reconcile(view, node, now));
+            self.dirty.slots.extend(relabel::slots(&self.draft.view(), node));
             self.step(|view, _, _| role::reconcile(view, node));
         }
         nodes
@@ -453,6 +456,7 @@ impl Pass<'_> {
                 continue;
             }
             let made = self.step(|view, now, ids| restart::reconcile(view, slot, now, ids));
+            self.step(|view, now, ids| relabel::reconcile(view, slot, now, ids));
             let view = self.draft.view();
             if restart::is_bare(&view, slot, self.draft.now()) {
                 self.left.services.insert(slot.0);

@@ -310,13 +310,14 @@ impl<'a> Pass<'a, '_> {
     }
 
     fn assign(&mut self, waiting: Waiting<'_>, at: usize, want: &Want<'a>, message: &'static str) {
-        let generic = self.candidates.take(at, want);
+        let mut generic = self.candidates.take(at, want);
         let status = TaskStatus {
             state: TaskState::Assigned,
             message: message.into(),
             ..TaskStatus::default()
         };
         let summary = self.candidates.summary(at);
+        generic.extend(want.labels.freeze(&summary.node).map(|frozen| frozen.to_entry()));
         // Before the assignment, because the changes may be split into entries between the two.
         if has_volumes(want.spec) {
             self.changes.extend(self.affinity.placed(waiting.task, &summary.node));

@@ -145,6 +145,7 @@ pub(crate) fn filled(view: &View, slots: &BTreeSet<SlotKey>, now: Time) -> BTree
     let is_good = |task: &&Task| {
         task.is_wanted()
             && held_until(task).is_none()
+            && !crate::node_labels::have_changed(view, task)
             && !is_lost(view, task, now)
             && !drain::hands_over(view, task, now)
             && view.service(task.service).is_some_and(|service| service.job.is_none())

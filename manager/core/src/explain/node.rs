@@ -11,6 +11,7 @@ use crate::admit::open_port;
 use crate::backup::awaits_restore;
 use crate::decide::constraint::Constraint;
 use crate::decide::{Filter, affinity, devices, is_forgotten, verdicts};
+use crate::node_labels::LabelReads;
 use crate::store::{View, host_ports};
 use crate::volumes::mounts::Mounts;
 use crate::volumes::warning::waits_for_volume;
@@ -120,6 +121,7 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
             missing.retain(|name| !node.description.has(name));
             format!("lacks {}", missing.join(", "))
         }
+        Filter::Labels => LabelReads::of_task(view, task, spec).obstacle(node).unwrap_or_default(),
         Filter::Devices => {
             let missing = devices::missing(node, devices::of(view, task));
             let path = missing.map_or("", |device| device.source.as_str());

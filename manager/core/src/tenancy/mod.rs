@@ -49,6 +49,7 @@ pub fn admit_tenant_limits(view: &View, changes: &[Change]) -> Result<()> {
     // A change to the tenant itself gets warnings instead.
     for (tenant, object) in written.filter(|(of, _)| after.tenant(&of.name) == Some(of)) {
         owners.insert(tenant.name.as_str());
+        crate::node_labels::deny_to_tenant(object)?;
         if let Object::Service(service) = object
             && view.service(service.id).is_none_or(|old| concerns_policy(&old.spec, &service.spec))
         {

@@ -62,6 +62,29 @@ fn running(swarm: &mut Cluster) -> Vec<String> {
 }
 
 #[test]
+fn a_tenants_templates_read_no_node_labels() {
+    let mut swarm = swarm("");
+    swarm.apply(vec![Change::Level(7)]);
+    let error = create(&mut swarm, "ann", "ann_web env=A={{.Node.Labels.site}}").unwrap_err();
+    assert!(error.message.contains("cannot read .Node.Labels"), "{error}");
+
+    let view = swarm.view();
+    let mut spec = crate::testing::config_spec("ann_conf", "{{json .Node.Labels}}");
+    spec.labels.insert(skep_api::TEMPLATE_DRIVER_LABEL.to_owned(), "golang".to_owned());
+    let mut changes = crate::admit_create_config(&view, spec, &mut swarm.ids).unwrap().changes;
+    admit_owner(&view, Some("ann"), &mut changes).unwrap();
+    assert_eq!(admit_tenant_limits(&view, &changes).unwrap_err().kind, error.kind);
+
+    // As if the config were older than the tenant.
+    swarm.apply(changes);
+    create(&mut swarm, "ann", "ann_web config=ann_conf").unwrap();
+    swarm.settle();
+    let (view, task) = (swarm.view(), swarm.find("ann_web.1"));
+    assert!(task.node.is_some());
+    assert_eq!(crate::node_labels::values(&view, &task, view.spec_of(&task).unwrap()), None);
+}
+
+#[test]
 fn a_refusal_names_the_quota_or_policy() {
     for (settings, service, refusal) in [
         ("", "replicas=9", ""),

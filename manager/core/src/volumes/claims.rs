@@ -222,6 +222,7 @@ fn mounted_by(view: &View, service: &Service, spec: &ServiceSpec) -> BTreeSet<(S
                 node_hostname: &node.description.hostname,
                 node_os: &node.description.os,
                 node_arch: &node.description.arch,
+                node_labels: None,
                 // Like a task's ID, the service's is in no name that another stack chose.
                 task_id: service.id.to_string(),
                 task_name: format!("{}.{}", spec.name, service.id),

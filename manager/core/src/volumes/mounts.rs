@@ -93,6 +93,7 @@ impl<'a> Mounts<'a> {
             node_hostname: "",
             node_os: "",
             node_arch: "",
+            node_labels: None,
             task_id: String::new(),
             task_name: String::new(),
             task_slot: self.slot.to_string(),
