@@ -27,6 +27,8 @@ mod features;
 mod group;
 mod invariants;
 mod issuer;
+#[cfg(test)]
+mod joins;
 mod manager;
 mod network;
 mod operator;

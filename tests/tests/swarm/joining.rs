@@ -129,6 +129,29 @@ fn behaviour_149_and_151_tokens_decide_which_nodes_join_in_which_role() -> Resul
 }
 
 #[test]
+fn a_named_token_admits_an_approved_machine_once_and_labels_it() -> Result<()> {
+    use crate::addresses::skep;
+    let mut swarm = Swarm::form(1, 0)?;
+    swarm.add("w1")?;
+    let remote = swarm["m1"].manager_addr();
+    let token = skep(&swarm, "m1", "swarm token create --approval --uses 1 -l site=barn fleet")?;
+    let token = token.trim();
+    refused(&swarm, "w1", token, &remote, &["waits for approval"])?;
+    let id = skep(&swarm, "m1", "node pending -q -f state=waiting")?;
+    skep(&swarm, "m1", "node approve w1")?;
+    join(&swarm, "w1", token, &remote)?.ok()?;
+    let node = swarm.wait_seen("m1", "w1", "a worker", Seen::is_worker)?;
+    ensure!(node.id == id.trim() && node.all["Spec"]["Labels"]["site"] == "barn", "{}", node.all);
+
+    skep(&swarm, "w1", "swarm leave")?;
+    refused(&swarm, "w1", token, &remote, &["is used up"])?;
+    let seen = || skep(&swarm, "m1", "node ls -f name=w1 --format {{.LastSeen}}");
+    wait_for("the date of its last call", seen, |text| text.ends_with(" ago\n"))?;
+    skep(&swarm, "m1", "swarm token rm fleet")?;
+    refused(&swarm, "w1", token, &remote, &["A valid join token"])
+}
+
+#[test]
 fn an_address_where_no_manager_responds_is_named_with_its_port_and_the_fix() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
     swarm.add("new")?;
