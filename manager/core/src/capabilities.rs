@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use skep_api::capability::APPS;
-use skep_api::{App, AppComponent, Device, Service, ServiceSpec};
+use skep_api::{App, AppComponent, Device, Error, ErrorKind, Result, Service, ServiceSpec};
 
 use crate::change::{Change, Object};
 use crate::decide::constraint::all_hold;
@@ -125,6 +125,16 @@ fn split_by_availability<'a>(
         let is_import = name.contains('/');
         !is_import || eligible.as_ref().is_none_or(|eligible| eligible.contains(*name))
     })
+}
+
+/// Refuses `feature` while the swarm is below the feature level `needed`.
+pub(crate) fn check_level(view: &View, feature: &str, needed: u32) -> Result<()> {
+    let level = view.level();
+    if level >= needed {
+        return Ok(());
+    }
+    let message = format!("{feature} needs feature level {needed}, and the swarm has {level}");
+    Err(Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade all managers first"))
 }
 
 /// The highest feature level that all managers support, if it is above the swarm's.

@@ -11,7 +11,7 @@ use skep_api::{
 };
 use skep_template::Template;
 
-use crate::admit::automation::check_level;
+use crate::capabilities::check_level;
 use crate::change::Object;
 use crate::decide::constraint::all_hold;
 use crate::expand::{NODE_LABELS, node_label_keys};

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tonic::{Request, Status};
 
 use super::feed::{Encoding, Latest};
-use super::{Inner, SessionHandle, ended, removed};
+use super::{Inner, SessionHandle, absent, ended};
 use crate::response::Messages;
 
 struct Sender {
@@ -59,7 +59,7 @@ impl Sender {
             if changed.is_err() {
                 return Err(match self.inner.group.reader().view().node(self.talk.node) {
                     Some(_) => to_status(&super::SessionError::Invalid.into()),
-                    None => to_status(&removed()),
+                    None => to_status(&absent(&self.inner.group, self.talk.node)),
                 });
             }
             let Some(latest) = self.latest.borrow_and_update().clone() else { continue };

@@ -31,6 +31,7 @@ use skep_api::{
     Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, Peer, Result, Skew,
     TaskReport, Time,
 };
+use skep_manager_core::enrolment::Join;
 use skep_manager_core::{Change, Object};
 use skep_wire::{pb, to_status};
 use tokio::sync::Notify;
@@ -252,7 +253,7 @@ impl Inner {
             // must register again.
             Ok(()) if self.sessions.lock().is_open(node) => self.require_registration(node),
             Ok(()) => {}
-            Err(error) if error.kind == ErrorKind::NotFound => {
+            Err(_) if self.group.reader().view().node(node).is_none() => {
                 self.sessions.lock().forget(node);
             }
             Err(error) => {
@@ -305,7 +306,7 @@ impl Inner {
             .ok_or_else(|| Error::invalid("SessionRequest.description is missing"))?;
         let mut description = NodeDescription::try_from(description)?;
         if self.group.reader().view().node(node).is_none() {
-            return Err(removed());
+            return Err(absent(&self.group, node));
         }
         self.note_request(node, &headers, &mut description);
         self.busy.forget(node);
@@ -338,7 +339,7 @@ impl Inner {
         let (node, ended) = self.sessions.lock().find(id)?;
         if self.group.reader().view().node(node).is_none() {
             self.sessions.lock().forget(node);
-            return Err(removed());
+            return Err(absent(&self.group, node));
         }
         Ok(SessionHandle { id, node, ended })
     }
@@ -489,6 +490,12 @@ fn peer<T>(request: &Request<T>) -> Result<Peer> {
 /// The error for a node that is not in the store: it was removed, or never joined.
 fn removed() -> Error {
     skep_api::ErrorCode::NodeNotFound.error(&[])
+}
+
+/// [`removed`], unless the node's join has just counted as interrupted. Its next call resumes that.
+fn absent(group: &Group, node: Id<Node>) -> Error {
+    let is_joining = group.reader().view().get::<Join>(&node.to_string()).is_some();
+    if is_joining { SessionError::Invalid.into() } else { removed() }
 }
 
 /// Waits until a stream must close, and returns its final status.

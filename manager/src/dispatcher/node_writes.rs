@@ -8,7 +8,7 @@ use skep_api::{Error, ErrorKind, Id, Node, Result};
 use skep_manager_core::{Change, ENTRY_CHANGES_MAX, Object};
 use tokio::sync::oneshot;
 
-use super::{NODE_WRITES_MAX, removed};
+use super::{NODE_WRITES_MAX, absent};
 use crate::raft::{Group, ProposeError};
 
 /// The edits that accumulate during one commit form the next.
@@ -41,7 +41,7 @@ impl NodeWrites {
         tokio::spawn(skep_api::boxed(self.clone().flush()));
         let stopped = |_| Error::new(ErrorKind::Unavailable, "the manager is stopping");
         written.await.map_err(stopped)??;
-        self.group.reader().view().node(node).map(drop).ok_or_else(removed)
+        self.group.reader().view().node(node).map(drop).ok_or_else(|| absent(&self.group, node))
     }
 
     async fn flush(self: Arc<Self>) {

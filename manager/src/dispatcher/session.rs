@@ -13,7 +13,7 @@ use tracing::Span;
 
 use super::sessions::Session;
 use super::timing::jitter;
-use super::{Inner, SessionHandle, ended, removed};
+use super::{Inner, SessionHandle, absent, ended};
 
 /// The values whose change a node must act on. Its status and description are not among them.
 #[derive(Debug, Clone, PartialEq)]
@@ -73,7 +73,7 @@ impl SessionStream {
             let view = self.inner.group.reader().view();
             let now = self.inner.now();
             let Some(settings) = settings(&view, &self.talk, now) else {
-                return Err(to_status(&removed()));
+                return Err(to_status(&absent(&self.inner.group, self.talk.node)));
             };
             if self.sent.as_ref() != Some(&settings) {
                 let message = message(&view, &self.talk, &settings);

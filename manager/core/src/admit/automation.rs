@@ -1,8 +1,8 @@
 //! Checks of service options, such as schedules and autoscaling, that need the whole spec or the swarm.
 
 use skep_api::{
-    Autoscale, Error, ErrorKind, FileExposure, LlmEndpoint, Mode, Result, RolloutStage, Schedule,
-    ServiceSpec, TriggerGrant,
+    Autoscale, Error, FileExposure, LlmEndpoint, Mode, Result, RolloutStage, Schedule, ServiceSpec,
+    TriggerGrant,
 };
 
 use super::REPLICAS_MAX;
@@ -83,13 +83,8 @@ fn check_llm_token(spec: &ServiceSpec, endpoint: &LlmEndpoint) -> Result<()> {
 }
 
 /// An older manager that became the leader would ignore the option.
-pub(crate) fn check_level(view: &View, label: &str, needed: u32) -> Result<()> {
-    let level = view.level();
-    if level >= needed {
-        return Ok(());
-    }
-    let message = format!("label {label} needs feature level {needed}, and the swarm has {level}");
-    Err(Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade all managers first"))
+fn check_level(view: &View, label: &str, needed: u32) -> Result<()> {
+    crate::capabilities::check_level(view, &format!("label {label}"), needed)
 }
 
 fn check_unscheduled(spec: &ServiceSpec) -> Result<()> {

@@ -9,7 +9,7 @@ pub(crate) mod access;
 mod action;
 mod audit;
 pub(crate) mod authority;
-pub(crate) mod automation;
+mod automation;
 mod config;
 mod current_version;
 mod diff;

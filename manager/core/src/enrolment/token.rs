@@ -7,7 +7,8 @@ use skep_api::membership::JoinToken;
 use skep_api::{Digest, Error, ErrorKind, NodeSpec, Record, Result, SecretBytes, Time, excerpt};
 
 use super::{Join, LEVEL, precondition};
-use crate::admit::{automation::check_level, name};
+use crate::admit::name;
+use crate::capabilities::check_level;
 use crate::change::Change;
 use crate::store::{View, check_heartbeat};
 
