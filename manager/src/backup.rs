@@ -20,14 +20,13 @@ use bytes::Bytes;
 use futures_util::stream;
 use prost::Message;
 use skep_api::{Error, ErrorKind, Id, Node, Result};
-use skep_backup::{Location, REPORTS_TARGET_HEADER};
+use skep_backup::Location;
 use skep_images::ImageStore;
 use skep_manager_core::backup::BackupSettings;
 use skep_manager_core::{Store, View};
 use skep_wire::pb;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
-use tonic::metadata::MetadataMap;
 use zeroize::Zeroizing;
 
 use crate::crypt::{Cipher, KEY_LEN, OVERHEAD_LEN, RecordLocation, random};
@@ -173,33 +172,13 @@ impl Rebuild {
         Self { source, keep_workers, named, unlisted: lines.collect() }
     }
 
-    /// Whether backups continue. A client of 0.3.0 may have read a copy of the target.
+    /// Whether backups continue. They do for a client of 0.3.0, which would not report their end.
     pub(crate) fn continues(&self, settings: &BackupSettings) -> bool {
         let own = Location::parse(&settings.target, &settings.endpoint, "").ok();
-        self.named.as_ref().is_some_and(|(target, endpoint)| {
+        self.named.as_ref().is_none_or(|(target, endpoint)| {
             Location::parse(target, endpoint, "").is_ok_and(|named| Some(named) == own)
         })
     }
-}
-
-/// Reports that a complete restore has disabled the backups, unless the client does. A client of
-/// 0.3.0 prints no warning of these calls, so it gets an error.
-pub(crate) fn report_disabled(
-    settings: Option<&BackupSettings>,
-    client: &MetadataMap,
-) -> Result<()> {
-    let Some(settings) = settings.filter(|_| !client.contains_key(REPORTS_TARGET_HEADER)) else {
-        return Ok(());
-    };
-    let message = format!(
-        "the swarm is restored and running, but it is not backed up: it writes nothing to {}, \
-         because a client of Skep 0.3.0 names no target to the daemon",
-        settings.target
-    );
-    Err(Error::new(ErrorKind::FailedPrecondition, message).hint(
-        "unless this is a drill, run `skep backup enable`; `skep backup status` lists any data that \
-         is still to be restored",
-    ))
 }
 
 /// The unread rest of a backup.
@@ -282,13 +261,6 @@ impl Backup {
     /// Each line after those names a store that is newer than the state.
     pub fn rebuild(&mut self, source: String, keep_workers: bool) {
         self.rebuild = Some(Rebuild::new(&source, keep_workers));
-    }
-
-    /// The outcome for a client with these headers, once this file is restored. It is an error if
-    /// continuous backups have ended and the client would not say so.
-    pub fn outcome_for(&self, client: &MetadataMap) -> Result<()> {
-        // A rebuild reports this in its last step.
-        report_disabled(BackupSettings::of(&self.view).filter(|_| self.rebuild.is_none()), client)
     }
 
     /// Loads its images. A failure does not invalidate the state.
@@ -431,7 +403,7 @@ mod tests {
             ("state 1\ns3://b/p\nhttps://b.test", false),
             ("state 1\n/copy\n", false),
             ("state 1\n\n", false),
-            ("state 1", false),
+            ("state 1", true),
         ] {
             let rebuild = Rebuild::new(source, false);
             assert_eq!((&*rebuild.source, rebuild.continues(&settings)), ("state 1", continues));

@@ -68,9 +68,8 @@ impl Plugin for Full {
     async fn restore(
         &self,
         swarm: &Arc<Swarm>,
-        request: tonic::Request<Streaming<pb::RestoreSwarmRequest>>,
+        mut stream: Streaming<pb::RestoreSwarmRequest>,
     ) -> Created {
-        let (headers, _, mut stream) = request.into_parts();
         let first = stream.message().await?.unwrap_or_default();
         let restore = Restore {
             availability: availability(first.availability)?,
@@ -79,7 +78,6 @@ impl Plugin for Full {
             advertise_addr: first.advertise_addr,
             listen_addr: first.listen_addr,
             rebuild: None,
-            headers,
         };
         self.node(swarm).restore(restore).await.map_err(|error| to_status(&error))
     }

@@ -21,7 +21,7 @@ impl Rebuild for Service {
         &self,
         request: Request<Streaming<pb::RebuildSwarmRequest>>,
     ) -> Result<Response<pb::RebuildSwarmResponse>, Status> {
-        let (headers, _, mut stream) = request.into_parts();
+        let mut stream = request.into_inner();
         let pb::RebuildSwarmRequest { restore, source, keep_workers } =
             stream.message().await?.unwrap_or_default();
         let first = restore.unwrap_or_default();
@@ -33,7 +33,6 @@ impl Rebuild for Service {
             advertise_addr: first.advertise_addr,
             listen_addr: first.listen_addr,
             rebuild: Some((source, keep_workers)),
-            headers,
         };
         // Spawned, so that a client that is interrupted does not leave half a manager.
         let node = self.0.clone();

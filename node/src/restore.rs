@@ -26,7 +26,6 @@ pub(crate) struct Restore {
     pub(crate) availability: Availability,
     /// For `skep backup restore`: the backup's name, and whether the workers have survived.
     pub(crate) rebuild: Option<(String, bool)>,
-    pub(crate) headers: tonic::metadata::MetadataMap,
 }
 
 impl FullNode {
@@ -46,7 +45,6 @@ impl FullNode {
             Some((source, keep_workers)) => backup.rebuild(source, keep_workers),
             None => place.node_id = backup.manager_at(place.ip()).unwrap_or(place.node_id),
         }
-        let outcome = backup.outcome_for(&restore.headers);
         let mut others = backup.managers();
         others.retain(|manager| *manager != place.advertise_addr);
         machine.data_dir.forget()?;
@@ -74,7 +72,7 @@ impl FullNode {
         dialer.set_identity(&identity);
         let node_id = place.node_id;
         *state = self.lead(place, identity, (manager, bound)).await?;
-        outcome.map(|()| node_id)
+        Ok(node_id)
     }
 }
 

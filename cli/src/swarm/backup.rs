@@ -103,7 +103,7 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
         Some(pb::RestoreSwarmRequest { data, ..Default::default() })
     });
     let pieces = futures_util::stream::iter(std::iter::once(first).chain(more));
-    let done = client.node().restore_swarm(reporting_target(pieces)).await?.into_inner();
+    let done = client.node().restore_swarm(pieces).await?.into_inner();
     out::line(&format!(
         "Swarm restored: current node ({}) is now its only manager.\n\nExisting nodes \
              reconnect automatically. Remove lost managers with\n`skep node rm --force`, and \
@@ -111,13 +111,6 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
         done.node_id
     ))?;
     print_backup_target(client).await
-}
-
-/// A request of a command that calls [`print_backup_target`].
-pub(crate) fn reporting_target<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.metadata_mut().insert(skep_backup::REPORTS_TARGET_HEADER, 1_u32.into());
-    request
 }
 
 /// Says where a restored swarm writes its continuous backups.

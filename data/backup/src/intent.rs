@@ -1,9 +1,7 @@
-//! What a client adds to the requests of a restore. The released ones have no fields for it.
+//! What a client asks of `RestoreVolume`. The released request has no field for it.
 
 use skep_api::{Error, ErrorKind, Result};
 
-/// The metadata key of a client that reports whether a restored swarm is backed up.
-pub const REPORTS_TARGET_HEADER: &str = "skep-reports-target";
 /// The feature level from which a node replaces a volume's files. An earlier one merges them.
 const REPLACE_LEVEL: u32 = 7;
 

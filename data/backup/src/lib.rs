@@ -26,7 +26,7 @@ mod target;
 
 pub use budget::Thinning;
 pub use catalog::Catalog;
-pub use intent::{REPORTS_TARGET_HEADER, VolumeIntent};
+pub use intent::VolumeIntent;
 pub use key::{Encryptor, PublicKey, SecretKey};
 pub use manifest::{Checksum, LogSummary, Manifest, ManifestEntry};
 pub use state::{StateHeader, StateImage};

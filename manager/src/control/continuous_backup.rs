@@ -11,7 +11,6 @@ use skep_wire::{from_status, pb, to_status};
 use tonic::{Request, Status, Streaming};
 
 use super::Control;
-use crate::backup::report_disabled;
 use crate::continuous_backup::{Backups, check_managers, disabled, open_target};
 use crate::response::{Messages, RpcResult, answer};
 use crate::store_jobs::{Job, StoreJobs};
@@ -342,12 +341,7 @@ impl pb::backups_server::Backups for BackupService {
         request: Request<pb::AdvanceRebuildRequest>,
     ) -> RpcResult<pb::RebuildStatus> {
         let this = self.called(request.extensions(), "AdvanceRebuild").await?;
-        let ((headers, _, asked), view) = (request.into_parts(), this.control.view());
-        let releases =
-            asked.release && backup::progress(&view).is_some_and(|it| it.rebuild.holding);
-        let disabled = BackupSettings::stored(&view).filter(|it| releases && !it.enabled);
-        let reported = report_disabled(disabled, &headers);
-        answer(this.advance(asked).await.and_then(|status| reported.map(|()| status)))
+        answer(this.advance(request.into_inner()).await)
     }
 
     async fn restore_volume(

@@ -1,7 +1,6 @@
 //! Restoring a backup, and managers that are too old for their swarm.
 
 use skep_manager_core::FEATURE_LEVEL;
-use skep_manager_core::backup::BackupSettings;
 use skep_wire::from_status;
 
 use super::*;
@@ -53,37 +52,6 @@ async fn a_backup_is_a_swarm_again_with_its_authority_and_continues_from_there()
     let view = world.manager.view();
     assert!(view.service_named("web").is_some() && view.service_named("more").is_some());
     world.manager.shutdown().await;
-}
-
-#[tokio::test]
-async fn a_released_client_continues_no_backups_and_is_told_so() {
-    let (world, mut settings) = (World::new().await, BackupSettings::default());
-    let (root, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    (settings.enabled, settings.target) = (true, root.path().display().to_string());
-    let enable = settings.admit_put(&world.manager.view()).unwrap();
-    world.manager.group.propose(vec![enable]).await.unwrap();
-    let (file, key) = backup(&world, "").await;
-    world.manager.shutdown().await;
-
-    let mut opened = Backup::open(std::io::Cursor::new(file), &key, FEATURE_LEVEL).await.unwrap();
-    let mut headers = tonic::metadata::MetadataMap::new();
-    assert!(opened.outcome_for(&headers).unwrap_err().message.contains(&settings.target));
-    headers.insert(skep_backup::REPORTS_TARGET_HEADER, 1_u32.into());
-    opened.outcome_for(&headers).unwrap();
-
-    opened.rebuild("state".to_owned(), false);
-    let manager = Manager::restore(config(dir.path()), opened, Genesis::default()).await.unwrap();
-    assert_eq!(BackupSettings::of(&manager.view()), None);
-    let mut own = manager.view().node(node()).unwrap().clone();
-    own.status.state = skep_api::NodeState::Ready;
-    let ready = skep_manager_core::Change::Update(skep_manager_core::Object::Node(own));
-    manager.group.propose(vec![ready]).await.unwrap();
-    let mut client = pb::backups_client::BackupsClient::new(serve(&manager, node()));
-    let release = pb::AdvanceRebuildRequest { release: true, ..Default::default() };
-    let told = client.advance_rebuild(release.clone()).await.unwrap_err();
-    assert!(told.message().contains(&settings.target), "{told}");
-    assert!(!client.advance_rebuild(release).await.unwrap().into_inner().in_progress);
-    manager.shutdown().await;
 }
 
 #[tokio::test]

@@ -77,7 +77,7 @@ impl NodeControl for Service {
         &self,
         request: Request<Streaming<pb::RestoreSwarmRequest>>,
     ) -> Reply<pb::InitSwarmResponse> {
-        let node_id = self.plugin()?.restore(&self.swarm, request).await?.to_string();
+        let node_id = self.plugin()?.restore(&self.swarm, request.into_inner()).await?.to_string();
         Ok(Response::new(pb::InitSwarmResponse { node_id }))
     }
 

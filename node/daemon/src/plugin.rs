@@ -56,7 +56,7 @@ pub trait Plugin: Send + Sync {
     async fn restore(
         &self,
         swarm: &Arc<Swarm>,
-        request: tonic::Request<Streaming<pb::RestoreSwarmRequest>>,
+        file: Streaming<pb::RestoreSwarmRequest>,
     ) -> Created;
     /// Starts the member that is on disk, with its manager if it has one.
     async fn resume(

@@ -164,7 +164,6 @@ async fn advance(
     client: &Client,
     request: pb::AdvanceRebuildRequest,
 ) -> CliResult<pb::RebuildStatus> {
-    let request = crate::swarm::backup::reporting_target(request);
     Ok(client.backups().advance_rebuild(request).await?.into_inner())
 }
 
