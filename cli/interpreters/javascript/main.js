@@ -30,6 +30,8 @@ let initialContext;
 /** The runtime asks for it first, so that a task runs only once its app has loaded. */
 const LOAD_PATH = "/.well-known/skep/load";
 
+function passThroughOnException() {}
+
 /**
  * The third argument of a fetch handler.
  * @param {IncomingRequest} request
@@ -43,7 +45,7 @@ const contextOf = (request) => ({
       .then(hold())
       .then(() => request.release());
   },
-  passThroughOnException() {},
+  passThroughOnException,
 });
 
 /**

@@ -30,6 +30,9 @@ const FORBIDDEN = new Set([
   "upgrade",
 ]);
 const OK = { tag: "ok", val: null };
+const DISCARDED = { error: undefined };
+/** @type {Record<string, string>} the standard methods, by their names in WIT */
+const METHODS = {};
 
 /** A received request or response. */
 export class Incoming {
@@ -98,7 +101,7 @@ export class Incoming {
   /** @param {unknown} [error] */
   cancel(error) {
     if (this.#end) return;
-    this.#end = { error };
+    this.#end = error === undefined ? DISCARDED : { error };
     if (!this.#body) this.#message[Symbol.dispose]();
     else if (!this.#isReading) this.#close();
   }
@@ -117,25 +120,27 @@ export class Incoming {
 }
 
 export class IncomingRequest extends Incoming {
-  /** Called if the client leaves during a streamed response. */
-  onAbort = () => {};
+  /** @type {(() => void) | undefined} called if the client leaves during a streamed response */
+  onAbort;
 
   /** @param {any} request */
   constructor(request) {
     super(request, types.Request);
     const { tag, val } = request.getMethod();
     /** @type {string} */
-    this.method = val ?? tag.toUpperCase();
+    this.method = val ?? (METHODS[tag] ??= tag.toUpperCase());
     /** @type {string} */
     this.path = request.getPathWithQuery() ?? "/";
     /** @type {string} */
     this.authority = request.getAuthority() ?? "localhost";
-    this.scheme = request.getScheme()?.tag.toLowerCase() === "https" ? "https" : "http";
+    this.scheme = request.getScheme()?.tag === "HTTPS" ? "https" : "http";
   }
 
   /** @returns {HeaderList} */
   headersWithHost() {
-    return [["host", this.authority], ...this.headers.filter(([name]) => name !== "host")];
+    /** @type {HeaderList} */
+    const list = [["host", this.authority]];
+    return list.concat(this.headers.filter((pair) => pair[0] !== "host"));
   }
 }
 
@@ -146,9 +151,20 @@ function sourceOf(chunks) {
 }
 
 /** @param {any} future @param {unknown} value */
-async function complete(future, value) {
-  await future.write(value);
-  future.drop();
+function complete(future, value) {
+  future.write(value).then(() => future.drop());
+}
+
+/**
+ * Writes the trailers last. By then the host is waiting for them, which saves a call of the task.
+ * @param {Uint8Array} bytes @param {any} stream @param {any} trailers
+ */
+async function writeWhole(bytes, stream, trailers) {
+  const count = await stream.write(bytes);
+  if (count < bytes.length) await stream.writeAll(bytes.subarray(count));
+  stream.drop();
+  await trailers.write(OK);
+  trailers.drop();
 }
 
 /**
@@ -159,24 +175,28 @@ async function complete(future, value) {
  */
 function create(type, headers, body, request) {
   const isWhole = body instanceof Uint8Array;
-  const list = body instanceof Uint8Array ? [["content-length", fromLatin1(`${body.length}`)]] : [];
-  for (const [name, value] of headers) {
+  const list = isWhole ? [["content-length", fromLatin1(String(body.length))]] : [];
+  // Every response passes here, and the engine creates an iterator for each `of` and `[a, b] =`.
+  for (let at = 0; at < headers.length; at++) {
+    const { 0: name, 1: value } = headers[at];
     if (FORBIDDEN.has(name) || (isWhole && name === "content-length")) continue;
     list.push([name, fromLatin1(value)]);
   }
-  if (body instanceof Uint8Array && body.length > CHUNK_BYTES_MAX) body = sourceOf([body]);
   const fields = types.Fields.fromList(list);
   const stream = body && wit.Stream(wit.Stream.U8);
   const trailers = wit.Future(wit.Future.RESULT_OPTION_OTHER_ERROR_CODE);
-  const parts = [fields, stream && stream.readable, trailers.readable];
-  const [message, sent] = type === types.Request ? type.new(...parts, null) : type.new(...parts);
-  if (body && !(body instanceof Uint8Array)) {
-    pump(body, { stream: stream.writable, trailers: trailers.writable, sent }, request);
-    return message;
+  const { 0: message, 1: sent } =
+    type === types.Request
+      ? type.new(fields, stream && stream.readable, trailers.readable, null)
+      : type.new(fields, stream && stream.readable, trailers.readable);
+  if (!body || (isWhole && body.length <= CHUNK_BYTES_MAX)) {
+    sent.drop();
+    if (body) writeWhole(body, stream.writable, trailers.writable);
+    else complete(trailers.writable, OK);
+  } else {
+    const ends = { stream: stream.writable, trailers: trailers.writable, sent };
+    pump(isWhole ? sourceOf([body]) : body, ends, request);
   }
-  sent.drop();
-  if (stream) Promise.resolve(stream.writable.writeAll(body)).then(() => stream.writable.drop());
-  complete(trailers.writable, OK);
   return message;
 }
 
@@ -192,7 +212,7 @@ async function pump(source, { stream, trailers, sent }, request) {
     if (!isOpen) return;
     isOpen = false;
     source.cancel();
-    request?.onAbort();
+    request?.onAbort?.();
   };
   sent.read().then((/** @type {any} */ { tag }) => {
     sent.drop();

@@ -3,25 +3,32 @@
 import { Blob, blobOf, CHUNKS } from "./blob.js";
 import { concat, fromUtf8, isBinary, view } from "./bytes.js";
 import { decodeForm, encodeForm, FormData } from "./form.js";
-import { Headers } from "./headers.js";
+import { headersOf } from "./headers.js";
 import { LIST } from "./pairs.js";
 
-/** @import { Content, Source } from "../host/http.js" */
+/** @import { Content, HeaderList, Source } from "../host/http.js" */
+/** @import { Headers } from "./headers.js" */
 
 export const CONTENT = Symbol("content");
 export const HEADERS = Symbol("headers");
 const USED = Symbol("used");
 
 export class Body {
-  /** @type {Content | ReadableStream} */
-  [CONTENT] = null;
-  /** @type {Headers | (() => Headers)} */
-  [HEADERS] = emptyHeaders;
-  [USED] = false;
+  /**
+   * @param {Headers | HeaderList | (() => HeaderList)} headers a list, until the app asks for them
+   * @param {Content | ReadableStream} content
+   */
+  constructor(headers, content) {
+    this[HEADERS] = headers;
+    this[CONTENT] = content;
+    this[USED] = false;
+  }
 
+  /** @returns {Headers} */
   get headers() {
     const headers = this[HEADERS];
-    return typeof headers === "function" ? (this[HEADERS] = headers()) : headers;
+    if (LIST in headers) return headers;
+    return (this[HEADERS] = headersOf(typeof headers === "function" ? headers() : headers));
   }
 
   /** @returns {ReadableStream | null} */
@@ -56,7 +63,14 @@ export class Body {
   }
 }
 
-const emptyHeaders = () => new Headers();
+/** @param {Body} body @returns {HeaderList} */
+export function listOf(body) {
+  const headers = body[HEADERS];
+  return Array.isArray(headers) ? headers : body.headers[LIST];
+}
+
+/** @param {[string, string]} pair */
+const isType = (pair) => pair[0] === "content-type";
 
 /**
  * Sets the content, and its type unless there is one.
@@ -79,8 +93,8 @@ export function fill(body, value, type) {
   else if (value instanceof URLSearchParams)
     fill(body, `${value}`, "application/x-www-form-urlencoded;charset=UTF-8");
   else fill(body, `${value}`);
-  const list = body.headers[LIST];
-  if (type && !list.some((pair) => pair[0] === "content-type")) list.push(["content-type", type]);
+  const list = listOf(body);
+  if (type && !list.some(isType)) list.push(["content-type", type]);
 }
 
 /** @param {Body} body */

@@ -3,10 +3,10 @@
 import { STATUS_CODES } from "unenv/node/internal/http/constants";
 
 import { IncomingRequest, send } from "../host/http.js";
-import { Body, CONTENT, duplicate, fill, HEADERS, take } from "./body.js";
+import { Body, CONTENT, duplicate, fill, HEADERS, listOf, take } from "./body.js";
 import { Headers, headersOf, TOKEN } from "./headers.js";
 import { LIST } from "./pairs.js";
-import { normalize } from "./url.js";
+import { normalize, urlOf } from "./url.js";
 
 const STATE = Symbol("state");
 const WITHOUT_BODY = [204, 205, 304];
@@ -39,19 +39,15 @@ const RESPONSE_DEFAULTS = {
 const allowsBody = (method) => method !== "GET" && method !== "HEAD";
 
 export class Request extends Body {
-  /** @type {Record<string, any>} */
-  [STATE];
-
   /** @param {any} input @param {any} [init] */
   constructor(input, init) {
-    super();
     if (input instanceof IncomingRequest) {
-      const url = normalize(`${input.scheme}://${input.authority}${input.path}`);
-      this[STATE] = { url, method: input.method, incoming: input };
-      this[HEADERS] = () => headersOf(input.headersWithHost());
-      if (allowsBody(input.method)) this[CONTENT] = input;
+      super(input.headersWithHost.bind(input), allowsBody(input.method) ? input : null);
+      /** @type {Record<string, any>} */
+      this[STATE] = { url: urlOf(input), method: input.method, incoming: input };
       return;
     }
+    super([], null);
     /** @type {any} */
     const base = input instanceof Request ? input : undefined;
     /** @type {Record<string, any>} */
@@ -94,27 +90,16 @@ function methodOf(name) {
 }
 
 export class Response extends Body {
-  /** @type {Record<string, any>} */
-  [STATE];
-
   /** @param {unknown} [body] @param {any} [init] */
   constructor(body, init) {
-    super();
+    const headers = init?.headers;
+    super(headers === undefined ? [] : new Headers(headers), null);
     const status = (init?.status ?? 200) | 0;
     if (status < 200 || status > 599)
       throw new RangeError(`a status must be between 200 and 599, got ${status}`);
+    /** @type {Record<string, any>} */
     this[STATE] = { status, statusText: init?.statusText };
-    this[HEADERS] = new Headers(init?.headers);
-    if (body != null) this.#fill(body);
-  }
-
-  /** @param {unknown} body @param {string} [type] */
-  #fill(body, type) {
-    const { status } = this[STATE];
-    if (WITHOUT_BODY.includes(status))
-      throw new TypeError(`a response with status ${status} cannot have a body`);
-    fill(this, body, type);
-    return this;
+    if (body != null) fillResponse(this, body);
   }
 
   get ok() {
@@ -131,7 +116,7 @@ export class Response extends Body {
   static json(value, init) {
     const text = JSON.stringify(value);
     if (text === undefined) throw new TypeError(`a value of type ${typeof value} has no JSON form`);
-    return new Response(null, init).#fill(text, "application/json");
+    return fillResponse(new Response(null, init), text, "application/json");
   }
 
   /** @param {unknown} url */
@@ -139,6 +124,15 @@ export class Response extends Body {
     if (!REDIRECTS.includes(status)) throw new RangeError(`${status} is not a redirect status`);
     return new Response(null, { status, headers: { location: normalize(`${url}`) } });
   }
+}
+
+/** @param {Response} response @param {unknown} body @param {string} [type] */
+function fillResponse(response, body, type) {
+  const { status } = response[STATE];
+  if (WITHOUT_BODY.includes(status))
+    throw new TypeError(`a response with status ${status} cannot have a body`);
+  fill(response, body, type);
+  return response;
 }
 
 /** @param {object} state @param {Headers} [headers] @param {any} content @returns {Response} */
@@ -165,11 +159,15 @@ defineAttributes(Response, "Response", RESPONSE_DEFAULTS);
 
 /** @param {any} response @returns {import("../host/http.js").Reply} */
 export function replyOf(response) {
-  if (!(response instanceof Response) || !Reflect.get(response, "status")) {
+  const status = response?.status;
+  if (!(response instanceof Response) || !status) {
     throw new TypeError(`the fetch handler must return a Response with a status, got ${response}`);
   }
   const body = take(response);
-  return { status: Reflect.get(response, "status"), headers: response.headers[LIST], body };
+  // A subclass or the object itself may define its own `headers`.
+  const isPlain = response.constructor === Response && !Object.hasOwn(response, "headers");
+  const headers = isPlain ? listOf(response) : response.headers[LIST];
+  return { status, headers, body };
 }
 
 /** @param {unknown} input @param {unknown} [init] */

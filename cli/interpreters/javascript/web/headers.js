@@ -4,11 +4,21 @@ import { LIST, Pairs, remove, replace, valuesOf } from "./pairs.js";
 
 export const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 const VALUE = /^[^\0\r\n\u0100-\uffff]*$/;
+/** Clients can choose names, so both their number and their length are bounded. */
+const [NAMES_MAX, NAME_LENGTH_MAX] = [256, 64];
+/** @type {Map<unknown, string>} valid names that were used recently, and their lowercase forms */
+const names = new Map();
 
 /** @param {unknown} name */
 export function headerName(name) {
-  if (!TOKEN.test(`${name}`)) throw new TypeError(`"${name}" is not a valid header name`);
-  return `${name}`.toLowerCase();
+  const known = names.get(name);
+  if (known) return known;
+  const text = `${name}`;
+  if (!TOKEN.test(text)) throw new TypeError(`"${text}" is not a valid header name`);
+  const lowercase = text.toLowerCase();
+  if (names.size === NAMES_MAX) names.clear();
+  if (text.length <= NAME_LENGTH_MAX) names.set(text, lowercase);
+  return lowercase;
 }
 
 /** @param {unknown} value */
@@ -57,8 +67,14 @@ export class Headers extends Pairs {
   /** @param {string} name */
   get(name) {
     const key = headerName(name);
-    const values = valuesOf(this, key);
-    return values.length > 0 ? values.join(key === "cookie" ? "; " : ", ") : null;
+    const list = this[LIST];
+    /** @type {string | null} */
+    let value = null;
+    for (let at = 0; at < list.length; at++) {
+      if (list[at][0] !== key) continue;
+      value = value === null ? list[at][1] : value + (key === "cookie" ? "; " : ", ") + list[at][1];
+    }
+    return value;
   }
 
   getSetCookie() {

@@ -4,21 +4,32 @@ import library from "whatwg-url";
 
 const OCTET = String.raw`(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`;
 const HOST = String.raw`(?:[a-z\d_-]+\.)*[a-z][a-z\d_-]*|(?:${OCTET}\.){3}${OCTET}`;
-const NORMAL = new RegExp(
-  String.raw`^(https?:)//((${HOST})(?::([1-9]\d*))?)(/[\w!$%&'()*+,./:;=@~-]*)(\?[!$-&(-;=?-~]+)?$`,
-);
+/** A path without dot segments, and a query. */
+const TARGET = String.raw`((?:/(?!(?:\.|%2[eE]){1,2}(?:[/?]|$))[\w!$%&'()*+,.:;=@~-]*)+)(\?[!$-&(-;=?-~]+)?$`;
+const NORMAL = new RegExp(String.raw`^(https?:)//((${HOST})(?::([1-9]\d*))?)${TARGET}`);
+const NORMAL_TARGET = new RegExp(`^${TARGET}`);
 
 /** @param {string} text @returns its parts, if the parser would leave it as it is */
 function split(text) {
   const parts = NORMAL.exec(text);
-  if (!parts || parts[3].includes("xn--") || parts[5].includes("/.") || parts[5].includes("/%2"))
-    return null;
+  if (!parts || parts[3].includes("xn--")) return null;
   const port = Number(parts[4]);
   return port === 80 || port === 443 || port > 65535 ? null : parts;
 }
 
 /** @param {string} text */
 export const normalize = (text) => (split(text) ? text : new URL(text).toString());
+
+/** Most requests have the origin of the one before. */
+let last = { scheme: "", authority: "", origin: "" };
+
+/** @param {{scheme: string, authority: string, path: string}} request */
+export function urlOf({ scheme, authority, path }) {
+  if (!NORMAL_TARGET.test(path)) return normalize(`${scheme}://${authority}${path}`);
+  if (authority !== last.authority || scheme !== last.scheme)
+    last = { scheme, authority, origin: normalize(`${scheme}://${authority}/`).slice(0, -1) };
+  return last.origin + path;
+}
 
 export const { URLSearchParams } = library;
 
