@@ -1,12 +1,21 @@
-"""Compiles the dependencies. It runs in componentize-py, because bytecode is specific to a version of Python."""
+"""Compiles the dependencies for `skep.imports`. It runs in componentize-py, which has the right version of Python."""
 
-import compileall
+import marshal
 import os
-import py_compile
 import sys
 import warnings
+from pathlib import Path
 
 warnings.simplefilter("ignore")
-[deps] = [f"{path}/deps" for path in sys.path if os.path.isdir(f"{path}/deps")]
-# Images keep no modification times. A file that does not compile fails when the app imports it.
-compileall.compile_dir(deps, ddir="/deps", quiet=2, invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH)
+[deps] = [Path(path, "deps") for path in sys.path if os.path.isdir(f"{path}/deps")]
+index = {}
+with open(deps / "skep-bytecode", "wb") as archive:
+    for file in sorted(deps.rglob("*.py")):
+        name = f"/deps/{file.relative_to(deps)}"
+        try:
+            code = marshal.dumps(compile(file.read_bytes(), name, "exec", dont_inherit=True))
+        except Exception:  # It fails again if the app imports it.
+            continue
+        index[name] = len(code), archive.tell()
+        archive.write(code)
+(deps / "skep-bytecode.index").write_bytes(marshal.dumps(index))

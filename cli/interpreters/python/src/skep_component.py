@@ -9,7 +9,7 @@ from typing import Any
 
 from skep_wit import exports
 
-from skep import command, compat, server
+from skep import command, compat, handles, server
 
 # These need a terminal or a display, serve only development, or act when imported.
 OMITTED = {"__main__", "_pyrepl", "antigravity", "curses", "ensurepip", "idlelib", "pydoc_data"}
@@ -42,6 +42,7 @@ with warnings.catch_warnings(action="ignore"):
     for standard in sorted(sys.stdlib_module_names):
         preload(standard)
 compat.install()
+handles.install()
 # A collection would write to the snapshot's pages, which instances share.
 gc.collect()
 gc.freeze()

@@ -23,6 +23,7 @@ from .loop import Loop
 # Codes of the canonical ABI.
 EXIT, WAIT = 0, 2
 SUBTASK, RETURNED = 1, 2
+DROPPED = 1
 # A host timer cannot be cancelled, and keeps its call alive.
 TIMER_SECONDS_MAX = 1.0
 

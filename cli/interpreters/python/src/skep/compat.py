@@ -20,7 +20,7 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
-from . import clients, db, hashes, tls, wsgi  # noqa: F401 (`db` must be in the snapshot)
+from . import clients, db, handles, hashes, imports, tls, wsgi  # noqa: F401 (`db` must be in the snapshot)
 from .loop import Loop
 
 # Linked into the interpreter of an app that depends on it.
@@ -58,6 +58,7 @@ def settings() -> dict[str, Any]:
 @functools.cache
 def start() -> None:
     """Runs in each instance, before the app."""
+    handles.restore_weakref()
     random.seed()
     os.chdir(f"/app/{settings()['root']}")
     # Uploads pass through temporary files, and /tmp is small.
@@ -67,6 +68,7 @@ def start() -> None:
     paths = dict.fromkeys(map(os.path.abspath, (".", *extra, "src", "/app", "/deps")))
     sys.path[:] = filter(os.path.isdir, paths)
     sys.path_importer_cache.clear()
+    imports.install()
     sys.modules["skep"].__path__ = ["/deps/skep"]
     sys.argv, sys.dont_write_bytecode = ["skep"], True
     # The app's modules take precedence over the standard library's, which are already imported.
@@ -115,7 +117,7 @@ class Patcher:
         return spec
 
 
-class PatchingLoader(importlib.machinery.SourceFileLoader):
+class PatchingLoader(imports.Loader):
     def exec_module(self, module: Any) -> None:
         super().exec_module(module)
         PATCHES[self.name](module)

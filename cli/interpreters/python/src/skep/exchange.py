@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import Any
 
+import componentize_py_runtime as runtime
 import skep_wit
 from componentize_py_types import Err, Ok
 from skep_wit.imports import wasi_http_types_0_3_0 as http
@@ -14,6 +15,8 @@ CHUNK_BYTES = 64 * 1024
 HOP_BY_HOP = {"connection", "host", "http2-settings", "keep-alive", "te", "transfer-encoding", "upgrade"}
 HOP_BY_HOP |= {"proxy-authenticate", "proxy-authorization", "proxy-connection"}
 OK = Ok(None)
+METHODS = {kind: name.removeprefix("Method_").upper() for name, kind in vars(http).items() if "Method_" in name}
+del METHODS[http.Method_Other]
 
 new_outcome = skep_wit.result_unit_wasi_http_types_0_3_0_error_code_future
 new_trailers = skep_wit.result_option_wasi_http_types_0_3_0_fields_wasi_http_types_0_3_0_error_code_future
@@ -23,11 +26,10 @@ class Exchange:
     def __init__(self, request: Any) -> None:
         self.call = calls.current
         method = request.get_method()
-        self.method: str = getattr(method, "value", None) or type(method).__name__.removeprefix("Method_").upper()
+        self.method: str = METHODS.get(type(method)) or method.value
         self.path, _, self.query = str(request.get_path_with_query() or "/").partition("?")
         authority = request.get_authority() or "localhost"
-        with request.get_headers() as fields:
-            self.headers: list[tuple[str, bytes]] = [pair for pair in fields.copy_all() if pair[0] != "host"]
+        self.headers: list[tuple[str, bytes]] = [pair for pair in request.get_headers().copy_all() if pair[0] != "host"]
         self.headers.append(("host", authority.encode()))
         # The node sets these for every request from outside the swarm.
         named = dict(self.headers)
@@ -74,8 +76,13 @@ class Exchange:
         writer = self.writer
         if not self.has_body or not writer:
             return False
-        for offset in range(0, len(chunk), CHUNK_BYTES):
-            await writer.write_all(chunk[offset : offset + CHUNK_BYTES])
+        # Calls the host itself, because `write_all` nests four coroutines.
+        offset = 0
+        while offset < len(chunk) and not writer.reader_dropped:
+            started = runtime.stream_write(writer.type_, writer.handle, chunk[offset : offset + CHUNK_BYTES])
+            code, count = await calls.await_result(started)
+            writer.reader_dropped = code == calls.DROPPED
+            offset += count
         return not writer.reader_dropped
 
     def end(self, outcome: Any = OK) -> None:

@@ -1,6 +1,7 @@
 """Serves a WSGI app (PEP 3333)."""
 
 import contextvars
+import functools
 import io
 import sys
 import tempfile
@@ -12,6 +13,17 @@ from .exchange import Exchange
 
 # A larger body goes to a temporary file.
 BODY_IN_MEMORY_MAX = 1024 * 1024
+# More header names than a client usually sends.
+NAMES_MAX = 64
+CONSTANTS: dict[str, Any] = {
+    "SCRIPT_NAME": "",
+    "SERVER_PROTOCOL": "HTTP/1.1",
+    "wsgi.version": (1, 0),
+    "wsgi.input_terminated": True,
+    "wsgi.multithread": True,
+    "wsgi.multiprocess": True,
+    "wsgi.run_once": False,
+}
 
 # Requests overlap while they send their responses, so `threading.local` sees each as another thread of a pool.
 thread: contextvars.ContextVar[Any] = contextvars.ContextVar("thread", default=threading.main_thread())
@@ -46,31 +58,28 @@ async def serve(app: Any, exchange: Exchange) -> None:
 
 
 def environment(exchange: Exchange) -> dict[str, Any]:
-    environ: dict[str, Any] = {
-        "REQUEST_METHOD": exchange.method,
-        "SCRIPT_NAME": "",
-        "PATH_INFO": unquote(exchange.path.encode(), "latin-1"),
-        "QUERY_STRING": exchange.query.encode().decode("latin-1"),
-        "REMOTE_ADDR": exchange.client,
-        "SERVER_NAME": exchange.server[0],
-        "SERVER_PORT": str(exchange.server[1]),
-        "SERVER_PROTOCOL": "HTTP/1.1",
-        "wsgi.version": (1, 0),
-        "wsgi.url_scheme": exchange.scheme,
-        "wsgi.errors": sys.stderr,
-        "wsgi.input_terminated": True,
-        "wsgi.multithread": True,
-        "wsgi.multiprocess": True,
-        "wsgi.run_once": False,
-    }
+    environ, path = CONSTANTS.copy(), exchange.path
+    environ["REQUEST_METHOD"] = exchange.method
+    environ["PATH_INFO"] = path if path.isascii() and "%" not in path else unquote(path.encode(), "latin-1")
+    environ["QUERY_STRING"] = exchange.query.encode().decode("latin-1")
+    environ["REMOTE_ADDR"] = exchange.client
+    environ["SERVER_NAME"] = exchange.server[0]
+    environ["SERVER_PORT"] = str(exchange.server[1])
+    environ["wsgi.url_scheme"] = exchange.scheme
+    environ["wsgi.errors"] = sys.stderr
     for name, value in exchange.headers:
-        if "_" in name:  # It could pass for a header that a proxy has set.
-            continue
-        key, text = name.upper().replace("-", "_"), value.decode("latin-1")
-        if key not in ("CONTENT_LENGTH", "CONTENT_TYPE"):
-            key = f"HTTP_{key}"
-        environ[key] = environ[key] + ("; " if name == "cookie" else ",") + text if key in environ else text
+        if key := key_of(name):
+            text = value.decode("latin-1")
+            environ[key] = environ[key] + ("; " if name == "cookie" else ",") + text if key in environ else text
     return environ
+
+
+@functools.lru_cache(NAMES_MAX)
+def key_of(header: str) -> str | None:
+    if "_" in header:  # It could pass for a header that a proxy has set.
+        return None
+    key = header.upper().replace("-", "_")
+    return key if key in ("CONTENT_LENGTH", "CONTENT_TYPE") else f"HTTP_{key}"
 
 
 async def respond(app: Any, environ: dict[str, Any], exchange: Exchange) -> None:
