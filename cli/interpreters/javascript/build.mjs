@@ -8,7 +8,7 @@ import path from "node:path";
 import { componentize } from "componentize-qjs";
 import { build } from "esbuild";
 
-import { linkHashes } from "./link.mjs";
+import { linkNative } from "./link.mjs";
 
 // One directory of each is needed, so they are unpacked without their large dependencies.
 const WASI = {
@@ -110,4 +110,4 @@ const { outputFiles } = await build({
 const { component } = await componentize({ witPath: "wit", jsSource: outputFiles[0].text });
 const wasm = await import(`./${unpack(TOOLS)}/wasm-tools.js`);
 await wasm.$init;
-fs.writeFileSync("interpreter.wasm", linkHashes(component, wasm.tools));
+fs.writeFileSync("interpreter.wasm", linkNative(component, wasm.tools));

@@ -5,11 +5,13 @@
 
 import { createHash } from "node:crypto";
 import fs from "node:fs";
-import { isBuiltin } from "node:module";
+import { createRequire, isBuiltin } from "node:module";
 import path from "node:path";
 
 import { eachMapping, TraceMap } from "@jridgewell/trace-mapping";
-import { build, formatMessages, transform } from "esbuild";
+
+// An `import` would scan the package for its exports, which takes longer than bundling an edit.
+const { build, formatMessages, transform } = createRequire(import.meta.url)("esbuild");
 
 /**
  * `app` is the copy of the project, and `installed` the directory from which packages are resolved.

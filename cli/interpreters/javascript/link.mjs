@@ -1,4 +1,4 @@
-// Links compiled hash functions into the interpreter. In QuickJS they take seconds per megabyte.
+// Links native.wat into the interpreter. In QuickJS, its hash functions would take seconds per megabyte.
 
 import fs from "node:fs";
 
@@ -11,7 +11,7 @@ const [COMPONENT, INSTANCES, IMPORTS] = [4, 5, 10];
 /** @typedef {{parse(text: string): Uint8Array, print(binary: Uint8Array): string}} Tools */
 
 /** @param {Tools} tools */
-function hashesComponent(tools) {
+function nativeComponent(tools) {
   const library = fs.readFileSync("node_modules/hash-wasm/dist/index.esm.js", "utf8");
   const modules = [...HASHES, "scrypt"].map((name, index) => {
     const encoded = new RegExp(`= "${name}";\\s*var data\\S* = "(.*?)"`).exec(library)?.[1];
@@ -27,7 +27,7 @@ function hashesComponent(tools) {
       (core instance $${name} (instantiate $${name} (with "shared" (instance $shared))))`;
   });
   return tools.parse(
-    fs.readFileSync("hashes.wat", "utf8").replace(";; MODULES", () => modules.join("\n")),
+    fs.readFileSync("native.wat", "utf8").replace(";; MODULES", () => modules.join("\n")),
   );
 }
 
@@ -51,21 +51,21 @@ function section(id, content) {
 }
 
 /**
- * Replaces the import of `hashes` with an instance of a nested component. The instance keeps the
+ * Replaces the import of `native` with an instance of a nested component. The instance keeps the
  * import's index. The component becomes the first, so the indexes of the others grow by one.
  * @param {Buffer} component @param {Tools} tools
  */
-export function linkHashes(component, tools) {
+export function linkNative(component, tools) {
   const linked = [component.subarray(0, 8)];
   for (const { id, content } of sections(component)) {
-    const isHashes = id === IMPORTS && content.includes("skep:javascript/hashes");
-    if ((isHashes || id === INSTANCES) && content[0] !== 1)
+    const isNative = id === IMPORTS && content.includes("skep:javascript/native");
+    if ((isNative || id === INSTANCES) && content[0] !== 1)
       throw new Error(`section ${id} must have one entry, but has ${content[0]}`);
     // An instantiation is a zero, the component's index and the arguments.
     if (id === INSTANCES && content[1] === 0) content[2]++;
-    if (isHashes)
+    if (isNative)
       linked.push(
-        section(COMPONENT, hashesComponent(tools)),
+        section(COMPONENT, nativeComponent(tools)),
         section(INSTANCES, Uint8Array.of(1, 0, 0, 0)),
       );
     else linked.push(section(id, content));

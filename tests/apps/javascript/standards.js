@@ -90,6 +90,9 @@ const checks = {
       "/a?b=1",
       "/a/../b",
       "/a/%2e%2E/b",
+      "/.a/..b/.../%20",
+      "/a/.%2E?b/..",
+      "/a/.",
       "//b:80/?",
       "/\\c",
       "/é?'#x",
@@ -222,6 +225,16 @@ const checks = {
   malformedText: () =>
     ["c080", "eda080", "f4908080", "e28241", "2500"].map((bytes) =>
       new TextDecoder().decode(Buffer.from(bytes, "hex")),
+    ),
+  // Long text is converted in pieces of 16,384.
+  longText: () =>
+    [16381, 16382, 16383, 16384].map((length) => {
+      const bytes = Buffer.from(`${"a".repeat(length)}😀\ufeff\0é\ud800`);
+      return [hex(bytes.subarray(length - 1)), bytes.toString().slice(length - 1)];
+    }),
+  longMalformedText: () =>
+    ["80", "c1bf", "e09fbf", "eda080", "f08fbfbf", "f4908080", "f48fbfbf", "e28241", "e282"].map(
+      (bytes) => new TextDecoder().decode(Buffer.from("20".repeat(300) + bytes, "hex")).trim(),
     ),
   inspection: () => format("%d", 1, structuredClone({ a: new Map([[1, new Date(0)]]) })),
 };

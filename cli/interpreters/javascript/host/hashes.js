@@ -1,7 +1,7 @@
-// The compiled functions of hashes.wat, in the shape that the HMAC and HKDF of @noble/hashes accept.
+// The compiled functions of native.wat, in the shape that the HMAC and HKDF of @noble/hashes accept.
 
 import { hmac } from "@noble/hashes/hmac";
-import compiled from "skep:javascript/hashes";
+import compiled from "skep:javascript/native";
 
 import { concat } from "../web/bytes.js";
 

@@ -30,7 +30,6 @@ const FORBIDDEN = new Set([
   "upgrade",
 ]);
 const OK = { tag: "ok", val: null };
-const DISCARDED = { error: undefined };
 /** @type {Record<string, string>} the standard methods, by their names in WIT */
 const METHODS = {};
 
@@ -101,7 +100,7 @@ export class Incoming {
   /** @param {unknown} [error] */
   cancel(error) {
     if (this.#end) return;
-    this.#end = error === undefined ? DISCARDED : { error };
+    this.#end = { error };
     if (!this.#body) this.#message[Symbol.dispose]();
     else if (!this.#isReading) this.#close();
   }

@@ -25,7 +25,6 @@ pub(super) const SOURCES: &[(&str, &str)] = sources![
     "build.mjs",
     "bundle.mjs",
     "globals.js",
-    "hashes.wat",
     "host/files.js",
     "host/hashes.js",
     "host/http.js",
@@ -36,6 +35,7 @@ pub(super) const SOURCES: &[(&str, &str)] = sources![
     "host/timers.js",
     "link.mjs",
     "main.js",
+    "native.wat",
     "node/buffer.js",
     "node/crypto.js",
     "node/http.js",
@@ -99,6 +99,8 @@ pub(super) fn prepare(
         "dependencies": entry.dependencies,
     });
     let mut node = command("node", &cache.with_file_name("work"));
+    // The bundler makes no connection, and parsing certificates can double the start of Node.js.
+    node.env_remove("NODE_EXTRA_CA_CERTS");
     node.arg("bundle.mjs").arg(job.to_string()).stdout(Stdio::piped());
     Ok(run(&mut node, &format!("bundle {}", entry.file))?.trim_end().into())
 }

@@ -1,4 +1,4 @@
-;; The interface `hashes` of world.wit, over the compiled modules of hash-wasm, which link.mjs inserts.
+;; The interface `native` of world.wit, over the compiled modules of hash-wasm, which link.mjs inserts.
 ;; They share one memory and overwrite each other's variables, so the caller keeps each state.
 (component
   (core module $memory
@@ -92,7 +92,43 @@
         (i32.mul (i32.mul (local.get $r) (i32.const 128)) (i32.add (local.get $n) (i32.const 3)))))
       (i32.store (i32.const 0x10000) (local.get $blocks))
       (call $scrypt (local.get $r) (local.get $n) (local.get $p))
-      (call $list (local.get $blocks) (local.get $length))))
+      (call $list (local.get $blocks) (local.get $length)))
+
+    ;; The engine converts a string as it passes one, so these two return their argument as the other type.
+    (export "encode" (func $list))
+
+    (func (export "decode") (param $start i32) (param $length i32) (result i32)
+      (i64.store (i32.const 4) (i64.load (call $list (local.get $start) (local.get $length))))
+      ;; A malformed string would trap.
+      (i32.store (i32.const 0) (call $is_utf8 (local.get $start) (i32.add (local.get $start) (local.get $length))))
+      (i32.const 0))
+
+    (func $is_utf8 (param $at i32) (param $end i32) (result i32) (local $point i32) (local $size i32) (local $next i32)
+      (block $invalid
+        (loop $character
+          (if (i32.eq (local.get $at) (local.get $end)) (then (return (i32.const 1))))
+          (local.set $point (i32.load8_u (local.get $at)))
+          (local.set $at (i32.add (local.get $at) (i32.const 1)))
+          (br_if $character (i32.lt_u (local.get $point) (i32.const 0x80)))
+          (br_if $invalid (i32.lt_u (local.get $point) (i32.const 0xc2)))
+          (br_if $invalid (i32.gt_u (local.get $point) (i32.const 0xf4)))
+          ;; The first byte begins with a one for each byte of the character.
+          (local.set $size (i32.clz (i32.shl (i32.xor (local.get $point) (i32.const 0xff)) (i32.const 24))))
+          (local.set $point (i32.and (local.get $point) (i32.shr_u (i32.const 0x7f) (local.get $size))))
+          (local.set $next (i32.add (local.get $at) (i32.sub (local.get $size) (i32.const 1))))
+          (br_if $invalid (i32.gt_u (local.get $next) (local.get $end)))
+          (loop $continuation
+            (br_if $invalid (i32.ne (i32.and (i32.load8_u (local.get $at)) (i32.const 0xc0)) (i32.const 0x80)))
+            (local.set $point
+              (i32.or (i32.shl (local.get $point) (i32.const 6)) (i32.and (i32.load8_u (local.get $at)) (i32.const 0x3f))))
+            (br_if $continuation (i32.ne (local.tee $at (i32.add (local.get $at) (i32.const 1))) (local.get $next))))
+          ;; An overlong form: three bytes need more than 11 bits, and four more than 16.
+          (br_if $invalid
+            (i32.eqz (i32.shr_u (local.get $point) (i32.sub (i32.mul (local.get $size) (i32.const 5)) (i32.const 4)))))
+          ;; A surrogate.
+          (br_if $invalid (i32.eq (i32.and (local.get $point) (i32.const -0x800)) (i32.const 0xd800)))
+          (br_if $character (i32.le_u (local.get $point) (i32.const 0x10ffff)))))
+      (i32.const 0)))
   (core instance $calls (instantiate $calls (with "shared" (instance $shared)) (with "scrypt" (instance $scrypt))))
   (alias core export $shared "memory" (core memory $memory))
   (alias core export $calls "allocate" (core func $allocate))
@@ -106,4 +142,8 @@
     (result (list u8)) (canon lift (core func $calls "iterate") (memory $memory) (realloc $allocate)))
   (func (export "mix") (param "blocks" (list u8)) (param "r" u32) (param "n" u32) (param "p" u32)
     (result (list u8)) (canon lift (core func $calls "mix") (memory $memory) (realloc $allocate)))
+  (func (export "encode") (param "text" string) (result (list u8))
+    (canon lift (core func $calls "encode") (memory $memory) (realloc $allocate)))
+  (func (export "decode") (param "bytes" (list u8)) (result (option string))
+    (canon lift (core func $calls "decode") (memory $memory) (realloc $allocate)))
 )
