@@ -56,7 +56,9 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
         sources::install_peers()?;
     }
     install::programs(&[("wrk", "wrk")])?;
-    guests::build()?;
+    if named != ["sources"] {
+        guests::build()?;
+    }
     let rounds = if is_quick { 1 } else { ROUNDS };
     let bench = Bench { binary: release::build()?, is_quick, rounds };
     println!();
