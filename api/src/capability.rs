@@ -28,6 +28,8 @@ pub const LLM: &str = "llm";
 pub const MIDDLEWARE: &str = "middleware";
 /// The node reports its named volumes and its busy tasks.
 pub const NODE_REPORTS: &str = "node-reports";
+/// The node keeps the slots with a [grant](crate::SlotGrant) running while it is offline.
+pub const OWNED_SLOTS: &str = "owned-slots";
 /// The node reads assignment items that are sent as compressed deltas.
 pub const PACKED_ITEMS: &str = "packed-items";
 /// The node encrypts its connections to a store with a `rediss://` URL.
@@ -83,6 +85,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (IDLE_STOP, 6),
     (INBOUND_HTTP, 6),
     (LLM, 6),
+    (OWNED_SLOTS, 7),
     (MIDDLEWARE, 6),
     (ROUTE_OPTIONS, 6),
     (ROUTE_PATTERNS, 6),

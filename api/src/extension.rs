@@ -58,6 +58,9 @@ pub struct GrantExtension {
     /// Whether the node reports the task's [outcomes](crate::RequestOutcomes), for a roll-out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_requests: bool,
+    /// The task's part in its slot, if the node keeps that running while it is offline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot: Option<Box<crate::SlotGrant>>,
 }
 
 /// The files of a task that its node renders as Go templates.

@@ -54,6 +54,7 @@ mod schedule;
 mod secret;
 mod session_timing;
 mod signing_key;
+mod slot;
 mod spawn;
 mod spec;
 pub mod spin_abi;
@@ -141,6 +142,7 @@ pub use schedule::{Overlap, RunState, Schedule, ScheduleStatus, ScheduledRun};
 pub use secret::SecretBytes;
 pub use session_timing::SessionTiming;
 pub use signing_key::SigningKey;
+pub use slot::{SlotGrant, Verdict};
 pub use spawn::{boxed, essential_task};
 pub use spec::{
     ComponentSpec, ConfigRef, EndpointMode, EndpointSpec, FileTarget, Healthcheck, LogDriver, Mode,

@@ -12,6 +12,7 @@ mod subject;
 mod task_cause;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 pub use self::detail::Detail;
 pub(crate) use self::disk::DiskSymptom;

@@ -4,7 +4,8 @@
 //! This crate has no effects. [`step`] compares a task's desired and observed state and returns the
 //! next action; the shell performs it, records the result, and repeats until it gets
 //! [`Step::Wait`]. [`WantedSet`] holds the node's assignments as typed items and reports which
-//! tasks a message affects. A node caches it for starts without a manager.
+//! tasks a message affects. A node caches it for starts without a manager. It also decides what runs
+//! in the slots that the node owns, so shells get their steps through [`WantedSet::step`].
 //!
 //! Invariants:
 //! - a task's reported state only advances, and a task that ended is never restarted;

@@ -8,21 +8,20 @@
 //! | is stopped or prepared | `Hold`, which releases the volume |
 //! | is idle | `Wait` |
 //!
-//! Its reported state stays, so managers replace nothing, and [`step`] starts it again. No pause is
+//! Its reported state stays, so managers replace nothing, and the usual step starts it again. No pause is
 //! stored, so none outlasts the node's process.
 
 use std::time::Duration;
 
-use skep_api::{TaskState, Time};
+use skep_api::TaskState;
 
-use crate::{Observed, Run, Step, Wanted, step};
+use crate::{Observed, Run, Step, Wanted};
 
 /// The longest grace period for a pause. The task serves no new client meanwhile.
 pub const PAUSE_GRACE_MAX: Duration = Duration::from_secs(60);
 
 /// The next step of a paused task. A run that this has stopped stays paused until it is idle.
-pub fn step_paused(wanted: Wanted<'_>, seen: &Observed, now: Time) -> Step {
-    let usual = step(wanted, seen, now);
+pub fn step_paused(wanted: Wanted<'_>, seen: &Observed, usual: Step) -> Step {
     let Wanted::Listed(task) = wanted else { return usual };
     let is_wanted = (TaskState::Ready..TaskState::Shutdown).contains(&task.desired);
     let has_ended = task.status.state.is_terminal() || seen.status.state.is_terminal();

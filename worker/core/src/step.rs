@@ -270,7 +270,7 @@ impl Observed {
     }
 
     /// A state with an error. It keeps the previous message, as Swarm's agent does.
-    fn troubled(&self, state: TaskState, err: &str, now: Time) -> TaskStatus {
+    pub(crate) fn troubled(&self, state: TaskState, err: &str, now: Time) -> TaskStatus {
         TaskStatus { state, at: now, err: err.to_owned(), exit: None, ..self.status.clone() }
     }
 }
@@ -347,26 +347,38 @@ fn is_over(task: &Assignment) -> bool {
 /// A partitioned node's step for a failed run, if the policy leaves an attempt. It waits out the
 /// delay first; a manager that is back by then decides as usual.
 fn start_again(task: &Assignment, seen: &Observed, now: Time) -> Option<Step> {
-    let Run::Ended { how, at } = &seen.run else { return None };
-    let (code, why) = how.failure()?;
-    let policy = task.restart.as_ref()?;
-    let on_its_own = seen.contact == Contact::CutOff
-        && seen.status.state == TaskState::Running
-        && !is_over(task)
-        && policy.condition != RestartCondition::None;
-    if !on_its_own || !has_attempts(policy, seen, *at) {
+    let has_failed = matches!(&seen.run, Run::Ended { how, .. } if how.failure().is_some());
+    let on_its_own = seen.contact == Contact::CutOff && seen.status.state == TaskState::Running;
+    (has_failed && on_its_own).then(|| restart_by_policy(task, seen, now))?
+}
+
+/// The step towards another run after one that ended by itself, if the task's policy allows it.
+pub(crate) fn restart_by_policy(task: &Assignment, seen: &Observed, now: Time) -> Option<Step> {
+    let Run::Ended { at, .. } = seen.run else { return None };
+    let (policy, end) = (task.restart.as_ref()?, ended(seen, at)?);
+    if is_over(task) || seen.status.state.is_terminal() || !may_restart(policy, seen, &end) {
         return None;
     }
-    let due = at.after(restart_delay(policy, &seen.restarted, *at));
+    let due = at.after(restart_delay(policy, &seen.restarted, at));
     if now < due {
         return Some(Step::Wait(Some(due)));
     }
     Some(Step::Restart(TaskStatus {
-        exit: Some(ExitInfo { code }),
+        exit: end.exit,
         restarts: seen.status.restarts + 1,
         failures: seen.status.failures + 1,
-        ..seen.troubled(TaskState::Running, &why, now)
+        ..seen.troubled(seen.status.state, &end.err, now)
     }))
+}
+
+/// Whether the policy allows another run after one that ended with this status.
+pub(crate) fn may_restart(policy: &RestartPolicy, seen: &Observed, end: &TaskStatus) -> bool {
+    let by_condition = match policy.condition {
+        RestartCondition::None => false,
+        RestartCondition::OnFailure => end.state != TaskState::Complete,
+        RestartCondition::Any => true,
+    };
+    by_condition && has_attempts(policy, seen, end.at)
 }
 
 /// The delay after a run that failed at `failed_at`. The default delay backs off as on managers.

@@ -5,6 +5,7 @@
 //! starts while no manager is reachable uses its cached assignments.
 
 mod assignment_cache;
+mod slot;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,7 @@ pub struct WantedSet {
     recalled: Option<Time>,
     /// The standby tasks that this node has started itself.
     woken: BTreeSet<Id<Task>>,
+    slots: slot::Slots,
 }
 
 /// The changes of one message that the shell must act on.
@@ -66,7 +68,8 @@ impl WantedSet {
         let update = self.decoder.read(message);
         let before = (update.kind == AssignmentsKind::Complete).then(|| {
             let decoder = std::mem::take(&mut self.decoder);
-            std::mem::replace(self, Self { decoder, ..Self::default() })
+            let slots = std::mem::take(&mut self.slots);
+            std::mem::replace(self, Self { decoder, slots, ..Self::default() })
         });
         let mut affected = Affected::default();
         let mut regranted = BTreeSet::new();
@@ -98,6 +101,7 @@ impl WantedSet {
         }
         affected.ports |= node_before != self.node_extension();
         affected.tasks.extend(regranted.into_iter().filter(|id| self.tasks.contains_key(id)));
+        self.update_slots(&mut affected);
         affected
     }
 
@@ -148,7 +152,10 @@ impl WantedSet {
 
     /// The extension of a task's grant. One that did not decode is an error, never the default.
     pub fn extension(&self, task: Id<Task>) -> Result<GrantExtension> {
-        self.or_default(ItemKey::Grant(task), self.grants.get(&task))
+        let granted = self.original_of(task).unwrap_or(task);
+        let mut extension = self.or_default(ItemKey::Grant(granted), self.grants.get(&granted))?;
+        self.adapt_extension(task, &mut extension);
+        Ok(extension)
     }
 
     /// The assignments that concern the node as a whole.

@@ -11,6 +11,7 @@ mod offline;
 mod pause;
 mod preparing;
 mod pressure;
+mod slots;
 mod standby;
 mod storage;
 mod triggers;
@@ -188,7 +189,7 @@ impl<E: Engine> Supervisor<E> {
             let is_alone = self.contact() == Contact::CutOff;
             let wake_at = self.wakes.values().copied().chain(self.port_retry);
             let wake_at = wake_at.chain(self.look_at).chain(self.cpu_load.sample_at);
-            let wake_at = wake_at.chain(self.triggers.sample_at).min();
+            let wake_at = wake_at.chain(self.triggers.sample_at).chain(self.slots_due()).min();
             tokio::select! {
                 () = stop.cancelled() => break,
                 Some(message) = assignments.recv() => self.assigned(message).await,
@@ -200,6 +201,7 @@ impl<E: Engine> Supervisor<E> {
                 () = demands.demanded(), if is_alone => self.wake_standbys().await,
                 () = sleep_until(wake_at) => self.woken().await,
             }
+            self.settle_slots().await;
             self.flush_reports();
         }
         self.keep_last().await;
@@ -254,9 +256,7 @@ impl<E: Engine> Supervisor<E> {
                 entry.seen.stop_grace = task.grant.stop_grace;
                 self.parts.fabric.outside().regrant(*id, &task.grant);
                 self.parts.fabric.outside().close_denied(*id, &task.grant, task.desired);
-                if !task.status.state.is_terminal() {
-                    self.parts.present.wanted(task);
-                }
+                self.retain_image(task);
                 // A task that stops loses its extension, and its counts may not be reported yet.
                 if self.wanted.extension(*id).is_ok_and(|it| it.reports_requests) {
                     self.parts.present.watch(*id);
@@ -392,17 +392,19 @@ impl<E: Engine> Supervisor<E> {
     /// Executes a task's steps until it has to wait.
     fn advance(&mut self, id: Id<Task>) {
         self.wakes.remove(&id);
-        while let Some(entry) = self.tasks.get_mut(&id) {
+        while let Some((step, entry)) = self.next_step(id).zip(self.tasks.get_mut(&id)) {
             let _span = entry.span.clone().entered();
             let wanted = self.wanted.wanted(id, self.cache.now());
-            match self.paused.step(id, wanted, &entry.seen) {
+            match self.paused.step(id, wanted, &entry.seen, step) {
                 Step::Report(status) => {
                     tracing::debug!(state = status.state.name(), "a task's status changed");
                     if status.state.is_terminal() {
                         // It may have been held ready, with its secrets and volumes.
                         entry.prepared = None;
                         self.parts.volumes.release(id);
-                        self.parts.present.over(id);
+                        if !self.wanted.is_in_owned_slot(id) {
+                            self.parts.present.over(id);
+                        }
                     }
                     self.outbox.insert(id, report(id, &status));
                     if let (Some(tracer), Some(task)) = (&self.parts.tracer, self.wanted.task(id)) {

@@ -62,7 +62,8 @@ fn a_pause_ends_no_task_interrupts_no_job_and_delays_no_shutdown() {
         (Shutdown, Running, stopped(), "report shutdown"),
     ] {
         let task = wanted(desired, state);
-        let step = words(&crate::step_paused(Wanted::Listed(&task), &seen(state, run), NOW));
+        let (wanted, seen) = (Wanted::Listed(&task), seen(state, run));
+        let step = words(&crate::step_paused(wanted, &seen, step(wanted, &seen, NOW)));
         assert!(step.to_lowercase().starts_with(expected), "{step}, not {expected}");
     }
 }

@@ -78,10 +78,11 @@ impl WantedSet {
             let status = newest(task.task).unwrap_or_else(|| task.status.clone());
             let task =
                 self.as_assigned(task).unwrap_or_else(|| Assignment { status, ..task.clone() });
-            Assignment { registry_auth: None, ..task }
+            let desired = self.original_of(task.task).map_or(task.desired, |_| TaskState::Remove);
+            Assignment { registry_auth: None, desired, ..task }
         });
         let tasks: Vec<Assignment> = tasks.collect();
-        let mut offline = offline_secrets(&tasks, now.since(heard_at));
+        let mut offline = self.offline_secrets(&tasks, now.since(heard_at));
         offline.extend(self.offline_password_files(heard_at, now));
         let mut items = Vec::with_capacity(tasks.len());
         items.extend(tasks.into_iter().map(|task| AssignmentItem::Task(Box::new(task))));
@@ -97,7 +98,8 @@ impl WantedSet {
 
     /// Applies the cached assignments of `node`, until managers send new ones.
     pub fn recall(&mut self, snapshot: Kept, node: Id<Node>) -> Affected {
-        let Kept { heard_at, items: set, .. } = snapshot;
+        let Kept { heard_at, items: mut set, .. } = snapshot;
+        self.resume_stand_ins(&mut set);
         let all = Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() };
         let affected = self.apply(all);
         self.recalled = Some(heard_at);
@@ -118,7 +120,7 @@ impl WantedSet {
     /// Drops the offline secrets and certificates that have expired.
     pub fn return_secrets(&mut self, now: Time) {
         if let Some(heard_at) = self.recalled {
-            let mut offline = offline_secrets(self.tasks(), now.since(heard_at));
+            let mut offline = self.offline_secrets(self.tasks(), now.since(heard_at));
             offline.extend(self.offline_password_files(heard_at, now));
             self.secrets.retain(|id, _| offline.contains(id));
             let services = self.offline_services(heard_at, now);
@@ -138,7 +140,10 @@ impl WantedSet {
     /// with managers.
     pub fn offline_services(&self, heard_at: Time, now: Time) -> BTreeSet<Id<Service>> {
         let silence = now.since(self.recalled.unwrap_or(heard_at));
-        self.tasks().filter(|task| is_offline(task, silence)).map(|task| task.service).collect()
+        self.tasks()
+            .filter(|task| self.is_offline(task, silence))
+            .map(|task| task.service)
+            .collect()
     }
 
     /// The secrets with which the routes of the services with offline secrets check passwords.
@@ -187,21 +192,22 @@ impl WantedSet {
         let all_here = task.grant.files.iter().all(|file| is_here(file.source));
         (!all_here).then_some(Withheld::Lost)
     }
-}
 
-/// The secrets that a node may cache, `silence` after the last contact with managers.
-fn offline_secrets<'a>(
-    tasks: impl IntoIterator<Item = &'a Assignment>,
-    silence: Duration,
-) -> BTreeSet<Id<Secret>> {
-    tasks.into_iter().filter(|task| is_offline(task, silence)).flat_map(secrets).collect()
-}
+    /// The secrets that a node may cache, `silence` after the last contact with managers.
+    fn offline_secrets<'a>(
+        &self,
+        tasks: impl IntoIterator<Item = &'a Assignment>,
+        silence: Duration,
+    ) -> BTreeSet<Id<Secret>> {
+        tasks.into_iter().filter(|task| self.is_offline(task, silence)).flat_map(secrets).collect()
+    }
 
-/// Whether `task` is active and may use offline secrets, `silence` after the last contact.
-fn is_offline(task: &Assignment, silence: Duration) -> bool {
-    task.desired < TaskState::Shutdown
-        && !task.status.state.is_terminal()
-        && task.grant.offline_secrets.is_some_and(|age| silence < age)
+    /// Whether `task` may still run and use offline secrets, `silence` after the last contact.
+    fn is_offline(&self, task: &Assignment, silence: Duration) -> bool {
+        let is_active = task.desired < TaskState::Shutdown && !task.status.state.is_terminal();
+        (is_active || self.is_in_owned_slot(task.task))
+            && task.grant.offline_secrets.is_some_and(|age| silence < age)
+    }
 }
 
 fn secrets(task: &Assignment) -> impl Iterator<Item = Id<Secret>> {

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use skep_api::{DirGrant, DirSource, Id, Task};
-use skep_worker_core::{Observed, Run, Step, Wanted, step, step_paused};
+use skep_worker_core::{Observed, Run, Step, Wanted, step_paused};
 use tokio::sync::watch;
 
 use super::Supervisor;
-use crate::clock;
 use crate::tasks::engine::Engine;
 
 /// The paused volumes, and their tasks.
@@ -19,7 +18,13 @@ pub(super) struct Paused {
 
 impl Paused {
     /// The next step of a task, whether or not it is paused.
-    pub(super) fn step(&mut self, id: Id<Task>, wanted: Wanted<'_>, seen: &Observed) -> Step {
+    pub(super) fn step(
+        &mut self,
+        id: Id<Task>,
+        wanted: Wanted<'_>,
+        seen: &Observed,
+        usual: Step,
+    ) -> Step {
         let is_paused = |dir: &DirGrant| match &dir.source {
             DirSource::Volume(name) => self.volumes.contains(name),
             _ => false,
@@ -30,9 +35,9 @@ impl Paused {
         match wanted {
             Wanted::Listed(task) if is_pausing || task.grant.dirs.iter().any(is_paused) => {
                 self.tasks.insert(id);
-                step_paused(wanted, seen, clock::steady())
+                step_paused(wanted, seen, usual)
             }
-            _ => step(wanted, seen, clock::steady()),
+            _ => usual,
         }
     }
 }
