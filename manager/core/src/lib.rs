@@ -38,6 +38,7 @@ mod explain;
 pub mod hosting;
 mod live;
 mod node_labels;
+mod owned_slot;
 mod path;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;

@@ -6,6 +6,7 @@
 //! | it is the service's spec | new tasks are created from it |
 //! | it has a wanted task, even an ended one or one on an offline node | the task may have to start again |
 //! | it is the last complete version of an update that is not over | an abort or a failure returns to it |
+//! | it is the fallback of an [owned slot](crate::owned_slot) | the node may return to it |
 //! | it is in effect while an update waits for a migration | a failed migration returns to it |
 //!
 //! Each spec is resolved when it is written. It has its image's digest and
@@ -26,6 +27,7 @@ use skep_api::{
 };
 
 use crate::decide::gate;
+use crate::owned_slot::has_grant;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
 
@@ -40,7 +42,8 @@ pub(crate) struct LiveVersion<'a> {
 /// The live versions of a service, the current one first.
 pub(crate) fn live_versions<'a>(view: &'a View, service: &'a Service) -> Vec<LiveVersion<'a>> {
     let record = Rollout::of(view, service);
-    let running = view.tasks_of(service.id).filter(|task| task.is_wanted());
+    let running =
+        view.tasks_of(service.id).filter(|task| task.is_wanted() || has_grant(view, task));
     let earlier = running.map(|task| task.spec_version).chain(record.map(Rollout::previous));
     let earlier = BTreeSet::from_iter(earlier.filter(|number| *number != service.spec_version));
     let mut live = vec![LiveVersion { spec: &service.spec, number: Some(service.spec_version) }];

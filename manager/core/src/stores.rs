@@ -101,7 +101,7 @@ impl StoreName {
 
     /// The store that a task of `node` means by `label`, if it is granted one.
     pub fn granted(view: &View, node: Id<Node>, task: Id<Task>, label: &str) -> Result<Self> {
-        let running = view.task(task).filter(|task| task.node == Some(node) && may_run(task));
+        let running = view.task(task).filter(|task| task.node == Some(node) && may_run(view, task));
         let declares = |task: &&Task| view.task_settings(task).is_some_and(|of| opens(of, label));
         let owner = running.filter(declares).and_then(|task| task_owner(view, task));
         let owner = owner.ok_or_else(|| {
@@ -156,7 +156,7 @@ impl StoreName {
         }
         self.services(view).next()?;
         let tasks = self.services(view).flat_map(|service| view.tasks_of(service.id));
-        let running = tasks.filter(|task| may_run(task)).filter_map(|task| task.node);
+        let running = tasks.filter(|task| may_run(view, task)).filter_map(|task| task.node);
         let tenant = view.tenant_of_stack(self.stack());
         let suits = |node: &Node| {
             node.status.state == skep_api::NodeState::Ready
@@ -396,7 +396,7 @@ fn replicas<'a>(
     tasks: impl Iterator<Item = &'a Task>,
 ) -> BTreeMap<String, Vec<Replica>> {
     let (mut seen, mut replicas) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
-    for task in tasks.filter(|task| may_run(task)) {
+    for task in tasks.filter(|task| may_run(view, task)) {
         if let Some(node) = task.node
             && seen.insert((task.service, node))
             && view.node(node).is_some()
@@ -408,9 +408,10 @@ fn replicas<'a>(
     replicas
 }
 
-/// A task keeps its stores while it stops, so that it can save its state.
-fn may_run(task: &Task) -> bool {
-    !task.status.state.is_terminal()
+/// A task keeps its stores while it stops, so that it can save its state, and while its node
+/// may return to it.
+fn may_run(view: &View, task: &Task) -> bool {
+    !task.status.state.is_terminal() || crate::owned_slot::has_grant(view, task)
 }
 
 /// The home nodes of the stores that `services` may open, before or after a change.

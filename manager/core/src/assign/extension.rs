@@ -28,6 +28,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.idle_stop_grace = super::finish::idle_stop_grace(view, task);
     extension.triggers = crate::triggers::grant(view, task).map(Box::new);
     extension.reports_requests = crate::rollout::failed_requests::is_reported(view, task);
+    extension.slot = crate::owned_slot::grant(view, task).map(Box::new);
     let swarm = view.swarm_settings();
     extension.strict_imports = swarm.strict_imports;
     let workload = crate::rollout::workload(view, task);

@@ -12,6 +12,7 @@ use skep_api::{
 };
 
 use super::{assignment, contents, extension, peer, port_address, route};
+use crate::owned_slot::has_grant;
 use crate::store::View;
 
 /// The items for one node alone, and the shared parts that concern it.
@@ -74,25 +75,28 @@ pub(super) fn of_network(view: &View, network: Id<Network>) -> Vec<Item> {
 
 /// Inputs: the node, its tasks and standby tasks, the other tasks of their slots, their services, and the home nodes of
 /// stores. A home node also reads all services, tasks and nodes.
+/// An owned slot also reads which nodes suit its service, and the services that it waits for.
 pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
     let is_extended =
         view.node(node).is_some_and(|node| node.description.has(capability::EXTENSIONS));
     let mut own = Own { is_extended, ..Own::default() };
     for task in view.tasks_on(node).filter(|task| task.status.state >= TaskState::Assigned) {
         own.items.extend(assignment(view, task).map(|task| Item::Task(Box::new(task))));
-        if !task.status.state.is_terminal() {
+        let is_owned = has_grant(view, task);
+        if is_owned || !task.status.state.is_terminal() {
             own.networks.extend(task.addresses.iter().map(|address| address.network));
             own.is_called |= !(task.addresses.is_empty() && task.ports.is_empty());
             own.is_called |= !view.routes_of(task.service).is_empty();
         }
-        // A task that was told to stop needs no more files.
-        if task.is_active() {
+        // A task that was told to stop needs no more files, unless its node may return to it.
+        if is_owned || task.is_active() {
             own.items.extend(contents(view, task));
         }
         // A stopping task still hands over its sessions, and performs its last cron runs.
         let has_triggers =
             || !task.status.state.is_terminal() && crate::triggers::grant(view, task).is_some();
-        if task.is_active()
+        if is_owned
+            || task.is_active()
             || super::finish::idle_stop_grace(view, task).is_some()
             || has_triggers()
             || crate::rollout::failed_requests::is_reported(view, task)
@@ -109,9 +113,9 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
         own.items.extend(extension::item(view, &task));
     }
     // Of two tasks with the same host port, the serving one comes last and so gets the port.
-    let mut active = Vec::from_iter(view.tasks_on(node).filter(|task| task.is_active()));
+    let mut active = Vec::from_iter(port_address::holders(view, node));
     active.retain(|task| task.status.state >= TaskState::Assigned && !task.ports.is_empty());
-    active.sort_by_key(|task| route::serves(view, task));
+    active.sort_by_key(|task| (route::serves(view, task), task.is_active()));
     own.items.extend(active.into_iter().flat_map(|task| route::host_routes(view, task)));
     own.items.extend(of_node(view, node));
     if is_extended {

@@ -17,8 +17,21 @@ pub(super) fn of_ingress(view: &View) -> Vec<PortAddress> {
 
 /// The host-mode ports of `node` that listen on one address only.
 pub(super) fn of_host(view: &View, node: Id<Node>) -> impl Iterator<Item = PortAddress> {
-    let ports = view.tasks_on(node).filter(|task| task.is_active()).flat_map(|task| &task.ports);
+    let ports = holders(view, node).flat_map(|task| &task.ports);
     ports.filter(|port| port.mode == PublishMode::Host).filter_map(address)
+}
+
+/// The tasks whose host ports the node opens. A fallback's give way to those of active tasks.
+pub(super) fn holders(view: &View, node: Id<Node>) -> impl Iterator<Item = &skep_api::Task> {
+    let is_taken = move |port: &PortConfig| {
+        let active = view.tasks_on(node).filter(|task| task.is_active());
+        let mut ports = active.flat_map(|task| &task.ports);
+        ports.any(|it| (it.protocol, it.published) == (port.protocol, port.published))
+    };
+    view.tasks_on(node).filter(move |task| {
+        task.is_active()
+            || (crate::owned_slot::has_grant(view, task) && !task.ports.iter().all(is_taken))
+    })
 }
 
 /// Removes the ports of [`of_host`], which a node of an earlier release would open on every address.

@@ -19,16 +19,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Compat, Dependency, DependencyCondition, Id, Origin, Service, SpecVersion, Task, TaskState,
-    UpdateState,
+    Compat, Dependency, DependencyCondition, Id, Origin, Service, Slot, SpecVersion, Task,
+    TaskState, UpdateState,
 };
 
 use super::outdated::Outdated;
-use super::{job, migration};
+use super::{job, migration, node_migration};
 use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
-use crate::rollout;
 use crate::store::View;
+use crate::{owned_slot, rollout};
 
 /// Caches each service's gate, so that it is evaluated once for all its held tasks.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Gates {
         });
         match closed {
             Some(ran) => !ran.contains(&task.spec_version) && !rollout::is_previous(view, task),
-            None => is_abandoned(view, service, task),
+            None => is_abandoned(view, service, task) || node_migration::holds(view, service, task),
         }
     }
 }
@@ -53,6 +53,11 @@ impl Gates {
 /// Whether the service's current spec may not start yet.
 pub(crate) fn is_closed(view: &View, service: &Service) -> bool {
     !unmet_needs(view, service).is_empty()
+}
+
+/// Whether it may not start in `slot` yet.
+pub(super) fn is_closed_for(view: &View, service: &Service, slot: Slot) -> bool {
+    is_closed(view, service) || node_migration::awaited(view, service, slot).is_some()
 }
 
 /// Describes each condition that closes a service's gate.
@@ -96,6 +101,7 @@ pub(super) fn successor(
     if let Change::Create(Object::Task(task)) = &mut change
         && holds_update(view, service)
         && !Gates::default().hold(view, old)
+        && !owned_slot::is_undone(view, old)
     {
         task.spec_version = old.spec_version;
         return change;
@@ -182,7 +188,7 @@ fn is_fresh(view: &View, service: &Service) -> bool {
 }
 
 /// Whether the current spec got past its migrations, or is one that the service returned to.
-fn is_settled(service: &Service) -> bool {
+pub(super) fn is_settled(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
     !matches!(state, None | Some(UpdateState::Updating | UpdateState::Paused))
 }

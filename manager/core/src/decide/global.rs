@@ -16,6 +16,7 @@
 //! | several live tasks of one spec version on a node | all but the most advanced: desired SHUTDOWN |
 //! | an open node has an out-of-date task, and the service's update is over | it is told to stop, a new one waits for that |
 //! | ... and that update stated start-first | a new one starts beside it |
+//! | ... and the node has rolled the update back, or has yet to migrate | none: see [`crate::owned_slot`] |
 //! | ... and the update is under way or paused | none: [`super::update`] sets the pace |
 //!
 //! A slot is *given up* if the restart policy allows no successor to its newest task. Only a new
@@ -41,6 +42,7 @@ use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
 use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
 use crate::live::rotation::Rotation;
+use crate::owned_slot;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
 
@@ -125,7 +127,7 @@ pub(crate) fn fill(
     ids: &mut IdGen,
 ) -> Change {
     let is_used = view.tasks_in(service.id, slot).any(|task| restart::may_run(view, task));
-    let (desired, start_after) = if is_used || gate::is_closed(view, service) {
+    let (desired, start_after) = if is_used || gate::is_closed_for(view, service, slot) {
         (TaskState::Ready, Some(now))
     } else {
         (service.goal(), None)
@@ -210,7 +212,9 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
         view.service_settings(service).stays_on_disconnect
             && newest.is_some_and(|newest| restart::is_restarted(view, newest, view.time()))
     };
-    over && outdated.is_outdated(task) && (!had_turn() || was_interrupted())
+    over && outdated.is_outdated(task)
+        && (!had_turn() || was_interrupted())
+        && !owned_slot::is_held_back(view, service, task.slot)
 }
 
 /// The tasks of a slot that another one of the same spec version makes superfluous.

@@ -24,6 +24,7 @@
 //! | `nodes`, `disconnect`, `drain` | What happens to the tasks of a changed node, and which stay on one that is down or drained |
 //! | `restart`, `backoff`, `gate` | Which tasks are replaced, after what delay, and when a held task starts |
 //! | `migration` | Whether a migration has completed or failed. `gate` holds the update until then, and `admit::migration` starts the runs. |
+//! | `node_migration` | Whether a slot waits for the migration on its own node |
 //! | `triggers` | Which task holds each MQTT session, and which gets each cron run |
 //! | `place`, `affinity`, `filter`, `rank`, `candidate`, `generic`, `devices` | Which node gets a task |
 //! | `reap`, `rebalance` | Which tasks are deleted or moved |
@@ -51,6 +52,7 @@ pub(crate) mod global;
 mod job;
 mod level;
 pub(crate) mod migration;
+pub(crate) mod node_migration;
 mod nodes;
 mod order_fallback;
 mod outdated;
@@ -381,6 +383,7 @@ impl Pass<'_> {
         self.step(|view, now, _| scale_to_zero::reconcile(view, now));
         self.step(|view, now, _| triggers::wake(view, now));
         let view = self.draft.view();
+        self.dirty.services.extend(node_migration::affected(&view, &self.dirty));
         self.dirty.nodes.extend(nodes::due(&view, self.draft.now()));
         for node in &self.dirty.nodes {
             self.dirty.services.extend(nodes::services_to_compare(&view, *node));

@@ -9,6 +9,7 @@
 //! | a task has run for the monitoring period on a node that is online, or finished as a one-shot | proven; offline nodes catch up later |
 //! | a task has started, and the config watches nothing or tolerates every failure | proven |
 //! | a replica got the version on a node without the update, as after a move or before a later write | it is waited for and watched too |
+//! | a node that owns its slot has yet to confirm its task | it waits: see [`crate::owned_slot`] |
 //! | more slots have failed than may | the failure action |
 //! | it is not proven, and a task misses its start deadline or was restarted by its node | that slot has failed |
 //! | ... and the restart policy has given up all its slots | the failure action; `continue` pauses |
@@ -24,6 +25,7 @@ use super::restart::{self, Fate};
 use super::scale_to_zero::{reports_due_at, silence_max};
 use super::update::{Next, UpdateReason, UpdateWait, waits_for};
 use super::update_progress::{InFlight, UpdatePolicy, is_failure};
+use crate::owned_slot::awaits_verdict;
 use crate::rollout::Rollout;
 use crate::store::View;
 
@@ -45,7 +47,7 @@ pub(super) fn conclude(
     now: Time,
 ) -> Next {
     let evidence = Evidence::of(view, service, policy);
-    let proven_at = evidence.settled_at(view, policy);
+    let proven_at = evidence.settled_at(view, policy).filter(|_| !awaits_verdict(view, service));
     let failure = evidence.failure(policy);
     if let Some((_, task)) = failure.filter(|(at, _)| *at <= now) {
         return Next::Stop(task.id, policy.action);
@@ -95,7 +97,7 @@ pub(super) fn retrial(
 
 /// Why an update without stages has no task to observe, if it has none.
 pub(crate) fn obstacle(view: &View, service: &Service, now: Time) -> Option<String> {
-    let wait = waits_for(view, service, now)?;
+    let wait = waits_for(view, service, now).filter(|_| !awaits_verdict(view, service))?;
     let why = match view.replicas(service) {
         Some(0) => "the service is scaled to 0",
         _ => "no node that is online has a task of it",

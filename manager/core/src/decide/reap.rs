@@ -14,6 +14,7 @@
 //! - tasks that count as attempts of the slot's spec version, as many as there may be;
 //! - the task that the last update created: that update may be in progress and count its failures;
 //! - the last task with stages that failed, since a roll-out counts it;
+//! - the task that an [owned slot](crate::owned_slot) returns to, and the one that it rolled back;
 //! - a job's completed tasks in the slot's latest iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails forever must
@@ -23,6 +24,7 @@ use skep_api::{Compat, Origin, Task, TaskState};
 
 use super::{SlotKey, restart};
 use crate::change::{Change, Key};
+use crate::owned_slot;
 use crate::store::View;
 use crate::tenancy::tasks::is_preserved;
 
@@ -62,6 +64,12 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let mut latest_first = [newest].into_iter().chain(tasks.iter().rev().copied());
     let failure = latest_first.find(|task| super::is_failure(view, task) && has_stages(task));
     tasks.retain(|task| failure.is_none_or(|failure| failure.id != task.id));
+    let stays = view.task_settings(newest).is_some_and(|it| it.stays_on_disconnect);
+    let rolled_back = owned_slot::last_rolled_back(view, service.id, slot);
+    if (stays || rolled_back.is_some()) && service.job.is_none() && view.compat() == Compat::Skep {
+        let needed = [rolled_back, owned_slot::last_established(view, service.id, slot)];
+        tasks.retain(|task| needed.iter().flatten().all(|needed| needed.id != task.id));
+    }
     let mut counted = 0;
     // Newest first, so that the oldest counted attempts are removed first.
     let mut old: Vec<_> = tasks.into_iter().rev().collect();

@@ -14,6 +14,7 @@
 //! | ... and it fetched its image beside the old task ([`super::prefetch`]) | the old task is told to stop first |
 //! | ... and the service waits for others ([`super::gate`]) | nothing until then |
 //! | an up-to-date task runs, or finished as a one-shot, beside older or out-of-date wanted ones | these are told to stop: start-first |
+//! | a task's node has rolled it back | a task of the version before, at once: see [`crate::owned_slot`] |
 //! | a job's task is COMPLETE | nothing |
 //! | a task failed under a spec that its service is rolling back from | nothing: the rollback replaces it |
 //!
@@ -45,6 +46,7 @@ use super::gate::{self, Gates};
 use super::{SlotKey, backoff, disconnect, drain, global, outdated::Outdated, prefetch};
 use crate::change::Change;
 use crate::draft::Making;
+use crate::owned_slot;
 use crate::rollout::{self, Rollout};
 use crate::store::{View, held_until};
 
@@ -218,6 +220,7 @@ pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
     match fate(task) {
         Fate::Moved if view.compat() == Compat::Skep => true,
         Fate::Ended | Fate::Rejected if is_left_behind(view, task) => false,
+        Fate::Ended | Fate::Rejected if owned_slot::is_undone(view, task) => true,
         Fate::Rejected if view.compat() == Compat::Skep => by_condition,
         Fate::Ended | Fate::Rejected | Fate::Moved => by_condition && may_try(),
     }
@@ -395,16 +398,19 @@ fn follow(
     now: Time,
     ids: &mut IdGen,
 ) -> Change {
-    let start_after = now.after(delay(view, last));
+    let is_undone = owned_slot::is_undone(view, last);
+    let start_after = if is_undone { now } else { now.after(delay(view, last)) };
     // It does not wait for other wanted tasks: it will take over from them.
     let stops = |task: &Task| stops(view, task) || lost.iter().any(|lost| lost.id == task.id);
     let waits = view.tasks_in(service.id, last.slot).any(|t| stops(t) && may_run(view, t));
     let fetches = prefetch::stops_first(view, service)
         && prefetch::kept(view, service, last.slot, &service.spec).is_some();
     // A task that may start immediately is not held at all.
-    let free = start_after <= now && !waits && !fetches && !gate::is_closed(view, service);
+    let free =
+        start_after <= now && !waits && !fetches && !gate::is_closed_for(view, service, last.slot);
     let desired = if free { service.goal() } else { TaskState::Ready };
-    let origin = if fate(last) == Fate::Ended { Origin::Restart } else { Origin::Move };
+    let origin =
+        if fate(last) == Fate::Ended && !is_undone { Origin::Restart } else { Origin::Move };
     let making = Making { slot: last.slot, origin, desired, start_after: Some(start_after) };
     gate::successor(view, service, last, ids.next(), making)
 }

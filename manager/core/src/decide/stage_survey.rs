@@ -294,6 +294,7 @@ impl<'a> Surveyor<'a, '_> {
             has_run: new.clone().any(|task| task.status.started_at.is_some()),
             completed_at: completed.map(|task| task.status.at).min(),
             is_candidate: is_free
+                && !crate::owned_slot::is_held_back(view, self.service, slot)
                 && (slot.node().is_none() || node.is_some_and(takes_tasks))
                 // A slot that failed gets one turn for each spec version.
                 && !(has_new && all.clone().any(|task| update::is_made_by(self.service, task))),

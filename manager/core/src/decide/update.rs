@@ -42,10 +42,12 @@ use super::outdated::{Difference, Outdated};
 use super::update_failure::{abandon, stop};
 use super::update_progress::{InFlight, UpdatePolicy};
 use super::{
-    disconnect, gate, global, migration, order_fallback, prefetch, proof, restart, stages,
+    disconnect, gate, global, migration, node_migration, order_fallback, prefetch, proof, restart,
+    stages,
 };
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
+use crate::owned_slot;
 use crate::rollout::Rollout;
 use crate::store::View;
 
@@ -320,7 +322,15 @@ pub(super) fn disconnected(
     outdated: &Outdated<'_>,
 ) -> Option<UpdateReason> {
     view.replicas(service)?;
-    let mut tasks = disconnect::staying(view, service).filter(|task| outdated.is_outdated(task));
+    let all = node_migration::may_wait(view, service).then(|| view.tasks_of(service.id));
+    let unmigrated = all.into_iter().flatten().filter(|task| {
+        task.is_wanted()
+            && !disconnect::stays(view, task)
+            && node_migration::awaited(view, service, task.slot).is_some()
+    });
+    let mut tasks = disconnect::staying(view, service)
+        .chain(unmigrated)
+        .filter(|task| outdated.is_outdated(task));
     Some(UpdateReason::Tasks { first: tasks.next()?.id, more: tasks.count() })
 }
 
@@ -401,6 +411,7 @@ fn is_work(view: &View, service: &Service, outdated: &Outdated<'_>, slot: Slot, 
     needs
         && (!tasks.any(|task| is_made_by(service, task)) || was_interrupted())
         && global::is_open(view, service, slot)
+        && !owned_slot::is_held_back(view, service, slot)
 }
 
 /// The nodes of the out-of-date tasks among these that an update which is over left as they are, and

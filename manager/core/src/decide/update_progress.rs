@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use skep_api::{
     Compat, Id, Service, Slot, Task, TaskState, Time, UpdateConfig, UpdateFailureAction,
-    UpdateOrder, UpdateState,
+    UpdateOrder, UpdateState, Verdict,
 };
 
 use super::restart::{Fate, STOP_WAIT_MAX, fate, is_finished, is_thrown_out};
@@ -298,6 +298,10 @@ pub(super) fn is_failure(view: &View, task: &Task, policy: &UpdatePolicy) -> boo
     let by_managers = fate(task) == Fate::Moved || is_thrown_out(task);
     if (by_managers && view.compat() == Compat::Skep) || is_finished(view, task) {
         return false;
+    }
+    // The times of a late report say nothing about how long the task ran.
+    if let Some(verdict) = task.status.verdict() {
+        return verdict != Verdict::Confirmed;
     }
     task.status.started_at.is_none_or(|started| {
         !policy.watch.is_zero() && task.status.at.since(started) <= policy.watch

@@ -8,7 +8,8 @@ use skep_api::{
 };
 
 use super::node;
-use crate::decide::{disconnect, drain, gate, global, prefetch, restart};
+use crate::decide::{disconnect, drain, gate, global, node_migration, prefetch, restart};
+use crate::owned_slot;
 use crate::store::{View, held_until};
 
 /// Whether it is waiting to be scheduled.
@@ -117,6 +118,16 @@ pub(super) fn on_its_node(view: &View, task: &Task, now: Time) -> Vec<String> {
     }
     if disconnect::stays(view, task) {
         lines.push(format!("node {name} is down: the task stays there until the node is drained"));
+    }
+    let service = view.service(task.service);
+    if let Some(migration) = service.and_then(|it| node_migration::awaited(view, it, task.slot)) {
+        let migration = &migration.spec.name;
+        lines.push(format!("the current version waits for {migration} to complete on {name}"));
+    }
+    let failed = owned_slot::last_rolled_back(view, task.service, task.slot);
+    if let Some(failed) = failed.filter(|failed| failed.spec_version > task.spec_version) {
+        let failed = failed.id.short();
+        lines.push(format!("node {name} returned to this version, because task {failed} failed"));
     }
     if drain::hands_over(view, task, now) {
         lines.push(format!("node {name} is drained: the task serves until its successor runs"));

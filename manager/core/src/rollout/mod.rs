@@ -42,6 +42,7 @@ use crate::decide::constraint::{Constraint, all_hold};
 use crate::decide::restart::{Fate, fate};
 use crate::decide::{Difference, Outdated, devices, is_ready, tasks_differ};
 use crate::live::connectivity;
+use crate::owned_slot;
 use crate::store::{View, networks};
 
 /// The failed slots that later stages disregard. Each adds 30 bytes to the record.
@@ -130,12 +131,7 @@ impl Rollout {
         Self::staged(view, service).or_else(|| {
             let record = Self::of(view, service).filter(|_| view.compat() == Compat::Skep)?;
             // Earlier releases allowed removing these while the update was in progress.
-            let spec = view.spec(service.id, record.previous())?;
-            let component = &spec.task.component;
-            let is_whole = component.secrets.iter().all(|it| view.secret(it.id).is_some())
-                && component.configs.iter().all(|it| view.config(it.id).is_some())
-                && networks(spec).all(|id| view.network(id).is_some());
-            is_whole.then_some(record)
+            is_whole(view, view.spec(service.id, record.previous())?).then_some(record)
         })
     }
 
@@ -193,8 +189,27 @@ impl Rollout {
     }
 }
 
-/// The previous version, if a new task in `slot` must have it. `last` is the task before it.
+/// Whether the secrets, configs and networks of `spec` still exist.
+pub(crate) fn is_whole(view: &View, spec: &ServiceSpec) -> bool {
+    let component = &spec.task.component;
+    component.secrets.iter().all(|it| view.secret(it.id).is_some())
+        && component.configs.iter().all(|it| view.config(it.id).is_some())
+        && networks(spec).all(|id| view.network(id).is_some())
+}
+
+/// An earlier version, if a new task in `slot` must have it. `last` is the task before it.
 pub(crate) fn fallback(
+    view: &View,
+    service: &Service,
+    slot: Slot,
+    last: Option<&Task>,
+) -> Option<SpecVersion> {
+    let held = held_version(view, service, slot, last);
+    owned_slot::kept_version(view, service, slot, held.unwrap_or(service.spec_version)).or(held)
+}
+
+/// The previous version, if the update keeps `slot` on it.
+fn held_version(
     view: &View,
     service: &Service,
     slot: Slot,
@@ -323,7 +338,7 @@ pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<V
     };
     let dropped = connectivity::dropped_ports(view, service).into_iter();
     let kept = dropped.filter(|port| connectivity::keeps_port(view, task, port));
-    is_previous(view, task)
+    (is_previous(view, task) || owned_slot::is_held_back(view, service, task.slot))
         .then(|| spec.endpoint.ports.iter().filter_map(given).chain(kept).collect())
 }
 

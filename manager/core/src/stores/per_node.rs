@@ -235,7 +235,7 @@ pub(super) fn assign(view: &View, node: Id<Node>, recorded: &[StoreName], table:
 fn declared_on(view: &View, node: Id<Node>) -> BTreeMap<String, Declared> {
     let mut declared = BTreeMap::new();
     let standbys = crate::standby::tasks_on(view, node);
-    for task in view.tasks_on(node).chain(&standbys).filter(|task| may_run(task)) {
+    for task in view.tasks_on(node).chain(&standbys).filter(|task| may_run(view, task)) {
         for (name, spec) in StoreName::per_node_of(view, task, node) {
             let key = name.to_string();
             let new = Declared { name, services: BTreeSet::new(), size_bytes: None };

@@ -9,15 +9,19 @@
 //! | a service with standby tasks, their record or their node | itself | its own | those in the record |
 //! | a service or a node | also those with retained routes or ports, which may give way to it | | |
 //! | retained routes, ports or egress lists | all that have or had some | their tasks' | their tasks' |
+//! | which nodes suit a staying replica | its own | its tasks' | its tasks' |
+//! | anything | | | those that own a slot whose held task has dependencies |
 //! | a new secret | those with `basic_auth` | | |
 //! | a record | | | as its kind declares, in `store/records/kinds.rs` |
 //! | anything else | all | all | all |
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, Network, Node, Service, Task};
+use skep_api::{Id, Mode, Network, Node, Service, Task};
 
+use crate::decide::global::is_meant_for;
 use crate::live::retaining;
+use crate::owned_slot::{last_established, stays};
 use crate::standby::Standby;
 use crate::store::{Difference, Recompute, View, networks};
 use crate::stores::{self, StoreName};
@@ -54,6 +58,7 @@ impl Stale {
         }
         stale.add_standbys(view, difference);
         stale.add_retained(view, difference);
+        stale.add_owned_slots(view, difference);
         if records.contains(&Recompute::Triggers) {
             for service in crate::triggers::changed(before, view) {
                 stale.nodes.extend(view.tasks_of(service).filter_map(|task| task.node));
@@ -90,6 +95,29 @@ impl Stale {
             stale.nodes.extend(stores::homes_serving(before, view, &stale.services));
         }
         stale
+    }
+
+    fn add_owned_slots(&mut self, view: &View, difference: &Difference<'_>) {
+        let Difference { before, nodes, .. } = difference;
+        for (_, task) in view.held() {
+            let may_be_gated = view.service(task.service).is_some_and(|service| {
+                stays(view, service) && !view.service_settings(service).depends_on.is_empty()
+            });
+            if may_be_gated && last_established(view, task.service, task.slot).is_some() {
+                self.nodes.extend(task.node);
+            }
+        }
+        if nodes.is_empty() {
+            return;
+        }
+        for service in view.services().filter(|it| it.spec.mode != Mode::Global && stays(view, it))
+        {
+            let suits =
+                |view, node: Option<&Node>| node.is_some_and(|it| is_meant_for(view, service, it));
+            if nodes.iter().any(|[old, new]| suits(*before, *old) != suits(view, *new)) {
+                view.tasks_of(service.id).for_each(|task| self.add(task));
+            }
+        }
     }
 
     fn add_retained(&mut self, view: &View, difference: &Difference<'_>) {
