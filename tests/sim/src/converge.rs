@@ -1,8 +1,8 @@
 //! Checks that a cluster without faults has reached every service's desired state.
 //!
 //! A service may fall short if the user can see why: a task is pending with a reason,
-//! the restart policy gave a slot up, the image is unavailable, an update is paused, or a
-//! stage has nothing to observe or waits for its promotion.
+//! the restart policy gave a slot up, the image is unavailable, an update is paused, a node has
+//! rolled it back, or a stage has nothing to observe or waits for its promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,15 +63,27 @@ pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) 
 fn nodes_run_what_is_wanted(view: &View, agents: &BTreeMap<Id<Node>, Agent>) -> Option<Unmet> {
     for (id, agent) in agents {
         let worker = agent.worker.as_ref()?;
-        let runs: BTreeSet<Id<Task>> = worker.running().collect();
+        // A stand-in runs for as long as no task of its slot can.
+        let is_needed = |id: Id<Task>| {
+            let original = worker.wanted().original_of(id).and_then(|id| view.task(id));
+            original.is_some_and(|it| {
+                view.tasks_in(it.service, it.slot).all(|it| it.status.state != TaskState::Running)
+            })
+        };
+        let runs: BTreeSet<Id<Task>> = worker.running().filter(|id| !is_needed(*id)).collect();
         let listed = view.tasks_on(*id).filter(|task| task.status.state == TaskState::Running);
         let believed: BTreeSet<Id<Task>> = listed.map(|task| task.id).collect();
         if runs != believed {
             let name = &agent.description.hostname;
             return Unmet::new(format!("{name} runs {runs:?}, managers believe {believed:?}"));
         }
+        let keeps_secrets = |task: &&Task| {
+            task.is_active()
+                || (worker.wanted().is_in_owned_slot(task.id)
+                    && crate::invariants::may_run(view, task))
+        };
         for secret in view.secrets().filter(|secret| !is_password_file(secret)) {
-            let named = view.tasks_on(*id).filter(|task| task.is_active()).any(|task| {
+            let named = view.tasks_on(*id).filter(keeps_secrets).any(|task| {
                 let spec = view.spec_of(task);
                 let mut all = spec.iter().flat_map(|spec| &spec.task.component.secrets);
                 all.any(|reference| reference.id == secret.id)
@@ -231,6 +243,12 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
             ))
         || view.tasks_in(service.id, slot).any(|task| waits(task) || is_unavailable(view, task))
         || gave_up(view, service, slot)
+        || view.tasks_in(service.id, slot).any(|task| {
+            task.spec_version == service.spec_version
+                && task.status.verdict() == Some(skep_api::Verdict::RolledBack)
+                && crate::invariants::others(view, task)
+                    .any(|it| it.status.state == TaskState::Running)
+        })
 }
 
 /// Whether the task's image is unavailable.

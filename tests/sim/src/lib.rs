@@ -8,6 +8,8 @@
 //! [`run_operator`] has the same faults and invariants. Its only user keeps changing one application,
 //! and checks the promises that Skep makes about such changes.
 //!
+//! [`run_device`] cuts a device's link and power at each step of a restart or an update.
+//!
 //! [`run_data`] is a world of its own, in which stores move between nodes while clients write.
 //!
 //! All managers share one store, with one leader per epoch; Raft itself is not simulated. Sandboxes
@@ -45,4 +47,4 @@ pub use invariants::Violation;
 #[cfg(feature = "planted-bugs")]
 pub use skep_manager_core::planted;
 pub use trace::Trace;
-pub use world::{Report, Setting, run, run_fleet, run_operator};
+pub use world::{Report, Setting, run, run_device, run_fleet, run_operator};

@@ -9,7 +9,7 @@ use skep_api::{
     Assignments, AssignmentsKind, Digest, ExitInfo, Id, Node, Task, TaskReport, TaskState,
     TaskStatus, Time,
 };
-use skep_worker_core::{Contact, Ending, Kept, Observed, RECALL_AFTER, Run, Step, WantedSet, step};
+use skep_worker_core::{Contact, Ending, Kept, Observed, RECALL_AFTER, Run, Step, WantedSet};
 
 use crate::chance::Chance;
 use crate::sandbox::{Image, Luck};
@@ -30,6 +30,8 @@ pub(crate) struct Worker {
     skew_ms: u64,
     /// The sandboxes' events since they were last collected.
     progress: BTreeMap<Id<Task>, Progress>,
+    /// Whether its link is cut in a way that also fails downloads.
+    pub(crate) cannot_fetch: bool,
 }
 
 /// How far a sandbox has got, whatever was reported.
@@ -177,6 +179,7 @@ impl Worker {
     /// Processes the events that are due.
     pub(crate) fn pass(&mut self, node: Id<Node>, turn: &mut Turn<'_>) {
         self.recall(node, turn);
+        self.settle_slots(node, turn);
         for id in self.tasks.keys().copied().collect::<Vec<_>>() {
             let Some(entry) = self.tasks.get_mut(&id) else { continue };
             let due = |at: &Time| *at <= turn.now;
@@ -187,6 +190,18 @@ impl Worker {
             }
             let at = turn.now.after(std::time::Duration::from_millis(self.skew_ms));
             match happens.map(|(_, happens)| happens) {
+                Some(Happens::Prepared(Ok(()), Some(digest)))
+                    if self.cannot_fetch && !self.compiled.contains(&digest) =>
+                {
+                    // The download keeps trying, or gives up.
+                    if turn.chance.permille(900) {
+                        let retry_at = turn.now.after(turn.chance.millis(1_000, 5_000));
+                        entry.next = Some((retry_at, Happens::Prepared(Ok(()), Some(digest))));
+                    } else {
+                        let (why, cause) = ("no link".to_owned(), skep_worker_core::Cause::Passing);
+                        entry.seen.run = Run::Refused { why, cause, at };
+                    }
+                }
                 Some(Happens::Prepared(Ok(()), digest)) => {
                     self.compiled.extend(digest);
                     entry.seen.run = Run::Prepared;
@@ -204,17 +219,40 @@ impl Worker {
                 None => {}
             }
             self.advance(id, turn);
+            self.settle_slots(node, turn);
+        }
+    }
+
+    fn settle_slots(&mut self, node: Id<Node>, turn: &mut Turn<'_>) {
+        let now = turn.now.after(std::time::Duration::from_millis(self.skew_ms));
+        loop {
+            let seen = |id| self.tasks.get(&id).map(|entry| &entry.seen);
+            let Some(affected) = self.wanted.settle_slots(node, self.contact, now, seen) else {
+                return;
+            };
+            self.look_at(&affected.tasks, turn);
+        }
+    }
+
+    /// Makes a sandbox that runs end in this way.
+    pub(crate) fn end_run(&mut self, id: Id<Task>, how: Ending, now: Time) {
+        if let Some(entry) = self.tasks.get_mut(&id).filter(|entry| entry.seen.run == Run::Running)
+        {
+            entry.next = Some((now, Happens::Ended(how)));
         }
     }
 
     /// Takes the steps of a task until it has to wait.
     fn advance(&mut self, id: Id<Task>, turn: &mut Turn<'_>) {
         let skew = std::time::Duration::from_millis(self.skew_ms);
-        while let Some(entry) = self.tasks.get_mut(&id) {
-            let wanted = self.wanted.wanted(id, turn.now);
-            match step(wanted, &entry.seen, turn.now.after(skew)) {
+        loop {
+            let seen = |id| self.tasks.get(&id).map(|entry| &entry.seen);
+            let step = self.wanted.step(id, (turn.now, turn.now.after(skew)), seen);
+            let Some((step, entry)) = step.zip(self.tasks.get_mut(&id)) else { return };
+            match step {
                 Step::Report(status) => {
-                    turn.said.push(format!("{id} {} {:?}", status.state.name(), status.err));
+                    let TaskStatus { state, message, err, .. } = &status;
+                    turn.said.push(format!("{id} {} ({message}) {err:?}", state.name()));
                     self.outbox.insert(id, status.clone());
                     entry.seen.status = status;
                 }

@@ -2,6 +2,7 @@
 
 mod bugs;
 mod clocks;
+mod device;
 mod faults;
 mod fleet;
 mod operate;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use skep_api::{ClusterSpec, Id, IdGen, NanoCpus, Node, Time};
 use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, cpu_demand, demand};
 
+pub use self::device::run_device;
 pub use self::fleet::run_fleet;
 pub use self::operate::run_operator;
 use crate::agent::Agent;

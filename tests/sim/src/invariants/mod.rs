@@ -52,6 +52,7 @@ use crate::network::Message;
 
 pub(crate) use awake::REPORT_LAG_MAX;
 pub(crate) use routes::converged as routes_converged;
+pub(crate) use secrets::may_run;
 
 /// An invariant violation.
 #[derive(Debug, Clone, PartialEq, Eq)]

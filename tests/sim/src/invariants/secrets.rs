@@ -1,6 +1,7 @@
-//! A secret is sent only to nodes with a live task that references it.
+//! A secret is sent only to nodes with a live task that references it, or with the version that
+//! an owned slot may return to.
 
-use skep_api::{AssignmentItem, Id, Node, RouteCertificate};
+use skep_api::{AssignmentItem, Id, Node, RouteCertificate, Task, TaskState};
 use skep_manager_core::View;
 
 use super::Checked;
@@ -18,7 +19,7 @@ pub(super) fn sent(view: &View, node: Id<Node>, message: &Message) -> Checked {
         if view.secret(*secret).is_some_and(is_password_file) {
             continue;
         }
-        let named = view.tasks_on(node).filter(|task| task.is_active()).any(|task| {
+        let named = view.tasks_on(node).filter(|task| may_run(view, task)).any(|task| {
             let spec = view.spec_of(task);
             let mut named = spec.iter().flat_map(|spec| &spec.task.component.secrets);
             named.any(|reference| reference.id == *secret)
@@ -28,4 +29,14 @@ pub(super) fn sent(view: &View, node: Id<Node>, message: &Message) -> Checked {
         }
     }
     Ok(())
+}
+
+/// Whether the node of `task` may run it, or a stand-in for it.
+pub(crate) fn may_run(view: &View, task: &Task) -> bool {
+    let is_later = |it: &Task| it.meta.created_at > task.meta.created_at;
+    let is_superseded = !task.is_wanted()
+        && task.status.state.is_terminal()
+        && super::others(view, task).any(|it| is_later(it) && it.status.is_established());
+    let stays = view.service(task.service).is_some_and(|it| it.spec.stays_on_disconnect());
+    task.is_active() || (stays && task.desired < TaskState::Remove && !is_superseded)
 }
