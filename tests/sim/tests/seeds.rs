@@ -27,6 +27,7 @@ fn rare_sequences_of_the_operator_keep_every_promise() {
         (&[164, 2341], "a failover within the write of a rollback"),
         (&[2801, 3231], "a deploy during a rollback without tasks"),
         (&[3648, 3735, 3989, 4376], "a rotation that a task or an update has missed"),
+        (&[97, 99], "a restart that brings the new version beside an old replica"),
         (&[156, 2355, 3880], "other changes during an update"),
     ] {
         for seed in seeds {

@@ -23,7 +23,7 @@ use super::global;
 use super::outdated::{Difference, Outdated};
 use super::restart::{self, Fate};
 use super::scale_to_zero::{reports_due_at, silence_max};
-use super::update::{Next, UpdateReason, UpdateWait, waits_for};
+use super::update::{Next, UpdateReason, UpdateWait, is_made_by, waits_for};
 use super::update_progress::{InFlight, UpdatePolicy, is_failure};
 use crate::owned_slot::awaits_verdict;
 use crate::rollout::Rollout;
@@ -187,7 +187,10 @@ impl<'a> Evidence<'a> {
         let is_unproven = reported_at.is_some();
         let failures = tasks.clone().filter_map(|task| {
             let has_failed = if task.status.state.is_terminal() {
-                is_failure(view, task, policy) && (is_unproven || task.origin != Origin::Restart)
+                is_failure(view, task, policy)
+                    && (is_unproven
+                        || task.origin != Origin::Restart
+                        || replaces_without_update(view, task))
             } else {
                 is_unproven && task.status.failures > 0
             };
@@ -235,7 +238,7 @@ fn is_substitute(view: &View, task: &Task) -> bool {
     let is_unfollowed = match task.origin {
         Origin::Move | Origin::Fill => true,
         Origin::Update => !is_current,
-        Origin::Restart => false,
+        Origin::Restart => replaces_without_update(view, task),
     };
     is_unfollowed
         && task.slot.node().is_none()
@@ -243,6 +246,15 @@ fn is_substitute(view: &View, task: &Task) -> bool {
         && view
             .tasks_in(task.service, task.slot)
             .any(|other| other.id != task.id && (other.is_wanted() || is_new_on_node))
+}
+
+/// Whether an old replica still serves beside `task`, in a slot that this update left to the restarts.
+fn replaces_without_update(view: &View, task: &Task) -> bool {
+    let mut slot = view.tasks_in(task.service, task.slot);
+    view.service(task.service).filter(|_| task.slot.node().is_none()).is_some_and(|service| {
+        slot.clone().any(|old| old.is_wanted() && !super::is_up_to_date(view, service, old))
+            && !slot.any(|other| is_made_by(service, other))
+    })
 }
 
 /// When a task proves its version, if nothing happens.
