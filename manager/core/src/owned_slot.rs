@@ -64,6 +64,13 @@ pub(crate) fn has_grant(view: &View, task: &Task) -> bool {
     grant(view, task).is_some()
 }
 
+impl View {
+    /// Whether the node of `task` may need its image and code: to run it, or to fall back to it.
+    pub fn needs_image_of(&self, task: &Task) -> bool {
+        task.is_active() || has_grant(self, task)
+    }
+}
+
 /// The version that a new task in `slot` must have instead of `planned`, because its node has rolled
 /// that back or has yet to migrate.
 pub(crate) fn kept_version(

@@ -88,7 +88,7 @@ impl Blobs {
     /// Fetches the image of a node's task, with the login and the registry policy of its service.
     async fn pull_for(&self, node: Id<Node>, image: Digest) -> Result<()> {
         let (view, pinned) = (self.group.reader().view(), format!("@{image}"));
-        let found = view.tasks_on(node).filter(|task| task.is_active()).find_map(|task| {
+        let found = view.tasks_on(node).filter(|task| view.needs_image_of(task)).find_map(|task| {
             let component = &view.spec_of(task)?.task.component;
             component.image.ends_with(&pinned).then_some((view.service(task.service)?, component))
         });

@@ -37,8 +37,8 @@ struct Managers {
 impl Compilers {
     /// Fetches the code that the node's tasks need under another `engine`. Calls must not overlap.
     ///
-    /// The managers tell which images those are, standby tasks included: they deny that the others
-    /// exist. For an image that is `in_use`, that is an error too.
+    /// The managers tell which images those are, standbys and fallbacks included: they deny that the
+    /// others exist. For an image that is `in_use`, that is an error too.
     pub async fn fetch_for(&self, engine: &str, in_use: &[String]) -> Result<(), Error> {
         let mut done = BTreeSet::new();
         // Images may arrive meanwhile.

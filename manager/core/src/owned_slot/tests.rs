@@ -71,6 +71,8 @@ fn the_previous_version_is_live_until_the_node_confirms_the_next() {
         swarm.run(LATER);
         let view = swarm.view();
         assert_eq!(live_images(&view).any(|image| image == "web:1"), is_live);
+        let on_node = view.tasks_on(view.find_node("n1").unwrap().id);
+        assert_eq!(on_node.filter(|it| view.needs_image_of(it)).count() == 2, is_live);
         assert_eq!(grant(&view, &swarm.find("web.n1")).unwrap().monitor.is_some(), is_live);
     }
 }
