@@ -124,11 +124,6 @@ fn the_role_table_lists_only_existing_methods() {
 }
 
 #[test]
-fn only_administrators_read_the_log_of_a_daemon() {
-    assert_eq!(needed("/skep.v1.RetainedLogs/ReadDaemonLog"), (Admin, Scope::Swarm));
-}
-
-#[test]
 fn a_provisioner_calls_only_the_methods_for_tenants() {
     let spec = AccessSpec {
         name: "portal".to_owned(),

@@ -35,6 +35,8 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Viewer, "Rollouts", &["GetRollout"]),
     (Operator, "Rollouts", &["PromoteRollout", "AbortRollout"]),
     (Viewer, "Logs", &["Read"]),
+    (Viewer, "RetainedLogs", &["ReadServiceLogs"]),
+    (Admin, "RetainedLogs", &["ReadDaemonLog"]),
     (Viewer, "NodeControl", &[
         "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
         "DiskUsage", "TaskUsage",
@@ -140,7 +142,7 @@ fn described() -> Result<Vec<(String, String)>> {
             }
         }
     }
-    calls.retain(|(service, _)| service != "LogBroker");
+    calls.retain(|(service, call)| service != "LogBroker" && call != "HoldLogs");
     Ok(calls)
 }
 
