@@ -73,6 +73,10 @@ impl LabelReads {
         reads
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
     /// Refuses them while a manager would not expand them.
     pub(crate) fn check_supported(&self, view: &View) -> Result<()> {
         if self.keys.is_empty() { Ok(()) } else { check_level(view, NODE_LABELS, LEVEL) }

@@ -25,7 +25,7 @@ pub(super) fn blocked<'a>(view: &'a View, new: impl Iterator<Item = &'a Task>) -
     let (over_quota, new): (Vec<_>, Vec<_>) = new.partition(|task| {
         crate::tenancy::tasks::waits_for_quota(task)
             && predecessor(view, task)
-                .is_some_and(|(_, old)| !prefetch::lacks_code(view, task, old))
+                .is_some_and(|(_, old)| !prefetch::would_empty_slot(view, task, old))
     });
     if !over_quota.is_empty() {
         return over_quota;

@@ -7,6 +7,7 @@
 //! | the new task is rejected | the old task keeps running |
 //! | the old task stays on a node that is down | the new one is held until the node returns |
 //! | nothing can compile for the old task's node | the old task runs until that changes, or another node prepares the new one |
+//! | the new task reads node labels | it is held likewise, and the old task runs for as long as one is missing |
 //! | no node has room for the new task beside the old one | the old task is told to stop |
 //! | ... and the managers could not get the new image | the old task keeps running, and the update fails |
 //! | `--compat=swarm` | the old task is told to stop at once, unless nothing can compile for its node |
@@ -19,6 +20,7 @@ use skep_api::{
 use super::filter::Filter;
 use super::place::verdicts;
 use super::{disconnect, is_up_to_date, restart};
+use crate::node_labels::LabelReads;
 use crate::rollout;
 use crate::store::View;
 use crate::volumes::warning::waits_for_volume;
@@ -33,7 +35,7 @@ pub(super) fn kept<'a>(
     view.tasks_in(service.id, slot).find(|old| {
         (old.desired, old.status.state) == (TaskState::Running, TaskState::Running)
             && (restart::may_run(view, old) || disconnect::stays(view, old))
-            && changes_image(view, old, spec)
+            && prepares_first(view, old, spec)
             && !is_up_to_date(view, service, old)
     })
 }
@@ -60,7 +62,7 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
     if task.node.is_some() || task.status.err.is_empty() {
         return task.status.state >= TaskState::Ready;
     }
-    if lacks_code(view, task, old) {
+    if would_empty_slot(view, task, old) {
         return false;
     }
     if task.status.state == TaskState::New {
@@ -103,18 +105,21 @@ fn lacks_image(view: &View, task: &Task, old: &Task) -> bool {
 }
 
 /// Whether stopping `old` would leave its slot empty: the managers found its image but not that of
-/// `task`, or its node cannot get the new code and no other node can take `task`.
-pub(super) fn lacks_code(view: &View, task: &Task, old: &Task) -> bool {
+/// `task`, or its node cannot get the new code or lacks a label, and no other node can take `task`.
+pub(super) fn would_empty_slot(view: &View, task: &Task, old: &Task) -> bool {
     if lacks_image(view, task, old) {
         return true;
     }
-    if !view.spec_of(task).is_some_and(|spec| needs_missing_compiler(view, old, spec)) {
+    let Some(spec) = view.spec_of(task) else { return false };
+    let node = old.node.and_then(|node| view.node(node));
+    let lacks_label =
+        node.is_some_and(|node| LabelReads::of_task(view, task, spec).obstacle(node).is_some());
+    if !lacks_label && !needs_missing_compiler(view, old, spec) {
         return false;
     }
     let nodes = verdicts(view, task);
-    nodes
-        .iter()
-        .any(|(node, filter)| Some(node.id) == old.node && *filter == Some(Filter::Compiler))
+    let mut own = nodes.iter().filter(|(node, _)| Some(node.id) == old.node);
+    (lacks_label || own.any(|(_, filter)| *filter == Some(Filter::Compiler)))
         && (task.slot.node().is_some() || nodes.iter().all(|(_, filter)| filter.is_some()))
 }
 
@@ -148,8 +153,8 @@ pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
     old.node.filter(|node| is_same && (has_mounts || view.spread(task.service, *node) == 1))
 }
 
-/// Whether `spec` has another image than `old`, which is to be prepared before `old` stops.
-pub(super) fn changes_image(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
+/// Whether a task of `spec` is prepared before `old` stops: it has another image, or reads node labels.
+pub(super) fn prepares_first(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
     #[cfg(feature = "planted-bugs")]
     if crate::planted::is_planted(crate::planted::Bug::MissingImageStopsTask)
         && digest(spec).is_none()
@@ -159,6 +164,7 @@ pub(super) fn changes_image(view: &View, old: &Task, spec: &ServiceSpec) -> bool
     (view.compat() == Compat::Skep
         && view.spec_of(old).is_some_and(|old| !is_same_image(old, spec)))
         || needs_missing_compiler(view, old, spec)
+        || !LabelReads::of_task(view, old, spec).is_empty()
 }
 
 /// Whether the service's latest update or rollback is stop-first.

@@ -132,7 +132,7 @@ pub fn start_at(view: &View, task: &Task) -> Option<Time> {
     }
     let stop_time = |old: &Task| match view.spec_of(task) {
         // It kept running during the fetch.
-        Some(spec) if prefetch::changes_image(view, old, spec) => {
+        Some(spec) if prefetch::prepares_first(view, old, spec) => {
             old.meta.updated_at.max(task.meta.created_at)
         }
         _ => task.meta.created_at,

@@ -76,6 +76,17 @@ fn labels_may_change_at_every_step_of_an_update() {
 }
 
 #[test]
+fn an_update_stops_no_task_while_its_successor_lacks_a_label() {
+    for order in ["", "update.order=stop-first", "update.order=start-first"] {
+        let mut swarm = swarm(&format!("mode=global {order}"));
+        swarm.run("update m env=V={{.Node.Labels.baud}}\nrun\nwait 10\nrun");
+        assert_eq!([env(&swarm, "m.a/a"), env(&swarm, "m.b/a")], ["barn", "well"]);
+        swarm.run("node a label.baud=1\nnode b label.baud=2\nrun\nwait 60\nrun");
+        assert_eq!([env(&swarm, "m.a"), env(&swarm, "m.b")], ["barn1", "well2"]);
+    }
+}
+
+#[test]
 fn a_config_that_reads_the_whole_map_follows_every_label() {
     let mut swarm = swarm("");
     let mut spec = config_spec("all", "{{json .Node.Labels}}");
