@@ -7,12 +7,15 @@ import datetime
 import hashlib
 import http.client
 import json
+import marshal
+import pathlib
 import ssl
 import threading
 import unittest
+import weakref
 import zoneinfo
 
-from skep import asgi, db, wsgi
+from skep import asgi, db, handles, imports, wsgi
 
 raises = unittest.TestCase().assertRaises
 
@@ -70,4 +73,18 @@ local, other_request = threading.local(), contextvars.Context()
 local.user = "ann"
 other_request.run(wsgi.thread.set, wsgi.Thread())
 assert not other_request.run(hasattr, local, "user") and local.user == "ann"
+
+closed = []
+handles.Finalizer(None, closed.append, "freed")
+handles.Finalizer(None, closed.append, "given to the host").detach()
+weakref.finalize(handles, closed.append, "still alive")
+assert closed == ["freed"]
+
+# Only the archive has the first module, and only the directory has the second.
+code, imports.ARCHIVE = marshal.dumps(compile("place = __file__", "", "exec")), "/tmp/bytecode"
+pathlib.Path("/tmp/bytecode").write_bytes(b"other" + code)
+pathlib.Path("/tmp/bytecode.index").write_bytes(marshal.dumps({"/deps/tzdata/zoneinfo/Asia/x.py": (len(code), 5)}))
+imports.install()
+assert __import__("tzdata.zoneinfo.Asia.x").zoneinfo.Asia.x.place == "/deps/tzdata/zoneinfo/Asia/x.py"
+assert __import__("tzdata.zoneinfo.America.Indiana")
 print("ok")
