@@ -139,7 +139,10 @@ export class IncomingRequest extends Incoming {
   headersWithHost() {
     /** @type {HeaderList} */
     const list = [["host", this.authority]];
-    return list.concat(this.headers.filter((pair) => pair[0] !== "host"));
+    const { headers } = this;
+    for (let at = 0; at < headers.length; at++)
+      if (headers[at][0] !== "host") list.push(headers[at]);
+    return list;
   }
 }
 

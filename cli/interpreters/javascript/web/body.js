@@ -1,7 +1,7 @@
 // The body of a `Request` or `Response`. It becomes a stream only if the app asks for one.
 
 import { Blob, blobOf, CHUNKS } from "./blob.js";
-import { concat, fromUtf8, isBinary, view } from "./bytes.js";
+import { concat, fromUtf8, isBinary, toUtf8, view } from "./bytes.js";
 import { decodeForm, encodeForm, FormData } from "./form.js";
 import { headersOf } from "./headers.js";
 import { LIST } from "./pairs.js";
@@ -50,7 +50,8 @@ export class Body {
     return bufferOf(this);
   }
   async text() {
-    return new TextDecoder().decode(await bufferOf(this));
+    const text = toUtf8(new Uint8Array(await bufferOf(this)));
+    return text[0] === "\ufeff" ? text.slice(1) : text;
   }
   async json() {
     return JSON.parse(await this.text());

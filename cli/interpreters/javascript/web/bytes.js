@@ -83,6 +83,7 @@ export function* pieces(chunks) {
 
 /** @param {Uint8Array[]} chunks */
 export function concat(chunks) {
+  if (chunks.length === 1) return new Uint8Array(chunks[0]);
   const all = new Uint8Array(chunks.reduce((sum, { length }) => sum + length, 0));
   let offset = 0;
   for (const chunk of chunks) {

@@ -41,7 +41,12 @@ export class Headers extends Pairs {
       this[LIST] = init[LIST].slice();
       return;
     }
-    for (const pair of init[Symbol.iterator] ? init : Object.entries(init)) {
+    if (!init[Symbol.iterator]) {
+      const keys = Object.keys(init);
+      for (let at = 0; at < keys.length; at++) this.append(keys[at], init[keys[at]]);
+      return;
+    }
+    for (const pair of init) {
       if (pair.length !== 2) throw new TypeError("a header must be a pair of a name and a value");
       this.append(pair[0], pair[1]);
     }
@@ -83,7 +88,10 @@ export class Headers extends Pairs {
 
   /** @returns {IterableIterator<[string, any]>} */
   *entries() {
-    for (const name of [...new Set(this[LIST].map((pair) => pair[0]))].sort()) {
+    const sorted = this[LIST].map((pair) => pair[0]).sort();
+    for (let at = 0; at < sorted.length; at++) {
+      const name = sorted[at];
+      if (at > 0 && name === sorted[at - 1]) continue;
       if (name !== "set-cookie") yield [name, this.get(name)];
       else for (const cookie of this.getSetCookie()) yield [name, cookie];
     }
