@@ -96,9 +96,14 @@ fn first_needed(member: &Member, raft: &Raft) -> Option<u64> {
 /// Tells Raft about the checkpoint, and has it purge the log up to `last`.
 async fn purge(raft: &Raft, checkpoint: Option<u64>, last: Option<u64>) -> Result<(), AnyError> {
     let Some(last) = last else { return Ok(()) };
+    announce(raft, checkpoint).await?;
+    raft.trigger().purge_log(last).await.map_err(|error| AnyError::new(&error))
+}
+
+/// Waits until Raft has taken the checkpoint as its snapshot.
+pub(crate) async fn announce(raft: &Raft, checkpoint: Option<u64>) -> Result<(), AnyError> {
     raft.trigger().snapshot().await.map_err(|error| AnyError::new(&error))?;
     let wait = raft.wait(Some(WAIT_MAX));
     let accepted = wait.metrics(|m| m.snapshot.index() >= checkpoint, "accept the checkpoint");
-    accepted.await.map_err(|error| AnyError::new(&error))?;
-    raft.trigger().purge_log(last).await.map_err(|error| AnyError::new(&error))
+    accepted.await.map(drop).map_err(|error| AnyError::new(&error))
 }

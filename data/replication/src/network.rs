@@ -31,6 +31,7 @@ use crate::fault::Faults;
 use crate::links::{Links, need, unavailable};
 use crate::log::Log;
 use crate::member::Member;
+use crate::snapshot::RESENT_BYTES_MAX;
 use crate::wire::{Append, Call, SnapshotHeader};
 
 /// The delay after a failed snapshot. openraft would retry it almost at once.
@@ -96,6 +97,8 @@ pub(crate) struct PeerClient {
     addr: String,
     /// The last request of this client, if the peer accepted it.
     accepted: Option<Position>,
+    /// Whether the checkpoint was renewed for the next snapshot, which is then sent at any age.
+    has_renewed: bool,
 }
 
 /// Where an append leaves its receiver.
@@ -110,7 +113,13 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
-        PeerClient { member: self.0.clone(), id: target, addr: node.addr.clone(), accepted: None }
+        PeerClient {
+            member: self.0.clone(),
+            id: target,
+            addr: node.addr.clone(),
+            accepted: None,
+            has_renewed: false,
+        }
     }
 }
 
@@ -202,9 +211,20 @@ impl RaftNetwork<Types> for PeerClient {
             meta: Some(snapshot_meta_to_pb(&snapshot.meta)),
             is_redundant: self.member.is_redundant(self.id, snapshot.meta.last_log_id),
         };
+        // A peer without room refuses one offer after another.
+        let is_faulty = self.member.faults.lock().peers.contains_key(&self.id);
+        let is_old = self.member.log.bytes_after(&snapshot.meta) > RESENT_BYTES_MAX;
+        let attempt = async {
+            if std::mem::take(&mut self.has_renewed) || is_faulty || !is_old {
+                return self.member.send_snapshot(&self.addr, header).await;
+            }
+            self.member.renew_checkpoint(&self.addr).await?;
+            self.has_renewed = true;
+            Err(unavailable("the next attempt has a newer checkpoint"))
+        };
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            sent = self.member.send_snapshot(&self.addr, header) => sent,
+            sent = attempt => sent,
         };
         match sent {
             Ok(theirs) => Ok(SnapshotResponse::new(theirs)),

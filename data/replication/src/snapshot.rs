@@ -1,6 +1,7 @@
 //! Brings a member up to date whose next entries the leader has purged.
 //!
-//! A snapshot is the leader's live state and its last checkpoint. No copy is made.
+//! A snapshot is the leader's live state and its last checkpoint. No copy is made. An old
+//! checkpoint is renewed first, because the entries after it are sent although the state has them.
 //!
 //! 1. The leader offers the checkpoint. If the follower is behind it, the two state machines
 //!    exchange the state over that stream, which the follower then closes.
@@ -12,7 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use openraft::Snapshot;
+use openraft::{LogIdOptionExt, Snapshot};
 use skep_api::Result;
 use skep_raft::codec::{snapshot_meta_from_pb, vote_from_pb, vote_to_pb};
 use skep_raft::{DiskFault, SnapshotMeta, Vote, leader_vote};
@@ -21,16 +22,33 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use crate::compaction::announce;
 use crate::links::{accepted, need, unavailable};
 use crate::member::Member;
 use crate::server::refusal;
-use crate::wire::{self, Call, Response, SnapshotHeader};
+use crate::wire::{self, Call, Identify, Response, SnapshotHeader};
 use crate::{SnapshotSpace, Stream};
 
 /// How long one side waits for the other, which may be syncing a large file.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The entries after a checkpoint that cost less to send than a new checkpoint does.
+pub(crate) const RESENT_BYTES_MAX: u64 = 128 << 10;
 
 impl Member {
+    /// Makes a new checkpoint for a snapshot. It fails only if the peer is absent, which must not
+    /// cost a sync for each attempt.
+    pub(crate) async fn renew_checkpoint(&self, addr: &str) -> Result<()> {
+        self.links.call_within(SILENCE_MAX, addr, Call::Identify(Identify {})).await?;
+        // Spawned, so that a cancelled snapshot does not interrupt the state machine's sync.
+        let applier = self.applier.clone();
+        let synced = tokio::spawn(async move { applier.checkpoint().await }).await;
+        if let (Ok(Ok(())), Ok(raft)) = (synced, self.shell.active_raft()) {
+            // After any failure, the old checkpoint still works.
+            let _ = announce(raft, self.log.checkpoint().last_log_id.index()).await;
+        }
+        Ok(())
+    }
+
     /// Returns the peer's vote once it has the snapshot or follows a later leader.
     pub(crate) async fn send_snapshot(&self, addr: &str, header: SnapshotHeader) -> Result<Vote> {
         let offer = self.links.open(addr, Call::OfferSnapshot(header.clone()));

@@ -86,6 +86,11 @@ impl Index {
         start_of(range.end).saturating_sub(start_of(range.start))
     }
 
+    /// The size of the entries from `index` on.
+    pub(super) fn bytes_from(&self, index: u64) -> u64 {
+        self.slots.get(self.offset_of(index)).map_or(0, |slot| self.written - slot.start)
+    }
+
     /// The last entry to purge so that about `kept_bytes` remain up to `index`.
     pub(super) fn purge_point(&self, index: u64, kept_bytes: u64) -> Option<u64> {
         let end = self.slots.get(self.offset_of(index + 1)).map_or(self.written, |slot| slot.start);

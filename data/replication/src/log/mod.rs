@@ -201,6 +201,11 @@ impl Log {
         self.index.lock().bytes(start..self.committed_end.load(Ordering::Relaxed))
     }
 
+    /// The size of the entries after a checkpoint.
+    pub(crate) fn bytes_after(&self, checkpoint: &SnapshotMeta) -> u64 {
+        self.index.lock().bytes_from(checkpoint.last_log_id.next_index())
+    }
+
     /// The last entry to purge so that about `kept_bytes` remain up to the checkpoint.
     pub(crate) fn purge_point(&self, kept_bytes: u64) -> Option<u64> {
         let checkpoint = self.state.borrow().checkpoint.last_log_id?;

@@ -44,8 +44,17 @@ async fn the_log_is_bounded_and_snapshots_bring_back_a_member_and_its_replacemen
     for name in cluster.others(away) {
         wait_for("a purge", || cluster.group(name).status().log_bytes < 10 << 20).await;
     }
+    let leader = cluster.leader_among(&cluster.others(away)).await.0;
+    let log = cluster.group(leader).member.log.clone();
+    while log.bytes_after(&log.checkpoint()) <= crate::snapshot::RESENT_BYTES_MAX {
+        written.push(cluster.write(vec![written.len() as u8; 200 << 10]).await);
+    }
+    let last = log.progress().last;
+    drop(log);
     cluster.start(away).await;
     cluster.wait_to_have(&ALL, &written).await;
+    let adopted = || cluster.group(away).member.log.checkpoint().last_log_id;
+    wait_for("a checkpoint that needs no resent entries", || adopted() >= last).await;
     let received = cluster.ledger(away).received.load(Ordering::Relaxed);
     assert!(received > 0 && received < cluster.ledger(away).entries.lock().len(), "{received}");
 
