@@ -14,6 +14,8 @@ from skep import command, compat, handles, server
 # These need a terminal or a display, serve only development, or act when imported.
 OMITTED = {"__main__", "_pyrepl", "antigravity", "curses", "ensurepip", "idlelib", "pydoc_data"}
 OMITTED |= {"test", "this", "tkinter", "turtle", "turtledemo", "venv"}
+# A gap of several pages is worth using.
+GAP_BYTES_MIN = 16 * 1024
 
 
 class Handler(exports.Handler):
@@ -38,6 +40,18 @@ def preload(name: str) -> None:
         preload(f"{name}.{child.name}")
 
 
+def fill_gaps() -> object:
+    """Occupies the heap's small gaps. An instance would copy a shared page for each one that it used."""
+    end = max(map(id, gc.get_objects()))
+    large_gaps: Any = (None, bytes(GAP_BYTES_MIN))
+    while id(large_gaps[1]) < end:
+        large_gaps = large_gaps, bytes(GAP_BYTES_MIN)
+    filling: Any = None
+    while id(filling) < end:
+        filling = (filling,)
+    return filling
+
+
 with warnings.catch_warnings(action="ignore"):
     for standard in sorted(sys.stdlib_module_names):
         preload(standard)
@@ -45,4 +59,5 @@ compat.install()
 handles.install()
 # A collection would write to the snapshot's pages, which instances share.
 gc.collect()
+FILLING = fill_gaps()
 gc.freeze()
