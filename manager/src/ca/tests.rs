@@ -206,6 +206,7 @@ async fn behaviour_149_a_node_renews_with_the_role_that_the_store_gives_it() {
     );
     let mut promoted = world.manager.view().node(id).expect("there").clone();
     promoted.role = NodeRole::Manager;
+    promoted.spec.role = NodeRole::Manager;
     let promoted = vec![Change::Update(Object::Node(promoted))];
     world.manager.group.propose(promoted).await.expect("written");
     let peer = Peer { role: NodeRole::Worker, ..peer };
