@@ -64,11 +64,7 @@ async fn run(
     reload::omit_vanished(&mut config, &mut options);
     options.check_consistency(&config)?;
     engine_switch::resume_previous(edition, &config.data_root, &options).await?;
-    metrics::panics::install_hook();
-    system::set_limits();
-    for warning in system::warnings() {
-        tracing::warn!("{}", warning.trim_start_matches("WARNING: "));
-    }
+    prepare_process();
     let data_dir = DataDirectory::open(&config.data_root)?;
     DaemonLog::persist_in(data_dir.root().join("daemon-log"));
     let binds = Binds::new(&config.allow_binds, &config.data_root)?;
@@ -121,6 +117,14 @@ async fn run(
     }
     remove_sockets(&config, ending);
     Ok(ending)
+}
+
+fn prepare_process() {
+    metrics::panics::install_hook();
+    system::set_limits();
+    for warning in system::warnings() {
+        tracing::warn!("{}", warning.trim_start_matches("WARNING: "));
+    }
 }
 
 /// Resumes the membership and opens the listeners. A failed restart leaves the sockets open and the
