@@ -52,9 +52,9 @@ impl LabelReads {
     }
 
     pub(crate) fn of_file(content: &[u8]) -> Self {
-        let text = str::from_utf8(content).ok().filter(|text| text.contains(NODE_LABELS));
+        let text = str::from_utf8(content).ok().filter(|text| text.contains(".Labels"));
         let parsed = text.and_then(|it| Template::parse_file(it, &FileTemplates::FUNCTIONS).ok());
-        let keys = parsed.map(|it| it.lookups(&["Node", "Labels"])).unwrap_or_default();
+        let keys = parsed.as_ref().map(file_keys).unwrap_or_default();
         Self { keys, is_denied: false }
     }
 
@@ -109,6 +109,16 @@ impl LabelReads {
         }
         Some(frozen)
     }
+}
+
+/// After `with .Node` or `$node := .Node`, `.Labels` are the node's, unless they may be the service's.
+fn file_keys(template: &Template) -> BTreeSet<Option<String>> {
+    let is_bound = |field: &str| template.lookups(&[field]).contains(&None);
+    let mut keys = template.lookups(&["Node", "Labels"]);
+    if is_bound("Node") && !is_bound("Service") {
+        keys.extend(template.lookups(&["Labels"]));
+    }
+    keys
 }
 
 /// The labels for the templates of `task`. Current values stand in for those that are not frozen: in a
@@ -170,4 +180,22 @@ pub fn node_label_warning(view: &View, spec: &ServiceSpec) -> Option<String> {
         "service {} cannot start on {nodes}; set labels with `skep node update --label-add`",
         spec.name
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LabelReads;
+
+    #[test]
+    fn a_file_reads_node_labels_through_with_and_variables() {
+        for (text, expected) in [
+            ("{{with .Node}}{{.Labels.site}}{{end}}{{.Service.Labels.tier}}", "site"),
+            ("{{$node := .Node}}{{range $node.Labels}}{{.}}{{end}}", "*"),
+            ("{{with .Node}}{{.ID}}{{end}}{{with .Service}}{{.Labels.tier}}{{end}}", ""),
+        ] {
+            let reads = LabelReads::of_file(text.as_bytes());
+            let keys = Vec::from_iter(reads.keys.iter().map(|key| key.as_deref().unwrap_or("*")));
+            assert_eq!(keys.join(" "), expected, "{text}");
+        }
+    }
 }
