@@ -209,6 +209,13 @@ impl Patch {
             let merges = if has_unmerged { self.space.may_overwrite } else { is_short(bytes) };
             if merges {
                 self.merge()?;
+            } else if is_short(bytes) {
+                let size = Bytes(self.parts.iter().map(|part| part.sums.shape.bytes()).sum());
+                let message = format!(
+                    "this node needs up to {size} beside its old copy, which stays while no \
+                     majority has the stores; free some space, or start the other members"
+                );
+                return Err(io::Error::new(io::ErrorKind::StorageFull, message));
             }
             check_room(&self.staging, bytes, self.space.reserve_bytes)?;
         }

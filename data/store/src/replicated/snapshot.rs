@@ -229,12 +229,19 @@ async fn install_store(
         create_directory(&directory)?;
         Ok((generation, directory, pin))
     });
-    let (generation, directory, _pin) = prepared.await?;
+    let (generation, directory, pin) = prepared.await?;
     let received =
         Box::pin(receive_files(machine, (id, directory.clone()), delta, stream, space)).await;
     let (state, bytes) = match received {
         Ok((state, bytes)) => (Saved { generation, ..state }, bytes),
-        Err(error) => return on_disk(move || remove_directory(&directory)).await.and(Err(error)),
+        Err(error) => {
+            // Pages that do not fit beside the old copy would keep the disk full.
+            let is_full = pin.is_some() && error.kind() == io::ErrorKind::StorageFull;
+            let staging = is_full.then(|| machine.0.index.staging_directory(id));
+            let mut unused = staging.into_iter().chain([directory]);
+            on_disk(move || unused.try_for_each(|path| remove_directory(&path))).await?;
+            return Err(error);
+        }
     };
     let replaced = machine.run(move |copies| {
         let mut copy = StoreCopy::received(id, directory, state)?;

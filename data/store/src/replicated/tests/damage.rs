@@ -306,3 +306,16 @@ async fn a_replaced_directory_supplies_the_pages_that_no_member_has() {
     set_aside::delete_replaced(member).unwrap();
     assert!(set_aside::list(member).is_empty());
 }
+
+#[tokio::test]
+async fn a_member_without_room_keeps_its_old_copy_and_frees_the_staged_pages() {
+    let ([leader, mut follower, old], mut log) = members().await;
+    fill(&mut log, 3, 1, 3);
+    leader.apply(&log, 0).await;
+    for (reserve, is_staged) in [(0, true), (u64::MAX, false)] {
+        assert!(transfer(&leader, &follower, BYTES / 2, reserve).await.is_err());
+        follower.machine = follower.reopen().unwrap();
+        assert_eq!(follower.machine.0.index.staging_directory(STORE).exists(), is_staged);
+    }
+    assert_equal(&follower, &old).await;
+}
