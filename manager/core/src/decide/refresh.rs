@@ -4,6 +4,7 @@
 //! |---|---|
 //! | is about to be replaced by an update, or its node takes no tasks | none |
 //! | as many slots of its version as the update's parallelism are restarting or failing | none |
+//! | reads a label that its node lacks | none until the label is set |
 //! | otherwise | a successor, in the update order of its version |
 //! | its successor has no room beside it | it is told to stop |
 //! | its successor failed beside it | another one, after [`RETRY_DELAY`] |
@@ -11,13 +12,17 @@
 
 use std::time::Duration;
 
-use skep_api::{Id, IdGen, Origin, Service, Task, TaskState, Time, UpdateOrder, UpdateState};
+use skep_api::{
+    Id, IdGen, Origin, Service, SpecVersion, Task, TaskState, Time, UpdateOrder, UpdateState,
+};
 
 use super::outdated::Outdated;
 use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait};
-use super::{global, is_ready, order_fallback, restart};
+use super::{gate, global, is_ready, node_migration, order_fallback, restart};
 use crate::change::{Change, Object};
 use crate::live::rotation::Rotation;
+use crate::node_labels::LabelReads;
+use crate::owned_slot;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
 
@@ -138,9 +143,13 @@ impl<'a> Refresh<'a> {
         stale.first()?;
         let (outdated, is_held) =
             (Outdated::new(view, service), Rollout::holding(view, service).is_some());
+        let is_left_behind = |task: &Task| {
+            node_migration::unmigrated(view, service, task.slot).is_some()
+                && !gate::holds_update(view, service)
+        };
         stale.retain(|task| {
             task.status.state == TaskState::Running
-                && (is_held || !outdated.is_outdated(task))
+                && (is_held || !outdated.is_outdated(task) || is_left_behind(task))
                 && task.node.and_then(|node| view.node(node)).is_some_and(is_ready)
                 && global::is_open(view, service, task.slot)
         });
@@ -161,6 +170,7 @@ impl<'a> Refresh<'a> {
             let busy =
                 busy.filter(|(task, until)| is_member(task) && until.is_none_or(|at| at > now));
             let free = self.stale.iter().filter(|old| is_member(old) && self.is_free(old));
+            let free = free.filter(|old| !self.lacks_label(old));
             due.extend(free.take(parallelism.saturating_sub(busy.count())));
         }
         due
@@ -176,6 +186,25 @@ impl<'a> Refresh<'a> {
         })
     }
 
+    /// Whether a successor could not start on the node of `old`.
+    fn lacks_label(&self, old: &Task) -> bool {
+        let view = self.view;
+        let spec = view.spec(old.service, self.version_after(old));
+        let node = old.node.and_then(|node| view.node(node));
+        spec.zip(node).is_some_and(|(spec, node)| {
+            LabelReads::of_task(view, old, spec).obstacle(node).is_some()
+        })
+    }
+
+    /// The version for the successor of an out-of-date task.
+    fn version_after(&self, old: &Task) -> SpecVersion {
+        let Self { view, service, .. } = *self;
+        // A task that missed a whole update may also have missed a rotation.
+        let missed = Rollout::of(view, service).filter(|_| !rollout::is_previous(view, old));
+        let number = missed.map_or(old.spec_version, |it| it.previous().max(old.spec_version));
+        owned_slot::kept_version(view, service, old.slot, number).unwrap_or(number)
+    }
+
     fn beside(&self, old: &Task) -> impl Iterator<Item = &'a Task> {
         self.view.tasks_in(old.service, old.slot).filter(|it| it.is_wanted() && it.id != old.id)
     }
@@ -183,9 +212,7 @@ impl<'a> Refresh<'a> {
     fn restart(&self, old: &Task, now: Time, ids: &mut IdGen) -> Vec<Change> {
         let Self { view, service, .. } = *self;
         let mut version = service.clone();
-        // A task that missed a whole update may also have missed a rotation.
-        let missed = Rollout::of(view, service).filter(|_| !rollout::is_previous(view, old));
-        let number = missed.map_or(old.spec_version, |it| it.previous().max(old.spec_version));
+        let number = self.version_after(old);
         if let Some(spec) = view.spec(service.id, number).filter(|_| self.outdated.is_outdated(old))
         {
             (version.spec, version.spec_version) = (spec.clone(), number);

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | is in the middle of a release | get the new content, so no abort or failure restores the old |
 //! | is not | keep theirs: the rotation is an update, and is rolled back if its tasks fail |
+//! | is not, but a node has yet to migrate | that node's version gets a new secret, since no update reaches it |
 //! | gets another update while that rotation is in progress | get the new content then |
 //!
 //! The store rewrites its specs of those versions when the [`Rotation`] record is written, and
@@ -18,7 +19,7 @@ use skep_api::{ComponentSpec, Config, Id, Record, Secret, Service, ServiceSpec, 
 use super::live_versions;
 use crate::admit::version;
 use crate::change::{Change, Key, Object};
-use crate::decide::{Outdated, gate, is_failure};
+use crate::decide::{Outdated, gate, is_failure, node_migration};
 use crate::rollout::{self, Rollout, replaces_tasks};
 use crate::store::View;
 
@@ -94,6 +95,9 @@ pub(crate) fn during_release(
     changes: &mut Vec<Change>,
 ) {
     let previous = rollout::previous_spec(view, stored);
+    if previous.is_none() {
+        changes.extend(for_unmigrated(view, stored, replacements));
+    }
     if previous.is_none_or(|previous| between(view, previous, &stored.spec).is_some()) {
         return;
     }
@@ -108,6 +112,25 @@ pub(crate) fn during_release(
     if let Some(record) = extend(view, stored, &mut next, replacements) {
         changes.splice(..changes.len().min(1), [Change::Update(Object::Service(next)), record]);
     }
+}
+
+/// The record that rotates a secret in the versions that nodes keep until they have migrated.
+fn for_unmigrated(view: &View, stored: &Service, replacements: &[Replacement]) -> Option<Change> {
+    let kept = view
+        .tasks_of(stored.id)
+        .filter_map(|task| node_migration::unmigrated(view, stored, task.slot))
+        .filter(|task| {
+            view.spec_of(task).is_some_and(|spec| {
+                rotated(spec, replacements).task.component.secrets != spec.task.component.secrets
+            })
+        });
+    let mut versions: BTreeSet<u64> = kept.map(|task| task.spec_version.0).collect();
+    versions.first()?;
+    let key = stored.id.to_string();
+    versions.extend(view.get::<Rotation>(&key).into_iter().flat_map(|it| &it.versions));
+    let record = Rotation { versions, replacements: replacements.to_vec() };
+    let change = view.put_record(&key, &stored.meta.stack, &record);
+    view.can_store(&change).then_some(change)
 }
 
 /// Like [`during_release`], for a deploy whose tasks differ only in the content of secrets. A changed

@@ -1,10 +1,10 @@
 use std::time::Duration;
 
-use skep_api::{AssignmentKey, TaskStatus};
+use skep_api::{AssignmentKey, SecretBytes, TaskStatus};
 
 use super::*;
 use crate::testing::{Cluster, cluster};
-use crate::{Change, FEATURE_LEVEL, Object, assignments, live_images};
+use crate::{Change, FEATURE_LEVEL, Object, admit_rotate_secret, assignments, live_images};
 
 const STAYS: &str = "label=skep.stay_on_disconnect:true";
 const LATER: &str = "run\nwait 30\nrun\nwait 30\nrun";
@@ -96,6 +96,27 @@ fn a_node_that_rolls_back_after_the_update_keeps_its_version_until_the_next() {
         report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
         assert_eq!(image_after(&mut swarm, "run\nlead"), "web:1");
         assert_eq!(image_after(&mut swarm, "update web image=web:3"), "web:3");
+    }
+}
+
+#[test]
+fn a_rotation_reaches_an_unmigrated_node_and_keeps_its_version() {
+    for release in ["", r#"update web force=1 label=skep.rollout:[{"count":1,"manual":true}]"#] {
+        let needs = "label=skep.depends_on:migrate:completed_successfully";
+        let mut swarm = devices(&format!(
+            "history 5\nsecret key\nsvc migrate mode=global-job restart=none
+             svc web mode=global secret=key {STAYS} {needs}
+             run\nstate migrate.n1 complete\nstate migrate.n2 complete\nrun\nnode n1 down\nrun
+             update migrate image=migrate:2\nupdate web image=web:2\nrun
+             state migrate.n2 complete\n{LATER}\nnode n1 ready\nrun\n{release}"
+        ));
+        let (old, content) = (swarm.find("web.n1").id, SecretBytes::new(b"new".to_vec()));
+        let rotation = admit_rotate_secret(&swarm.view(), "key", content, &mut swarm.ids);
+        swarm.write(rotation.unwrap().0);
+        assert_eq!(image_after(&mut swarm, ""), "web:1", "{release}");
+        let (view, task) = (swarm.view(), swarm.find("web.n1"));
+        assert_ne!(task.id, old, "{release}");
+        assert_eq!(view.spec_of(&task).unwrap().task.component.secrets[0].name, "key-v2");
     }
 }
 

@@ -57,6 +57,29 @@ fn a_rotation_restarts_the_previous_version_of_a_global_service_start_first() {
     assert_eq!(Vec::from_iter(wanted.map(|task| task.meta.created_at > rotated_at)), [true; 2]);
 }
 
+#[test]
+fn a_rotation_stops_no_task_while_its_node_lacks_a_label() {
+    let stages = r#"label=skep.rollout:[{"count":1,"manual":true}]"#;
+    let site = "env=SITE={{.Node.Labels.site}}";
+    let labels = "node n1 label.site=barn\nnode n2 label.site=well\nrun";
+    let mut swarm =
+        deployed(&format!("mode=global secret=key update.order=stop-first {site} {stages}"));
+    swarm.run(&format!("{labels}\nupdate web image=web:2\nrun"));
+    for name in ["n1", "n2"] {
+        let mut node = swarm.view().find_node(name).unwrap().clone();
+        node.spec.labels.clear();
+        swarm.apply(vec![Change::Update(Object::Node(node))]);
+    }
+    let rotated_at = swarm.view().time();
+    rotate(&mut swarm);
+    for (script, is_new) in [("run", false), (labels, true)] {
+        swarm.run(script);
+        let view = swarm.view();
+        let running = view.tasks().filter(|task| task.status.state == TaskState::Running);
+        assert_eq!(Vec::from_iter(running.map(|it| it.meta.created_at > rotated_at)), [is_new; 2]);
+    }
+}
+
 /// The update to `web:2` waits for a migration.
 fn migrating(settings: &str) -> Cluster {
     let mut swarm = deployed(settings);
