@@ -11,6 +11,7 @@
 //! [`crate::decide::refresh`] restarts their tasks.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -95,10 +96,11 @@ pub(crate) fn during_release(
     changes: &mut Vec<Change>,
 ) {
     let previous = rollout::previous_spec(view, stored);
-    if previous.is_none() {
-        changes.extend(for_unmigrated(view, stored, replacements));
-    }
     if previous.is_none_or(|previous| between(view, previous, &stored.spec).is_some()) {
+        // The record may also name the version that a rollback restores, which must not change.
+        let mut own = replacements.to_vec();
+        own.retain(|it| previous.is_none_or(|spec| rotated(spec, slice::from_ref(it)) == **spec));
+        changes.extend(for_unmigrated(view, stored, &own));
         return;
     }
     let mut next = match changes.first() {
@@ -173,6 +175,27 @@ pub(crate) fn overtaken(view: &View, stored: &Service, next: &mut Service) -> Op
         && !has_failed
         && !rollout::is_rolling_back(stored);
     is_overtaken.then(|| extend(view, stored, next, &kept))?
+}
+
+/// Appends `record` to a write of the same record in `changes`, since a request can write it only
+/// once. Returns `None` if there is no such write.
+pub(crate) fn merge(record: &Change, changes: &mut [Change]) -> Option<()> {
+    let (Change::Create(Object::Config(added)) | Change::Update(Object::Config(added))) = record
+    else {
+        return None;
+    };
+    let written = changes.iter_mut().find_map(|change| match change {
+        Change::Create(Object::Config(it)) | Change::Update(Object::Config(it)) => {
+            (it.id == added.id).then_some(it)
+        }
+        _ => None,
+    })?;
+    let mut both: Rotation = serde_json::from_slice(&written.spec.data).ok()?;
+    let more: Rotation = serde_json::from_slice(&added.spec.data).ok()?;
+    both.versions.extend(more.versions);
+    both.replacements.extend(more.replacements);
+    written.spec.data = Arc::new(serde_json::to_vec(&both).ok()?);
+    Some(())
 }
 
 /// The rotations that lead from `old` to `new`, if their tasks differ in nothing else.

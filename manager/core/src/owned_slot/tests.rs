@@ -99,17 +99,40 @@ fn a_node_that_rolls_back_after_the_update_keeps_its_version_until_the_next() {
     }
 }
 
+/// A release that completed without n1, which is back and has yet to migrate.
+fn left_behind(release: &str) -> Cluster {
+    let needs = "label=skep.depends_on:migrate:completed_successfully";
+    devices(&format!(
+        "history 5\nsecret key\nsvc migrate mode=global-job restart=none
+         svc web mode=global secret=key {STAYS} {needs}
+         run\nstate migrate.n1 complete\nstate migrate.n2 complete\nrun\nnode n1 down\nrun
+         update migrate image=migrate:2\nupdate web image=web:2\nrun
+         state migrate.n2 complete\n{LATER}\nnode n1 ready\nrun\n{release}"
+    ))
+}
+
+#[test]
+fn a_rotation_during_another_reaches_an_unmigrated_node() {
+    let mut swarm = left_behind("");
+    let old = swarm.find("web.n1");
+    for byte in [101, 102] {
+        let content = SecretBytes::new(vec![byte]);
+        let rotation = admit_rotate_secret(&swarm.view(), "key", content, &mut swarm.ids);
+        swarm.write(rotation.unwrap().0);
+    }
+    let view = swarm.view();
+    let previous = crate::rollout::previous_spec(&view, view.service(old.service).unwrap());
+    assert_eq!(previous.unwrap().task.component.secrets[0].name, "key-v2");
+    assert_eq!(image_after(&mut swarm, ""), "web:1");
+    let (view, task) = (swarm.view(), swarm.find("web.n1"));
+    assert_ne!(task.id, old.id);
+    assert_eq!(view.spec_of(&task).unwrap().task.component.secrets[0].name, "key-v3");
+}
+
 #[test]
 fn a_rotation_reaches_an_unmigrated_node_and_keeps_its_version() {
     for release in ["", r#"update web force=1 label=skep.rollout:[{"count":1,"manual":true}]"#] {
-        let needs = "label=skep.depends_on:migrate:completed_successfully";
-        let mut swarm = devices(&format!(
-            "history 5\nsecret key\nsvc migrate mode=global-job restart=none
-             svc web mode=global secret=key {STAYS} {needs}
-             run\nstate migrate.n1 complete\nstate migrate.n2 complete\nrun\nnode n1 down\nrun
-             update migrate image=migrate:2\nupdate web image=web:2\nrun
-             state migrate.n2 complete\n{LATER}\nnode n1 ready\nrun\n{release}"
-        ));
+        let mut swarm = left_behind(release);
         let (old, content) = (swarm.find("web.n1").id, SecretBytes::new(b"new".to_vec()));
         let rotation = admit_rotate_secret(&swarm.view(), "key", content, &mut swarm.ids);
         swarm.write(rotation.unwrap().0);

@@ -58,6 +58,7 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
             Some(record) => (index, Some(record.put(view, next))),
             None => (index + 1, view.remove_record::<Rollout>(&key)),
         };
+        let rotation = rotation.filter(|it| rotation::merge(it, changes).is_none());
         changes.splice(index + 1..index + 1, rotation);
         if let Some(change) = change.filter(|change| view.can_store(change)) {
             changes.insert(at, change);
