@@ -123,6 +123,13 @@ fn take_over(
     users.sort_by_key(|service| &service.spec.name);
     for service in &users {
         let (called, spec) = (&service.spec.name, rotation::rotated(&service.spec, &replacements));
+        if rotation::misses_node(view, service, &replacements) {
+            let message = format!(
+                "{base} cannot reach an unmigrated node of service {called} during another rotation"
+            );
+            return Err(Error::new(skep_api::ErrorKind::FailedPrecondition, message)
+                .hint("repeat this when that rotation has completed or was rolled back"));
+        }
         let mut changes = Vec::new();
         if spec != *service.spec {
             changes = service::draft_update(&acts.view(), service, spec).map_err(|error| {

@@ -116,6 +116,15 @@ pub(crate) fn during_release(
     }
 }
 
+/// Whether [`during_release`] would leave an old secret on a node that has yet to migrate.
+pub(crate) fn misses_node(view: &View, stored: &Service, replacements: &[Replacement]) -> bool {
+    let Some(previous) = rollout::previous_spec(view, stored) else { return false };
+    let mut left_out = replacements.to_vec();
+    left_out.retain(|it| rotated(previous, slice::from_ref(it)) != **previous);
+    between(view, previous, &stored.spec).is_some_and(|it| !it.is_empty())
+        && for_unmigrated(view, stored, &left_out).is_some()
+}
+
 /// The record that rotates a secret in the versions that nodes keep until they have migrated.
 fn for_unmigrated(view: &View, stored: &Service, replacements: &[Replacement]) -> Option<Change> {
     let kept = view

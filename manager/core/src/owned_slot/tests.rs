@@ -103,12 +103,23 @@ fn a_node_that_rolls_back_after_the_update_keeps_its_version_until_the_next() {
 fn left_behind(release: &str) -> Cluster {
     let needs = "label=skep.depends_on:migrate:completed_successfully";
     devices(&format!(
-        "history 5\nsecret key\nsvc migrate mode=global-job restart=none
-         svc web mode=global secret=key {STAYS} {needs}
+        "history 5\nsecret key\nsecret pin\nsvc migrate mode=global-job restart=none
+         svc web mode=global secret=key secret=pin {STAYS} {needs}
          run\nstate migrate.n1 complete\nstate migrate.n2 complete\nrun\nnode n1 down\nrun
          update migrate image=migrate:2\nupdate web image=web:2\nrun
          state migrate.n2 complete\n{LATER}\nnode n1 ready\nrun\n{release}"
     ))
+}
+
+#[test]
+fn a_rotation_that_would_miss_an_unmigrated_node_is_refused() {
+    let (mut swarm, content) = (left_behind(""), || SecretBytes::new(vec![101]));
+    let first = admit_rotate_secret(&swarm.view(), "key", content(), &mut swarm.ids);
+    swarm.write(first.unwrap().0);
+    let second = admit_rotate_secret(&swarm.view(), "pin", content(), &mut swarm.ids);
+    assert!(second.is_err_and(|error| error.message.contains("unmigrated")));
+    image_after(&mut swarm, "");
+    assert!(admit_rotate_secret(&swarm.view(), "pin", content(), &mut swarm.ids).is_ok());
 }
 
 #[test]
