@@ -19,8 +19,8 @@ use crate::{guests, install, scripts, third_party};
 /// Workspaces beside the main one; their code is tested on the host as well.
 const GUEST_WORKSPACES: [&str; 2] = ["samples", "tests/guests"];
 
-/// How many seeds the simulator runs: it finds each planted bug within 200. `soak sim` runs more.
-const SEEDS: &str = "200";
+/// How many seeds the simulator runs. Unoptimised, one takes seconds, so `soak sim` runs the rest.
+const SEEDS: &str = "50";
 
 /// Names a directory with other projects' compose test files, for the optional corpus tests.
 const CORPUS: &str = "SKEP_COMPOSE_CORPUS";

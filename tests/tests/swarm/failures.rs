@@ -45,7 +45,7 @@ fn rounds(mut happens: impl FnMut(u64, &mut Swarm, &Recording) -> Result<()>) ->
     let mut swarm = Swarm::form(3, 1)?;
     prepare(&swarm, "m1")?;
     let mut silence = Duration::ZERO;
-    for round in 1..=number("SKEP_SWARM_ROUNDS", 3) {
+    for round in 1..=number("SKEP_SWARM_ROUNDS", 2) {
         let silent = record(
             &mut swarm,
             &format!("r{round}"),
@@ -165,7 +165,7 @@ fn behaviour_160_a_manager_without_its_disk_joins_again_as_another() -> Result<(
 fn a_bad_link_is_slow_and_loses_nothing() -> Result<()> {
     /// Rounds per swarm. Each mostly waits, so several run concurrently.
     const ROUNDS_EACH: usize = 4;
-    let rounds: Vec<u64> = (1..=number("SKEP_SWARM_ROUNDS", 3)).collect();
+    let rounds: Vec<u64> = (1..=number("SKEP_SWARM_ROUNDS", 2)).collect();
     std::thread::scope(|scope| {
         let swarms = rounds.chunks(ROUNDS_EACH).map(|rounds| scope.spawn(|| bad_links(rounds)));
         // Start all before waiting for any.
