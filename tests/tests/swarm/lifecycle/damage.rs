@@ -282,6 +282,8 @@ impl World {
         self.check_store()?;
         self.write()?;
         if loses_copies {
+            // Otherwise the `3/3` below could be that from before the kill.
+            self.wait_for_copies("2/3")?;
             fs::remove_dir_all(self.swarm[node].data().join("worker/replicas/member"))?;
             self.damaged.take_if(|damaged| *damaged == node);
         }
