@@ -198,12 +198,14 @@ impl World {
     fn damage_copy(&mut self) -> Result<()> {
         let node = *self.damaged.get_or_insert(self.random.pick(&MEMBERS));
         let is_stopped = self.random.one_in(2);
+        let copies = self.swarm[node].data().join("worker/replicas/member/stores");
+        let list = || wait_for("a file to damage", || files_below(&copies), |all| !all.is_empty());
+        // A member that was killed before its first checkpoint creates its files from the log.
+        let mut files = list()?;
         if is_stopped {
             self.swarm[node].stop()?;
+            files = list()?;
         }
-        let copies = self.swarm[node].data().join("worker/replicas/member/stores");
-        let mut files =
-            wait_for("a file to damage", || files_below(&copies), |all| !all.is_empty())?;
         files.sort();
         let path = self.random.pick(&Vec::from_iter(&files));
         let damage = self.random.damage();
