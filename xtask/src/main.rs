@@ -63,7 +63,7 @@ cargo xtask TASK
   soak api         the Rust API against the latest release, with cargo-semver-checks
   soak worker      the multi-node tests of the binaries without a compiler
   soak client      the client-only build: its size, a deploy with it, and `cargo check` for macOS
-  soak sim         a roll-out to 1,000 simulated nodes and planted bugs, then new seeds until one fails
+  soak sim         a roll-out to 1,000 simulated nodes, then new seeds until one fails
   soak fuzz        the property tests with new seeds, and every parser with 200,000 inputs
   soak sandbox     a component of 69 MB (yosys), from its registry
   soak gateway     ten minutes of random requests to the Docker API

@@ -90,10 +90,10 @@ pub(crate) fn tasks() -> Result<()> {
     command::run(&mut tests)
 }
 
-/// Runs the simulator's long tests, and then rounds of new seeds until one fails.
+/// Runs the roll-out to 1,000 nodes, and then rounds of new seeds until one fails.
 pub(crate) fn simulator() -> Result<()> {
-    let tests = ["test", "--quiet", "--release", "-p", "sim", "--features", "planted-bugs"];
-    command::run(cargo().args(tests).args(["--", "--ignored"]))?;
+    let fleet = ["test", "--quiet", "--release", "-p", "sim", "--test", "seeds", "--", "--ignored"];
+    command::run(cargo().args(fleet))?;
     let since = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     // A second has far fewer seeds than this: no two soaks run the same ones.
     let first = since.as_secs() * SEEDS;

@@ -37,7 +37,6 @@ fn planted_bugs_are_found_within_200_seeds() {
 }
 
 #[test]
-#[ignore = "takes minutes without optimisation; `cargo xtask soak sim` runs it"]
 fn the_operator_finds_each_undone_fix_within_200_seeds() {
     let violation = |seed| run_operator(seed, &Setting::default()).violation;
     let hidden = [
