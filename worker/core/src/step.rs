@@ -488,6 +488,7 @@ fn go_on(desired: TaskState, seen: &Observed, now: Time) -> Step {
 /// A task that never started is rejected at once, whatever the cause, so that managers can put its
 /// replacement on another node. One that ran before the node's restart belongs here: a transient
 /// failure, such as a network that is not up yet, must not cost it a restart.
+/// [`crate::ResumeAttempts`] limits these retries.
 fn refused(seen: &Observed, why: &str, cause: Cause, at: Time, now: Time) -> Step {
     let state = seen.status.state;
     let retry_at = at.after(RETRY_DELAY);

@@ -29,7 +29,8 @@ use skep_api::{
 use skep_runtime::{Outcome, PlanDir, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{
-    Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet,
+    Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, ResumeAttempts, Run, Step,
+    WantedSet,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -111,6 +112,7 @@ struct Entry {
     /// Names the task in log lines. Its steps and their futures run in it; its requests do not.
     span: Span,
     seen: Observed,
+    attempts: ResumeAttempts,
     prepared: Option<Prepared>,
     running: Option<Arc<dyn Running>>,
     /// Waits for the task's preparation or exit. Dropping it cancels the wait.
@@ -405,7 +407,9 @@ impl<E: Engine> Supervisor<E> {
         while let Some((step, entry)) = self.next_step(id).zip(self.tasks.get_mut(&id)) {
             let _span = entry.span.clone().entered();
             let wanted = self.wanted.wanted(id, self.cache.now());
-            match self.paused.step(id, wanted, &entry.seen, step) {
+            let step = self.paused.step(id, wanted, &entry.seen, step);
+            let is_covered = self.wanted.is_covered_by_stand_in(id);
+            match entry.attempts.step(&entry.seen, is_covered, step, clock::steady()) {
                 Step::Report(status) => {
                     tracing::debug!(state = status.state.name(), "a task's status changed");
                     if status.state.is_terminal() {
@@ -484,6 +488,7 @@ impl Entry {
         Self {
             span: tracing::error_span!("task", id = %task.task, task = task.name),
             seen,
+            attempts: ResumeAttempts::default(),
             prepared: None,
             running: None,
             waiter: None,

@@ -119,6 +119,15 @@ impl WantedSet {
         Some(counterpart(id)).filter(|original| self.is_in_owned_slot(*original))
     }
 
+    /// Whether `id` is a stand-in, or one runs in its slot.
+    pub fn is_covered_by_stand_in(&self, id: Id<Task>) -> bool {
+        let runs_stand_in = |slot: &OwnedSlot| match slot.chosen {
+            Some(choice @ Choice::StandIn(_)) => slot.active.contains_key(&choice.id()),
+            _ => false,
+        };
+        self.original_of(id).is_some() || self.slot_of(id).is_some_and(runs_stand_in)
+    }
+
     fn slot_of(&self, id: Id<Task>) -> Option<&OwnedSlot> {
         let grant = self.slot_grant(self.original_of(id).unwrap_or(id))?;
         self.slots.all.get(&(self.task(id)?.service, grant.number))

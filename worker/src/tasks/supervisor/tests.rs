@@ -225,6 +225,28 @@ async fn an_image_that_is_nowhere_rejects_the_task() {
 }
 
 #[tokio::test]
+async fn a_task_that_cannot_resume_fails_once_managers_can_replace_it() {
+    let swarm = Swarm::start();
+    let error = Error::new(ErrorKind::Unavailable, "the registry cannot be reached");
+    swarm.engine.missing.lock().insert("web:1.0".to_owned(), error);
+    let mut task = assignment(1, TaskState::Running);
+    task.status.state = TaskState::Running;
+    swarm.assign(vec![item(task)]);
+    assert_eq!(swarm.reaches(1, TaskState::Running).await.err, "the registry cannot be reached");
+
+    // The retries last longer than `reaches` waits.
+    let has_failed = |report: &TaskReport| report.status.state == TaskState::Failed;
+    let failure = async {
+        while !swarm.managers.batches().concat().iter().any(has_failed) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), failure).await.expect("the task fails");
+    assert_eq!(swarm.reaches(1, TaskState::Failed).await.err, "the registry cannot be reached");
+    assert_eq!(swarm.runs(), 0);
+}
+
+#[tokio::test]
 async fn a_secret_that_did_not_come_rejects_the_task() {
     let swarm = Swarm::start();
     let mut task = assignment(1, TaskState::Running);

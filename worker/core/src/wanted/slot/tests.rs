@@ -180,6 +180,17 @@ fn a_held_task_starts_only_offline_and_with_permission() {
 }
 
 #[test]
+fn a_running_stand_in_covers_the_tasks_of_its_slot() {
+    let (mut device, new) = (Device::with(&update()), Id::from_u128(2));
+    assert_eq!(device.offline(4), "2");
+    assert!(!device.wanted.is_covered_by_stand_in(new));
+    device.exit(1);
+    assert_eq!(device.versions(), "1");
+    assert!(device.wanted.is_covered_by_stand_in(new));
+    assert!(device.wanted.is_covered_by_stand_in(counterpart(Id::from_u128(1))));
+}
+
+#[test]
 fn a_version_that_fails_early_gives_way_until_managers_replace_it() {
     let mut device = Device::with(&update());
     assert_eq!(device.offline(4), "2");
