@@ -37,7 +37,7 @@ pub(crate) fn check() -> Result<()> {
     let scripts = files(&["*.js", "*.mjs"])?;
     let config = ["--config", "tests/lint/eslint.config.mjs"];
     run(tool("lint/node_modules/.bin/eslint").args(config).args(&scripts))?;
-    let interpreter = "cli/interpreters/javascript";
+    let interpreter = "build/interpreters/javascript";
     run(tool("lint/node_modules/.bin/tsc").args(["--project", interpreter]))?;
     // Files of one environment are checked together, because loading its declarations takes longest.
     let mut environments = BTreeMap::<_, Vec<_>>::new();

@@ -1,4 +1,4 @@
-//! JavaScript and TypeScript. `cli/interpreters/javascript/` has the interpreter and the bundler.
+//! JavaScript and TypeScript. `build/interpreters/javascript/` has the interpreter and the bundler.
 
 mod entry;
 
@@ -17,7 +17,7 @@ use crate::toolchain::package::is_installed;
 
 macro_rules! sources {
     ($($name:literal,)*) => {
-        &[$(($name, include_str!(concat!("../../../interpreters/javascript/", $name)))),*]
+        &[$(($name, include_str!(concat!("../../../../build/interpreters/javascript/", $name)))),*]
     };
 }
 

@@ -16,7 +16,7 @@ use crate::out;
 
 macro_rules! embed {
     ($($path:literal,)*) => {
-        &[$(($path, include_str!(concat!("../../../interpreters/python/", $path)))),*]
+        &[$(($path, include_str!(concat!("../../../../build/interpreters/python/", $path)))),*]
     };
 }
 
