@@ -120,7 +120,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     // Only the cores: the simulator's results must not depend on any shell.
     ("sim", &["skep-api", "skep-data-core", "skep-manager-core", "skep-worker-core"]),
     // The demo and the measurements drive the same processes as the tests.
-    ("xtask", &["skep-tests"]),
+    // The others are optional, and only select features.
+    ("xtask", &["skep-tests", "sim", "skep-node", "skep-runtime", "skep-worker"]),
 ];
 
 /// The harness may use everything but the tasks that run it.
