@@ -93,7 +93,7 @@ pub(crate) fn tasks() -> Result<()> {
 
 /// Runs the roll-out to 1,000 nodes, and then rounds of new seeds until one fails.
 pub(crate) fn simulator() -> Result<()> {
-    let fleet = ["test", "--quiet", "--release", "-p", "sim", "--test", "seeds", "--", "--ignored"];
+    let fleet = ["test", "--quiet", "--release", "-p", "sim", "--test", "runs", "--", "--ignored"];
     command::run(cargo().args(fleet))?;
     let since = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     // A second has far fewer seeds than this: no two soaks run the same ones.
@@ -135,7 +135,7 @@ pub(crate) fn fuzz() -> Result<()> {
     println!("SKEP_FUZZ_SEED={seed} PROPTEST_RNG_SEED={seed}");
     let mut properties = test::workspace_cargo("test");
     properties.env("PROPTEST_RNG_SEED", &seed).arg("--lib");
-    command::run(properties.args(["--test", "properties", "--test", "roundtrip"]))?;
+    command::run(properties.args(["--test", "compose", "--test", "roundtrip"]))?;
     let mut tests = test::workspace_cargo("test");
     tests.env("SKEP_FUZZ_SEED", seed).env("SKEP_FUZZ_CASES", "200000");
     command::run(tests.args(["--no-fail-fast", "--tests", "fuzz"]))

@@ -1,4 +1,4 @@
-//! Optional tests of private functions against compose-go's test data. See `tests/corpus`.
+//! Optional tests of private functions against compose-go's test data. See `tests/compose/corpus.rs`.
 
 #![expect(clippy::disallowed_methods, reason = "the cases are files; the crate itself reads none")]
 

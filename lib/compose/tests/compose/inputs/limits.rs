@@ -1,6 +1,6 @@
 //! Each limit refuses input that exceeds it, and names its value.
 
-use crate::{deploy, service};
+use super::{deploy, service};
 
 const PROJECT: &str = "a project may expand to at most 50331648 bytes";
 
@@ -55,7 +55,7 @@ fn expansion_is_limited() {
 fn a_large_real_project_is_within_the_limits() {
     let keys = format!("image: app, environment: {{{}}}", numbered("VARIABLE_#: value #, ", 20));
     let text = format!("services:\n{}", numbered(&format!("  s#: {{{keys}}}\n"), 1500));
-    let printed = skep_compose::print(&crate::load(&[&text], &[]).unwrap().project);
+    let printed = skep_compose::print(&super::load(&[&text], &[]).unwrap().project);
     let names: String = printed.lines().filter(|line| line.starts_with("  s")).collect();
     assert_eq!(names, numbered("  s#:", 1500));
 }

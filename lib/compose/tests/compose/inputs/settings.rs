@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skep_api::{Bytes, MountKind};
 use skep_compose::{print, print_spec, recover};
 
-use crate::{deploy, load, service};
+use super::{deploy, load, service};
 
 /// Lines that select Docker's dialect and the Compose Specification.
 const DIALECTS: [&str; 2] = ["", "name: s\n"];

@@ -7,7 +7,7 @@ use skep_api::{
 use skep_compose::{print, print_spec, split_command};
 use skep_fuzz::text as fuzz;
 
-use crate::{deploy, load};
+use super::{deploy, load};
 
 #[test]
 fn fuzz_compose_files() {

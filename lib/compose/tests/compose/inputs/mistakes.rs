@@ -3,7 +3,7 @@
 use skep_api::{Error, RestartCondition};
 use skep_compose::{Conversion, Options, SourceFile, advise, convert_files, locate_refusal};
 
-use crate::{Files, deploy, load};
+use super::{Files, deploy, load};
 
 /// A file whose fourth line is the first of `rest`.
 fn file(rest: &str) -> String {

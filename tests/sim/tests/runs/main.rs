@@ -1,0 +1,5 @@
+//! Whole runs of the simulator.
+
+#[cfg(feature = "planted-bugs")]
+mod planted;
+mod seeds;
