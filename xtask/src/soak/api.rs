@@ -11,12 +11,16 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::{MetadataCommand, Package, Target};
+use serde_json::Value;
 
 use crate::command::{self, cargo, repository, target_dir};
 use crate::released;
 
 const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
+
+/// Only the CLI uses this library, and its interface is not offered.
+const INTERNAL: &str = "skep-build";
 
 /// A released crate, and a method of a type that it now re-exports.
 const MOVED_METHOD: (&str, &str) = ("skep_node", "default_ingress_addr");
@@ -39,15 +43,10 @@ pub(crate) fn run() -> Result<()> {
     let baseline = document(&source, &crates, "baseline")?;
     let current = document(&repository(), &today, "current")?;
     let names = Vec::from_iter(targets(&crates).map(|library| library.name.as_str()));
-    let mut new_crates = Vec::new();
-    for library in targets(&today).filter(|library| !names.contains(&library.name.as_str())) {
-        new_crates.push(serde_json::from_slice(&fs::read(json(&current, &library.name))?)?);
-    }
+    inline_reexports(&baseline, &crates)?;
+    inline_reexports(&current, &today)?;
     let mut broken = Vec::new();
     for name in names.iter().copied() {
-        let mut api = serde_json::from_slice(&fs::read(json(&current, name))?)?;
-        moved::inline(&mut api, &new_crates);
-        fs::write(json(&current, name), api.to_string())?;
         println!("== {name}");
         if !compare(&tool, name, &baseline, &current).status()?.success() {
             broken.push(name);
@@ -59,6 +58,18 @@ pub(crate) fn run() -> Result<()> {
     check_detection(&tool, MOVED_METHOD.0, &planted, &current)?;
     ensure!(broken.is_empty(), "the released API is broken in {}", broken.join(", "));
     println!("{} crates are compatible with {}", names.len(), released::LATEST);
+    Ok(())
+}
+
+/// Copies into each crate's JSON what it re-exports from the others.
+fn inline_reexports(directory: &Path, crates: &[Package]) -> Result<()> {
+    let files = Vec::from_iter(targets(crates).map(|library| json(directory, &library.name)));
+    let read = |file| Ok(serde_json::from_slice(&fs::read(file)?)?);
+    let all: Vec<Value> = files.iter().map(read).collect::<Result<_>>()?;
+    for (file, mut api) in files.iter().zip(all.iter().cloned()) {
+        moved::inline(&mut api, &all);
+        fs::write(file, api.to_string())?;
+    }
     Ok(())
 }
 
@@ -75,13 +86,15 @@ fn install() -> Result<PathBuf> {
     Ok(tool)
 }
 
-/// The workspace's library crates, except the test harnesses.
+/// The workspace's library crates, except the test harnesses and [`INTERNAL`].
 fn libraries(source: &Path) -> Result<Vec<Package>> {
     let metadata =
         MetadataCommand::new().manifest_path(source.join("Cargo.toml")).no_deps().exec()?;
     let tests = metadata.workspace_root.join("tests");
     let is_library = |package: &Package| {
-        !package.manifest_path.starts_with(&tests) && package.targets.iter().any(|it| it.is_lib())
+        package.name != INTERNAL
+            && !package.manifest_path.starts_with(&tests)
+            && package.targets.iter().any(|it| it.is_lib())
     };
     Ok(metadata.packages.into_iter().filter(is_library).collect())
 }

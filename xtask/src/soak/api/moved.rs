@@ -1,4 +1,4 @@
-//! Lets `cargo-semver-checks` compare the items that have moved to a new crate.
+//! Lets `cargo-semver-checks` compare the items that have moved to another crate.
 //!
 //! The tool reads one crate's JSON, and reports an item that is re-exported from another as missing.
 //! So the other crate's items are copied into that JSON, and the re-export points at the copy. A
@@ -15,6 +15,7 @@ pub(super) fn inline(api: &mut Value, others: &[Value]) {
         let offset = number * IDS_MAX;
         let reexports = Vec::from_iter(entries(&api["index"]).filter_map(|(id, item)| {
             let target = api["paths"].get(item.pointer("/inner/use/id")?.to_string())?;
+            let target = Some(target).filter(|target| target["crate_id"] != 0)?;
             let (definition, _) = entries(&other["paths"]).find(|(_, it)| {
                 it["crate_id"] == 0 && it["path"] == target["path"] && it["kind"] == target["kind"]
             })?;
