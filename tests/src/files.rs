@@ -61,3 +61,24 @@ pub fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
     }
     Ok(files)
 }
+
+/// The variable with which `cargo xtask test` tells the processes of one run from those of another.
+pub const RUN: &str = "SKEP_TEST_RUN";
+
+/// Returns the directory `target/NAME`, which the first test to ask has `fill` fill. The others wait.
+pub fn once_per_run(name: &str, fill: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let directory = repository().join("target").join(name);
+    let lock = fs::File::create(directory.with_extension("lock"))?;
+    lock.lock()?;
+    let run = std::env::var(RUN).unwrap_or_else(|_| std::process::id().to_string());
+    let filled_in = directory.join("run");
+    if !fs::read_to_string(&filled_in).is_ok_and(|earlier| earlier == run) {
+        if directory.exists() {
+            fs::remove_dir_all(&directory)?;
+        }
+        fs::create_dir(&directory)?;
+        fill(&directory)?;
+        fs::write(filled_in, run)?;
+    }
+    Ok(directory)
+}

@@ -30,7 +30,7 @@ mod wait;
 pub use clock::Clock;
 pub use daemon::{Daemon, Remote, Setup, binary};
 pub use disk::SmallDisk;
-pub use files::{files_below, guest, repository, with_guest_compiler};
+pub use files::{RUN, files_below, guest, once_per_run, repository, with_guest_compiler};
 pub use knot::Knot;
 pub use pebble::Pebble;
 pub use process::{Finished, free_port, memory_kb, run};

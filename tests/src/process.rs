@@ -1,13 +1,20 @@
 //! Running programs with a time limit, and ports for them.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
+
+/// Each reservation takes a file descriptor, of which a process may have only 1,024.
+const RESERVED_PORTS_MAX: usize = 256;
 
 /// The polling interval for a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -106,14 +113,23 @@ fn drain(pipe: Option<impl Read + Send + 'static>) -> std::thread::JoinHandle<Ve
 
 /// An unused port. It is below the kernel's ephemeral range and different each time, so nothing
 /// takes it before it is used.
+///
+/// Each test may be a process of its own. An abstract socket named after the port reserves it
+/// against the others, and disappears with the process.
 pub fn free_port() -> Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test binaries run concurrently, so each starts elsewhere.
+    static RESERVED: Mutex<VecDeque<UnixDatagram>> = Mutex::new(VecDeque::new());
+    // A port that a test has just used may still have connections that are closing.
     let start = (std::process::id() % 500) as u16 * 20;
     for _ in 0..10_000 {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
+        let step = NEXT.fetch_add(1, Ordering::Relaxed) % 10_000;
         let port = 20_000 + (start + step) % 10_000;
+        let name = SocketAddr::from_abstract_name(format!("skep-test-port-{port}"))?;
+        let Ok(reservation) = UnixDatagram::bind_addr(&name) else { continue };
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            let mut reserved = RESERVED.lock();
+            reserved.push_front(reservation);
+            reserved.truncate(RESERVED_PORTS_MAX);
             return Ok(port);
         }
     }
@@ -126,4 +142,17 @@ pub fn memory_kb(pid: u32, field: &str) -> Result<u64> {
     let line = status.lines().find(|line| line.starts_with(field));
     let value = line.and_then(|line| line.split_whitespace().nth(1));
     Ok(value.with_context(|| format!("process {pid} reports no {field}"))?.parse()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_stays_reserved_while_nothing_listens_on_it() -> Result<()> {
+        let name = SocketAddr::from_abstract_name(format!("skep-test-port-{}", free_port()?))?;
+        let refusal = UnixDatagram::bind_addr(&name).err().map(|error| error.kind());
+        assert_eq!(refusal, Some(std::io::ErrorKind::AddrInUse));
+        Ok(())
+    }
 }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use rustix::fs::Advice;
 use skep_tests::{Daemon, Setup, free_port, http};
 
+pub(crate) mod against;
 pub(crate) mod apps;
 mod cluster;
 mod delta;
@@ -102,7 +103,7 @@ pub(crate) fn run(idle: Idle) -> Result<()> {
         Row {
             what: "binary",
             measured: format!("{:.1} MB", size as f64 / 1e6),
-            goal: "60 MB",
+            goal: "",
             docker: "144 MB",
         },
     ]);

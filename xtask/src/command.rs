@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
-use cargo_metadata::MetadataCommand;
+use cargo_metadata::{Metadata, MetadataCommand};
 
 /// The root of the repository.
 pub(crate) fn repository() -> PathBuf {
@@ -28,11 +28,16 @@ pub(crate) fn empty_directory(path: PathBuf) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Cargo's target directory.
-pub(crate) fn target_dir() -> Result<PathBuf> {
+/// The workspace's own packages.
+pub(crate) fn workspace() -> Result<Metadata> {
     let manifest = repository().join("Cargo.toml");
     let metadata = MetadataCommand::new().manifest_path(manifest).no_deps().exec();
-    Ok(metadata.context("cargo did not report its target directory")?.target_directory.into())
+    metadata.context("cargo cannot read the workspace")
+}
+
+/// Cargo's target directory.
+pub(crate) fn target_dir() -> Result<PathBuf> {
+    Ok(workspace()?.target_directory.into())
 }
 
 /// The cargo that runs this task.

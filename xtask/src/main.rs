@@ -29,6 +29,8 @@ cargo xtask TASK
   guests           build the components of samples/ and tests/guests/ into target/guests/
   test             check formatting and lints, build the guests and run all tests
   test FILTER...   run the tests whose names contain a filter, from the same build
+  test --changed   check what the uncommitted changes can affect, in minutes; with a BASE, such as
+                   `test --changed main`, also the commits since that
   demo             start a node that runs the to-do sample
   demo --check     start the demo, check its responses and stop it
   audit            report newer releases of wasmtime, SQLite, rustls and hyper
@@ -41,6 +43,7 @@ cargo xtask TASK
   bench apps       waiting handlers, SQL, recompilation, request rates and size, with their goals;
                    [--quick] [waiting] [sql] [python] [requests] [sources] [size] [scale]
   bench peer       requests, first start and guest loops, compared with wasmtime; memory per task
+  bench against B  request rates of the release binary or SKEP_BIN, in turns with the binary B
   bench core       cost of decisions with 10,000 nodes and 1,000,000 tasks
   bench sandbox    cost of tasks, and the effect of noisy neighbours on a service
   bench network    network overhead to local and remote tasks; updates under load
@@ -90,8 +93,11 @@ fn main() -> ExitCode {
         ["dist", selection @ ..] => dist::run(selection),
         ["bench", "apps", args @ ..] => bench::apps::run(args),
         ["bench", "peer", parts @ ..] => bench::peer::run(parts),
+        ["bench", "against", other] => bench::against::run(other),
         ["audit"] => audit::run(),
         ["test"] => test::run(),
+        ["test", "--changed"] => test::run_changed("HEAD"),
+        ["test", "--changed", base] => test::run_changed(base),
         ["test", filters @ ..] if !filters.iter().any(|filter| filter.starts_with('-')) => {
             test::run_matching(filters)
         }

@@ -55,6 +55,7 @@ const NEEDS: &[(&str, &[&str])] = &[
             "notes_app::",
             "pages::a_component_in_",
             "source_apps::the_manuals_",
+            "source_apps::django_",
             "as_the_compatibility_guide_says",
         ],
     ),
@@ -104,14 +105,19 @@ impl Skips {
         Ok(skips)
     }
 
-    /// The arguments that make a test binary skip these tests.
-    pub(crate) fn arguments(&self) -> Vec<&'static str> {
-        self.tests().filter(|tests| *tests != SWARM).flat_map(|tests| ["--skip", tests]).collect()
+    /// Whether the test of this name cannot run.
+    pub(crate) fn has(&self, test: &str) -> bool {
+        self.tests().any(|part| test.contains(part))
     }
 
-    /// Further arguments for the `swarm` binary, in which every test name contains `::`.
-    pub(crate) fn swarm_arguments(&self) -> &'static [&'static str] {
-        if self.tests().any(|tests| tests == SWARM) { &["--skip", "::"] } else { &[] }
+    /// Whether no test of the `swarm` binary can run.
+    pub(crate) fn has_swarms(&self) -> bool {
+        self.tests().any(|tests| tests == SWARM)
+    }
+
+    /// The arguments from which a test learns which of its parts to skip.
+    pub(crate) fn arguments(&self) -> Vec<&'static str> {
+        self.tests().filter(|tests| *tests != SWARM).flat_map(|tests| ["--skip", tests]).collect()
     }
 
     fn without(is_missing: impl Fn(&str) -> bool) -> Self {
@@ -143,11 +149,11 @@ mod tests {
     fn a_missing_prerequisite_skips_its_tests_and_is_named() {
         let skips = Skips::without(|need| need == ROOT || need == "pebble");
         assert_eq!(skips.arguments(), ["--skip", "pebble"]);
-        assert_eq!(skips.swarm_arguments(), ["--skip", "::"]);
+        assert!(skips.has_swarms() && skips.has("a::pebble_issues") && !skips.has("a::b"));
         assert_eq!(
             skips.to_string(),
             "skipped without root: all multi-node tests\nskipped without pebble: pebble\n"
         );
-        assert!(Skips::without(|_| false).swarm_arguments().is_empty());
+        assert!(!Skips::without(|_| false).has_swarms());
     }
 }

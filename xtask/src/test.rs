@@ -1,17 +1,22 @@
 //! `cargo xtask test`: every check that a change must pass, and `fix`.
 
 mod binaries;
+mod changed;
 mod counts;
+mod durations;
+mod queue;
 
-use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use cargo_metadata::{Metadata, Package};
 
-use self::binaries::{Build, TestBinary};
+use self::binaries::{Build, SWARM, Test};
 use self::counts::Counts;
+use self::durations::Durations;
+use self::queue::Queue;
 use crate::command::{self, cargo, repository};
 use crate::skips::Skips;
 use crate::{guests, install, scripts, third_party};
@@ -20,7 +25,7 @@ use crate::{guests, install, scripts, third_party};
 const GUEST_WORKSPACES: [&str; 2] = ["samples", "tests/guests"];
 
 /// How many seeds the simulator runs. Unoptimised, one takes seconds, so `soak sim` runs the rest.
-const SEEDS: &str = "50";
+const SEEDS: u32 = 50;
 
 /// Names a directory with other projects' compose test files, for the optional corpus tests.
 const CORPUS: &str = "SKEP_COMPOSE_CORPUS";
@@ -40,39 +45,115 @@ const CLIENT_BUILD: [&str; 7] = [
     "skep-cli/client",
 ];
 
+/// Gives the packages that a command selects the features that they have with `--workspace`.
+const WORKSPACE_FEATURES: [&str; 3] =
+    ["--package=skep-cli", "--package=xtask", "--features=xtask/workspace-features"];
+
+/// Makes clippy's warnings errors.
+const DENY: [&str; 3] = ["--", "-D", "warnings"];
+
 /// The niceness of the checks that run beside the tests.
 const LOWEST_PRIORITY: i32 = 19;
+
+/// The checks other than the workspace's tests, formatting and the lints of its main build.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Check {
+    OtherBuilds,
+    Guests,
+    DocTests,
+    Scripts,
+    Simulator { seeds: u32 },
+}
+
+impl Check {
+    const ALL: [Self; 5] = [
+        Self::OtherBuilds,
+        Self::Guests,
+        Self::DocTests,
+        Self::Scripts,
+        Self::Simulator { seeds: SEEDS },
+    ];
+
+    fn name(self) -> String {
+        match self {
+            Self::OtherBuilds => "lints of the client and worker builds".to_owned(),
+            Self::Guests => "lints and tests of the guests".to_owned(),
+            Self::DocTests => "examples in doc comments".to_owned(),
+            Self::Scripts => "lints of the scripts".to_owned(),
+            Self::Simulator { seeds } => format!("{seeds} seeds of the simulator"),
+        }
+    }
+
+    fn run(self, workspace: &Metadata, counts: &mut Counts) -> Result<()> {
+        part(&self.name(), || match self {
+            Self::OtherBuilds => lint_other_builds(),
+            Self::Guests => {
+                let linted = lint_guests();
+                counts.run(guest_cargo("samples").args(["test", "--quiet"])).and(linted)
+            }
+            Self::DocTests => doc_tests(workspace, counts),
+            Self::Scripts => scripts::check(),
+            Self::Simulator { seeds } => {
+                let binary = workspace.target_directory.join("debug/sim");
+                command::run(Command::new(binary).args(["--seeds", &seeds.to_string()]))
+            }
+        })
+    }
+}
+
+/// The built workspace, and what this machine cannot run.
+struct Prepared {
+    workspace: Metadata,
+    skips: Skips,
+    build: Build,
+}
 
 /// Runs everything. Only a failure to format, install or build ends the run early.
 pub(crate) fn run() -> Result<()> {
     part("formatting", format_check)?;
-    let (skips, Build { binaries, warnings }) = prepare()?;
-    // Tests with real processes leave the cores idle for much of their time.
-    let (mut counts, mut own) = (Counts::default(), Counts::default());
-    let (tested, checked) = concurrently(
-        || {
-            let all = part("tests", || binaries::run(&binaries, &[], &skips, &mut counts));
-            all.and(part("compose corpus", || corpus(&binaries, &skips, &mut counts)))
-        },
-        || other_checks(&warnings, &mut own),
-    );
-    counts.add(own);
-    print!("{skips}");
-    println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
-    match (tested, checked) {
-        (Err(tested), Err(checked)) => Err(tested.context(format!("{checked:#}; and"))),
-        (tested, checked) => tested.and(checked),
+    let prepared = prepare()?;
+    let tests = prepared.build.tests()?;
+    let durations = Durations::load(&tests);
+    if std::env::var_os(CORPUS).is_none() {
+        println!("\nthe compose corpus is optional, and is not run: {CORPUS} is not set");
     }
+    let (counts, result) = prepared.check(tests, durations, &Check::ALL);
+    println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
+    result
+}
+
+/// Runs the checks that the differences from the commit `base` call for, and says which it left out.
+pub(crate) fn run_changed(base: &str) -> Result<()> {
+    let files = changed::files_since(base)?;
+    if files.is_empty() {
+        println!(
+            "Nothing was checked: no file differs from {base}. Name an earlier commit as the base."
+        );
+        return Ok(());
+    }
+    let (formatted, prepared) = concurrently(|| part("formatting", format_check), prepare);
+    let prepared = prepared?;
+    let tests = prepared.build.tests()?;
+    let durations = Durations::load(&tests);
+    let tests = Vec::from_iter(tests.into_iter().filter(is_wanted));
+    let crates = changed::crates(&prepared.workspace);
+    let selection = changed::select(&files, &crates, tests, &durations);
+    let (counts, result) = prepared.check(selection.run.clone(), durations, &selection.checks);
+    print!("\nFiles that differ from {base}: {}\n{selection}", files.len());
+    println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
+    result.and(formatted)
 }
 
 /// Runs the workspace's tests whose names contain one of the filters.
 ///
 /// It selects the same packages and features as [`run`], so neither rebuilds what the other built.
 pub(crate) fn run_matching(filters: &[&str]) -> Result<()> {
-    let mut counts = Counts::default();
-    let (skips, Build { binaries, .. }) = prepare()?;
-    let tested = part("tests", || binaries::run(&binaries, filters, &skips, &mut counts));
-    print!("{skips}");
+    let prepared = prepare()?;
+    let mut tests = prepared.build.tests()?;
+    let (durations, mut counts) = (Durations::load(&tests), Counts::default());
+    tests.retain(|test| filters.iter().any(|filter| test.name.contains(filter)));
+    let tested = prepared.test(tests, durations, &mut counts);
+    print!("{}", prepared.skips);
     println!("\n{} passed, {} failed", counts.passed, counts.failed);
     tested?;
     ensure!(
@@ -85,14 +166,15 @@ pub(crate) fn run_matching(filters: &[&str]) -> Result<()> {
 
 /// Builds the daemon and all test binaries.
 pub(crate) fn build() -> Result<()> {
-    binaries::build().map(drop)
+    binaries::build(&command::workspace()?).map(drop)
 }
 
 /// Installs the tests' prerequisites, and builds the tests and their guests.
-fn prepare() -> Result<(Skips, Build)> {
+fn prepare() -> Result<Prepared> {
+    let workspace = command::workspace()?;
     // Installing mostly waits for downloads, and the workspace's build needs none of it.
     let (build, skips) = concurrently(
-        || part("build", binaries::build),
+        || part("build", || binaries::build(&workspace)),
         || {
             install_tools()?;
             let skips = Skips::find()?;
@@ -100,7 +182,76 @@ fn prepare() -> Result<(Skips, Build)> {
             anyhow::Ok(skips)
         },
     );
-    Ok((skips?, build?))
+    Ok(Prepared { skips: skips?, build: build?, workspace })
+}
+
+impl Prepared {
+    /// Runs the tests and, in the CPU time that they leave, the checks.
+    fn check(
+        &self,
+        tests: Vec<Test<'_>>,
+        durations: Durations,
+        checks: &[Check],
+    ) -> (Counts, Result<()>) {
+        let (mut counts, mut own) = (Counts::default(), Counts::default());
+        let (tested, checked) = concurrently(
+            || self.test(tests, durations, &mut counts),
+            || self.other_checks(checks, &mut own),
+        );
+        counts.add(own);
+        print!("{}", self.skips);
+        let result = match (tested, checked) {
+            (Err(tested), Err(checked)) => Err(tested.context(format!("{checked:#}; and"))),
+            (tested, checked) => tested.and(checked),
+        };
+        (counts, result)
+    }
+
+    /// Runs those of the tests that can run here, and counts the others as skipped.
+    fn test(
+        &self,
+        mut tests: Vec<Test<'_>>,
+        mut durations: Durations,
+        counts: &mut Counts,
+    ) -> Result<()> {
+        let is_skipped = |test: &Test<'_>| {
+            self.skips.has(&test.name) || (test.binary.name == SWARM && self.skips.has_swarms())
+        };
+        let skipped = tests.extract_if(.., |test| !is_wanted(test) || is_skipped(test));
+        counts.skipped += skipped.count() as u64;
+        part("tests", || {
+            let tested = Queue::new(&self.skips.arguments())?.run(tests, &mut durations, counts);
+            tested.and(durations.save())
+        })
+    }
+
+    fn other_checks(&self, checks: &[Check], counts: &mut Counts) -> Result<()> {
+        // On Linux, this affects only the calling thread, and the threads and processes that it starts.
+        rustix::process::nice(LOWEST_PRIORITY).context("cannot lower the priority of the lints")?;
+        let run = |checks: Vec<Check>| {
+            let mut counts = Counts::default();
+            let results = checks.into_iter().map(|check| check.run(&self.workspace, &mut counts));
+            (Vec::from_iter(results), counts)
+        };
+        // Linting is a chain of crates, which uses only one core.
+        let (without_cargo, with_cargo) =
+            checks.iter().partition(|it| matches!(it, Check::Scripts | Check::Simulator { .. }));
+        let (first, second) = concurrently(|| run(with_cargo), || run(without_cargo));
+        counts.add(first.1);
+        counts.add(second.1);
+        let warnings = &self.build.warnings;
+        let linted = part("lints", || {
+            ensure!(warnings.is_empty(), "\n{}", String::from_iter(warnings.iter().cloned()));
+            Ok(())
+        });
+        first.0.into_iter().chain(second.0).chain([linted]).collect()
+    }
+}
+
+/// Of the ignored tests, only those of the compose corpus run, if it is there.
+fn is_wanted(test: &Test<'_>) -> bool {
+    let is_corpus = test.binary.directory == "lib/compose" && test.name.contains("corpus");
+    !test.is_ignored || (is_corpus && std::env::var_os(CORPUS).is_some())
 }
 
 /// Runs `second` on a thread of its own.
@@ -114,32 +265,6 @@ fn concurrently<A, B: Send>(
     })
 }
 
-/// The checks that only compute. They use the CPU time that the tests leave.
-fn other_checks(warnings: &BTreeSet<String>, counts: &mut Counts) -> Result<()> {
-    // On Linux, this affects only the calling thread, and the threads and processes that it starts.
-    rustix::process::nice(LOWEST_PRIORITY).context("cannot lower the priority of the lints")?;
-    // Linting is a chain of crates, which uses only one core.
-    let (with_cargo, others) = concurrently(
-        || {
-            [
-                part("lints of the other builds", lints),
-                part("tests of the samples", || {
-                    counts.run(guest_cargo("samples").args(["test", "--quiet"]))
-                }),
-                part("examples in doc comments", || {
-                    counts.run(workspace_cargo("test").arg("--doc"))
-                }),
-            ]
-        },
-        || [part("JavaScript and Python", scripts::check), part("simulator", simulator)],
-    );
-    let linted = part("lints", || {
-        ensure!(warnings.is_empty(), "\n{}", String::from_iter(warnings.iter().cloned()));
-        Ok(())
-    });
-    with_cargo.into_iter().chain(others).chain([linted]).collect()
-}
-
 fn install_tools() -> Result<()> {
     part("programs the tests need", || {
         if let Err(error) = install::test_programs() {
@@ -150,25 +275,18 @@ fn install_tools() -> Result<()> {
     })
 }
 
-/// Runs the corpus tests, which the main run counted as ignored.
-fn corpus(binaries: &[TestBinary], skips: &Skips, counts: &mut Counts) -> Result<()> {
-    if std::env::var_os(CORPUS).is_none() {
-        println!("optional, and not run: {CORPUS} is not set");
+/// Runs the doc tests of the libraries that do not have `doctest = false`.
+fn doc_tests(workspace: &Metadata, counts: &mut Counts) -> Result<()> {
+    let has_some = |package: &&Package| package.targets.iter().any(|target| target.doctest);
+    let packages = workspace.packages.iter().filter(has_some);
+    let selection = Vec::from_iter(packages.flat_map(|package| ["-p", package.name.as_str()]));
+    if selection.is_empty() {
+        println!("no crate has any");
         return Ok(());
     }
-    let mut own = Counts::default();
-    let compose = binaries.iter().filter(|binary| binary.is_in("lib/compose"));
-    let result = binaries::run(compose, &["--quiet", "--ignored", "corpus"], skips, &mut own);
-    counts.passed += own.passed;
-    counts.failed += own.failed;
-    counts.skipped = counts.skipped.saturating_sub(own.passed + own.failed);
-    result
-}
-
-/// Checks that the simulator finds nothing in [`SEEDS`] seeds.
-fn simulator() -> Result<()> {
-    let binary = command::target_dir()?.join("debug/sim");
-    command::run(Command::new(binary).args(["--seeds", SEEDS]))
+    let mut cargo = tool();
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").args(["test", "--quiet", "--doc"]);
+    counts.run(cargo.args(selection).args(WORKSPACE_FEATURES))
 }
 
 /// Applies every automatic correction.
@@ -188,16 +306,15 @@ fn format_check() -> Result<()> {
     run_all(&["fmt", "--all", "--check"], &[])
 }
 
-/// Lints what the build of the tests does not cover.
-fn lints() -> Result<()> {
-    let deny = ["--", "-D", "warnings"];
-    for workspace in GUEST_WORKSPACES {
-        let clippy = ["clippy", "--quiet", "--workspace", "--all-targets"];
-        run_in(&mut guest_cargo(workspace), &clippy, &deny)?;
-    }
-    // `soak client` and `soak worker` run these builds.
-    run_in(tool().args(["clippy", "--quiet"]), &CLIENT_BUILD, &deny)?;
-    run_in(tool().args(["clippy", "--quiet"]), &WORKER_BUILD, &deny)
+fn lint_guests() -> Result<()> {
+    let clippy = ["clippy", "--quiet", "--workspace", "--all-targets"];
+    GUEST_WORKSPACES.iter().try_for_each(|name| run_in(&mut guest_cargo(name), &clippy, &DENY))
+}
+
+/// `soak client` and `soak worker` run these builds.
+fn lint_other_builds() -> Result<()> {
+    run_in(tool().args(["clippy", "--quiet"]), &CLIENT_BUILD, &DENY)?;
+    run_in(tool().args(["clippy", "--quiet"]), &WORKER_BUILD, &DENY)
 }
 
 /// Runs cargo with those arguments in every workspace.

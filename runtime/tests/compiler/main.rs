@@ -30,7 +30,9 @@ fn main() -> ExitCode {
     let mut passed = 0;
     macro_rules! run {
         ($($test:expr),*) => {$(
-            if is_selected(stringify!($test)) {
+            if has_flag("--list") && is_selected(stringify!($test)) {
+                println!("{}: test", stringify!($test));
+            } else if is_selected(stringify!($test)) {
                 tokio.block_on($test());
                 passed += 1;
             }
@@ -51,7 +53,9 @@ fn main() -> ExitCode {
         confinement::quotas_hold_without_the_cooperation_of_the_process,
         confinement::compiling_stops_at_the_quota_and_cached_code_is_free
     );
-    println!("test result: ok. {passed} passed; 0 failed");
+    if !has_flag("--list") {
+        println!("test result: ok. {passed} passed; 0 failed");
+    }
     ExitCode::SUCCESS
 }
 
@@ -61,12 +65,18 @@ fn is_selected(name: &str) -> bool {
     let mut filters = Vec::new();
     while let Some(arg) = args.next() {
         match arg.as_str() {
-            "--skip" | "--test-threads" => drop(args.next()),
+            "--format" | "--skip" | "--test-threads" => drop(args.next()),
             flag if flag.starts_with('-') => {}
             _ => filters.push(arg),
         }
     }
-    filters.is_empty() || filters.iter().any(|filter| name.contains(filter))
+    let matches =
+        |filter: &String| if has_flag("--exact") { name == filter } else { name.contains(filter) };
+    !has_flag("--ignored") && (filters.is_empty() || filters.iter().any(matches))
+}
+
+fn has_flag(flag: &str) -> bool {
+    std::env::args().any(|arg| arg == flag)
 }
 
 struct Node {

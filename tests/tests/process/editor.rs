@@ -1,7 +1,6 @@
 //! Editing a service's sources. The browser's steps are in `tests/browser/editor.mjs`.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
@@ -10,7 +9,7 @@ use skep_tests::{Daemon, Setup, Visitor, binary, free_port, http, repository, wa
 
 use crate::page::renew_pictures;
 use crate::pages::LIMIT;
-use crate::source_apps::{javascript_cache, shell};
+use crate::source_apps::{add_interpreter, shell};
 
 fn start() -> Result<Daemon> {
     let args =
@@ -21,11 +20,9 @@ fn start() -> Result<Daemon> {
     Ok(daemon)
 }
 
-fn edit_and_download(language: &str, cache: Option<&Path>) -> Result<()> {
+fn edit_and_download(language: &str, interpreter: &str) -> Result<()> {
     let daemon = start()?;
-    if let Some(cache) = cache {
-        shell(&daemon, &format!("cp -r '{}' data", cache.display()))?;
-    }
+    add_interpreter(&daemon, interpreter)?;
     // Not every machine has Landlock.
     let invite = format!(
         "skep swarm update --wasi-0-3 everyone --tenant-domain demo.test --ui-host console.test >&2
@@ -63,13 +60,13 @@ fn edit_and_download(language: &str, cache: Option<&Path>) -> Result<()> {
 
 #[test]
 fn an_app_in_javascript_is_edited_in_a_browser_and_its_download_runs() -> Result<()> {
-    edit_and_download("js", Some(javascript_cache()?))
+    edit_and_download("js", "JavaScript")
 }
 
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]
 fn an_app_in_python_is_edited_in_a_browser_and_its_download_runs() -> Result<()> {
-    edit_and_download("python", None)
+    edit_and_download("python", "Python")
 }
 
 #[test]
@@ -115,5 +112,29 @@ fn saves_obey_roles_quotas_and_signatures_and_are_audited() -> Result<()> {
     assert_eq!(read(&Visitor::enter(&viewer)?)?.status, 403);
     run("skep swarm update --signing-key key.pub")?;
     assert!(save(&image()?, "index.html", "unsigned")?.body.contains("requires signed images"));
+    Ok(())
+}
+
+#[test]
+fn a_tenants_saved_rules_apply_and_their_problems_are_named() -> Result<()> {
+    let (daemon, port) = (start()?, free_port()?);
+    let run = |script: &str| shell(&daemon, script);
+    let ann = Visitor::enter(&run(&format!(
+        "mkdir site; echo home > site/index.html; skep build -t site:1 site >&2
+         skep image share site:1 >&2
+         export SKEP_TOKEN=$(skep tenant create -q ann --ports {port})
+         skep service create -d --name ann_web -p {port}:80 site:1 >&2; skep ui"
+    ))?)?;
+    let read = || anyhow::Ok(ann.ask("GET", "/api/sources?service=ann_web", "")?.body);
+    let base = serde_json::from_str::<Value>(&read()?)?["image"].take();
+    let files = json!({ "_headers": "/*\n  Basic-Auth: ann:sesame", "_redirects": "/a /\n/b" });
+    let body = json!({ "service": "ann_web", "base": base, "files": files });
+    let saved = ann.ask("POST", "/api/sources", &body.to_string())?;
+    assert!(saved.status == 200 && saved.body.contains("_redirects:2: "), "{saved:?}");
+    wait_for("the password", || http::get(port, "/"), |page| page.status == 401)?;
+    let get = |path: &str| run(&format!("curl -sL -u ann:sesame http://127.0.0.1:{port}{path}"));
+    assert_eq!([get("/a")?.trim(), get("/_headers")?.trim()], ["home", "not found"]);
+    let sources = read()?;
+    assert!(sources.contains("Basic-Auth: ann:$pbkdf2") && !sources.contains("sesame"));
     Ok(())
 }

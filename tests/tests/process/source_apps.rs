@@ -1,14 +1,16 @@
 //! Projects that are built from source: interpreted apps and static sites.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Barrier, LazyLock};
+use std::sync::Barrier;
 use std::{fs, thread};
 
-use anyhow::{Result, anyhow, ensure};
-use skep_tests::{Daemon, free_port, http, repository, wait_for};
+use anyhow::{Result, ensure};
+use skep_tests::{Daemon, free_port, http, once_per_run, repository, wait_for};
 
 use crate::pages::{LIMIT, play_and_keep, with_tools, write_files};
+
+/// The services of one stack share its store.
+const IN_STACK: &str = "--label com.docker.stack.namespace=site";
 
 // Both take long enough to respond that simultaneous requests overlap.
 const PYTHON_GREETER: &str = "import os, time
@@ -34,17 +36,14 @@ pub(crate) fn shell(daemon: &Daemon, script: &str) -> Result<String> {
     daemon.run_within(with_tools(daemon, &mut shell)?, LIMIT)?.ok()
 }
 
-/// Runs the manual's JavaScript app, once for all tests. Returns a code cache with its compiled
-/// interpreter, to copy into a data directory.
-pub(crate) fn javascript_cache() -> Result<&'static Path> {
-    static CACHE: LazyLock<Result<PathBuf>> = LazyLock::new(|| {
-        let daemon = play_and_keep("writing-components.md", "\n## JavaScript\n")?;
-        let cache = repository().join("target/javascript-code/cache");
-        fs::create_dir_all(&cache)?;
-        shell(&daemon, &format!("rm -r '{0}'; cp -r data/cache '{0}'", cache.display()))?;
-        Ok(cache)
-    });
-    CACHE.as_deref().map_err(|error| anyhow!("{error:#}"))
+/// Gives a daemon the compiled interpreter of `Python` or `JavaScript`. It comes from running the
+/// manual's app in that language, once for all tests.
+pub(crate) fn add_interpreter(daemon: &Daemon, language: &str) -> Result<()> {
+    let code = once_per_run(&format!("{}-code", language.to_lowercase()), |code| {
+        let first = play_and_keep("writing-components.md", &format!("\n## {language}\n"))?;
+        shell(&first, &format!("cp -r data/cache '{}'", code.display())).map(drop)
+    })?;
+    shell(daemon, &format!("cp -r '{}/cache' data", code.display())).map(drop)
 }
 
 /// Serves the image `app:1`, and returns its port.
@@ -115,18 +114,33 @@ fn a_directory_of_pages_is_served_without_its_private_files() -> Result<()> {
 
 #[test]
 fn the_manuals_app_and_a_command_run_in_python() -> Result<()> {
-    let daemon = play_and_keep("writing-components.md", "\n## Python\n")?;
+    let daemon = Daemon::start_swarm()?;
+    add_interpreter(&daemon, "Python")?;
     shell(&daemon, "skep build -t app:1 \"$APPS/python-source\"")?;
     let output = shell(&daemon, "skep run --rm app:1 python check.py")?;
     ensure!(output.ends_with("ok\n"), "{output}");
     check_loading(&daemon, "app.py", PYTHON_GREETER)
 }
 
+#[test]
+fn django_migrates_its_store_and_serves_the_admin_site() -> Result<()> {
+    let (daemon, port) = (Daemon::start_swarm()?, free_port()?);
+    add_interpreter(&daemon, "Python")?;
+    let script = format!(
+        "cp -R \"$APPS/frameworks/django\" .; skep build -t app:1 django
+         skep run --rm app:1 python compare.py
+         skep service create --name migrate --mode replicated-job {IN_STACK} app:1 python app.py
+         skep service create --name web -p {port}:80 {IN_STACK} app:1
+         sh \"$APPS/frameworks/check.sh\" django 127.0.0.1:{port}"
+    );
+    shell(&daemon, &script).map(drop)
+}
+
 /// `cargo xtask test` leaves this one out where there is no npm.
 #[test]
 fn the_manuals_app_and_web_standards_work_in_javascript() -> Result<()> {
-    let (cache, daemon) = (javascript_cache()?, Daemon::start_swarm()?);
-    shell(&daemon, &format!("cp -r '{}' data", cache.display()))?;
+    let daemon = Daemon::start_swarm()?;
+    add_interpreter(&daemon, "JavaScript")?;
     shell(&daemon, "skep build -t app:1 \"$APPS/javascript\"")?;
     let port = serve(&daemon)?;
     let expected = shell(&daemon, "node \"$APPS/javascript/standards.js\"")?;
@@ -170,16 +184,12 @@ fn frameworks_serve_a_page_and_receive_a_large_upload() -> Result<()> {
     // The filter turns the response to an upload into its digest.
     for (name, filter) in [
         ("flask", Some("cat")),
-        ("django", Some("cat")),
         ("starlette", Some("cat")),
         ("hono", Some("sha256sum")),
         ("express", Some("sha256sum")),
         ("vite", None),
     ] {
         shell(&daemon, &format!("VITE_GREETING=hello skep build -t app:1 frameworks/{name}"))?;
-        if name == "django" {
-            shell(&daemon, "skep run --rm app:1 python compare.py")?;
-        }
         let port = serve(&daemon)?;
         let page = http::get(port, "/")?.body;
         ensure!(page.contains("hello"), "{name}: {page}");

@@ -1,7 +1,7 @@
 //! Swarms of several real nodes, each in a network namespace with an address of its own: how they are
 //! formed, what may happen to them, and what must not.
 //!
-//! All of these need root. `cargo xtask test` runs them as a part of its own, and counts them as
+//! All of these need root. `cargo xtask test` runs them, and counts them as
 //! skipped where it isn't root; by hand: `cargo test -p skep-tests --test swarm`.
 
 mod addresses;

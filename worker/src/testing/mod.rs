@@ -272,9 +272,18 @@ impl Ready for FakeReady {
 }
 
 /// An unused port below the ephemeral range, so that the kernel gives it to no other test's socket.
+/// An abstract socket reserves it against the tests in other processes.
 pub(crate) fn free_port() -> u16 {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+
     static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(18_000);
+    let reserve = |port: &u16| {
+        let name = SocketAddr::from_abstract_name(format!("skep-test-port-{port}"));
+        name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget).is_ok()
+    };
     std::iter::repeat_with(|| NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed))
+        .filter(reserve)
         .find(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok())
         .expect("a free port")
 }

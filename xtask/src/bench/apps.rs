@@ -171,7 +171,7 @@ impl Bench {
             &format!("{:.1} MB anonymous, after {idle} s", memory.anonymous_kb / 1000.0),
         );
         let megabytes = self.binary.metadata()?.len() as f64 / 1e6;
-        row("binary, MB", &format!("{megabytes:.1}"), "at most 60", "");
+        row("binary, MB", &format!("{megabytes:.1}"), "", "");
         daemon.kill()
     }
 }

@@ -8,6 +8,9 @@ use anyhow::{Context, Result, ensure};
 /// How much of a failed test's output is repeated, from its start and from its error.
 const REPEATED_LINES: usize = 12;
 
+/// Begins a test binary's last line.
+const SUMMARY: &str = "test result: ";
+
 /// Test results, summed over all test binaries.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Counts {
@@ -42,9 +45,14 @@ impl Counts {
         self.skipped += other.skipped;
     }
 
+    /// The last summary is the binary's own, if a test has started other tests.
+    pub(super) fn of_last_summary(output: &str) -> Self {
+        Self::of_line(output.lines().rfind(|line| line.contains(SUMMARY)).unwrap_or_default())
+    }
+
     /// Reads `test result: ok. 4 passed; 0 failed; 1 ignored; 0 measured; ...`.
     fn of_line(line: &str) -> Self {
-        let result = line.split_once("test result: ").map_or("", |(_, result)| result);
+        let result = line.split_once(SUMMARY).map_or("", |(_, result)| result);
         let count = |word: &str| {
             let before = result.split_once(word).map_or("", |(before, _)| before);
             let number = before.split_whitespace().next_back();
@@ -53,6 +61,13 @@ impl Counts {
         let skipped = count(" ignored") + count(" filtered out");
         Self { passed: count(" passed"), failed: count(" failed"), skipped }
     }
+}
+
+/// The errors and panics in one test's output.
+pub(super) fn excerpt(output: &str) -> String {
+    let mut failures = Failures::default();
+    output.lines().for_each(|line| failures.read(line));
+    failures.text
 }
 
 /// Excerpts of the failed tests' output.
@@ -81,10 +96,8 @@ mod tests {
     #[test]
     fn a_failures_name_and_error_are_kept_without_most_of_its_log() {
         let output = format!("test a ... ok\n---- b stdout ----\n{}Error: why", "log\n".repeat(99));
-        let mut failures = Failures::default();
-        output.lines().for_each(|line| failures.read(line));
         assert_eq!(
-            failures.text,
+            excerpt(&output),
             format!("\n---- b stdout ----\n{}Error: why", "log\n".repeat(11))
         );
     }
