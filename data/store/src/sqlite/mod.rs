@@ -7,6 +7,7 @@
 //! | `checkpoints` | whether SQLite or a capture runs them |
 //! | `confine`, `pragmas` | what a guest's SQL may do |
 //! | `script`, `dump` | the statements of a script, and of the `sqlite3` shell's `.dump` |
+//! | `structure` | whether a file is damaged |
 
 pub(crate) mod checkpoints;
 pub(crate) mod confine;
@@ -16,6 +17,7 @@ pub(crate) mod descriptors;
 pub(crate) mod dump;
 pub(crate) mod pragmas;
 pub(crate) mod script;
+pub(crate) mod structure;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;

@@ -113,6 +113,11 @@ impl Statement<'_> {
         self.begins_with(&["PRAGMA"]).then(|| name.trim_matches(QUOTES))
     }
 
+    /// Whether it gives a table this name.
+    pub(crate) fn renames_table_to(&self, name: &str) -> bool {
+        self.begins_with(&["ALTER"]) && self.contains(&[&["RENAME"], &["TO"], &[name]])
+    }
+
     pub(crate) fn reads_data_version(&self) -> bool {
         self.pragma().is_some_and(|name| is_any(name, &["data_version"]))
     }

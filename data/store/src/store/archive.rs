@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
-use rusqlite::{Connection, OptionalExtension};
 use skep_api::{Bytes, Error, ErrorKind, StoreSpec};
 use skep_runtime::{SqlMemory, StoreResult};
 use skep_wire::pb;
@@ -18,7 +18,7 @@ use super::sql::MEMORY_BYTES_MAX;
 use crate::call::{KEY_BYTES_MAX, VALUE_BYTES_MAX, check_size, failed};
 use crate::sqlite::confine::Confinement;
 use crate::sqlite::database::{blocking, connect, sqlite, used_bytes};
-use crate::sqlite::{KEY_VALUE_FILE, SQL_FILE, TABLE, existing};
+use crate::sqlite::{KEY_VALUE_FILE, SQL_FILE, TABLE, existing, structure};
 
 /// The free pages that are not worth rewriting an imported database for.
 const FREE_PAGES_MAX: i64 = 64;
@@ -76,6 +76,8 @@ pub(crate) fn export(directory: &Path, file: &Path) -> StoreResult<()> {
 fn add_keys(directory: &Path, file: &Path) -> StoreResult<()> {
     let archive = connect(file)?;
     journal_mode(&archive, "DELETE")?;
+    // A guest's table may refer to this one.
+    archive.execute_batch("PRAGMA foreign_keys = OFF").map_err(sqlite)?;
     archive.execute_batch(SCHEMA).map_err(sqlite)?;
     copy_keys(&connect(&existing(directory, KEY_VALUE_FILE)?)?, &archive)
 }
@@ -101,13 +103,8 @@ fn open_checked(
     if len == 0 || len != used_bytes(&archive)? {
         return Err(failed("it is not a complete SQLite database"));
     }
-    // A guest may store rows that break its own constraints, and that is not damage.
-    archive.execute_batch("PRAGMA ignore_check_constraints = ON").map_err(sqlite)?;
-    let check = archive.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
-    match check.map_err(sqlite)? {
-        check if check == "ok" => Ok((archive, confinement)),
-        damage => Err(failed(damage)),
-    }
+    structure::check(&archive, &confinement)?;
+    Ok((archive, confinement))
 }
 
 fn damaged(error: skep_runtime::StoreError) -> Error {
@@ -125,9 +122,8 @@ pub(crate) fn import(directory: &Path, cancelled: &Arc<AtomicBool>) -> StoreResu
         let (archive, confinement) = open_checked(&path, cancelled)?;
         let keys = create_file(&directory.join(KEY_VALUE_FILE))?;
         keys.execute_batch(SCHEMA).map_err(sqlite)?;
-        let kind = "SELECT type FROM pragma_table_list(?)";
-        let kind = archive.query_row(kind, [TABLE], |row| row.get::<_, String>(0));
-        match kind.optional().map_err(sqlite)?.as_deref() {
+        let kind = structure::pragma(&archive, "table_list", TABLE, |row| row.get("type"));
+        match kind.map_err(sqlite)?.first().map(String::as_str) {
             None => {}
             Some("table") => {
                 // Computed columns must not expand a small file to fill the disk.

@@ -1,5 +1,6 @@
 //! A home node with real files, called as another node calls it.
 
+mod archives;
 mod batches;
 mod capture;
 mod catalog;
@@ -192,6 +193,7 @@ async fn sql_stays_within_its_database_and_limits() {
         ("PRAGMA trusted_schema = OFF; PRAGMA secure_delete", "[Integer(0)]"),
         ("SELECT floor(1.5), pow(2, 3), sqrt(-1) IS NULL", "[Real(1.0), Real(8.0), Integer(1)]"),
         ("CREATE TABLE skep_key_value (a)", "not authorized"),
+        ("CREATE TABLE k (a); ALTER TABLE k RENAME TO 'Skep_Key_Value'", "is reserved"),
         ("PRAGMA synchronous = OFF; PRAGMA synchronous", "[Integer(2)]"),
         ("PRAGMA journal_mode = OFF; PRAGMA journal_mode", "wal"),
         ("CREATE TABLE big AS SELECT zeroblob(2000000)", "size limit"),

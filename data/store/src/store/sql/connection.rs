@@ -14,6 +14,7 @@ use super::SessionState;
 use super::call::{CANCELLED, Call, Kind};
 use super::counters::{Counters, Counting};
 use crate::call::{MESSAGE_BYTES_MAX, Response, check_size, failed};
+use crate::sqlite::TABLE;
 use crate::sqlite::confine::{Confinement, Nested};
 use crate::sqlite::connections::{StoreConnection, WriteLock};
 use crate::sqlite::database::{Database, sqlite};
@@ -182,6 +183,11 @@ impl Open<'_> {
             let confinement = &self.connection.confinement;
             confinement.hooks.lock().nested = Nested::default();
             let text = texts.next();
+            // The authorizer does not see the new name.
+            if text.as_ref().is_some_and(|text| text.renames_table_to(TABLE)) {
+                let message = format!("the name `{TABLE}` is reserved for exports; choose another");
+                return Err(rusqlite::Error::UserFunctionError(message.into()).into());
+            }
             let substitute = text.as_ref().and_then(pragmas::substitute);
             confinement.hooks.lock().is_substituted = substitute.is_some();
             let compiled = script.next();
