@@ -49,7 +49,6 @@ mod system;
 mod task;
 mod tasks;
 mod tenant;
-mod toolchain;
 mod top;
 mod transfer;
 mod ui;
@@ -137,7 +136,10 @@ fn run(cli: Cli) -> CliResult<()> {
             clap_complete::generate(shell, &mut Cli::command(), "skep", &mut script);
             return out::raw(&script);
         }
-        Verb::Interpreters { directory } => return toolchain::export_interpreters(&directory),
+        Verb::Interpreters { directory } => {
+            let exported = skep_build::export_interpreters(&directory, out::note);
+            return Ok(exported.map_err(skep_api::Error::from)?);
+        }
         Verb::Man { directory } => {
             return std::fs::create_dir_all(&directory)
                 .and_then(|()| clap_mangen::generate_to(Cli::command(), &directory))
@@ -148,6 +150,7 @@ fn run(cli: Cli) -> CliResult<()> {
             return registry_auth::login(&username, &registry);
         }
         Verb::Logout { registry } => return registry_auth::logout(&registry),
+        Verb::Build(args) if args.plan => return stack::build::print_plans(&args),
         Verb::Build(args) if args.push => return stack::build::and_push(&args),
         Verb::New(args) => return new::run(&args),
         Verb::Backup(args::Backups::Keygen { output }) => return backup::keygen(&output),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::args::{self, Language, StarterKind};
 use crate::error::{CliError, CliResult};
-use crate::{out, toolchain};
+use crate::out;
 
 /// Leaves room for suffixes such as `_default` within the 63 characters of an object name.
 const NAME_LENGTH_MAX: usize = 48;
@@ -47,7 +47,7 @@ pub(crate) fn run(args: &args::New) -> CliResult<()> {
         ));
     }
     let (templates, setup) = match args.lang {
-        Language::Rust => (RUST, format!("  {}\n", toolchain::INSTALL_RUST_TARGET)),
+        Language::Rust => (RUST, format!("  {}\n", skep_build::INSTALL_RUST_TARGET)),
         Language::Python => (PYTHON, String::new()),
         Language::Js => (JAVASCRIPT, String::new()),
     };

@@ -25,6 +25,12 @@ LINK = ["-shared", "--experimental-pic", "--unresolved-symbols=import-dynamic", 
 EXTENSION = ".cpython-314-wasm32-wasi.so"
 RUST_TARGET = "wasm32-wasip2"
 PYO3_CONFIG = "implementation=CPython\nshared=true\npointer_width=32\nsuppress_build_script_link_lines=true\n"
+# For each lock file, the arguments of `uv tool run` that print it as a requirements file.
+EXPORTS = {
+    "poetry.lock": ["--from", "poetry>=2,<3", "--with", "poetry-plugin-export", "poetry", "export"],
+    "pdm.lock": ["--from", "pdm>=2.20,<3", "pdm", "export", "--prod"],
+    "Pipfile.lock": ["--from", "pipenv>=2024", "pipenv", "requirements", "--hash"],
+}
 # These have a fallback in Python, or belong to a server that Skep replaces.
 NATIVE_IS_OPTIONAL = set(
     """charset_normalizer frozenlist greenlet httptools markupsafe msgpack multidict propcache protobuf pydantic pyyaml
@@ -58,6 +64,7 @@ def build_dependencies(tools: Path, project: Path, manifest: str) -> None:
         install(Path("tools"), COMPONENTIZE, UV, PACKAGING)
         os.sync()
         os.rename("tools", tools)
+    sys.path.insert(0, str(tools))
     resolve(tools / "bin/uv", project, manifest, deps)
     native = remove_native_code(deps)
     if version := native.pop("pydantic-core", None):
@@ -69,7 +76,7 @@ def build_dependencies(tools: Path, project: Path, manifest: str) -> None:
             os.rename("interpreter.wasm", interpreter)
         os.link(interpreter, "out/interpreter.wasm")
     warning = "{} {} has native code, which cannot run on Skep; if the app needs it, use a package in pure Python"
-    warnings = [warning.format(*package) for package in native.items()] + ignored_settings(tools, project, manifest)
+    warnings = [warning.format(*package) for package in native.items()] + ignored_settings(project, manifest)
     Path("out/warnings.txt").write_text("\n".join(warnings))
     shutil.rmtree(deps / "bin", ignore_errors=True)
     if (deps / "django").is_dir():
@@ -112,35 +119,56 @@ def resolve(uv: Path, project: Path, manifest: str, deps: Path) -> None:
         os.environ.setdefault("UV_DEFAULT_INDEX", index)
     base: list[str | Path] = [uv, "--quiet", "--directory", project]
     installer = [*base, "pip", "install", "--python", sys.executable, "--link-mode=copy", "--target", deps]
+    locked = Path("locked.txt").resolve()
     if manifest == "uv.lock":
-        locked = Path("locked.txt").resolve()
         run(*base, "export", "--frozen", "--no-dev", "--no-emit-project", "--no-editable", "-o", locked)
-        install_manifest([*installer, "-r", locked], manifest)
+        install_manifest([*installer, "-r", locked], PYTHON_VERSION)
+    elif manifest in EXPORTS:
+        locked.write_text(export([*base, "tool", "run", "--python", sys.executable, *EXPORTS[manifest]]), "utf-8")
+        install_manifest([*installer, "--no-editable", "--no-deps", "-r", locked], locked_python(locked))
     elif manifest:
-        install_manifest([*installer, "--no-editable", "-r", manifest], manifest)
+        install_manifest([*installer, "--no-editable", "-r", manifest], PYTHON_VERSION)
     # The manifest may pin it, or require hashes.
     if not (deps / "tzdata").exists():
         run(*installer, "tzdata")
 
 
-def install_manifest(command: list[str | Path], manifest: str) -> None:
-    target = ["--python-version", PYTHON_VERSION, "--python-platform", "x86_64-manylinux_2_28"]
+def export(command: list[str | Path]) -> str:
+    # Otherwise Poetry and PDM would create an environment for the project, or note one in it.
+    variables = {"POETRY_VIRTUALENVS_CREATE": "false", "PDM_PYTHON": sys.executable, "PDM_CHECK_UPDATE": "false"}
+    exported = subprocess.run(command, env={**os.environ, **variables}, capture_output=True, encoding="utf-8")
+    if exported.returncode:
+        sys.exit(exported.stderr + exported.stdout)
+    return exported.stdout
+
+
+def locked_python(requirements: Path) -> str:
+    """The newest version of Python that the markers allow. Poetry puts the project's range into each one."""
+    from packaging.markers import Marker
+
+    markers = re.findall(r"^\w[^;\n]*;(.*?)(?:\\|--hash.*)?$", requirements.read_text("utf-8"), re.M)
+    markers = [marker for marker in markers if "python_" in marker]
+    if len(markers) < len(re.findall(r"^\w", requirements.read_text("utf-8"), re.M)):
+        return PYTHON_VERSION
+    for minor in range(int(PYTHON_VERSION.partition(".")[2]), 7, -1):
+        environment = {"python_version": f"3.{minor}", "python_full_version": f"3.{minor}.99"}
+        if any(Marker(marker).evaluate(environment) for marker in markers):
+            return f"3.{minor}" if f"3.{minor}" == PYTHON_VERSION else f"3.{minor}.99"
+    return PYTHON_VERSION
+
+
+def install_manifest(command: list[str | Path], python: str) -> None:
+    target = ["--python-version", python, "--python-platform", "x86_64-manylinux_2_28"]
     first = subprocess.run([*command, *target], stderr=subprocess.PIPE, text=True)
     # An older release has wheels only for older versions of Python. Its Python files are the same.
     if first.returncode and subprocess.run(command, stderr=subprocess.DEVNULL).returncode:
-        hint = "With Poetry, run `poetry export -o requirements.txt`" if manifest == "pyproject.toml" else ""
-        sys.exit(first.stderr + hint)
+        sys.exit(first.stderr)
 
 
-def ignored_settings(tools: Path, project: Path, manifest: str) -> list[str]:
-    sys.path.insert(0, str(tools))
+def ignored_settings(project: Path, manifest: str) -> list[str]:
     from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
-    warnings = [
-        f"the versions in {tool}.lock are not used; run `{tool} export -o requirements.txt`"
-        for tool in ("pdm", "poetry")
-        if manifest == "pyproject.toml" and (project / f"{tool}.lock").exists()
-    ]
+    warnings = []
     has_markers = manifest and b"python_" in (project / manifest).read_bytes()
     if has_markers and len(list(Path("out/deps").glob("*.dist-info"))) == 1:
         warnings.append(f"{manifest} has no package for Python {PYTHON_VERSION}; check its `python_version` markers")

@@ -46,7 +46,10 @@ pub(crate) struct Build {
     /// Entry point, `static:DIRECTORY`, `spa:DIRECTORY`, Cargo target, Go package or Spin profile
     #[arg(long)]
     pub(crate) target: Option<String>,
-    /// Build and load even what has not changed
+    /// Print each choice of the build, with the file and line that caused it; builds nothing
+    #[arg(long, conflicts_with_all = ["push", "no_cache"])]
+    pub(crate) plan: bool,
+    /// Install, compile and load everything again; only Skep's interpreters are kept
     #[arg(long)]
     pub(crate) no_cache: bool,
     /// Push the images to their registries instead of loading them; needs no daemon

@@ -1,69 +1,91 @@
 //! Builds the services that have `build:` and loads their images, for `skep build`, `skep up` and
 //! `skep stack deploy --build`. `skep build --push` pushes them instead.
 
+mod load;
+
 use std::collections::BTreeMap;
-use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
-use futures_util::StreamExt;
+use skep_build::{Artifact, BuildFiles, Job, Report, Service, Unchanged, context_metadata};
 use skep_compose::{Build, Interpolation, Warning, discover};
-use skep_wire::pb;
-use tonic::Code;
 
+use self::load::load_all;
 use super::files::{self, Files, Found};
 use super::push::{self, Registries};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::toolchain::{Artifact, BuildFiles, Job, Unchanged, context_metadata, digest_of, spin};
-use crate::{args, image, out};
+use crate::{args, out};
+
+/// The images to build, with all that their jobs borrow.
+struct Builds {
+    images: Vec<Image>,
+    /// Also those of the services that are not built now.
+    contexts: Vec<PathBuf>,
+}
+
+struct Image {
+    tag: String,
+    /// For messages.
+    name: String,
+    context: PathBuf,
+    build: Build,
+    /// The services that may run it.
+    services: Vec<Service>,
+}
 
 /// `skep build`.
 pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
     if args.tag.is_none() {
         files::detect_tenant(client).await;
     }
-    let images = Box::pin(build_requested(args, |_| Ok(()))).await?;
+    let (builds, files) = requested(args)?;
+    let images = Box::pin(builds.run(&files, unchanged(args), &[])).await?;
     load_all(client, images, unchanged(args), out::line).await
 }
 
 /// `skep build --push`.
 pub(crate) fn and_push(args: &args::Build) -> CliResult<()> {
     let registries = Registries::new(args)?;
+    let (builds, files) = requested(args)?;
+    builds.images.iter().try_for_each(|image| push::check_name(&image.tag))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let images = runtime.block_on(build_requested(args, push::check_name))?;
+    let images = runtime.block_on(builds.run(&files, unchanged(args), &[]))?;
     runtime.block_on(registries.push(images))
+}
+
+/// `skep build --plan`.
+pub(crate) fn print_plans(args: &args::Build) -> CliResult<()> {
+    let (builds, files) = requested(args)?;
+    for (index, image) in builds.images.iter().enumerate() {
+        let mut report = Report::default();
+        let planned = builds.job(image, &files).explain(&mut report);
+        let first = ["image", &image.tag, &image.context.to_string_lossy()].map(str::to_owned);
+        let rows = [&first].into_iter().chain(report.choices()).map(|row| row.to_vec()).collect();
+        let table = out::table(["CHOICE", "VALUE", "CAUSE"].map(str::to_owned).into(), rows);
+        out::raw(format!("{}{table}", if index > 0 { "\n" } else { "" }).as_bytes())?;
+        report.messages().iter().for_each(|message| out::note(message));
+        planned.map_err(skep_api::Error::from)?;
+    }
+    Ok(())
 }
 
 fn unchanged(args: &args::Build) -> Unchanged {
     if args.no_cache { Unchanged::Rebuild } else { Unchanged::Skip }
 }
 
-/// Builds the images of the command line, once `check_name` has accepted all their names.
-async fn build_requested(
-    args: &args::Build,
-    check_name: fn(&str) -> CliResult<()>,
-) -> CliResult<BTreeMap<String, Artifact>> {
-    let unchanged = unchanged(args);
+/// The images of the command line.
+fn requested(args: &args::Build) -> CliResult<(Builds, BuildFiles)> {
     if let Some(tag) = &args.tag {
-        check_name(tag)?;
         let context = match args.names.as_slice() {
             [] => std::env::current_dir()?,
             [path] => std::path::absolute(path)?,
             _ => return Err(CliError::new("--tag takes one project directory")),
         };
-        let target = args.target.as_deref().unwrap_or_default();
-        let variables = &BTreeMap::new();
-        let job = Job {
-            name: tag,
-            context: &context,
-            target,
-            variables,
-            contexts: &[],
-            files: &build_files_in(&context).unwrap_or_default(),
-            unchanged,
-            is_quiet: false,
-        };
-        return Ok(BTreeMap::from([(tag.clone(), job.run().await?)]));
+        let files = build_files_in(&context).unwrap_or_default();
+        let build = Build { target: args.target.clone().unwrap_or_default(), ..Build::default() };
+        let image =
+            Image { tag: tag.clone(), name: tag.clone(), context, build, services: Vec::new() };
+        return Ok((Builds { images: vec![image], contexts: Vec::new() }, files));
     }
     let (mut compose, mut selected) = (args.files.clone(), args.names.as_slice());
     // A single name may be the directory of a compose file instead of a service.
@@ -84,16 +106,13 @@ async fn build_requested(
     let single = "to build a single project, run `skep build -t NAME DIRECTORY`";
     files::paths(&compose).map_err(|error| error.hint(single))?;
     let mut found = files::load(&compose, Interpolation::On)?;
-    // Also those of the services that are not selected.
-    let contexts = all_contexts(&found);
-    let all = &mut found.loaded.project.services;
-    all.retain(|name, service| {
-        service.build != Build::default() && (selected.is_empty() || selected.contains(name))
-    });
-    if let Some(name) = selected.iter().find(|name| !all.contains_key(*name)) {
+    let is_built = |name: &String| {
+        found.loaded.project.services.get(name).is_some_and(|it| it.build != Build::default())
+    };
+    if let Some(name) = selected.iter().find(|name| !is_built(name)) {
         return Err(CliError::new(format!("{name:?} is not a service with `build:`")).hint(single));
     }
-    if all.is_empty() {
+    if !found.loaded.project.services.keys().any(is_built) {
         return Err(CliError::new("no service in the compose file has `build:`").hint(single));
     }
     for warning in &found.loaded.warnings {
@@ -103,10 +122,8 @@ async fn build_requested(
         }
     }
     let stack = found.project_name(None)?;
-    set_target(&mut found, args.target.as_deref())?;
-    prepare(&mut found, &stack)?;
-    found.loaded.project.services.values().try_for_each(|service| check_name(&service.image))?;
-    build_all(&mut found, &contexts, unchanged, &[]).await
+    set_target(&mut found, args.target.as_deref(), selected)?;
+    Ok((Builds::of(&mut found, &stack, selected)?, found.build_files))
 }
 
 /// The private files of the stack in `directory`, if it has one that loads.
@@ -118,17 +135,27 @@ fn build_files_in(directory: &Path) -> Option<BuildFiles> {
     Some(files::load(&compose, Interpolation::On).ok()?.build_files)
 }
 
-/// Applies `--target` to the only service that is built.
-pub(super) fn set_target(found: &mut Found, target: Option<&str>) -> CliResult<()> {
+/// Applies `--target` to the only image that is built. Without `selected` names, all services count.
+pub(super) fn set_target(
+    found: &mut Found,
+    target: Option<&str>,
+    selected: &[String],
+) -> CliResult<()> {
     let Some(target) = target else { return Ok(()) };
-    let services = found.loaded.project.services.values_mut();
-    let mut built = services.filter(|service| service.build != Build::default());
-    let (Some(service), None) = (built.next(), built.next()) else {
+    let services = found.loaded.project.services.iter_mut();
+    let built =
+        services.filter(|(name, it)| it.build != Build::default() && is_selected(selected, name));
+    let built = Vec::from_iter(built);
+    if built.is_empty() || (built.len() > 1 && !found.is_generated) {
         return Err(CliError::new(format!("--target {target} needs exactly one service to build"))
             .hint("set `build.target` in the compose file"));
-    };
-    service.build.target = target.to_owned();
+    }
+    built.into_iter().for_each(|(_, service)| target.clone_into(&mut service.build.target));
     Ok(())
+}
+
+fn is_selected(selected: &[String], name: &String) -> bool {
+    selected.is_empty() || selected.contains(name)
 }
 
 /// Builds and loads every service with `build:`, and names the image if the service does not.
@@ -151,86 +178,99 @@ pub(super) async fn services_reported(
     edited: &[PathBuf],
     report: fn(&str) -> CliResult<()>,
 ) -> CliResult<()> {
-    prepare(found, stack)?;
-    let contexts = all_contexts(found);
-    found.check(stack, &contexts)?;
-    let images = build_all(found, &contexts, Unchanged::Skip, edited).await?;
-    load_all(client, images, Unchanged::Skip, report).await
-}
-
-/// Names the images that have no name, and checks the `build:` of every service.
-fn prepare(found: &mut Found, stack: &str) -> CliResult<()> {
-    let mut builds = BTreeMap::<String, Build>::new();
-    for (name, service) in &mut found.loaded.project.services {
-        let Some(context) = context(&found.dir, &service.build) else { continue };
-        // An earlier build may create a `.wasm` file.
-        if context.extension().is_none_or(|extension| extension != "wasm") {
-            context_metadata(name, &context)?;
-        }
-        if service.image.is_empty() {
-            service.image = format!("{stack}-{name}:latest").to_lowercase();
-        }
-        let earlier = builds.insert(service.image.clone(), service.build.clone());
-        if earlier.is_some_and(|earlier| earlier != service.build) {
-            return Err(CliError::new(format!(
-                "two different builds produce the image {}",
-                service.image
-            ))
-            .hint(format!("set a different `image:` for service {name}")));
-        }
-    }
-    Ok(())
-}
-
-fn all_contexts(found: &Found) -> Vec<PathBuf> {
-    let services = found.loaded.project.services.values();
-    services.filter_map(|service| context(&found.dir, &service.build)).collect()
-}
-
-async fn build_all(
-    found: &mut Found,
-    contexts: &[PathBuf],
-    unchanged: Unchanged,
-    edited: &[PathBuf],
-) -> CliResult<BTreeMap<String, Artifact>> {
+    let builds = Builds::of(found, stack, &[])?;
+    found.check(stack, &builds.contexts)?;
     found.loaded.warnings.retain_mut(|warning| {
         let Warning::Unsupported(keys) = warning else { return true };
         keys.retain(|key| key != "build");
         !keys.is_empty()
     });
-    let mut images = BTreeMap::<String, Artifact>::new();
-    for (name, service) in &found.loaded.project.services {
-        let build = &service.build;
-        let Some(context) = context(&found.dir, build) else { continue };
-        if images.contains_key(&service.image) {
-            continue;
-        }
-        warn_of_docker_options(name, build);
-        let job = Job {
-            name,
-            context: &context,
-            target: &build.target,
-            variables: &build.args,
-            contexts,
-            files: &found.build_files,
-            unchanged,
-            is_quiet: are_in_other_contexts(edited, &context, contexts),
-        };
-        images.insert(service.image.clone(), job.run().await?);
-    }
-    Ok(images)
+    let images = builds.run(&found.build_files, Unchanged::Skip, edited).await?;
+    load_all(client, images, Unchanged::Skip, report).await
 }
 
-async fn load_all(
-    client: &Client,
-    images: BTreeMap<String, Artifact>,
-    unchanged: Unchanged,
-    report: fn(&str) -> CliResult<()>,
-) -> CliResult<()> {
-    for (tag, artifact) in images {
-        report(&load(client, &tag, artifact, unchanged).await?)?;
+impl Builds {
+    /// Names the images that have no name, and checks the `build:` of each selected service.
+    fn of(found: &mut Found, stack: &str, selected: &[String]) -> CliResult<Self> {
+        let mut builds = Self { images: Vec::new(), contexts: Vec::new() };
+        for (name, service) in &found.loaded.project.services.clone() {
+            let Some(context) = context(&found.dir, &service.build) else { continue };
+            builds.contexts.push(context.clone());
+            if !is_selected(selected, name) {
+                continue;
+            }
+            // An earlier build may create a `.wasm` file.
+            if context.extension().is_none_or(|extension| extension != "wasm") {
+                context_metadata(name, &context).map_err(skep_api::Error::from)?;
+            }
+            let owner = found.image_owner(name).to_owned();
+            let default = || format!("{stack}-{owner}:latest").to_lowercase();
+            let tag = if service.image.is_empty() { default() } else { service.image.clone() };
+            found
+                .loaded
+                .project
+                .services
+                .entry(name.clone())
+                .and_modify(|it| it.image.clone_from(&tag));
+            match builds.images.iter().find(|image| image.tag == tag) {
+                Some(earlier) if earlier.build == service.build => {}
+                Some(_) => {
+                    return Err(CliError::new(format!(
+                        "two different builds produce the image {tag}"
+                    ))
+                    .hint(format!("set a different `image:` for service {name}")));
+                }
+                None => {
+                    let (build, services) = (service.build.clone(), services_of(found, &context));
+                    builds.images.push(Image { tag, name: owner, context, build, services });
+                }
+            }
+        }
+        Ok(builds)
     }
-    Ok(())
+
+    fn job<'a>(&'a self, image: &'a Image, files: &'a BuildFiles) -> Job<'a> {
+        warn_of_docker_options(&image.name, &image.build);
+        Job {
+            name: &image.name,
+            context: &image.context,
+            target: &image.build.target,
+            variables: &image.build.args,
+            contexts: &self.contexts,
+            services: &image.services,
+            files,
+            unchanged: Unchanged::Skip,
+            is_quiet: false,
+            note: out::note,
+        }
+    }
+
+    async fn run(
+        &self,
+        files: &BuildFiles,
+        unchanged: Unchanged,
+        edited: &[PathBuf],
+    ) -> CliResult<BTreeMap<String, Artifact>> {
+        let mut built = BTreeMap::new();
+        for image in &self.images {
+            let is_quiet = are_in_other_contexts(edited, &image.context, &self.contexts);
+            let job = Job { unchanged, is_quiet, ..self.job(image, files) };
+            built.insert(image.tag.clone(), job.run().await.map_err(skep_api::Error::from)?);
+        }
+        Ok(built)
+    }
+}
+
+/// The services that are built from `own`, or that have no build and may use its image.
+fn services_of(found: &Found, own: &Path) -> Vec<Service> {
+    let all = found.loaded.project.services.iter();
+    let related = all.filter(|(_, it)| context(&found.dir, &it.build).is_none_or(|it| it == own));
+    let services = related.map(|(name, service)| Service {
+        name: name.clone(),
+        command: service.command.clone(),
+        variables: service.environment.keys().cloned().collect(),
+    });
+    services.collect()
 }
 
 /// Whether there are `files`, and the innermost context of each is not `own`.
@@ -262,70 +302,6 @@ fn warn_of_docker_options(service: &str, build: &Build) {
             ));
         }
     }
-}
-
-/// Returns a line for the user.
-async fn load(
-    client: &Client,
-    tag: &str,
-    artifact: Artifact,
-    unchanged: Unchanged,
-) -> CliResult<String> {
-    let loaded = match unchanged {
-        Unchanged::Skip => Box::pin(loaded_image(client, tag)).await,
-        Unchanged::Rebuild => None,
-    };
-    if loaded.as_ref().is_some_and(|image| has_content(image, &artifact)) {
-        return Ok(format!("Image is up to date: {tag}"));
-    }
-    match artifact {
-        Artifact::Component(bytes) | Artifact::Archive(bytes, _) => {
-            Box::pin(image::upload(client, tag, source(bytes))).await?;
-        }
-        Artifact::Interpreted(mut app) => {
-            // The node refuses the update unless its image has the other layers.
-            let update = source(std::mem::take(&mut app.update));
-            if loaded.is_none() || Box::pin(image::upload(client, tag, update)).await.is_err() {
-                Box::pin(image::upload(client, tag, source(app.archive()?))).await?;
-            }
-        }
-        Artifact::App(app) => Box::pin(load_app(client, tag, &app)).await?,
-    }
-    Ok(format!("Loaded image: {tag}"))
-}
-
-/// The node's image of that name. The upload reports any error.
-async fn loaded_image(client: &Client, tag: &str) -> Option<pb::Image> {
-    let request = pb::ImageByName { name: tag.to_owned(), force: false };
-    client.node().get_image(request).await.ok().map(tonic::Response::into_inner)
-}
-
-fn has_content(image: &pb::Image, artifact: &Artifact) -> bool {
-    match artifact {
-        Artifact::Interpreted(app) => image.digest == app.digest.to_string(),
-        Artifact::App(app) => image.digest == app.digest(),
-        Artifact::Archive(_, digest) => image.digest == digest.to_string(),
-        // An image with files is larger.
-        Artifact::Component(wasm) => {
-            image.size == wasm.len() as u64 && image.component == digest_of(wasm).to_string()
-        }
-    }
-}
-
-async fn load_app(client: &Client, tag: &str, app: &spin::Image) -> CliResult<()> {
-    let chunks = image::chunks(source(app.archive(tag)?)).map(|data| pb::Chunk { data });
-    let loaded = client.node().load_images(chunks).await;
-    match loaded {
-        // A tenant can load an archive only as a named image, which 0.2.0 does not accept.
-        Err(status) if status.code() == Code::PermissionDenied => {
-            image::upload(client, tag, source(app.archive(tag)?)).await.map(drop)
-        }
-        loaded => Ok(loaded.map(drop)?),
-    }
-}
-
-fn source(bytes: Vec<u8>) -> image::Source {
-    Box::new(Cursor::new(bytes))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use skep_api::{SecretBytes, Tenant};
+use skep_build::{BuildFiles, project_marker};
 use skep_compose::{
     Compat, Conversion, Interpolation, Loaded, Options, ReadFile, SourceFile, StackSpec, discover,
 };
@@ -14,7 +15,6 @@ use skep_wire::pb;
 use crate::args::{ComposeFiles, Dialect};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::toolchain::{BuildFiles, add_instance_volume, project_marker, spin};
 use crate::user_file::{decode, read_bounded};
 use crate::{flags, out};
 
@@ -72,6 +72,8 @@ pub(super) struct Found {
     pub(super) dir: String,
     pub(super) compat: Compat,
     pub(super) build_files: BuildFiles,
+    /// Skep wrote the compose file for a project that has none, so its services have one image.
+    pub(super) is_generated: bool,
     /// The name and text of each file, to find the lines of later errors.
     texts: Vec<(String, String)>,
 }
@@ -84,6 +86,12 @@ impl Found {
         Ok(name
             .map_err(skep_api::Error::from)?
             .unwrap_or_else(|| discover::name_of_folder(&self.dir)))
+    }
+
+    /// The service after which the image of `service` is named, if it has no `image:`.
+    pub(super) fn image_owner<'a>(&self, service: &'a str) -> &'a str {
+        let has_several = self.loaded.project.services.len() > 1;
+        if self.is_generated && has_several { "web" } else { service }
     }
 
     /// Finds the mistakes that [`Self::request`] would, before the `contexts` are built. A config's
@@ -158,6 +166,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
         "-" => current,
         file => current.join(Path::new(file).parent().unwrap_or(Path::new(""))),
     };
+    let is_generated = files.iter().all(|file| is_marker(file));
     let texts = files.iter().map(|file| source_text(file)).collect::<CliResult<Vec<_>>>()?;
     let texts: Vec<_> = files.into_iter().zip(texts).collect();
     let sources = sources(&texts);
@@ -183,7 +192,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let named = secrets.chain(env_files.map(|file| &file.path)).map(|file| working_dir.join(file));
     let private = given.chain(&args.env_files).map(PathBuf::from).chain(named).collect();
     let build_files = BuildFiles { private, ..BuildFiles::default() };
-    Ok(Found { loaded, dir, compat, build_files, texts })
+    Ok(Found { loaded, dir, compat, build_files, is_generated, texts })
 }
 
 fn sources(texts: &[(String, String)]) -> Vec<SourceFile<'_>> {
@@ -219,7 +228,9 @@ pub(super) fn marker(directory: &str) -> Option<String> {
 
 pub(super) fn is_marker(file: &str) -> bool {
     let file = Path::new(file);
-    file.parent().and_then(project_marker).is_some_and(|name| file.ends_with(name))
+    // This spares the usual compose file a look at its directory.
+    let is_yaml = file.extension().is_some_and(|it| it == "yml" || it == "yaml");
+    !is_yaml && file.parent().and_then(project_marker).is_some_and(|name| file.ends_with(name))
 }
 
 /// Sets the tenant variables if the client's credential belongs to a tenant.
@@ -251,20 +262,11 @@ fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
 }
 
 fn source_text(file: &str) -> CliResult<String> {
-    let tenant = TENANT_VARIABLES.get().and_then(|variables| variables.get("SKEP_TENANT"));
-    if Path::new(file).ends_with(spin::MANIFEST) {
-        return spin::compose_file(Path::new(file), tenant.map(String::as_str));
-    }
     if is_marker(file) {
-        // A tenant gets its own stack, and a free one of its ports.
-        let ports = [if tenant.is_some() { "0:80" } else { "8080:80" }];
-        let mut compose =
-            serde_json::json!({ "services": { "web": { "build": ".", "ports": ports } } });
-        if let Some(name) = tenant {
-            compose["name"] = name.as_str().into();
-        }
-        add_instance_volume(&std::path::absolute(file)?.with_file_name(""), &mut compose);
-        return Ok(format!("{compose:#}"));
+        let tenant = TENANT_VARIABLES.get().and_then(|variables| variables.get("SKEP_TENANT"));
+        let directory = Path::new(file).with_file_name("");
+        let text = skep_build::compose_file(&directory, tenant.map(String::as_str));
+        return Ok(text.map_err(skep_api::Error::from)?);
     }
     let read = match file {
         "-" => read_bounded(std::io::stdin()),

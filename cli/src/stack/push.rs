@@ -7,6 +7,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use skep_build::Artifact;
 use skep_images::{
     Auth, ImageError, ImageStore, ImagesConfig, Progress, ProgressStep, RegistryOptions, Transfer,
     default_docker_config,
@@ -14,7 +15,6 @@ use skep_images::{
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{CliError, CliResult};
-use crate::toolchain::Artifact;
 use crate::{args, out};
 
 const DISK_HINT: &str = "set TMPDIR to a writable directory with room for the images";
@@ -67,8 +67,8 @@ impl Registries {
         let tags: Vec<String> = images.keys().cloned().collect();
         for (tag, artifact) in images {
             let content = match artifact {
-                Artifact::Component(bytes) | Artifact::Archive(bytes, _) => bytes,
-                Artifact::Interpreted(app) => app.archive()?,
+                Artifact::Component(bytes) | Artifact::Archive { bytes, .. } => bytes,
+                Artifact::Interpreted(app) => app.archive().map_err(skep_api::Error::from)?,
                 Artifact::App(app) => app.archive(&tag)?,
             };
             store.load(&tag, content.as_slice()).await.map_err(not_stored)?;

@@ -1,6 +1,6 @@
 //! Builds the starter stack of an invitation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use skep_api::Tenant;
@@ -23,15 +23,16 @@ pub(crate) async fn build(
     files::set_tenant(Tenant::NAME_PLACEHOLDER, Some(Tenant::HOST_PLACEHOLDER));
     let compose = ComposeFiles { files: compose_files(path)?, ..ComposeFiles::default() };
     let mut found = files::load(&compose, Interpolation::On)?;
-    let project = &mut found.loaded.project;
-    if project.expires().map_err(skep_api::Error::from)?.is_some() {
+    if found.loaded.project.expires().map_err(skep_api::Error::from)?.is_some() {
         return Err(CliError::new("a starter cannot have `x-skep.expires`")
             .hint("it ends with its tenant; use `--set expires=2h`"));
     }
     // Each invitation gets images of its own, which replace none of the administrator's.
-    for (name, service) in &mut project.services {
+    let name = |service: &String| found.image_owner(service).to_lowercase();
+    let names = Vec::from_iter(found.loaded.project.services.keys().map(name));
+    for (name, service) in names.iter().zip(found.loaded.project.services.values_mut()) {
         if service.build != Build::default() {
-            service.image = format!("{}{}:latest", image_prefix(invitation), name.to_lowercase());
+            service.image = format!("{}{name}:latest", image_prefix(invitation));
         }
     }
     // Standard output is for the link alone.
@@ -51,7 +52,8 @@ pub(crate) async fn build(
 pub(crate) fn built_images(request: &pb::CreateInvitationRequest) -> Vec<String> {
     let services = request.starter.iter().flat_map(|starter| &starter.services);
     let images = services.filter_map(|spec| Some(&spec.task.as_ref()?.component.as_ref()?.image));
-    images.filter(|image| image.starts_with(&image_prefix(&request.name))).cloned().collect()
+    let built = images.filter(|image| image.starts_with(&image_prefix(&request.name)));
+    BTreeSet::from_iter(built.cloned()).into_iter().collect()
 }
 
 fn image_prefix(invitation: &str) -> String {

@@ -195,7 +195,7 @@ impl Deployer<'_> {
     /// Builds the projects that changed, and deploys the stack.
     async fn deploy(self, found: &mut Found, edited: &[PathBuf]) -> CliResult<Vec<pb::Action>> {
         let Self { client, stack, supplied, target } = self;
-        build::set_target(found, target)?;
+        build::set_target(found, target, &[])?;
         found.build_files.private.extend(supplied.files().map(Path::to_owned));
         // Before the build, which may take minutes.
         supplied.apply(client, &found.loaded.project).await?;

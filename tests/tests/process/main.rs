@@ -40,6 +40,7 @@ mod options;
 mod otlp;
 mod page;
 mod pages;
+mod projects;
 mod registry;
 mod released;
 mod remote;

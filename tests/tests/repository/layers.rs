@@ -1,4 +1,4 @@
-//! The layers of the runtime and of the stores import only from those below. Tests may use any.
+//! The layers of the runtime, the stores and the builds import only from those below. Tests may use any.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,6 +22,35 @@ const STORE: &[&str] = &[
     "node",
 ];
 
+/// The same for `build/src`.
+const BUILD: &[&str] = &["diagnostics", "formats", "facts", "plan", "perform"];
+/// The ways in which code reaches the disk, a process or the environment.
+const EFFECTS: [&str; 10] = [
+    "fs::",
+    "env::",
+    "process::",
+    "tokio",
+    "Facts::read",
+    ".is_file()",
+    ".is_dir()",
+    ".exists()",
+    ".read_dir(",
+    ".canonicalize(",
+];
+
+#[test]
+fn the_builds_layers_point_one_way_and_its_plans_are_pure() -> Result<()> {
+    for layer in ["formats", "plan"] {
+        for file in files_below(&repository().join("build/src").join(layer))? {
+            let text = fs::read_to_string(&file)?;
+            let is_test = file.strip_prefix(repository())?.to_string_lossy().contains("tests");
+            let effect = EFFECTS.iter().find(|effect| !is_test && text.contains(*effect));
+            ensure!(effect.is_none(), "{} uses {effect:?}: add a fact instead", file.display());
+        }
+    }
+    check("build/src", BUILD)
+}
+
 #[test]
 fn the_runtimes_layers_point_one_way() -> Result<()> {
     check("runtime/src", RUNTIME)
@@ -38,7 +67,7 @@ fn check(directory: &str, layers: &[&str]) -> Result<()> {
     let mut problems = Vec::new();
     for file in files_below(&root)? {
         let path = file.strip_prefix(&root)?.display().to_string();
-        if path != "lib.rs" && !path.ends_with("tests.rs") && !path.starts_with("tests/") {
+        if path != "lib.rs" && !path.ends_with("tests.rs") && !path.contains("tests/") {
             problems.extend(violations(layers, &path, &fs::read_to_string(&file)?, &names));
         }
     }

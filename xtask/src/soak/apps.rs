@@ -38,6 +38,7 @@ pub(crate) fn run() -> Result<()> {
     command::run(&mut crate::release::ignored_tests("process", "triggers::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "readings::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "source_apps::")?)?;
+    command::run(&mut crate::release::ignored_tests("process", "projects::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "editor::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "frameworks::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "sdk_apps::")?)

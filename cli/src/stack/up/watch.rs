@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use ignore::WalkBuilder;
+use skep_build::{BuildFiles, is_generated};
 
 use crate::out;
-use crate::toolchain::{BuildFiles, is_generated};
 
 /// Between these, polling takes about a twentieth of a core.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -1,0 +1,8 @@
+//! What a build tells its user: errors, and each choice with the file and line that caused it.
+
+mod error;
+mod report;
+
+pub use self::error::{Error, Result};
+pub(crate) use self::report::Origin;
+pub use self::report::Report;

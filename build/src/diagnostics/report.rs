@@ -1,0 +1,75 @@
+//! The choices of a plan, and the settings that it cannot follow.
+
+use std::fmt::{self, Display};
+
+/// The cause of a choice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// `build.target` or `--target`.
+    Target,
+    /// A rule of Skep's own.
+    Default,
+    /// A path relative to the project, and a line if the file's content matters.
+    File { name: String, line: Option<usize> },
+}
+
+impl Origin {
+    pub(crate) fn file(name: impl Into<String>) -> Self {
+        Self::File { name: name.into(), line: None }
+    }
+
+    pub(crate) fn line(name: impl Into<String>, line: usize) -> Self {
+        Self::File { name: name.into(), line: Some(line) }
+    }
+
+    /// The first line of the file that contains `needle`.
+    pub(crate) fn of_text(name: impl Into<String>, text: &str, needle: &str) -> Self {
+        let line = text.lines().position(|line| line.contains(needle)).map(|index| index + 1);
+        Self::File { name: name.into(), line }
+    }
+}
+
+impl Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Target => f.write_str("the target"),
+            Self::Default => f.write_str("default"),
+            Self::File { name, line: None } => f.write_str(name),
+            Self::File { name, line: Some(line) } => write!(f, "{name}:{line}"),
+        }
+    }
+}
+
+/// What `skep build --plan` prints. A build prints only the messages.
+#[derive(Debug, Default)]
+pub struct Report {
+    choices: Vec<[String; 3]>,
+    messages: Vec<String>,
+}
+
+impl Report {
+    /// The subject, value and origin of each choice.
+    pub fn choices(&self) -> &[[String; 3]] {
+        &self.choices
+    }
+
+    /// Warnings and notes, one line each.
+    pub fn messages(&self) -> &[String] {
+        &self.messages
+    }
+
+    pub(crate) fn choose(&mut self, subject: &str, value: impl Display, origin: &Origin) {
+        self.choices.push([subject.to_owned(), value.to_string(), origin.to_string()]);
+    }
+
+    /// Names a setting that is not followed.
+    pub(crate) fn warn(&mut self, origin: &Origin, text: impl Display) {
+        self.note(format!("Warning: {origin}: {text}"));
+    }
+
+    pub(crate) fn note(&mut self, text: String) {
+        if !self.messages.contains(&text) {
+            self.messages.push(text);
+        }
+    }
+}

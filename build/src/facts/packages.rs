@@ -1,0 +1,119 @@
+//! The npm packages that are installed for a project, and the workspace that it belongs to.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::Facts;
+use super::read::read_file;
+use crate::formats::package::{PACKAGE, Package};
+use crate::formats::{decode, digest_of};
+
+/// Exists while Skep installs a project's packages, and after that was interrupted.
+pub(crate) const INCOMPLETE: &str = "node_modules/.skep-incomplete";
+/// Identifies the lock file and the packages of the last installation that Skep ran.
+pub(crate) const RECORD: &str = "node_modules/.skep-installed";
+/// pnpm's and Yarn's own accounts of what is installed.
+const STATE_FILES: [&str; 3] = [".pnpm/lock.yaml", ".yarn-integrity", ".yarn-state.yml"];
+const PNPM_WORKSPACE: &str = "pnpm-workspace.yaml";
+/// Those of a workspace's root that decide what is installed.
+const WORKSPACE_FILES: [&str; 7] = [
+    PACKAGE,
+    "bun.lock",
+    "bun.lockb",
+    "npm-shrinkwrap.json",
+    "package-lock.json",
+    "pnpm-lock.yaml",
+    "yarn.lock",
+];
+
+#[derive(Default)]
+pub(crate) struct Installed {
+    /// The version of each dependency in `package.json` that Node.js would find.
+    pub(crate) direct: BTreeMap<String, String>,
+    /// The versions below the project's and its workspace's `node_modules`, by absolute path.
+    pub(crate) all: BTreeMap<PathBuf, String>,
+    /// The digests of the [`STATE_FILES`].
+    pub(crate) state: String,
+    pub(crate) record: Option<String>,
+}
+
+/// A directory above the project that lists it as a member.
+pub(crate) struct Workspace {
+    pub(crate) root: PathBuf,
+    pub(crate) files: BTreeMap<&'static str, Vec<u8>>,
+}
+
+impl Installed {
+    pub(super) fn read(facts: &Facts) -> Self {
+        let mut found = Self::default();
+        let is_complete = |directory: &&Path| !directory.join(INCOMPLETE).exists();
+        for (name, _) in facts.package.build_dependencies() {
+            let path = |directory: &Path| directory.join("node_modules").join(name);
+            let nearest = facts.root.ancestors().find(|it| path(it).exists()).filter(is_complete);
+            found.direct.extend(nearest.map(|it| (name.to_owned(), version(&path(it)))));
+        }
+        let above = facts.workspace.as_ref().map(|workspace| workspace.root.as_path());
+        for directory in above.into_iter().chain([facts.root.as_path()]).filter(is_complete) {
+            found.add_packages(&directory.join("node_modules"));
+            let read = |name| fs::read(directory.join("node_modules").join(name)).ok();
+            found.state.extend(STATE_FILES.iter().filter_map(read).map(|it| digest_of(&it).hex()));
+        }
+        found.record = fs::read_to_string(facts.root.join(RECORD)).ok();
+        found
+    }
+
+    fn add_packages(&mut self, directory: &Path) {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            let (path, is_link) = (entry.path(), entry.path().is_symlink());
+            match entry.file_name().as_encoded_bytes() {
+                [b'.', ..] => {}
+                [b'@', ..] if is_link => {}
+                [b'@', ..] => self.add_packages(&path),
+                _ => {
+                    if !is_link {
+                        self.add_packages(&path.join("node_modules"));
+                    }
+                    self.all.insert(path.clone(), version(&path));
+                }
+            }
+        }
+    }
+}
+
+/// Empty if the package does not state one.
+fn version(package: &Path) -> String {
+    #[derive(serde::Deserialize)]
+    struct Manifest {
+        version: String,
+    }
+    let text = fs::read(package.join(PACKAGE)).map(|bytes| decode(&bytes)).unwrap_or_default();
+    serde_json::from_str(&text).map(|it: Manifest| it.version).unwrap_or_default()
+}
+
+impl Workspace {
+    pub(super) fn find(project: &Path, bytes_max: u64) -> Option<Self> {
+        let read = |root: &Path, name: &str| read_file(&root.join(name), bytes_max);
+        let root = project.ancestors().skip(1).find(|root| {
+            let of_pnpm = read(root, PNPM_WORKSPACE).and_then(|bytes| {
+                let file: serde_yaml::Value = serde_yaml::from_str(&decode(&bytes)).ok()?;
+                serde_yaml::from_value(file.get("packages")?.clone()).ok()
+            });
+            let of_npm = || Package::parse(&PACKAGE, &decode(&read(root, PACKAGE)?)).ok();
+            let patterns: Option<Vec<String>> = of_pnpm.or_else(|| Some(of_npm()?.workspaces()));
+            project.strip_prefix(root).is_ok_and(|it| is_member(&patterns.unwrap_or_default(), it))
+        })?;
+        let files = WORKSPACE_FILES.into_iter().filter_map(|name| Some((name, read(root, name)?)));
+        Some(Self { root: root.to_owned(), files: files.collect() })
+    }
+}
+
+fn is_member(patterns: &[String], path: &Path) -> bool {
+    let options = glob::MatchOptions { require_literal_separator: true, ..Default::default() };
+    let matches = |text: &str| {
+        let pattern = glob::Pattern::new(text.trim_start_matches("./").trim_end_matches('/'));
+        pattern.is_ok_and(|pattern| pattern.matches_path_with(path, options))
+    };
+    patterns.iter().any(|it| matches(it))
+        && !patterns.iter().filter_map(|it| it.strip_prefix('!')).any(matches)
+}

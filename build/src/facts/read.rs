@@ -1,0 +1,268 @@
+//! Reads a directory into [`Facts`], breadth first.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ffi::OsString;
+use std::fs::{self, FileType};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::git::Git;
+use super::{Entry, Facts, Installed, Kind, Workspace};
+use crate::diagnostics::{Error, Origin, Result};
+use crate::formats::dockerignore::Rules;
+use crate::formats::names::{self, DOCKERIGNORE};
+use crate::formats::package::{PACKAGE, Package};
+use crate::formats::{compose, decode};
+
+/// Twice the files of an image. No further directory is listed.
+const ENTRIES_MAX: usize = 200_000;
+/// Enough for a key with its chain of certificates.
+const KEY_BYTES_MAX: u64 = 32 << 10;
+/// A larger source or setting is data.
+const TEXT_BYTES_MAX: u64 = 4 << 20;
+/// The lock file of a large workspace.
+const LOCK_BYTES_MAX: u64 = 64 << 20;
+/// All that is kept. Files near the root, which decide most, come first.
+const KEPT_BYTES_MAX: u64 = 256 << 20;
+/// Reaches `api/src/index.js` in a site at `apps/web/dist`. Of deeper files, only Python's are kept.
+const TEXT_DEPTH_MAX: usize = 6;
+const TEXT_EXTENSIONS: [&str; 18] = [
+    "cfg", "cjs", "cts", "in", "js", "json", "jsonc", "jsx", "lock", "lockb", "mjs", "mts", "rb",
+    "toml", "ts", "tsx", "txt", "yaml",
+];
+/// A compose file is often above its projects, as with `services/web`.
+const COMPOSE_LEVELS: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// To recognise a project. Git, installed packages and the directories above are left out.
+    Survey,
+    Build,
+}
+
+impl Facts {
+    /// `wants` says, from the facts so far, whether a directory is listed or a file is opened.
+    pub(crate) fn read(
+        directory: &Path,
+        purpose: Purpose,
+        wants: &dyn Fn(&Self, &Path) -> bool,
+    ) -> Result<Self> {
+        let root =
+            directory.canonicalize().map_err(|error| Error::io("open", directory, &error))?;
+        let git = (purpose == Purpose::Build).then(|| Git::new(&root));
+        let mut reader = Reader { facts: Self::empty(root), git, wants, kept_bytes: 0 };
+        let mut pending = VecDeque::from(reader.list(Path::new("")));
+        reader.facts.parse_settings(directory);
+        while let Some(path) = pending.pop_front() {
+            pending.extend(reader.visit(&path));
+        }
+        let Reader { mut facts, git, .. } = reader;
+        if let Some(git) = git {
+            facts.git_failure = git.failure;
+            facts.read_surroundings();
+        }
+        Ok(facts)
+    }
+
+    fn empty(root: PathBuf) -> Self {
+        let kind = Kind::Directory { names: None, is_generated: false, ignores_all: false };
+        let entry = Entry { kind, link: None, ignored: None, is_tracked: false };
+        Self {
+            root,
+            entries: BTreeMap::from([(PathBuf::new(), entry)]),
+            link_targets: BTreeSet::new(),
+            dockerignore: Ok(Rules::default()),
+            package: Package::default(),
+            package_error: None,
+            build_files: BTreeMap::new(),
+            installed: Installed::default(),
+            workspace: None,
+            has_componentize: false,
+            compose_secrets: BTreeMap::new(),
+            git_failure: None,
+        }
+    }
+
+    fn parse_settings(&mut self, directory: &Path) {
+        self.dockerignore = self.required_text(DOCKERIGNORE).and_then(|text| {
+            // A misread rule would publish the files that it protects.
+            let bytes = self.bytes(DOCKERIGNORE).unwrap_or_default();
+            skep_api::decode_text(bytes).map_err(|it| Error::from(it).within(&DOCKERIGNORE))?;
+            Rules::parse(&text.unwrap_or_default())
+        });
+        let path = directory.join(PACKAGE);
+        let parse = |text: String| Package::parse(&path.display(), &text);
+        match self.required_text(PACKAGE).and_then(|text| text.map(parse).transpose()) {
+            Ok(package) => self.package = package.unwrap_or_default(),
+            Err(error) => self.package_error = Some(error),
+        }
+    }
+
+    fn read_surroundings(&mut self) {
+        for name in self.package.build_files() {
+            let text = read_file(&self.root.join(name), TEXT_BYTES_MAX).map(|it| decode(&it));
+            self.build_files.extend(text.map(|text| (name.to_owned(), text)));
+        }
+        if self.has_file(PACKAGE) {
+            self.workspace = Workspace::find(&self.root, LOCK_BYTES_MAX);
+            self.installed = Installed::read(self);
+        }
+        let has_tool = |name| self.root.join(name).join("bin/componentize-py").is_file();
+        self.has_componentize = [".venv", "venv"].into_iter().any(has_tool);
+        for (level, directory) in self.root.ancestors().take(COMPOSE_LEVELS).enumerate() {
+            self.compose_secrets.extend(compose_secrets(directory, &"../".repeat(level)));
+        }
+    }
+}
+
+struct Reader<'a> {
+    facts: Facts,
+    git: Option<Git>,
+    wants: &'a dyn Fn(&Facts, &Path) -> bool,
+    kept_bytes: u64,
+}
+
+impl Reader<'_> {
+    /// Lists a directory or follows a link, and returns the paths to visit next.
+    fn visit(&mut self, path: &Path) -> Vec<PathBuf> {
+        let Some(entry) = self.facts.entry(path) else { return Vec::new() };
+        if let Some(target) = &entry.link {
+            // The target may be in a directory that is not listed, such as `node_modules`.
+            let Ok(inside) = target.strip_prefix(&self.facts.root).map(Path::to_owned) else {
+                return Vec::new();
+            };
+            for part in Vec::from_iter(inside.ancestors()).into_iter().rev() {
+                if let Ok(found) = self.facts.root.join(part).symlink_metadata() {
+                    self.add(part, found.file_type());
+                }
+            }
+            self.facts.link_targets.insert(inside.clone());
+            return vec![inside];
+        }
+        let is_due = matches!(entry.kind, Kind::Directory { names: None, .. });
+        if is_due && (self.wants)(&self.facts, path) { self.list(path) } else { Vec::new() }
+    }
+
+    fn list(&mut self, directory: &Path) -> Vec<PathBuf> {
+        let found = self.children(directory);
+        let mut next = Vec::new();
+        for (name, kind) in found.iter().flatten() {
+            let path = directory.join(name);
+            self.add(&path, *kind);
+            next.extend((!kind.is_file()).then_some(path));
+        }
+        if let Some(Entry { kind: Kind::Directory { names, .. }, .. }) =
+            self.facts.entries.get_mut(directory)
+        {
+            *names = Some(found.map(|found| found.into_keys().collect()));
+        }
+        next
+    }
+
+    fn children(&self, directory: &Path) -> Result<BTreeMap<OsString, FileType>> {
+        if self.facts.entries.len() > ENTRIES_MAX {
+            let root = self.facts.root.display();
+            return Err(Error::new(format!("{root} has more than {ENTRIES_MAX} files"))
+                .hint("list the unused ones in .dockerignore"));
+        }
+        let path = self.facts.root.join(directory);
+        let child = |entry: io::Result<fs::DirEntry>| {
+            entry.and_then(|entry| Ok((entry.file_name(), entry.file_type()?)))
+        };
+        let all = path.read_dir().and_then(|entries| entries.map(child).collect());
+        all.map_err(|error| Error::io("read", &path, &error))
+    }
+
+    /// Its parent must have been added.
+    fn add(&mut self, path: &Path, own_type: FileType) {
+        if self.facts.entry(path).is_some() {
+            return;
+        }
+        let full = self.facts.root.join(path);
+        let link = own_type.is_symlink().then(|| full.canonicalize().ok()).flatten();
+        let target = link.as_ref().and_then(|target| target.metadata().ok());
+        let file_type = target.map_or(own_type, |target| target.file_type());
+        let parent = path.parent().and_then(|parent| self.facts.entry(parent));
+        let inherited = parent.and_then(|parent| parent.ignored.clone());
+        let ignored = inherited.or_else(|| self.git.as_mut()?.rule_for(&full, own_type.is_dir()));
+        let is_tracked = ignored.is_some() && self.git.as_mut().is_some_and(|it| it.tracks(&full));
+        let kind = if file_type.is_dir() {
+            let ignores_all = ignored.is_some()
+                || (own_type.is_dir() && self.git.as_mut().is_some_and(|it| it.ignores_all(&full)));
+            Kind::Directory { names: None, is_generated: is_generated(&full), ignores_all }
+        } else if !file_type.is_file() {
+            Kind::Other
+        } else if (self.wants)(&self.facts, path) {
+            self.open(path, &full)
+        } else {
+            Kind::File { content: None, is_key: false }
+        };
+        self.facts.entries.insert(path.to_owned(), Entry { kind, link, ignored, is_tracked });
+    }
+
+    fn open(&mut self, path: &Path, full: &Path) -> Kind {
+        let size = full.metadata().map_or(0, |found| found.len());
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let bytes_max = if name.contains("lock") { LOCK_BYTES_MAX } else { TEXT_BYTES_MAX };
+        let is_text = is_text(path, &name);
+        let fits = size <= bytes_max && self.kept_bytes + size <= KEPT_BYTES_MAX;
+        let read = || fs::read(full).map_err(|error| Error::io("open", full, &error));
+        let too_large = || Error::new(format!("{} is too large to read", full.display()));
+        let content = match size <= KEY_BYTES_MAX || (is_text && fits) {
+            true => read(),
+            false => Err(too_large()),
+        };
+        let is_key = size <= KEY_BYTES_MAX
+            && content.as_ref().is_ok_and(|bytes| names::is_key(&decode(bytes)));
+        self.kept_bytes += if is_text && fits { size } else { 0 };
+        let content = content.and_then(|bytes| if fits { Ok(bytes) } else { Err(too_large()) });
+        Kind::File { content: is_text.then_some(content), is_key }
+    }
+}
+
+/// Whether a plan may need the file's content.
+fn is_text(path: &Path, name: &str) -> bool {
+    let is_near = path.components().count() <= TEXT_DEPTH_MAX;
+    match path.extension().and_then(|extension| extension.to_str()) {
+        _ if skep_api::site_rules::is_rule_file(name) => true,
+        Some("py") => true,
+        Some(extension) => {
+            is_near && (TEXT_EXTENSIONS.contains(&extension) || name == ".yarnrc.yml")
+        }
+        None => is_near,
+    }
+}
+
+/// Whether a directory holds installed packages or a cache.
+pub fn is_generated(directory: &Path) -> bool {
+    directory.file_name().is_some_and(|name| names::is_generated(&name.to_string_lossy()))
+        || is_environment(directory)
+        || directory.join("CACHEDIR.TAG").exists()
+}
+
+/// Whether a directory is a Python environment, under any name.
+pub(crate) fn is_environment(directory: &Path) -> bool {
+    ["pyvenv.cfg", "conda-meta"].iter().any(|name| directory.join(name).exists())
+}
+
+/// `None` unless it is a readable, regular file within the limit.
+pub(super) fn read_file(path: &Path, bytes_max: u64) -> Option<Vec<u8>> {
+    path.metadata().ok().filter(|found| found.is_file() && found.len() <= bytes_max)?;
+    fs::read(path).ok()
+}
+
+/// A directory's compose files under any name, with their secrets and env files.
+fn compose_secrets(directory: &Path, prefix: &str) -> Vec<(PathBuf, Origin)> {
+    let mut found = Vec::new();
+    for entry in directory.read_dir().into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let bytes = names::is_yaml(&name).then(|| read_file(&entry.path(), TEXT_BYTES_MAX));
+        let Some(text) = bytes.flatten().map(|bytes| decode(&bytes)) else { continue };
+        let Some(paths) = compose::private_paths(&name, &text) else { continue };
+        for path in paths.iter().chain([&name]) {
+            let origin = Origin::of_text(format!("{prefix}{name}"), &text, path);
+            found.extend(directory.join(path).canonicalize().map(|path| (path, origin)));
+        }
+    }
+    found
+}

@@ -1,0 +1,68 @@
+//! What a file's name says about it. Every list of a project's files uses these rules.
+
+pub(crate) const INDEX: &str = "index.html";
+pub(crate) const DOCKERIGNORE: &str = ".dockerignore";
+
+const PRIVATE: [&str; 16] = [
+    ".aws",
+    ".docker",
+    ".envrc",
+    ".git",
+    ".git-credentials",
+    ".gnupg",
+    ".hg",
+    ".kube",
+    ".netrc",
+    ".npmrc",
+    ".pypirc",
+    ".ssh",
+    ".svn",
+    ".wrangler",
+    ".yarnrc",
+    ".yarnrc.yml",
+];
+const CLUTTER: [&str; 4] = [DOCKERIGNORE, ".DS_Store", ".coverage", ".idea"];
+const GENERATED: [&str; 7] =
+    [".hypothesis", ".nox", ".parcel-cache", ".tox", ".venv", "__pycache__", "node_modules"];
+/// A backup key, an unlock key and a join token.
+const KEY_PREFIXES: [&str; 3] = ["AGE-SECRET-KEY-", "SWMKEY-1-", "SWMTKN-1-"];
+
+/// Whether the name suggests a secret.
+pub(crate) fn is_private(name: &str) -> bool {
+    PRIVATE.contains(&name)
+        || is_env_file(name)
+        || name.ends_with(".env")
+        || name.starts_with(".dev.vars")
+        || is_compose_file(name)
+}
+
+/// Whether an editor or another tool keeps the file for itself.
+pub(crate) fn is_clutter(name: &str) -> bool {
+    CLUTTER.contains(&name) || ["~", "#", ".swp"].iter().any(|suffix| name.ends_with(suffix))
+}
+
+/// Whether a directory of this name holds installed packages or a cache.
+pub(crate) fn is_generated(name: &str) -> bool {
+    GENERATED.contains(&name)
+}
+
+pub(crate) fn is_compose_file(name: &str) -> bool {
+    name.trim_start_matches("docker-").starts_with("compose.") && is_yaml(name)
+}
+
+pub(crate) fn is_yaml(name: &str) -> bool {
+    name.ends_with(".yaml") || name.ends_with(".yml")
+}
+
+pub(crate) fn is_env_file(name: &str) -> bool {
+    name == ".env" || name.starts_with(".env.")
+}
+
+/// Whether a text is a private key. Code or a page that quotes one is not.
+pub(crate) fn is_key(text: &str) -> bool {
+    let first = text.lines().find(|line| !line.is_empty() && !line.starts_with('#'));
+    first.is_some_and(|line| {
+        KEY_PREFIXES.iter().any(|prefix| line.starts_with(prefix))
+            || (line.starts_with("-----BEGIN ") && text.contains(" PRIVATE KEY"))
+    })
+}

@@ -1,0 +1,77 @@
+//! A `Procfile`: lines of `NAME: COMMAND`, and comments that start with `#`.
+
+pub(crate) const PROCFILE: &str = "Procfile";
+/// A stack's name is added to it, and the result is a label in DNS.
+const NAME_CHARS_MAX: usize = 40;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Line {
+    pub(crate) number: usize,
+    /// The process, or why the line does not define one.
+    pub(crate) process: Result<Process, String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Process {
+    /// In lower case.
+    pub(crate) name: String,
+    pub(crate) command: String,
+}
+
+/// Of two lines with the same name, the later one counts, as on Heroku.
+pub(crate) fn parse(text: &str) -> Vec<Line> {
+    let mut later = std::collections::BTreeMap::new();
+    let texts = Vec::from_iter((1..).zip(text.lines().map(str::trim)));
+    let texts = texts.into_iter().rev().filter(|(_, it)| !it.is_empty() && !it.starts_with('#'));
+    let lines = texts.map(|(number, text)| {
+        let process = process(text).and_then(|process| {
+            match *later.entry(process.name.clone()).or_insert(number) {
+                last if last == number => Ok(process),
+                last => Err(format!("line {last} defines `{}` again", process.name)),
+            }
+        });
+        Line { number, process }
+    });
+    let mut lines = Vec::from_iter(lines);
+    lines.reverse();
+    lines
+}
+
+fn process(line: &str) -> Result<Process, String> {
+    let is_name = |name: &str| {
+        name.starts_with(|it: char| it.is_ascii_alphanumeric())
+            && name.len() <= NAME_CHARS_MAX
+            && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+    };
+    match line.split_once(':').map(|(name, command)| (name.trim(), command.trim())) {
+        _ if line.contains(['\u{fffd}', '\0']) => Err("it is not UTF-8 or UTF-16".to_owned()),
+        Some((name, "")) if is_name(name) => Err(format!("`{name}` has no command")),
+        Some((name, command)) if is_name(name) => {
+            Ok(Process { name: name.to_lowercase(), command: command.to_owned() })
+        }
+        _ => Err("it is not of the form `NAME: COMMAND`".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_is_a_process_or_has_a_reason() {
+        let text =
+            "# web: old\nweb: a\n\n  Web :b --bind :80\nworker:\nweb gunicorn a:b\njob:\tc\n";
+        let shown = |line: Line| match line.process {
+            Ok(Process { name, command }) => format!("{} {name}={command}", line.number),
+            Err(reason) => format!("{} {reason}", line.number),
+        };
+        let expected = [
+            "2 line 4 defines `web` again",
+            "4 web=b --bind :80",
+            "5 `worker` has no command",
+            "6 it is not of the form `NAME: COMMAND`",
+            "7 job=c",
+        ];
+        assert_eq!(Vec::from_iter(parse(text).into_iter().map(shown)), expected);
+    }
+}

@@ -1,0 +1,112 @@
+//! Splits a shell's command line into simple commands. A task has no shell, so only quoting, `&&` and
+//! `;` are understood.
+
+use std::iter::Peekable;
+use std::str::Chars;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Word {
+    /// Without its quotes.
+    pub(crate) text: String,
+    /// A shell would replace part of it: a variable, a command's output or a pattern.
+    pub(crate) is_expanded: bool,
+}
+
+/// The words of each command, or why the line needs a shell.
+pub(crate) fn parse(line: &str) -> Result<Vec<Vec<Word>>, String> {
+    // Both streams go to the task's log anyway.
+    let mut chars = line.strip_suffix(" 2>&1").unwrap_or(line).chars().peekable();
+    let (mut commands, mut words) = (Vec::new(), Vec::new());
+    while let Some(&next) = chars.peek() {
+        match next {
+            '#' => break,
+            ' ' | '\t' => _ = chars.next(),
+            _ if is_operator(next) => {
+                chars.next();
+                let operator = String::from_iter(chars.next_if_eq(&next).into_iter().chain([next]));
+                if !["&&", ";", "\n"].contains(&operator.as_str()) {
+                    return Err(format!("`{operator}` needs a shell"));
+                }
+                commands.push(std::mem::take(&mut words));
+            }
+            _ => words.push(word(&mut chars)?),
+        }
+    }
+    commands.push(words);
+    commands.retain(|words| !words.is_empty());
+    Ok(commands)
+}
+
+fn is_operator(character: char) -> bool {
+    "&;|<>()\n".contains(character)
+}
+
+fn word(chars: &mut Peekable<Chars<'_>>) -> Result<Word, String> {
+    let (mut word, mut quote) = (Word::default(), None);
+    let ends = |it: char| it == ' ' || it == '\t' || is_operator(it);
+    while let Some(next) = chars.next_if(|it| quote.is_some() || !ends(*it)) {
+        match (next, quote) {
+            (_, Some(open)) if next == open => quote = None,
+            (_, Some('\'')) => word.text.push(next),
+            ('\'' | '"', None) => quote = Some(next),
+            ('\\', None) => word.text.push(chars.next().ok_or("a command must be on one line")?),
+            ('\\', Some(_)) => {
+                word.text.push(chars.next_if(|it| "\"\\$`".contains(*it)).unwrap_or(next));
+            }
+            ('`', _) => return Err("a backquote needs a shell".to_owned()),
+            ('$', _) => {
+                word.is_expanded = true;
+                word.text.push(next);
+                word.text += &bracketed(chars)?;
+            }
+            _ => {
+                let is_pattern = "*?".contains(next) || (next == '~' && word.text.is_empty());
+                word.is_expanded |= is_pattern && quote.is_none();
+                word.text.push(next);
+            }
+        }
+    }
+    quote.map_or(Ok(word), |open| Err(format!("a `{open}` is not closed")))
+}
+
+/// The `{...}` or `(...)` that follows a `$`, if any.
+fn bracketed(chars: &mut Peekable<Chars<'_>>) -> Result<String, String> {
+    let Some(open) = chars.next_if(|it| "{(".contains(*it)) else { return Ok(String::new()) };
+    let (mut text, mut depth) = (String::from(open), 1);
+    while depth > 0 {
+        let next = chars.next().ok_or_else(|| format!("a `${open}` is not closed"))?;
+        depth += i32::from("{(".contains(next)) - i32::from("})".contains(next));
+        text.push(next);
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_split_as_a_shell_would() {
+        for (line, expected) in [
+            ("a  'b c'\t\"d \\\"e\\n\" f\\ g", r#"a,b c,d "e\n,f g"#),
+            ("a&&b; c # d", "a / b / c"),
+            ("a#b '' 2>&1", "a#b,"),
+            (
+                "a :${PORT:-80} $(nproc --all) '$B' *.js '*'",
+                "a,<:${PORT:-80}>,<$(nproc --all)>,$B,<*.js>,*",
+            ),
+            ("a | b", "`|` needs a shell"),
+            ("a || b", "`||` needs a shell"),
+            ("a & b", "`&` needs a shell"),
+            ("a > b", "`>` needs a shell"),
+            ("a 'b", "a `'` is not closed"),
+            ("a \\", "a command must be on one line"),
+        ] {
+            let word = |it: Word| if it.is_expanded { format!("<{}>", it.text) } else { it.text };
+            let command = |words: Vec<Word>| Vec::from_iter(words.into_iter().map(word)).join(",");
+            let all =
+                parse(line).map(|all| Vec::from_iter(all.into_iter().map(command)).join(" / "));
+            assert_eq!(all.unwrap_or_else(|reason| reason), expected, "{line}");
+        }
+    }
+}

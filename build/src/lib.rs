@@ -1,0 +1,30 @@
+//! Recognises a project, and builds its image with the project's own tools. This is not a stable API.
+//!
+//! Each layer imports only from those before it.
+//!
+//! | layer | job | uses the disk |
+//! |---|---|---|
+//! | `diagnostics` | errors, and choices with the file and line that caused them | no |
+//! | `formats` | parsers for other tools' files | no |
+//! | `facts` | reads the project's directory once | reads |
+//! | `plan` | decides the kind of project, its packages, processes and files | no |
+//! | `perform` | runs the tools, and assembles the image | reads and writes |
+//!
+//! `interpreters/`, beside `src/`, has the sources of the Python and JavaScript interpreters.
+
+#![doc(hidden)]
+
+mod diagnostics;
+mod facts;
+mod formats;
+mod perform;
+mod plan;
+
+pub use diagnostics::{Error, Report, Result};
+pub use facts::is_generated;
+pub use formats::digest_of;
+pub use perform::{
+    Artifact, BuildFiles, INSTALL_RUST_TARGET, InterpretedImage, Job, SpinImage, Unchanged,
+    compose_file, context_metadata, export_interpreters, project_marker,
+};
+pub use plan::Service;

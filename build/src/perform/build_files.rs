@@ -1,0 +1,33 @@
+//! The list of the files that builds read and write. A build enters the files that it compares with
+//! its cache or puts into its image, and `skep up --watch` follows them.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// A file's modification time and size.
+type Stamp = (Option<SystemTime>, u64);
+
+#[derive(Default)]
+pub struct BuildFiles {
+    /// Compose files, env files and secrets, which are not copied into an image.
+    pub private: Vec<PathBuf>,
+    /// Each file as it was before a build read it; `None` if it was missing.
+    pub inputs: RefCell<BTreeMap<PathBuf, Option<Stamp>>>,
+    /// Directories that a build writes.
+    pub outputs: RefCell<BTreeSet<PathBuf>>,
+}
+
+impl BuildFiles {
+    pub fn add_inputs(&self, files: impl IntoIterator<Item = PathBuf>) {
+        for file in files {
+            self.inputs.borrow_mut().entry(file).or_insert_with_key(|file| Self::stamp(file));
+        }
+    }
+
+    pub fn stamp(file: &Path) -> Option<Stamp> {
+        let found = file.metadata().ok().filter(|found| found.is_file())?;
+        Some((found.modified().ok(), found.len()))
+    }
+}

@@ -1,0 +1,128 @@
+//! JavaScript and TypeScript. `build/interpreters/javascript/` has the interpreter and the bundler.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+
+use crate::diagnostics::{Error, Result};
+use crate::perform::Note;
+use crate::plan::JavaScriptApp;
+
+macro_rules! sources {
+    ($($name:literal,)*) => {
+        &[$(($name, include_str!(concat!("../../../interpreters/javascript/", $name)))),*]
+    };
+}
+
+pub(super) const SOURCES: &[(&str, &str)] = sources![
+    "build.mjs",
+    "bundle.mjs",
+    "globals.js",
+    "host/files.js",
+    "host/hashes.js",
+    "host/http.js",
+    "host/rejections.js",
+    "host/scripts.js",
+    "host/skep.js",
+    "host/tasks.js",
+    "host/timers.js",
+    "host/unbundled.js",
+    "link.mjs",
+    "main.js",
+    "native.wat",
+    "node/buffer.js",
+    "node/crypto.js",
+    "node/http.js",
+    "node/inspect.js",
+    "node/messages.js",
+    "node/modules.js",
+    "node/path.js",
+    "node/process.js",
+    "node/server.js",
+    "package-lock.json",
+    "package.json",
+    "web/blob.js",
+    "web/body.js",
+    "web/bytes.js",
+    "web/fetch.js",
+    "web/form.js",
+    "web/headers.js",
+    "web/idna.js",
+    "web/pairs.js",
+    "web/subtle.js",
+    "web/text.js",
+    "web/transforms.js",
+    "web/url.js",
+    "world.wit",
+];
+
+/// The directory of the cache that has bundled packages.
+pub(super) const BUNDLES: &str = "bundles";
+/// Install scripts would only build native code, which a task cannot run.
+const NPM_FLAGS: [&str; 4] = ["--ignore-scripts", "--no-audit", "--no-fund", "--prefix=."];
+
+/// Installs the packages of [`SOURCES`] in `work`, where the bundler then stays.
+pub(super) fn install_tools(work: &Path, note: Note) -> Result<()> {
+    note("Downloading the bundler, QuickJS and its libraries");
+    let mut npm = command("npm", work);
+    run(
+        npm.args(["ci", "--prefer-offline"]).args(NPM_FLAGS),
+        "download the interpreter's packages",
+    )?;
+    Ok(())
+}
+
+pub(super) fn build_interpreter(work: &Path, note: Note) -> Result<PathBuf> {
+    note("Linking the JavaScript interpreter");
+    run(command("node", work).arg("build.mjs"), "build the JavaScript interpreter")?;
+    Ok(work.join("interpreter.wasm"))
+}
+
+/// Bundles the sources in `copy`, and returns the directory of the bundled packages. The packages
+/// resolve from `installed`.
+pub(super) fn bundle(
+    app: &JavaScriptApp,
+    copy: &Path,
+    installed: &Path,
+    cache: &Path,
+) -> Result<PathBuf> {
+    let job = json!({
+        "app": copy.to_string_lossy(),
+        "installed": installed.to_string_lossy(),
+        "cache": cache.join(BUNDLES).to_string_lossy(),
+        "entry": app.entry,
+        "scripts": app.scripts,
+        "dependencies": app.dependencies,
+    });
+    let mut node = command("node", &cache.with_file_name("work"));
+    // The bundler makes no connection, and parsing certificates can double the start of Node.js.
+    node.env_remove("NODE_EXTRA_CA_CERTS");
+    node.arg("bundle.mjs").arg(job.to_string()).stdout(Stdio::piped());
+    Ok(run(&mut node, &format!("bundle {}", app.entry))?.trim_end().into())
+}
+
+fn command(program: &str, directory: &Path) -> Command {
+    let mut command = Command::new(program);
+    command
+        .current_dir(directory)
+        .stdin(Stdio::null())
+        .stdout(io::stderr())
+        .stderr(Stdio::inherit());
+    command
+}
+
+/// Returns the standard output, if it is piped.
+fn run(command: &mut Command, purpose: &str) -> Result<String> {
+    let program = PathBuf::from(command.get_program());
+    let output = command.output().map_err(|error| {
+        Error::io("cannot run", &program, &error)
+            .hint("install Node.js 20 or later, with npm, from https://nodejs.org")
+    })?;
+    if !output.status.success() {
+        let (program, status) = (program.display(), output.status);
+        return Err(Error::new(format!("cannot {purpose}: {program} failed ({status})")));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -1,0 +1,285 @@
+//! Builds an image from a language's interpreter, a project's dependencies and its sources.
+//!
+//! Each version of an interpreter has a directory in the user's cache, which one build uses at a time:
+//!
+//! | entry | content |
+//! |---|---|
+//! | `work` | the interpreter's sources and tools |
+//! | `interpreter.wasm` | the component; without it, `work` is incomplete and is created again |
+//! | `cache` | the dependencies of projects |
+//! | `digests` | the digests of both as layers |
+//!
+//! The component is copied from `PREFIX/share/skep-interpreters` if a release has installed it there.
+
+pub(super) mod cache;
+mod javascript;
+mod python;
+mod requirements;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use skep_api::Digest;
+use skep_images::SourceImage;
+use tempfile::TempDir;
+
+use super::tools::{cache_directory, read, remove_directory, write};
+use super::{Artifact, Job, Note, Unchanged, archive, npm, sources};
+use crate::diagnostics::{Error, Result};
+use crate::facts::Facts;
+use crate::formats::digest_of;
+use crate::plan::files::Selection;
+use crate::plan::{JavaScriptApp, PythonApp};
+
+/// A built app. Its interpreter and dependencies are read only if the node lacks them.
+pub struct Image {
+    pub digest: Digest,
+    /// An archive with only the sources.
+    pub update: Vec<u8>,
+    whole: SourceImage,
+    _sources: TempDir,
+}
+
+impl Image {
+    pub fn archive(&self) -> Result<Vec<u8>> {
+        let mut archive = Vec::new();
+        if self.whole.write(&mut archive).map_err(skep_api::Error::from)? != self.digest {
+            return Err(Error::new("the cached dependencies changed during the build")
+                .hint("build again; if that fails, delete ~/.cache/skep/interpreters"));
+        }
+        Ok(archive)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Interpreter {
+    language: &'static str,
+    sources: &'static [(&'static str, &'static str)],
+    /// Installs the tools that projects need in `work`.
+    install_tools: fn(&Path, Note) -> Result<()>,
+    build: fn(&Path, Note) -> Result<PathBuf>,
+}
+
+const PYTHON: Interpreter = Interpreter {
+    language: "Python",
+    sources: python::SOURCES,
+    // They come with the first project's dependencies.
+    install_tools: |_, _| Ok(()),
+    build: python::build_interpreter,
+};
+const JAVASCRIPT: Interpreter = Interpreter {
+    language: "JavaScript",
+    sources: javascript::SOURCES,
+    install_tools: javascript::install_tools,
+    build: javascript::build_interpreter,
+};
+
+/// Writes each interpreter to `output`, under the name by which an installed binary finds it.
+pub fn export_interpreters(output: &Path, note: Note) -> Result<()> {
+    for interpreter in [PYTHON, JAVASCRIPT] {
+        let Locked { directory, _lock, .. } = interpreter.lock(note)?;
+        let component = read(&interpreter.component(&directory, note)?)?;
+        write(&output.join(interpreter.name() + ".wasm"), &component)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn python(
+    job: &Job<'_>,
+    app: PythonApp,
+    facts: &Facts,
+    files: &Selection,
+) -> Result<Artifact> {
+    let (locked, copy) = start(job, PYTHON, facts, files).await?;
+    let (project, unchanged, note) = (facts.root.clone(), job.unchanged, job.note);
+    blocking(move || {
+        let deps = python::prepare(&project, &app, &locked.cache, unchanged, note)?;
+        let own = python::own_interpreter(&deps);
+        let component = own.map_or_else(|| PYTHON.component(&locked.directory, note), Ok)?;
+        locked.assemble(&component, &deps, copy, unchanged)
+    })
+    .await
+}
+
+pub(super) async fn javascript(
+    job: &Job<'_>,
+    app: JavaScriptApp,
+    facts: &Facts,
+    files: &Selection,
+) -> Result<Artifact> {
+    let (locked, copy) = start(job, JAVASCRIPT, facts, files).await?;
+    let installed = Box::pin(npm::install_for_app(job, &app.packages, &locked.cache)).await?;
+    let (unchanged, note) = (job.unchanged, job.note);
+    blocking(move || {
+        // This also installs the bundler.
+        let component = JAVASCRIPT.component(&locked.directory, note)?;
+        if unchanged == Unchanged::Rebuild {
+            remove_directory(&locked.cache.join(javascript::BUNDLES))?;
+        }
+        let deps = javascript::bundle(&app, copy.path(), &installed, &locked.cache)?;
+        locked.assemble(&component, &deps, copy, unchanged)
+    })
+    .await
+}
+
+/// Waits for the interpreter's directory, and copies the sources.
+async fn start(
+    job: &Job<'_>,
+    interpreter: Interpreter,
+    facts: &Facts,
+    files: &Selection,
+) -> Result<(Locked, TempDir)> {
+    let note = job.note;
+    if !job.variables.is_empty() {
+        note(&format!(
+            "Ignoring build.args of {}: the app reads `environment` when it starts",
+            job.name
+        ));
+    }
+    job.files.add_inputs(sources::inputs(job.context, job.context, files));
+    // Copied first, so that a wait does not let the files drift from the plan.
+    let copy = sources::copy(facts, files)?;
+    Ok((blocking(move || interpreter.lock(note)).await?, copy))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Error::new(format!("the build stopped: {error}")))?
+}
+
+/// An interpreter's directory, which no other build uses meanwhile.
+struct Locked {
+    directory: PathBuf,
+    cache: PathBuf,
+    _lock: cache::Lock,
+}
+
+impl Locked {
+    fn assemble(
+        &self,
+        component: &Path,
+        deps: &Path,
+        app: TempDir,
+        unchanged: Unchanged,
+    ) -> Result<Artifact> {
+        let (whole, digests) =
+            (SourceImage::interpreted(component, deps, app.path()), self.directory.join("digests"));
+        if unchanged == Unchanged::Rebuild {
+            // The dependencies have been replaced, and the next service's build may do that again.
+            remove_directory(&digests)?;
+            return archive(&whole, false);
+        }
+        let mut update = Vec::new();
+        let digest = whole.write_update(&digests, &mut update).map_err(skep_api::Error::from)?;
+        Ok(Artifact::Interpreted(Box::new(Image { digest, update, whole, _sources: app })))
+    }
+}
+
+impl Interpreter {
+    fn lock(&self, note: Note) -> Result<Locked> {
+        let all = cache_directory().ok_or_else(|| {
+            Error::new(format!("the {} interpreter needs a cache directory", self.language))
+                .hint("set HOME or XDG_CACHE_HOME to an absolute path")
+        })?;
+        let directory = all.join("interpreters").join(self.name());
+        let cache = directory.join("cache");
+        fs::create_dir_all(&cache).map_err(|error| Error::io("create", &cache, &error))?;
+        Ok(Locked { _lock: cache::Lock::acquire(&directory.join("lock"), note)?, directory, cache })
+    }
+
+    /// Differs whenever the sources do, so another release's interpreter is used only if it fits.
+    fn name(&self) -> String {
+        let texts: Vec<_> = self.sources.iter().flat_map(|&(name, text)| [name, text]).collect();
+        let hash = digest_of(texts.join("\0").as_bytes()).hex();
+        format!("{}-{hash:.16}", self.language.to_lowercase())
+    }
+
+    /// The component that a release has installed with `binary`.
+    fn installed_with(&self, binary: &Path) -> Option<PathBuf> {
+        let directory = binary.parent()?.with_file_name("share/skep-interpreters");
+        Some(directory.join(self.name() + ".wasm")).filter(|path| path.is_file())
+    }
+
+    fn component(&self, directory: &Path, note: Note) -> Result<PathBuf> {
+        let installed = std::env::current_exe().ok().and_then(|path| self.installed_with(&path));
+        self.component_from(installed.as_deref(), directory, note)
+    }
+
+    /// Copies or builds the component, unless `directory` has it.
+    fn component_from(
+        &self,
+        installed: Option<&Path>,
+        directory: &Path,
+        note: Note,
+    ) -> Result<PathBuf> {
+        let (component, work) = (directory.join("interpreter.wasm"), directory.join("work"));
+        if work.exists() {
+            if component.is_file() {
+                return Ok(component);
+            }
+            fs::remove_dir_all(&work).map_err(|error| Error::io("remove", &work, &error))?;
+        }
+        skep_durable::remove_if_exists(&component)?;
+        let action = if installed.is_some() { "Preparing the installed" } else { "Building the" };
+        note(&format!("{action} {} interpreter; later builds reuse it", self.language));
+        for (name, text) in self.sources {
+            write(&work.join(name), text.as_bytes())?;
+        }
+        (self.install_tools)(&work, note)?;
+        let draft = match installed {
+            Some(installed) => {
+                let draft = work.join("interpreter.wasm");
+                write(&draft, &read(installed)?)?;
+                draft
+            }
+            None => (self.build)(&work, note)?,
+        };
+        cache::commit(&draft, &component)?;
+        Ok(component)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_installed_interpreter_replaces_the_build_only_for_the_same_sources() {
+        let (prefix, cache) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let interpreter = Interpreter {
+            language: "Test",
+            sources: &[("main", "code")],
+            install_tools: |work, _| write(&work.join("bundler"), b""),
+            build: |_, _| Err(Error::new("no compiler")),
+        };
+        let file = format!("share/skep-interpreters/{}.wasm", interpreter.name());
+        write(&prefix.path().join(file), b"released").unwrap();
+        let binary = prefix.path().join("bin/skep");
+        let installed = interpreter.installed_with(&binary);
+        let component =
+            interpreter.component_from(installed.as_deref(), cache.path(), |_| {}).unwrap();
+        assert_eq!(fs::read(component).unwrap(), b"released");
+        assert!(cache.path().join("work/bundler").exists());
+        let newer = Interpreter { sources: &[("main", "other code")], ..interpreter };
+        assert_eq!(newer.installed_with(&binary), None);
+    }
+
+    #[test]
+    fn only_a_complete_interpreter_is_reused() {
+        let directory = tempfile::tempdir().unwrap();
+        let failing = Interpreter {
+            language: "Test",
+            sources: &[("src/main", "code")],
+            install_tools: |_, _| Ok(()),
+            build: |work, _| write(&work.join("partial"), b"").and(Err(Error::new("interrupted"))),
+        };
+        let working = Interpreter { build: |work, _| Ok(work.join("src/main")), ..failing };
+        assert!(failing.component(directory.path(), |_| {}).is_err());
+        let component = working.component(directory.path(), |_| {}).unwrap();
+        assert_eq!(fs::read(&component).unwrap(), b"code");
+        assert!(!directory.path().join("work/partial").exists());
+        assert_eq!(failing.component(directory.path(), |_| {}).unwrap(), component);
+    }
+}

@@ -1,0 +1,137 @@
+//! Python apps from source. `build/interpreters/python/build.py` runs the tools, which all come from PyPI.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{fs, io};
+
+use tempfile::TempDir;
+
+use super::{cache, requirements};
+use crate::diagnostics::{Error, Result};
+use crate::perform::{Note, Unchanged};
+use crate::plan::PythonApp;
+use crate::plan::requirements::Requirements;
+
+macro_rules! embed {
+    ($($path:literal,)*) => {
+        &[$(($path, include_str!(concat!("../../../interpreters/python/", $path)))),*]
+    };
+}
+
+pub(super) const SOURCES: &[(&str, &str)] = embed![
+    "build.py",
+    "bytecode/skep_bytecode.py",
+    "hashes.zig",
+    "src/skep/__init__.py",
+    "src/skep/asgi.py",
+    "src/skep/calls.py",
+    "src/skep/clients.py",
+    "src/skep/command.py",
+    "src/skep/compat.py",
+    "src/skep/db.py",
+    "src/skep/django/__init__.py",
+    "src/skep/django/base.py",
+    "src/skep/django/operations.py",
+    "src/skep/django/zones.py",
+    "src/skep/exchange.py",
+    "src/skep/handles.py",
+    "src/skep/hashes.py",
+    "src/skep/imports.py",
+    "src/skep/loop.py",
+    "src/skep/outgoing.py",
+    "src/skep/server.py",
+    "src/skep/tls.py",
+    "src/skep/wsgi.py",
+    "src/skep_component.py",
+    "world.wit",
+];
+
+/// Beside the dependencies, what each build that uses them must say.
+const WARNINGS: &str = "warnings.txt";
+
+pub(super) fn build_interpreter(work: &Path, _: Note) -> Result<PathBuf> {
+    run(&mut step(work, "interpreter"), "interpreter")?;
+    Ok(work.join("interpreter.wasm"))
+}
+
+/// Installs the dependencies unless they are cached, and returns their directory.
+pub(super) fn prepare(
+    project: &Path,
+    app: &PythonApp,
+    cache: &Path,
+    unchanged: Unchanged,
+    note: Note,
+) -> Result<PathBuf> {
+    let Requirements { directory, manifest, fallback } = &app.requirements;
+    let project: PathBuf = project.join(directory).components().collect();
+    let settings = serde_json::json!({ "app": app.entry.app, "root": app.entry.root }).to_string();
+    let installed = cache.join(requirements::cache_key(&project, *manifest, &settings)?);
+    if !installed.is_dir() || unchanged == Unchanged::Rebuild {
+        note(&match manifest {
+            Some(name) => format!("  Installing the Python dependencies in {name}"),
+            None => "  The project declares no Python dependencies".to_owned(),
+        });
+        let attempt = |manifest| install(&project, manifest, cache, unchanged);
+        let work = attempt(*manifest).or_else(|error| {
+            let (Some(lock), Some(other)) = (manifest, fallback) else { return Err(error) };
+            note(&format!("  Installing the Python dependencies in {other} instead"));
+            let work = attempt(*fallback)?;
+            let path = work.path().join("out").join(WARNINGS);
+            let warning = format!(
+                "the versions in {lock} could not be installed, so those of {other} are used; \
+                 `skep build --no-cache` tries again"
+            );
+            write(&path, &format!("{warning}\n{}", fs::read_to_string(&path)?)).map(|()| work)
+        })?;
+        write(&work.path().join("out/deps/skep-app.json"), &settings)?;
+        cache::commit(&work.path().join("out"), &installed)?;
+    }
+    for warning in fs::read_to_string(installed.join(WARNINGS))?.lines() {
+        note(&format!("WARNING: {warning}"));
+    }
+    Ok(installed.join("deps"))
+}
+
+/// Returns a draft whose directory `out` has the result.
+fn install(
+    project: &Path,
+    manifest: Option<&str>,
+    cache: &Path,
+    unchanged: Unchanged,
+) -> Result<TempDir> {
+    let work = cache::draft(cache)?;
+    for (path, text) in SOURCES {
+        write(&work.path().join(path), text)?;
+    }
+    let mut python = step(work.path(), "dependencies");
+    python.arg(cache.join("tools")).arg(project).arg(manifest.unwrap_or_default());
+    python.envs((unchanged == Unchanged::Rebuild).then_some(("UV_NO_CACHE", "1")));
+    run(&mut python, "dependencies").map(|()| work)
+}
+
+/// The interpreter that the dependencies in `deps` need instead of the usual one, with their native code.
+pub(super) fn own_interpreter(deps: &Path) -> Option<PathBuf> {
+    Some(deps.with_file_name("interpreter.wasm")).filter(|path| path.is_file())
+}
+
+fn step(work: &Path, name: &str) -> Command {
+    let mut python = Command::new("python3");
+    python.current_dir(work).args(["build.py", name]);
+    python
+}
+
+fn run(python: &mut Command, step: &str) -> Result<()> {
+    let status = python.stdin(Stdio::null()).stdout(io::stderr()).status().map_err(|error| {
+        Error::new(format!("cannot run `python3`: {error}"))
+            .hint("install Python 3.9 or later, with pip or venv")
+    })?;
+    if status.success() {
+        return Ok(());
+    }
+    Err(Error::new(format!("cannot build the Python {step}; the reason is above")))
+}
+
+fn write(path: &Path, text: &str) -> Result<()> {
+    let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
+    directory.and_then(|()| fs::write(path, text)).map_err(|error| Error::io("write", path, &error))
+}

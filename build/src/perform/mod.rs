@@ -1,0 +1,234 @@
+//! Performs a plan with the language's own tools. Their output goes to standard error.
+
+mod build_files;
+mod cargo;
+mod componentize;
+mod go;
+mod inputs;
+mod interpreted;
+mod npm;
+mod site;
+mod sources;
+mod spin;
+mod tools;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+use skep_api::Digest;
+use skep_images::SourceImage;
+
+pub use self::build_files::BuildFiles;
+pub use self::interpreted::{Image as InterpretedImage, export_interpreters};
+pub use self::spin::Image as SpinImage;
+use self::tools::read;
+use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::facts::{Facts, Purpose};
+use crate::plan::{self, Plan, Request, Service, marker, scope};
+
+pub const INSTALL_RUST_TARGET: &str = "rustup target add wasm32-wasip2";
+
+/// One image to build.
+#[derive(Clone, Copy)]
+pub struct Job<'a> {
+    /// The service or image, for messages and to choose among Cargo targets.
+    pub name: &'a str,
+    /// The absolute path of a project directory, a Spin manifest or a `.wasm` file.
+    pub context: &'a Path,
+    /// The Cargo target, entry point, site, Go package or Spin profile; empty for the default.
+    pub target: &'a str,
+    /// Environment variables for the tools. Those without a value are inherited.
+    pub variables: &'a BTreeMap<String, Option<String>>,
+    /// The contexts of all services. A change in a nested one does not concern this job.
+    pub contexts: &'a [PathBuf],
+    /// The stack's services that use this context or its images.
+    pub services: &'a [Service],
+    pub files: &'a BuildFiles,
+    pub unchanged: Unchanged,
+    /// Only other projects were edited. Cargo and Go still check their inputs, which may lie there,
+    /// but say nothing unless they fail.
+    pub is_quiet: bool,
+    pub note: Note,
+}
+
+/// Shows a line to the user. The text may have a project's control characters.
+type Note = fn(&str);
+
+/// What to do with the results of earlier builds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Unchanged {
+    Skip,
+    Rebuild,
+}
+
+/// The result of a build. It is held in memory, because two services may build to the same file.
+pub enum Artifact {
+    Component(Vec<u8>),
+    App(SpinImage),
+    /// An OCI archive without a name.
+    Archive {
+        bytes: Vec<u8>,
+        digest: Digest,
+        /// It is a site with `_headers` or `_redirects`, which older nodes do not apply.
+        has_site_rules: bool,
+    },
+    Interpreted(Box<InterpretedImage>),
+}
+
+/// The files and paths that a [`Request`] borrows.
+struct Surveyed {
+    facts: Facts,
+    private: Vec<PathBuf>,
+    contexts: Vec<PathBuf>,
+}
+
+/// Fails if the build context of the service or image `name` is missing.
+pub fn context_metadata(name: &str, context: &Path) -> Result<std::fs::Metadata> {
+    context.metadata().map_err(|error| {
+        Error::io("open", context, &error).hint(format!("check the build context of {name}"))
+    })
+}
+
+/// The entry of `directory` that shows it to be a project that can run without a compose file.
+pub fn project_marker(directory: &Path) -> Option<String> {
+    // An empty path cannot be opened.
+    marker::find(&Facts::read(&directory.join("."), Purpose::Survey, &marker::wants).ok()?)
+}
+
+/// The compose file that runs the project in `directory`. All its services have the same build.
+pub fn compose_file(directory: &Path, tenant: Option<&str>) -> Result<String> {
+    let facts = Facts::read(&directory.join("."), Purpose::Build, &scope::of_project(""))?;
+    plan::stack::compose_file(&facts, tenant)
+}
+
+impl Job<'_> {
+    /// Fills `report` with the plan, as far as it can be made. Nothing is run or written.
+    pub fn explain(&self, report: &mut Report) -> Result<()> {
+        if self.context.extension() == Some("wasm".as_ref()) && !self.context.is_dir() {
+            let name = self.context.file_name().unwrap_or_default().to_string_lossy();
+            report.choose("project", "prebuilt component", &Origin::file(name));
+            return Ok(());
+        }
+        let surveyed = self.survey()?;
+        let request = self.request(&surveyed);
+        match plan::decide(&surveyed.facts, request, report)?.0 {
+            Plan::Site(site, None) => site::explain(self, &surveyed.facts, request, &site, report),
+            Plan::Site(..) => {
+                report.choose("files", "chosen once the build script has run", &Origin::Default);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub async fn run(&self) -> Result<Artifact> {
+        if self.context.is_file() && self.context.extension() == Some("wasm".as_ref()) {
+            return read(self.context).map(Artifact::Component);
+        }
+        let surveyed = self.survey()?;
+        let (facts, request) = (&surveyed.facts, self.request(&surveyed));
+        let (plan, description) = self.reported(|report| plan::decide(facts, request, report))?;
+        Box::pin(self.perform(facts, request, plan, &description)).await
+    }
+
+    async fn perform(
+        &self,
+        facts: &Facts,
+        request: Request<'_>,
+        plan: Plan,
+        description: &str,
+    ) -> Result<Artifact> {
+        let component = match plan {
+            Plan::Spin(app) => return Box::pin(spin::build(self, *app)).await.map(Artifact::App),
+            Plan::Site(site, packages) => {
+                return site::build(self, facts, request, &site, packages.as_ref()).await;
+            }
+            Plan::Python(app, files) => {
+                self.announce_as(&description);
+                return interpreted::python(self, app, facts, &files).await;
+            }
+            Plan::JavaScript(app, files) => {
+                self.announce_as(&description);
+                return interpreted::javascript(self, app, facts, &files).await;
+            }
+            Plan::PythonComponent => read(&componentize::build(self).await?)?,
+            Plan::NpmComponent(packages) => read(&npm::component(self, facts, &packages).await?)?,
+            Plan::Rust => {
+                self.announce();
+                cargo::build(self).await?
+            }
+            Plan::Go => {
+                self.announce();
+                read(&go::build(self).await?)?
+            }
+        };
+        Ok(Artifact::Component(component))
+    }
+
+    fn survey(&self) -> Result<Surveyed> {
+        let is_directory = context_metadata(self.name, self.context)?.is_dir();
+        let facts = match self.manifest() {
+            Some(_) => {
+                Facts::read(&self.context.with_file_name(""), Purpose::Build, &scope::top_level)
+            }
+            None if is_directory => {
+                Facts::read(self.context, Purpose::Build, &scope::of_project(self.target))
+            }
+            None => {
+                let (name, context) = (self.name, self.context.display());
+                Err(Error::new(format!("cannot build {name}: no project in {context}"))
+                    .hint("name a `.wasm` file, a Spin manifest or a directory; Skep does not build Dockerfiles"))
+            }
+        }?;
+        let canonical =
+            |all: &[PathBuf]| all.iter().filter_map(|it| it.canonicalize().ok()).collect();
+        Ok(Surveyed {
+            facts,
+            private: canonical(&self.files.private),
+            contexts: canonical(self.contexts),
+        })
+    }
+
+    /// The context's name, if it is a Spin manifest.
+    fn manifest(&self) -> Option<&str> {
+        let name = self.context.file_name()?.to_str()?;
+        (name.ends_with(".toml") && self.context.is_file()).then_some(name)
+    }
+
+    fn request<'a>(&'a self, surveyed: &'a Surveyed) -> Request<'a> {
+        let Self { name, target, services, .. } = *self;
+        let (private, contexts) = (&surveyed.private, &surveyed.contexts);
+        Request { name, target, manifest: self.manifest(), services, private, contexts }
+    }
+
+    /// Makes a decision, and shows its messages even if it fails.
+    fn reported<T>(&self, decide: impl FnOnce(&mut Report) -> T) -> T {
+        let mut report = Report::default();
+        let decided = decide(&mut report);
+        report.messages().iter().for_each(|message| (self.note)(message));
+        decided
+    }
+
+    fn announce(&self) {
+        if !self.is_quiet {
+            (self.note)(&format!("Building {}", self.name));
+        }
+    }
+
+    fn announce_as(&self, choice: &dyn Display) {
+        if !self.is_quiet {
+            (self.note)(&format!("Building {}: {choice}", self.name));
+        }
+    }
+
+    fn target_or<'a>(&'a self, default: &'a str) -> &'a str {
+        if self.target.is_empty() { default } else { self.target }
+    }
+}
+
+fn archive(image: &SourceImage, has_site_rules: bool) -> Result<Artifact> {
+    let mut bytes = Vec::new();
+    let digest = image.write(&mut bytes).map_err(skep_api::Error::from)?;
+    Ok(Artifact::Archive { bytes, digest, has_site_rules })
+}

@@ -1,0 +1,160 @@
+//! Installs a project's packages with its own manager.
+//!
+//! | the packages are for | they go to |
+//! |---|---|
+//! | a build script | the project's `node_modules` |
+//! | an app in a workspace, or with local or patched packages | the same |
+//! | any other app | the cache, so that the project does not change |
+//!
+//! Nothing is installed if the project's `node_modules` is known to have the locked versions.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::manager::{Place, Runner};
+use crate::diagnostics::{Error, Report, Result};
+use crate::facts::{Facts, INCOMPLETE, Purpose, RECORD};
+use crate::formats::digest_of;
+use crate::perform::interpreted::cache;
+use crate::perform::tools::remove_directory;
+use crate::perform::{Job, Unchanged};
+use crate::plan::packages::{Packages, SETTINGS, State, Tool};
+use crate::plan::scope;
+
+/// In a cached installation, what each build that uses it must say.
+const WARNING: &str = "warning.txt";
+
+/// Returns the manager that runs the script.
+pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runner> {
+    let is_due = packages.state != State::Current || job.unchanged == Unchanged::Rebuild;
+    let Some(runner) = Runner::find(job, &packages.manager, &packages.directory).await else {
+        if is_due {
+            (job.note)(&format!("Warning: {}", unavailable(packages).message));
+        }
+        if packages.state == State::Different {
+            (job.note)("Installing the versions in package.json with npm instead");
+            in_project(job, &Runner::npm(), packages).await?;
+        }
+        return Ok(Runner::npm());
+    };
+    if is_due {
+        let installed = in_project(job, &runner, packages).await;
+        installed.or_else(|error| keep_installed(job, packages, error))?;
+    }
+    Ok(runner)
+}
+
+/// Returns a directory from which the app's dependencies resolve. Needs the lock of `cache`.
+pub(crate) async fn for_app(job: &Job<'_>, packages: &Packages, cache: &Path) -> Result<PathBuf> {
+    if packages.is_empty || (packages.state == State::Current && job.unchanged == Unchanged::Skip) {
+        return Ok(job.context.to_owned());
+    }
+    let installed = match &packages.portable {
+        Some(files) => in_cache(job, packages, Vec::from_iter(files), cache).await,
+        None => match Runner::find(job, &packages.manager, &packages.directory).await {
+            Some(runner) => {
+                in_project(job, &runner, packages).await.map(|()| job.context.to_owned())
+            }
+            None => Err(unavailable(packages)),
+        },
+    };
+    installed.or_else(|error| keep_installed(job, packages, error).map(|()| job.context.to_owned()))
+}
+
+fn unavailable(packages: &Packages) -> Error {
+    let (program, package) = (packages.manager.program(), &packages.manager.package);
+    let lock = packages.lock.unwrap_or("`packageManager`");
+    Error::new(format!("cannot follow {lock}: {program} is not installed in a version that reads it, and `npx {package}` failed"))
+        .hint(format!("run `npm install --global {package}`"))
+}
+
+/// After a failure, goes on with packages that fit package.json and may well be the locked ones.
+fn keep_installed(job: &Job<'_>, packages: &Packages, error: Error) -> Result<()> {
+    let is_intact = packages.state == State::Unchecked && job.unchanged == Unchanged::Skip;
+    if !is_intact || reread(job.context, packages)?.state == State::Different {
+        return Err(error);
+    }
+    let lock = packages.lock.unwrap_or_default();
+    (job.note)(&format!("Warning: {error}; using node_modules without comparing it with {lock}"));
+    Ok(())
+}
+
+async fn in_project(job: &Job<'_>, runner: &Runner, packages: &Packages) -> Result<()> {
+    let directory = packages.directory.as_path();
+    let (modules, marker) = (directory.join("node_modules"), directory.join(INCOMPLETE));
+    // A manager would take a half-unpacked package for a whole one.
+    if marker.exists() {
+        (job.note)("The last installation was interrupted; creating node_modules again");
+    }
+    if marker.exists() || job.unchanged == Unchanged::Rebuild {
+        remove_directory(&modules)?;
+        remove_directory(&job.context.join("node_modules"))?;
+    }
+    (job.note)(&format!("Installing the packages with {}", runner.manager.program()));
+    fs::create_dir_all(&marker).map_err(|error| Error::io("write", &modules, &error))?;
+    let installed = runner.install(job, packages, (directory, Place::Project)).await;
+    // After an ordinary failure, a manager leaves whole packages.
+    if !installed.as_ref().is_err_and(|failure| failure.was_killed) {
+        remove_directory(&marker)?;
+        // It stays unless it is empty, as with Plug'n'Play.
+        let _ = fs::remove_dir(&modules);
+    }
+    match installed.map_err(|failure| failure.error)? {
+        Some(warning) => (job.note)(&warning),
+        None if runner.manager != packages.manager => {}
+        None => {
+            let after = reread(job.context, packages)?;
+            mismatch(&after).into_iter().for_each(|warning| (job.note)(&warning));
+            // Without the record, the next build only runs the manager again.
+            let _ = (after.state == State::Unchecked)
+                .then(|| fs::write(job.context.join(RECORD), after.record));
+        }
+    }
+    Ok(())
+}
+
+async fn in_cache(
+    job: &Job<'_>,
+    packages: &Packages,
+    files: Vec<(&&str, &Vec<u8>)>,
+    cache: &Path,
+) -> Result<PathBuf> {
+    let digests = Vec::from_iter(files.iter().map(|(name, content)| (name, digest_of(content))));
+    let installed = cache.join(digest_of(format!("{digests:?}").as_bytes()).hex());
+    if !installed.exists() || job.unchanged == Unchanged::Rebuild {
+        let draft = cache::draft(cache)?;
+        let failed = |error: std::io::Error| Error::io("cannot write", cache, &error);
+        for (name, content) in files {
+            fs::write(draft.path().join(name), content).map_err(failed)?;
+        }
+        let runner = Runner::find(job, &packages.manager, job.context).await;
+        let runner = runner.ok_or_else(|| unavailable(packages))?;
+        (job.note)(&format!(
+            "Installing the dependencies in {}",
+            packages.lock.unwrap_or("package.json")
+        ));
+        let warning = runner.install(job, packages, (draft.path(), Place::Cache)).await;
+        let warning = warning.map_err(|failure| failure.error)?;
+        let warning = warning.or(mismatch(&reread(draft.path(), packages)?));
+        fs::write(draft.path().join(WARNING), warning.unwrap_or_default()).map_err(failed)?;
+        for name in SETTINGS {
+            skep_durable::remove_if_exists(&draft.path().join(name))?;
+        }
+        cache::commit(draft.path(), &installed)?;
+    }
+    let warning = fs::read_to_string(installed.join(WARNING)).unwrap_or_default();
+    warning.lines().for_each(job.note);
+    Ok(installed)
+}
+
+fn reread(directory: &Path, packages: &Packages) -> Result<Packages> {
+    let facts = Facts::read(directory, Purpose::Build, &scope::top_level)?;
+    Ok(Packages::of(&facts, packages.needs, &mut Report::default()))
+}
+
+/// npm can succeed without following the lock file, such as with `package-lock=false`.
+fn mismatch(installed: &Packages) -> Option<String> {
+    let differs = installed.manager.tool == Tool::Npm && installed.state == State::Different;
+    let lock = installed.lock.filter(|_| differs)?;
+    Some(format!("Warning: {lock}: npm has installed other versions than it lists; check .npmrc"))
+}

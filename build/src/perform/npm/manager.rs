@@ -1,0 +1,164 @@
+//! Runs npm, pnpm, Yarn or Bun. One that is not installed in a fitting version comes from npm's registry.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use tokio::process::Command;
+
+use crate::diagnostics::{Error, Result};
+use crate::perform::Job;
+use crate::perform::tools::{execute, read, write};
+use crate::plan::packages::{Manager, Needs, Packages, Tool};
+
+pub(super) const INSTALL: &str = "install Node.js 20 or later, with npm, from https://nodejs.org";
+/// How each manager reports a lock file that does not fit package.json.
+const OUTDATED: [&str; 5] = [
+    "ERR_PNPM_OUTDATED_LOCKFILE",
+    "ERR_PNPM_LOCKFILE_CONFIG_MISMATCH",
+    "lockfile needs to be updated",
+    "YN0028",
+    "lockfile had changes",
+];
+
+pub(super) struct Runner {
+    pub(super) manager: Manager,
+    is_fetched: bool,
+}
+
+/// Where packages are installed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// As the user would, with development dependencies and install scripts.
+    Project,
+    /// Without both. Install scripts would only build native code, which a task cannot run.
+    Cache,
+}
+
+pub(super) struct Failure {
+    pub(super) error: Error,
+    pub(super) was_killed: bool,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { error, was_killed: false }
+    }
+}
+
+impl Runner {
+    pub(super) fn npm() -> Self {
+        Self { manager: Manager::npm(), is_fetched: false }
+    }
+
+    /// `None` if the manager is neither installed nor available.
+    pub(super) async fn find(job: &Job<'_>, manager: &Manager, directory: &Path) -> Option<Self> {
+        if manager.tool == Tool::Npm {
+            return Some(Self::npm());
+        }
+        for is_fetched in [false, true] {
+            let runner = Self { manager: manager.clone(), is_fetched };
+            let mut command = runner.command(job);
+            // Without a network, npm would wait a minute.
+            command.env("npm_config_fetch_retries", "0").current_dir(directory).arg("--version");
+            let Ok(output) = command.output().await else { continue };
+            let version = String::from_utf8_lossy(&output.stdout);
+            let major = version.trim().split('.').next().and_then(|major| major.parse().ok());
+            if major.is_some_and(|major| manager.versions.contains(&major)) {
+                return Some(runner);
+            }
+        }
+        None
+    }
+
+    pub(super) fn command(&self, job: &Job<'_>) -> Command {
+        let program = self.manager.program();
+        let mut command = job.command(if self.is_fetched { "npx" } else { program });
+        if self.is_fetched {
+            command.args([
+                "--yes",
+                "--prefer-offline",
+                "--package",
+                &self.manager.package,
+                "--",
+                program,
+            ]);
+            // The project's own copy of Yarn is not in the cache.
+            command.env("YARN_IGNORE_PATH", "1");
+        }
+        command
+    }
+
+    /// Installs the locked packages. Returns a warning if the lock file is outdated, in which case only
+    /// the packages that it lacks are resolved.
+    pub(super) async fn install(
+        &self,
+        job: &Job<'_>,
+        packages: &Packages,
+        (directory, place): (&Path, Place),
+    ) -> Result<Option<String>, Failure> {
+        let program = self.manager.program();
+        let attempt = async |flag: &str| {
+            let mut command = self.installation(job, packages.needs, place);
+            command.current_dir(directory).arg(flag).stdout(Stdio::piped()).stderr(Stdio::piped());
+            let output = execute(&mut command, INSTALL).await?;
+            let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat())
+                .into_owned();
+            Result::<_>::Ok((output, text))
+        };
+        let (frozen, open) = match self.manager.tool {
+            Tool::Npm => ("--no-save", "--no-save"),
+            Tool::Pnpm if packages.lock.is_none() => ("", "--no-lockfile"),
+            Tool::Pnpm => ("--frozen-lockfile", "--no-frozen-lockfile"),
+            Tool::YarnClassic => ("--frozen-lockfile", "--pure-lockfile"),
+            Tool::Yarn => ("--immutable", "--no-immutable"),
+            Tool::Bun => ("--frozen-lockfile", "--no-save"),
+        };
+        let (mut output, mut text) = attempt(packages.lock.map_or(open, |_| frozen)).await?;
+        let is_outdated = !output.status.success() && OUTDATED.iter().any(|it| text.contains(it));
+        let outdated = packages.lock.filter(|_| is_outdated);
+        if let Some(lock) = outdated.map(|name| directory.join(name)) {
+            let original = read(&lock)?;
+            (output, text) = attempt(open).await?;
+            write(&lock, &original)?;
+        }
+        if !text.trim().is_empty() {
+            (job.note)(text.trim());
+        }
+        if !output.status.success() {
+            let error = job.failure(&format!("`{program} install`"), &output);
+            return Err(Failure { error, was_killed: output.status.code().is_none() });
+        }
+        Ok(outdated.map(|lock| {
+            format!("Warning: {lock}: it does not fit package.json, so some versions are not locked; run `{program} install`")
+        }))
+    }
+
+    fn installation(&self, job: &Job<'_>, needs: Needs, place: Place) -> Command {
+        let (always, in_cache): (&[&str], &[&str]) = match self.manager.tool {
+            Tool::Npm if place == Place::Project => {
+                (&["--no-audit", "--no-fund", "--include=dev"], &[])
+            }
+            Tool::Npm => {
+                (&["--no-audit", "--no-fund"], &["--omit=dev", "--ignore-scripts", "--prefix=."])
+            }
+            Tool::Pnpm => (
+                &["--config.confirm-modules-purge=false", "--config.strict-dep-builds=false"],
+                &["--prod", "--ignore-scripts"],
+            ),
+            Tool::YarnClassic => (&["--non-interactive"], &["--production", "--ignore-scripts"]),
+            Tool::Yarn => (&[], &["--mode=skip-build"]),
+            Tool::Bun => (&[], &["--omit=dev", "--ignore-scripts"]),
+        };
+        let mut command = self.command(job);
+        // It would leave out the development dependencies.
+        command.env_remove("NODE_ENV").arg("install").args(always);
+        if place == Place::Cache {
+            command.args(in_cache).env("YARN_IGNORE_PATH", "1");
+        }
+        if needs == Needs::App && self.manager.tool == Tool::Yarn {
+            // The bundler works on a copy of the sources, for which Plug'n'Play has no table.
+            command.env("YARN_NODE_LINKER", "node-modules");
+        }
+        command
+    }
+}

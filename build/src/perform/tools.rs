@@ -1,0 +1,74 @@
+//! Runs a job's tools, and keeps files between builds.
+
+use std::ffi::OsStr;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+
+use tokio::process::Command;
+
+use super::{Job, Note};
+use crate::diagnostics::{Error, Result};
+
+impl Job<'_> {
+    pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command
+            .current_dir(self.context)
+            .envs(self.variables.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))))
+            .stdin(Stdio::null())
+            .stdout(io::stderr())
+            .kill_on_drop(true);
+        command
+    }
+
+    pub(super) fn install_hint(&self, command: &str) -> String {
+        format!("install the build tools: run `{command}` in {}", self.context.display())
+    }
+
+    pub(super) fn failure(&self, tool: &str, output: &Output) -> Error {
+        Error::new(format!("{} does not build: {tool} failed ({})", self.name, output.status))
+    }
+}
+
+pub(super) async fn execute(command: &mut Command, install_hint: &str) -> Result<Output> {
+    // tokio's `Command::output` would capture standard error and so hide compiler errors.
+    let child = command.spawn().map_err(|error| {
+        Error::io("cannot run", command.as_std().get_program().as_ref(), &error).hint(install_hint)
+    })?;
+    Ok(child.wait_with_output().await?)
+}
+
+/// The directory for files that Skep can create again, if the user has one.
+pub(super) fn cache_directory() -> Option<PathBuf> {
+    let directory =
+        |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let base = directory("XDG_CACHE_HOME").or_else(|| Some(directory("HOME")?.join(".cache")))?;
+    Some(base.join("skep"))
+}
+
+/// Stores a file in the cache. A failure only costs a later build its time.
+pub(super) fn write_cache(path: &Path, content: &[u8], note: Note) {
+    if let Err(error) = write(path, content) {
+        note(&format!("Warning: {error}"));
+    }
+}
+
+pub(super) fn write(path: &Path, content: &[u8]) -> Result<()> {
+    skep_durable::create_directories(&path.with_file_name(""))
+        .and_then(|()| skep_durable::replace(path, content, skep_durable::SHARED))
+        .map_err(|error| Error::io("cannot write", path, &error))
+}
+
+pub(super) fn read(file: &Path) -> Result<Vec<u8>> {
+    std::fs::read(file).map_err(|error| Error::io("open", file, &error))
+}
+
+pub(super) fn remove_directory(path: &Path) -> Result<()> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Error::io("remove", path, &error))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,141 @@
+//! Decides how a project is built. These functions are pure: they see only [`Facts`] and a
+//! [`Request`].
+//!
+//! Each setting of another tool is either followed, and is then a choice in the [`Report`], or is
+//! named in a warning. One that cannot be followed never fails a build that works without it.
+
+pub(crate) mod files;
+mod instance;
+mod javascript;
+mod kind;
+mod launch;
+pub(crate) mod marker;
+pub(crate) mod packages;
+mod processes;
+mod project;
+pub(crate) mod python;
+mod python_command;
+pub(crate) mod requirements;
+pub(crate) mod scope;
+mod settings;
+pub(crate) mod site;
+pub(crate) mod stack;
+#[cfg(test)]
+mod tests;
+mod wrangler;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use self::files::{Content, Selection, Selector};
+use self::kind::{App, Kind};
+use self::packages::{Needs, Packages};
+use self::processes::Processes;
+use self::project::Project;
+use self::requirements::Requirements;
+use self::site::Site;
+use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::facts::Facts;
+use crate::formats::spin;
+
+/// What is asked of a build, besides the project's files.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Request<'a> {
+    /// The service or image, for messages.
+    pub(crate) name: &'a str,
+    /// Empty for the default.
+    pub(crate) target: &'a str,
+    /// The file name of a Spin manifest that is the build context itself.
+    pub(crate) manifest: Option<&'a str>,
+    pub(crate) services: &'a [Service],
+    /// The canonical paths of the stack's compose files, env files and secrets.
+    pub(crate) private: &'a [PathBuf],
+    /// The canonical paths of all services' build contexts.
+    pub(crate) contexts: &'a [PathBuf],
+}
+
+/// A service of the stack. It shows whether a process or a variable that the project declares is there.
+pub struct Service {
+    pub name: String,
+    pub command: Vec<String>,
+    /// The names in its environment.
+    pub variables: BTreeSet<String>,
+}
+
+pub(crate) enum Plan {
+    Spin(Box<spin::App>),
+    Rust,
+    Go,
+    PythonComponent,
+    NpmComponent(Packages),
+    /// With its packages if it has a build script.
+    Site(Site, Option<Packages>),
+    Python(PythonApp, Selection),
+    JavaScript(JavaScriptApp, Selection),
+}
+
+pub(crate) struct PythonApp {
+    pub(crate) entry: python::Entry,
+    pub(crate) requirements: Requirements,
+}
+
+pub(crate) struct JavaScriptApp {
+    pub(crate) entry: String,
+    /// The file and arguments of each script or process that a task can run.
+    pub(crate) scripts: BTreeMap<String, Vec<String>>,
+    pub(crate) dependencies: Vec<String>,
+    pub(crate) packages: Packages,
+}
+
+/// Returns the plan, and the project's description for the user. The report is also filled on failure.
+pub(crate) fn decide(
+    facts: &Facts,
+    request: Request<'_>,
+    report: &mut Report,
+) -> Result<(Plan, String)> {
+    let project = Project::new(facts, request);
+    let Some((kind, origin)) = kind::decide(&project, report)? else {
+        project.procfile.warn_of_all(&project.web, report);
+        let (name, root) = (request.name, facts.root.display());
+        return Err(Error::new(format!("cannot build {name}: no project in {root}"))
+            .hint(marker::hint(facts, request.target)));
+    };
+    let description = kind.to_string();
+    report.choose("project", &description, &origin);
+    let processes = Processes::of(&project, &kind, report);
+    processes.compare(request.services, report);
+    settings::check(&project, &kind, report);
+    let plan = match kind {
+        Kind::Spin(app) => Plan::Spin(app),
+        Kind::Rust => Plan::Rust,
+        Kind::Go => Plan::Go,
+        Kind::PythonComponent => Plan::PythonComponent,
+        Kind::NpmComponent => Plan::NpmComponent(Packages::of(facts, Needs::Build, report)),
+        Kind::Site(site) => {
+            let script = facts.package.script("build");
+            if let Some(script) = script {
+                report.choose("build script", script, &facts.package.origin(&["scripts", "build"]));
+            }
+            Plan::Site(site, script.map(|_| Packages::of(facts, Needs::Build, report)))
+        }
+        Kind::App(App::Python(entry)) => {
+            let requirements = Requirements::of(facts, &entry.root, report)?;
+            Plan::Python(PythonApp { entry, requirements }, sources(facts, request, report)?)
+        }
+        Kind::App(App::JavaScript(entry)) => {
+            let mut scripts = javascript::scripts(facts);
+            scripts.extend(processes.scripts());
+            let dependencies = facts.package.dependencies().map(|it| it.0.to_owned()).collect();
+            let packages = Packages::of(facts, Needs::App, report);
+            let app = JavaScriptApp { entry, scripts, dependencies, packages };
+            Plan::JavaScript(app, sources(facts, request, report)?)
+        }
+    };
+    Ok((plan, description))
+}
+
+fn sources(facts: &Facts, request: Request<'_>, report: &mut Report) -> Result<Selection> {
+    let mut selector = Selector::new(facts, facts, Path::new(""), Content::Sources)?;
+    selector.keep_private(request.private, &Origin::file("the compose file"));
+    selector.select(report)
+}

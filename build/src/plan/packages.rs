@@ -1,0 +1,253 @@
+//! Decides which package manager installs a project's npm packages, and whether it must.
+//!
+//! | the project has | manager |
+//! |---|---|
+//! | `packageManager` in package.json, and that manager's lock file or none | that one |
+//! | one of the [`LOCKS`], or else a workspace above it with one | that file's, in a version that reads it |
+//! | neither | npm |
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use crate::diagnostics::{Origin, Report};
+use crate::facts::Facts;
+use crate::formats::npm_lock::{self, Locked, excludes};
+use crate::formats::package::{PACKAGE, Package};
+use crate::formats::{decode, digest_of};
+
+const LOCKS: [(&str, &str); 6] = [
+    ("npm-shrinkwrap.json", "npm"),
+    ("package-lock.json", "npm"),
+    ("pnpm-lock.yaml", "pnpm"),
+    ("yarn.lock", "yarn"),
+    ("bun.lock", "bun"),
+    ("bun.lockb", "bun"),
+];
+/// The managers' settings, which may hold a registry's token.
+pub(crate) const SETTINGS: [&str; 6] =
+    [".npmrc", ".pnpmfile.cjs", ".yarnrc", ".yarnrc.yml", "bunfig.toml", "pnpm-workspace.yaml"];
+/// A range that starts with one of these names files of the project or near it.
+const LOCAL_RANGES: [&str; 7] = ["file:", "link:", "workspace:", "portal:", "patch:", ".", "/"];
+/// Settings with one of these words name further files.
+const LOCAL_WORDS: [&str; 4] = ["patchedDependencies", "\"patch:", "\npackages:", "\nplugins:"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Needs {
+    /// `dependencies`.
+    App,
+    /// Also `devDependencies`.
+    Build,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tool {
+    Npm,
+    Pnpm,
+    YarnClassic,
+    Yarn,
+    Bun,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Manager {
+    pub(crate) tool: Tool,
+    /// The major versions that read the lock file.
+    pub(crate) versions: RangeInclusive<u32>,
+    /// The npm package with one of them.
+    pub(crate) package: String,
+}
+
+/// How the installed packages compare with the project's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    Current,
+    /// They fit package.json, but only their manager can compare them with its lock file.
+    Unchecked,
+    /// One is missing, or has another version.
+    Different,
+}
+
+pub(crate) struct Packages {
+    pub(crate) needs: Needs,
+    /// The project needs no package.
+    pub(crate) is_empty: bool,
+    pub(crate) manager: Manager,
+    pub(crate) lock: Option<&'static str>,
+    /// The directory with the lock file, in which the manager runs.
+    pub(crate) directory: PathBuf,
+    pub(crate) state: State,
+    /// The files from which another directory can get the same packages, if these suffice.
+    pub(crate) portable: Option<BTreeMap<&'static str, Vec<u8>>>,
+    /// What [`crate::facts::RECORD`] holds if the manager has installed exactly these packages.
+    pub(crate) record: String,
+}
+
+impl Manager {
+    pub(crate) fn npm() -> Self {
+        Self { tool: Tool::Npm, versions: 0..=u32::MAX, package: "npm".to_owned() }
+    }
+
+    pub(crate) const fn program(&self) -> &'static str {
+        match self.tool {
+            Tool::Npm => "npm",
+            Tool::Pnpm => "pnpm",
+            Tool::YarnClassic | Tool::Yarn => "yarn",
+            Tool::Bun => "bun",
+        }
+    }
+
+    /// `pinned` is the version in `packageManager`.
+    fn new(name: &str, pinned: Option<semver::Version>, lock: &str) -> Self {
+        let pinned = pinned.and_then(|it| Some((u32::try_from(it.major).ok()?, it)));
+        let format = lock.lines().find_map(|line| line.strip_prefix("lockfileVersion:"));
+        let format = format.unwrap_or_default().trim_matches([' ', '\'', '"']);
+        let is_classic = pinned.as_ref().map_or(!lock.contains("\n__metadata:"), |it| it.0 < 2);
+        let (tool, package, usual, versions) = match name {
+            "pnpm" if format.starts_with('6') => (Tool::Pnpm, "pnpm", 8, 8..=8),
+            "pnpm" if format.starts_with('5') => (Tool::Pnpm, "pnpm", 7, 6..=7),
+            "pnpm" => (Tool::Pnpm, "pnpm", 10, 9..=u32::MAX),
+            "yarn" if is_classic => (Tool::YarnClassic, "yarn", 1, 1..=1),
+            "yarn" if lock.contains("\n  version: 6\n") => {
+                (Tool::Yarn, "@yarnpkg/cli-dist", 3, 3..=3)
+            }
+            "yarn" => (Tool::Yarn, "@yarnpkg/cli-dist", 4, 2..=u32::MAX),
+            "bun" => (Tool::Bun, "bun", 1, 1..=u32::MAX),
+            _ => return Self::npm(),
+        };
+        match pinned {
+            Some((major, mut version)) => {
+                version.build = semver::BuildMetadata::EMPTY;
+                Self { tool, versions: major..=major, package: format!("{package}@{version}") }
+            }
+            None => Self { tool, versions, package: format!("{package}@{usual}") },
+        }
+    }
+}
+
+impl Packages {
+    pub(crate) fn of(facts: &Facts, needs: Needs, report: &mut Report) -> Self {
+        let has_own = LOCKS.iter().any(|(name, _)| facts.has_file(name));
+        let workspace = facts.workspace.as_ref().filter(|_| !has_own);
+        let directory = workspace.map_or(&facts.root, |workspace| &workspace.root).clone();
+        let member = facts.root.strip_prefix(&directory).unwrap_or(Path::new(""));
+        let origin = |name: &str| Origin::file("../".repeat(member.components().count()) + name);
+        let bytes = |name: &str| match workspace {
+            Some(workspace) => workspace.files.get(name).map(Vec::as_slice),
+            None => facts.has_file(name).then(|| facts.bytes(name).unwrap_or_default()),
+        };
+        let top = workspace.and_then(|_| Package::parse(&PACKAGE, &decode(bytes(PACKAGE)?)).ok());
+        let declared = top.as_ref().unwrap_or(&facts.package).get("packageManager").as_str();
+        let (declared, version) = declared.and_then(|it| it.split_once('@')).unwrap_or_default();
+        let mut locks = Vec::from_iter(LOCKS.into_iter().filter(|(name, _)| bytes(name).is_some()));
+        locks.sort_by_key(|(_, manager)| *manager != declared);
+        let lock = locks.first().map(|(name, _)| *name);
+        let name = locks.first().map_or(declared, |(_, manager)| manager);
+        let text = lock.and_then(bytes).map(decode).unwrap_or_default();
+        let manager = Manager::new(name, version.parse().ok().filter(|_| name == declared), &text);
+        if facts.has_file(PACKAGE) {
+            let value = format!("{}, from {}", manager.program(), lock.unwrap_or(PACKAGE));
+            report.choose("packages", value, &origin(lock.unwrap_or(PACKAGE)));
+        }
+        for (other, _) in locks.iter().skip(1) {
+            let text = format!(
+                "it is not used, because {} decides; delete one, or set `packageManager`",
+                locks[0].0
+            );
+            report.warn(&origin(other), text);
+        }
+        let installed = &facts.installed;
+        let record = format!("{text}{:?}{:?}{}", bytes(PACKAGE), installed.all, installed.state);
+        let record = digest_of(record.as_bytes()).hex();
+        let locked = lock
+            .filter(|_| manager.tool == Tool::Npm)
+            .and_then(|name| usable_npm_lock(facts, &text, member, &origin(name), report));
+        let is_empty = wanted(facts, needs).is_empty();
+        let state = match locked {
+            _ if !has_direct(facts, needs) => State::Different,
+            Some(locked) if !has_locked(facts, needs, &directory, &locked) => State::Different,
+            _ if lock.is_none() || manager.tool == Tool::Npm => State::Current,
+            _ if is_empty => State::Current,
+            _ if installed.record.as_ref() == Some(&record) => State::Current,
+            _ => State::Unchecked,
+        };
+        let portable = workspace.is_none().then(|| portable(facts, lock)).flatten();
+        Self { needs, is_empty, manager, lock, directory, state, portable, record }
+    }
+}
+
+fn wanted(facts: &Facts, needs: Needs) -> Vec<(&str, &str)> {
+    match needs {
+        Needs::App => facts.package.dependencies().collect(),
+        Needs::Build => facts.package.build_dependencies().collect(),
+    }
+}
+
+fn has_direct(facts: &Facts, needs: Needs) -> bool {
+    wanted(facts, needs).into_iter().all(|(name, range)| {
+        facts.installed.direct.get(name).is_some_and(|version| !excludes(range, version))
+    })
+}
+
+/// The locked packages, unless the file is invalid or does not fit package.json.
+fn usable_npm_lock(
+    facts: &Facts,
+    text: &str,
+    member: &Path,
+    origin: &Origin,
+    report: &mut Report,
+) -> Option<BTreeMap<String, Locked>> {
+    let invalid =
+        |error: &_| report.warn(origin, format!("it is not valid, so it is not used: {error}"));
+    let locked = npm_lock::parse(text).inspect_err(invalid).ok()?;
+    let is_outdated = |(name, range): &(&str, &str)| {
+        let paths = [member, Path::new("")].map(|it| it.join("node_modules").join(name));
+        let found = paths.iter().find_map(|path| locked.get(path.to_str()?));
+        found.is_none_or(|found| excludes(range, &found.version))
+    };
+    let Some((name, range)) = facts.package.build_dependencies().find(is_outdated) else {
+        return Some(locked);
+    };
+    report.warn(origin, format!(
+        "it has no {name} {range}, which {PACKAGE} requires, so that version is not locked; run `npm install`"
+    ));
+    None
+}
+
+fn has_locked(
+    facts: &Facts,
+    needs: Needs,
+    directory: &Path,
+    locked: &BTreeMap<String, Locked>,
+) -> bool {
+    locked.iter().all(|(path, locked)| {
+        let full = directory.join(path);
+        // The others belong to other members of the workspace.
+        let is_own =
+            path.starts_with("node_modules/") || full.starts_with(facts.root.join("node_modules"));
+        let is_unused = !is_own || (locked.is_for_development && needs == Needs::App);
+        match facts.installed.all.get(&full) {
+            _ if is_unused || locked.version.is_empty() => true,
+            Some(version) => version.trim_start_matches('v') == locked.version,
+            None => locked.is_optional,
+        }
+    })
+}
+
+fn portable(facts: &Facts, lock: Option<&'static str>) -> Option<BTreeMap<&'static str, Vec<u8>>> {
+    let is_local = |(_, range): (&str, &str)| LOCAL_RANGES.iter().any(|it| range.starts_with(it));
+    let text = |name| "\n".to_owned() + &facts.text(name).unwrap_or_default();
+    let has_local = facts.package.build_dependencies().any(is_local)
+        || !facts.package.workspaces().is_empty()
+        || SETTINGS
+            .into_iter()
+            .chain([PACKAGE])
+            .map(text)
+            .any(|it| LOCAL_WORDS.iter().any(|word| it.contains(word)));
+    let content = |name: &'static str| match name {
+        "bun.lockb" => facts.bytes(name).map(<[u8]>::to_vec),
+        _ => facts.text(name).map(String::into_bytes),
+    };
+    let names = SETTINGS.into_iter().chain([PACKAGE]).chain(lock).filter(|it| facts.has_file(it));
+    names.map(|name| Some((name, content(name)?))).collect::<Option<_>>().filter(|_| !has_local)
+}

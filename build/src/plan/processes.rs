@@ -1,0 +1,283 @@
+//! The services that a project's Procfile declares.
+//!
+//! | line | becomes |
+//! |---|---|
+//! | `web` | the entry point of the service `web` |
+//! | `release` | a migration for each of its commands; if one cannot run, none does |
+//! | any other | a service with that command |
+//! | one that a task cannot run | a warning, which says what runs instead |
+
+use super::kind::{App, Kind};
+use super::launch::{self, Server, Step};
+use super::project::{Project, WEB};
+use super::python::Entry;
+use super::{Service, javascript, python_command};
+use crate::diagnostics::{Origin, Report};
+use crate::facts::Facts;
+
+const RELEASE: &str = "release";
+
+pub(super) struct Processes {
+    /// The variables of the service `web`, or `None` if only other processes run.
+    pub(super) web: Option<Vec<Variable>>,
+    /// In the order in which they run.
+    pub(super) migrations: Vec<Process>,
+    pub(super) workers: Vec<Process>,
+}
+
+pub(super) struct Process {
+    pub(super) name: String,
+    pub(super) command: Vec<String>,
+    pub(super) variables: Vec<Variable>,
+    origin: Origin,
+}
+
+pub(super) struct Variable {
+    pub(super) name: String,
+    pub(super) value: String,
+    pub(super) origin: Origin,
+}
+
+impl Processes {
+    pub(super) fn of(project: &Project<'_>, kind: &Kind, report: &mut Report) -> Self {
+        let consequence =
+            if project.web.is_none() { format!("; building: {kind}") } else { String::new() };
+        project.procfile.warn_of_invalid_lines(&consequence, report);
+        let web = Some(web_variables(project, kind, report));
+        let mut all = Self { web, migrations: Vec::new(), workers: Vec::new() };
+        for (line, origin) in project.procfile.processes().filter(|(line, _)| line.name != WEB) {
+            let name = line.name.as_str();
+            let steps = launch::steps(project.facts, &project.procfile.directory, &line.command);
+            let added = match kind {
+                Kind::App(app) => steps.and_then(|steps| {
+                    all.add(&Line { project, app, name, origin: &origin }, steps, report)
+                }),
+                _ => Err(format!("only a Python or JavaScript app has commands; building: {kind}")),
+            };
+            if let Err(reason) = added {
+                report.warn(&origin, format!("`{name}` does not run: {reason}"));
+            }
+        }
+        if let (Kind::App(app), None) = (kind, &project.web)
+            && all.workers.iter().any(|worker| replaces_web(project.facts, app, worker))
+        {
+            all.web = None;
+        }
+        all
+    }
+
+    fn add(
+        &mut self,
+        line: &Line<'_>,
+        mut steps: Vec<Step>,
+        report: &mut Report,
+    ) -> Result<(), String> {
+        steps.retain(|step| !launch::has_no_effect(step));
+        let last = steps.len().checked_sub(1).ok_or("it starts no program")?;
+        let (mut added, mut warnings) = (Vec::new(), Vec::new());
+        for (at, step) in steps.iter().enumerate() {
+            let shown = step.shown();
+            if step.texts().contains(&"collectstatic") {
+                warnings.push(format!(
+                    "`{shown}` does not run, because a task cannot change its image"
+                ));
+            } else if line.name != RELEASE && at < last {
+                warnings.push(format!(
+                    "`{shown}` does not run before `{}`; move it to a `{RELEASE}` line",
+                    line.name
+                ));
+            } else {
+                let (mut process, unused) = line.process(step)?;
+                if !added.is_empty() {
+                    process.name = format!("{}-{}", line.name, added.len() + 1);
+                }
+                warnings.extend(without_effect(&unused));
+                added.push(process);
+            }
+        }
+        let is_taken = |it: &Process| {
+            line.project.procfile.processes().any(|(other, _)| other.name == it.name)
+        };
+        if let Some(process) = added.iter().skip(1).find(|process| is_taken(process)) {
+            return Err(format!(
+                "its next command would be `{}`, which another line defines",
+                process.name
+            ));
+        }
+        warnings.iter().for_each(|warning| report.warn(line.origin, warning));
+        if line.name == RELEASE { &mut self.migrations } else { &mut self.workers }.extend(added);
+        Ok(())
+    }
+
+    /// The file and arguments of each process, for a JavaScript app's bundler.
+    pub(super) fn scripts(&self) -> impl Iterator<Item = (String, Vec<String>)> {
+        let all = self.migrations.iter().chain(&self.workers);
+        all.map(|process| (format!("Procfile:{}", process.name), process.command[1..].to_vec()))
+    }
+
+    /// Reports each process and variable, with a warning if the stack's `services` lack it.
+    pub(super) fn compare(&self, services: &[Service], report: &mut Report) {
+        let migrations = self.migrations.iter().map(|process| ("migration", process));
+        let mut variables = Vec::from_iter(self.web.iter().flatten());
+        for (role, process) in migrations.chain(self.workers.iter().map(|it| ("service", it))) {
+            let Process { name, command, origin, .. } = process;
+            if services.iter().any(|it| it.name == *name || it.command == *command) {
+                report.choose(role, format!("{name}: {}", command.join(" ")), origin);
+                variables.extend(&process.variables);
+            } else if services.is_empty() {
+                let command = command.join(" ");
+                report.warn(
+                    origin,
+                    format!("`{name}` runs only in a service with the command `{command}`"),
+                );
+            } else {
+                report.warn(origin, format!(
+                    "`{name}` does not run, because no service has its name or command; add one, or deploy without a compose file"
+                ));
+            }
+        }
+        for Variable { name, value, origin } in variables {
+            let is_default = (name == "NODE_ENV" && value == "production") || name == "PORT";
+            if is_default || services.iter().any(|service| service.variables.contains(name)) {
+                report.choose("variable", name, origin);
+            } else {
+                report.warn(
+                    origin,
+                    format!("`{name}` is not set; add it to the service's environment"),
+                );
+            }
+        }
+    }
+}
+
+/// A line other than `web`.
+struct Line<'a> {
+    project: &'a Project<'a>,
+    app: &'a App,
+    name: &'a str,
+    origin: &'a Origin,
+}
+
+impl Line<'_> {
+    /// Also returns the options that have no effect.
+    fn process(&self, step: &Step) -> Result<(Process, Vec<String>), String> {
+        let facts = self.project.facts;
+        if let Some(word) = step.words.iter().find(|word| word.is_expanded) {
+            return Err(format!("`{}` needs a shell", skep_api::excerpt(&word.text)));
+        }
+        let (command, unused) = match self.app {
+            App::Python(entry) => python_command::command(facts, &entry.root, step)?,
+            App::JavaScript(_) => javascript_command(facts, step)?,
+        };
+        let (variables, open) = step.split_variables();
+        let variables = with_origin(&variables, self.origin);
+        let process =
+            Process { name: self.name.to_owned(), command, variables, origin: self.origin.clone() };
+        let is_served = self.project.web.is_none() && runs_entry(facts, self.app, &process);
+        let file = process.command.get(1).filter(|_| process.command.len() == 2);
+        let may_serve = is_served || matches!(self.app, App::JavaScript(_));
+        match file.filter(|file| may_serve && facts.is_server_source(file)) {
+            Some(file) if is_served => {
+                Err(format!("{file} is a server, so it runs as `{WEB}` instead"))
+            }
+            Some(file) if self.name != RELEASE => {
+                Err(format!("{file} is a server, and only `{WEB}` can serve HTTP"))
+            }
+            _ => Ok((process, [unused, open].concat())),
+        }
+    }
+}
+
+fn javascript_command(facts: &Facts, step: &Step) -> Result<(Vec<String>, Vec<String>), String> {
+    let cannot = || Err(format!("Skep cannot run `{}` in a JavaScript image", step.shown()));
+    let program = javascript::program(facts, step).unwrap_or_else(cannot)?;
+    Ok(([vec!["node".to_owned(), program.file], program.arguments].concat(), program.unused))
+}
+
+fn runs_entry(facts: &Facts, app: &App, process: &Process) -> bool {
+    let file = match app {
+        App::Python(entry) => entry.file(facts),
+        App::JavaScript(file) => Some(file.clone()),
+    };
+    file.is_some() && process.command.get(1) == file.as_ref()
+}
+
+/// Whether, without a `web` line, the project has no server besides this worker.
+fn replaces_web(facts: &Facts, app: &App, worker: &Process) -> bool {
+    match app {
+        App::Python(Entry { app: None, .. }) => true,
+        // With arguments, the same file may have another role.
+        _ => runs_entry(facts, app, worker) && !facts.is_server_source(&worker.command[1]),
+    }
+}
+
+/// The app of a project that nothing but its workers identifies.
+pub(super) fn app_of_workers(project: &Project<'_>) -> Option<(App, Origin)> {
+    let (facts, procfile) = (project.facts, &project.procfile);
+    procfile.processes().filter(|(line, _)| line.name != RELEASE).find_map(|(line, origin)| {
+        let step = launch::steps(facts, &procfile.directory, &line.command).ok()?.pop()?;
+        let app = match javascript::program(facts, &step) {
+            Some(program) => App::JavaScript(program.ok()?.file),
+            None => {
+                python_command::command(facts, &step.directory, &step).ok()?;
+                App::Python(Entry { app: None, root: step.directory })
+            }
+        };
+        Some((app, origin))
+    })
+}
+
+/// Names all that `kind` does not follow of the line or script that starts the server.
+fn web_variables(project: &Project<'_>, kind: &Kind, report: &mut Report) -> Vec<Variable> {
+    let facts = project.facts;
+    let is_javascript = matches!(kind, Kind::App(App::JavaScript(_)));
+    let wrangler = project.wrangler.as_ref().filter(|_| is_javascript);
+    let mut variables = wrangler.map(|wrangler| wrangler.variables()).unwrap_or_default();
+    let is_worker = wrangler.is_some_and(|wrangler| wrangler.main(facts).is_some());
+    let is_followed = |server: &Server| matches!(kind, Kind::App(app) if *app == server.app);
+    let has_web = project.web.as_ref().is_some_and(|(it, _)| it.as_ref().is_ok_and(is_followed));
+    let start = (is_javascript && !is_worker && !has_web)
+        .then(|| javascript::script_server(facts, "start"));
+    for (name, found) in [(WEB, &project.web), ("start", &start.flatten())] {
+        let Some((server, origin)) = found else { continue };
+        match server {
+            Ok(server) if is_followed(server) => {
+                explain(name, server, kind, origin, report);
+                variables.extend(with_origin(&server.variables, origin));
+            }
+            _ if project.target().is_some() => {
+                report.choose("replaced by the target", name, origin)
+            }
+            Ok(_) => report.warn(origin, format!("`{name}` is not used; building: {kind}")),
+            Err(reason) => {
+                report.warn(
+                    origin,
+                    format!("`{name}` is not understood: {reason}; building: {kind}"),
+                );
+            }
+        }
+    }
+    variables
+}
+
+fn explain(name: &str, server: &Server, kind: &Kind, origin: &Origin, report: &mut Report) {
+    if let Some(reason) = &server.doubt {
+        report.warn(origin, format!("`{name}` is not understood: {reason}; building: {kind}"));
+    }
+    for skipped in &server.skipped {
+        report.warn(origin, format!(
+            "{skipped} does not run; if it is a migration, move it to a `{RELEASE}` line of a Procfile"
+        ));
+    }
+    without_effect(&server.unused).into_iter().for_each(|text| report.warn(origin, text));
+}
+
+fn without_effect(options: &[String]) -> Option<String> {
+    let verb = if options.len() == 1 { "has" } else { "have" };
+    (!options.is_empty()).then(|| format!("`{}` {verb} no effect in Skep", options.join("`, `")))
+}
+
+fn with_origin(variables: &[(String, String)], origin: &Origin) -> Vec<Variable> {
+    let all = variables.iter().cloned();
+    all.map(|(name, value)| Variable { name, value, origin: origin.clone() }).collect()
+}

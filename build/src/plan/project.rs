@@ -1,0 +1,89 @@
+//! The files that say how a project starts, parsed once for all rules.
+
+use super::launch::{self, Server};
+use super::wrangler::Wrangler;
+use super::{Request, python};
+use crate::diagnostics::{Origin, Report};
+use crate::facts::Facts;
+use crate::formats::procfile::{self, Line, PROCFILE, Process};
+
+pub(super) const WEB: &str = "web";
+
+pub(super) struct Project<'a> {
+    pub(super) facts: &'a Facts,
+    pub(super) request: Request<'a>,
+    pub(super) procfile: Procfile,
+    /// What the Procfile's `web` line serves, or why it is not understood.
+    pub(super) web: Web,
+    pub(super) wrangler: Option<Wrangler>,
+}
+
+pub(super) type Web = Option<(Result<Server, String>, Origin)>;
+
+/// Empty if the project has none.
+pub(super) struct Procfile {
+    /// The directory in which its commands run: empty, or a name and a slash.
+    pub(super) directory: String,
+    lines: Vec<Line>,
+    /// Why the file could not be read.
+    failure: Option<String>,
+}
+
+impl<'a> Project<'a> {
+    pub(super) fn new(facts: &'a Facts, request: Request<'a>) -> Self {
+        let procfile = Procfile::find(facts);
+        let web = procfile.processes().find(|(process, _)| process.name == WEB);
+        let serve = |command| launch::server(facts, &procfile.directory, command);
+        let web = web.map(|(process, origin)| (serve(&process.command), origin));
+        Self { facts, request, procfile, web, wrangler: Wrangler::find(facts) }
+    }
+
+    pub(super) fn target(&self) -> Option<&'a str> {
+        Some(self.request.target).filter(|target| !target.is_empty())
+    }
+}
+
+impl Procfile {
+    fn find(facts: &Facts) -> Self {
+        let inner = python::django_directory(facts).filter(|_| !facts.has_file(PROCFILE));
+        let directory = inner.unwrap_or_default();
+        let text = facts.required_text(format!("{directory}{PROCFILE}"));
+        let failure = text.as_ref().err().map(ToString::to_string);
+        Self {
+            directory,
+            lines: procfile::parse(&text.ok().flatten().unwrap_or_default()),
+            failure,
+        }
+    }
+
+    pub(super) fn processes(&self) -> impl Iterator<Item = (&Process, Origin)> {
+        self.lines.iter().filter_map(|line| Some((line.process.as_ref().ok()?, self.origin(line))))
+    }
+
+    /// Names the lines that define no process.
+    pub(super) fn warn_of_invalid_lines(&self, consequence: &str, report: &mut Report) {
+        if let Some(failure) = &self.failure {
+            report.warn(&Origin::file(PROCFILE), format!("{failure}{consequence}"));
+        }
+        for line in &self.lines {
+            if let Err(reason) = &line.process {
+                report.warn(
+                    &self.origin(line),
+                    format!("the line is not used: {reason}{consequence}"),
+                );
+            }
+        }
+    }
+
+    /// Explains why the file did not lead to a project.
+    pub(super) fn warn_of_all(&self, web: &Web, report: &mut Report) {
+        self.warn_of_invalid_lines("", report);
+        if let Some((Err(reason), origin)) = web {
+            report.warn(origin, format!("`{WEB}` is not understood: {reason}"));
+        }
+    }
+
+    fn origin(&self, line: &Line) -> Origin {
+        Origin::line(format!("{}{PROCFILE}", self.directory), line.number)
+    }
+}

@@ -1,0 +1,147 @@
+//! Finds a Python project's app. The first row that applies decides.
+//!
+//! | the project has | app |
+//! |---|---|
+//! | a target `MODULE:NAME` or `MODULE:FACTORY()` | that one |
+//! | a target `MODULE` or `FILE.py` | the one in that file, if any |
+//! | a usual file with `app`, `application` or a factory | the first; Django's `wsgi.py` comes first |
+//! | other Python files, and nothing of another language | none: the image runs commands |
+//!
+//! If one subdirectory has Django's `manage.py`, and no app is outside it, the rows apply there.
+
+use std::fmt;
+
+use crate::diagnostics::{Error, Origin, Result};
+use crate::facts::Facts;
+use crate::formats::python::binds;
+
+pub(super) const MODULES: [&str; 6] = ["wsgi", "asgi", "app", "main", "server", "application"];
+const NAMES: [&str; 4] = ["application", "app", "create_app()", "make_app()"];
+/// The directories on the interpreter's `sys.path`.
+const ROOTS: [&str; 2] = ["", "src/"];
+const EXTRAS: [&str; 4] = ["docs", "examples", "test", "tests"];
+const OTHER_LANGUAGES: [&str; 4] = ["package.json", "Cargo.toml", "go.mod", "index.html"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) app: Option<String>,
+    /// The working directory within the project: empty, or a path and a slash.
+    pub(crate) root: String,
+}
+
+impl Entry {
+    /// The app's file, relative to the project.
+    pub(super) fn file(&self, facts: &Facts) -> Option<String> {
+        module_file(facts, &self.root, self.app.as_ref()?.split(':').next()?)
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.app {
+            Some(app) if !self.root.is_empty() => write!(f, "Python app `{app}` in {}", self.root),
+            Some(app) => write!(f, "Python app `{app}`"),
+            None => f.write_str("Python scripts, with no WSGI or ASGI app"),
+        }
+    }
+}
+
+pub(super) fn detect(facts: &Facts, entry: Option<&str>) -> Result<Option<(Entry, Origin)>> {
+    let outer = detect_in(facts, String::new(), entry);
+    let Some(root) = django_directory(facts) else { return outer };
+    let file = outer.as_ref().ok().and_then(|found| found.as_ref()?.0.file(facts));
+    if file.is_some_and(|file| !file.starts_with(&root)) {
+        return outer;
+    }
+    let entry = entry.map(|it| it.trim_start_matches("./").strip_prefix(&root).unwrap_or(it));
+    match detect_in(facts, root, entry) {
+        Ok(Some(inner)) => Ok(Some(inner)),
+        _ => outer,
+    }
+}
+
+/// The only subdirectory with `manage.py`, and a slash, unless the project has that file itself.
+pub(super) fn django_directory(facts: &Facts) -> Option<String> {
+    let mut found = facts.names("");
+    found.retain(|name| facts.has_file(format!("{name}/manage.py")) && !EXTRAS.contains(name));
+    (found.len() == 1 && !facts.has_file("manage.py")).then(|| format!("{}/", found[0]))
+}
+
+pub(super) fn detect_in(
+    facts: &Facts,
+    root: String,
+    entry: Option<&str>,
+) -> Result<Option<(Entry, Origin)>> {
+    let names = facts.names(&root);
+    let sign = names.iter().find(|name| name.ends_with(".py") || **name == "pyproject.toml");
+    let sign = sign.filter(|_| !OTHER_LANGUAGES.iter().any(|file| names.contains(file)));
+    let Some(target) = entry else {
+        let found = candidates(facts, &root).iter().find_map(|it| find_app(facts, &root, it));
+        let found = found.map(|(app, origin)| (Some(app), origin));
+        let found = found.or_else(|| Some((None, Origin::file(format!("{root}{}", sign?)))));
+        return Ok(found.map(|(app, origin)| (Entry { app, root }, origin)));
+    };
+    let (file, name) = target.split_once(':').unwrap_or((target, ""));
+    let module = module_name(file);
+    let exists = module_file(facts, &root, &module).is_some();
+    if !exists && sign.is_none() && !file.ends_with(".py") {
+        return Ok(None);
+    }
+    let app = match exists {
+        true if name.is_empty() => find_app(facts, &root, &module).map(|(app, _)| app),
+        true if is_name(name.trim_end_matches("()")) => Some(format!("{module}:{name}")),
+        _ => {
+            let message = format!("the target `{target}` is not an app or a file of this project");
+            let hint = "write it like `main:app`, `shop:create_app()` or `job.py`";
+            return Err(Error::new(message).hint(hint));
+        }
+    };
+    Ok(Some((Entry { app, root }, Origin::Target)))
+}
+
+fn candidates(facts: &Facts, root: &str) -> Vec<String> {
+    let mut modules = Vec::from(MODULES.map(str::to_owned));
+    for package in ROOTS.iter().flat_map(|below| facts.names(format!("{root}{below}"))) {
+        if package != "src" && !EXTRAS.contains(&package) && !package.contains('.') {
+            modules.extend(MODULES.map(|module| format!("{package}.{module}")));
+            modules.push(package.to_owned());
+        }
+    }
+    if facts.has(format!("{root}manage.py")) {
+        modules.sort_by_key(|module| !module.ends_with("wsgi"));
+    }
+    let scripts = facts.names(root).into_iter().filter_map(|name| name.strip_suffix(".py"));
+    modules.extend(scripts.filter(|name| !name.contains("test")).map(str::to_owned));
+    modules
+}
+
+/// `MODULE:NAME` for the app that a module defines under a usual name.
+pub(super) fn find_app(facts: &Facts, root: &str, module: &str) -> Option<(String, Origin)> {
+    let file = module_file(facts, root, module)?;
+    let text = facts.text(&file)?;
+    NAMES.into_iter().find_map(|name| {
+        let index = text.lines().position(|line| binds(line, name.trim_end_matches("()")))?;
+        Some((format!("{module}:{name}"), Origin::line(&file, index + 1)))
+    })
+}
+
+pub(super) fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '.')
+}
+
+/// Also accepts a file's path.
+pub(super) fn module_name(text: &str) -> String {
+    text.trim_start_matches("./").trim_end_matches(".py").replace('/', ".")
+}
+
+/// The file that the interpreter imports with `root` as its working directory.
+pub(super) fn module_file(facts: &Facts, root: &str, module: &str) -> Option<String> {
+    if module.split('.').any(str::is_empty) {
+        return None;
+    }
+    let path = module.replace('.', "/");
+    let files = |below: &str| {
+        [format!("{root}{below}{path}/__init__.py"), format!("{root}{below}{path}.py")]
+    };
+    ROOTS.into_iter().flat_map(files).find(|file| facts.has_file(file))
+}

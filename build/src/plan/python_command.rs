@@ -1,0 +1,259 @@
+//! What a command line means for a Python project: the app that a server would load, or a command
+//! that a task can run.
+
+use super::kind::App;
+use super::launch::{self, Server, Step};
+use super::python::{self, Entry};
+use super::requirements;
+use crate::facts::Facts;
+
+/// Skep takes their place. Their first plain argument is the app.
+const SERVERS: [&str; 6] =
+    ["daphne", "granian", "gunicorn", "hypercorn", "uvicorn", "waitress-serve"];
+/// Programs and Django commands that need threads or child processes.
+const NEED_THREADS: [&str; 10] = [
+    "celery",
+    "dramatiq",
+    "huey_consumer",
+    "huey_consumer.py",
+    "qcluster",
+    "rq",
+    "rqworker",
+    "run_huey",
+    "rundramatiq",
+    "streamlit",
+];
+const DIRECTORY_OPTIONS: [&str; 4] = ["--chdir", "--app-dir", "--pythonpath", "--working-dir"];
+const FACTORY_OPTIONS: [&str; 2] = ["--factory", "--call"];
+/// Skep chooses the address, finds the protocol from the app's signature, and keeps its output.
+const REPLACED_OPTIONS: [&str; 14] = [
+    "--bind",
+    "--error-logfile",
+    "--host",
+    "--interface",
+    "--listen",
+    "--log-file",
+    "--noreload",
+    "--port",
+    "--reload",
+    "--worker-class",
+    "-b",
+    "-h",
+    "-k",
+    "-p",
+];
+/// Their values can look like modules.
+const NAME_OPTIONS: [&str; 4] = ["-c", "--config", "-n", "--name"];
+
+/// The words after the interpreter and its options.
+struct Invocation<'a> {
+    form: Form,
+    /// The module, file, code or script, and its arguments.
+    words: Vec<&'a str>,
+    unused: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Module,
+    Code,
+    File,
+    /// A dependency's console script, or not Python at all.
+    Script,
+}
+
+impl<'a> Invocation<'a> {
+    fn of(step: &'a Step) -> Option<Self> {
+        let mut words = step.texts();
+        if step.program().trim_end_matches(|it: char| it.is_ascii_digit() || it == '.') != "python"
+        {
+            let is_file = words[0].ends_with(".py") && !NEED_THREADS.contains(&words[0]);
+            words[0] = if is_file { words[0] } else { step.program() };
+            return Some(Self {
+                form: if is_file { Form::File } else { Form::Script },
+                words,
+                unused: Vec::new(),
+            });
+        }
+        let is_start = |at: &usize| {
+            ["-m", "-c"].contains(&words[*at])
+                || !(words[*at].starts_with('-') || ["-W", "-X"].contains(&words[at - 1]))
+        };
+        let at = (1..words.len()).find(is_start)?;
+        let options = words[1..at].iter().copied().filter(|word| !["-u", "-B"].contains(word));
+        let unused = launch::option_names(options);
+        let (form, rest) = match words[at] {
+            "-m" => (Form::Module, &words[at + 1..]),
+            "-c" => (Form::Code, &words[at + 1..]),
+            _ => (Form::File, &words[at..]),
+        };
+        (!rest.is_empty()).then(|| Self { form, words: rest.to_vec(), unused })
+    }
+}
+
+/// `None` if the step is not Python.
+pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String>> {
+    let Invocation { form, words, unused } = Invocation::of(step)?;
+    let server = match (form, words.as_slice()) {
+        (Form::Script | Form::Module, [name, rest @ ..]) if SERVERS.contains(name) => {
+            from_arguments(facts, step, rest)
+        }
+        (Form::Script | Form::Module, ["flask", rest @ ..]) if rest.contains(&"run") => {
+            let is_app =
+                |word: &&str| ["--app", "-A"].contains(&word.split('=').next().unwrap_or(word));
+            let given = rest.iter().position(is_app).and_then(|at| value(rest, at));
+            let variable = step.variables.iter().rfind(|(name, _)| name == "FLASK_APP");
+            let app = given.or(variable.map(|(_, value)| value.text.as_str()));
+            from_target(facts, &step.directory, app, rest, &["run", "--app", "-A"])
+        }
+        (Form::Script, ["fastapi", "run" | "dev", rest @ ..]) => {
+            let file = rest.iter().copied().find(|word| word.ends_with(".py"));
+            from_target(facts, &step.directory, file, rest, file.as_slice())
+        }
+        (Form::File, [file, "runserver", ..]) => {
+            let directory = file.rsplit_once('/').map_or(".", |(directory, _)| directory);
+            launch::subdirectory(facts, &step.directory, directory)
+                .and_then(|root| from_target(facts, &root, None, &[], &[]))
+        }
+        (Form::File | Form::Module, [name, rest @ ..]) => {
+            let target = name.strip_prefix("/app/").unwrap_or(name);
+            from_target(facts, &step.directory, Some(target), rest, &[]).map(|mut server| {
+                server.skipped.push(format!("the `__main__` block of {name}"));
+                server
+            })
+        }
+        _ => return None,
+    };
+    Some(server.map(|server| Server { unused: [unused, server.unused].concat(), ..server }))
+}
+
+/// The value of the option at that position.
+fn value<'a>(words: &[&'a str], at: usize) -> Option<&'a str> {
+    words[at].split_once('=').map(|(_, value)| value).or(words.get(at + 1).copied())
+}
+
+/// The app that `target` names in `root`, or the usual one there.
+fn from_target(
+    facts: &Facts,
+    root: &str,
+    target: Option<&str>,
+    arguments: &[&str],
+    used: &[&str],
+) -> Result<Server, String> {
+    let found = python::detect_in(facts, root.to_owned(), target).ok().flatten();
+    let Some((entry, _)) = found.filter(|(entry, _)| entry.app.is_some()) else {
+        let name = skep_api::excerpt(target.unwrap_or("the project"));
+        return Err(format!("no WSGI or ASGI app was found in {name}"));
+    };
+    Ok(Server::new(App::Python(entry), unused_options(arguments, used)))
+}
+
+fn unused_options(arguments: &[&str], used: &[&str]) -> Vec<String> {
+    let mut names = launch::option_names(arguments.iter().copied());
+    names.retain(|name| !REPLACED_OPTIONS.iter().chain(used).any(|known| known == name));
+    names
+}
+
+/// Reads the arguments of one of the [`SERVERS`].
+fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, String> {
+    let name = |at: usize| words[at].split('=').next().unwrap_or_default();
+    let values = |options: &'static [&str]| {
+        (0..words.len())
+            .filter(move |at| options.contains(&name(*at)))
+            .filter_map(|at| value(words, at))
+    };
+    let root = match values(&DIRECTORY_OPTIONS).next() {
+        Some(path) => launch::subdirectory(facts, &step.directory, path)?,
+        None => step.directory.clone(),
+    };
+    let is_value = |at: usize| {
+        at > 0 && DIRECTORY_OPTIONS.iter().chain(&NAME_OPTIONS).any(|it| *it == words[at - 1])
+    };
+    let is_factory = words.iter().any(|word| FACTORY_OPTIONS.contains(word));
+    let plain = (0..words.len()).filter(|at| !is_value(*at));
+    let apps = plain.filter_map(|at| Some((at, reference(facts, &root, words[at], is_factory)?)));
+    let Some((at, entry)) = apps.max_by_key(|(at, _)| words[*at].contains(':')) else {
+        return Err(format!(
+            "`{}` names no app of the project, as `MODULE:NAME` or `MODULE:FACTORY()`",
+            step.program()
+        ));
+    };
+    let others = [&words[..at], &words[at + 1..]].concat();
+    let used = [&DIRECTORY_OPTIONS[..], &FACTORY_OPTIONS, &["-e", "--env"]].concat();
+    let mut server = Server::new(App::Python(entry), unused_options(&others, &used));
+    for (name, value) in values(&["-e", "--env"]).filter_map(|it| it.split_once('=')) {
+        match value.contains('$') {
+            true => server.unused.push(format!("{name}=")),
+            false => server.variables.push((name.to_owned(), value.to_owned())),
+        }
+    }
+    Ok(server)
+}
+
+/// The app that a word names as `MODULE[:NAME]`.
+fn reference(facts: &Facts, root: &str, word: &str, is_factory: bool) -> Option<Entry> {
+    let (module, name) = word.split_once(':').unwrap_or((word, ""));
+    let module = python::module_name(module);
+    // The settings of a Django project are importable only from its own directory.
+    let django = python::django_directory(facts).filter(|_| root.is_empty());
+    let inner = django.and_then(|root| {
+        let short = module.strip_prefix(&root.replace('/', "."));
+        let is_outside = || python::module_file(facts, "", &module).is_some();
+        let short = short.or((!is_outside()).then_some(&module))?;
+        python::module_file(facts, &root, short).map(|_| (root, short.to_owned()))
+    });
+    let (root, module) = inner.unwrap_or((root.to_owned(), module.clone()));
+    python::module_file(facts, &root, &module)?;
+    let app = match name {
+        "" => python::find_app(facts, &root, &module)?.0,
+        _ if !python::is_name(name.trim_end_matches("()")) => return None,
+        _ if is_factory => format!("{module}:{}()", name.trim_end_matches("()")),
+        _ => format!("{module}:{name}"),
+    };
+    Some(Entry { app: Some(app), root })
+}
+
+/// A `MODULE:NAME` somewhere in a line that is not understood.
+pub(super) fn mentioned_app(facts: &Facts, directory: &str, line: &str) -> Option<Entry> {
+    let is_factory = FACTORY_OPTIONS.iter().any(|option| line.contains(option));
+    let mut words = line.split([' ', '\t', '"', '\'', '=', ';']).filter(|word| word.contains(':'));
+    words.find_map(|word| reference(facts, directory, word, is_factory))
+}
+
+/// A task's command for a step, and the options that have no effect. `root` is the task's working
+/// directory.
+pub(super) fn command(
+    facts: &Facts,
+    root: &str,
+    step: &Step,
+) -> Result<(Vec<String>, Vec<String>), String> {
+    let cannot = || format!("Skep cannot run `{}` in a Python image", step.shown());
+    let Invocation { form, words, mut unused } = Invocation::of(step).ok_or_else(cannot)?;
+    let (name, arguments) = (words[0], &words[1..]);
+    let subcommand = arguments.first().copied().filter(|_| name.ends_with("manage.py"));
+    if let Some(program) =
+        [Some(name), subcommand].into_iter().flatten().find(|it| NEED_THREADS.contains(it))
+    {
+        return Err(format!(
+            "`{program}` needs threads or child processes, which a task does not have"
+        ));
+    } else if SERVERS.contains(&name) || subcommand == Some("runserver") {
+        return Err("only `web` can serve HTTP".to_owned());
+    }
+    let file = launch::in_project(&step.directory, name);
+    let start = match form {
+        Form::Module => vec!["python".to_owned(), "-m".to_owned(), name.to_owned()],
+        Form::Code => vec!["python".to_owned(), "-c".to_owned(), name.to_owned()],
+        Form::File if !facts.has_file(&file) => {
+            return Err(format!("{file} is not a file of the project"));
+        }
+        Form::File if root.is_empty() => vec!["python".to_owned(), file],
+        Form::File => vec!["python".to_owned(), format!("/app/{file}")],
+        Form::Script if requirements::has_script(facts, root, name) => vec![name.to_owned()],
+        Form::Script => return Err(cannot()),
+    };
+    if !step.directory.is_empty() && step.directory != root {
+        unused.push(format!("cd {}", step.directory));
+    }
+    Ok((start.into_iter().chain(arguments.iter().map(|it| (*it).to_owned())).collect(), unused))
+}

@@ -1,0 +1,190 @@
+//! Finds the file that decides a Python project's dependencies.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::facts::Facts;
+use crate::formats::document::Document;
+
+/// The first that declares dependencies is used.
+const MANIFESTS: [&str; 17] = [
+    "requirements.txt",
+    "uv.lock",
+    "requirements/production.txt",
+    "requirements/prod.txt",
+    "requirements-production.txt",
+    "requirements-prod.txt",
+    "poetry.lock",
+    "pdm.lock",
+    "Pipfile.lock",
+    "pylock.toml",
+    PYPROJECT,
+    "setup.cfg",
+    "setup.py",
+    "requirements/requirements.txt",
+    "requirements/base.txt",
+    "requirements/common.txt",
+    "requirements.in",
+];
+pub(crate) const LOCKS: [&str; 5] =
+    ["uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pylock.toml"];
+const PYPROJECT: &str = "pyproject.toml";
+/// Each with the command that makes it usable.
+const OTHER_FORMATS: [(&str, &str); 2] = [
+    ("Pipfile", "pipenv lock"),
+    ("environment.yml", "pip list --format=freeze > requirements.txt"),
+];
+/// A requirements file with one of these in its name is for the developer's machine.
+const TOOL_WORDS: [&str; 4] = ["dev", "doc", "lint", "test"];
+/// Scripts, and the packages of other names that bring them.
+const SCRIPTS: [(&str, &str); 4] = [
+    ("alembic", "flask-migrate"),
+    ("django-admin", "django"),
+    ("pybabel", "flask-babel"),
+    ("yoyo", "yoyo-migrations"),
+];
+/// A manifest may mention these, but a command that starts with one means the system's program.
+const SYSTEM_PROGRAMS: [&str; 8] = ["bash", "make", "node", "npm", "pip", "sh", "source", "yarn"];
+
+pub(crate) struct Requirements {
+    /// In the project: empty, or a path and a slash.
+    pub(crate) directory: String,
+    pub(crate) manifest: Option<&'static str>,
+    /// Used, with a warning, if the versions of another tool's lock file cannot be installed.
+    pub(crate) fallback: Option<&'static str>,
+}
+
+impl Requirements {
+    /// Looks in the app's directory `root`, and then in the project's.
+    pub(super) fn of(facts: &Facts, root: &str, report: &mut Report) -> Result<Self> {
+        let (directory, found) = match find(facts, root)? {
+            found if found.is_empty() => ("", find(facts, "")?),
+            found => (root, found),
+        };
+        let manifest = found.first().copied();
+        let origin = |name: &str| Origin::file(format!("{directory}{name}"));
+        let Some(name) = manifest else {
+            report.choose("packages", "none", &Origin::Default);
+            return Ok(Self { directory: String::new(), manifest, fallback: None });
+        };
+        report.choose("packages", format!("from {name}"), &origin(name));
+        for lock in found[1..].iter().filter(|other| LOCKS.contains(other)) {
+            report.warn(
+                &origin(lock),
+                format!("its versions are not used, because {name} comes first"),
+            );
+        }
+        if let Some(missing) = missing_from_lock(facts, directory, name) {
+            report.warn(
+                &origin(name),
+                format!("it lacks {missing}, which {PYPROJECT} requires; lock the project again"),
+            );
+        }
+        let fallback = found.iter().copied().find(|other| !LOCKS.contains(other));
+        let fallback = fallback.filter(|_| LOCKS[1..].contains(&name));
+        Ok(Self { directory: directory.to_owned(), manifest, fallback })
+    }
+}
+
+/// Fails if the project has dependencies only in a file that would not be installed.
+fn find(facts: &Facts, directory: &str) -> Result<Vec<&'static str>> {
+    let mut found = Vec::new();
+    for name in MANIFESTS.into_iter().filter(|name| facts.has_file(format!("{directory}{name}"))) {
+        match declares_dependencies(facts, directory, name) {
+            Ok(true) => found.push(name),
+            Err(error) if found.is_empty() => return Err(error),
+            _ => {}
+        }
+    }
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    let names = facts.names(directory);
+    if let Some((name, command)) = OTHER_FORMATS.iter().find(|(name, _)| names.contains(name)) {
+        return Err(Error::new(format!("Skep cannot install the dependencies in {name}"))
+            .hint(format!("run `{command}`")));
+    }
+    let other = requirements_files(facts, directory)
+        .into_iter()
+        .find(|name| !TOOL_WORDS.iter().any(|word| name.contains(word)));
+    other.map_or(Ok(found), |name| {
+        let hint = format!(
+            "create requirements.txt with the line `-r {name}`, or empty to install nothing"
+        );
+        Err(Error::new(format!("the project has {name}, but no requirements.txt")).hint(hint))
+    })
+}
+
+fn requirements_files(facts: &Facts, directory: &str) -> Vec<String> {
+    let nested = facts.names(format!("{directory}requirements"));
+    let nested = nested.into_iter().map(|name| format!("requirements/{name}"));
+    let all = facts.names(directory).into_iter().map(str::to_owned).chain(nested);
+    let is_list = |name: &String| name.ends_with(".txt") || name.ends_with(".in");
+    all.filter(|name| name.to_lowercase().contains("requirement") && is_list(name)).collect()
+}
+
+fn declares_dependencies(facts: &Facts, directory: &str, name: &str) -> Result<bool> {
+    let path = format!("{directory}{name}");
+    let text = || facts.required_text(&path).map(Option::unwrap_or_default);
+    match name {
+        "setup.cfg" | "setup.py" => Ok(text()?.contains("install_requires")),
+        "poetry.lock" | "pdm.lock" => Ok(facts.has_file(format!("{directory}{PYPROJECT}"))),
+        PYPROJECT => {
+            let tables = Document::parse(&path, &text()?)
+                .map_err(|it| Error::new(format!("{} is not valid: {}", it.origin, it.reason)))?
+                .value;
+            let has_entries =
+                |it: &Value| !it.is_null() && !it.as_array().is_some_and(Vec::is_empty);
+            let mut dynamic = tables["project"]["dynamic"].as_array().into_iter().flatten();
+            Ok(has_entries(&tables["project"]["dependencies"])
+                || has_entries(&tables["tool"]["poetry"]["dependencies"])
+                || dynamic.any(|key| key == "dependencies"))
+        }
+        _ => Ok(true),
+    }
+}
+
+/// A dependency that was added after uv or PDM wrote the lock file. Poetry checks that itself.
+fn missing_from_lock(facts: &Facts, directory: &str, lock: &str) -> Option<String> {
+    let read =
+        |name: &str| toml::from_str::<Value>(&facts.text(format!("{directory}{name}"))?).ok();
+    let locked = read(Some(lock).filter(|it| ["uv.lock", "pdm.lock"].contains(it))?)?;
+    let packages = locked["package"].as_array()?.iter().filter_map(|it| it["name"].as_str());
+    let packages = BTreeSet::from_iter(packages.flat_map(package_names));
+    let project = read(PYPROJECT)?;
+    let wanted = project["project"]["dependencies"].as_array()?.iter().filter_map(Value::as_str);
+    // One with a marker may apply to no supported platform.
+    let mut names = wanted.filter(|it| !it.contains(';')).filter_map(|it| package_names(it).next());
+    names.find(|name| !packages.contains(name))
+}
+
+/// The words of a text that could be packages' names, normalised.
+fn package_names(text: &str) -> impl Iterator<Item = String> {
+    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it));
+    words.filter(|word| !word.is_empty()).map(|word| word.to_lowercase().replace(['_', '.'], "-"))
+}
+
+/// Whether a dependency probably installs the console script `name`.
+pub(super) fn has_script(facts: &Facts, root: &str, name: &str) -> bool {
+    let others = SCRIPTS.iter().filter(|(script, _)| *script == name).map(|it| it.1.to_owned());
+    let wanted = Vec::from_iter(package_names(name).chain(others));
+    let mentions = |directory: &str| {
+        let files =
+            MANIFESTS.map(str::to_owned).into_iter().chain(requirements_files(facts, directory));
+        let mut texts = files.filter_map(|file| facts.text(format!("{directory}{file}")));
+        texts.any(|text| package_names(&text).any(|word| wanted.contains(&word)))
+    };
+    // The project itself is not installed, so its own scripts do not exist.
+    let is_own = |directory: &str| {
+        let text = facts.text(format!("{directory}{PYPROJECT}")).unwrap_or_default();
+        let tables: Value = toml::from_str(&text).unwrap_or_default();
+        [&tables["project"], &tables["tool"]["poetry"]]
+            .iter()
+            .any(|it| !it["scripts"][name].is_null())
+    };
+    !SYSTEM_PROGRAMS.contains(&name)
+        && [root, ""].into_iter().any(mentions)
+        && ![root, ""].into_iter().any(is_own)
+}

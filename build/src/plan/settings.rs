@@ -1,0 +1,89 @@
+//! Names the settings of other hosts and version managers that a build does not follow.
+
+use skep_api::site_rules;
+
+use super::kind::{App, Kind};
+use super::project::Project;
+use crate::diagnostics::{Origin, Report};
+use crate::facts::Facts;
+use crate::formats::procfile::PROCFILE;
+
+/// The interpreter's, from componentize-py.
+const PYTHON: [&str; 3] = ["3", "14", "0"];
+const PYTHON_FILES: [&str; 2] = [".python-version", "runtime.txt"];
+const NODE_FILES: [&str; 2] = [".nvmrc", ".node-version"];
+/// They can redirect requests or protect paths.
+pub(super) const OTHER_HOSTS: [&str; 4] =
+    ["netlify.toml", "vercel.json", "staticwebapp.config.json", ".htaccess"];
+
+pub(super) fn check(project: &Project<'_>, kind: &Kind, report: &mut Report) {
+    let facts = project.facts;
+    if let Some(wrangler) = &project.wrangler {
+        wrangler.check(facts, kind, report);
+    }
+    let is_misnamed = |name: &&str| name.trim_end_matches(".txt").eq_ignore_ascii_case(PROCFILE);
+    for name in facts.names("").into_iter().filter(is_misnamed).filter(|_| !facts.has(PROCFILE)) {
+        let text =
+            format!("the file is not used, because its name must be {PROCFILE}; building: {kind}");
+        report.warn(&Origin::file(name), text);
+    }
+    let app = match kind {
+        Kind::App(app) => app,
+        Kind::Site(_) => {
+            for name in OTHER_HOSTS.into_iter().filter(|name| facts.has_file(name)) {
+                let text = "its settings do not apply; put rules in `_headers` and `_redirects`";
+                report.warn(&Origin::file(name), text);
+            }
+            return;
+        }
+        _ => return,
+    };
+    let is_near = |path: &&std::path::Path| path.components().count() <= 2 && facts.has_file(path);
+    for path in facts.paths().filter(is_near).map(|path| path.display().to_string()) {
+        if site_rules::is_rule_file(&path) {
+            let text =
+                "its rules apply only to a static site, and the app may serve the file itself";
+            report.warn(&Origin::file(path), text);
+        }
+    }
+    match app {
+        App::JavaScript(_) => check_node(facts, report),
+        App::Python(entry) => {
+            let directories = std::collections::BTreeSet::from(["", entry.root.as_str()]);
+            for directory in directories {
+                PYTHON_FILES
+                    .iter()
+                    .for_each(|it| check_python(facts, &format!("{directory}{it}"), report));
+            }
+        }
+    }
+}
+
+fn check_python(facts: &Facts, name: &str, report: &mut Report) {
+    let Some(text) = facts.text(name) else { return };
+    let mut lines = (1..).zip(text.lines().map(str::trim));
+    let Some((number, line)) = lines.find(|(_, it)| !it.is_empty() && !it.starts_with('#')) else {
+        return;
+    };
+    let wanted = line.to_lowercase();
+    let wanted = wanted.trim_start_matches('c').trim_start_matches("python");
+    let parts = Vec::from_iter(wanted.trim_start_matches(['-', '@', ' ']).split('.'));
+    let (origin, version) = (Origin::line(name, number), PYTHON.join("."));
+    if PYTHON.starts_with(&parts) {
+        report.choose("Python", version, &origin);
+    } else {
+        let line = skep_api::excerpt(line);
+        report
+            .warn(&origin, format!("`{line}` is not available; the app runs on Python {version}"));
+    }
+}
+
+/// Nearly every project names a version, so it is listed and not warned of.
+fn check_node(facts: &Facts, report: &mut Report) {
+    let files = NODE_FILES.into_iter().filter(|name| facts.has_file(name)).map(Origin::file);
+    let package = &facts.package;
+    let engine = package.get("engines").get("node").map(|_| package.origin(&["engines", "node"]));
+    for origin in files.chain(engine) {
+        report.choose("no effect", "the version of Node.js; the app runs on QuickJS", &origin);
+    }
+}

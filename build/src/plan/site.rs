@@ -1,0 +1,186 @@
+//! What a static site publishes.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use ignore::gitignore::GitignoreBuilder;
+use skep_api::site_rules;
+
+use super::files::{Content, Selection, Selector};
+use super::{Request, settings, wrangler};
+use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::facts::Facts;
+
+/// Where a site is looked for. Bundlers read the first two, and write one of the others.
+pub(crate) const DIRECTORIES: [&str; 6] = [".", "public", "dist", "build", "out", "_site"];
+pub(crate) const HINT: &str =
+    "name the site's directory with `build.target` or --target, such as `static:www`";
+/// Lists the files that Wrangler does not publish, in the form of `.gitignore`.
+const ASSETS_IGNORE: &str = ".assetsignore";
+/// Reaches `api/src/index.js`. Deeper files tend to be the examples of a copied library.
+const SERVER_DEPTH_MAX: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Site {
+    /// Relative to the project. `None` is wherever the bundler writes it.
+    pub(crate) directory: Option<String>,
+    pub(crate) fallback: Fallback,
+}
+
+/// When an unknown page gets `index.html`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fallback {
+    Never,
+    Always,
+    WithoutErrorPage,
+}
+
+/// A site's directory, once any build script has run.
+#[derive(Clone, Copy)]
+pub(crate) struct Location<'a> {
+    /// As the user named it.
+    pub(crate) name: &'a str,
+    /// The project's, unless the site is outside it.
+    pub(crate) facts: &'a Facts,
+    /// The directory in those facts.
+    pub(crate) root: &'a Path,
+    pub(crate) content: Content,
+}
+
+impl Site {
+    pub(super) fn plain(directory: &str) -> Self {
+        Self { directory: Some(directory.to_owned()), fallback: Fallback::Never }
+    }
+
+    /// The same site, with its directory and its fallback decided.
+    pub(crate) fn at(&self, location: Location<'_>) -> Self {
+        let has_error_page = location.facts.has_file(location.root.join("404.html"));
+        let fallback = match self.fallback {
+            Fallback::WithoutErrorPage if has_error_page => Fallback::Never,
+            Fallback::WithoutErrorPage => Fallback::Always,
+            decided => decided,
+        };
+        Self { directory: Some(location.name.to_owned()), fallback }
+    }
+}
+
+impl fmt::Display for Site {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind =
+            if self.fallback == Fallback::Always { "single-page app" } else { "static site" };
+        match &self.directory {
+            Some(directory) => write!(f, "{kind} in {}/", directory.trim_end_matches('/')),
+            None => write!(f, "{kind} from the build script"),
+        }
+    }
+}
+
+pub(crate) fn select(
+    project: &Facts,
+    location: Location<'_>,
+    request: Request<'_>,
+    report: &mut Report,
+) -> Result<Selection> {
+    let Location { name, facts, root, content } = location;
+    let mut selector = Selector::new(facts, project, root, content)?;
+    selector.keep_private(request.private, &Origin::file("the compose file"));
+    // The sources of other services must not be served.
+    selector.keep_private(request.contexts, &Origin::file("the compose file"));
+    // These may hold passwords and variables.
+    let names = wrangler::FILES.into_iter().chain(settings::OTHER_HOSTS);
+    let paths = Vec::from_iter(names.map(|name| project.root.join(name)));
+    selector.keep_private(&paths, &Origin::Default);
+    let mut selection = selector.select(report)?;
+    omit_ignored_assets(location, &mut selection, report);
+    if !selection.entries.values().any(|path| facts.has_file(path)) {
+        let root = facts.root.join(root);
+        let message = format!("cannot build {}: {} has no files", request.name, root.display());
+        return Err(Error::new(message).hint(HINT));
+    }
+    if request.target.is_empty() && DIRECTORIES[..2].contains(&name) {
+        check_guess(project, location, &selection)?;
+    }
+    check_rules(project, location, &mut selection, report)?;
+    Ok(selection)
+}
+
+fn omit_ignored_assets(location: Location<'_>, selection: &mut Selection, report: &mut Report) {
+    let file = location.root.join(ASSETS_IGNORE);
+    let Some(text) = location.facts.text(&file) else { return };
+    let (mut rules, origin) = (GitignoreBuilder::new(""), Origin::file(file.display().to_string()));
+    for line in text.lines() {
+        if let Err(error) = rules.add_line(None, line) {
+            report.warn(&origin, format!("a line is not used: {error}"));
+        }
+    }
+    let Ok(rules) = rules.build() else { return };
+    selection.entries.retain(|name, path| {
+        let is_directory = location.facts.has_directory(path);
+        let is_kept = site_rules::is_rule_file(&name.to_string_lossy())
+            || !rules.matched_path_or_any_parents(name, is_directory).is_ignore();
+        if !is_kept {
+            report.choose("ignored", location.root.join(name).display(), &origin);
+        }
+        is_kept
+    });
+}
+
+/// Fails if the directory only looks like a site, and serving it would publish a program's sources.
+fn check_guess(project: &Facts, location: Location<'_>, selection: &Selection) -> Result<()> {
+    let otherwise =
+        format!("to publish the files as they are, use the target `static:{}`", location.name);
+    if let Some(bundler) = project.package.bundler().filter(|_| !project.package.has_build()) {
+        let message = format!("package.json uses {bundler}, but has no `build` script");
+        return Err(Error::new(message)
+            .hint(format!("add a script `build` that runs {bundler}'s build; {otherwise}")));
+    }
+    let mut near =
+        selection.entries.keys().filter(|it| it.components().count() <= SERVER_DEPTH_MAX);
+    let Some(file) = near.find(|name| location.facts.is_server_source(location.root.join(name)))
+    else {
+        return Ok(());
+    };
+    let file = location.facts.root.join(location.root).join(file);
+    let message =
+        format!("{} belongs to a server, and a static site would publish it", file.display());
+    Err(Error::new(message).hint(format!(
+        "name a Python or JavaScript entry point with `build.target` or --target, or list the \
+         server in .dockerignore; {otherwise}"
+    )))
+}
+
+/// Reports each line of `_headers` and `_redirects`.
+fn check_rules(
+    project: &Facts,
+    location: Location<'_>,
+    selection: &mut Selection,
+    report: &mut Report,
+) -> Result<()> {
+    let Location { facts, root, .. } = location;
+    for name in [site_rules::HEADERS, site_rules::REDIRECTS] {
+        // They are never served, so ignoring them would only remove their protection.
+        let own = facts.resolve(root.join(name)).filter(|path| facts.has_file(path));
+        if own.is_none() && project.has_file(name) {
+            let text = format!(
+                "the file does not apply, because it is not in {}/; move it there",
+                location.name
+            );
+            report.warn(&Origin::file(name), text);
+        }
+        selection.entries.extend(own.map(|path| (PathBuf::from(name), path)));
+    }
+    for (name, path) in &selection.entries {
+        let name = name.to_string_lossy();
+        if !site_rules::is_rule_file(&name) || facts.required_text(path)?.is_none() {
+            continue;
+        }
+        for line in site_rules::explain(&name, facts.bytes(path).unwrap_or_default()) {
+            let origin = Origin::line(root.join(&*name).display().to_string(), line.number);
+            match line.problem {
+                None => report.choose("site rule", "applies", &origin),
+                Some(problem) => report.warn(&origin, problem),
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! The compose file of a project that has none.
+
+use serde_json::{Map, Value, json};
+
+use super::kind::{self, App, Kind};
+use super::processes::{Process, Processes, Variable};
+use super::project::{Project, WEB};
+use super::{Request, instance};
+use crate::diagnostics::{Report, Result};
+use crate::facts::Facts;
+use crate::formats::spin;
+
+/// All services have the same build. A tenant gets its own stack, and a free one of its ports.
+pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String> {
+    let (project, report) = (Project::new(facts, Request::default()), &mut Report::default());
+    let kind = match kind::decide(&project, report) {
+        Ok(Some((Kind::Spin(app), _))) => return Ok(spin::compose_file(&app, tenant)),
+        Err(error) if facts.has_file(spin::MANIFEST) => return Err(error),
+        // The build reports it, unless it gets a target. Other commands need only the stack's name.
+        found => found.ok().flatten().map(|(kind, _)| kind),
+    };
+    let processes = match &kind {
+        Some(kind) => Processes::of(&project, kind, report),
+        None => Processes { web: Some(Vec::new()), migrations: Vec::new(), workers: Vec::new() },
+    };
+    let mut compose = json!({ "services": services(&processes, tenant) });
+    if let Some(name) = tenant {
+        compose["name"] = name.into();
+    }
+    if let Some(Kind::App(App::Python(entry))) = &kind {
+        instance::add_volume(facts, entry, &mut compose);
+    }
+    Ok(format!("{compose:#}"))
+}
+
+fn services(processes: &Processes, tenant: Option<&str>) -> Map<String, Value> {
+    let (mut services, migrations) = (Map::new(), &processes.migrations);
+    if let Some(variables) = &processes.web {
+        let mut web = service(variables, migrations);
+        web["ports"] = json!([if tenant.is_some() { "0:80" } else { "8080:80" }]);
+        services.insert(WEB.to_owned(), web);
+    }
+    let with_command = |process: &Process, after: &[Process]| {
+        let mut service = service(&process.variables, after);
+        service["command"] = process.command.iter().map(|word| literal(word)).collect();
+        service
+    };
+    for (at, migration) in migrations.iter().enumerate() {
+        let mut service = with_command(migration, &migrations[..at]);
+        service["x-skep"] = json!({ "before_update": true });
+        services.insert(migration.name.clone(), service);
+    }
+    for worker in &processes.workers {
+        services.insert(worker.name.clone(), with_command(worker, migrations));
+    }
+    services
+}
+
+fn service(variables: &[Variable], migrations: &[Process]) -> Value {
+    let mut service = json!({ "build": "." });
+    for variable in variables {
+        service["environment"][&variable.name] = literal(&variable.value).into();
+    }
+    for migration in migrations {
+        service["depends_on"][&migration.name]["condition"] =
+            "service_completed_successfully".into();
+    }
+    service
+}
+
+/// Keeps a text from being interpolated.
+pub(super) fn literal(text: &str) -> String {
+    text.replace('$', "$$")
+}

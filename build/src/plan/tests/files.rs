@@ -1,0 +1,215 @@
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use super::*;
+use crate::plan::site::{Location, select};
+
+fn empty_files(names: &str) -> String {
+    names.split_whitespace().map(|name| format!("{name}>x|")).collect()
+}
+
+/// The names of the files that an image of `root` gets.
+fn selected(project: &Path, root: &str, content: Content, private: &[&str]) -> Result<Vec<String>> {
+    let facts = Facts::read(project, Purpose::Build, &scope::of_site(root.as_ref()))?;
+    let mut selector = Selector::new(&facts, &facts, root.as_ref(), content)?;
+    selector.keep_private(
+        &Vec::from_iter(private.iter().map(|it| facts.root.join(it))),
+        &Origin::Default,
+    );
+    let files = selector.select(&mut Report::default())?.entries.into_iter();
+    Ok(files
+        .filter(|(_, path)| facts.has_file(path))
+        .map(|(name, _)| name.display().to_string())
+        .collect())
+}
+
+fn sources(project: &Path) -> Vec<String> {
+    let all = selected(project, "", Content::Sources, &[]).unwrap();
+    all.into_iter().filter(|name| !name.ends_with(".gitignore")).collect()
+}
+
+fn git(directory: &Path, arguments: &str) {
+    let mut git = Command::new("git");
+    git.args(["-c", "user.name=test", "-c", "user.email=test@example.com"]);
+    let output = git.args(arguments.split(' ')).current_dir(directory).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn private_and_ignored_files_stay_out_of_an_image() {
+    let kept = ".well-known/a a/b.log app.py docs/keep.md module.wasm";
+    let omitted = ".env a/.env.local .git/config compose.yaml token.txt b.log a/b.key \
+                   .dev.vars .dev.vars.staging .wrangler/state/a .yarnrc.yml \
+                   docs/other.md env/pyvenv.cfg node_modules/a.js dist/index.html dist/a.key";
+    let project = project(&empty_files(&format!("{kept} {omitted}")));
+    let at = |name: &str| project.path().join(name);
+    add(&at(""), ".dockerignore># a\n*.log\n**.key\n./docs/\n!docs/keep.md\n/dist\n");
+    symlink(".env", at("link")).unwrap();
+    let list = |root| selected(&at(""), root, Content::Sources, &["token.txt"]);
+    assert_eq!(list("").unwrap().join(" "), kept);
+    assert_eq!(list("dist").unwrap(), ["index.html"]);
+    let outside = tempfile::tempdir().unwrap();
+    symlink(outside.path(), at("outside")).unwrap();
+    assert!(list("").is_err_and(|error| error.message.contains("outside the project")));
+}
+
+#[test]
+fn what_git_ignores_stays_out_unless_it_is_output_or_asked_for() {
+    let kept = "api_pb2.py client/dist/a.db css/site.css data/wanted.csv index.html keyboard.py \
+                models/a.bin seed.db vendor/a/b.txt";
+    let omitted = "app.db src/a.db token local_settings.py apiKeys.py coverage/index.html build/a.db \
+                   data/other.csv data/a.js static/uploads/a.png notes.txt www/index.html.gz";
+    let repository = project(".git/info/exclude>notes.txt|.gitignore>*.db\ndist/");
+    let web = &repository.path().join("web");
+    add(web, &empty_files(&format!("{kept} {omitted}")));
+    add(web, ".gitignore>!seed.db\n/token\n*.css\n*.py\ncoverage\nvendor/*\ndata\nmodels\nwww");
+    add(web, "static/.gitignore>uploads/|.dockerignore>!src\n!data/wanted.csv\n!models");
+    symlink("token", web.join("link")).unwrap();
+    // Git does not accept this repository yet, so its files are read.
+    assert!(read(web, "").git_failure.is_some());
+    assert_eq!(sources(web).join(" "), kept);
+    git(repository.path(), "init --quiet");
+    assert_eq!(read(web, "").git_failure, None);
+    assert_eq!(sources(web).join(" "), kept);
+    assert_eq!(selected(web, "www", Content::Sources, &[]).unwrap(), ["index.html.gz"]);
+    assert!(
+        selected(web, "static", Content::Output, &[]).unwrap().contains(&"uploads/a.png".into())
+    );
+    let has = |name: &str| sources(web).contains(&name.to_owned());
+    git(repository.path(), "add --force web/data/other.csv");
+    assert!(has("data/other.csv") && !has("data/a.js"));
+    add(repository.path(), ".gitignore>*");
+    assert!(has("app.db") && !has("token"));
+}
+
+#[test]
+fn git_is_asked_in_worktrees_and_nested_repositories() {
+    let parent = project("main/app.js>|excludes>personal.txt");
+    let (main, linked) = (&parent.path().join("main"), &parent.path().join("linked"));
+    for command in
+        ["init --quiet", "add app.js", "commit --quiet -m a", "worktree add --quiet ../linked"]
+    {
+        git(main, command);
+    }
+    git(main, &format!("config core.excludesFile {}", parent.path().join("excludes").display()));
+    add(main, ".git/info/exclude>\nnotes.txt");
+    add(linked, "notes.txt>|personal.txt>|:odd>|inner/a.txt>|inner/b.txt>");
+    git(&linked.join("inner"), "init --quiet");
+    add(linked, "inner/.git/info/exclude>b.txt");
+    assert_eq!(sources(linked), [":odd", "app.js", "inner/a.txt"]);
+    assert!(summary(linked).contains("/.git/info/exclude:2)"));
+}
+
+#[test]
+fn an_ignore_file_that_git_cannot_read_still_counts() {
+    let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let appended = [b"a\r\n".to_vec(), utf16("token\r\n")].concat();
+    for content in [utf16("\u{feff}a\r\ntoken\r\n"), b"a\rtoken\r".to_vec(), appended] {
+        let project = project("app.js>|token>");
+        git(project.path(), "init --quiet");
+        fs::write(project.path().join(".gitignore"), &content).unwrap();
+        assert!(summary(project.path()).contains("ignored: token (.gitignore:2)"), "{content:?}");
+    }
+}
+
+#[test]
+fn secrets_stay_out_under_any_name() {
+    let key = "-----BEGIN EC PRIVATE KEY-----";
+    let parent = project("compose.prod.yaml>secrets: {a: {file: web/token}}");
+    let web = &parent.path().join("web");
+    add(
+        web,
+        &empty_files(
+            "token settings prod.env .git/config api/app.py www/index.html www/draft.html",
+        ),
+    );
+    add(web, "stack.yml>services: {a: {image: '${A:?}', env_file: [{path: settings}]}}");
+    add(web, "backup.txt># A comment\nAGE-SECRET-KEY-PQ-1|ca.pem>-----BEGIN CERTIFICATE-----");
+    add(
+        web,
+        &format!(
+            "tls.pem>{key}|wanted.pem>{key}|.dockerignore>!*.pem\n!wanted.pem\nwww\n!www/index.html"
+        ),
+    );
+    symlink(".git/config", web.join("remote")).unwrap();
+    symlink("api/app.py", web.join("code")).unwrap();
+    let list = |root| selected(web, root, Content::Sources, &["", "api"]).unwrap();
+    assert_eq!(list(""), ["ca.pem", "wanted.pem", "www/index.html"]);
+    assert_eq!(list("www"), ["index.html"]);
+}
+
+#[test]
+fn links_are_copied_unless_they_loop_or_multiply() {
+    let project = project("node_modules/a/dist/a.js>|.gitignore>node_modules|a/x>|b/x>");
+    let at = |name: &str| project.path().join(name);
+    symlink("node_modules/a/dist", at("vendor")).unwrap();
+    symlink("../b", at("a/link")).unwrap();
+    assert_eq!(sources(&at("")), ["a/link/x", "a/x", "b/x", "vendor/a.js"]);
+    let error = || selected(&at(""), "", Content::Sources, &[]).unwrap_err().message;
+    symlink("../a", at("b/link")).unwrap();
+    assert!(error().ends_with("which contains it or is outside the project"));
+    fs::remove_file(at("b/link")).unwrap();
+    for level in 0..25 {
+        fs::create_dir(at(&level.to_string())).unwrap();
+        for name in ["a", "b"] {
+            symlink(format!("../{}", level + 1), at(&format!("{level}/{name}"))).unwrap();
+        }
+    }
+    assert!(error().ends_with("has more than 100000 files"));
+}
+
+#[test]
+fn an_ignored_directory_is_not_read() {
+    let project = project("app.js>|.gitignore>data|.dockerignore>models|data/a>|models/a>|src/a>");
+    let facts = read(project.path(), "");
+    assert_eq!(["data", "models", "src"].map(|name| facts.names(name).len()), [0, 0, 1]);
+}
+
+fn site(files: &str, name: &str) -> (Result<Vec<String>>, Report) {
+    let (project, mut report) = (project(files), Report::default());
+    let facts = read(project.path(), "");
+    let root = facts.resolve(name).unwrap();
+    let location = Location { name, facts: &facts, root: &root, content: Content::Sources };
+    let files = select(&facts, location, Request::default(), &mut report);
+    (files.map(|files| files.entries.keys().map(|it| it.display().to_string()).collect()), report)
+}
+
+#[test]
+fn sources_are_not_taken_for_a_site() {
+    for (file, is_site) in [
+        (r#"package.json>{"scripts": {"dev": "vite"}}"#, false),
+        (r#"package.json>{"scripts": {"dev": "npx vite@6"}}"#, false),
+        (r#"package.json>{"scripts": {"dev": "../node_modules/.bin/vite"}}"#, false),
+        (r#"package.json>{"devDependencies": {"parcel": "2"}}"#, false),
+        (r#"package.json>{"scripts": {"dev": "serve"}}"#, true),
+        ("api/src/shop.ts>import { Hono } from 'hono'", false),
+        ("web.js>require('http').createServer()", false),
+        ("app.js>export default { load() { fetch('http') } }", true),
+        ("api/shop.py>from flask import Flask", false),
+        ("resize.py>import sys", true),
+        ("contact.php>", false),
+        ("api/go.mod>", false),
+        ("ignored/go.mod>", true),
+    ] {
+        let (files, _) = site(&format!("index.html>|.dockerignore>ignored|{file}"), ".");
+        assert_eq!(files.is_ok(), is_site, "{file}");
+    }
+}
+
+#[test]
+fn a_sites_rules_are_reported_and_other_hosts_settings_are_not_published() {
+    let files = "index.html>|netlify.toml>|wrangler.toml>|draft.html>|.assetsignore>draft.*\n_*|\
+                 .gitignore>_headers|_headers>/staff/*\n  Basic-Auth: ann:secret|_redirects>/a /b 301\n/c";
+    let (files, report) = site(files, ".");
+    assert_eq!(
+        files.unwrap(),
+        [".assetsignore", ".gitignore", "_headers", "_redirects", "index.html"]
+    );
+    assert!(report.choices().contains(&["site rule", "applies", "_headers:2"].map(str::to_owned)));
+    assert!(
+        report.messages().iter().any(|it| it.starts_with("Warning: _redirects:2: ")),
+        "{report:?}"
+    );
+    let (_, report) = site("public/index.html>|_headers>", "public");
+    assert!(report.messages()[0].starts_with("Warning: _headers: the file does not apply"));
+}

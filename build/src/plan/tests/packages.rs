@@ -1,0 +1,137 @@
+use super::*;
+use crate::facts::{INCOMPLETE, RECORD};
+use crate::plan::packages::State;
+
+const MANIFEST: &str = r#"package.json>{"dependencies": {"a": "^1"}}"#;
+const LOCK: &str = r#"package-lock.json>{"packages": {"node_modules/a": {"version": "1.1.0"},
+    "node_modules/b": {"version": "2.0.0"}, "node_modules/mac": {"version": "1.0.0", "optional": true},
+    "node_modules/tool": {"version": "1.0.0", "dev": true}}}"#;
+
+fn installed(name: &str, version: &str) -> String {
+    format!(r#"node_modules/{name}/package.json>{{"version": "{version}"}}"#)
+}
+
+fn packages(directory: &Path, needs: Needs) -> (Packages, String) {
+    let mut report = Report::default();
+    (Packages::of(&read(directory, ""), needs, &mut report), report.messages().join("\n"))
+}
+
+#[test]
+fn the_lock_file_selects_the_manager_and_its_version() {
+    let pinned = r#"package.json>{"packageManager": "pnpm@9.1.0+sha512.ab"}"#;
+    for (files, expected, warning) in [
+        ("", "npm", ""),
+        ("pnpm-lock.yaml>lockfileVersion: '9.0'", "pnpm@10", ""),
+        ("pnpm-lock.yaml>\u{feff}lockfileVersion: '6.0'\r\n", "pnpm@8", ""),
+        ("yarn.lock># yarn lockfile v1", "yarn@1", ""),
+        ("yarn.lock>#\n__metadata:\n  version: 8\n", "@yarnpkg/cli-dist@4", ""),
+        ("bun.lockb>", "bun@1", ""),
+        ("yarn.lock>|package-lock.json>{}", "npm", "Warning: yarn.lock: it is not used"),
+        (
+            &format!("{pinned}|pnpm-lock.yaml>|package-lock.json>{{}}"),
+            "pnpm@9.1.0",
+            "Warning: package-lock.json",
+        ),
+        (pinned, "pnpm@9.1.0", ""),
+    ] {
+        let (packages, messages) =
+            packages(project(&format!("package.json>{{}}|{files}")).path(), Needs::App);
+        assert_eq!(packages.manager.package, expected, "{files}");
+        assert!(
+            messages.starts_with(warning) && messages.is_empty() == warning.is_empty(),
+            "{messages}"
+        );
+    }
+}
+
+#[test]
+fn installed_packages_count_only_with_the_locked_versions() {
+    let project = project(MANIFEST);
+    let state_after = |files: &str| {
+        add(project.path(), files);
+        packages(project.path(), Needs::App).0.state
+    };
+    assert_eq!(state_after(""), State::Different);
+    assert_eq!(state_after(&installed("a", "2.0.0")), State::Different);
+    assert_eq!(state_after(&installed("a", "1.0.0")), State::Current);
+    assert_eq!(state_after(LOCK), State::Different);
+    assert_eq!(state_after(&installed("a", "1.1.0")), State::Different);
+    assert_eq!(state_after(&installed("b", "2.0.0")), State::Current);
+    assert_eq!(packages(project.path(), Needs::Build).0.state, State::Different);
+    assert_eq!(state_after(&format!("{INCOMPLETE}>")), State::Different);
+}
+
+#[test]
+fn another_managers_installation_counts_until_its_inputs_change() {
+    let project = project(&format!("{MANIFEST}|pnpm-lock.yaml>|{}", installed("a", "1.0.0")));
+    let current = || packages(project.path(), Needs::Build).0;
+    for change in
+        ["", "pnpm-lock.yaml>new", &installed("a", "1.2.0"), "node_modules/.pnpm/lock.yaml>"]
+    {
+        add(project.path(), change);
+        assert_eq!(current().state, State::Unchecked, "{change}");
+        fs::write(project.path().join(RECORD), current().record).unwrap();
+        assert_eq!(current().state, State::Current, "{change}");
+    }
+}
+
+#[test]
+fn an_outdated_or_invalid_lock_file_is_named() {
+    for (lock, expected) in [
+        (&*LOCK.replace("1.1.0", "0.9.0"), "it has no a ^1"),
+        ("package-lock.json><<<", "not valid"),
+    ] {
+        let (_, messages) = packages(project(&format!("{MANIFEST}|{lock}")).path(), Needs::App);
+        assert!(
+            messages.starts_with("Warning: package-lock.json: ") && messages.contains(expected),
+            "{messages}"
+        );
+    }
+}
+
+#[test]
+fn a_member_of_a_workspace_follows_its_lock_file() {
+    let parent = project("pnpm-workspace.yaml>packages: ['apps/*', '!apps/b']|pnpm-lock.yaml>");
+    for (name, is_member) in [("apps/a", true), ("apps/b", false), ("docs", false)] {
+        add(&parent.path().join(name), MANIFEST);
+        let (packages, _) = packages(&parent.path().join(name), Needs::App);
+        assert_eq!(
+            (packages.lock.is_some(), packages.portable.is_none()),
+            (is_member, is_member),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn python_dependencies_are_installed_named_or_refused() {
+    let poetry = "pyproject.toml>[tool.poetry.dependencies]";
+    for (files, expected) in [
+        ("requirements/base.txt>|requirements/production.txt>", "requirements/production.txt"),
+        ("pyproject.toml># No dependencies|requirements/base.txt>", "requirements/base.txt"),
+        ("pyproject.toml>project.dynamic = ['dependencies']", "pyproject.toml"),
+        (poetry, "pyproject.toml"),
+        (&format!("{poetry}|poetry.lock>"), "poetry.lock, else pyproject.toml"),
+        ("Pipfile>|Pipfile.lock>", "Pipfile.lock"),
+        (
+            "requirements.txt>|uv.lock>",
+            "requirements.txt Warning: uv.lock: its versions are not used, because requirements.txt comes first",
+        ),
+        (
+            "pyproject.toml>project.dependencies = ['A_b>1', 'new']|uv.lock>package = [{name = 'a-b'}]",
+            "uv.lock Warning: uv.lock: it lacks new, which pyproject.toml requires; lock the project again",
+        ),
+        ("setup.cfg>[flake8]|setup.py>setup(install_requires=[])", "setup.py"),
+        ("requirements-dev.txt>", "none"),
+        ("requirements/web.txt>", "error"),
+        ("pyproject.toml>[project", "error"),
+        ("Pipfile>", "error"),
+    ] {
+        let mut report = Report::default();
+        let found = Requirements::of(&read(project(files).path(), ""), "", &mut report).map(|it| {
+            let fallback = it.fallback.map(|name| format!(", else {name}")).unwrap_or_default();
+            format!("{}{fallback} {}", it.manifest.unwrap_or("none"), report.messages().join(" "))
+        });
+        assert_eq!(found.as_deref().map_or("error", str::trim), expected, "{files}");
+    }
+}

@@ -1,0 +1,104 @@
+use expect_test::expect_file;
+use serde_json::json;
+
+use super::*;
+
+const NODE: &str = r#"package.json>{"scripts": {"start": "node api.js", "jobs": "node jobs.js --fast",
+    "premigrate": "node seed.js", "migrate": "node migrate.js", "loop": "npm run loop"}}|index.js>|api.js>|jobs.js>|
+    migrate.js>|seed.js>|admin.js>import 'x'; import Koa from 'koa'|bin/www>#!/usr/bin/env node"#;
+const PYTHON: &str = "requirements.txt>Flask-Migrate\nflask\ncelery|app.py>app = 1|manage.py>|jobs.py>|\
+    shop/wsgi.py>application = 1|api/main.py>def create_app():|bot.py>app = Client()";
+
+#[test]
+fn each_line_of_a_node_project_runs_or_is_named() {
+    let lines = [
+        "web: node api.js\nworker: node jobs.js\nrelease: node migrate.js",
+        "  Web : exec env LEVEL='a b' node --max-old-space-size=99 -r dotenv/config ./api --port $PORT",
+        "web: npm start\nclock: yarn jobs -- 5\nrelease: npm run migrate",
+        "web: sh -c 'node migrate.js && ./bin/www'",
+        "web: node index.js\nweb: node /app/api.js",
+        "web: node api.js ¦ pino-pretty",
+        "web: node missing.js",
+        "web: next start\nweb node api.js",
+        "web: npm run loop",
+        "release: npx prisma migrate deploy && node seed.js\nworker: node jobs.js $QUEUE\nadmin: node admin.js",
+        "worker: node seed.js; TOKEN=$SECRET node jobs.js\nother: python jobs.py",
+        "worker: npm start",
+    ];
+    expect_file!["node.txt"].assert_eq(&table(NODE, "Procfile", &lines));
+}
+
+#[test]
+fn each_line_of_a_python_project_runs_or_is_named() {
+    let lines = [
+        "web: gunicorn shop.wsgi --log-file -\nworker: python -u jobs.py\nrelease: ./manage.py migrate --no-input",
+        "web: gunicorn -w 4 -b 0.0.0.0:$PORT --name app -e MODE=live 'api.main:create_app()'",
+        "web: uv run python3 -m uvicorn --factory --app-dir=api main:create_app --port ${PORT:-80}",
+        "web: python manage.py migrate && python manage.py collectstatic && cd shop && gunicorn wsgi",
+        "web: python manage.py runserver 0.0.0.0:$PORT",
+        "web: FLASK_APP=api.main flask run --host=0.0.0.0",
+        "web: python app.py",
+        "web: python jobs.py",
+        "web: celery worker & gunicorn app:app",
+        "web: gunicorn 'api.main:create_app(\"live\")'",
+        "web: ./start.sh",
+        "release: flask db upgrade && python manage.py collectstatic && alembic check\nworker: celery -A shop worker",
+        "release: bash release.sh\nclock: python -m api.main",
+    ];
+    expect_file!["python.txt"].assert_eq(&table(PYTHON, "Procfile", &lines));
+}
+
+#[test]
+fn a_project_without_a_server_gets_no_web_service() {
+    for (files, expected) in [
+        ("Procfile>worker: node bot.js|bot.js>", "worker"),
+        ("Procfile>worker: node index.js|index.js>", "worker"),
+        ("Procfile>worker: node index.js|index.js>require('express')", "web"),
+        ("Procfile>worker: node bot.js|bot.js>|index.js>", "web worker"),
+        ("Procfile>bot: python bot.py|bot.py>app = Client()", "bot"),
+        ("Procfile>bot: python bot.py|bot.py>|package.json>{}", "bot"),
+        ("Procfile>worker: ./jobs|index.html>", "web"),
+    ] {
+        let compose = compose(project(files).path());
+        let names = Vec::from_iter(compose["services"].as_object().unwrap().keys().cloned());
+        assert_eq!(names.join(" "), expected, "{files}");
+    }
+}
+
+#[test]
+fn every_service_waits_for_the_release_and_texts_are_not_interpolated() {
+    let procfile =
+        "Procfile>web: A='$1' node api.js\nrelease: npm run migrate\nworker: node jobs.js '$2'";
+    let completed = json!({"condition": "service_completed_successfully"});
+    let (both, migration) =
+        (json!({"release": completed, "release-2": completed}), json!({"before_update": true}));
+    let expected = json!({
+        "web": {"build": ".", "environment": {"A": "$$1"}, "depends_on": both, "ports": ["8080:80"]},
+        "release": {"build": ".", "command": ["node", "seed.js"], "x-skep": migration},
+        "release-2": {"build": ".", "command": ["node", "migrate.js"], "x-skep": migration, "depends_on": {"release": completed}},
+        "worker": {"build": ".", "command": ["node", "jobs.js", "$$2"], "depends_on": both},
+    });
+    assert_eq!(compose(project(&format!("{NODE}|{procfile}")).path())["services"], expected);
+}
+
+#[test]
+fn what_a_compose_file_leaves_out_is_named() {
+    let project = project(&format!(
+        "{NODE}|Procfile>web: A=1 node api.js\nworker: node jobs.js\nrelease: node seed.js"
+    ));
+    let command = vec!["node".to_owned(), "seed.js".to_owned()];
+    let services = [Service { name: "migrate".to_owned(), command, variables: BTreeSet::new() }];
+    let (request, mut report) =
+        (Request { services: &services, ..Request::default() }, Report::default());
+    let Ok((Plan::JavaScript(app, _), _)) = decide(&read(project.path(), ""), request, &mut report)
+    else {
+        panic!("{report:?}");
+    };
+    assert_eq!(app.scripts["Procfile:worker"], ["jobs.js"]);
+    let starts =
+        Vec::from_iter(report.messages().iter().filter_map(|it| it.split([',', ';']).next()));
+    assert_eq!(
+        starts,
+        ["Warning: Procfile:2: `worker` does not run", "Warning: Procfile:1: `A` is not set"]
+    );
+}

@@ -1,0 +1,94 @@
+use expect_test::expect_file;
+
+use super::*;
+
+#[test]
+fn each_setting_of_wrangler_applies_or_is_named() {
+    let files = "index.js>|w.ts>|other.js>|public/index.html>";
+    let toml = [
+        "# main = 'other.js'\nname = 'a'\nmain = 'w.ts'\n[vars]\nA = 'b'\nB = 1\n[[kv_namespaces]]\nbinding = 'KV'",
+        "[env.test]\nmain = 'other.js'",
+        "main = 'gone.ts'",
+        "main = 'w.ts'\nname = a",
+    ];
+    let json = [
+        "/* \"main\": \"other.js\" */ {\n\"main\":\n\"w.ts\", \"assets\": {\"directory\": \"public\"},}",
+    ];
+    let assets = [
+        "[assets]\ndirectory = './www/'\nnot_found_handling = 'single-page-application'\nhtml_handling = 'none'",
+    ];
+    let tables = [
+        table(files, "wrangler.toml", &toml),
+        table(&format!("{files}|wrangler.toml>"), "wrangler.jsonc", &json),
+        table("index.html>|www/index.html>", "wrangler.toml", &assets),
+    ];
+    expect_file!["wrangler.txt"].assert_eq(&tables.join("\n"));
+}
+
+#[test]
+fn another_version_of_python_is_named() {
+    for (file, is_named) in [
+        ("runtime.txt>python-3.14.0", false),
+        (".python-version># Ours\n3.14\n", false),
+        (".python-version>cpython@3.14", false),
+        ("runtime.txt>python-3.11.4", true),
+        (".python-version>3.1", true),
+        (".python-version>pypy3.14", true),
+    ] {
+        let summary = summary(project(&format!("app.py>app = 1|{file}")).path());
+        assert_eq!(
+            summary.contains("is not available; the app runs on Python 3.14"),
+            is_named,
+            "{file}"
+        );
+        assert_eq!(summary.contains("Python: 3.14"), !is_named, "{file}");
+    }
+}
+
+#[test]
+fn files_that_do_not_apply_are_named() {
+    for (files, named) in [
+        ("index.js>|procfile>", "procfile"),
+        ("index.js>|Procfile.txt>", "Procfile.txt"),
+        ("index.js>|public/_headers>", "public/_headers"),
+        ("index.html>|netlify.toml>", "netlify.toml"),
+        ("Cargo.toml>|Procfile>web: target/release/app", "Procfile:1"),
+        (r#"index.js>|package.json>{"scripts": {"start": "next start"}}"#, "package.json:1"),
+    ] {
+        let summary = summary(project(files).path());
+        assert!(summary.contains(&format!("\nWarning: {named}: ")), "{summary}");
+    }
+}
+
+#[test]
+fn the_encoding_and_line_ends_of_a_setting_make_no_difference() {
+    for (others, name, text) in [
+        (
+            "index.js>|api.js>|jobs.js>",
+            "Procfile",
+            "web: node api.js\n# Jobs\nworker: node jobs.js\n",
+        ),
+        ("index.js>|api.js>", "wrangler.toml", "main = 'api.js'\n[vars]\nA = 'é'\n"),
+        ("index.js>|api.js>", "wrangler.jsonc", "// A\n{\n\"main\": \"api.js\"\n}\n"),
+        ("index.js>|api.js>", "package.json", "{\n\"main\": \"api.js\"\n}\n"),
+        ("app.py>app = 1", "runtime.txt", "python-3.11.4\n"),
+        ("app.py>app = 1", ".python-version", "# A\n3.14\n"),
+    ] {
+        let project = project(others);
+        let with = |bytes: Vec<u8>| {
+            fs::write(project.path().join(name), bytes).unwrap();
+            summary(project.path())
+        };
+        let expected = with(text.into());
+        assert!(expected.contains(name), "{expected}");
+        for (mark, end) in [("\u{feff}", "\n"), ("", "\r\n"), ("\u{feff}", "\r")] {
+            let text = format!("{mark}{}", text.replace('\n', end));
+            let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+            for bytes in
+                [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
+            {
+                assert_eq!(with(bytes), expected, "{name} {mark:?} {end:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The settings of Cloudflare's Wrangler.
+//!
+//! | setting | effect |
+//! |---|---|
+//! | `main` | the entry point |
+//! | `vars`, if they are text | variables of the service |
+//! | a directory of assets, without `main` | a site |
+//! | one that concerns only Cloudflare's account or Wrangler itself | none |
+//! | any other | a warning |
+
+use serde_json::Value;
+
+use super::javascript;
+use super::kind::{App, Kind};
+use super::processes::Variable;
+use super::site::{Fallback, Site};
+use crate::diagnostics::{Origin, Report};
+use crate::facts::Facts;
+use crate::formats::document::{Document, Invalid};
+use crate::formats::package::Package;
+
+/// Wrangler uses the first that exists.
+pub(super) const FILES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml"];
+const WITHOUT_EFFECT: [&str; 18] = [
+    "$schema",
+    "account_id",
+    "compatibility_date",
+    "compatibility_flags",
+    "dev",
+    "keep_names",
+    "keep_vars",
+    "logpush",
+    "minify",
+    "name",
+    "node_compat",
+    "observability",
+    "placement",
+    "preview_urls",
+    "send_metrics",
+    "upload_source_maps",
+    "usage_model",
+    "workers_dev",
+];
+const SITE_KEYS: [&[&str]; 3] =
+    [&["assets", "directory"], &["pages_build_output_dir"], &["site", "bucket"]];
+const NOT_FOUND: &str = "not_found_handling";
+
+pub(super) struct Wrangler {
+    name: &'static str,
+    text: String,
+    document: Result<Document, Invalid>,
+}
+
+impl Wrangler {
+    pub(super) fn find(facts: &Facts) -> Option<Self> {
+        let name = FILES.into_iter().find(|name| facts.has_file(name))?;
+        let read = facts.required_text(name).map(Option::unwrap_or_default);
+        let unread = |error| Invalid { origin: Origin::file(name), reason: format!("{error}") };
+        let document = read.clone().map_err(unread).and_then(|text| Document::parse(name, &text));
+        Some(Self { name, text: read.unwrap_or_default(), document })
+    }
+
+    /// The existing file that `main` names.
+    pub(super) fn main(&self, facts: &Facts) -> Option<(String, Origin)> {
+        let Ok(document) = &self.document else {
+            // A mistake elsewhere in the file does not hide the entry point.
+            return (1..).zip(self.text.lines()).find_map(|(number, line)| {
+                let (key, value) = line.split_once([':', '='])?;
+                let value = value.split(['"', '\'']).nth(1)?;
+                (key.trim_matches([' ', '\t', '{', '"']) == "main").then_some(())?;
+                Some((javascript::source_of(facts, value)?, Origin::line(self.name, number)))
+            });
+        };
+        let file = javascript::source_of(facts, document.value["main"].as_str()?)?;
+        Some((file, document.origin(&["main"])))
+    }
+
+    /// The site of a project that has no Worker.
+    pub(super) fn site(&self, package: &Package) -> Option<(Site, Origin)> {
+        let document = self.document.as_ref().ok().filter(|it| it.value["main"].is_null())?;
+        let text = |keys: &[&str]| keys.iter().fold(&document.value, |it, key| &it[key]).as_str();
+        let (keys, directory) = SITE_KEYS.into_iter().find_map(|keys| Some((keys, text(keys)?)))?;
+        let fallback = match text(&["assets", NOT_FOUND]) {
+            Some("single-page-application") => Fallback::Always,
+            None if package.builds_site() || keys.len() == 1 => Fallback::WithoutErrorPage,
+            _ => Fallback::Never,
+        };
+        let directory = directory.trim_start_matches("./").trim_end_matches('/');
+        let directory = Some(if directory.is_empty() { "." } else { directory }.to_owned());
+        Some((Site { directory, fallback }, document.origin(keys)))
+    }
+
+    pub(super) fn variables(&self) -> Vec<Variable> {
+        let Ok(document) = &self.document else { return Vec::new() };
+        let all = document.value["vars"].as_object().into_iter().flatten();
+        let variable = |(name, value): (&String, &Value)| {
+            let origin = document.origin(&["vars", name]);
+            Some(Variable { name: name.clone(), value: value.as_str()?.to_owned(), origin })
+        };
+        all.filter(|(name, _)| is_variable_name(name)).filter_map(variable).collect()
+    }
+
+    /// Names each setting that `kind` does not follow.
+    pub(super) fn check(&self, facts: &Facts, kind: &Kind, report: &mut Report) {
+        for other in FILES.into_iter().filter(|name| *name != self.name && facts.has_file(name)) {
+            let text = format!("the file is not used, because {} comes first", self.name);
+            report.warn(&Origin::file(other), text);
+        }
+        let document = match &self.document {
+            Ok(document) => document,
+            Err(Invalid { origin, reason }) => {
+                let text = format!(
+                    "the file is invalid ({reason}), so its settings do not apply; building: {kind}"
+                );
+                return report.warn(origin, text);
+            }
+        };
+        let main = self.main(facts).map(|(file, _)| App::JavaScript(file));
+        let site = self.site(&facts.package).map(|(site, _)| site);
+        let is_site = matches!(kind, Kind::Site(own) if Some(own) == site.as_ref());
+        for (key, value) in document.value.as_object().into_iter().flatten() {
+            let mut warn = |keys: &[&str], text: &str| {
+                report.warn(&document.origin(keys), format!("`{}` {text}", keys.join(".")));
+            };
+            let members = value.as_object().into_iter().flatten();
+            match (key.as_str(), kind) {
+                ("main", Kind::App(app)) if Some(app) == main.as_ref() => {}
+                ("main", _) if main.is_some() => warn(&[key], &format!("is not used; building: {kind}")),
+                ("main", _) => {
+                    warn(&[key], &format!("is not a script of the project; building: {kind}"));
+                }
+                ("vars", Kind::App(App::JavaScript(_))) if value.is_object() => members
+                    .filter(|(name, value)| !value.is_string() || !is_variable_name(name))
+                    .for_each(|(name, _)| warn(&[key, name], "is not set: a variable must be text, with a name of letters, digits and `_`")),
+                ("assets" | "site" | "pages_build_output_dir", _) if is_site => members
+                    .filter(|(name, _)| !["directory", "bucket", NOT_FOUND].contains(&name.as_str()))
+                    .for_each(|(name, _)| warn(&[key, name], "does not apply in Skep")),
+                _ if WITHOUT_EFFECT.contains(&key.as_str()) => {
+                    report.choose("no effect", key, &document.origin(&[key]));
+                }
+                _ => warn(&[key], &format!("does not apply in Skep{}", alternative(key))),
+            }
+        }
+    }
+}
+
+fn is_variable_name(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+}
+
+fn alternative(key: &str) -> &'static str {
+    match key {
+        "kv_namespaces" => "; use `store` from the module `skep`",
+        "d1_databases" => "; use `database` from the module `skep`",
+        "triggers" => "; add a service with `x-skep.schedule` to a compose file",
+        "route" | "routes" => "; set `x-skep.routes` in a compose file",
+        "assets" | "site" => {
+            "; build the directory as a service with the target `static:DIRECTORY`"
+        }
+        "env" => "; only the top-level settings do",
+        _ => "",
+    }
+}

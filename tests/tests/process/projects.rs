@@ -1,0 +1,166 @@
+//! Projects that were written for other tools: Procfiles and lock files.
+
+use anyhow::{Result, ensure};
+use skep_tests::{Daemon, free_port, http, wait_for};
+
+use crate::pages::write_files;
+use crate::source_apps::{add_interpreter, shell};
+
+const NODE: [(&str, &str); 6] = [
+    ("Procfile", "release: node migrate.js && node seed.js\r\nweb: WORD=rows npm start\r\nworker: node jobs.js 3\r\n"),
+    ("package.json", r#"{"type": "module", "main": "jobs.js", "scripts": {"start": "node api.js"}}"#),
+    ("migrate.js", "import { database } from 'skep'; database().execute('CREATE TABLE IF NOT EXISTS t (n)')"),
+    ("seed.js", "import { database } from 'skep'; database().execute('INSERT INTO t VALUES (10)')"),
+    (
+        "jobs.js",
+        "import { database } from 'skep';
+         database().execute('INSERT INTO t VALUES (?)', Number(process.argv[2])); setInterval(() => {}, 1000)",
+    ),
+    (
+        "api.js",
+        "import { database } from 'skep';
+         const sum = () => database().execute('SELECT sum(n) AS n FROM t')[0].n;
+         export default { fetch: () => new Response(`${process.env.WORD} ${sum()}`) }",
+    ),
+];
+const PYTHON: [(&str, &str); 5] = [
+    (
+        "Procfile",
+        "release: python migrate.py\nweb: WORD=rows gunicorn -b :$PORT api:serve\nworker: python -m jobs 3\n",
+    ),
+    ("app.py", "app = 'an old prototype'"),
+    (
+        "migrate.py",
+        "from skep.db import connect\nwith connect('default') as db:\n \
+         db.execute('CREATE TABLE IF NOT EXISTS t (n)')\n db.execute('INSERT INTO t VALUES (10)')",
+    ),
+    (
+        "jobs.py",
+        "import sys, time\nfrom skep.db import connect\nwith connect('default') as db:\n \
+         db.execute('INSERT INTO t VALUES (?)', [int(sys.argv[1])])\nwhile True: time.sleep(1)",
+    ),
+    (
+        "api.py",
+        "import os\nfrom skep.db import connect\ndef serve(environ, start):\n start('200 OK', [])\n \
+         n = connect('default').execute('SELECT sum(n) FROM t').fetchone()[0]\n \
+         return [f'{os.environ[\"WORD\"]} {n}'.encode()]",
+    ),
+];
+
+fn write(daemon: &Daemon, directory: &str, files: &[(&str, &str)]) -> Result<()> {
+    let files =
+        Vec::from_iter(files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())));
+    write_files(&daemon.dir().join(directory), &files)
+}
+
+/// Deploys the project, and then a version whose `migration` fails.
+fn check_procfile(daemon: &Daemon, files: &[(&str, &str)], migration: &str) -> Result<()> {
+    write(daemon, "shop", files)?;
+    let plan = shell(daemon, "cd shop; SKEP_HOST=unix:///missing skep build --plan 2>&1")?;
+    let causes = ["Procfile:1", "Procfile:2", "Procfile:3"];
+    ensure!(causes.iter().all(|it| plan.contains(it)) && !plan.contains("Warning"), "{plan}");
+    let output = shell(daemon, "cd shop; skep stack deploy --build shop")?;
+    ensure!(output.matches("Loaded image").count() == 1, "{output}");
+    let port = free_port()?;
+    shell(daemon, &format!("skep service update --publish-add {port}:80 shop_web"))?;
+    let sum = || Ok(http::get(port, "/")?.body);
+    // The migration adds 10 each time that it runs, and the worker 3.
+    wait_for("all three processes", sum, |body| body.starts_with("rows ") && body.ends_with('3'))?;
+
+    write(daemon, "shop", &[(migration, "missing_function()")])?;
+    let output = shell(daemon, "cd shop; ! skep stack deploy --build shop 2>&1")?;
+    ensure!(output.contains("shop_release failed"), "{output}");
+    wait_for("the old version", sum, |body| body.ends_with('3'))?;
+    shell(daemon, "skep stack rm shop").map(drop)
+}
+
+fn with_interpreter(language: &str) -> Result<Daemon> {
+    let daemon = Daemon::start_swarm()?;
+    add_interpreter(&daemon, language).map(|()| daemon)
+}
+
+#[test]
+fn a_procfile_alone_runs_a_server_a_worker_and_a_release_in_python() -> Result<()> {
+    check_procfile(&with_interpreter("Python")?, &PYTHON, "migrate.py")
+}
+
+#[test]
+fn a_procfile_alone_runs_a_server_a_worker_and_a_release_in_javascript() -> Result<()> {
+    check_procfile(&with_interpreter("JavaScript")?, &NODE, "migrate.js")
+}
+
+/// `lock` writes a lock file for `ms` 2.1.2, although package.json allows 2.1.3.
+fn check_lock(daemon: &Daemon, manager: &str, lock: &str) -> Result<()> {
+    let package = r#"{"name": "a", "dependencies": {"ms": "2.1.2"},
+        "scripts": {"build": "mkdir -p dist && node app.js > dist/index.html"}}"#;
+    let app = "console.log(require('ms/package.json').version)";
+    write(daemon, manager, &[("package.json", package), ("app.js", app)])?;
+    let site = "skep build -t site --target static:dist >&2; cat dist/index.html";
+    let script = format!(
+        "cd {manager}; YARN_NPM_REGISTRY_SERVER=$(npm config get registry); export YARN_NPM_REGISTRY_SERVER
+         {{ {lock}; }} >&2; rm -rf node_modules; sed -i 's/\"2.1.2\"/\"^2.1.0\"/' package.json
+         skep build -t app --target app.js >&2; skep run --rm app node app.js; test ! -e node_modules
+         {site}"
+    );
+    assert_eq!(shell(daemon, &script)?, "2.1.2\n2.1.2\n", "{manager}");
+    Ok(())
+}
+
+#[test]
+fn locked_packages_are_installed_by_their_own_manager_in_javascript() -> Result<()> {
+    let daemon = with_interpreter("JavaScript")?;
+    let pnpm =
+        "npx -y pnpm@10 install; sed -i 's/specifier: 2.1.2/specifier: ^2.1.0/' pnpm-lock.yaml";
+    check_lock(&daemon, "pnpm", pnpm)?;
+    check_lock(&daemon, "npm", "npm install")?;
+    let script = "cd npm; site() { skep build -t site --target static:dist \"$@\" >&2; cat dist/index.html; }
+        npm install --package-lock-only ms@2.1.3 >&2; site
+        sed -i 's/\"name\":/\"edited\": true, &/' node_modules/ms/package.json
+        echo \"console.log(require('ms/package.json').edited)\" > app.js; site; site --no-cache";
+    assert_eq!(shell(&daemon, script)?, "2.1.3\ntrue\nundefined\n");
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn yarn_and_bun_install_their_locked_packages() -> Result<()> {
+    let daemon = with_interpreter("JavaScript")?;
+    check_lock(
+        &daemon,
+        "yarn",
+        "npx -y yarn@1 install; sed -i 's/^ms@2.1.2/ms@^2.1.0/' yarn.lock",
+    )?;
+    let berry = "echo 'nodeLinker: node-modules' > .yarnrc.yml; touch yarn.lock
+        YARN_ENABLE_IMMUTABLE_INSTALLS=0 npx -y -p @yarnpkg/cli-dist@4 yarn install
+        sed -i '/resolution/!s/npm:2.1.2/npm:^2.1.0/' yarn.lock";
+    check_lock(&daemon, "berry", berry)?;
+    check_lock(
+        &daemon,
+        "bun",
+        "npx -y bun@1 install; sed -i 's/: \"2.1.2\"/: \"^2.1.0\"/' bun.lock",
+    )
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn poetry_pdm_and_pipenv_decide_the_python_packages() -> Result<()> {
+    let daemon = with_interpreter("Python")?;
+    shell(&daemon, "python3 -m venv env; env/bin/pip install --quiet uv")?;
+    let project = "[project]\nname = 'a'\nversion = '1'\nrequires-python = '>=3.9,<3.14'\ndependencies = ['six>=1.15']\n";
+    // Each tool keeps the older version that it has locked once the range allows a newer one.
+    for (tool, manifest, text, relock) in [
+        ("poetry", "pyproject.toml", project, "poetry lock"),
+        ("pdm", "pyproject.toml", project, "pdm lock --update-reuse"),
+        ("pipenv", "Pipfile", "[packages]\nsix = '>=1.15'\n", "pipenv --version"),
+    ] {
+        let job = "import six; print(six.__version__)";
+        write(&daemon, tool, &[(manifest, &text.replace(">=1.15", "==1.15")), ("job.py", job)])?;
+        let script = format!(
+            "cd {tool}; export POETRY_VIRTUALENVS_CREATE=false WORKON_HOME=$PWD/../envs UV_SYSTEM_CERTS=1
+             ../env/bin/uvx {tool} lock >&2; sed -i 's/==1.15/>=1.15/' {manifest}; ../env/bin/uvx {relock} >&2
+             skep build -t app >&2; skep run --rm app python job.py"
+        );
+        assert_eq!(shell(&daemon, &script)?, "1.15.0\n", "{tool}");
+    }
+    Ok(())
+}
