@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, LogIdOptionExt};
 use skep_api::{ErrorKind, essential_task};
@@ -116,29 +117,32 @@ impl Group {
         Self::start(config, OpenMode::Recover).await
     }
 
-    async fn start(config: GroupConfig, mode: OpenMode) -> Result<Self, GroupError> {
-        let log = Box::pin(Log::open(&config, mode)).await?;
-        let member = Arc::new(Member::new(config, log));
-        let finished = CancellationToken::new();
-        let group = Self {
-            member: member.clone(),
-            finished: finished.clone(),
-            _stop_on_drop: Arc::new(member.shell.stop.clone().drop_guard()),
-        };
-        let needs_verification = member.needs_verification();
-        let mut loops = if needs_verification { None } else { member.participate().await };
-        tokio::spawn(essential_task(async move {
-            let _finished = finished.drop_guard();
-            let known = member.membership();
-            if needs_verification && member.shell.verify_restart(&known).await {
-                loops = member.participate().await;
-            }
-            if let Some(loops) = loops {
-                Box::pin(loops).await;
-            }
-            member.finish().await;
-        }));
-        Ok(group)
+    /// Boxed, or each crate that opens a group would compile all of Raft again.
+    fn start(config: GroupConfig, mode: OpenMode) -> BoxFuture<'static, Result<Self, GroupError>> {
+        Box::pin(async move {
+            let log = Box::pin(Log::open(&config, mode)).await?;
+            let member = Arc::new(Member::new(config, log));
+            let finished = CancellationToken::new();
+            let group = Self {
+                member: member.clone(),
+                finished: finished.clone(),
+                _stop_on_drop: Arc::new(member.shell.stop.clone().drop_guard()),
+            };
+            let needs_verification = member.needs_verification();
+            let mut loops = if needs_verification { None } else { member.participate().await };
+            tokio::spawn(essential_task(async move {
+                let _finished = finished.drop_guard();
+                let known = member.membership();
+                if needs_verification && member.shell.verify_restart(&known).await {
+                    loops = member.participate().await;
+                }
+                if let Some(loops) = loops {
+                    Box::pin(loops).await;
+                }
+                member.finish().await;
+            }));
+            Ok(group)
+        })
     }
 
     /// Founds the group with this member alone. Does nothing if it already knows any members.

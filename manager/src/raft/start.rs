@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::{BasicNode, RaftMetrics, ServerState, StorageHelper};
 use skep_api::{Error, ErrorKind, Id, Node};
 use skep_wire::pb;
@@ -59,7 +60,20 @@ impl Group {
     /// The only member of a group is the leader when this returns, and has applied its whole log.
     /// Other existing members participate once their peers have confirmed that the disk was not
     /// rolled back.
-    pub(crate) async fn start(
+    ///
+    /// The future is boxed, so that Raft is compiled here and not in the crate that awaits a manager.
+    pub(crate) fn start(
+        db: Arc<Db>,
+        reader: Arc<StoreReader>,
+        dir: PathBuf,
+        node: (Id<Node>, u32),
+        links: Links,
+        mode: StartMode,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        Box::pin(Self::open(db, reader, dir, node, links, mode))
+    }
+
+    async fn open(
         db: Arc<Db>,
         reader: Arc<StoreReader>,
         dir: PathBuf,

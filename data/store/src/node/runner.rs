@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use skep_api::{Id, StoreHome, StoreRecord, TenantGrant};
 use skep_runtime::StoreResult;
@@ -22,6 +23,15 @@ use crate::transfer::{send_and_fence, send_round};
 impl NodeStores {
     /// Runs a job, if the leader still waits for it.
     pub async fn run_job(self: Arc<Self>, offer: pb::StoreJob) {
+        self.run_boxed(offer).await;
+    }
+
+    /// Boxed, or the worker would compile every job again.
+    fn run_boxed(self: Arc<Self>, offer: pb::StoreJob) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_offer(offer))
+    }
+
+    async fn run_offer(self: Arc<Self>, offer: pb::StoreJob) {
         let (replies, queued) = mpsc::channel(1);
         let sent = stream::iter([Reply::Job(offer.id)]).chain(ReceiverStream::new(queued));
         let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });

@@ -1,7 +1,8 @@
 //! Routes other nodes' streams to this node's own stores or to the group.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
+use futures_util::future::BoxFuture;
 use skep_api::{Id, Node, StoreRecord};
 
 use crate::home::Home;
@@ -23,11 +24,7 @@ impl StoreServer {
         path: &dyn PathWatch,
         stream: Box<dyn Stream>,
     ) {
-        if let Some(replicas) = self.replicas.upgrade().filter(|replicas| replicas.lists(id)) {
-            Box::pin(replicas.serve_store(node, None, id, path, stream)).await;
-        } else if let Some(home) = self.home.upgrade() {
-            home.serve(node, id, stream).await;
-        }
+        self.serve(node, Some(id), path, stream).await;
     }
 
     /// Serves a stream of `node` to the group of replicated stores.
@@ -37,8 +34,29 @@ impl StoreServer {
         path: &dyn PathWatch,
         stream: Box<dyn Stream>,
     ) {
-        if let Some(replicas) = self.replicas.upgrade() {
-            replicas.serve(node, path, stream).await;
-        }
+        self.serve(node, None, path, stream).await;
+    }
+
+    /// Serves a store, or else the group. Boxed, or the worker would compile the servers again.
+    fn serve<'a>(
+        &'a self,
+        node: Id<Node>,
+        store: Option<Id<StoreRecord>>,
+        path: &'a dyn PathWatch,
+        stream: Box<dyn Stream>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let is_for_group = |replicas: &Arc<Replicas>| store.is_none_or(|id| replicas.lists(id));
+            if let Some(replicas) = self.replicas.upgrade().filter(is_for_group) {
+                match store {
+                    Some(id) => Box::pin(replicas.serve_store(node, None, id, path, stream)).await,
+                    None => replicas.serve(node, path, stream).await,
+                }
+            } else if let Some(id) = store
+                && let Some(home) = self.home.upgrade()
+            {
+                home.serve(node, id, stream).await;
+            }
+        })
     }
 }
