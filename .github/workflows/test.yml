@@ -15,10 +15,6 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
-    env:
-      CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_DEBUG: 0
-      CARGO_PROFILE_TEST_DEBUG: 0
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
@@ -30,4 +26,12 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends python3-venv docker.io
           rustup component add clippy rustfmt
-      - run: cargo xtask test
+      # `.ci/cache` has its own keys, so each run starts from the latest archives.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/skep/ci
+            /usr/local/cargo/registry
+          key: test-${{ github.run_id }}
+          restore-keys: test-
+      - run: bash .ci/run

@@ -13,10 +13,10 @@ const EXEMPT: &str = include_str!("../../tests/lint/exempt.txt");
 /// Runs shellcheck, actionlint, ruff and mypy, then eslint and `tsc --checkJs`.
 pub(crate) fn check() -> Result<()> {
     if found("shellcheck") {
-        let shell = files(&["packaging/*.sh", "packaging/debian/p*"])?;
+        let shell = files(&[".ci/*", "packaging/*.sh", "packaging/debian/p*"])?;
         run(Command::new("shellcheck").current_dir(repository()).args(shell))?;
     } else {
-        println!("skipped without shellcheck: the packaging scripts");
+        println!("skipped without shellcheck: the shell scripts");
     }
     if found("actionlint") {
         run(Command::new("actionlint").current_dir(repository()))?;
