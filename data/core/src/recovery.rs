@@ -6,7 +6,8 @@
 //! | none is usable, or they are of different groups and none was chosen | is refused |
 //! | otherwise | starts a new group from the chosen one, or the longest intact one, or the longest |
 //!
-//! A retired copy is not usable: the table that has its node delete it may be on its way.
+//! A retired copy is not usable: the table that has its node delete it may be on its way. Nor is an
+//! empty one: its node could not start the group, and the other members would have left the old one.
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub struct Survivor {
 
 impl Survivor {
     /// The copy of `group` on `node`, whose log ends at `position`. A node `leads` only while a
-    /// majority follows it.
+    /// majority follows it. The position 0 means that the copy is empty.
     pub fn new(node: Id<Node>, group: Id<StoreGroup>, position: u64, leads: bool) -> Self {
         Self { node, age: None, group, position, leads, is_intact: position > 0 }
     }
@@ -72,6 +73,10 @@ impl Survivor {
             .collect()
     }
 
+    fn is_empty(&self) -> bool {
+        self.position == 0
+    }
+
     fn is_retired(&self, current: Option<&StoreGroup>) -> bool {
         current.is_some_and(|group| group.retired.get(&self.node) == Some(&self.group))
     }
@@ -92,12 +97,15 @@ pub fn choose_survivor(
     let mut eligible = Vec::from_iter(copies.iter().copied());
     eligible
         .retain(|copy| !copy.is_retired(current) && chosen.is_none_or(|node| node == copy.node));
+    let (empty, eligible): (Vec<_>, Vec<_>) = eligible.into_iter().partition(Survivor::is_empty);
     let Some(best) = eligible.iter().copied().max_by_key(|copy| (copy.is_intact, copy.position))
     else {
         let holder = chosen.map_or("no available node has a".to_owned(), |node| {
             format!("node {} has no", host_name(node))
         });
-        return Err(refused(format!("{holder} usable copy of the replicated stores")).hint(
+        let empty = empty.iter().map(|it| format!("; the copy on {} is empty", host_name(it.node)));
+        let empty = String::from_iter(empty);
+        return Err(refused(format!("{holder} usable copy of the replicated stores{empty}")).hint(
             "start a node that has one and name it with `--from`, or restore each store with \
              `skep store restore` or `skep store import --force --node NODE`",
         ));
@@ -174,6 +182,20 @@ mod tests {
             assert_eq!(chosen, copies[expected]);
             assert_eq!(chosen.passed_over(&copies, &name).len(), expected);
         }
+    }
+
+    #[test]
+    fn no_recovery_starts_from_an_empty_copy() {
+        let copy = |node, group, position| {
+            let copy = Survivor::new(Id::from_u128(node), Id::from_u128(group), position, false);
+            Survivor { is_intact: false, ..copy }
+        };
+        let (empty, damaged) = (copy(1, 7, 0), copy(2, 6, 9));
+        let choose = |copies: &[_], node| choose_survivor(None, copies, node, &|_| "n1".to_owned());
+        for refusal in [choose(&[empty], None), choose(&[empty, damaged], Some(empty.node))] {
+            assert!(refusal.unwrap_err().message.ends_with("the copy on n1 is empty"));
+        }
+        assert_eq!(choose(&[damaged, empty], None), Ok(damaged));
     }
 
     #[test]

@@ -126,6 +126,24 @@ fn a_store_survives_its_leader_a_wiped_node_a_replacement_and_a_lost_majority() 
 }
 
 #[test]
+fn a_recovery_from_a_member_without_data_is_refused_and_changes_nothing() -> Result<()> {
+    let mut swarm = swarm(3)?;
+    deploy(&swarm, "app", &format!("--label {} ", label(true)))?;
+    assert_eq!(call(&swarm, "increment/n")?, "1");
+    wait_for_copies(&swarm, &MEMBERS)?;
+    MEMBERS.into_iter().try_for_each(|node| swarm[node].kill())?;
+    std::fs::remove_dir_all(swarm["w3"].data().join("worker/replicas"))?;
+    swarm["w3"].restart()?;
+    let refusal = || match skep(&swarm, "store recover --force") {
+        Ok(output) => panic!("it has recovered: {output}"),
+        Err(refusal) => Ok(refusal.to_string()),
+    };
+    wait_for("the refusal", refusal, |text| text.contains("the copy on w3 is empty"))?;
+    ["w1", "w2"].into_iter().try_for_each(|node| swarm[node].restart())?;
+    wait_for("the store", || call(&swarm, "get/n"), |value| value == "1").map(drop)
+}
+
+#[test]
 fn a_store_is_converted_both_ways_under_writes_and_its_commands_work() -> Result<()> {
     let swarm = swarm(3)?;
     deploy(&swarm, "app", "")?;

@@ -88,6 +88,16 @@ impl Replicas {
         let _turn = self.directory_turn.lock().await;
         let found = Box::pin(self.survivor()).await.map_err(failed)?;
         let Some((owner, mut position, machine)) = found else { return Ok(()) };
+        // A member that has missed the creation of every store has a log, but no data.
+        let expects_stores = self.table.borrow().as_ref().is_none_or(|table| {
+            !table.group.members.contains(&self.node) || !table.stores.hosted.is_empty()
+        });
+        if self.serving_term(owner.group).is_none()
+            && !survey::has_stores(&machine).await.map_err(failed)?
+            && expects_stores
+        {
+            position = 0;
+        }
         let progress = Notify::new();
         let report = async {
             while streams.send_piece(Vec::new()).await.is_ok() {

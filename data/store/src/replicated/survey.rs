@@ -26,6 +26,24 @@ struct Pending {
     pages_min: BTreeMap<StoreFile, u32>,
 }
 
+/// Whether there is any store once the log is applied. Fails if a recovery could not read the log.
+pub(super) async fn has_stores(machine: &Machine) -> io::Result<bool> {
+    let read = |copies: &Copies| {
+        let mut stores = BTreeSet::from_iter(copies.all().into_iter().map(|(id, _)| id));
+        replay_log(&copies.index.directory().join("log"), &mut |entry| {
+            let entry = Entry::decode(entry.data.clone()).ok_or(io::ErrorKind::InvalidData)?;
+            match entry.change {
+                Change::Create => stores.insert(entry.store),
+                Change::Remove => stores.remove(&entry.store),
+                _ => false,
+            };
+            Ok(())
+        })?;
+        Ok(!stores.is_empty())
+    };
+    machine.run(read).await
+}
+
 /// Fails unless all stores are intact once the log is applied. Notifies `progress` as it reads.
 pub(super) async fn check(machine: &Machine, progress: &Notify) -> io::Result<()> {
     for (id, pending) in machine.run(read_log).await? {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
-use skep_api::{Error, ErrorKind, Id, Node, Result, StoreHome, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, StoreHome, StoreRecord};
 use skep_manager_core::{StoreName, View, replication};
 use skep_wire::{pb, to_status, with_warnings};
 use tokio::sync::watch;
@@ -118,7 +118,11 @@ impl StoreService {
         let mut nodes = replication::possible_survivors(&view);
         nodes.extend(chosen);
         let (copies, unread) = self.find_copies(&view, nodes).await;
-        let survivor = replication::choose_survivor(&view, &copies, chosen)?;
+        let survivor =
+            replication::choose_survivor(&view, &copies, chosen).map_err(|mut error| {
+                error.message.extend(unread.iter().map(|why| format!("; {why}")));
+                error
+            })?;
         let mut warnings = survivor.warnings();
         warnings.extend(survivor.passed_over(&copies, &|node| replication::host_name(&view, node)));
         warnings.extend(unread);
@@ -130,11 +134,16 @@ impl StoreService {
         let node_name = node_name.unwrap_or_default();
         let mut writes = self.control.0.group.reader().watch();
         let serving = async {
-            while replication::group_outage(&self.control.view()).is_some() {
+            loop {
+                let view = self.control.view();
+                if replication::group_outage(&view).is_none() {
+                    return Some(());
+                }
+                view.node(survivor.node).filter(|node| node.status.state != NodeState::Down)?;
                 changed(&mut writes).await;
             }
         };
-        timeout(RECOVERY_TIMEOUT, serving).await.map_err(|_| {
+        timeout(RECOVERY_TIMEOUT, serving).await.ok().flatten().ok_or_else(|| {
             let message = format!("node {node_name} does not serve the replicated stores yet");
             Error::new(ErrorKind::Unavailable, message)
                 .hint("see its log and `skep store ls`; if it has failed, run this command again")

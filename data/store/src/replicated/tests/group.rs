@@ -354,9 +354,12 @@ async fn a_recovery_checks_each_page_that_the_log_does_not_replace() {
     let index = Index::read(follower.machine.0.index.directory()).unwrap().unwrap();
     let restarted = Machine::open(index).unwrap();
     assert!(is_intact(&restarted).await);
+    assert!(super::super::survey::has_stores(&restarted).await.unwrap());
     super::damage::spoil(copy(follower).lock().directory.join("sqlite.db"), 2 * 4096 + 100);
     assert!(!is_intact(&restarted).await);
     for member in &swarm.members {
         member.stop().await;
     }
+    std::fs::remove_dir_all(restarted.0.index.directory().join("log")).unwrap();
+    assert!(super::super::survey::has_stores(&restarted).await.is_err());
 }
