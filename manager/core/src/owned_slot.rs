@@ -9,6 +9,11 @@
 //! The *fallback* is the slot's last [established](skep_api::TaskStatus::is_established) task, from
 //! when it is told to stop until a later one is established. Its version stays live, and its node
 //! keeps all that it needs to run. Everything follows from the stored tasks.
+//!
+//! A node that has rolled a version back keeps its fallback for as long as the service has that
+//! finished release: see [`release`].
+
+pub(crate) mod release;
 
 use skep_api::{
     Availability, Compat, Id, Node, Service, Slot, SlotGrant, SpecVersion, Task, TaskState,
@@ -86,8 +91,12 @@ pub(crate) fn kept_version(
 
 /// Whether the service's current version must not replace the tasks of `slot`.
 pub(crate) fn is_held_back(view: &View, service: &Service, slot: Slot) -> bool {
+    has_returned(view, service, slot) || node_migration::awaited(view, service, slot).is_some()
+}
+
+/// Whether the node of `slot` has rolled the service's current version back.
+pub(crate) fn has_returned(view: &View, service: &Service, slot: Slot) -> bool {
     returned_to(view, service, slot, service.spec_version).is_some()
-        || node_migration::awaited(view, service, slot).is_some()
 }
 
 /// Whether the node of `task` has rolled it back, and its successor has the version before.
@@ -138,9 +147,15 @@ fn returned_to<'a>(
     planned: SpecVersion,
 ) -> Option<&'a Task> {
     let failed = stays(view, service).then(|| last_rolled_back(view, service.id, slot))??;
-    let applies = failed.spec_version == planned || gate::holds_update(view, service);
-    last_established(view, service.id, slot)
-        .filter(|last| applies && view.spec_of(last).is_some_and(|it| rollout::is_whole(view, it)))
+    let last = last_established(view, service.id, slot)?;
+    let kept = view.spec_of(last).filter(|it| rollout::is_whole(view, it))?;
+    // During a rotation, `planned` may be the same release with the content before.
+    let has_failed = |version| release::has_failed(view, service, version, failed, kept);
+    let applies = failed.spec_version == planned
+        || gate::holds_update(view, service)
+        || has_failed(service.spec_version)
+        || has_failed(planned);
+    applies.then_some(last)
 }
 
 fn owner<'a>(view: &'a View, task: &Task) -> Option<(&'a Service, &'a Node)> {

@@ -128,7 +128,8 @@ fn take_over(
         let (called, spec) = (&service.spec.name, rotation::rotated(&service.spec, &replacements));
         if rotation::misses_node(view, service, &replacements) {
             let message = format!(
-                "{base} cannot reach an unmigrated node of service {called} during another rotation"
+                "{base} cannot reach an unmigrated or outdated node of service {called} during \
+                 another rotation"
             );
             return Err(Error::new(skep_api::ErrorKind::FailedPrecondition, message)
                 .hint("repeat this when that rotation has completed or was rolled back"));

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::change::{Change, Key, Object};
 use crate::decide::outdated_slots;
+use crate::owned_slot::release::lasting_status;
 use crate::revise::revise;
 use crate::rollout::{self, Rollout};
 use crate::routes::maintenance;
@@ -173,7 +174,8 @@ pub(super) fn draft_update(
     }
     let is_forced = spec.task.force_update > service.spec.task.force_update;
     let job = if spec.is_scheduled() && !is_forced { service.job } else { next_iteration(service) };
-    let next = Service { job, ..revise(view, service, Arc::new(spec)) };
+    let update_status = lasting_status(view, service, &spec);
+    let next = Service { job, update_status, ..revise(view, service, Arc::new(spec)) };
     Ok(vec![Change::Update(Object::Service(next))])
 }
 
@@ -188,6 +190,7 @@ fn resumed(view: &View, service: &Service) -> Option<Change> {
         let message = "update completed".to_owned();
         UpdateStatus { state: UpdateState::Completed, message, ..status.clone() }
     });
+    let update_status = update_status.or_else(|| lasting_status(view, service, &service.spec));
     let under_way = status.state.is_in_progress();
     let spec_version = SpecVersion(service.meta.version);
     (!under_way && update_status != service.update_status).then(|| {

@@ -144,7 +144,8 @@ impl<'a> Refresh<'a> {
         let (outdated, is_held) =
             (Outdated::new(view, service), Rollout::holding(view, service).is_some());
         let is_left_behind = |task: &Task| {
-            node_migration::unmigrated(view, service, task.slot).is_some()
+            (node_migration::unmigrated(view, service, task.slot).is_some()
+                || owned_slot::has_returned(view, service, task.slot))
                 && !gate::holds_update(view, service)
         };
         stale.retain(|task| {

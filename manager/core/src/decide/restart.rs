@@ -368,7 +368,10 @@ fn succeeded<'a>(
     let runs = runs.filter(|task| several.is_some() && !is_old(task));
     let heir = runs.max_by_key(|task| age(task)).map(|task| age(task));
     // A slot that an update holds back may never get a task that is up to date.
-    let is_held = several.is_some() && heir.is_none() && Rollout::holding(view, service).is_some();
+    let is_held_back = |task: &&Task| owned_slot::is_held_back(view, service, task.slot);
+    let is_held = several.is_some()
+        && heir.is_none()
+        && (Rollout::holding(view, service).is_some() || live.first().is_some_and(is_held_back));
     let running = live.iter().filter(|task| is_held && task.status.state == TaskState::Running);
     let newest = running.map(|task| age(task)).max();
     let over = live.iter().filter(|task| {

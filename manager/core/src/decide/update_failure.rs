@@ -9,6 +9,7 @@ use skep_api::{
 use super::update::{outdated_slots, with_status};
 use super::{gate, is_up_to_date, replicated, restart};
 use crate::change::{Change, Object};
+use crate::live::rotation;
 use crate::revise::revise;
 use crate::store::View;
 use crate::{rollback_workload, rollout};
@@ -71,9 +72,10 @@ pub(super) fn stop(
         });
         // They stop first, because the rollback does not wait for tasks that run.
         let stops = restart::running_beside_heirs(view, &back);
+        let restored = rotation::of_write(view, service, &back);
         let changes = vec![Change::Update(Object::Service(back))];
         match admit_rollback(view, service, &changes) {
-            Ok(()) => return [stops, changes].concat(),
+            Ok(()) => return [stops, changes, Vec::from_iter(restored)].concat(),
             Err(error) => because = format!("{because}; cannot roll back: {}", error.message),
         }
     }

@@ -5,6 +5,7 @@
 //! | is in the middle of a release | get the new content, so no abort or failure restores the old |
 //! | is not | keep theirs: the rotation is an update, and is rolled back if its tasks fail |
 //! | is not, but a node has yet to migrate | that node's version gets a new secret, since no update reaches it |
+//! | is not, but a node keeps an earlier release or may return to one | that release gets the new content, and the old again if the rotation is rolled back |
 //! | gets another update while that rotation is in progress | get the new content then |
 //!
 //! The store rewrites its specs of those versions when the [`Rotation`] record is written, and
@@ -21,6 +22,7 @@ use super::live_versions;
 use crate::admit::version;
 use crate::change::{Change, Key, Object};
 use crate::decide::{Outdated, gate, is_failure, node_migration};
+use crate::owned_slot::{self, release};
 use crate::rollout::{self, Rollout, replaces_tasks};
 use crate::store::View;
 
@@ -100,7 +102,7 @@ pub(crate) fn during_release(
         // The record may also name the version that a rollback restores, which must not change.
         let mut own = replacements.to_vec();
         own.retain(|it| previous.is_none_or(|spec| rotated(spec, slice::from_ref(it)) == **spec));
-        changes.extend(for_unmigrated(view, stored, &own));
+        changes.extend(for_left_behind(view, stored, &own));
         return;
     }
     let mut next = match changes.first() {
@@ -116,17 +118,18 @@ pub(crate) fn during_release(
     }
 }
 
-/// Whether [`during_release`] would leave an old secret on a node that has yet to migrate.
+/// Whether [`during_release`] would leave an old secret on a node that no update reaches.
 pub(crate) fn misses_node(view: &View, stored: &Service, replacements: &[Replacement]) -> bool {
     let Some(previous) = rollout::previous_spec(view, stored) else { return false };
     let mut left_out = replacements.to_vec();
     left_out.retain(|it| rotated(previous, slice::from_ref(it)) != **previous);
     between(view, previous, &stored.spec).is_some_and(|it| !it.is_empty())
-        && for_unmigrated(view, stored, &left_out).is_some()
+        && for_left_behind(view, stored, &left_out).is_some()
 }
 
-/// The record that rotates a secret in the versions that nodes keep until they have migrated.
-fn for_unmigrated(view: &View, stored: &Service, replacements: &[Replacement]) -> Option<Change> {
+/// The record that rotates a secret in the versions that nodes keep until they have migrated, and
+/// any content in the [`earlier_releases`].
+fn for_left_behind(view: &View, stored: &Service, replacements: &[Replacement]) -> Option<Change> {
     let kept = view
         .tasks_of(stored.id)
         .filter_map(|task| node_migration::unmigrated(view, stored, task.slot))
@@ -136,6 +139,69 @@ fn for_unmigrated(view: &View, stored: &Service, replacements: &[Replacement]) -
             })
         });
     let mut versions: BTreeSet<u64> = kept.map(|task| task.spec_version.0).collect();
+    let earlier = earlier_releases(view, stored);
+    versions.extend(earlier.filter(|it| rotated(it.1, replacements) != *it.1).map(|it| it.0));
+    record(view, stored, versions, replacements)
+}
+
+/// The record that gives the [`earlier_releases`] the secrets that the write of `next` exchanges, by
+/// whatever command. A rollback also undoes the rotation of a config.
+pub(crate) fn of_write(view: &View, stored: &Service, next: &Service) -> Option<Change> {
+    let (old, new) = (&stored.spec.task.component, &next.spec.task.component);
+    if !owned_slot::stays(view, stored)
+        || (old.secrets == new.secrets && old.configs == new.configs)
+    {
+        return None;
+    }
+    let undoes = rollout::is_rolling_back(next)
+        && between(view, &stored.spec, &next.spec).is_some()
+        && Rollout::of(view, stored).is_some();
+    if !undoes && !release::is_same(&stored.spec, &next.spec) {
+        return None;
+    }
+    let pairs = version::references(old).zip(version::references(new));
+    let exchanged = Vec::from_iter(pairs.filter(|(old, new)| old != new));
+    let (mut versions, mut replacements) = (BTreeSet::new(), Vec::new());
+    for (number, spec) in earlier_releases(view, stored) {
+        for own in version::references(&spec.task.component) {
+            let is_it = |old: Key| old == own || version::are_versions(view, old, own);
+            let new = exchanged.iter().find(|it| is_it(it.0)).map(|it| it.1);
+            if let Some(it) = new.and_then(|new| Replacement::new(own, new, name_in(next, new)?)) {
+                versions.insert(number);
+                replacements.push(it);
+            }
+        }
+    }
+    record(view, stored, versions, &replacements)
+}
+
+/// The view lacks an object that the same request creates.
+fn name_in(service: &Service, key: Key) -> Option<&str> {
+    let component = &service.spec.task.component;
+    let secrets = component.secrets.iter().map(|it| (Key::Secret(it.id), it.name.as_str()));
+    let configs = component.configs.iter().map(|it| (Key::Config(it.id), it.name.as_str()));
+    secrets.chain(configs).find(|it| it.0 == key).map(|it| it.1)
+}
+
+/// The other releases that owned slots run or may return to, except the one that a rollback restores.
+fn earlier_releases<'a>(
+    view: &'a View,
+    stored: &'a Service,
+) -> impl Iterator<Item = (u64, &'a ServiceSpec)> {
+    let restored = Rollout::of(view, stored).map(Rollout::previous);
+    let live = owned_slot::stays(view, stored).then(|| live_versions(view, stored));
+    let live = live.into_iter().flatten().filter(move |it| it.number != restored);
+    live.filter(|it| !release::is_same(it.spec, &stored.spec))
+        .filter_map(|it| Some((it.number?.0, &**it.spec)))
+}
+
+/// The record that applies `replacements` to `versions`, if there are any.
+fn record(
+    view: &View,
+    stored: &Service,
+    mut versions: BTreeSet<u64>,
+    replacements: &[Replacement],
+) -> Option<Change> {
     versions.first()?;
     let key = stored.id.to_string();
     versions.extend(view.get::<Rotation>(&key).into_iter().flat_map(|it| &it.versions));

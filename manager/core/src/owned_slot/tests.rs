@@ -8,6 +8,8 @@ use crate::{Change, FEATURE_LEVEL, Object, admit_rotate_secret, assignments, liv
 
 const STAYS: &str = "label=skep.stay_on_disconnect:true";
 const LATER: &str = "run\nwait 30\nrun\nwait 30\nrun";
+const RETURNS: &str =
+    "node n1 ready\ndecide\nstate web.n1 ready\ndecide\nstate web.n1/a shutdown\ndecide";
 
 /// Runs `script` with two nodes that own their slots, and no history to spare.
 fn devices(script: &str) -> Cluster {
@@ -36,13 +38,18 @@ fn image_after(swarm: &mut Cluster, script: &str) -> String {
     spec.map(|spec| spec.task.component.image.clone()).unwrap_or_default()
 }
 
-/// An update that completed without n1, whose new task is now to start.
-fn catching_up(settings: &str) -> Cluster {
-    let mut swarm = devices(&format!(
-        "secret key\nsvc web mode=global update.action=rollback {STAYS} {settings}\nrun
+/// An update that completed without n1.
+fn missing_a_release(settings: &str) -> Cluster {
+    devices(&format!(
+        "secret key\nconfig file\nsvc web mode=global update.action=rollback {STAYS} {settings}\nrun
          node n1 down\nrun\nupdate web image=web:2\n{LATER}"
-    ));
-    swarm.run("node n1 ready\ndecide\nstate web.n1 ready\ndecide\nstate web.n1/a shutdown\ndecide");
+    ))
+}
+
+/// The same once n1 is back, and its new task is to start.
+fn catching_up(settings: &str) -> Cluster {
+    let mut swarm = missing_a_release(settings);
+    swarm.run(RETURNS);
     swarm
 }
 
@@ -96,6 +103,139 @@ fn a_node_that_rolls_back_after_the_update_keeps_its_version_until_the_next() {
         report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
         assert_eq!(image_after(&mut swarm, "run\nlead"), "web:1");
         assert_eq!(image_after(&mut swarm, "update web image=web:3"), "web:3");
+    }
+}
+
+/// A release that completed without n1, which has since tried it and rolled it back.
+fn rolled_back(settings: &str) -> Cluster {
+    let mut swarm = catching_up(&format!("secret=key config=file {settings}"));
+    report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
+    assert_eq!(image_after(&mut swarm, ""), "web:1");
+    swarm
+}
+
+/// The image, secret and config of each task that is to run on n1, and then on n2.
+fn fleet(swarm: &Cluster) -> Vec<String> {
+    let view = swarm.view();
+    let tasks = ["n1", "n2"].map(|node| view.tasks_on(view.find_node(node).unwrap().id));
+    let describe = |task: &Task| {
+        let it = &view.spec_of(task).unwrap().task.component;
+        format!("{} {} {}", it.image, it.secrets[0].name, it.configs[0].name)
+    };
+    tasks.into_iter().flatten().filter(|task| task.is_wanted()).map(describe).collect()
+}
+
+fn state(swarm: &Cluster) -> Option<UpdateState> {
+    Some(swarm.view().service_named("web").unwrap().update_status.as_ref()?.state)
+}
+
+fn rotate(swarm: &mut Cluster, name: &str, byte: u8) {
+    let (view, ids) = (swarm.view(), &mut swarm.ids);
+    let rotation = match name {
+        "file" => crate::admit_rotate_config(&view, name, vec![byte].into(), ids),
+        _ => admit_rotate_secret(&view, name, SecretBytes::new(vec![byte]), ids),
+    };
+    swarm.write(rotation.unwrap().0);
+}
+
+#[test]
+fn a_write_that_releases_nothing_leaves_a_node_that_rolled_back_alone() {
+    for write in [
+        "update web",
+        "update web label=note:a\nrun\nupdate web label=note:b\nrun\nupdate web",
+        "update web update.parallelism=2",
+        "update web constraint=node.hostname!=n3",
+        "update web label=note:a\nrun\nrollback web",
+    ] {
+        for history in [0, 5] {
+            let mut swarm = rolled_back("");
+            let tasks = |swarm: &Cluster| ["web.n1", "web.n2"].map(|slot| swarm.find(slot).id);
+            let before = tasks(&swarm);
+            swarm.run(&format!("history {history}\n{write}\n{LATER}"));
+            assert_eq!(tasks(&swarm), before, "{write}");
+            assert!(!state(&swarm).is_some_and(UpdateState::is_in_progress), "{write}");
+            assert_eq!(image_after(&mut swarm, "state web.n1 failed"), "web:1", "{write}");
+            assert_eq!(image_after(&mut swarm, "update web force=1"), "web:2", "{write}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_fails_after_such_a_write_rolls_back_alone() {
+    for (write, key) in [("update web", "key"), ("update web label=note:a", "key"), ("", "key-v2")]
+    {
+        let mut swarm = missing_a_release("secret=key config=file");
+        if write.is_empty() {
+            rotate(&mut swarm, "key", 101);
+        }
+        swarm.run(&format!("{write}\n{LATER}\n{RETURNS}"));
+        report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
+        swarm.run(LATER);
+        assert_eq!(fleet(&swarm), [1, 2].map(|it| format!("web:{it} {key} file")), "{write}");
+        assert_eq!(state(&swarm), Some(UpdateState::Completed), "{write}");
+    }
+}
+
+#[test]
+fn a_release_that_was_rolled_back_everywhere_is_tried_again() {
+    let mut swarm = rolled_back("");
+    swarm.run(&format!("history 5\nrollback web\n{LATER}"));
+    assert_eq!(image_after(&mut swarm, "update web image=web:2"), "web:2");
+}
+
+#[test]
+fn rotations_reach_a_node_that_rolled_back_and_keep_its_version() {
+    for order in ["stop-first", "start-first"] {
+        let mut swarm = rolled_back(&format!("update.order={order}"));
+        // Enough of them to remove the versions that the failed task had.
+        for (round, name) in (2..9).flat_map(|round| [(round, "key"), (round, "file")]) {
+            let old = swarm.find("web.n1").id;
+            rotate(&mut swarm, name, 100 + round);
+            swarm.run(LATER);
+            let fleet = fleet(&swarm);
+            assert!(fleet.len() == 2 && fleet[0].starts_with("web:1"), "{order}: {fleet:?}");
+            assert!(fleet.iter().all(|it| it.contains(&format!("{name}-v{round}"))), "{fleet:?}");
+            assert_ne!(swarm.find("web.n1").id, old);
+            assert_eq!(state(&swarm), Some(UpdateState::Completed), "{order} {name}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_rolled_back_follows_an_exchanged_secret_but_not_a_changed_config() {
+    let mut swarm = rolled_back("");
+    swarm.run("secret other\nconfig newer");
+    for (is_secret, expected) in [
+        (true, ["web:1 other file", "web:2 other file"]),
+        (false, ["web:2 other newer", "web:2 other newer"]),
+    ] {
+        let view = swarm.view();
+        let service = view.service_named("web").unwrap();
+        let mut spec = (*service.spec).clone();
+        let skep_api::ComponentSpec { secrets, configs, .. } = &mut spec.task.component;
+        if is_secret {
+            (secrets[0].id, secrets[0].name) =
+                (view.secret_named("other").unwrap().id, "other".into());
+        } else {
+            (configs[0].id, configs[0].name) =
+                (view.config_named("newer").unwrap().id, "newer".into());
+        }
+        let write = crate::ServiceWrite::Spec(Box::new(spec));
+        let changes = crate::admit_update_service(&view, service.id, service.meta.version, write);
+        swarm.write(changes.unwrap());
+        swarm.run(LATER);
+        assert_eq!(fleet(&swarm), expected);
+    }
+}
+
+#[test]
+fn a_failed_rotation_is_also_undone_on_a_node_that_rolled_back() {
+    for name in ["key", "file"] {
+        let mut swarm = rolled_back("");
+        rotate(&mut swarm, name, 101);
+        swarm.run(&format!("run\nstate web.n2 failed\n{LATER}"));
+        assert_eq!(fleet(&swarm), ["web:1 key file", "web:2 key file"], "{name}");
+        assert_eq!(state(&swarm), Some(UpdateState::RollbackCompleted), "{name}");
     }
 }
 

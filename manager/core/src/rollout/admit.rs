@@ -47,6 +47,7 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
             next.workload = restored_workload(view, stored, &next.spec);
         }
         let rotation = rotation::overtaken(view, stored, next);
+        let exchanged = rotation::of_write(view, stored, next);
         let key = next.id.to_string();
         let is_stored = |record: &Rollout| {
             view.get::<Rollout>(&key) == Some(record)
@@ -58,8 +59,12 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
             Some(record) => (index, Some(record.put(view, next))),
             None => (index + 1, view.remove_record::<Rollout>(&key)),
         };
-        let rotation = rotation.filter(|it| rotation::merge(it, changes).is_none());
-        changes.splice(index + 1..index + 1, rotation);
+        // In this order, or the previous version would follow both rotations.
+        for rotation in exchanged.into_iter().chain(rotation) {
+            if rotation::merge(&rotation, changes).is_none() {
+                changes.insert(index + 1, rotation);
+            }
+        }
         if let Some(change) = change.filter(|change| view.can_store(change)) {
             changes.insert(at, change);
         }
