@@ -193,7 +193,8 @@ async fn save(client: &Client, output: Option<&Path>, names: Vec<String>) -> Cli
 
 async fn prune(client: &Client, all: bool, force: bool) -> CliResult<()> {
     let which = if all { "all images" } else { "all untagged images" };
-    let warning = format!("WARNING! This will remove {which} that no service runs.");
+    let warning =
+        format!("WARNING! This will remove {which} that no service runs or would roll back to.");
     if !force && !system::confirmed(&warning)? {
         return Ok(());
     }

@@ -114,6 +114,10 @@ impl LocalManager for Local {
         self.manager.view().images_needed(None)
     }
 
+    fn rollback_images(&self) -> Vec<String> {
+        self.manager.rollback_images()
+    }
+
     fn check_image_removal(&self, name: &str, digest: &str) -> Result<()> {
         let view = self.manager.view();
         let is_it = |used: &str| used.ends_with(digest);

@@ -3,7 +3,7 @@
 //! Each is a record under the service's id, written together with the removal. This is outside the
 //! core because the stored form of a service is protobuf.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +11,8 @@ use prost::Message;
 use skep_api::{Error, Result, STACK_LABEL, Service, Time};
 use skep_manager_core::{Change, ENTRY_BYTES_MAX, Key, PrunedService, RECORDS_LEVEL, View};
 use skep_wire::pb;
+
+use crate::Manager;
 
 /// How many pruning deploys of a stack are kept: as many as `stack history` lists.
 const PRUNES_MAX: usize = 5;
@@ -20,10 +22,6 @@ const SERVICE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 3 * 2;
 
 /// The services that were pruned from `stack`, and when.
 pub(super) fn list(view: &View, stack: &str) -> Result<Vec<(Service, Time)>> {
-    let decode = |stored: &PrunedService| {
-        let bytes = STANDARD.decode(&stored.service).ok()?;
-        Service::try_from(pb::Service::decode(bytes.as_slice()).ok()?).ok()
-    };
     let decoded =
         all(view).filter(|(_, stored, _)| stored.stack == stack).map(|(id, stored, at)| {
             let service = decode(stored).ok_or_else(|| {
@@ -33,6 +31,28 @@ pub(super) fn list(view: &View, stack: &str) -> Result<Vec<(Service, Time)>> {
             Ok((service, at))
         });
     decoded.collect()
+}
+
+impl Manager {
+    /// The images that a rollback of a service or stack needs, by name or digest.
+    #[doc(hidden)]
+    pub fn rollback_images(&self) -> Vec<String> {
+        let view = self.view();
+        view.rollback_images().chain(images(&view)).collect()
+    }
+}
+
+/// The images of the services that each stack has pruned last.
+fn images(view: &View) -> Vec<String> {
+    let mut last = BTreeMap::new();
+    for (_, stored, at) in all(view) {
+        let latest = last.entry(stored.stack.as_str()).or_insert(at);
+        *latest = at.max(*latest);
+    }
+    last.retain(|stack, _| exists(view, stack));
+    let kept = all(view).filter(|(_, stored, at)| last.get(stored.stack.as_str()) == Some(at));
+    let services = kept.filter_map(|(_, stored, _)| decode(stored));
+    services.map(|service| service.spec.task.component.image.clone()).collect()
 }
 
 /// Adds a record for each service that `changes` remove from `stack`. Removes the oldest records,
@@ -59,6 +79,11 @@ pub(super) fn record(view: &View, stack: &str, changes: &mut Vec<Change>) {
 /// Removes all records of `stack`.
 pub(super) fn forget(view: &View, stack: &str) -> Vec<Change> {
     remove_if(view, |of, _| of == stack)
+}
+
+fn decode(stored: &PrunedService) -> Option<Service> {
+    let bytes = STANDARD.decode(&stored.service).ok()?;
+    Service::try_from(pb::Service::decode(bytes.as_slice()).ok()?).ok()
 }
 
 fn put(view: &View, stack: &str, service: &Service) -> Option<Change> {

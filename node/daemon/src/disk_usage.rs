@@ -14,22 +14,15 @@ use tonic::Status;
 
 use crate::swarm::Swarm;
 
-/// Removes images that no service runs and that are not shared with tenants.
+/// Removes images that no service runs or would roll back to, and that are not shared with tenants.
 pub(crate) async fn prune_images(
     swarm: &Swarm,
     request: pb::PruneImagesRequest,
 ) -> Result<pb::PruneImagesResponse> {
-    let names = swarm.images_in_use().await;
+    swarm.check_services_known().await?;
     let which = if request.all { Prune::All } else { Prune::Unnamed };
-    let store = swarm.images();
-    let mut used = Vec::<Digest>::new();
-    // A starter has no service until its first visitor.
-    if let Some(manager) = swarm.manager().await {
-        used.extend(manager.shared_images());
-    }
-    // A service whose image was not pinned uses whatever that name stands for here.
-    used.extend(names.iter().filter_map(|name| Some(store.inspect(name).ok()?.digest)));
-    let pruned = store.prune(which, move |digest| used.contains(&digest)).await?;
+    let kept = swarm.images_to_keep().await;
+    let pruned = swarm.images().prune(which, move |digest| kept.contains(&digest)).await?;
     Ok(pb::PruneImagesResponse {
         untagged: pruned.untagged,
         deleted: pruned.deleted.iter().map(ToString::to_string).collect(),

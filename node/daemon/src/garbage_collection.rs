@@ -63,11 +63,10 @@ async fn pause(swarm: &Swarm, duration: Duration) {
     }
 }
 
-/// The images of this node's tasks and, on a manager, those of all services and their rollbacks.
+/// The images that a prune would keep and, on a manager, the listed ones.
 async fn used_images(swarm: &Swarm) -> BTreeSet<Digest> {
     let mut used = swarm.manager().await.map(|manager| manager.needed_images()).unwrap_or_default();
-    let names = BTreeSet::from_iter(swarm.images_in_use().await);
-    used.extend(names.iter().filter_map(|name| Some(swarm.images().inspect(name).ok()?.digest)));
+    used.extend(swarm.images_to_keep().await);
     used
 }
 
@@ -76,6 +75,9 @@ async fn once(swarm: &Swarm) -> Result<Pruned> {
     match &*swarm.state().await {
         State::Member(member) if member.trouble().is_none() && !member.is_pending() => {}
         _ => return Ok(Pruned::default()),
+    }
+    if swarm.check_services_known().await.is_err() {
+        return Ok(Pruned::default());
     }
     let store = swarm.images().clone();
     let used = used_images(swarm).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Extension;
 use skep_api::membership::{RELOAD_FAILED, is_clock_set};
-use skep_api::{Caller, Error, ErrorKind, Id, ImageInfo, Result, Service};
+use skep_api::{Caller, Digest, Error, ErrorKind, Id, ImageInfo, NodeRole, Result, Service};
 use skep_images::ImageStore;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::{from_status, pb};
@@ -180,6 +180,43 @@ impl Swarm {
             used.extend(manager.live_images());
         }
         used.into_iter().map(|(_, image)| image).collect()
+    }
+
+    /// The images that no clean-up may remove: those that services run, that this node may have to
+    /// start without a manager, and that a rollback needs.
+    pub(crate) async fn images_to_keep(&self) -> BTreeSet<Digest> {
+        let store = self.images();
+        // A service whose image was not pinned uses whatever that name stands for here.
+        let digest = |name: String| Some(store.inspect(&name).ok()?.digest);
+        let mut names = BTreeSet::from_iter(self.images_in_use().await);
+        if let State::Member(member) = &*self.state().await {
+            names.extend(member.worker().images());
+        }
+        let used = Vec::from_iter(names.into_iter().filter_map(digest));
+        let mut kept = BTreeSet::from_iter(used.iter().flat_map(|it| store.rollback_images(*it)));
+        kept.extend(used);
+        if let Some(manager) = self.manager().await {
+            kept.extend(manager.rollback_images().into_iter().filter_map(digest));
+            // A starter has no service until its first visitor.
+            kept.extend(manager.shared_images());
+        }
+        kept
+    }
+
+    /// Fails on a manager that cannot read the swarm's state, and so does not know the services.
+    pub(crate) async fn check_services_known(&self) -> Result<()> {
+        match &*self.state().await {
+            State::Locked(_) => Err(locked()),
+            State::Member(member)
+                if member.peer().role == NodeRole::Manager && member.manager().await.is_none() =>
+            {
+                let message =
+                    "this node's manager is not running, so the images in use are unknown";
+                Err(Error::new(ErrorKind::Unavailable, message)
+                    .hint("see `skep info`, or remove single images with `skep image rm`"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The compiled code cache.

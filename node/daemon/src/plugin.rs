@@ -123,6 +123,10 @@ pub trait LocalManager: Send + Sync {
     fn shared_images(&self) -> Vec<Digest>;
     /// The listed images, and those of all services and their rollbacks.
     fn needed_images(&self) -> BTreeSet<Digest>;
+    /// The images that a rollback of a service or stack needs, by name or digest.
+    fn rollback_images(&self) -> Vec<String> {
+        Vec::new()
+    }
     fn check_image_removal(&self, name: &str, digest: &str) -> Result<()>;
     fn check_volume_removal(&self, name: &str) -> Result<()>;
     /// The scope of the credential with this digest. `None` if there is no such credential.

@@ -62,3 +62,38 @@ fn an_images_defaults_apply_and_its_version_survives_a_prune() -> Result<()> {
     run("service rollout abort -d web")?.ok()?;
     daemon.wait_running("web", 1).map(drop)
 }
+
+#[test]
+fn no_prune_removes_the_image_that_a_rollback_needs() -> Result<()> {
+    let mut daemon = Daemon::start_swarm()?;
+    let run = |daemon: &Daemon, line: &str| daemon.skep(&Vec::from_iter(line.split(' ')))?.ok();
+    let deploy = |services: &[(&str, &str)]| {
+        let mut file = "services:\n".to_owned();
+        for (name, version) in services {
+            load(&daemon, name, json!({"Env": [format!("VERSION={name}{version}")]}))?;
+            let config = "{update_config: {monitor: 1ms}, rollback_config: {monitor: 1ms}}";
+            file += &format!("  {name}: {{image: {name}, deploy: {config}}}\n");
+        }
+        fs::write(daemon.dir().join("stack.yml"), file)?;
+        run(&daemon, "stack deploy --prune -c stack.yml shop")
+    };
+    deploy(&[("web", "1"), ("gone", "1")])?;
+    deploy(&[("web", "2"), ("gone", "1")])?;
+    deploy(&[("web", "3")])?;
+    load(&daemon, "unused", json!({}))?;
+
+    // A restarted node does not remember what its tasks ran before.
+    let key = run(&daemon, "swarm update --autolock")?;
+    let key = key.split_whitespace().find(|word| word.starts_with("SWMKEY")).unwrap().to_owned();
+    daemon.stop()?;
+    daemon.restart()?;
+    let refusal = run(&daemon, "image prune -af").expect_err("its services are unknown");
+    assert!(refusal.to_string().contains("unlock"), "{refusal}");
+    daemon.skep_input(&["swarm", "unlock"], key.as_bytes())?.ok()?;
+    daemon.wait_running("shop_web", 1)?;
+    let pruned = run(&daemon, "image prune -f")? + &run(&daemon, "system prune -af")?;
+    assert_eq!(pruned.matches("deleted: ").count(), 2, "version 1 and `unused`: {pruned}");
+    run(&daemon, "stack rollback shop")?;
+    daemon.wait_running("shop_web", 1)?;
+    daemon.wait_running("shop_gone", 1).map(drop)
+}

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use skep_tests::swarm::Swarm;
-use skep_tests::{Setup, guest};
+use skep_tests::{Setup, guest, wait_for};
 
 use crate::compiled::without_compiler;
 
@@ -77,5 +77,25 @@ fn one_good_copy_repairs_a_damaged_image() -> Result<()> {
     swarm["m1"].skep(&CREATE.split(' ').collect::<Vec<_>>())?.ok()?;
     swarm.wait_http("w1", 8080)?;
     ensure!(fs::read(blob("w1"))? == wasm && fs::read(blob("m1"))? == wasm);
+    Ok(())
+}
+
+#[test]
+fn a_prune_on_a_worker_keeps_the_previous_image_of_its_tasks() -> Result<()> {
+    let swarm = Swarm::form(1, 1)?;
+    let skep = |node: &str, line: &str| swarm[node].skep(&Vec::from_iter(line.split(' ')))?.ok();
+    for (guest, command) in [
+        ("todo-web", "create --name web --constraint node.role==worker --update-monitor 1ms app"),
+        ("rt-http", "update --image app web"),
+        ("store-client", "update --image app web"),
+    ] {
+        swarm["m1"].load(guest, "app")?;
+        skep("m1", &format!("service {command}"))?;
+    }
+    let prune = || {
+        skep("w1", "image prune -af")?;
+        Ok(skep("w1", "image ls -q")?.lines().count())
+    };
+    assert_eq!(wait_for("the oldest image's removal", prune, |count| *count < 3)?, 2);
     Ok(())
 }
