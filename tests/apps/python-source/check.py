@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import datetime
+import gc
 import hashlib
 import http.client
 import json
@@ -56,9 +57,33 @@ assert [column[1] for column in cursor.description] == [db.STRING, db.NUMBER]
 cursor.close()
 raises(db.ProgrammingError, cursor.fetchall)
 raises(db.ProgrammingError, cursor.execute, "SELECT 1")
+cursor = store.execute("SELECT 1")
 store.close()
-for operation in (store.commit, store.rollback, store.cursor):
+store.close()
+for operation in (store.commit, store.rollback, store.cursor, store.__enter__, cursor.fetchone):
     raises(db.ProgrammingError, operation)
+raises(db.ProgrammingError, cursor.executemany, "SELECT ?", [])
+
+
+def leave_transaction(closes):
+    """Returns what an app may keep of a closed connection: its cursor, and an error with its frames."""
+    connection = db.connect()
+    cursor = connection.execute("INSERT INTO names VALUES ('abandoned', 1)")
+    try:
+        connection.execute("INSERT INTO names VALUES ('kept', 1)")
+    except db.IntegrityError as error:
+        if closes:
+            connection.close()
+            return cursor, error
+
+
+# Neither a closed nor a dropped connection keeps its lock or its rows until a collection.
+gc.disable()
+for closes in (True, False):
+    remains = leave_transaction(closes)
+    with contextlib.closing(db.connect()) as writer:
+        assert writer.execute("DELETE FROM names WHERE name = 'abandoned'").rowcount == 0
+gc.enable()
 
 assert asgi.adapt(lambda environ, start_response: []) is None
 for app in (lambda scope, receive, send: scope + send, lambda scope: lambda receive, send: scope + send):

@@ -5,7 +5,7 @@ import datetime
 import itertools
 import re
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from sqlite3 import (  # noqa: F401 (PEP 249 requires these names)
     Binary, DatabaseError, DataError, Date, DateFromTicks, Error, IntegrityError, InterfaceError, InternalError,
     NotSupportedError, OperationalError, ProgrammingError, Time, TimeFromTicks, TimestampFromTicks, Warning,
@@ -43,10 +43,7 @@ class Connection:
         self.database, self.isolation_level = database, isolation_level
         self.in_transaction = False
         self.row_factory: Any = None
-        try:
-            self._handle = host.Connection.open(database)
-        except Err as error:
-            raise translate(error.value, database) from None
+        self._handle: Any = call_host(database, host.Connection.open, database)
 
     def cursor(self, factory: Any = None) -> "Cursor":
         self._check_open()
@@ -74,12 +71,17 @@ class Connection:
                 self._call("ROLLBACK")
             except OperationalError:
                 # The store may have rolled back already. Closing the connection makes sure.
-                self._handle = Connection(self.database)._handle
+                self.close()
+                self._handle = call_host(self.database, host.Connection.open, self.database)
 
     def close(self) -> None:
-        self._handle = None
+        """Rolls back an open transaction, whatever still refers to the connection or its handle."""
+        handle, self._handle, self.in_transaction = self._handle, None, False
+        if handle is not None:
+            handle.__exit__(None, None, None)
 
     def __enter__(self) -> "Connection":
+        self._check_open()
         return self
 
     def __exit__(self, kind: Any, *details: Any) -> None:
@@ -102,11 +104,9 @@ class Connection:
             self.in_transaction = False
 
     def _call(self, sql: str, parameters: Iterable[Any] = ()) -> tuple[list[str], list[tuple[Any, ...]]]:
-        self._check_open()
-        try:
-            result = self._handle.execute(sql.encode().decode(), [encode(value) for value in parameters])
-        except Err as error:
-            raise translate(error.value, self.database) from None
+        values = [encode(value) for value in parameters]
+        self._check_open()  # After the adapters, which may have closed it.
+        result = call_host(self.database, self._handle.execute, sql.encode().decode(), values)
         return result.columns, [tuple(getattr(cell, "value", None) for cell in row.values) for row in result.rows]
 
 
@@ -156,6 +156,7 @@ class Cursor:
         return self
 
     def executemany(self, sql: str, rows: Iterable[Any]) -> "Cursor":
+        self._check_open()
         self.rowcount = max(sum(self.execute(sql, row).rowcount for row in rows), -1)
         return self
 
@@ -246,6 +247,15 @@ def encode(value: Any) -> Any:
         case bytes() | bytearray() | memoryview():
             return host.Value_Blob(bytes(value))
     raise ProgrammingError(f"a parameter cannot be of type {type(value).__name__}; use sqlite3.register_adapter()")
+
+
+def call_host(store: str, function: Callable[..., Any], *arguments: Any) -> Any:
+    try:
+        return function(*arguments)
+    except Err as error:
+        # The bindings' frame refers to its own exception. That cycle would keep the callers' frames,
+        # and so a connection that the app has dropped, with its lock, until the next collection.
+        raise translate(error.with_traceback(None).value, store) from None
 
 
 def translate(error: Any, store: str) -> Error:
