@@ -50,6 +50,12 @@ pub const ROUTE_PATTERNS: &str = "route-patterns";
 pub const ROUTES: &str = "routes";
 /// The node calls the `run` of WASI 0.3 if a command also exports that of 0.2.
 pub const RUN_0_3_FIRST: &str = "run-0-3-first";
+/// The node applies the `_headers` and `_redirects` of a static site.
+#[doc(hidden)]
+pub const SITE_RULES: &str = "site-rules";
+/// The node reads images whose media types were replaced with those of the OCI image specification.
+#[doc(hidden)]
+pub const STANDARD_TYPES: &str = "standard-types";
 /// The node keeps a standby task for a service that is scaled to zero, to wake it without managers.
 pub const STANDBY: &str = "standby";
 /// The node runs Spin apps that have no component.
@@ -98,6 +104,8 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (RUN_0_3_FIRST, 6),
     (STATIC_APPS, 6),
     (STATIC_SITES, 7),
+    (SITE_RULES, 7),
+    (STANDARD_TYPES, 7),
     (INTERPRETERS, 7),
     (WAGI, 6),
     (WASI_2023, 6),

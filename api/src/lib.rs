@@ -31,6 +31,7 @@ mod duration;
 mod durations;
 mod egress;
 mod error;
+mod error_code;
 mod event_trigger;
 mod exposure;
 mod extension;
@@ -55,6 +56,7 @@ mod schedule;
 mod secret;
 mod session_timing;
 mod signing_key;
+pub mod site_rules;
 mod slot;
 mod spawn;
 mod spec;
@@ -93,9 +95,7 @@ pub use certificate::{
     AcmeDns, AcmeSettings, CertificateSource, CertificateStatus, DnsProvider, ExternalAccount,
     KeyText, RouteCertificate, TsigKey,
 };
-pub use codec::{
-    Detail, ErrorCode, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause,
-};
+pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use condition::{NodeCondition, NodeConditions, RaisedCondition};
 pub use connections::ConnectionSettings;
@@ -109,6 +109,7 @@ pub use duration::{
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
 pub use error::{Error, ErrorKind, Result};
+pub use error_code::{CodedError, ErrorCode, RetryAfter};
 pub use event_trigger::{
     CronRun, CronTrigger, EventSource, EventTrigger, MqttBroker, TriggerGrant, TriggerSummary,
 };
@@ -133,7 +134,7 @@ pub use object::{
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
-pub use record::Record;
+pub use record::{Record, Records};
 pub use reference::Reference;
 pub use rollout::{Portion, RequestOutcomes, RolloutStage};
 pub use route::{

@@ -1,7 +1,12 @@
-//! Records: small typed values in the replicated state, beside Swarm's objects.
+//! Records: small typed values, and the one carrier of data that a released type has no field for.
+//! A record is stored in the replicated state, or sent beside a gRPC message or error.
 
-use serde::Serialize;
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, Result};
 
 /// A value that managers store as JSON under its kind and a case-sensitive key.
 ///
@@ -9,4 +14,61 @@ use serde::de::DeserializeOwned;
 pub trait Record: Serialize + DeserializeOwned {
     /// The name of this kind of record, without a `/`.
     const KIND: &'static str;
+}
+
+/// At most one record of each kind. Kinds and fields of a later release are kept as they are.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Records(BTreeMap<String, serde_json::Value>);
+
+impl Records {
+    /// Adds a record, or replaces that of its kind.
+    pub fn put<R: Record>(&mut self, record: &R) {
+        let json = serde_json::to_value(record).expect("a record's map keys are strings");
+        self.0.insert(R::KIND.to_owned(), json);
+    }
+
+    /// The record of that kind. One that is invalid is an error, and does not pass for a missing one.
+    pub fn get<R: Record>(&self) -> Result<Option<R>> {
+        let invalid = |error| Error::invalid(format!("invalid record `{}`: {error}", R::KIND));
+        self.0.get(R::KIND).map(R::deserialize).transpose().map_err(invalid)
+    }
+
+    /// Whether there is no record.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The form in which they are sent: a JSON object with a member for each kind.
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all map keys are strings")
+    }
+
+    /// The inverse of [`Self::encode`].
+    pub fn decode(json: &[u8]) -> Result<Self> {
+        serde_json::from_slice(json)
+            .map_err(|error| Error::invalid(format!("invalid records: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RetryAfter;
+
+    #[test]
+    fn the_parts_of_a_later_release_are_ignored_and_kept() {
+        let sent = r#"{"later":[1],"retry-after":{"later":true,"seconds":9}}"#;
+        let mut records = Records::decode(sent.as_bytes()).unwrap();
+        assert_eq!(records.get().unwrap(), Some(RetryAfter::new(9)));
+        assert_eq!(records.encode(), sent.as_bytes());
+        records.put(&RetryAfter::new(1));
+        assert_eq!(records.encode(), br#"{"later":[1],"retry-after":{"seconds":1}}"#);
+    }
+
+    #[test]
+    fn an_invalid_record_is_not_a_missing_one() {
+        assert_eq!(Records::default().get::<RetryAfter>(), Ok(None));
+        assert!(Records::decode(br#"{"retry-after":"9"}"#).unwrap().get::<RetryAfter>().is_err());
+    }
 }

@@ -35,6 +35,9 @@ const NO_DERIVED_DEBUG: [&str; 24] = [
     "skep.v1.InvitationToken",
 ];
 
+/// The messages and enums of Skep 0.4.0, which programs may build field by field. It never changes.
+const RELEASED: &str = include_str!("released.txt");
+
 #[expect(clippy::disallowed_methods, reason = "a build script writes generated code")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
@@ -47,16 +50,30 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     files.sort();
     let descriptors = protox::compile(&files, ["proto"])?;
-    let schema = schema(&DescriptorPool::from_file_descriptor_set(descriptors.clone())?)?;
+    let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    std::fs::write(out.join("schema.rs"), schema)?;
-    tonic_prost_build::configure()
-        .btree_map(".")
-        .skip_debug(NO_DERIVED_DEBUG)
-        .compile_fds(descriptors)?;
+    std::fs::write(out.join("schema.rs"), schema(&pool)?)?;
+    let mut builder = tonic_prost_build::configure().btree_map(".").skip_debug(NO_DERIVED_DEBUG);
+    for name in later_types(&pool) {
+        builder = builder.type_attribute(format!(".{name}"), "#[non_exhaustive]");
+    }
+    builder.compile_fds(descriptors)?;
     let generated = out.join("skep.v1.rs");
     std::fs::write(&generated, box_unary_calls(&std::fs::read_to_string(&generated)?))?;
     Ok(())
+}
+
+/// The messages and enums that may gain fields and values. An attribute also reaches the types
+/// within a message, so those are left out.
+fn later_types(pool: &DescriptorPool) -> Vec<String> {
+    let is_released = |name: &str| RELEASED.lines().any(|released| released == name);
+    let messages = pool.all_messages().filter(|message| !message.is_map_entry());
+    let messages = messages.map(|it| (it.full_name().to_owned(), it.parent_message()));
+    let enums = pool.all_enums().map(|it| (it.full_name().to_owned(), it.parent_message()));
+    let later = messages.chain(enums).filter(|(name, parent)| {
+        !is_released(name) && parent.as_ref().is_none_or(|it| is_released(it.full_name()))
+    });
+    later.map(|(name, _)| name).collect()
 }
 
 /// Makes the unary calls in tonic's generated `code` use `src/unary.rs`.

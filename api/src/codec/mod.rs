@@ -13,6 +13,7 @@
 //! | A node's conditions | An engine label | `conditions` |
 //! | When a node was last seen, and when its certificate expires | Engine labels | `node_dates` |
 //! | A node's engine and compiler | Engine labels | `engine` |
+//! | A node's serial ports | An engine label | `devices` |
 //! | A node's route ports and their error | Engine labels | `fields` |
 //! | The node labels that a task reads | A generic resource with the amount zero | `frozen_labels` |
 //! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
@@ -23,6 +24,9 @@
 //!
 //! These forms are also stored, in the replicated state and in each worker's assignment cache, so
 //! none of them may change. The public API consists of methods on the types concerned.
+//!
+//! **The list is closed.** New data is a [`Record`](crate::Record), and a new cause of an error is an
+//! [`ErrorCode`](crate::ErrorCode) without a text.
 
 mod capabilities;
 mod conditions;
@@ -43,4 +47,4 @@ pub use self::decoder::ItemDecoder;
 pub use self::frozen_labels::FrozenLabels;
 pub use self::provisioner::Provisioner;
 pub(crate) use self::texts::DiskSymptom;
-pub use self::texts::{Detail, ErrorCode, Notice, Subject, TaskCause};
+pub use self::texts::{Detail, Notice, Subject, TaskCause};

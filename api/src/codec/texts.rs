@@ -16,7 +16,6 @@ mod verdict;
 
 pub use self::detail::Detail;
 pub(crate) use self::disk::DiskSymptom;
-pub use self::error_code::ErrorCode;
 pub use self::notice::Notice;
 pub use self::subject::Subject;
 pub use self::task_cause::TaskCause;

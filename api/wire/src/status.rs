@@ -1,8 +1,10 @@
 //! Errors as gRPC statuses: kind, code, message and hint cross the wire unchanged.
 
-use skep_api::{Error, ErrorCode, ErrorKind};
+use skep_api::{CodedError, Error, ErrorCode, ErrorKind};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
+
+use crate::records::{RECORDS_BYTES_MAX, attach_records};
 
 /// Carries an error's hint; `-bin`, so that any text may be in it.
 const HINT: &str = "skep-hint-bin";
@@ -18,14 +20,24 @@ const _: () = assert!(3 * MESSAGE_TEXT_BYTES_MAX + HINT_BYTES_MAX / 3 * 4 + 1024
 
 /// The status that carries an error. A text beyond the limits is cut.
 pub fn to_status(error: &Error) -> Status {
-    let mut metadata = MetadataMap::new();
-    metadata
-        .insert(CODE, MetadataValue::from_static(error.code().map_or("other", ErrorCode::name)));
+    coded_status(&error.clone().into())
+}
+
+/// Like [`to_status`], with the code and the records that the error got where it arose.
+#[doc(hidden)]
+pub fn coded_status(coded: &CodedError) -> Status {
+    let (error, mut metadata) = (&coded.error, MetadataMap::new());
+    metadata.insert(CODE, MetadataValue::from_static(coded.code.map_or("other", ErrorCode::name)));
+    if let Err(too_large) = attach_records(&mut metadata, &coded.records) {
+        return to_status(&too_large);
+    }
     if let Some(hint) = &error.hint {
         let hint = cut(hint, HINT_BYTES_MAX);
         metadata.insert_bin(HINT, BinaryMetadataValue::from_bytes(hint.as_bytes()));
     }
-    let message = cut(&error.message, MESSAGE_TEXT_BYTES_MAX);
+    // The records take their room from the message.
+    let taken = if coded.records.is_empty() { 0 } else { RECORDS_BYTES_MAX };
+    let message = cut(&error.message, MESSAGE_TEXT_BYTES_MAX - taken);
     Status::with_metadata(code(error.kind), message, metadata)
 }
 
@@ -99,7 +111,10 @@ fn cut(text: &str, bytes_max: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use skep_api::{Records, RetryAfter};
+
     use super::*;
+    use crate::records_of;
 
     const KINDS: [ErrorKind; 9] = [
         ErrorKind::InvalidArgument,
@@ -134,16 +149,32 @@ mod tests {
     #[test]
     fn the_sent_code_decides_and_the_text_is_the_fallback() {
         for &code in ErrorCode::ALL {
-            let mut status = sent(&to_status(&code.error(&[])));
-            let reworded = Status::with_metadata(status.code(), "new", status.metadata().clone());
-            assert_eq!(code_of(&sent(&reworded)), Some(code));
-            assert_eq!(code_of(&Status::new(status.code(), status.message())), Some(code));
+            let reworded = CodedError::new(code, Error::invalid("new"));
+            assert_eq!(code_of(&sent(&coded_status(&reworded))), Some(code));
+            let error = code.error(&[]);
+            let mut status = sent(&to_status(&error));
+            assert_eq!(code_of(&status), error.code());
+            assert_eq!(code_of(&Status::new(status.code(), status.message())), error.code());
             status.metadata_mut().insert(CODE, MetadataValue::from_static("of-a-later-release"));
             assert_eq!(code_of(&status), None);
         }
         let status = to_status(&Error::invalid("no such table: unknown method"));
         assert_eq!(status.metadata().get(CODE).unwrap(), "other");
         assert!(!is_unknown_call(&status));
+    }
+
+    #[test]
+    fn records_cross_the_wire_within_their_limit() {
+        let error = Error::invalid("busy");
+        let mut coded = CodedError::new(ErrorCode::RateLimited, error.clone());
+        coded = coded.with(&RetryAfter::new(9));
+        let status = sent(&coded_status(&coded));
+        assert_eq!(from_status(&status), error);
+        assert_eq!(records_of(status.metadata()).unwrap().get(), Ok(Some(RetryAfter::new(9))));
+        assert_eq!(records_of(to_status(&error).metadata()), Ok(Records::default()));
+        let large = format!(r#"{{"a": "{}"}}"#, "x".repeat(RECORDS_BYTES_MAX));
+        coded.records = Records::decode(large.as_bytes()).unwrap();
+        assert_eq!(coded_status(&coded).code(), Code::Internal);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use skep_api::{Bytes, Detail, Digest, Error, ErrorKind};
+use skep_api::{Bytes, CodedError, Detail, Digest, Error, ErrorCode, ErrorKind};
 
 const REMOVE_IMAGES: &str = "remove images with `skep image rm` (for a worker-only node, run it on a \
                              manager with `-H ssh://NODE`)";
@@ -369,9 +369,25 @@ impl From<ImageError> for Error {
         Self { kind: error.kind(), message, hint: error.hint() }
     }
 }
+
+impl From<ImageError> for CodedError {
+    fn from(error: ImageError) -> Self {
+        match error {
+            ImageError::SeveralNames { .. } => Self::new(ErrorCode::SeveralNames, error.into()),
+            _ => Error::from(error).into(),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_image_with_several_names_has_a_code() {
+        let error = ImageError::SeveralNames { digest: "0a".to_owned(), names: "a, b".to_owned() };
+        assert_eq!(CodedError::from(error).code, Some(ErrorCode::SeveralNames));
+    }
 
     #[test]
     fn the_hints_of_a_failed_pull_send_a_worker_only_node_to_a_manager() {

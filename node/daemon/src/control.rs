@@ -7,7 +7,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt};
 use skep_api::{Availability, Caller, Error};
 use skep_images::{Auth, Force};
 use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
-use skep_wire::{pb, to_status};
+use skep_wire::{coded_status, pb, to_status};
 use tokio_util::io::StreamReader;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -185,8 +185,9 @@ impl NodeControl for Service {
         let auth: Auth = images::auth(registry_auth).map_err(status)?;
         let store = self.swarm.images().clone();
         Ok(Response::new(images::with_progress(move |progress| async move {
-            store.push(&image, &auth, &progress).await?;
-            store.inspect(&image)
+            // The registry's digest differs from the local one if it needed standard media types.
+            let digest = store.push(&image, &auth, &progress).await?;
+            Ok(skep_api::ImageInfo { digest, ..store.inspect(&image)? })
         })))
     }
 
@@ -221,7 +222,8 @@ impl NodeControl for Service {
         }
         self.swarm.refuse_used_image(&name).await.map_err(status)?;
         let force = if force { Force::Yes } else { Force::No };
-        let removed = self.swarm.images().remove(&name, force).await.map_err(status)?;
+        let removed = self.swarm.images().remove(&name, force).await;
+        let removed = removed.map_err(|error| coded_status(&error.into()))?;
         // Afterwards, since all managers, including this one, drop unlisted images.
         for name in &removed.untagged {
             self.swarm.unlist_image(name, by).await.map_err(status)?;

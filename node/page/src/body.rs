@@ -37,5 +37,5 @@ pub(crate) async fn limit(
             format!("the request did not arrive within {} s", WAIT_MAX.as_secs()),
         ),
     };
-    (status, Failure(Error::invalid(message))).into_response()
+    (status, Failure::from(Error::invalid(message))).into_response()
 }

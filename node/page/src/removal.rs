@@ -28,6 +28,7 @@ pub(crate) async fn remove(api: &Api, kind: Kind, name: String) -> Result<Vec<St
         match code_of(&status) {
             // Its own hint offers a flag of the command line.
             Some(ErrorCode::StoreInUse) => error.hint("remove the services that use it first"),
+            Some(ErrorCode::SeveralNames) => error.hint("remove the names one by one"),
             _ => error,
         }
     })

@@ -4,7 +4,7 @@ use super::*;
 use crate::ErrorKind::{
     FailedPrecondition, Internal, InvalidArgument, NotFound, PermissionDenied, Unavailable,
 };
-use crate::{Error, TaskState, TaskStatus};
+use crate::{Error, ErrorCode, TaskState, TaskStatus};
 
 #[test]
 fn each_code_has_its_released_name_kind_and_text() {
@@ -24,7 +24,9 @@ fn each_code_has_its_released_name_kind_and_text() {
         ("locked", &[], Unavailable, locked),
         ("store-in-use", &["s/db", "a, b"], FailedPrecondition, "store s/db is in use by a, b"),
     ];
-    assert_eq!(rows.len(), ErrorCode::ALL.len());
+    for later in &ErrorCode::ALL[rows.len()..] {
+        assert_eq!(later.error(&[]).code(), None, "{later:?} must not be read from a text");
+    }
     for (&code, (name, values, kind, text)) in ErrorCode::ALL.iter().zip(rows) {
         let error = Error::new(kind, text);
         assert_eq!((code.name(), error.code()), (name, Some(code)));

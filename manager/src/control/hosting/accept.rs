@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use skep_api::{
-    Author, Caller, Digest, Error, ErrorKind, IdGen, NodeState, Result, RoutePorts, RouteSpec,
-    RouteTls, Service, Time,
+    Author, Caller, CodedError, Digest, Error, ErrorKind, IdGen, NodeState, Result, RoutePorts,
+    RouteSpec, RouteTls, Service, Time,
 };
 use skep_manager_core::hosting::{Invitation, Starter, VISITOR_NAME_RULE, check_visitor_name};
 use skep_manager_core::{Change, View};
@@ -67,10 +67,10 @@ impl Inner {
         &self,
         request: pb::AcceptInvitationRequest,
         from: Option<IpAddr>,
-    ) -> Result<pb::AcceptedInvitation> {
+    ) -> std::result::Result<pb::AcceptedInvitation, CodedError> {
         let proof = super::proof(&request.proof)?;
         if proof == super::invitations::TRIAL_PROOF {
-            return Err(Error::invalid("the proof is not the digest of a token"));
+            return Err(Error::invalid("the proof is not the digest of a token").into());
         }
         self.group.read().await.map_err(|error| conceal("", &error.into()))?;
         crate::timekeeper::catch_up(&self.group).await;
@@ -97,7 +97,7 @@ impl Inner {
             });
             written.await.map_err(|error| conceal(key, &error))??;
         }
-        self.accepted(invitation, proof).await
+        Ok(self.accepted(invitation, proof).await?)
     }
 
     async fn starter_for(
@@ -120,7 +120,7 @@ impl Inner {
         view: &View,
         visitor: &Visitor,
         ids: &mut IdGen,
-    ) -> Result<Vec<Change>> {
+    ) -> std::result::Result<Vec<Change>, CodedError> {
         if view.access_of(visitor.proof).is_some() {
             return Ok(Vec::new());
         }

@@ -239,7 +239,8 @@ impl pb::invitations_server::Invitations for Control {
         let from = rates::client_address(request.extensions().get());
         let control = self.for_caller(request.extensions(), "AcceptInvitation");
         let control = control.map_err(|error| skep_wire::to_status(&error))?;
-        answer(Box::pin(control.0.accept_invitation(request.into_inner(), from)).await)
+        let accepted = Box::pin(control.0.accept_invitation(request.into_inner(), from)).await;
+        accepted.map(tonic::Response::new).map_err(|error| skep_wire::coded_status(&error))
     }
 }
 

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use parking_lot::Mutex;
-use skep_api::{Digest, Error, ErrorKind, RateLimit, RefillRate, Remote, Result, TokenBucket};
+use skep_api::{
+    CodedError, Digest, Error, ErrorCode, ErrorKind, RateLimit, RefillRate, Remote, RetryAfter,
+    TokenBucket,
+};
 use skep_manager_core::hosting::Invitation;
 use tokio::time::Instant;
 
@@ -17,6 +20,7 @@ enum Visitors {
     At(Option<IpAddr>),
 }
 
+type Admission = Result<(), CodedError>;
 type Buckets = BTreeMap<(Digest, Visitors), (TokenBucket<Instant>, RefillRate)>;
 
 /// The buckets that are not full, by the digest of their invitation's token.
@@ -25,12 +29,12 @@ pub(in crate::control) struct AcceptRates(Mutex<Buckets>);
 
 impl AcceptRates {
     /// Refuses a visitor for whom [`Self::take`] would fail.
-    pub(super) fn check(&self, of: &Invitation, from: Option<IpAddr>, now: Instant) -> Result<()> {
+    pub(super) fn check(&self, of: &Invitation, from: Option<IpAddr>, now: Instant) -> Admission {
         check(&self.0.lock(), of, from, now)
     }
 
     /// Counts a visitor against each limit, or against none if one is reached.
-    pub(super) fn take(&self, of: &Invitation, from: Option<IpAddr>, now: Instant) -> Result<()> {
+    pub(super) fn take(&self, of: &Invitation, from: Option<IpAddr>, now: Instant) -> Admission {
         let mut buckets = self.0.lock();
         check(&buckets, of, from, now)?;
         buckets.retain(|_, (bucket, rate)| bucket.used(*rate, now) > 0);
@@ -43,15 +47,17 @@ impl AcceptRates {
     }
 }
 
-fn check(buckets: &Buckets, of: &Invitation, from: Option<IpAddr>, now: Instant) -> Result<()> {
+fn check(buckets: &Buckets, of: &Invitation, from: Option<IpAddr>, now: Instant) -> Admission {
     for (visitors, limit) in limits(of, from) {
         let Some((bucket, rate)) = buckets.get(&(of.proof, visitors)) else { continue };
         let wait = bucket.time_until_at_most(limit.requests.saturating_sub(1).into(), *rate, now);
         if !wait.is_zero() {
             let origin = if visitors == Visitors::All { "" } else { " from your address" };
             let message = format!("too many visitors{origin} have just used this invitation");
-            return Err(Error::new(ErrorKind::Unavailable, message)
-                .hint(format!("try again in {} s", wait.as_secs() + 1)));
+            let retry = RetryAfter::new(wait.as_secs() + 1);
+            let error = Error::new(ErrorKind::Unavailable, message)
+                .hint(format!("try again in {} s", retry.seconds));
+            return Err(CodedError::new(ErrorCode::RateLimited, error).with(&retry));
         }
     }
     Ok(())
@@ -99,7 +105,7 @@ mod tests {
         ] {
             let from = client_address(Some(&Remote(remote.into())));
             let taken = rates.take(&invitation, from, start + Duration::from_secs(second));
-            let message = taken.err().map(|error| error.message).unwrap_or_default();
+            let message = taken.err().map(|coded| coded.error.message).unwrap_or_default();
             assert!(message.contains(refusal), "{remote}: {message}");
             assert_eq!(message.is_empty(), refusal.is_empty(), "{remote}: {message}");
         }
