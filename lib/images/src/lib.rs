@@ -3,7 +3,8 @@
 //!
 //! An image is an OCI manifest in one of the layouts of the `layout` module. Its digest is the
 //! digest of that manifest, the same in every store and registry; an index stands for the
-//! WebAssembly manifest that it lists.
+//! WebAssembly manifest that it lists. Only a registry that refuses an image's media types gets another
+//! manifest (`layout/standard.rs`).
 //!
 //! Invariants:
 //! - A file under a digest's name has that digest: it is written elsewhere, checked, synced and

@@ -92,6 +92,7 @@ impl Inner {
             return Ok(pb::SaveSourcesResponse { image: request.base, warnings: Vec::new() });
         }
         sources.files = edited;
+        let mut warnings = sources.warnings();
         let info = store.load_sources(sources).await?;
         let mut saves = editing::saves(&view, &service);
         saves.insert(info.digest);
@@ -103,7 +104,9 @@ impl Inner {
         if let Err(error) = store.release(unneeded, view.images_needed(None)).await {
             tracing::warn!(%error, "cannot delete the images of earlier saves");
         }
-        saved
+        let mut saved = saved?;
+        saved.warnings.append(&mut warnings);
+        Ok(saved)
     }
 
     async fn deploy_save(

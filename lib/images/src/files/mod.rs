@@ -2,6 +2,7 @@
 
 mod entries;
 mod pack;
+mod site;
 mod sources;
 mod unpack;
 
@@ -9,6 +10,7 @@ use skep_api::Bytes;
 
 pub(crate) use self::entries::{for_each_entry, open_layer};
 pub use self::pack::{FilesSource, pack_files};
+pub(crate) use self::site::PackedSite;
 pub use self::sources::SourceFiles;
 pub(crate) use self::unpack::{Budget, Unpacker, reserve_reached};
 

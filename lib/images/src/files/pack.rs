@@ -39,7 +39,18 @@ impl FromStr for FilesSource {
 /// Writes the tar archive for [`ImageStore::load_with_files`](crate::ImageStore::load_with_files).
 /// Later sources replace files of earlier ones. Blocks.
 pub fn pack_files(sources: &[FilesSource], output: impl Write) -> Result<(), ImageError> {
-    let (mut archive, mut budget) = (Builder::new(output), Budget::default());
+    let mut archive = Builder::new(output);
+    append_all(&mut archive, sources, &mut |_, _| true)?;
+    archive.finish().map_err(ImageError::io("write", "the archive"))
+}
+
+/// Appends the entries that `keep` accepts. It gets their paths on this machine and in the image.
+pub(super) fn append_all(
+    archive: &mut Builder<impl Write>,
+    sources: &[FilesSource],
+    keep: &mut dyn FnMut(&Path, &Path) -> bool,
+) -> Result<(), ImageError> {
+    let mut budget = Budget::default();
     for FilesSource { source, target } in sources {
         let root = source.canonicalize().map_err(ImageError::io("read", source))?;
         let target = match source.file_name() {
@@ -48,12 +59,15 @@ pub fn pack_files(sources: &[FilesSource], output: impl Write) -> Result<(), Ima
         };
         let mut pending = vec![(root.clone(), target)];
         while let Some((from, to)) = pending.pop() {
-            let names = append(&mut archive, &mut budget, &root, &from, &to)
+            if !keep(&from, &to) {
+                continue;
+            }
+            let names = append(archive, &mut budget, &root, &from, &to)
                 .map_err(ImageError::io("pack", &from))?;
             pending.extend(names.iter().rev().map(|name| (from.join(name), to.join(name))));
         }
     }
-    archive.finish().map_err(ImageError::io("write", "the archive"))
+    Ok(())
 }
 
 /// Appends one entry. For a directory, returns the sorted names in it.

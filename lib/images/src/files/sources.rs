@@ -22,7 +22,7 @@ const PROGRAMS: &str = ".skep/programs.json";
 
 /// Files by their paths within a project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SourceFiles(BTreeMap<String, Vec<u8>>);
+pub struct SourceFiles(pub(super) BTreeMap<String, Vec<u8>>);
 
 impl SourceFiles {
     /// Each file's path, with its text if it can be edited, or else its bytes.
@@ -92,20 +92,38 @@ impl SourceFiles {
     /// The inverse of [`Self::read`]. The same files give the same bytes.
     pub(crate) fn pack(&self, prefix: &str, directories: &[String]) -> io::Result<Vec<u8>> {
         let mut archive = tar::Builder::new(Vec::new());
-        let directories = directories.iter().filter(|path| !self.has(path)).map(|it| (it, None));
-        for (path, data) in directories.chain(self.0.iter().map(|(path, it)| (path, Some(it)))) {
-            let mut header = tar::Header::new_gnu();
-            header.set_mode(0o644);
-            if data.is_none() {
-                header.set_mode(0o755);
-                header.set_entry_type(tar::EntryType::Directory);
-            }
-            let data = data.map(Vec::as_slice).unwrap_or_default();
-            header.set_size(data.len() as u64);
-            archive.append_data(&mut header, format!("{prefix}{path}"), data)?;
-        }
+        self.append_to(&mut archive, prefix, directories)?;
         archive.into_inner()
     }
+
+    pub(super) fn append_to(
+        &self,
+        archive: &mut tar::Builder<Vec<u8>>,
+        prefix: &str,
+        directories: &[String],
+    ) -> io::Result<()> {
+        let directories = directories.iter().filter(|path| !self.has(path)).map(|it| (it, None));
+        let files = self.0.iter().map(|(path, data)| (path, Some(data.as_slice())));
+        let mut entries = directories.chain(files);
+        entries.try_for_each(|(path, data)| append_entry(archive, &format!("{prefix}{path}"), data))
+    }
+}
+
+/// Appends a file, or without `data` a directory.
+pub(super) fn append_entry(
+    archive: &mut tar::Builder<Vec<u8>>,
+    path: &str,
+    data: Option<&[u8]>,
+) -> io::Result<()> {
+    let mut header = tar::Header::new_gnu();
+    header.set_mode(0o644);
+    if data.is_none() {
+        header.set_mode(0o755);
+        header.set_entry_type(tar::EntryType::Directory);
+    }
+    let data = data.unwrap_or_default();
+    header.set_size(data.len() as u64);
+    archive.append_data(&mut header, path, data)
 }
 
 fn is_generated(path: &str) -> bool {

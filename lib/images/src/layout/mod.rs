@@ -8,11 +8,15 @@
 //! | has one WebAssembly layer and a directory layer | that interpreter, with the directory at `/deps` |
 //! | has a site's config and a directory layer | none: the node serves the directory |
 //! | is an index | that of its WebAssembly manifest |
+//!
+//! Each of these may be in the `standard` form, which has its media types in annotations.
 
 mod container;
 mod platform;
+pub(crate) mod site;
 pub(crate) mod spin;
 mod spin_events;
+pub(crate) mod standard;
 
 use oci_distribution::annotations::ORG_OPENCONTAINERS_IMAGE_TITLE;
 use oci_distribution::manifest::{self as oci, OciDescriptor};
@@ -93,6 +97,7 @@ pub(crate) struct Layout {
     pub(crate) program: Program,
     /// Whether it is the CNCF layout without files, which nodes of every version can read.
     pub(crate) is_basic: bool,
+    has_standard_form: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,12 +149,14 @@ pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, NotRunnable> {
     if let Some(entries) = &document.manifests {
         return platform::choose(entries).map(Manifest::Index);
     }
-    let (Some(config), Some(descriptors)) = (document.config, document.layers) else {
+    let (Some(mut config), Some(mut descriptors)) = (document.config, document.layers) else {
         return Err(unreadable("it lacks `config` or `layers`"));
     };
     if descriptors.len() > LAYERS_MAX {
         return Err(NotRunnable::Config(format!("it has more than {LAYERS_MAX} layers")));
     }
+    let restored = descriptors.iter_mut().chain([&mut config]).map(standard::restore);
+    let has_standard_form = restored.filter(|is_restored| *is_restored).count() > 0;
     let config_kind = match config.media_type.as_str() {
         CONFIG_TYPE => ConfigKind::Cncf,
         SITE_CONFIG_TYPE => ConfigKind::Site,
@@ -190,7 +197,9 @@ pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, NotRunnable> {
         config_kind,
         layers,
         program,
+        has_standard_form,
         is_basic: config_kind == ConfigKind::Cncf
+            && !has_standard_form
             && matches!(descriptors.as_slice(), [layer] if layer.media_type == LAYER_TYPE),
     }))
 }
@@ -214,12 +223,13 @@ impl Layout {
         Some([layer(LayerKind::Wasm)?, layer(LayerKind::Directory)?])
     }
 
-    /// The capability that a node needs for this layout.
-    pub(crate) fn capability(&self) -> Option<&'static str> {
-        match self.program {
+    /// The capabilities that a node needs for this layout.
+    pub(crate) fn capabilities(&self) -> impl Iterator<Item = &'static str> {
+        let of_program = match self.program {
             Program::Site => Some(capability::STATIC_SITES),
             _ => self.directory().map(|_| capability::INTERPRETERS),
-        }
+        };
+        of_program.into_iter().chain(self.has_standard_form.then_some(capability::STANDARD_TYPES))
     }
 
     /// The sum of the layers' sizes.

@@ -42,13 +42,6 @@ pub(crate) fn read_app(bytes: &[u8]) -> Result<SpinApp, NotRunnable> {
     check(&locked).and_then(|()| convert(locked)).map_err(NotRunnable::Config)
 }
 
-/// Parses the config of a static site, which runs as an app without components.
-pub(crate) fn read_site(bytes: &[u8]) -> Result<SpinApp, NotRunnable> {
-    let mut spin = SpinApp::default();
-    spin.app.site = Some(serde_json::from_slice(bytes).map_err(|error| invalid("config", &error))?);
-    Ok(spin)
-}
-
 fn check(locked: &Locked) -> Result<(), String> {
     if locked.spin_lock_version > 1 {
         return Err(format!("Spin lock version {} is not supported", locked.spin_lock_version));

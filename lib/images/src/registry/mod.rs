@@ -19,7 +19,7 @@ mod retry;
 pub(crate) mod session;
 mod tls;
 mod transport;
-mod upload;
+pub(crate) mod upload;
 
 use std::path::PathBuf;
 

@@ -21,7 +21,7 @@ use super::client::{CONNECT_MAX, host_of};
 use super::gate::Gate;
 use super::session::Session;
 use super::transport::RESPONSE_MAX;
-use super::upload::read_counted;
+use super::upload::{Outcome, read_counted};
 use crate::blobs::{blocking, digest_of};
 use crate::layout::Blob;
 use crate::{Auth, ImageError, Roots, Transfer};
@@ -64,15 +64,18 @@ impl<'a> Publisher<'a> {
         Ok(transfer)
     }
 
-    /// Uploads the manifest, and succeeds only if the registry then has it under the tag.
+    /// Uploads the manifest, which counts as stored only if the registry then has it under the tag.
     pub(crate) async fn put_manifest(
         &self,
         media_type: &str,
         manifest: Vec<u8>,
-    ) -> Result<Digest, ImageError> {
+    ) -> Result<Outcome, ImageError> {
         let (tag, sent) = (self.image.tag().unwrap_or_default(), digest_of(&manifest));
-        if Box::pin(self.try_manifest(media_type, manifest.clone())).await.is_none() {
-            Box::pin(self.session.put_manifest(tag, media_type, manifest)).await?;
+        if Box::pin(self.try_manifest(media_type, manifest.clone())).await.is_none()
+            && let refused @ Outcome::Refused(_) =
+                Box::pin(self.session.put_manifest(tag, media_type, manifest)).await?
+        {
+            return Ok(refused);
         }
         let stored = Box::pin(self.stored_digest(tag)).await?;
         if stored != sent {
@@ -82,7 +85,7 @@ impl<'a> Publisher<'a> {
             );
             return Err(self.session.failed("keep the image", reason));
         }
-        Ok(stored)
+        Ok(Outcome::Stored)
     }
 
     async fn try_blob(

@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use oci_distribution::errors::OciEnvelope;
 use parking_lot::Mutex;
 use reqwest::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use reqwest::{Method, Request, Response, StatusCode, Url};
+use serde_json::Value;
 use skep_api::Bytes;
 use tokio::sync::OnceCell;
 
@@ -23,6 +23,9 @@ use crate::{Auth, ImageError, blobs, http_error_cause};
 
 /// How long a body may stall before the connection counts as broken.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// How many of a response's errors are shown, and how much of each one's detail.
+const ERRORS_MAX: usize = 3;
+const DETAIL_BYTES_MAX: usize = 400;
 
 /// The access that a session needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -362,11 +365,34 @@ async fn identify(
     Ok((stored.auth, stored.helper_failure))
 }
 
-/// The messages in a registry's error response.
+/// The messages and details in a registry's error response. Its codes may be any.
 async fn said_in(response: Response) -> Option<String> {
-    let body = read_bounded(response, REPLY_MAX).await.ok()?;
-    let envelope: OciEnvelope = serde_json::from_slice(&body).ok()?;
-    let said: Vec<String> = envelope.errors.iter().map(|error| excerpt(&error.message)).collect();
-    let said = said.into_iter().filter(|text| !text.is_empty()).take(3).collect::<Vec<_>>();
+    let body: Value =
+        serde_json::from_slice(&read_bounded(response, REPLY_MAX).await.ok()?).ok()?;
+    let said = body["errors"].as_array()?.iter().map(|error| {
+        let message = excerpt(error["message"].as_str().unwrap_or_default());
+        let mut parts = vec![message, detail(&error["detail"])];
+        parts.dedup();
+        parts.retain(|part| !part.is_empty());
+        parts.join(": ")
+    });
+    let said = Vec::from_iter(said.filter(|text| !text.is_empty()).take(ERRORS_MAX));
     (!said.is_empty()).then(|| said.join("; "))
+}
+
+/// A detail, which may be any JSON, as one short line that cannot control a terminal.
+fn detail(value: &Value) -> String {
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    if matches!(text.as_str(), "null" | "{}" | "[]") {
+        return String::new();
+    }
+    let mut shown = String::new();
+    for character in text.trim().chars() {
+        match character {
+            _ if shown.len() >= DETAIL_BYTES_MAX => return shown + "...",
+            '"' | '\'' | '\\' => shown.push(character),
+            _ => shown.extend(character.escape_debug()),
+        }
+    }
+    shown
 }

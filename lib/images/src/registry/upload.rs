@@ -20,6 +20,23 @@ use crate::{ImageError, Transfer};
 /// the registry stores the blob before it responds.
 const STALL_MAX: Duration = Duration::from_secs(300);
 
+/// A registry's response to a manifest.
+#[must_use]
+pub(crate) enum Outcome {
+    Stored,
+    /// It may object to the media types. Registries do not agree on a status or a code for that.
+    Refused(ImageError),
+}
+
+impl Outcome {
+    pub(crate) fn stored(self) -> Result<(), ImageError> {
+        match self {
+            Self::Stored => Ok(()),
+            Self::Refused(error) => Err(error),
+        }
+    }
+}
+
 impl Session<'_> {
     /// Uploads a blob from a file, unless the registry has it. `seen` is told how much has been sent.
     pub(crate) async fn upload_if_missing(
@@ -66,15 +83,20 @@ impl Session<'_> {
         reference: &str,
         media_type: &str,
         bytes: Vec<u8>,
-    ) -> Result<(), ImageError> {
+    ) -> Result<Outcome, ImageError> {
         let mut request = self.request(Method::PUT, &format!("manifests/{reference}"))?;
         self.set_header(&mut request, CONTENT_TYPE, media_type)?;
         *request.body_mut() = Some(bytes.into());
         let response = self.ask(request).await?;
-        if response.status().is_success() {
-            return Ok(());
+        let status = response.status();
+        if status.is_success() {
+            return Ok(Outcome::Stored);
         }
-        Err(self.refusal("accept the manifest", response).await)
+        let error = self.refusal("accept the manifest", response).await;
+        match status.as_u16() {
+            400 | 403 | 405 | 415 | 422 => Ok(Outcome::Refused(error)),
+            _ => Err(error),
+        }
     }
 
     async fn begin_upload(&self, blob: Blob) -> Result<Url, ImageError> {

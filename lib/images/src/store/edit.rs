@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use oci_distribution::manifest::IMAGE_LAYER_MEDIA_TYPE;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use skep_api::{Digest, Error, ErrorKind, ImageInfo, Result, excerpt};
 
 use super::local::Stored;
@@ -16,13 +16,15 @@ use super::{ImageStore, Inner, Job, Pins};
 use crate::ImageError;
 use crate::artifact::{CONFIG_TYPE, LAYER_TYPE, to_json, write_manifest};
 use crate::blobs::{blocking, digest_of};
-use crate::files::{SourceFiles, for_each_entry, open_layer};
+use crate::files::{PackedSite, SourceFiles, for_each_entry, open_layer};
 use crate::layout::LayerKind::{Archive, Directory, Wasm};
-use crate::layout::{Blob, CONFIG_MAX, DIRECTORY_TYPE, Program, SITE_CONFIG_TYPE};
+use crate::layout::{Blob, CONFIG_MAX, DIRECTORY_TYPE, Program, site, standard};
 
 /// The file among an app's dependencies that names its entry point.
 const SETTINGS: &str = "skep-app.json";
 const APP_PREFIX: &str = "app/";
+/// What the editor shows after a save.
+const WARNINGS_MAX: usize = 20;
 
 /// The sources of an interpreted app or a static site.
 #[derive(Debug)]
@@ -33,6 +35,41 @@ pub struct ImageSources {
     /// The interpreter and the dependencies; none for a site.
     base: Option<[Blob; 2]>,
     config: Value,
+}
+
+/// A layer, with a manifest and a config.
+type Packed = (Vec<u8>, (Vec<u8>, Vec<u8>));
+
+impl ImageSources {
+    /// Names the lines of a site's `_headers` and `_redirects` that are not followed.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut all = self.base.is_none().then(|| self.files.rule_warnings()).into_iter().flatten();
+        let mut shown = Vec::from_iter(all.by_ref().take(WARNINGS_MAX));
+        let more = all.count();
+        shown.extend((more > 0).then(|| format!("{more} more lines of rules are not followed")));
+        shown
+    }
+
+    /// Blocks.
+    fn pack(self) -> io::Result<Packed> {
+        let Self { files, empty_directories, base, mut config } = self;
+        let Some([wasm, deps]) = base else {
+            let packed = PackedSite::of_sources(files, &empty_directories)?;
+            let written =
+                site::write(serde_json::from_value(config)?, &packed, blob_of(&packed.layer));
+            return Ok((packed.layer, written));
+        };
+        let packed = files.pack(APP_PREFIX, &empty_directories)?;
+        let layers = [
+            (LAYER_TYPE, wasm, "interpreter.wasm"),
+            (DIRECTORY_TYPE, deps, "deps.tar"),
+            (IMAGE_LAYER_MEDIA_TYPE, blob_of(&packed), "app.tar"),
+        ];
+        config["layerDigests"] = Value::from_iter(layers.map(|(_, it, _)| it.digest.to_string()));
+        let config = to_json(&config);
+        Ok((packed, (write_manifest(CONFIG_TYPE, &config, &layers), config)))
+    }
 }
 
 impl ImageStore {
@@ -53,11 +90,17 @@ impl ImageStore {
         };
         let blobs = &self.inner.blobs;
         let config = blobs.read(&layout.config.digest).await?;
-        let config = Value::Object(serde_json::from_slice(&config).map_err(uneditable)?);
+        let mut config: Map<_, _> = serde_json::from_slice(&config).map_err(uneditable)?;
+        // It lists the layers, which an edit changes.
+        config.remove(standard::ROOTFS);
+        let config = Value::Object(config);
         blobs.verify(&layer.digest).await.ok_or_else(|| blobs.damaged(&layer.digest))?;
         let path = blobs.path(&layer.digest);
         let read = blocking(move || SourceFiles::read(open_layer(&path)?, prefix)).await;
-        let (files, empty_directories) = read.map_err(uneditable)?;
+        let (mut files, empty_directories) = read.map_err(uneditable)?;
+        if base.is_none() {
+            files.reveal_rules();
+        }
         Ok(ImageSources { files, empty_directories, base, config })
     }
 
@@ -96,35 +139,23 @@ impl Inner {
         sources: ImageSources,
         pins: &mut Pins,
     ) -> std::result::Result<ImageInfo, ImageError> {
-        let ImageSources { files, empty_directories, base, mut config } = sources;
-        let packed = files.pack(base.map_or("", |_| APP_PREFIX), &empty_directories);
-        let packed = packed.map_err(ImageError::io("pack", "the sources"))?;
-        let layer = Blob { digest: digest_of(&packed), size: packed.len() as u64 };
-        let (config_type, layers) = match base {
-            Some([wasm, deps]) => {
-                config["layerDigests"] =
-                    Value::from_iter([wasm, deps, layer].map(|blob| blob.digest.to_string()));
-                let layers = vec![
-                    (LAYER_TYPE, wasm, "interpreter.wasm"),
-                    (DIRECTORY_TYPE, deps, "deps.tar"),
-                    (IMAGE_LAYER_MEDIA_TYPE, layer, "app.tar"),
-                ];
-                (CONFIG_TYPE, layers)
-            }
-            None => (SITE_CONFIG_TYPE, vec![(DIRECTORY_TYPE, layer, "site.tar")]),
-        };
-        let config = to_json(&config);
+        let mut present = Vec::from_iter(sources.base.into_iter().flatten());
+        let packed = blocking(move || sources.pack()).await;
+        let (packed, (manifest, config)) = packed.map_err(ImageError::io("pack", "the sources"))?;
+        present.push(blob_of(&packed));
         for bytes in [&packed, &config] {
             pins.add(digest_of(bytes));
             self.blobs.put(bytes).await?;
         }
         let stored = Stored { blobs: &self.blobs, name: "the edited image" };
-        let manifest = write_manifest(config_type, &config, &layers);
         let offer = self.describe_manifest(&stored, manifest).await?;
-        let present = Vec::from_iter(layers.iter().map(|(_, blob, _)| *blob));
         let image = self.fetch_except(&stored, &offer, &present, pins).await?;
         self.enter(offer.digest, image, None).await
     }
+}
+
+fn blob_of(bytes: &[u8]) -> Blob {
+    Blob { digest: digest_of(bytes), size: bytes.len() as u64 }
 }
 
 fn read_settings(layer: &Path) -> io::Result<Value> {

@@ -9,20 +9,21 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use skep_api::{App, Bytes, Digest, ImageInfo};
+use skep_api::site_rules::{HEADERS, REDIRECTS};
+use skep_api::{App, Bytes, Digest, ImageInfo, capability};
 
 use super::local::not_runnable;
-use super::{Inner, Job, Pins, no_such_image, on_files};
+use super::{Inner, Job, Pins, RunnableImage, no_such_image, on_files};
 use crate::artifact::Claims;
 use crate::blobs::{Partial, check_digest, digest_of};
 use crate::component::{
     AnalysisError, Findings, analyse, check_imports, check_standalone, triggers_of,
 };
 use crate::index::{Image, Key, Origin};
-use crate::layout::spin::{SpinApp, read_app, read_site};
+use crate::layout::spin::{SpinApp, read_app};
 use crate::layout::{
     Blob, COMPONENT_MAX, CONFIG_MAX, IMAGE_MAX, LayerKind, Layout, MANIFEST_MAX, Manifest, Program,
-    read_manifest,
+    read_manifest, site,
 };
 use crate::name::excerpt;
 use crate::{ImageError, NotRunnable, ProcessDefaults, Transfer};
@@ -87,7 +88,7 @@ impl Offer {
     /// The capabilities that its layout and its app need of a node.
     pub(super) fn needs(&self) -> impl Iterator<Item = String> {
         let of_app = self.spin.iter().flat_map(|spin| spin.needs.iter().cloned());
-        of_app.chain(self.layout.capability().map(str::to_owned))
+        of_app.chain(self.layout.capabilities().map(str::to_owned))
     }
 }
 
@@ -125,7 +126,7 @@ impl Inner {
             spin = Some(read_app(&app).map_err(refused)?);
             documents.push(app);
         } else if layout.program == Program::Site {
-            spin = Some(read_site(&documents[0]).map_err(refused)?);
+            spin = Some(site::read(&documents[0]).map_err(refused)?);
         } else {
             check_standalone(&claims.exports).map_err(refused)?;
         }
@@ -177,7 +178,7 @@ impl Inner {
         let unpacked_size = Some(runnable.unpacked_size).filter(|size| *size > 0);
         let mounted = runnable.mount.as_ref().map_or(0, |(_, layer)| layer.size);
         let shared = |[wasm, deps]: [Blob; 2]| (Key(deps.digest), wasm.size + deps.size + mounted);
-        crate::blobs::blocking(move || drop(runnable)).await;
+        let of_files = crate::blobs::blocking(move || need_of_files(&runnable)).await;
         self.check_offer(offer, unpacked_size.unwrap_or(0))?;
         let findings = match &offer.spin {
             Some(spin) => self.examine_app(&offer.name, &spin.app).await?,
@@ -201,7 +202,7 @@ impl Inner {
             unpacked_size,
             base: offer.layout.base().map(shared),
             listed_by: offer.listed_by.map(Key),
-            needs: offer.needs().collect(),
+            needs: offer.needs().chain(of_files).collect(),
             triggers: offer
                 .spin
                 .as_ref()
@@ -317,6 +318,13 @@ impl Inner {
             Err(reason) => Err(not_runnable(&image.to_string(), reason)),
         }
     }
+}
+
+/// A site that Skep 0.4.0 built has its rules among its files, and its config does not say so.
+fn need_of_files(image: &RunnableImage) -> Option<String> {
+    let (_, root) = image.app.as_ref().and(image.mount())?;
+    let has_rules = [HEADERS, REDIRECTS].iter().any(|name| root.join(name).is_file());
+    has_rules.then(|| capability::SITE_RULES.to_owned())
 }
 
 async fn follow_indexes(

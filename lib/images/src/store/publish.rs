@@ -4,9 +4,11 @@ use skep_api::Digest;
 
 use super::remote::{reference, report};
 use super::{ImageStore, no_such_image};
+use crate::blobs::digest_of;
 use crate::name::{ImageName, excerpt};
 use crate::registry::publisher::Publisher;
 use crate::registry::session::{Access, Session};
+use crate::registry::upload::Outcome;
 use crate::{Auth, ImageError, Progress, Transfer};
 
 impl ImageStore {
@@ -34,7 +36,13 @@ impl ImageStore {
             let transfer = publisher.put_blob(blob, &inner.blobs.path(&blob.digest), &seen).await?;
             report(progress, blob, transfer, blob.size);
         }
-        publisher.put_manifest(&layout.media_type, manifest).await
+        let outcome = publisher.put_manifest(&layout.media_type, manifest.clone()).await?;
+        let Outcome::Refused(refusal) = outcome else { return Ok(digest) };
+        let (manifest, config, file) =
+            inner.standard_form(&manifest, &layout).await?.ok_or(refusal)?;
+        publisher.put_blob(config, file.path(), &|_| {}).await?;
+        let digest = digest_of(&manifest);
+        publisher.put_manifest(&layout.media_type, manifest).await?.stored().map(|()| digest)
     }
 }
 

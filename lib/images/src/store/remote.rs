@@ -8,11 +8,12 @@ use skep_api::{Bytes, Digest, ImageInfo, SecretBytes, Workload};
 use super::ingest::{Offer, Source};
 use super::{ImageStore, Inner, Job, Pins, Resolved, no_such_image, on_files};
 use crate::auth::other_registry;
-use crate::blobs::Partial;
+use crate::blobs::{Finished, Partial, digest_of};
 use crate::index::{Key, Origin};
-use crate::layout::Blob;
+use crate::layout::{Blob, CONFIG_MAX, Layout, standard};
 use crate::name::{ImageName, excerpt};
 use crate::registry::session::{Access, Session};
+use crate::registry::upload::Outcome;
 use crate::{Auth, ImageError, Progress, ProgressStep, Silent, Transfer};
 
 /// The result of resolving a name.
@@ -193,6 +194,9 @@ impl ImageStore {
     }
 
     /// Sends an image to the registry that its name names. Returns its digest.
+    ///
+    /// If the registry refuses its media types, it is pushed with standard ones, and so gets another
+    /// digest there.
     pub async fn push(
         &self,
         name: &str,
@@ -204,8 +208,7 @@ impl ImageStore {
         let digest = digest.ok_or_else(|| no_such_image(&name.to_string()))?;
         let remote = self.inner.remote_name(&name);
         let remote = remote.ok_or_else(|| ImageError::NoRegistry(name.to_string()))?;
-        let push = Box::pin(self.inner.push(&remote, digest, auth, progress));
-        push.await.map(|()| digest)
+        Box::pin(self.inner.push(&remote, digest, auth, progress)).await
     }
 }
 
@@ -303,7 +306,7 @@ impl Inner {
         digest: Digest,
         auth: &Auth,
         progress: &dyn Progress,
-    ) -> Result<(), ImageError> {
+    ) -> Result<Digest, ImageError> {
         self.settings.check(name)?;
         let (bytes, layout) = self.manifest(digest).await?;
         let session = Session::open(&self.settings, name, auth, Access::Push).await?;
@@ -314,7 +317,30 @@ impl Inner {
             let transfer = session.upload_if_missing(blob, &path, &seen).await?;
             report(progress, blob, transfer, blob.size);
         }
-        session.put_manifest(&reference(name), &layout.media_type, bytes).await
+        let tag = reference(name);
+        let outcome = session.put_manifest(&tag, &layout.media_type, bytes.clone()).await?;
+        let Outcome::Refused(refusal) = outcome else { return Ok(digest) };
+        // A name with a digest allows no other form.
+        let form = self.standard_form(&bytes, &layout).await?.filter(|_| name.digest.is_none());
+        let (manifest, config, file) = form.ok_or(refusal)?;
+        session.upload_if_missing(config, file.path(), &|_| {}).await?;
+        let digest = digest_of(&manifest);
+        session.put_manifest(&tag, &layout.media_type, manifest).await?.stored().map(|()| digest)
+    }
+
+    /// The manifest with standard media types, and its config in a temporary file. `None` if the
+    /// image has no other form.
+    pub(super) async fn standard_form(
+        &self,
+        manifest: &[u8],
+        layout: &Layout,
+    ) -> Result<Option<(Vec<u8>, Blob, Finished)>, ImageError> {
+        let config = self.blobs.read(&layout.config.digest).await?;
+        let Some((manifest, config)) = standard::convert(manifest, &config) else {
+            return Ok(None);
+        };
+        let file = self.blobs.receive(config.as_slice(), "the image", "config", CONFIG_MAX).await?;
+        Ok(Some((manifest, Blob { digest: file.digest, size: file.size }, file)))
     }
 
     /// Gives an image that is here the name it was just pulled by.

@@ -15,8 +15,9 @@ use super::local::not_runnable;
 use crate::artifact::{CONFIG_TYPE, LAYER_TYPE, to_json, write_config, write_manifest};
 use crate::blobs::digest_of;
 use crate::component::{AnalysisError, analyse};
+use crate::files::PackedSite;
 use crate::index::Key;
-use crate::layout::{Blob, DIRECTORY_TYPE, SITE_CONFIG_TYPE, SOURCES_DIRECTORY};
+use crate::layout::{Blob, DIRECTORY_TYPE, SOURCES_DIRECTORY, site};
 use crate::{FilesSource, ImageError, NotRunnable, pack_files};
 
 /// An image that is made of local files. The same names and contents give the same digest.
@@ -39,7 +40,8 @@ impl SourceImage {
         })
     }
 
-    /// A static site. `fallback` is the file in `root` that is served for unknown pages.
+    /// A static site. `fallback` is the file in `root` that is served for unknown pages. The
+    /// rules of its `_headers` and `_redirects` apply, and those files are not served.
     pub fn site(root: &Path, fallback: Option<&str>) -> Self {
         let mut site = StaticSite::default();
         site.fallback = fallback.map(|path| path.trim_start_matches('/').to_owned());
@@ -91,7 +93,7 @@ impl SourceImage {
             blobs.insert(blob.digest, bytes);
             blob
         };
-        let (config_type, config, layers) = match &self.0 {
+        let (manifest, config) = match &self.0 {
             Content::Interpreted { interpreter, deps, app } => {
                 let mut file =
                     File::open(interpreter).map_err(ImageError::io("read", interpreter))?;
@@ -110,7 +112,8 @@ impl SourceImage {
                     (DIRECTORY_TYPE, deps, "deps.tar"),
                     (IMAGE_LAYER_MEDIA_TYPE, add(pack(app, SOURCES_DIRECTORY)?), "app.tar"),
                 ];
-                (CONFIG_TYPE, write_config(&layers, &findings), layers)
+                let config = write_config(&layers, &findings);
+                (write_manifest(CONFIG_TYPE, &config, &layers), config)
             }
             Content::Site { root, site } => {
                 if let Some(path) = &site.fallback
@@ -119,11 +122,12 @@ impl SourceImage {
                     let reason = format!("its fallback `{path}` is not one of its files");
                     return Err(not_runnable(&root.to_string_lossy(), NotRunnable::Config(reason)));
                 }
-                let layers = vec![(DIRECTORY_TYPE, add(pack(root, "/")?), "site.tar")];
-                (SITE_CONFIG_TYPE, to_json(site), layers)
+                let mut packed = PackedSite::of_directory(root)?;
+                let layer = add(std::mem::take(&mut packed.layer));
+                site::write(site.clone(), &packed, layer)
             }
         };
-        let manifest = add(write_manifest(config_type, &config, &layers));
+        let manifest = add(manifest);
         add(config);
         write_image(manifest, blobs, output).map_err(ImageError::io("write", "the archive"))?;
         Ok(manifest.digest)

@@ -3,10 +3,14 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use skep_api::SecretBytes;
-use skep_images::{Auth, ImagesConfig, Silent};
+use skep_images::{Auth, ImagesConfig, Silent, SourceImage};
 
-use crate::fake::{Fake, MANIFEST, Request, basic, certificate, ok, redirect, status, with_header};
+use crate::fake::{
+    Fake, MANIFEST, Request, basic, certificate, digest, ok, redirect, status, with_header,
+};
+use crate::published::{CONTAINER, TAR};
 use crate::wasm::{TestStore, command, plain, shown};
 
 /// An empty repository that keeps one manifest.
@@ -23,6 +27,26 @@ fn repository() -> impl Fn(&Request) -> Vec<u8> {
         (_, true) => ok(MANIFEST, &manifest.lock()),
         (_, false) => status("404 Not Found", ""),
     }
+}
+
+/// Like GitLab's registry, with only the types that the OCI image specification requires.
+fn strict() -> impl Fn(&Request) -> Vec<u8> {
+    let answer = repository();
+    move |request| {
+        let manifest: Value = serde_json::from_slice(&request.body).unwrap_or_default();
+        let layers = manifest["layers"].as_array().into_iter().flatten();
+        let mut types =
+            layers.chain([&manifest["config"]]).filter_map(|it| it["mediaType"].as_str());
+        match types.find(|kind| ![CONTAINER, TAR].contains(kind)) {
+            Some(kind) => refusal(&json!(format!("unknown media type: {kind}"))),
+            None => answer(request),
+        }
+    }
+}
+
+fn refusal(detail: &Value) -> Vec<u8> {
+    let error = json!({"code": "OWN_CODE", "message": "manifest invalid", "detail": detail});
+    status("400 Bad Request", &json!({"errors": [error]}).to_string())
 }
 
 fn protected(answer: impl Fn(&Request) -> Vec<u8>) -> impl Fn(&Request) -> Vec<u8> {
@@ -128,5 +152,67 @@ async fn a_push_succeeds_only_if_the_tag_then_names_the_image() {
         .await;
         let error = publish(&registry, "ann", plain()).await.expect_err("not stored");
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_image_that_a_strict_registry_refuses_arrives_with_standard_types() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (wasm, files) = (root.path().join("wasm"), root.path().join("files"));
+    std::fs::write(&wasm, command("a")).expect("written");
+    std::fs::create_dir(&files).expect("created");
+    std::fs::write(files.join("index.html"), "home").expect("written");
+    let archive = |image: SourceImage| {
+        let mut archive = Vec::new();
+        image.write(&mut archive).expect("written");
+        archive
+    };
+    let site = archive(SourceImage::site(&files, Some("index.html")));
+    for content in [site, archive(SourceImage::interpreted(&wasm, &files, &files)), command("a")] {
+        let (test, registry) = (TestStore::new(plain()), Fake::start(strict()).await);
+        let name = format!("{}/web:1", registry.host);
+        test.store.load(&name, content.as_slice()).await.expect("loaded");
+        let pushed = Box::pin(test.store.push(&name, &Auth::FromConfig, &Silent)).await;
+        let published = Box::pin(test.store.publish(&name, &Auth::FromConfig, &Silent)).await;
+        let pushed = pushed.expect("pushed").to_string();
+        assert_eq!(published.expect("published").to_string(), pushed);
+
+        let (uploads, tag) = (registry.seen(), pushed.clone());
+        let copy = Fake::start(move |request| {
+            let wanted = request.path.rsplit('/').next().filter(|it| *it != "1").unwrap_or(&tag);
+            let found = uploads.iter().find(|upload| digest(&upload.body) == wanted);
+            ok(MANIFEST, found.map_or(b"{}", |upload| &upload.body))
+        })
+        .await;
+        let (other, copied) = (TestStore::new(plain()), format!("{}/web:1", copy.host));
+        let image = Box::pin(other.store.pull(&copied, &Auth::FromConfig, &Silent)).await;
+        assert_eq!(image.expect("pulled").digest.to_string(), pushed);
+        let mut needs = test.store.requirements(&name).expect("known").needs;
+        needs.push("standard-types".to_owned());
+        assert_eq!(other.store.requirements(&copied).expect("known").needs, needs);
+        let own = test.store.runnable(&name).await.expect("unpacked");
+        let pulled = other.store.runnable(&copied).await.expect("unpacked");
+        assert_eq!((&pulled.app, &pulled.defaults), (&own.app, &own.defaults));
+        assert_eq!(pulled.parts.first().map(|it| it.digest), own.parts.first().map(|it| it.digest));
+        assert_eq!(pulled.mount().map(|(at, _)| at), own.mount().map(|(at, _)| at));
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_shows_the_registrys_detail_escaped_and_bounded() {
+    for (detail, expected) in [
+        (json!("tag `1` is immutable"), "manifest invalid: tag `1` is immutable"),
+        (json!({"limit": 5}), r#"manifest invalid: {"limit":5}"#),
+        (json!("a\n\u{1b}[2J\u{202e}"), r"a\n\u{1b}[2J\u{202e}"),
+        (json!("x".repeat(50_000)), "xx..."),
+    ] {
+        let answer = repository();
+        let registry = Fake::start(move |request| match request.path.contains("/manifests/") {
+            true => refusal(&detail),
+            false => answer(request),
+        })
+        .await;
+        let error = publish(&registry, "ann", plain()).await.expect_err("refused");
+        assert!(error.contains(expected) && error.len() < 1000, "{error}");
     }
 }

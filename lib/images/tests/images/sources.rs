@@ -1,5 +1,6 @@
 //! Images of interpreted apps and static sites.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
@@ -117,4 +118,51 @@ async fn saves_are_charged_for_their_dependencies_once() {
     assert_eq!((last.mount(), last.parts[0].digest), (starter.mount(), starter.parts[0].digest));
     let files = last.parts[0].files.as_ref().expect("files");
     assert_eq!(fs::read(files.join("app/a/b.py")).expect("read"), b"4");
+}
+
+#[tokio::test]
+async fn a_sites_rules_are_stored_hidden_and_without_passwords() {
+    let test = TestStore::new(plain());
+    let root = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, text: &str| fs::write(root.path().join(name), text).expect("written");
+    let needs = |name: &str| test.store.requirements(name).expect("known").needs;
+    let stored = |image: &RunnableImage| {
+        let files = fs::read_dir(image.mount().expect("files").1).expect("listed").flatten();
+        let read = |it: fs::DirEntry| {
+            (
+                it.file_name().into_string().expect("UTF-8"),
+                fs::read_to_string(it.path()).expect("read"),
+            )
+        };
+        BTreeMap::from_iter(files.map(read))
+    };
+    let image = SourceImage::site(root.path(), None);
+    write("index.html", "home");
+    write("_redirects", "/old /\n/absent/* /index.html 404!");
+    let open = load(&test, "site:1", &image).await;
+    // It keeps the media types that Skep 0.4.0 reads.
+    assert_eq!(needs("site:1"), ["site-rules", "static-sites"]);
+
+    write("_headers", "/*\r\n  Basic-Auth: ann:sesame");
+    write("_headers.gz", "sesame");
+    let built = load(&test, "site:2", &image).await;
+    assert_eq!(image.write(std::io::sink()).expect("written"), built.digest);
+    let mut sources = test.store.sources(open.digest).await.expect("editable");
+    assert!(sources.files.iter().map(|(name, _)| name).eq(["_redirects", "index.html"]));
+    let edit = [("_headers".into(), "/*\n  Basic-Auth: ann:sesame\n  Date: 1".into())];
+    sources.files = sources.files.edited(&[], edit.into()).expect("valid");
+    assert!(matches!(&sources.warnings()[..], [only] if only.starts_with("_headers:3: ")));
+    let saved = test.store.load_sources(sources).await.expect("saved").digest;
+    let sources = test.store.sources(saved).await.expect("editable");
+    assert_eq!(test.store.load_sources(sources).await.expect("saved").digest, saved);
+    for name in [built.digest.to_string(), saved.to_string()] {
+        assert_eq!(needs(&name), ["site-rules", "static-sites", "standard-types"]);
+        let files = stored(&test.store.runnable(&name).await.expect("unpacked"));
+        assert!(files.keys().eq([".skep_headers", ".skep_redirects", "index.html"]), "{files:?}");
+        let headers = &files[".skep_headers"];
+        assert!(
+            headers.contains("ann:$pbkdf2-sha256$") && !headers.contains("sesame"),
+            "{headers}"
+        );
+    }
 }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -36,6 +36,8 @@ const COMPRESSED_SIZES: Range<u64> = 256..(8 << 20);
 const ENTRY_COST: usize = 512;
 /// A task's share of the node's blocking threads.
 const READS_MAX: usize = 4;
+/// The links in one path, as in Linux.
+const LINKS_MAX: usize = 40;
 
 pub(super) struct Files {
     root: Dir,
@@ -46,6 +48,8 @@ pub(super) struct Files {
 
 pub(super) struct Asset {
     path: PathBuf,
+    /// Its path without links.
+    pub(super) real_path: String,
     pub(super) size: u64,
     /// Of its content, and so the same on every node.
     pub(super) hash: String,
@@ -53,6 +57,13 @@ pub(super) struct Asset {
     pub(super) gzip: Option<Bytes>,
     content: Option<Bytes>,
     charge: Option<Charge>,
+}
+
+impl Asset {
+    /// The name by which it was found, and its real path if a link leads to it.
+    pub(super) fn names<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        if self.real_path == name { vec![name] } else { vec![name, &self.real_path] }
+    }
 }
 
 impl Files {
@@ -144,7 +155,9 @@ impl Files {
         }
         let gzip = encoder.map(GzEncoder::finish).transpose()?;
         let gzip = gzip.filter(|gzip| (gzip.len() as u64) < size);
-        let mut charge = self.memory.charge((ENTRY_COST + 2 * path.as_os_str().len()) as u64).ok();
+        let real_path = real_path(&self.root, &path)?;
+        let cost = ENTRY_COST + 2 * path.as_os_str().len() + real_path.len();
+        let mut charge = self.memory.charge(cost as u64).ok();
         let mut keep = |bytes: Vec<u8>| {
             let size = bytes.len() as u64;
             let fits = self.memory.used().0 + size <= CACHE_MAX.min(self.memory.limit().0 / 2);
@@ -155,7 +168,33 @@ impl Files {
         let content = (size <= CHUNK_MAX).then_some(chunk).and_then(keep);
         let hash = URL_SAFE_NO_PAD.encode(&hasher.finalize()[..18]);
         let media_type = format!("{kind}{}", if is_text { "; charset=utf-8" } else { "" });
-        Ok(Asset { path, size, hash, media_type, gzip, content, charge })
+        Ok(Asset { path, real_path, size, hash, media_type, gzip, content, charge })
+    }
+}
+
+/// `path` with its links resolved. `Dir::canonicalize` reads `/proc`, which a confined process lacks.
+pub(super) fn real_path(root: &Dir, path: &Path) -> io::Result<String> {
+    let (mut real, mut rest, mut links) = (PathBuf::new(), path.to_owned(), 0);
+    loop {
+        let mut parts = rest.components();
+        let (first, mut after) = (parts.next(), parts.as_path().to_owned());
+        match first {
+            None => return Ok(real.to_string_lossy().into_owned()),
+            Some(Component::ParentDir) => drop(real.pop()),
+            Some(Component::Normal(name)) => {
+                real.push(name);
+                if root.symlink_metadata(&real)?.is_symlink() {
+                    links += 1;
+                    if links > LINKS_MAX {
+                        return Err(io::Error::from_raw_os_error(libc::ELOOP));
+                    }
+                    after = root.read_link(&real)?.join(after);
+                    real.pop();
+                }
+            }
+            Some(_) => {}
+        }
+        rest = after;
     }
 }
 
