@@ -4,16 +4,20 @@
 # The keys in the archive belong to a throwaway swarm. This needs root, for namespaces that keep
 # the paths and the name of this machine out of the archive.
 #
+# The real interpreters are many megabytes of third-party code, so the guest `rt-http-3` takes their
+# place in the images. `cargo xtask soak upgrade` covers the real ones. This needs pip, npm and jq.
+#
 #     write-release.sh SKEP target/guests release-COMMIT.tar.gz
 set -eu
 skep=$(realpath "$1") guests=$(realpath "$2") archive=$(realpath "$3") dir=/mnt/skep-golden
-[ $$ = 1 ] || exec unshare --net --uts --pid --fork --kill-child --mount-proc "$0" "$@"
+[ $$ = 1 ] || exec unshare --net --uts --pid --fork --kill-child --mount-proc "$0" "$@" 3</proc/$$/ns/net
 ip link set lo up
 hostname released
 mount -t tmpfs tmpfs /mnt
 mkdir $dir
 cd $dir
-export SKEP_HOST="unix://$dir/data.sock" HOME=$dir
+home=$HOME
+export XDG_CACHE_HOME=/mnt/cache SKEP_HOST="unix://$dir/data.sock" HOME=$dir
 daemons=
 
 # start DIRECTORY NAME ADDRESS
@@ -22,11 +26,30 @@ start() {
     daemons="$daemons $!"
     until "$skep" -H "unix://$dir/$1.sock" info >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done
 }
+
+# A client with the stand-in as its installed interpreters. A build without tools reveals their names.
+mkdir -p /mnt/bin /mnt/share/skep-interpreters python javascript
+cp "$skep" /mnt/bin/skep
+printf 'def app(environ, start_response):\n    return [b"built"]\n' >python/app.py
+printf 'export default { fetch: () => new Response("built") };\n' >javascript/app.js
+start scratch scratch 127.0.0.1
+for language in python javascript; do
+    build="/mnt/bin/skep -H unix://$dir/scratch.sock build -t $language:1 $language"
+    env PATH= $build && exit 1
+    name=$(basename /mnt/cache/skep/interpreters/$language-*)
+    # Its panic messages name the home directory. A mask of the same length keeps it valid.
+    LC_ALL=C sed "s,$home,$(echo "$home" | tr -c '/\n' x),g" "$guests/rt-http-3.wasm" \
+        >"/mnt/share/skep-interpreters/$name.wasm"
+    # This fills the cache, for which pip and npm need the machine's network and their settings.
+    HOME=$home nsenter --net=/proc/self/fd/3 $build
+done
+rm -r /mnt/cache/skep/interpreters/python-*/cache/*/deps/tzdata*
+
 start data released 127.0.0.1
 
 # The short interval leaves both a snapshot and later log entries.
 # The test opens this port, so give each release its own.
-"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19376 \
+"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19476 \
     --cert-expiry 170000h --snapshot-interval 10
 "$skep" image load "$guests/hello-http.wasm" -t web:1
 "$skep" network create --driver overlay back
@@ -54,6 +77,24 @@ done
 "$skep" service update --publish-rm 80 notes
 "$skep" service update --publish-rm 80 bea_notes
 
+# An image of each interpreter, and an edit of each that the web UI saved.
+ui=$("$skep" ui)
+ask() {
+    path=$1
+    shift
+    curl -sSf -b cookies -c cookies -H "Origin: ${ui%/#*}" -H 'Content-Type: application/json' "$@" "${ui%/#*}/api/$path"
+}
+ask session -d "{\"code\": \"${ui#*#}\"}"
+for language in python javascript; do
+    /mnt/bin/skep build -t $language:1 $language
+    "$skep" service create --name $language $language:1
+    file=$(ls $language)
+    ask "sources?service=$language" |
+        jq --arg service $language --arg file "$file" --arg text "$(sed s/built/saved/ "$language/$file")" \
+            '{$service, base: .image, files: {($file): $text}}' | ask sources -d @-
+    until "$skep" service inspect $language | jq -e '.[0].UpdateStatus.State == "completed"'; do sleep 1; done
+done
+
 "$skep" swarm update --snapshot-interval 10000
 "$skep" access create --role viewer ann >token
 "$skep" swarm backup --quiet backup >backup.key
@@ -65,7 +106,7 @@ done
 for n in 2 3; do
     start data$n member$n 127.19.0.$n
     "$skep" -H "unix://$dir/data$n.sock" swarm join --token "$("$skep" swarm join-token -q worker)" \
-        --advertise-addr 127.19.0.$n --listen-addr 127.19.0.$n:19376 127.0.0.1:19376
+        --advertise-addr 127.19.0.$n --listen-addr 127.19.0.$n:19476 127.0.0.1:19476
     until "$skep" node update --label-add skep.stores=true --availability pause member$n; do sleep 1; done
 done
 "$skep" node update --label-add skep.stores=true released

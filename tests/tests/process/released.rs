@@ -4,11 +4,14 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use skep_tests::{Daemon, Setup, free_port, http, repository, wait_for};
+use skep_tests::{Daemon, Setup, Visitor, binary, free_port, http, repository, wait_for};
 use tempfile::TempDir;
+
+use crate::pages::write_files;
+use crate::source_apps::shell;
 
 /// Release 0.1.0.
 const FIRST: &str = "9f6a239";
@@ -16,6 +19,14 @@ const FIRST: &str = "9f6a239";
 const SECOND: &str = "a78b6a10";
 /// Release 0.3.0, which added replicated stores and continuous backups.
 const THIRD: &str = "609ef7a0";
+/// Release 0.4.0, which added interpreted apps and their editor.
+const FOURTH: &str = "89de8261";
+
+/// Each interpreted service with its file, and a source that responds with `built`.
+const APPS: [(&str, &str, &str); 2] = [
+    ("python", "app.py", "def app(_, start):\n    start('200 OK', [])\n    return [b'built']\n"),
+    ("javascript", "app.js", "export default { fetch: () => new Response('built') };\n"),
+];
 
 #[test]
 fn the_first_releases_data_directory_opens_whole() -> Result<()> {
@@ -44,13 +55,84 @@ fn the_second_releases_backup_and_store_export_are_restored_whole() -> Result<()
     check_backup_and_export(&unpack(SECOND)?)
 }
 
-/// One test, because the three nodes keep their addresses, and a restore is refused while they run.
 #[test]
 fn the_third_releases_backups_target_and_three_data_directories_open_whole() -> Result<()> {
-    let files = unpack(THIRD)?;
+    check_three_nodes(THIRD, check_third_release)
+}
+
+/// A stand-in for the interpreters serves the files of their images.
+#[test]
+fn the_fourth_releases_data_opens_whole_with_its_interpreted_apps_and_edits() -> Result<()> {
+    check_three_nodes(FOURTH, |daemon, files| {
+        check_third_release(daemon, files)?;
+        APPS.iter().try_for_each(|(service, file, _)| {
+            let port = publish(daemon, service)?;
+            let path = format!("/file/app/{file}");
+            wait_for("the saved edit", || http::get(port, &path), |it| it.body.contains("saved"))?;
+            assert_eq!(sources(daemon, service)?.1["kind"], *service);
+            save(daemon, service, file, "again")?;
+            wait_for("a new edit", || http::get(port, &path), |it| it.body == "again")?;
+            daemon.skep(&["service", "rollback", service])?.ok()?;
+            wait_for("the rollback", || http::get(port, &path), |it| it.body.contains("saved"))
+                .map(drop)
+        })
+    })
+}
+
+#[test]
+#[ignore = "needs the released binary: cargo xtask soak upgrade"]
+fn a_releases_real_interpreters_run_and_take_edits_after_an_upgrade() -> Result<()> {
+    let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
+    for (service, file, source) in APPS {
+        let setup = Setup { binary: Some(old.clone().into()), ..Setup::default() };
+        let mut daemon = Daemon::start_with(setup)?;
+        daemon.init_swarm()?;
+        write_files(&daemon.dir().join("app"), &[(file.to_owned(), source.to_owned())])?;
+        let create = format!("skep build -t app:1 app; skep service create --name {service} app:1");
+        shell(&daemon, &create)?;
+        let port = publish(&daemon, service)?;
+        let expect = |text| wait_for(text, || http::get(port, "/"), |page| page.body == text);
+        save(&daemon, service, file, &source.replace("built", "saved"))?;
+        expect("saved")?;
+        ensure!(daemon.stop()? == 0, "the release did not stop cleanly");
+        daemon.set_binary(binary()?);
+        daemon.restart()?;
+        expect("saved")?;
+        save(&daemon, service, file, &source.replace("built", "again"))?;
+        expect("again")?;
+    }
+    Ok(())
+}
+
+fn publish(daemon: &Daemon, service: &str) -> Result<u16> {
+    let port = free_port()?;
+    daemon.skep(&["service", "update", &format!("--publish-add={port}:80"), service])?.ok()?;
+    Ok(port)
+}
+
+/// Opens a service in the web UI's editor.
+fn sources(daemon: &Daemon, service: &str) -> Result<(Visitor, Value)> {
+    let user = Visitor::enter(&daemon.skep(&["ui"])?.ok()?)?;
+    let sources = user.ask("GET", &format!("/api/sources?service={service}"), "")?;
+    ensure!(sources.status == 200, "{sources:?}");
+    Ok((user, sources.json()?))
+}
+
+fn save(daemon: &Daemon, service: &str, file: &str, text: &str) -> Result<()> {
+    let (user, sources) = sources(daemon, service)?;
+    let edit = json!({ "service": service, "base": sources["image"], "files": { file: text } });
+    let saved = user.ask("POST", "/api/sources", &edit.to_string())?;
+    ensure!(saved.status == 200, "{saved:?}");
+    Ok(())
+}
+
+/// One test for all, because the three nodes keep their addresses, and a restore is refused while
+/// they run.
+fn check_three_nodes(commit: &str, check: fn(&Daemon, &Path) -> Result<()>) -> Result<()> {
+    let files = unpack(commit)?;
     check_backup_and_export(&files)?;
     let files = files.path();
-    check_third_release(&rebuild(files)?, files)?;
+    check(&rebuild(files)?, files)?;
 
     let start = |directory: &str, name: &str, host: u8| {
         let (data, args) = (Some(files.join(directory)), vec![format!("--node-name={name}")]);
@@ -62,7 +144,7 @@ fn the_third_releases_backups_target_and_three_data_directories_open_whole() -> 
     let copies =
         || manager.skep(&["store", "ls", "-f", "name=ledger", "--format={{.Copies}}"])?.ok();
     wait_for("all copies", copies, |copies| copies == "3/3\n")?;
-    check_third_release(&manager, files)
+    check(&manager, files)
 }
 
 fn check_third_release(daemon: &Daemon, files: &Path) -> Result<()> {

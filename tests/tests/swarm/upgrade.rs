@@ -26,7 +26,7 @@ fn a_released_swarm_is_upgraded_node_by_node_under_load() -> Result<()> {
     swarm["m1"]
         .skep(&["service", "create", "--name=web", "--mode=global", &publish, "web:1"])?
         .ok()?;
-    let (old_level, mut written) = (feature_level(&swarm)?, Vec::new());
+    let mut written = Vec::new();
 
     for node in NODES {
         let others = swarm.managers_but(&[node]);
@@ -45,7 +45,8 @@ fn a_released_swarm_is_upgraded_node_by_node_under_load() -> Result<()> {
         written.extend(names);
     }
 
-    wait_for("a new feature level", || feature_level(&swarm), |level| *level > old_level)?;
+    let latest = u64::from(skep_api::membership::FEATURE_LEVEL);
+    wait_for("the latest feature level", || feature_level(&swarm), |level| *level == latest)?;
     let listed = swarm["m1"].skep(&["config", "ls", "--format={{.Name}}"])?.ok()?;
     let listed: BTreeSet<_> = listed.lines().collect();
     written.retain(|name| !listed.contains(name.as_str()));

@@ -4,6 +4,7 @@
 //! - `/served`: how many requests this instance has had; `/last`: the same, and it accepts no more;
 //! - `/get/AUTHORITY/PATH`: another server's response; `/later/AUTHORITY/PATH`: the same, once the
 //!   request's body has ended; `/trace`: the `traceparent`;
+//! - `/file/PATH`: a file's content;
 //! - `/hold`: how many such requests this instance has open. The response ends with the request's body;
 //! - `/unmodified`: status 304 with the request's headers; `/audited`: an error, and later a log line;
 //! - `/wait` (never responds), `/block` (blocks the instance for an hour);
@@ -81,6 +82,7 @@ impl wasip3::exports::http::handler::Guest for Acts {
                     held.push(wit_stream::new::<u8>());
                 }
             }
+            path if path.starts_with("/file/") => file(&path["/file".len()..]),
             _ if path.starts_with("/receive") => receive(path.clone(), request),
             path if path.starts_with("/later/") => {
                 let rest = path["/later/".len()..].to_owned();
@@ -116,6 +118,10 @@ fn answer(bytes: Vec<u8>) -> Response {
     begin(async move |mut body| {
         body.write_all(bytes).await;
     })
+}
+
+fn file(path: &str) -> Response {
+    answer(std::fs::read(path).expect("the file exists"))
 }
 
 fn audited() -> ErrorCode {
