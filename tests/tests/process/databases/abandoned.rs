@@ -34,7 +34,6 @@ struct Dialect {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask soak apps`"]
 fn a_postgres_server_keeps_its_limit_and_every_reported_write() -> Result<()> {
     let dialect = Dialect {
         versions: ["pg4", "pg4-async"],
@@ -54,7 +53,6 @@ fn a_postgres_server_keeps_its_limit_and_every_reported_write() -> Result<()> {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask soak apps`"]
 fn a_mariadb_server_keeps_its_limit_and_every_reported_write() -> Result<()> {
     let dialect = Dialect {
         versions: ["my2", "my3"],
@@ -77,7 +75,6 @@ fn a_mariadb_server_keeps_its_limit_and_every_reported_write() -> Result<()> {
 }
 
 #[test]
-#[ignore = "run by `cargo xtask soak apps`"]
 fn a_redis_server_keeps_its_limit_and_every_reported_write() -> Result<()> {
     let dialect = Dialect {
         versions: ["redis2", "redis3"],
