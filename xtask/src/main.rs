@@ -91,9 +91,7 @@ fn main() -> ExitCode {
         ["release", args @ ..] => dist::publish::run(args),
         ["manual"] => manual::run(),
         ["dist", selection @ ..] => dist::run(selection),
-        ["bench", "apps", args @ ..] => bench::apps::run(args),
-        ["bench", "peer", parts @ ..] => bench::peer::run(parts),
-        ["bench", "against", other] => bench::against::run(other),
+        ["bench", args @ ..] if let Some(done) = benchmark(args) => done,
         ["audit"] => audit::run(),
         ["test"] => test::run(),
         ["test", "--changed"] => test::run_changed("HEAD"),
@@ -103,31 +101,11 @@ fn main() -> ExitCode {
         }
         ["demo"] => demo::run(demo::Then::Stay),
         ["demo", "--check"] => demo::run(demo::Then::Check),
-        ["bench"] => bench::headlines(),
-        ["bench", "core"] => bench::core(),
-        ["bench", "sandbox"] => bench::sandbox(),
-        ["bench", "routes"] => bench::routes::run("4"),
-        ["bench", "routes", "--seconds", seconds] => bench::routes::run(seconds),
-        ["bench", "stores", args @ ..] => bench::stores::run(args),
-        ["bench", "fleet"] => bench::fleet(),
-        ["bench", "edge"] => bench::edge::run(),
-        ["bench", "mesh"] => bench::mesh::run(),
-        ["bench", "tenants"] => bench::tenants::run("200"),
-        ["bench", "tenants", "visitors"] => bench::visitors::run("200"),
-        ["bench", "tenants", "visitors", count] => bench::visitors::run(count),
-        ["bench", "tenants", "editors", args @ ..] => bench::editors::run(args),
-        ["bench", "tenants", count] => bench::tenants::run(count),
-        ["bench", "page"] => bench::page(),
-        ["bench", "network"] => bench::network(),
-        ["bench", "cluster"] => bench::cluster(None),
-        ["bench", "cluster", "--runs", runs] => bench::cluster(Some(runs)),
-        ["bench", "--quick"] => bench::run(bench::Idle::Moment),
         ["soak", "signatures"] => soak::signatures::run(),
         ["soak", "backup"] => soak::backup::run(),
         ["soak", "apps"] => soak::apps::run(),
         ["soak", "edge", parts @ ..] => soak::edge::run(parts),
         ["soak", "fuzz"] => soak::fuzz(),
-        ["bench", "limits"] => bench::limits(),
         ["soak", "lifecycle", args @ ..] => soak::lifecycle::run(args),
         ["soak", "node"] => soak::node::run(),
         ["soak", "upgrade"] => soak::upgrade::run(),
@@ -154,6 +132,36 @@ fn main() -> ExitCode {
         }
     };
     exit_code(done)
+}
+
+/// Runs the benchmark that the arguments name, if they name one.
+fn benchmark(args: &[&str]) -> Option<anyhow::Result<()>> {
+    Some(match args {
+        ["apps", args @ ..] => bench::apps::run(args),
+        ["peer", parts @ ..] => bench::peer::run(parts),
+        ["against", other] => bench::against::run(other),
+        [] => bench::headlines(),
+        ["core"] => bench::core(),
+        ["sandbox"] => bench::sandbox(),
+        ["routes"] => bench::routes::run("4"),
+        ["routes", "--seconds", seconds] => bench::routes::run(seconds),
+        ["stores", args @ ..] => bench::stores::run(args),
+        ["fleet"] => bench::fleet(),
+        ["edge"] => bench::edge::run(),
+        ["mesh"] => bench::mesh::run(),
+        ["tenants"] => bench::tenants::run("200"),
+        ["tenants", "visitors"] => bench::visitors::run("200"),
+        ["tenants", "visitors", count] => bench::visitors::run(count),
+        ["tenants", "editors", args @ ..] => bench::editors::run(args),
+        ["tenants", count] => bench::tenants::run(count),
+        ["page"] => bench::page(),
+        ["network"] => bench::network(),
+        ["cluster"] => bench::cluster(None),
+        ["cluster", "--runs", runs] => bench::cluster(Some(runs)),
+        ["--quick"] => bench::run(bench::Idle::Moment),
+        ["limits"] => bench::limits(),
+        _ => return None,
+    })
 }
 
 fn exit_code(done: anyhow::Result<()>) -> ExitCode {
