@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::Facts;
 use super::read::read_file;
 use crate::formats::package::{PACKAGE, Package};
-use crate::formats::{decode, digest_of};
+use crate::formats::{decode, digest_of, npm_lock};
 
 /// Exists while Skep installs a project's packages, and after that was interrupted.
 pub(crate) const INCOMPLETE: &str = "node_modules/.skep-incomplete";
@@ -33,6 +33,8 @@ pub(crate) struct Installed {
     pub(crate) direct: BTreeMap<String, String>,
     /// The versions below the project's and its workspace's `node_modules`, by absolute path.
     pub(crate) all: BTreeMap<PathBuf, String>,
+    /// The commits of those that npm installed from git.
+    pub(crate) commits: BTreeMap<PathBuf, String>,
     /// The digests of the [`STATE_FILES`].
     pub(crate) state: String,
     pub(crate) record: Option<String>,
@@ -57,7 +59,13 @@ impl Installed {
         for directory in above.into_iter().chain([facts.root.as_path()]).filter(is_complete) {
             found.add_packages(&directory.join("node_modules"));
             let read = |name| fs::read(directory.join("node_modules").join(name)).ok();
-            found.state.extend(STATE_FILES.iter().filter_map(read).map(|it| digest_of(&it).hex()));
+            let own = read(".package-lock.json").and_then(|it| npm_lock::parse(&decode(&it)).ok());
+            let from_git =
+                own.into_iter().flatten().filter_map(|(path, it)| Some((path, it.commit?)));
+            found.commits.extend(from_git.map(|(path, commit)| (directory.join(path), commit)));
+            found
+                .state
+                .extend(STATE_FILES.into_iter().filter_map(read).map(|it| digest_of(&it).hex()));
         }
         found.record = fs::read_to_string(facts.root.join(RECORD)).ok();
         found

@@ -8,6 +8,8 @@ use serde_json::Value;
 pub(crate) struct Locked {
     /// Empty for a link or a package from git, which may have none to compare.
     pub(crate) version: String,
+    /// The address of a package from git, with its commit.
+    pub(crate) commit: Option<String>,
     /// It may be missing, such as on another platform.
     pub(crate) is_optional: bool,
     pub(crate) is_for_development: bool,
@@ -40,6 +42,7 @@ fn locked(entry: &Value) -> Locked {
     let version = entry["version"].as_str().filter(|it| Version::parse(it).is_ok());
     Locked {
         version: version.unwrap_or_default().to_owned(),
+        commit: entry["resolved"].as_str().filter(|it| it.starts_with("git")).map(str::to_owned),
         is_optional: ["optional", "devOptional", "peer", "extraneous"].into_iter().any(has),
         is_for_development: has("dev"),
     }

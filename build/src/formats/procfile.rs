@@ -43,7 +43,12 @@ fn process(line: &str) -> Result<Process, String> {
             && name.len() <= NAME_CHARS_MAX
             && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
     };
-    match line.split_once(':').map(|(name, command)| (name.trim(), command.trim())) {
+    // Heroku's older parser does not require the colon.
+    let usual = line
+        .split_once([' ', '\t'])
+        .filter(|(name, _)| ["web", "worker", "release"].contains(name));
+    let parts = line.split_once(':').filter(|(name, _)| is_name(name.trim())).or(usual);
+    match parts.map(|(name, command)| (name.trim(), command.trim())) {
         _ if line.contains(['\u{fffd}', '\0']) => Err("it is not UTF-8 or UTF-16".to_owned()),
         Some((name, "")) if is_name(name) => Err(format!("`{name}` has no command")),
         Some((name, command)) if is_name(name) => {
@@ -59,8 +64,7 @@ mod tests {
 
     #[test]
     fn each_line_is_a_process_or_has_a_reason() {
-        let text =
-            "# web: old\nweb: a\n\n  Web :b --bind :80\nworker:\nweb gunicorn a:b\njob:\tc\n";
+        let text = "# web: old\nweb: a\n\n  Web :b --bind :80\nworker:\ngunicorn -b :80\njob:\tc\n";
         let shown = |line: Line| match line.process {
             Ok(Process { name, command }) => format!("{} {name}={command}", line.number),
             Err(reason) => format!("{} {reason}", line.number),

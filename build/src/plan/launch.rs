@@ -21,6 +21,8 @@ pub(super) struct Step {
     pub(super) variables: Vec<(String, Word)>,
     /// Never empty.
     pub(super) words: Vec<Word>,
+    /// It belongs to a `post` script, which a program that keeps running never reaches.
+    pub(super) is_afterwards: bool,
 }
 
 /// The app that a command line serves.
@@ -82,13 +84,25 @@ pub(super) fn server(facts: &Facts, directory: &str, line: &str) -> Result<Serve
 
 fn last_server(facts: &Facts, steps: &[Step]) -> Result<Server, String> {
     // An earlier step that looks like a server is a migration or a build.
-    let Some(at) = steps.iter().rposition(|step| !has_no_effect(step)) else {
+    let Some(at) = steps.iter().rposition(|step| !has_no_effect(step) && !step.is_afterwards)
+    else {
         return Err("it starts no program".to_owned());
     };
     let step = &steps[at];
-    let served = javascript::served(facts, step).or_else(|| python_command::served(facts, step));
-    let mut server =
-        served.unwrap_or_else(|| Err(format!("Skep cannot run `{}`", step.shown())))?;
+    let served = |step: &Step| {
+        javascript::served(facts, step).or_else(|| python_command::served(facts, step))
+    };
+    // A wrapper, such as a monitoring agent, is followed by the server's own command.
+    let wrapped = || {
+        let start = step.words.iter().position(|word| python_command::is_server(&word.text))?;
+        let inner = Step { words: step.words[start..].to_vec(), ..step.clone() };
+        Some(served(&inner)?.map(|mut server| {
+            server.unused.insert(0, step.program().to_owned());
+            server
+        }))
+    };
+    let cannot = || Err(format!("Skep cannot run `{}`", step.shown()));
+    let mut server = served(step).or_else(wrapped).unwrap_or_else(cannot)?;
     let (variables, unused) = step.split_variables();
     server.variables.splice(..0, variables);
     server.unused.extend(unused);
@@ -159,18 +173,31 @@ impl Walk<'_> {
             self.steps.push(step);
             return Ok(());
         };
-        let arguments = Vec::from_iter(rest.skip_while(|word| word.text == "--").cloned());
+        let arguments = script_arguments(step.program(), &Vec::from_iter(rest.cloned()))?;
         let shell = Step { directory: String::new(), ..step.clone() };
         if let Some(before) = package.script(&format!("pre{name}")) {
             self.line(shell.clone(), before, &[])?;
         }
         self.line(shell.clone(), script, &arguments)?;
-        // A server never reaches its `poststart`.
-        match package.script(&format!("post{name}")).filter(|_| name != "start") {
-            Some(after) => self.line(shell, after, &[]),
+        match package.script(&format!("post{name}")) {
+            Some(after) => self.line(Step { is_afterwards: true, ..shell }, after, &[]),
             None => Ok(()),
         }
     }
+}
+
+/// The words after a script's name that reach the script. npm keeps the options before `--`.
+fn script_arguments(manager: &str, words: &[Word]) -> Result<Vec<Word>, String> {
+    let end = words.iter().position(|word| word.text == "--").unwrap_or(words.len());
+    let (mut own, rest) = (words[..end].to_vec(), words.get(end + 1..).unwrap_or_default());
+    if manager == "npm" {
+        own.retain(|word| !["-s", "--silent", "--if-present"].contains(&word.text.as_str()));
+        if let Some(option) = own.iter().find(|word| word.text.starts_with('-')) {
+            let name = option_names([option.text.as_str()]).concat();
+            return Err(format!("Skep does not follow npm's option `{name}`"));
+        }
+    }
+    Ok([&own, rest].concat())
 }
 
 /// Removes assignments, and programs that only start the next word.

@@ -228,6 +228,7 @@ fn has_locked(
         let is_unused = !is_own || (locked.is_for_development && needs == Needs::App);
         match facts.installed.all.get(&full) {
             _ if is_unused || locked.version.is_empty() => true,
+            Some(_) if locked.commit.as_ref() != facts.installed.commits.get(&full) => false,
             Some(version) => version.trim_start_matches('v') == locked.version,
             None => locked.is_optional,
         }

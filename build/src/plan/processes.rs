@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `web` | the entry point of the service `web` |
 //! | `release` | a migration for each of its commands; if one cannot run, none does |
-//! | any other | a service with that command |
+//! | one that is named like a worker, or is the project's only program | a service with that command |
+//! | any other, which may be a one-off task such as `reset` | a warning |
 //! | one that a task cannot run | a warning, which says what runs instead |
 
 use super::kind::{App, Kind};
@@ -16,13 +17,19 @@ use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 
 const RELEASE: &str = "release";
+/// A name that ends in one of these words, or has it as a part, stands for a program that keeps running.
+const WORKER_WORDS: [&str; 7] =
+    ["worker", "clock", "scheduler", "consumer", "queue", "beat", "bot"];
 
+#[derive(Default)]
 pub(super) struct Processes {
     /// The variables of the service `web`, or `None` if only other processes run.
     pub(super) web: Option<Vec<Variable>>,
     /// In the order in which they run.
     pub(super) migrations: Vec<Process>,
     pub(super) workers: Vec<Process>,
+    /// They run only as services of the user's own compose file.
+    optional: Vec<Process>,
 }
 
 pub(super) struct Process {
@@ -44,7 +51,7 @@ impl Processes {
             if project.web.is_none() { format!("; building: {kind}") } else { String::new() };
         project.procfile.warn_of_invalid_lines(&consequence, report);
         let web = Some(web_variables(project, kind, report));
-        let mut all = Self { web, migrations: Vec::new(), workers: Vec::new() };
+        let mut all = Self { web, ..Self::default() };
         for (line, origin) in project.procfile.processes().filter(|(line, _)| line.name != WEB) {
             let name = line.name.as_str();
             let steps = launch::steps(project.facts, &project.procfile.directory, &line.command);
@@ -66,13 +73,19 @@ impl Processes {
         all
     }
 
+    pub(super) fn only_web() -> Self {
+        Self { web: Some(Vec::new()), ..Self::default() }
+    }
+
     fn add(
         &mut self,
         line: &Line<'_>,
         mut steps: Vec<Step>,
         report: &mut Report,
     ) -> Result<(), String> {
-        steps.retain(|step| !launch::has_no_effect(step));
+        steps.retain(|step| {
+            !launch::has_no_effect(step) && (line.name == RELEASE || !step.is_afterwards)
+        });
         let last = steps.len().checked_sub(1).ok_or("it starts no program")?;
         let (mut added, mut warnings) = (Vec::new(), Vec::new());
         for (at, step) in steps.iter().enumerate() {
@@ -105,13 +118,31 @@ impl Processes {
             ));
         }
         warnings.iter().for_each(|warning| report.warn(line.origin, warning));
-        if line.name == RELEASE { &mut self.migrations } else { &mut self.workers }.extend(added);
+        let is_worker = |word: &str| {
+            let word = word.trim_end_matches(|it: char| it == 's' || it.is_ascii_digit());
+            WORKER_WORDS.iter().any(|known| word.ends_with(known))
+        };
+        let is_alone = line
+            .project
+            .procfile
+            .processes()
+            .all(|(it, _)| [line.name, RELEASE].contains(&&*it.name));
+        match line.name {
+            RELEASE => self.migrations.extend(added),
+            name if name.split(['-', '_']).any(is_worker) => self.workers.extend(added),
+            _ if is_alone
+                && added.iter().all(|it| replaces_web(line.project.facts, line.app, it)) =>
+            {
+                self.workers.extend(added);
+            }
+            _ => self.optional.extend(added),
+        }
         Ok(())
     }
 
     /// The file and arguments of each process, for a JavaScript app's bundler.
     pub(super) fn scripts(&self) -> impl Iterator<Item = (String, Vec<String>)> {
-        let all = self.migrations.iter().chain(&self.workers);
+        let all = self.migrations.iter().chain(&self.workers).chain(&self.optional);
         all.map(|process| (format!("Procfile:{}", process.name), process.command[1..].to_vec()))
     }
 
@@ -119,7 +150,8 @@ impl Processes {
     pub(super) fn compare(&self, services: &[Service], report: &mut Report) {
         let migrations = self.migrations.iter().map(|process| ("migration", process));
         let mut variables = Vec::from_iter(self.web.iter().flatten());
-        for (role, process) in migrations.chain(self.workers.iter().map(|it| ("service", it))) {
+        let others = self.workers.iter().chain(&self.optional).map(|process| ("service", process));
+        for (role, process) in migrations.chain(others) {
             let Process { name, command, origin, .. } = process;
             if services.iter().any(|it| it.name == *name || it.command == *command) {
                 report.choose(role, format!("{name}: {}", command.join(" ")), origin);
@@ -130,6 +162,10 @@ impl Processes {
                     origin,
                     format!("`{name}` runs only in a service with the command `{command}`"),
                 );
+            } else if self.optional.iter().any(|other| other.name == *name) {
+                report.warn(origin, format!(
+                    "`{name}` does not run, because it may be a one-off task; to keep it running, call it `{name}-worker`"
+                ));
             } else {
                 report.warn(origin, format!(
                     "`{name}` does not run, because no service has its name or command; add one, or deploy without a compose file"

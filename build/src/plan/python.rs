@@ -89,7 +89,7 @@ pub(super) fn detect_in(
     }
     let app = match exists {
         true if name.is_empty() => find_app(facts, &root, &module).map(|(app, _)| app),
-        true if is_name(name.trim_end_matches("()")) => Some(format!("{module}:{name}")),
+        true if is_app(name) => Some(format!("{module}:{name}")),
         _ => {
             let message = format!("the target `{target}` is not an app or a file of this project");
             let hint = "write it like `main:app`, `shop:create_app()` or `job.py`";
@@ -125,7 +125,10 @@ pub(super) fn find_app(facts: &Facts, root: &str, module: &str) -> Option<(Strin
     })
 }
 
-pub(super) fn is_name(text: &str) -> bool {
+/// Whether a text is a name, or a call of one. The interpreter checks that the arguments are literals.
+pub(super) fn is_app(text: &str) -> bool {
+    let call = text.strip_suffix(')').and_then(|text| text.split_once('('));
+    let text = call.map_or(text, |(name, _)| name);
     !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '.')
 }
 

@@ -23,7 +23,9 @@ const NEED_THREADS: [&str; 10] = [
     "rundramatiq",
     "streamlit",
 ];
-const DIRECTORY_OPTIONS: [&str; 4] = ["--chdir", "--app-dir", "--pythonpath", "--working-dir"];
+const DIRECTORY_OPTIONS: [&str; 4] = ["--pythonpath", "--chdir", "--app-dir", "--working-dir"];
+/// gunicorn reads it without being told to.
+const GUNICORN_SETTINGS: &str = "gunicorn.conf.py";
 const FACTORY_OPTIONS: [&str; 2] = ["--factory", "--call"];
 /// Skep chooses the address, finds the protocol from the app's signature, and keeps its output.
 const REPLACED_OPTIONS: [&str; 14] = [
@@ -96,19 +98,30 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
     let Invocation { form, words, unused } = Invocation::of(step)?;
     let server = match (form, words.as_slice()) {
         (Form::Script | Form::Module, [name, rest @ ..]) if SERVERS.contains(name) => {
-            from_arguments(facts, step, rest)
+            from_arguments(facts, step, rest).map(|mut server| {
+                let is_named =
+                    rest.iter().any(|it| it.starts_with("-c") || it.starts_with("--config"));
+                let has_default = facts.has_file(format!("{}{GUNICORN_SETTINGS}", step.directory));
+                if *name == "gunicorn" && has_default && !is_named {
+                    server.unused.push(GUNICORN_SETTINGS.to_owned());
+                }
+                server
+            })
         }
         (Form::Script | Form::Module, ["flask", rest @ ..]) if rest.contains(&"run") => {
             let is_app =
                 |word: &&str| ["--app", "-A"].contains(&word.split('=').next().unwrap_or(word));
             let given = rest.iter().position(is_app).and_then(|at| value(rest, at));
             let variable = step.variables.iter().rfind(|(name, _)| name == "FLASK_APP");
-            let app = given.or(variable.map(|(_, value)| value.text.as_str()));
+            let in_file = flask_app(facts, &step.directory);
+            let app =
+                given.or(variable.map(|(_, value)| value.text.as_str())).or(in_file.as_deref());
             from_target(facts, &step.directory, app, rest, &["run", "--app", "-A"])
         }
         (Form::Script, ["fastapi", "run" | "dev", rest @ ..]) => {
             let file = rest.iter().copied().find(|word| word.ends_with(".py"));
-            from_target(facts, &step.directory, file, rest, file.as_slice())
+            let usual = fastapi_app(facts, &step.directory);
+            from_target(facts, &step.directory, file.or(usual.as_deref()), rest, file.as_slice())
         }
         (Form::File, [file, "runserver", ..]) => {
             let directory = file.rsplit_once('/').map_or(".", |(directory, _)| directory);
@@ -125,6 +138,30 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
         _ => return None,
     };
     Some(server.map(|server| Server { unused: [unused, server.unused].concat(), ..server }))
+}
+
+pub(super) fn is_server(program: &str) -> bool {
+    SERVERS.contains(&program)
+}
+
+/// `FLASK_APP` in `.flaskenv`.
+fn flask_app(facts: &Facts, directory: &str) -> Option<String> {
+    let text = facts.text(format!("{directory}.flaskenv"))?;
+    let mut assignments = text.lines().rev().filter_map(|line| line.split_once('='));
+    let (_, app) =
+        assignments.find(|(name, _)| name.trim_start_matches("export ").trim() == "FLASK_APP")?;
+    Some(app.trim().trim_matches(['"', '\'']).to_owned())
+}
+
+/// The app that FastAPI's command takes without an argument.
+fn fastapi_app(facts: &Facts, directory: &str) -> Option<String> {
+    let text = facts.text(format!("{directory}pyproject.toml")).unwrap_or_default();
+    let settings: serde_json::Value = toml::from_str(&text).unwrap_or_default();
+    let mut usual = ["", "app/"]
+        .into_iter()
+        .flat_map(|it| ["main", "app", "api"].map(|name| format!("{it}{name}.py")));
+    let named = settings["tool"]["fastapi"]["entrypoint"].as_str().map(str::to_owned);
+    named.or_else(|| usual.find(|file| facts.has_file(format!("{directory}{file}"))))
 }
 
 /// The value of the option at that position.
@@ -162,16 +199,21 @@ fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, 
             .filter(move |at| options.contains(&name(*at)))
             .filter_map(|at| value(words, at))
     };
-    let root = match values(&DIRECTORY_OPTIONS).next() {
+    let directory = match values(&DIRECTORY_OPTIONS[1..]).next() {
         Some(path) => launch::subdirectory(facts, &step.directory, path)?,
         None => step.directory.clone(),
     };
+    // A task has one directory to work in and to import from, so it is the one with the app.
+    let paths = values(&DIRECTORY_OPTIONS[..1]).flat_map(|list| list.split(','));
+    let roots = paths.filter_map(|path| launch::subdirectory(facts, &directory, path).ok());
+    let roots = Vec::from_iter(roots.chain([directory.clone()]));
     let is_value = |at: usize| {
         at > 0 && DIRECTORY_OPTIONS.iter().chain(&NAME_OPTIONS).any(|it| *it == words[at - 1])
     };
     let is_factory = words.iter().any(|word| FACTORY_OPTIONS.contains(word));
     let plain = (0..words.len()).filter(|at| !is_value(*at));
-    let apps = plain.filter_map(|at| Some((at, reference(facts, &root, words[at], is_factory)?)));
+    let app = |word| roots.iter().find_map(|root| reference(facts, root, word, is_factory));
+    let apps = plain.filter_map(|at| Some((at, app(words[at])?)));
     let Some((at, entry)) = apps.max_by_key(|(at, _)| words[*at].contains(':')) else {
         return Err(format!(
             "`{}` names no app of the project, as `MODULE:NAME` or `MODULE:FACTORY()`",
@@ -179,7 +221,10 @@ fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, 
         ));
     };
     let others = [&words[..at], &words[at + 1..]].concat();
-    let used = [&DIRECTORY_OPTIONS[..], &FACTORY_OPTIONS, &["-e", "--env"]].concat();
+    let has_unused_path = roots.iter().any(|root| *root != directory && *root != entry.root);
+    let used =
+        [&DIRECTORY_OPTIONS[usize::from(has_unused_path)..], &FACTORY_OPTIONS, &["-e", "--env"]]
+            .concat();
     let mut server = Server::new(App::Python(entry), unused_options(&others, &used));
     for (name, value) in values(&["-e", "--env"]).filter_map(|it| it.split_once('=')) {
         match value.contains('$') {
@@ -192,6 +237,11 @@ fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, 
 
 /// The app that a word names as `MODULE[:NAME]`.
 fn reference(facts: &Facts, root: &str, word: &str, is_factory: bool) -> Option<Entry> {
+    // Hypercorn accepts the protocol as a prefix.
+    let bare = word.strip_prefix("asgi:").or(word.strip_prefix("wsgi:"));
+    let word = bare
+        .filter(|rest| rest.split('(').next().is_some_and(|it| it.contains(':')))
+        .unwrap_or(word);
     let (module, name) = word.split_once(':').unwrap_or((word, ""));
     let module = python::module_name(module);
     // The settings of a Django project are importable only from its own directory.
@@ -206,8 +256,8 @@ fn reference(facts: &Facts, root: &str, word: &str, is_factory: bool) -> Option<
     python::module_file(facts, &root, &module)?;
     let app = match name {
         "" => python::find_app(facts, &root, &module)?.0,
-        _ if !python::is_name(name.trim_end_matches("()")) => return None,
-        _ if is_factory => format!("{module}:{}()", name.trim_end_matches("()")),
+        _ if !python::is_app(name) || name.contains('$') => return None,
+        _ if is_factory && !name.ends_with(')') => format!("{module}:{name}()"),
         _ => format!("{module}:{name}"),
     };
     Some(Entry { app: Some(app), root })

@@ -79,7 +79,7 @@ impl Requirements {
         if let Some(missing) = missing_from_lock(facts, directory, name) {
             report.warn(
                 &origin(name),
-                format!("it lacks {missing}, which {PYPROJECT} requires; lock the project again"),
+                format!("it lacks {missing}, which the project requires; lock it again"),
             );
         }
         let fallback = found.iter().copied().find(|other| !LOCKS.contains(other));
@@ -146,10 +146,23 @@ fn declares_dependencies(facts: &Facts, directory: &str, name: &str) -> Result<b
     }
 }
 
-/// A dependency that was added after uv or PDM wrote the lock file. Poetry checks that itself.
+/// A dependency that was added after uv, PDM or Pipenv wrote the lock file. Poetry checks that itself.
 fn missing_from_lock(facts: &Facts, directory: &str, lock: &str) -> Option<String> {
     let read =
         |name: &str| toml::from_str::<Value>(&facts.text(format!("{directory}{name}"))?).ok();
+    if lock == "Pipfile.lock" {
+        let locked: Value =
+            serde_json::from_str(&facts.text(format!("{directory}{lock}"))?).ok()?;
+        let names = |table: &Value| {
+            BTreeSet::from_iter(
+                table.as_object().into_iter().flatten().flat_map(|it| package_names(it.0)),
+            )
+        };
+        return names(&read("Pipfile")?["packages"])
+            .difference(&names(&locked["default"]))
+            .next()
+            .cloned();
+    }
     let locked = read(Some(lock).filter(|it| ["uv.lock", "pdm.lock"].contains(it))?)?;
     let packages = locked["package"].as_array()?.iter().filter_map(|it| it["name"].as_str());
     let packages = BTreeSet::from_iter(packages.flat_map(package_names));

@@ -31,7 +31,10 @@ pub(super) fn check(project: &Project<'_>, kind: &Kind, report: &mut Report) {
         Kind::App(app) => app,
         Kind::Site(_) => {
             for name in OTHER_HOSTS.into_iter().filter(|name| facts.has_file(name)) {
-                let text = "its settings do not apply; put rules in `_headers` and `_redirects`";
+                let risk = exposure(facts, name);
+                let text = format!(
+                    "its settings do not apply{risk}; put rules in `_headers` and `_redirects`"
+                );
                 report.warn(&Origin::file(name), text);
             }
             return;
@@ -51,6 +54,7 @@ pub(super) fn check(project: &Project<'_>, kind: &Kind, report: &mut Report) {
         App::Python(entry) => {
             let directories = std::collections::BTreeSet::from(["", entry.root.as_str()]);
             for directory in directories {
+                check_pipfile(facts, &format!("{directory}Pipfile"), report);
                 PYTHON_FILES
                     .iter()
                     .for_each(|it| check_python(facts, &format!("{directory}{it}"), report));
@@ -59,22 +63,42 @@ pub(super) fn check(project: &Project<'_>, kind: &Kind, report: &mut Report) {
     }
 }
 
+/// The end of a warning that the rules in the file `name` do not apply.
+pub(super) fn exposure(facts: &Facts, name: &str) -> &'static str {
+    let text = facts.text(name).unwrap_or_default().to_lowercase();
+    let protects = ["basic-auth", "role", "authtype"].iter().any(|word| text.contains(word));
+    if protects { ", so the paths that it protects are PUBLIC" } else { "" }
+}
+
 fn check_python(facts: &Facts, name: &str, report: &mut Report) {
     let Some(text) = facts.text(name) else { return };
     let mut lines = (1..).zip(text.lines().map(str::trim));
     let Some((number, line)) = lines.find(|(_, it)| !it.is_empty() && !it.starts_with('#')) else {
         return;
     };
+    compare_python(line, &Origin::line(name, number), report);
+}
+
+fn compare_python(line: &str, origin: &Origin, report: &mut Report) {
     let wanted = line.to_lowercase();
     let wanted = wanted.trim_start_matches('c').trim_start_matches("python");
     let parts = Vec::from_iter(wanted.trim_start_matches(['-', '@', ' ']).split('.'));
-    let (origin, version) = (Origin::line(name, number), PYTHON.join("."));
+    let version = PYTHON.join(".");
     if PYTHON.starts_with(&parts) {
-        report.choose("Python", version, &origin);
+        report.choose("Python", version, origin);
     } else {
         let line = skep_api::excerpt(line);
-        report
-            .warn(&origin, format!("`{line}` is not available; the app runs on Python {version}"));
+        report.warn(origin, format!("`{line}` is not available; the app runs on Python {version}"));
+    }
+}
+
+fn check_pipfile(facts: &Facts, name: &str, report: &mut Report) {
+    let text = facts.text(name).unwrap_or_default();
+    let file: serde_json::Value = toml::from_str(&text).unwrap_or_default();
+    for key in ["python_version", "python_full_version"] {
+        if let Some(version) = file["requires"][key].as_str() {
+            compare_python(version, &Origin::of_text(name, &text, key), report);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use ignore::gitignore::GitignoreBuilder;
-use skep_api::site_rules;
+use skep_api::site_rules::{self, Action, Found, SiteRules};
 
 use super::files::{Content, Selection, Selector};
 use super::{Request, settings, wrangler};
@@ -17,6 +17,10 @@ pub(crate) const HINT: &str =
     "name the site's directory with `build.target` or --target, such as `static:www`";
 /// Lists the files that Wrangler does not publish, in the form of `.gitignore`.
 const ASSETS_IGNORE: &str = ".assetsignore";
+const FUNCTIONS: &str = "functions";
+const WORKER: &str = "_worker.js";
+/// An editor or its user adds these to a file of rules, whose passwords would then be served.
+const COPY_SUFFIXES: [&str; 5] = [".bak", ".old", ".orig", ".txt", " copy"];
 /// Reaches `api/src/index.js`. Deeper files tend to be the examples of a copied library.
 const SERVER_DEPTH_MAX: usize = 3;
 
@@ -92,6 +96,7 @@ pub(crate) fn select(
     selector.keep_private(&paths, &Origin::Default);
     let mut selection = selector.select(report)?;
     omit_ignored_assets(location, &mut selection, report);
+    omit_functions(project, location, &mut selection, report);
     if !selection.entries.values().any(|path| facts.has_file(path)) {
         let root = facts.root.join(root);
         let message = format!("cannot build {}: {} has no files", request.name, root.display());
@@ -101,6 +106,7 @@ pub(crate) fn select(
         check_guess(project, location, &selection)?;
     }
     check_rules(project, location, &mut selection, report)?;
+    check_effects(project, location, &selection, report);
     Ok(selection)
 }
 
@@ -109,20 +115,42 @@ fn omit_ignored_assets(location: Location<'_>, selection: &mut Selection, report
     let Some(text) = location.facts.text(&file) else { return };
     let (mut rules, origin) = (GitignoreBuilder::new(""), Origin::file(file.display().to_string()));
     for line in text.lines() {
-        if let Err(error) = rules.add_line(None, line) {
+        if let Err(error) = rules.case_insensitive(true).and_then(|it| it.add_line(None, line)) {
             report.warn(&origin, format!("a line is not used: {error}"));
         }
     }
     let Ok(rules) = rules.build() else { return };
     selection.entries.retain(|name, path| {
         let is_directory = location.facts.has_directory(path);
+        let mut parts = name.ancestors().filter(|part| part.parent().is_some());
         let is_kept = site_rules::is_rule_file(&name.to_string_lossy())
-            || !rules.matched_path_or_any_parents(name, is_directory).is_ignore();
+            || !parts.any(|part| rules.matched(part, is_directory || part != name).is_ignore());
         if !is_kept {
             report.choose("ignored", location.root.join(name).display(), &origin);
         }
         is_kept
     });
+}
+
+/// Cloudflare Pages runs these as code, which may guard the site's pages.
+fn omit_functions(
+    project: &Facts,
+    location: Location<'_>,
+    selection: &mut Selection,
+    report: &mut Report,
+) {
+    let is_handler =
+        |path: &Path| project.text(path).is_some_and(|text| text.contains("onRequest"));
+    let has_functions = project.paths().any(|path| path.starts_with(FUNCTIONS) && is_handler(path));
+    let worker = location.root.join(WORKER);
+    let functions = has_functions.then(|| (project.root.join(FUNCTIONS), Path::new(FUNCTIONS)));
+    let own =
+        location.facts.has(&worker).then(|| (location.facts.root.join(&worker), worker.as_path()));
+    for (path, name) in functions.into_iter().chain(own) {
+        selection.entries.retain(|_, real| !location.facts.root.join(real).starts_with(&path));
+        let text = "it does not run and is not published, so any path that it protects is PUBLIC";
+        report.warn(&Origin::file(name.display().to_string()), text);
+    }
 }
 
 /// Fails if the directory only looks like a site, and serving it would publish a program's sources.
@@ -162,13 +190,29 @@ fn check_rules(
         let own = facts.resolve(root.join(name)).filter(|path| facts.has_file(path));
         if own.is_none() && project.has_file(name) {
             let text = format!(
-                "the file does not apply, because it is not in {}/; move it there",
-                location.name
+                "the file does not apply, because it is not in {}/{}; move it there",
+                location.name,
+                settings::exposure(project, name)
             );
             report.warn(&Origin::file(name), text);
         }
         selection.entries.extend(own.map(|path| (PathBuf::from(name), path)));
     }
+    selection.entries.retain(|name, _| {
+        let text = name.to_string_lossy();
+        let is_copy = COPY_SUFFIXES
+            .iter()
+            .filter_map(|it| text.strip_suffix(it))
+            .any(site_rules::is_rule_file);
+        if is_copy {
+            let problem = format!(
+                "the file is neither applied nor served{}",
+                settings::exposure(facts, &root.join(name).to_string_lossy())
+            );
+            report.warn(&Origin::file(root.join(name).display().to_string()), problem);
+        }
+        !is_copy
+    });
     for (name, path) in &selection.entries {
         let name = name.to_string_lossy();
         if !site_rules::is_rule_file(&name) || facts.required_text(path)?.is_none() {
@@ -183,4 +227,42 @@ fn check_rules(
         }
     }
     Ok(())
+}
+
+/// Names valid rules that probably do not do what their author expects.
+fn check_effects(
+    project: &Facts,
+    location: Location<'_>,
+    selection: &Selection,
+    report: &mut Report,
+) {
+    let path = |name: &str| location.root.join(name);
+    let bytes = |name: &str| location.facts.bytes(path(name)).unwrap_or_default();
+    let origin = |name: &str| Origin::file(path(name).display().to_string());
+    let rules = SiteRules::parse(bytes(site_rules::HEADERS), bytes(site_rules::REDIRECTS));
+    let files = selection.entries.iter().filter(|(_, real)| location.facts.has_file(real));
+    let files = Vec::from_iter(
+        files.filter_map(|(name, _)| name.to_str()).filter(|it| !site_rules::is_rule_file(it)),
+    );
+    if rules.protects(std::iter::empty())
+        && !files.iter().any(|it| rules.users(&site_rules::spellings(it)).is_some())
+    {
+        let text =
+            "its passwords protect no file of the site; to protect a directory, write `/staff/*`";
+        report.warn(&origin(site_rules::HEADERS), text);
+    }
+    // On Cloudflare, a redirect also applies to a path that has a file.
+    let is_shadowing = |file: &&&str| {
+        let request = site_rules::Request::new("", file, None);
+        matches!(rules.action(&request, Found::Nothing), Some(Action::Redirect(..)))
+            && rules.action(&request, Found::Content).is_none()
+    };
+    if wrangler::FILES.iter().any(|name| project.has_file(name))
+        && let Some(file) = files.iter().find(is_shadowing)
+    {
+        let text = format!(
+            "{file} is served instead of its redirect; to redirect it, add `!` to the status, as in `302!`"
+        );
+        report.warn(&origin(site_rules::REDIRECTS), text);
+    }
 }

@@ -21,7 +21,7 @@ pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String
     };
     let processes = match &kind {
         Some(kind) => Processes::of(&project, kind, report),
-        None => Processes { web: Some(Vec::new()), migrations: Vec::new(), workers: Vec::new() },
+        None => Processes::only_web(),
     };
     let mut compose = json!({ "services": services(&processes, tenant) });
     if let Some(name) = tenant {

@@ -26,7 +26,7 @@ const NODE: [(&str, &str); 6] = [
 const PYTHON: [(&str, &str); 5] = [
     (
         "Procfile",
-        "release: python migrate.py\nweb: WORD=rows gunicorn -b :$PORT api:serve\nworker: python -m jobs 3\n",
+        "release: python migrate.py\nweb: WORD=rows gunicorn -b :$PORT \"api:create('n')\"\nworker: python -m jobs 3\n",
     ),
     ("app.py", "app = 'an old prototype'"),
     (
@@ -43,7 +43,7 @@ const PYTHON: [(&str, &str); 5] = [
         "api.py",
         "import os\nfrom skep.db import connect\ndef serve(environ, start):\n start('200 OK', [])\n \
          n = connect('default').execute('SELECT sum(n) FROM t').fetchone()[0]\n \
-         return [f'{os.environ[\"WORD\"]} {n}'.encode()]",
+         return [f'{os.environ[\"WORD\"]} {n}'.encode()]\ndef create(column): return {'n': serve}[column]",
     ),
 ];
 

@@ -210,6 +210,43 @@ fn a_sites_rules_are_reported_and_other_hosts_settings_are_not_published() {
         report.messages().iter().any(|it| it.starts_with("Warning: _redirects:2: ")),
         "{report:?}"
     );
-    let (_, report) = site("public/index.html>|_headers>", "public");
-    assert!(report.messages()[0].starts_with("Warning: _headers: the file does not apply"));
+}
+
+#[test]
+fn a_valid_rule_without_its_usual_effect_is_named() {
+    for (rules, warning) in [
+        ("_headers>/staff/\n  Basic-Auth: a:b", "Warning: _headers: its passwords protect no file"),
+        ("_headers>/staff/*\n  Basic-Auth: a:b", ""),
+        ("_redirects>/staff/* / 302", "Warning: _redirects: staff/a.html is served"),
+        ("_redirects>/staff/* / 302!", ""),
+    ] {
+        let messages =
+            site(&format!("wrangler.toml>|staff/a.html>|{rules}"), ".").1.messages().concat();
+        assert!(
+            messages.starts_with(warning) && messages.is_empty() == warning.is_empty(),
+            "{messages}"
+        );
+    }
+}
+
+#[test]
+fn a_protection_that_does_not_apply_is_named_and_not_published() {
+    for (files, root, named) in [
+        ("_headers>Basic-Auth: a:b", "public", "_headers"),
+        ("_headers.txt>Basic-Auth: a:b", ".", "_headers.txt"),
+        ("public/_worker.js/index.js>", "public", "public/_worker.js"),
+        ("functions/_middleware.js>export const onRequest = guard", ".", "functions"),
+        ("functions/_middleware.js>export const onRequest = guard", "public", "functions"),
+    ] {
+        let (files, report) = site(&format!("{root}/index.html>|{files}"), root);
+        assert_eq!(files.unwrap(), ["index.html"]);
+        let warning = &report.messages()[0];
+        assert!(
+            warning.starts_with(&format!("Warning: {named}: ")) && warning.contains("PUBLIC"),
+            "{warning}"
+        );
+    }
+    let (files, _) =
+        site("index.html>|A.PDF>|staff/a.html>|.assetsignore>.*\n*.pdf\nstaff/\n!*.html", ".");
+    assert_eq!(files.unwrap(), ["index.html"]);
 }

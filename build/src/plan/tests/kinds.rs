@@ -85,7 +85,7 @@ fn the_files_and_the_target_select_a_python_app() {
         ("job.py>|app.py>app = 1", "job.py", "scripts"),
         ("a/b.py>", "a/b.py:make()", "`a.b:make()`"),
         ("app.py>", "typo:app", "error"),
-        ("app.py>", "app:make(1)", "error"),
+        ("app.py>", "app:make(1", "error"),
     ] {
         let found = kind(files, target);
         assert!(found.contains(expected), "{files}: {found}");

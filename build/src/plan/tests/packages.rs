@@ -58,6 +58,14 @@ fn installed_packages_count_only_with_the_locked_versions() {
     assert_eq!(state_after(&installed("a", "1.1.0")), State::Different);
     assert_eq!(state_after(&installed("b", "2.0.0")), State::Current);
     assert_eq!(packages(project.path(), Needs::Build).0.state, State::Different);
+    let from_git = |commit: &str| {
+        LOCK.replace("\"2.0.0\"", &format!(r#""2.0.0", "resolved": "git+x#{commit}""#))
+    };
+    assert_eq!(
+        state_after(&format!("{}|node_modules/.{}", from_git("b"), from_git("a"))),
+        State::Different
+    );
+    assert_eq!(state_after(&from_git("a")), State::Current);
     assert_eq!(state_after(&format!("{INCOMPLETE}>")), State::Different);
 }
 
@@ -114,12 +122,16 @@ fn python_dependencies_are_installed_named_or_refused() {
         (&format!("{poetry}|poetry.lock>"), "poetry.lock, else pyproject.toml"),
         ("Pipfile>|Pipfile.lock>", "Pipfile.lock"),
         (
+            r#"Pipfile>packages = {Flask = '*', new = '*'}|Pipfile.lock>{"default": {"flask": {}}}"#,
+            "Pipfile.lock Warning: Pipfile.lock: it lacks new, which the project requires; lock it again",
+        ),
+        (
             "requirements.txt>|uv.lock>",
             "requirements.txt Warning: uv.lock: its versions are not used, because requirements.txt comes first",
         ),
         (
             "pyproject.toml>project.dependencies = ['A_b>1', 'new']|uv.lock>package = [{name = 'a-b'}]",
-            "uv.lock Warning: uv.lock: it lacks new, which pyproject.toml requires; lock the project again",
+            "uv.lock Warning: uv.lock: it lacks new, which the project requires; lock it again",
         ),
         ("setup.cfg>[flake8]|setup.py>setup(install_requires=[])", "setup.py"),
         ("requirements-dev.txt>", "none"),

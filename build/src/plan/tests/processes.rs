@@ -4,10 +4,12 @@ use serde_json::json;
 use super::*;
 
 const NODE: &str = r#"package.json>{"scripts": {"start": "node api.js", "jobs": "node jobs.js --fast",
-    "premigrate": "node seed.js", "migrate": "node migrate.js", "loop": "npm run loop"}}|index.js>|api.js>|jobs.js>|
+    "premigrate": "node seed.js", "migrate": "node migrate.js", "loop": "npm run loop",
+    "serve": "node api.js", "postserve": "node seed.js"}}|index.js>|api.js>|jobs.js>|
     migrate.js>|seed.js>|admin.js>import 'x'; import Koa from 'koa'|bin/www>#!/usr/bin/env node"#;
 const PYTHON: &str = "requirements.txt>Flask-Migrate\nflask\ncelery|app.py>app = 1|manage.py>|jobs.py>|\
-    shop/wsgi.py>application = 1|api/main.py>def create_app():|bot.py>app = Client()";
+    shop/wsgi.py>application = 1|api/main.py>def create_app():|bot.py>app = Client()|\
+    .flaskenv>FLASK_APP='bot.py'|pyproject.toml>tool.fastapi.entrypoint = 'api.main:create_app()'";
 
 #[test]
 fn each_line_of_a_node_project_runs_or_is_named() {
@@ -19,11 +21,13 @@ fn each_line_of_a_node_project_runs_or_is_named() {
         "web: node index.js\nweb: node /app/api.js",
         "web: node api.js ¦ pino-pretty",
         "web: node missing.js",
-        "web: next start\nweb node api.js",
+        "web: next start\nnode api.js",
         "web: npm run loop",
         "release: npx prisma migrate deploy && node seed.js\nworker: node jobs.js $QUEUE\nadmin: node admin.js",
         "worker: node seed.js; TOKEN=$SECRET node jobs.js\nother: python jobs.py",
         "worker: npm start",
+        "web: npm run serve --silent\nrelease: npm run migrate --workspace=api",
+        "web node api.js\nreset: node seed.js\nmail_workers: node jobs.js",
     ];
     expect_file!["node.txt"].assert_eq(&table(NODE, "Procfile", &lines));
 }
@@ -42,6 +46,10 @@ fn each_line_of_a_python_project_runs_or_is_named() {
         "web: celery worker & gunicorn app:app",
         "web: gunicorn 'api.main:create_app(\"live\")'",
         "web: ./start.sh",
+        "web: newrelic-admin run-program hypercorn asgi:bot:app",
+        "web: gunicorn --pythonpath api,shop wsgi",
+        "web: flask run",
+        "web: fastapi run",
         "release: flask db upgrade && python manage.py collectstatic && alembic check\nworker: celery -A shop worker",
         "release: bash release.sh\nclock: python -m api.main",
     ];
@@ -57,6 +65,8 @@ fn a_project_without_a_server_gets_no_web_service() {
         ("Procfile>worker: node bot.js|bot.js>|index.js>", "web worker"),
         ("Procfile>bot: python bot.py|bot.py>app = Client()", "bot"),
         ("Procfile>bot: python bot.py|bot.py>|package.json>{}", "bot"),
+        ("Procfile>sync: node a.js|a.js>", "sync"),
+        ("Procfile>seed: node a.js|a.js>|index.js>", "web"),
         ("Procfile>worker: ./jobs|index.html>", "web"),
     ] {
         let compose = compose(project(files).path());

@@ -34,6 +34,7 @@ fn another_version_of_python_is_named() {
         ("runtime.txt>python-3.11.4", true),
         (".python-version>3.1", true),
         (".python-version>pypy3.14", true),
+        ("Pipfile.lock>|Pipfile>requires.python_version = '3.9'", true),
     ] {
         let summary = summary(project(&format!("app.py>app = 1|{file}")).path());
         assert_eq!(

@@ -1,5 +1,6 @@
 """Loads the app at an instance's first request, and passes requests to it."""
 
+import ast
 import asyncio
 import gc
 import pkgutil
@@ -34,6 +35,21 @@ async def handle(request: Any) -> None:
         await exchange.reply(500, reason if is_load else "Internal Server Error")
 
 
+def resolve(entry: str) -> Any:
+    """Imports `MODULE:NAME`, and calls it if literal arguments follow."""
+    name, _, arguments = entry.partition("(")
+    found = pkgutil.resolve_name(name)
+    if not arguments:
+        return found
+    call: Any = ast.parse(f"factory({arguments}", mode="eval").body
+    try:
+        positional = [ast.literal_eval(value) for value in call.args]
+        named = {keyword.arg: ast.literal_eval(keyword.value) for keyword in call.keywords}
+    except ValueError:
+        raise ValueError(f"the arguments in {entry} must be literals, such as 'production'") from None
+    return found(*positional, **named)
+
+
 def load() -> Any:
     compat.start()
     entry = compat.settings()["app"]
@@ -43,9 +59,7 @@ def load() -> Any:
     asyncio.set_event_loop(loop)
     gc.disable()
     try:
-        loaded = pkgutil.resolve_name(entry.removesuffix("()"))
-        if entry.endswith("()"):
-            loaded = loaded()
+        loaded = resolve(entry)
     finally:
         gc.freeze()
         gc.enable()
