@@ -1,9 +1,13 @@
 //! Rules for the repository itself: dependencies, file sizes and coverage of Swarm's behaviour.
 
 mod behaviours;
+mod ci_cache;
 mod client_only;
 mod layers;
 mod structure;
+mod targets;
 mod tidy;
+mod typed_codec;
 mod typed_errors;
+mod typed_items;
 mod typed_state;
