@@ -159,7 +159,9 @@ impl Group<'_> {
             let (lines, end) = member.waiter.look(&service, &tasks, Instant::now());
             screen.show(&self.layout.lines(member.name, lines, reason))?;
             if end.is_some() {
-                for text in observe::volume_warnings(self.client, &service).await? {
+                let mut warnings = observe::volume_warnings(self.client, &service).await?;
+                warnings.extend(observe::return_warning(self.client, &service).await?);
+                for text in warnings {
                     out::note(&format!("warning: {}: {text}", member.name));
                 }
             }

@@ -1,8 +1,10 @@
 //! Reading the state of a service that is waited for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Dependency, DependencyCondition, MountKind, Service, Task, TaskState};
+use skep_api::{
+    Dependency, DependencyCondition, Mode, MountKind, Service, Slot, Task, TaskState, Verdict,
+};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged};
@@ -11,12 +13,52 @@ use crate::client::Client;
 use crate::error::CliResult;
 use crate::waits::Waits;
 
-/// A service and its up-to-date tasks.
+/// A service and its up-to-date tasks, except those of the [`returned_slots`].
 pub(super) async fn service(client: &Client, id: &str) -> CliResult<(Service, Vec<Task>)> {
     let by_name = pb::ByName { name: id.to_owned() };
     let service = Service::try_from(client.control().get_service(by_name).await?.into_inner())?;
-    let filter = pb::ListTasksRequest { up_to_date: true, ..Default::default() };
-    Ok((service, tasks(client, id, filter).await?))
+    let mut tasks = up_to_date(client, id).await?;
+    let returned = returned_slots(&service, &tasks);
+    tasks.retain(|task| !returned.contains(&task.slot));
+    Ok((service, tasks))
+}
+
+async fn up_to_date(client: &Client, id: &str) -> CliResult<Vec<Task>> {
+    tasks(client, id, pb::ListTasksRequest { up_to_date: true, ..Default::default() }).await
+}
+
+/// The slots of a global service whose nodes have rolled its release back by themselves, outside the
+/// latest update. That is no failure of a later command, unless no other slot is left.
+fn returned_slots(service: &Service, tasks: &[Task]) -> BTreeSet<Slot> {
+    let mut by_age = Vec::from_iter(tasks);
+    by_age.sort_by_key(|task| (task.meta.created_at, task.id));
+    let newest = BTreeMap::from_iter(by_age.into_iter().map(|task| (task.slot, task)));
+    let completed_at = service.update_status.as_ref().and_then(|status| status.completed_at);
+    let returned = newest.values().filter(|task| {
+        task.slot.node().is_some()
+            && task.status.verdict() == Some(Verdict::RolledBack)
+            && (task.spec_version != service.spec_version
+                || completed_at.is_some_and(|at| task.meta.created_at > at))
+    });
+    let returned = BTreeSet::from_iter(returned.map(|task| task.slot));
+    if returned.len() < newest.len() { returned } else { BTreeSet::new() }
+}
+
+/// The warning about the [`returned_slots`], if there are any.
+pub(super) async fn return_warning(
+    client: &Client,
+    service: &Service,
+) -> CliResult<Option<String>> {
+    if service.spec.mode != Mode::Global {
+        return Ok(None);
+    }
+    let count = returned_slots(service, &up_to_date(client, &service.id.to_string()).await?).len();
+    Ok((count > 0).then(|| {
+        format!(
+            "{count} of its nodes rolled this version back; see `skep service rollout status {}`",
+            service.spec.name
+        )
+    }))
 }
 
 /// The tasks of a service that pass `filter`.
@@ -91,4 +133,34 @@ pub(super) async fn dependencies_advance(client: &Client, names: &[String]) -> C
         queue.extend(Waits::of_service(client, &name).await?.dependencies);
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::{Id, ServiceSpec, SpecVersion, TaskStatus, Time, UpdateState, UpdateStatus};
+
+    use super::*;
+
+    #[test]
+    fn only_a_rollback_outside_the_latest_update_is_disregarded() {
+        let mut service = Service::new(Id::from_u128(1), ServiceSpec::default());
+        service.spec_version = SpecVersion(2);
+        service.update_status = Some(UpdateStatus {
+            state: UpdateState::Completed,
+            started_at: Time::ZERO,
+            completed_at: Some(Time::from_nanos(5)),
+            message: String::new(),
+            slots: 1,
+        });
+        let task = |n| Task::new(Id::from_u128(n), &service, Slot::Node(Id::from_u128(n)));
+        for (version, created_at, expected) in [(2, 4, 0), (2, 6, 1), (1, 4, 1)] {
+            let mut failed = task(1);
+            failed.status = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() }
+                .with_verdict(Verdict::RolledBack);
+            failed.spec_version = SpecVersion(version);
+            failed.meta.created_at = Time::from_nanos(created_at);
+            assert_eq!(returned_slots(&service, &[failed.clone(), task(2)]).len(), expected);
+            assert!(returned_slots(&service, &[failed]).is_empty(), "it runs nowhere");
+        }
+    }
 }
