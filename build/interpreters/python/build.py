@@ -28,7 +28,7 @@ PYO3_CONFIG = "implementation=CPython\nshared=true\npointer_width=32\nsuppress_b
 # For each lock file, the arguments of `uv tool run` that print it as a requirements file.
 EXPORTS = {
     "poetry.lock": ["--from", "poetry>=2,<3", "--with", "poetry-plugin-export", "poetry", "export"],
-    "pdm.lock": ["--from", "pdm>=2.20,<3", "pdm", "export", "--prod"],
+    "pdm.lock": ["--from", "pdm[locked]>=2.20,<3", "pdm", "export", "--prod"],
     "Pipfile.lock": ["--from", "pipenv>=2024", "pipenv", "requirements", "--hash"],
 }
 # These have a fallback in Python, or belong to a server that Skep replaces.

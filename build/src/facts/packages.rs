@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use ignore::gitignore::GitignoreBuilder;
+
 use super::Facts;
 use super::read::read_file;
 use crate::formats::package::{PACKAGE, Package};
@@ -79,10 +81,14 @@ impl Installed {
                 [b'@', ..] if is_link => {}
                 [b'@', ..] => self.add_packages(&path),
                 _ => {
-                    if !is_link {
-                        self.add_packages(&path.join("node_modules"));
+                    // A link leads to pnpm's store, or to a member of the workspace.
+                    let target = is_link.then(|| path.canonicalize().ok()).flatten();
+                    let member = target.filter(|it| !it.iter().any(|part| part == "node_modules"));
+                    let is_new = self.all.insert(path.clone(), version(&path)).is_none();
+                    if let Some(package) = member.or((!is_link).then_some(path)).filter(|_| is_new)
+                    {
+                        self.add_packages(&package.join("node_modules"));
                     }
-                    self.all.insert(path.clone(), version(&path));
                 }
             }
         }
@@ -116,12 +122,14 @@ impl Workspace {
     }
 }
 
+/// The patterns have the syntax of `.gitignore`, with braces, but always start at the root.
 fn is_member(patterns: &[String], path: &Path) -> bool {
-    let options = glob::MatchOptions { require_literal_separator: true, ..Default::default() };
-    let matches = |text: &str| {
-        let pattern = glob::Pattern::new(text.trim_start_matches("./").trim_end_matches('/'));
-        pattern.is_ok_and(|pattern| pattern.matches_path_with(path, options))
-    };
-    patterns.iter().any(|it| matches(it))
-        && !patterns.iter().filter_map(|it| it.strip_prefix('!')).any(matches)
+    let (mut rules, mut sorted) = (GitignoreBuilder::new(""), patterns.to_vec());
+    sorted.sort_by_key(|pattern| pattern.starts_with('!'));
+    for pattern in &sorted {
+        let (sign, rest) = pattern.split_at(usize::from(pattern.starts_with('!')));
+        // The package manager reports an invalid one.
+        let _ = rules.add_line(None, &format!("{sign}/{}", rest.trim_start_matches("./")));
+    }
+    rules.build().is_ok_and(|rules| rules.matched(path, true).is_ignore())
 }

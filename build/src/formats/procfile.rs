@@ -3,6 +3,8 @@
 pub(crate) const PROCFILE: &str = "Procfile";
 /// A stack's name is added to it, and the result is a label in DNS.
 const NAME_CHARS_MAX: usize = 40;
+/// Far above any command that a person writes.
+const LINE_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Line {
@@ -50,6 +52,7 @@ fn process(line: &str) -> Result<Process, String> {
     let parts = line.split_once(':').filter(|(name, _)| is_name(name.trim())).or(usual);
     match parts.map(|(name, command)| (name.trim(), command.trim())) {
         _ if line.contains(['\u{fffd}', '\0']) => Err("it is not UTF-8 or UTF-16".to_owned()),
+        _ if line.len() > LINE_BYTES_MAX => Err(format!("it has over {LINE_BYTES_MAX} bytes")),
         Some((name, "")) if is_name(name) => Err(format!("`{name}` has no command")),
         Some((name, command)) if is_name(name) => {
             Ok(Process { name: name.to_lowercase(), command: command.to_owned() })

@@ -120,7 +120,8 @@ pub(super) fn program(facts: &Facts, step: &Step) -> Option<Result<Program, Stri
             "{directory} is a project of its own; make it the build context"
         )));
     }
-    let Some((at, file)) = find_file(facts, directory, &words) else {
+    let found = find_file(facts, directory, &words);
+    let Some((at, file)) = found.filter(|(at, _)| are_options(&words[..*at])) else {
         return Some(Err(format!("`{}` names no script of the project", step.shown())));
     };
     let options = words[1..at].iter().copied().filter(|word| !HARMLESS_OPTIONS.contains(word));
@@ -128,6 +129,23 @@ pub(super) fn program(facts: &Facts, step: &Step) -> Option<Result<Program, Stri
     unused.extend((!directory.is_empty()).then(|| format!("cd {directory}")));
     let arguments = words[at + 1..].iter().map(|word| (*word).to_owned()).collect();
     Some(Ok(Program { file, arguments, unused }))
+}
+
+/// Whether a runner is followed only by its own options, and not yet by a program.
+fn are_options(words: &[&str]) -> bool {
+    words.windows(2).all(|pair| {
+        let (before, word) = (pair[0], pair[1]);
+        let is_script = word.contains("node_modules")
+            || word.rsplit_once('.').is_some_and(|(_, end)| EXTENSIONS.contains(&end));
+        let is_value = before.starts_with('-') && !before.contains('=') && !is_script;
+        let is_code = words[0].ends_with("node")
+            && ["-e", "--eval", "-p", "--print", "--test"].contains(&word);
+        !is_code
+            && (word.starts_with('-')
+                || is_value
+                || FLAGS_WITH_FILE.contains(&before)
+                || HARMLESS_OPTIONS.contains(&word))
+    })
 }
 
 fn is_node(first_line: &str) -> bool {

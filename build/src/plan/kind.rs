@@ -169,8 +169,12 @@ fn wrangler_assets(project: &Project<'_>) -> Found {
     let is_site = may_be_site(project)
         && (package.builds_site() || (web_app(project).is_none() && !has_script(project)));
     let found = project.wrangler.as_ref().and_then(|wrangler| wrangler.site(package));
-    let exists = |site: &Site| site.directory.as_ref().is_some_and(|it| facts.has_directory(it));
-    let found = found.filter(|(site, _)| is_site && (exists(site) || package.has_build()));
+    // Without a page, the project's own directory is more likely to be its sources.
+    let is_ready = |name: &String| match name.as_str() {
+        "." => facts.has_file(INDEX),
+        _ => facts.has_directory(name) || package.has_build(),
+    };
+    let found = found.filter(|(site, _)| is_site && site.directory.as_ref().is_some_and(is_ready));
     Ok(found.map(|(site, origin)| (Kind::Site(site), origin)))
 }
 

@@ -64,8 +64,10 @@ pub(crate) enum State {
     Current,
     /// They fit package.json, but only their manager can compare them with its lock file.
     Unchecked,
-    /// One is missing, or has another version.
+    /// They fit package.json, but not npm's lock file.
     Different,
+    /// One that package.json names is missing, or outside its range.
+    Missing,
 }
 
 pub(crate) struct Packages {
@@ -164,14 +166,20 @@ impl Packages {
             .and_then(|name| usable_npm_lock(facts, &text, member, &origin(name), report));
         let is_empty = wanted(facts, needs).is_empty();
         let state = match locked {
-            _ if !has_direct(facts, needs) => State::Different,
+            _ if !has_direct(facts, needs) => State::Missing,
             Some(locked) if !has_locked(facts, needs, &directory, &locked) => State::Different,
             _ if lock.is_none() || manager.tool == Tool::Npm => State::Current,
             _ if is_empty => State::Current,
             _ if installed.record.as_ref() == Some(&record) => State::Current,
             _ => State::Unchecked,
         };
-        let portable = workspace.is_none().then(|| portable(facts, lock)).flatten();
+        // A complete installation may have patches, or development packages that the app imports.
+        let is_alone =
+            workspace.is_none() && (state == State::Missing || !facts.has("node_modules"));
+        let portable = is_alone.then(|| portable(facts, lock)).flatten();
+        if let (Tool::YarnClassic, Some(lock), Some(_)) = (manager.tool, lock, workspace) {
+            check_yarn_member(facts, &text, &origin(lock), report);
+        }
         Self { needs, is_empty, manager, lock, directory, state, portable, record }
     }
 }
@@ -187,6 +195,25 @@ fn has_direct(facts: &Facts, needs: Needs) -> bool {
     wanted(facts, needs).into_iter().all(|(name, range)| {
         facts.installed.direct.get(name).is_some_and(|version| !excludes(range, version))
     })
+}
+
+/// Yarn 1 does not notice a changed range in a member of a workspace.
+fn check_yarn_member(facts: &Facts, lock: &str, origin: &Origin, report: &mut Report) {
+    let keys = lock.lines().filter_map(|line| line.strip_suffix(':')).flat_map(|it| it.split(", "));
+    let keys = Vec::from_iter(keys.map(|key| key.trim_matches('"')));
+    for (name, range) in facts.package.build_dependencies() {
+        let prefix = format!("{name}@");
+        let ranges = Vec::from_iter(keys.iter().filter_map(|key| key.strip_prefix(&prefix)));
+        if !ranges.is_empty() && !ranges.contains(&range) {
+            warn_unlocked(name, range, "yarn", origin, report);
+        }
+    }
+}
+
+fn warn_unlocked(name: &str, range: &str, program: &str, origin: &Origin, report: &mut Report) {
+    report.warn(origin, format!(
+        "it has no {name} {range}, which {PACKAGE} requires, so that version is not locked; run `{program} install`"
+    ));
 }
 
 /// The locked packages, unless the file is invalid or does not fit package.json.
@@ -208,9 +235,7 @@ fn usable_npm_lock(
     let Some((name, range)) = facts.package.build_dependencies().find(is_outdated) else {
         return Some(locked);
     };
-    report.warn(origin, format!(
-        "it has no {name} {range}, which {PACKAGE} requires, so that version is not locked; run `npm install`"
-    ));
+    warn_unlocked(name, range, "npm", origin, report);
     None
 }
 
@@ -222,10 +247,9 @@ fn has_locked(
 ) -> bool {
     locked.iter().all(|(path, locked)| {
         let full = directory.join(path);
-        // The others belong to other members of the workspace.
-        let is_own =
-            path.starts_with("node_modules/") || full.starts_with(facts.root.join("node_modules"));
-        let is_unused = !is_own || (locked.is_for_development && needs == Needs::App);
+        // One outside belongs to a linked project, which has its own lock file.
+        let is_unused =
+            path.starts_with("..") || (locked.is_for_development && needs == Needs::App);
         match facts.installed.all.get(&full) {
             _ if is_unused || locked.version.is_empty() => true,
             Some(_) if locked.commit.as_ref() != facts.installed.commits.get(&full) => false,
@@ -240,6 +264,7 @@ fn portable(facts: &Facts, lock: Option<&'static str>) -> Option<BTreeMap<&'stat
     let text = |name| "\n".to_owned() + &facts.text(name).unwrap_or_default();
     let has_local = facts.package.build_dependencies().any(is_local)
         || !facts.package.workspaces().is_empty()
+        || facts.package.script("postinstall").is_some_and(|it| it.contains("patch-package"))
         || SETTINGS
             .into_iter()
             .chain([PACKAGE])

@@ -90,7 +90,7 @@ impl Processes {
         let (mut added, mut warnings) = (Vec::new(), Vec::new());
         for (at, step) in steps.iter().enumerate() {
             let shown = step.shown();
-            if step.texts().contains(&"collectstatic") {
+            if step.texts().iter().any(|word| ["collectstatic", "makemigrations"].contains(word)) {
                 warnings.push(format!(
                     "`{shown}` does not run, because a task cannot change its image"
                 ));

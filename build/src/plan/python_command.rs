@@ -123,10 +123,11 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
             let usual = fastapi_app(facts, &step.directory);
             from_target(facts, &step.directory, file.or(usual.as_deref()), rest, file.as_slice())
         }
-        (Form::File, [file, "runserver", ..]) => {
+        (Form::File, [file, "runserver", rest @ ..]) => {
+            let options = Vec::from_iter(rest.iter().copied().filter(|word| word.starts_with('-')));
             let directory = file.rsplit_once('/').map_or(".", |(directory, _)| directory);
             launch::subdirectory(facts, &step.directory, directory)
-                .and_then(|root| from_target(facts, &root, None, &[], &[]))
+                .and_then(|root| from_target(facts, &root, None, &options, &[]))
         }
         (Form::File | Form::Module, [name, rest @ ..]) => {
             let target = name.strip_prefix("/app/").unwrap_or(name);
@@ -280,15 +281,23 @@ pub(super) fn command(
     let cannot = || format!("Skep cannot run `{}` in a Python image", step.shown());
     let Invocation { form, words, mut unused } = Invocation::of(step).ok_or_else(cannot)?;
     let (name, arguments) = (words[0], &words[1..]);
-    let subcommand = arguments.first().copied().filter(|_| name.ends_with("manage.py"));
+    let has_commands =
+        name.ends_with("manage.py") || ["django", "django-admin", "flask"].contains(&name);
+    let subcommand = arguments.first().copied().filter(|_| has_commands);
+    let package = name.split('.').next().filter(|_| form == Form::Module);
     if let Some(program) =
-        [Some(name), subcommand].into_iter().flatten().find(|it| NEED_THREADS.contains(it))
+        [Some(name), package, subcommand].into_iter().flatten().find(|it| NEED_THREADS.contains(it))
     {
         return Err(format!(
             "`{program}` needs threads or child processes, which a task does not have"
         ));
-    } else if SERVERS.contains(&name) || subcommand == Some("runserver") {
+    } else if SERVERS.contains(&name)
+        || matches!(subcommand, Some("runserver"))
+        || (name == "flask" && subcommand == Some("run"))
+    {
         return Err("only `web` can serve HTTP".to_owned());
+    } else if package == Some("pip") {
+        return Err("a task cannot install packages; list them in requirements.txt".to_owned());
     }
     let file = launch::in_project(&step.directory, name);
     let start = match form {

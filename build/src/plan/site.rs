@@ -102,7 +102,8 @@ pub(crate) fn select(
         let message = format!("cannot build {}: {} has no files", request.name, root.display());
         return Err(Error::new(message).hint(HINT));
     }
-    if request.target.is_empty() && DIRECTORIES[..2].contains(&name) {
+    if request.target.is_empty() && content == Content::Sources && !DIRECTORIES[2..].contains(&name)
+    {
         check_guess(project, location, &selection)?;
     }
     check_rules(project, location, &mut selection, report)?;

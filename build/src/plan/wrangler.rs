@@ -17,6 +17,7 @@ use super::site::{Fallback, Site};
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 use crate::formats::document::{Document, Invalid};
+use crate::formats::normalized;
 use crate::formats::package::Package;
 
 /// Wrangler uses the first that exists.
@@ -85,7 +86,10 @@ impl Wrangler {
             None if package.builds_site() || keys.len() == 1 => Fallback::WithoutErrorPage,
             _ => Fallback::Never,
         };
-        let directory = directory.trim_start_matches("./").trim_end_matches('/');
+        // Only a target publishes a directory outside the project.
+        let path = Some(normalized(directory.as_ref()))
+            .filter(|it| it.is_relative() && !it.starts_with(".."))?;
+        let directory = path.to_str()?;
         let directory = Some(if directory.is_empty() { "." } else { directory }.to_owned());
         Some((Site { directory, fallback }, document.origin(keys)))
     }
@@ -133,7 +137,7 @@ impl Wrangler {
                     .filter(|(name, value)| !value.is_string() || !is_variable_name(name))
                     .for_each(|(name, _)| warn(&[key, name], "is not set: a variable must be text, with a name of letters, digits and `_`")),
                 ("assets" | "site" | "pages_build_output_dir", _) if is_site => members
-                    .filter(|(name, _)| !["directory", "bucket", NOT_FOUND].contains(&name.as_str()))
+                    .filter(|(name, value)| !is_site_setting(name, value))
                     .for_each(|(name, _)| warn(&[key, name], "does not apply in Skep")),
                 _ if WITHOUT_EFFECT.contains(&key.as_str()) => {
                     report.choose("no effect", key, &document.origin(&[key]));
@@ -142,6 +146,12 @@ impl Wrangler {
             }
         }
     }
+}
+
+fn is_site_setting(name: &str, value: &Value) -> bool {
+    let handlings = ["single-page-application", "404-page", "none"];
+    ["directory", "bucket"].contains(&name)
+        || (name == NOT_FOUND && handlings.iter().any(|it| value == it))
 }
 
 fn is_variable_name(name: &str) -> bool {
@@ -154,9 +164,7 @@ fn alternative(key: &str) -> &'static str {
         "d1_databases" => "; use `database` from the module `skep`",
         "triggers" => "; add a service with `x-skep.schedule` to a compose file",
         "route" | "routes" => "; set `x-skep.routes` in a compose file",
-        "assets" | "site" => {
-            "; build the directory as a service with the target `static:DIRECTORY`"
-        }
+        "assets" | "site" => "; to publish it, add a service with the target `static:DIRECTORY`",
         "env" => "; only the top-level settings do",
         _ => "",
     }

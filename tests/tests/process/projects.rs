@@ -153,11 +153,13 @@ fn poetry_pdm_and_pipenv_decide_the_python_packages() -> Result<()> {
         ("pdm", "pyproject.toml", project, "pdm lock --update-reuse"),
         ("pipenv", "Pipfile", "[packages]\nsix = '>=1.15'\n", "pipenv --version"),
     ] {
+        let package = if tool == "pdm" { "pdm[locked]" } else { tool };
         let job = "import six; print(six.__version__)";
         write(&daemon, tool, &[(manifest, &text.replace(">=1.15", "==1.15")), ("job.py", job)])?;
         let script = format!(
             "cd {tool}; export POETRY_VIRTUALENVS_CREATE=false WORKON_HOME=$PWD/../envs UV_SYSTEM_CERTS=1
-             ../env/bin/uvx {tool} lock >&2; sed -i 's/==1.15/>=1.15/' {manifest}; ../env/bin/uvx {relock} >&2
+             uvx() {{ ../env/bin/uvx --from '{package}' \"$@\"; }}
+             uvx {tool} lock >&2; sed -i 's/==1.15/>=1.15/' {manifest}; uvx {relock} >&2
              skep build -t app >&2; skep run --rm app python job.py"
         );
         assert_eq!(shell(&daemon, &script)?, "1.15.0\n", "{tool}");

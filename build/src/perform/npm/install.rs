@@ -3,7 +3,7 @@
 //! | the packages are for | they go to |
 //! |---|---|
 //! | a build script | the project's `node_modules` |
-//! | an app in a workspace, or with local or patched packages | the same |
+//! | an app that has them there already, is in a workspace, or has local or patched packages | the same |
 //! | any other app | the cache, so that the project does not change |
 //!
 //! Nothing is installed if the project's `node_modules` is known to have the locked versions.
@@ -21,6 +21,8 @@ use crate::perform::{Job, Unchanged};
 use crate::plan::packages::{Packages, SETTINGS, State, Tool};
 use crate::plan::scope;
 
+/// Where `--no-cache` keeps `node_modules` until the new one is complete. No image takes such a name.
+const PREVIOUS: &str = "node_modules.skep~";
 /// In a cached installation, what each build that uses it must say.
 const WARNING: &str = "warning.txt";
 
@@ -31,7 +33,7 @@ pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runn
         if is_due {
             (job.note)(&format!("Warning: {}", unavailable(packages).message));
         }
-        if packages.state == State::Different {
+        if packages.state == State::Missing {
             (job.note)("Installing the versions in package.json with npm instead");
             in_project(job, &Runner::npm(), packages).await?;
         }
@@ -68,14 +70,17 @@ fn unavailable(packages: &Packages) -> Error {
         .hint(format!("run `npm install --global {package}`"))
 }
 
-/// After a failure, goes on with packages that fit package.json and may well be the locked ones.
+/// After a failure, goes on with packages that fit package.json.
 fn keep_installed(job: &Job<'_>, packages: &Packages, error: Error) -> Result<()> {
-    let is_intact = packages.state == State::Unchecked && job.unchanged == Unchanged::Skip;
-    if !is_intact || reread(job.context, packages)?.state == State::Different {
+    let is_intact = packages.state != State::Missing && job.unchanged == Unchanged::Skip;
+    if !is_intact || reread(job.context, packages)?.state == State::Missing {
         return Err(error);
     }
     let lock = packages.lock.unwrap_or_default();
-    (job.note)(&format!("Warning: {error}; using node_modules without comparing it with {lock}"));
+    let doubt = if packages.state == State::Different { "differs" } else { "may differ" };
+    (job.note)(&format!(
+        "Warning: using node_modules as it is, which {doubt} from {lock}: {error}"
+    ));
     Ok(())
 }
 
@@ -85,10 +90,12 @@ async fn in_project(job: &Job<'_>, runner: &Runner, packages: &Packages) -> Resu
     // A manager would take a half-unpacked package for a whole one.
     if marker.exists() {
         (job.note)("The last installation was interrupted; creating node_modules again");
-    }
-    if marker.exists() || job.unchanged == Unchanged::Rebuild {
         remove_directory(&modules)?;
-        remove_directory(&job.context.join("node_modules"))?;
+    }
+    let previous = directory.join(PREVIOUS);
+    remove_directory(&previous)?;
+    if job.unchanged == Unchanged::Rebuild && modules.exists() && !marker.exists() {
+        fs::rename(&modules, &previous).map_err(|error| Error::io("rename", &modules, &error))?;
     }
     (job.note)(&format!("Installing the packages with {}", runner.manager.program()));
     fs::create_dir_all(&marker).map_err(|error| Error::io("write", &modules, &error))?;
@@ -99,6 +106,11 @@ async fn in_project(job: &Job<'_>, runner: &Runner, packages: &Packages) -> Resu
         // It stays unless it is empty, as with Plug'n'Play.
         let _ = fs::remove_dir(&modules);
     }
+    if installed.is_err() && previous.exists() {
+        remove_directory(&modules)?;
+        fs::rename(&previous, &modules).map_err(|error| Error::io("rename", &previous, &error))?;
+    }
+    remove_directory(&previous)?;
     match installed.map_err(|failure| failure.error)? {
         Some(warning) => (job.note)(&warning),
         None if runner.manager != packages.manager => {}
@@ -154,7 +166,7 @@ fn reread(directory: &Path, packages: &Packages) -> Result<Packages> {
 
 /// npm can succeed without following the lock file, such as with `package-lock=false`.
 fn mismatch(installed: &Packages) -> Option<String> {
-    let differs = installed.manager.tool == Tool::Npm && installed.state == State::Different;
+    let differs = installed.manager.tool == Tool::Npm && installed.state != State::Current;
     let lock = installed.lock.filter(|_| differs)?;
     Some(format!("Warning: {lock}: npm has installed other versions than it lists; check .npmrc"))
 }

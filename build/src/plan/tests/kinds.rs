@@ -42,6 +42,12 @@ fn a_projects_files_and_target_select_its_kind() {
             "static site in dist/ (dist/index.html)",
         ),
         (vec![PAGE, VITE], "", bundled),
+        (vec![PAGE, VITE, "wrangler.toml>assets.directory = '../other'"], "", bundled),
+        (
+            vec!["public/index.html>", "wrangler.toml>assets.directory = '.'"],
+            "",
+            "static site in public/ (public/index.html)",
+        ),
         (vec![PAGE, &with_bom], "", bundled),
         (vec![PAGE, VITE, flask], "", python),
         (vec![flask], "spa:www", "single-page app in www/ (the target)"),

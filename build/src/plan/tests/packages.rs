@@ -51,8 +51,8 @@ fn installed_packages_count_only_with_the_locked_versions() {
         add(project.path(), files);
         packages(project.path(), Needs::App).0.state
     };
-    assert_eq!(state_after(""), State::Different);
-    assert_eq!(state_after(&installed("a", "2.0.0")), State::Different);
+    assert_eq!(state_after(""), State::Missing);
+    assert_eq!(state_after(&installed("a", "2.0.0")), State::Missing);
     assert_eq!(state_after(&installed("a", "1.0.0")), State::Current);
     assert_eq!(state_after(LOCK), State::Different);
     assert_eq!(state_after(&installed("a", "1.1.0")), State::Different);
@@ -66,7 +66,7 @@ fn installed_packages_count_only_with_the_locked_versions() {
         State::Different
     );
     assert_eq!(state_after(&from_git("a")), State::Current);
-    assert_eq!(state_after(&format!("{INCOMPLETE}>")), State::Different);
+    assert_eq!(state_after(&format!("{INCOMPLETE}>")), State::Missing);
 }
 
 #[test]
@@ -99,7 +99,8 @@ fn an_outdated_or_invalid_lock_file_is_named() {
 
 #[test]
 fn a_member_of_a_workspace_follows_its_lock_file() {
-    let parent = project("pnpm-workspace.yaml>packages: ['apps/*', '!apps/b']|pnpm-lock.yaml>");
+    let parent =
+        project("pnpm-workspace.yaml>packages: ['!apps/b', './{apps,libs}/*']|pnpm-lock.yaml>");
     for (name, is_member) in [("apps/a", true), ("apps/b", false), ("docs", false)] {
         add(&parent.path().join(name), MANIFEST);
         let (packages, _) = packages(&parent.path().join(name), Needs::App);
@@ -108,6 +109,33 @@ fn a_member_of_a_workspace_follows_its_lock_file() {
             (is_member, is_member),
             "{name}"
         );
+    }
+}
+
+#[test]
+fn the_packages_of_a_workspaces_other_members_count() {
+    let lock = r#"package-lock.json>{"packages": {"node_modules/a": {"link": true},
+        "libs/a/node_modules/b": {"version": "2.0.0"}}}"#;
+    let parent = project(&format!(
+        r#"package.json>{{"workspaces": ["*", "libs/*"]}}|{lock}|libs/a/x>|node_modules/.x>|app/{MANIFEST}"#
+    ));
+    std::os::unix::fs::symlink("../libs/a", parent.path().join("node_modules/a")).unwrap();
+    let app = &parent.path().join("app");
+    assert_eq!(packages(app, Needs::App).0.state, State::Different);
+    add(&parent.path().join("libs/a"), &installed("b", "2.0.0"));
+    assert_eq!(packages(app, Needs::App).0.state, State::Current);
+    fs::remove_file(parent.path().join("package-lock.json")).unwrap();
+    add(parent.path(), "yarn.lock>\"a@1.0.0\", a@~1.0:\n  version 1");
+    assert!(packages(app, Needs::App).1.starts_with("Warning: ../yarn.lock: it has no a ^1"));
+}
+
+#[test]
+fn only_an_app_without_its_own_installation_or_patches_uses_the_cache() {
+    let patched =
+        r#"package.json>{"dependencies": {"a": "1"}, "scripts": {"postinstall": "patch-package"}}"#;
+    for (files, is_cached) in [("", true), (&*installed("a", "1.0.0"), false), (patched, false)] {
+        let project = project(&format!("{MANIFEST}|yarn.lock>|{files}"));
+        assert_eq!(packages(project.path(), Needs::App).0.portable.is_some(), is_cached, "{files}");
     }
 }
 

@@ -26,6 +26,7 @@ fn each_line_of_a_node_project_runs_or_is_named() {
         "release: npx prisma migrate deploy && node seed.js\nworker: node jobs.js $QUEUE\nadmin: node admin.js",
         "worker: node seed.js; TOKEN=$SECRET node jobs.js\nother: python jobs.py",
         "worker: npm start",
+        "release: node ./node_modules/orm/cli.js run -d seed.js\nworker: node missing.js jobs.js\nclock: node -e 1 jobs",
         "web: npm run serve --silent\nrelease: npm run migrate --workspace=api",
         "web node api.js\nreset: node seed.js\nmail_workers: node jobs.js",
     ];
@@ -49,6 +50,7 @@ fn each_line_of_a_python_project_runs_or_is_named() {
         "web: newrelic-admin run-program hypercorn asgi:bot:app",
         "web: gunicorn --pythonpath api,shop wsgi",
         "web: flask run",
+        "web: ./manage.py runserver :80 --settings=live\nworker: python -m rq.cli worker\nclock: flask run",
         "web: fastapi run",
         "release: flask db upgrade && python manage.py collectstatic && alembic check\nworker: celery -A shop worker",
         "release: bash release.sh\nclock: python -m api.main",
