@@ -177,8 +177,10 @@ impl Job<'_> {
             }
             None => {
                 let (name, context) = (self.name, self.context.display());
-                Err(Error::new(format!("cannot build {name}: no project in {context}"))
-                    .hint("name a `.wasm` file, a Spin manifest or a directory; Skep does not build Dockerfiles"))
+                Err(Error::new(format!("cannot build {name}: no project in {context}")).hint(
+                    "name a `.wasm` file, a Spin manifest or a directory; \
+                     Skep does not build Dockerfiles",
+                ))
             }
         }?;
         let canonical =

@@ -163,13 +163,21 @@ impl Processes {
                     format!("`{name}` runs only in a service with the command `{command}`"),
                 );
             } else if self.optional.iter().any(|other| other.name == *name) {
-                report.warn(origin, format!(
-                    "`{name}` does not run, because it may be a one-off task; to keep it running, call it `{name}-worker`"
-                ));
+                report.warn(
+                    origin,
+                    format!(
+                        "`{name}` does not run, because it may be a one-off task; \
+                         to keep it running, call it `{name}-worker`"
+                    ),
+                );
             } else {
-                report.warn(origin, format!(
-                    "`{name}` does not run, because no service has its name or command; add one, or deploy without a compose file"
-                ));
+                report.warn(
+                    origin,
+                    format!(
+                        "`{name}` does not run, because no service has its name or command; \
+                         add one, or deploy without a compose file"
+                    ),
+                );
             }
         }
         for Variable { name, value, origin } in variables {

@@ -44,6 +44,8 @@ const WITHOUT_EFFECT: [&str; 18] = [
 ];
 const SITE_KEYS: [&[&str]; 3] =
     [&["assets", "directory"], &["pages_build_output_dir"], &["site", "bucket"]];
+const NOT_TEXT: &str =
+    "is not set: a variable must be text, with a name of letters, digits and `_`";
 const NOT_FOUND: &str = "not_found_handling";
 
 pub(super) struct Wrangler {
@@ -129,13 +131,15 @@ impl Wrangler {
             let members = value.as_object().into_iter().flatten();
             match (key.as_str(), kind) {
                 ("main", Kind::App(app)) if Some(app) == main.as_ref() => {}
-                ("main", _) if main.is_some() => warn(&[key], &format!("is not used; building: {kind}")),
+                ("main", _) if main.is_some() => {
+                    warn(&[key], &format!("is not used; building: {kind}"))
+                }
                 ("main", _) => {
                     warn(&[key], &format!("is not a script of the project; building: {kind}"));
                 }
                 ("vars", Kind::App(App::JavaScript(_))) if value.is_object() => members
                     .filter(|(name, value)| !value.is_string() || !is_variable_name(name))
-                    .for_each(|(name, _)| warn(&[key, name], "is not set: a variable must be text, with a name of letters, digits and `_`")),
+                    .for_each(|(name, _)| warn(&[key, name], NOT_TEXT)),
                 ("assets" | "site" | "pages_build_output_dir", _) if is_site => members
                     .filter(|(name, value)| !is_site_setting(name, value))
                     .for_each(|(name, _)| warn(&[key, name], "does not apply in Skep")),

@@ -66,8 +66,11 @@ pub(crate) async fn for_app(job: &Job<'_>, packages: &Packages, cache: &Path) ->
 fn unavailable(packages: &Packages) -> Error {
     let (program, package) = (packages.manager.program(), &packages.manager.package);
     let lock = packages.lock.unwrap_or("`packageManager`");
-    Error::new(format!("cannot follow {lock}: {program} is not installed in a version that reads it, and `npx {package}` failed"))
-        .hint(format!("run `npm install --global {package}`"))
+    Error::new(format!(
+        "cannot follow {lock}: {program} is not installed in a version that reads it, \
+         and `npx {package}` failed"
+    ))
+    .hint(format!("run `npm install --global {package}`"))
 }
 
 /// After a failure, goes on with packages that fit package.json.

@@ -129,7 +129,10 @@ impl Runner {
             return Err(Failure { error, was_killed: output.status.code().is_none() });
         }
         Ok(outdated.map(|lock| {
-            format!("Warning: {lock}: it does not fit package.json, so some versions are not locked; run `{program} install`")
+            format!(
+                "Warning: {lock}: it does not fit package.json, so some versions are not locked; \
+                 run `{program} install`"
+            )
         }))
     }
 
