@@ -10,7 +10,8 @@ use crate::perform::Job;
 use crate::perform::tools::{execute, read, write};
 use crate::plan::packages::{Manager, Needs, Packages, Tool};
 
-pub(super) const INSTALL: &str = "install Node.js 20 or later, with npm, from https://nodejs.org";
+pub(super) const INSTALL: &str =
+    "install Node.js and npm from https://nodejs.org, or with `apt install npm`";
 /// How each manager reports a lock file that does not fit package.json.
 const OUTDATED: [&str; 5] = [
     "ERR_PNPM_OUTDATED_LOCKFILE",
