@@ -14,7 +14,7 @@ use crate::formats::{normalized, spin};
 /// Dependencies are installed from it even if it is ignored.
 const REQUIREMENTS: &str = "requirements";
 
-/// The predicate for [`Facts::read`]. `target` is that of the build.
+/// The predicate with which a project is read. `target` is that of the build.
 pub(crate) fn of_project(target: &str) -> impl Fn(&Facts, &Path) -> bool {
     let named_sites = OnceCell::new();
     move |facts, path| {
