@@ -142,7 +142,7 @@ pub(crate) async fn encrypt(
 }
 
 /// Blocks if the machine's certificates must be read.
-fn machine_roots() -> Arc<RootCertStore> {
+pub(crate) fn machine_roots() -> Arc<RootCertStore> {
     let mut known = ROOTS.lock();
     if let Some((since, roots)) = &*known
         && since.elapsed() < ROOTS_AGE_MAX

@@ -20,6 +20,9 @@ const HANDLE_COST: usize = 128;
 const HEADER_COST: usize = 112;
 /// The two chunks that an unsent body can hold.
 const BODY_COST: usize = 128 << 10;
+/// The ciphertext that a connector of `wasi:tls` accepts before its handshake.
+#[cfg(feature = "wasi-0-3")]
+const CONNECTOR_COST: usize = 16 << 10;
 
 pub(crate) fn handle_bytes(table: &mut ResourceTable) -> u64 {
     table.iter_mut().map(|entry| (HANDLE_COST + content_size(entry)) as u64).sum()
@@ -33,6 +36,8 @@ fn content_size(entry: &dyn Any) -> usize {
         return headers_size(&request.headers) + request.method.as_str().len() + authority + path;
     } else if let Some(response) = entry.downcast_ref::<p3::Response>() {
         return headers_size(&response.headers);
+    } else if entry.is::<wasmtime_wasi_tls::p3::host::Connector>() {
+        return CONNECTOR_COST;
     }
     if let Some(request) = entry.downcast_ref() {
         request_size(request)

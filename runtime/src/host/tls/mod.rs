@@ -1,0 +1,85 @@
+//! TLS on a guest's own connections: the standard `wasi:tls`, and `skep:tls` of
+//! `wit/tls/client.wit` for the settings that the standard lacks.
+//!
+//! Neither opens a connection, so the egress rules and the socket limit have already applied. Both
+//! run where the guest runs, and charge each session to its task.
+//!
+//! | module | job |
+//! |---|---|
+//! | `standard` | provides the handshake to wasmtime's implementation of `wasi:tls` |
+//! | `session` | encrypts and decrypts for `skep:tls`, without I/O |
+//! | `settings`, `ciphers` | turn a guest's settings into those of rustls |
+//! | `verifier`, `certificate` | judge and read a server's certificate |
+//! | `failure` | classifies errors |
+
+mod certificate;
+mod ciphers;
+mod failure;
+mod session;
+mod settings;
+mod standard;
+#[cfg(test)]
+mod tests;
+mod verifier;
+
+use wasmtime::component::Resource;
+use wasmtime::{Result, StoreContextMut};
+
+use self::session::Session;
+use self::settings::{Settings, Surroundings};
+pub(crate) use self::standard::{add_to_linker, context};
+use super::define::{Blocking, Convention, call, resource};
+use super::{Definitions, Interface};
+use crate::host::state::State;
+
+/// [`add_to_linker`] defines those of `wasi:tls`.
+pub(super) const INTERFACES: &[Interface] = &[
+    ("skep:tls/client@0.1.0", define),
+    ("wasi:tls/types@0.2.0-draft", |_| Ok(())),
+    #[cfg(feature = "wasi-0-3")]
+    ("wasi:tls/client@0.3.0-draft", |_| Ok(())),
+    #[cfg(feature = "wasi-0-3")]
+    ("wasi:tls/types@0.3.0-draft", |_| Ok(())),
+];
+
+type Store<'a> = StoreContextMut<'a, State>;
+type This = Resource<Session>;
+
+fn define(to: &mut Definitions<'_>) -> Result<()> {
+    resource::<Session>(to, "session")?;
+    Blocking::define_with(
+        to,
+        "[static]session.start",
+        |state, (settings,): (Settings,)| {
+            let surroundings = Surroundings::of(state.task());
+            call(async move { Session::start(settings, &surroundings).await })
+        },
+        |mut store, started| match started {
+            Ok(session) => Ok(Ok(store.data_mut().table().push(session)?)),
+            Err(failure) => Ok(Err(failure)),
+        },
+    )?;
+    to.func_wrap(
+        "[method]session.receive",
+        |mut store: Store<'_>, (this, data): (This, Vec<u8>)| {
+            Ok((store.data_mut().table().get_mut(&this)?.receive(&data),))
+        },
+    )?;
+    to.func_wrap("[method]session.send", |mut store: Store<'_>, (this, data): (This, Vec<u8>)| {
+        Ok((store.data_mut().table().get_mut(&this)?.send(&data),))
+    })?;
+    to.func_wrap("[method]session.close", |mut store: Store<'_>, (this,): (This,)| {
+        Ok((store.data_mut().table().get_mut(&this)?.close(),))
+    })?;
+    to.func_wrap("[method]session.details", |mut store: Store<'_>, (this,): (This,)| {
+        Ok((store.data_mut().table().get(&this)?.details(),))
+    })?;
+    to.func_wrap("describe", |_, (der,): (Vec<u8>,)| Ok((certificate::describe(&der),)))?;
+    to.func_wrap("has-name", |_, (der, name): (Vec<u8>, String)| {
+        let name = rustls::pki_types::ServerName::try_from(name);
+        Ok((name.is_ok_and(|name| {
+            certificate::has_alternative_name(&der, &name)
+                || certificate::has_only_common_name(&der, &name)
+        }),))
+    })
+}

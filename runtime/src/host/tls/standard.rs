@@ -1,0 +1,91 @@
+//! `wasi:tls`. Wasmtime implements its streams, and this module the handshake.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_rustls::TlsConnector;
+use wasmtime::component::Linker;
+use wasmtime_wasi_tls::p2::LinkOptions;
+use wasmtime_wasi_tls::{
+    Error, TlsProvider, TlsStream, TlsTransport, WasiTlsCtx, WasiTlsCtxBuilder,
+};
+
+use super::session::SESSION_BYTES;
+use super::settings::{Prepared, Settings, Surroundings};
+use crate::host::state::State;
+use crate::host::task::Task;
+use crate::limits::memory::Charge;
+
+/// The unsent ciphertext of rustls, and one write and one read of wasmtime's, of 64 KiB each.
+const STREAM_BYTES: usize = 192 << 10;
+
+pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    #[cfg(feature = "wasi-0-3")]
+    wasmtime_wasi_tls::p3::add_to_linker(linker)?;
+    wasmtime_wasi_tls::p2::add_to_linker(linker, LinkOptions::default().tls(true))
+}
+
+/// The state of `wasi:tls` for one instance.
+pub(crate) fn context(task: &Task) -> WasiTlsCtx {
+    WasiTlsCtxBuilder::new().provider(Box::new(Surroundings::of(task))).build()
+}
+
+impl TlsProvider for Surroundings {
+    fn connect(
+        &self,
+        server_name: String,
+        transport: Box<dyn TlsTransport>,
+    ) -> Pin<Box<dyn Future<Output = Result<Box<dyn TlsStream>, Error>> + Send>> {
+        let task = self.clone();
+        Box::pin(async move {
+            let prepared =
+                Settings::standard(server_name).prepare(&task, SESSION_BYTES + STREAM_BYTES);
+            let Prepared { config, name, verifier, charge } =
+                prepared.await.map_err(|failure| Error::msg(failure.message))?;
+            match TlsConnector::from(config).connect(name, transport).await {
+                Ok(stream) => Ok(Box::new(Charged { stream, _charge: charge }) as _),
+                Err(error) => match verifier.distrust() {
+                    Some(failure) => Err(Error::msg(failure.message)),
+                    None => Err(error.into()),
+                },
+            }
+        })
+    }
+}
+
+struct Charged {
+    stream: tokio_rustls::client::TlsStream<Box<dyn TlsTransport>>,
+    _charge: Charge,
+}
+
+impl TlsStream for Charged {}
+
+impl AsyncRead for Charged {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Charged {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
