@@ -10,6 +10,9 @@ use crate::command::{found, repository, repository_files, run};
 /// The files that predate these checks.
 const EXEMPT: &str = include_str!("../../tests/lint/exempt.txt");
 
+/// The files that run in the Python interpreter.
+const IN_INTERPRETER: &str = "build/interpreters/python/src/";
+
 /// Runs shellcheck, actionlint, ruff and mypy, then eslint and `tsc --checkJs`.
 pub(crate) fn check() -> Result<()> {
     if found("shellcheck") {
@@ -28,7 +31,10 @@ pub(crate) fn check() -> Result<()> {
     for file in sources(&python) {
         // componentize-py generates the bindings that a component imports when it is built.
         let flags = ["--disallow-untyped-defs", "--ignore-missing-imports"];
-        run(tool("sdk/bin/mypy").args(flags).args(["--cache-dir", "target/lint/mypy", file]))?;
+        let mut mypy = tool("sdk/bin/mypy");
+        // The other files run on the machine's own Python.
+        mypy.args(file.starts_with(IN_INTERPRETER).then_some("--python-version=3.14"));
+        run(mypy.args(flags).args(["--cache-dir", "target/lint/mypy", file]))?;
     }
     if !found("npm") {
         println!("skipped without npm: eslint and tsc");

@@ -323,6 +323,17 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "stall_timeout",
+        kind: Kind::Duration,
+        default: Some("30s"),
+        example: r#""2m""#,
+        help: "How long a Node.js or Python server may compute or block while requests wait, \
+               before its task is replaced. `0s` sets no limit. See \
+               [A server's life](servers.md#a-server-that-stalls).",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "start_deadline",
         kind: Kind::Duration,
         default: Some("10m"),
@@ -393,6 +404,15 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "How long a client of a published port waits while no task can serve it. `0s` \
                refuses the connection at once.",
         store: |options, value| options.wait_for_task = parse_duration(value).unwrap_or_default(),
+        ..ROW
+    },
+    ServiceOption {
+        name: "workers",
+        kind: Kind::Integer { min: 1, max: Some(64) },
+        example: "4",
+        help: "How many copies of a WSGI app each task runs, instead of the number in its \
+               `Procfile` or in `WEB_CONCURRENCY`. See [A server's life](servers.md#workers).",
+        change: OptionChange::ReplacesTasks,
         ..ROW
     },
 ];

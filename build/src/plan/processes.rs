@@ -264,7 +264,7 @@ pub(super) fn app_of_workers(project: &Project<'_>) -> Option<(App, Origin)> {
             Some(program) => App::JavaScript(program.ok()?.file),
             None => {
                 python_command::command(facts, &step.directory, &step).ok()?;
-                App::Python(Entry { app: None, root: step.directory })
+                App::Python(Entry::new(None, step.directory))
             }
         };
         Some((app, origin))

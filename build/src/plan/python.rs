@@ -27,9 +27,21 @@ pub(crate) struct Entry {
     pub(crate) app: Option<String>,
     /// The working directory within the project: empty, or a path and a slash.
     pub(crate) root: String,
+    pub(crate) server: ServerOptions,
+}
+
+/// What a server's command line asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ServerOptions {
+    pub(crate) workers: Option<u32>,
+    pub(crate) timeout_seconds: Option<u32>,
 }
 
 impl Entry {
+    pub(super) fn new(app: Option<String>, root: String) -> Self {
+        Self { app, root, server: ServerOptions::default() }
+    }
+
     /// The app's file, relative to the project.
     pub(super) fn file(&self, facts: &Facts) -> Option<String> {
         module_file(facts, &self.root, self.app.as_ref()?.split(':').next()?)
@@ -79,7 +91,7 @@ pub(super) fn detect_in(
         let found = candidates(facts, &root).iter().find_map(|it| find_app(facts, &root, it));
         let found = found.map(|(app, origin)| (Some(app), origin));
         let found = found.or_else(|| Some((None, Origin::file(format!("{root}{}", sign?)))));
-        return Ok(found.map(|(app, origin)| (Entry { app, root }, origin)));
+        return Ok(found.map(|(app, origin)| (Entry::new(app, root), origin)));
     };
     let (file, name) = target.split_once(':').unwrap_or((target, ""));
     let module = module_name(file);
@@ -96,7 +108,7 @@ pub(super) fn detect_in(
             return Err(Error::new(message).hint(hint));
         }
     };
-    Ok(Some((Entry { app, root }, Origin::Target)))
+    Ok(Some((Entry::new(app, root), Origin::Target)))
 }
 
 fn candidates(facts: &Facts, root: &str) -> Vec<String> {

@@ -44,6 +44,9 @@ const REPLACED_OPTIONS: [&str; 14] = [
     "-k",
     "-p",
 ];
+const WORKERS_OPTIONS: [&str; 2] = ["--workers", "-w"];
+/// Only gunicorn has these.
+const TIMEOUT_OPTIONS: [&str; 2] = ["--timeout", "-t"];
 /// Their values can look like modules.
 const NAME_OPTIONS: [&str; 4] = ["-c", "--config", "-n", "--name"];
 
@@ -215,7 +218,7 @@ fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, 
     let plain = (0..words.len()).filter(|at| !is_value(*at));
     let app = |word| roots.iter().find_map(|root| reference(facts, root, word, is_factory));
     let apps = plain.filter_map(|at| Some((at, app(words[at])?)));
-    let Some((at, entry)) = apps.max_by_key(|(at, _)| words[*at].contains(':')) else {
+    let Some((at, mut entry)) = apps.max_by_key(|(at, _)| words[*at].contains(':')) else {
         return Err(format!(
             "`{}` names no app of the project, as `MODULE:NAME` or `MODULE:FACTORY()`",
             step.program()
@@ -223,9 +226,11 @@ fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, 
     };
     let others = [&words[..at], &words[at + 1..]].concat();
     let has_unused_path = roots.iter().any(|root| *root != directory && *root != entry.root);
-    let used =
+    let mut used =
         [&DIRECTORY_OPTIONS[usize::from(has_unused_path)..], &FACTORY_OPTIONS, &["-e", "--env"]]
             .concat();
+    entry.server.workers = number(words, WORKERS_OPTIONS, &mut used).filter(|count| *count > 0);
+    entry.server.timeout_seconds = number(words, TIMEOUT_OPTIONS, &mut used);
     let mut server = Server::new(App::Python(entry), unused_options(&others, &used));
     for (name, value) in values(&["-e", "--env"]).filter_map(|it| it.split_once('=')) {
         match value.contains('$') {
@@ -234,6 +239,23 @@ fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, 
         }
     }
     Ok(server)
+}
+
+/// The last value of an option, which counts as `used` if it is a number. A task reads
+/// `WEB_CONCURRENCY` by itself.
+fn number<'a>(words: &[&'a str], [long, short]: [&str; 2], used: &mut Vec<&'a str>) -> Option<u32> {
+    let given = |at: usize| {
+        let name = words[at].split('=').next()?;
+        let attached = || name.strip_prefix(short).filter(|it| it.parse::<u32>().is_ok());
+        Some((name, if [long, short].contains(&name) { value(words, at)? } else { attached()? }))
+    };
+    let (name, text) = (0..words.len()).rev().find_map(given)?;
+    let number = text.parse().ok();
+    let is_default = short == "-w" && text.trim_matches(['$', '{', '}']) == "WEB_CONCURRENCY";
+    if number.is_some() || is_default {
+        used.push(name);
+    }
+    number
 }
 
 /// The app that a word names as `MODULE[:NAME]`.
@@ -261,7 +283,7 @@ fn reference(facts: &Facts, root: &str, word: &str, is_factory: bool) -> Option<
         _ if is_factory && !name.ends_with(')') => format!("{module}:{name}()"),
         _ => format!("{module}:{name}"),
     };
-    Some(Entry { app: Some(app), root })
+    Some(Entry::new(Some(app), root))
 }
 
 /// A `MODULE:NAME` somewhere in a line that is not understood.
@@ -315,4 +337,26 @@ pub(super) fn command(
         unused.push(format!("cd {}", step.directory));
     }
     Ok((start.into_iter().chain(arguments.iter().map(|it| (*it).to_owned())).collect(), unused))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_number_of_workers_counts_and_any_other_value_stays_unused() {
+        for (line, expected, is_used) in [
+            ("-w 4 app:app", Some(4), true),
+            ("-w4 app:app", Some(4), true),
+            ("--workers=2 app:app --workers 3", Some(3), true),
+            ("--workers ${WEB_CONCURRENCY} app:app", None, true),
+            ("--workers $(nproc) app:app", None, false),
+            ("--worker-class sync app:app", None, false),
+            ("app:app -w", None, false),
+        ] {
+            let (words, mut used) = (Vec::from_iter(line.split(' ')), Vec::new());
+            assert_eq!(number(&words, WORKERS_OPTIONS, &mut used), expected, "{line}");
+            assert_eq!(!used.is_empty(), is_used, "{line}");
+        }
+    }
 }

@@ -28,8 +28,11 @@ pub(crate) struct StopSignals {
     pub(crate) requested: CancellationToken,
     /// The task is killed.
     pub(crate) killed: CancellationToken,
-    /// The end of its grace period, once a stop was requested.
-    deadline: Arc<Mutex<Option<Instant>>>,
+    /// A process has finished its requests or has no more time for them, and must shut down.
+    #[cfg(feature = "wasi-0-3")]
+    pub(crate) drained: CancellationToken,
+    /// Once a stop was requested, the end of the time for requests, and that of the grace period.
+    deadlines: Arc<Mutex<Option<[Instant; 2]>>>,
 }
 
 impl StopSignals {
@@ -37,8 +40,10 @@ impl StopSignals {
     pub(crate) fn request(&self, grace: Duration) {
         // A grace period that overflows has no deadline.
         if let Some(end) = Instant::now().checked_add(grace) {
-            let mut deadline = self.deadline.lock();
-            *deadline = Some(deadline.map_or(end, |before| before.min(end)));
+            // A stream may never end, so the last quarter is kept for a process's shutdown.
+            let new = [end - grace / 4, end];
+            let mut deadlines = self.deadlines.lock();
+            *deadlines = Some(deadlines.map_or(new, |old| [0, 1].map(|at| old[at].min(new[at]))));
         }
         self.requested.cancel();
     }
@@ -47,8 +52,15 @@ impl StopSignals {
         if !self.requested.is_cancelled() {
             return None;
         }
-        let end = (*self.deadline.lock())?;
+        let [_, end] = (*self.deadlines.lock())?;
         Some(end.saturating_duration_since(Instant::now()))
+    }
+
+    /// How long a stopping process may still wait for its requests and their background work.
+    #[cfg(feature = "wasi-0-3")]
+    pub(crate) fn drain_time_left(&self) -> Duration {
+        let deadlines = *self.deadlines.lock();
+        deadlines.map_or(Duration::MAX, |[end, _]| end.saturating_duration_since(Instant::now()))
     }
 }
 

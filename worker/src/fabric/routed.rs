@@ -20,7 +20,7 @@ impl Fabric {
 
 impl Origin {
     /// Whether this is the client of a route, which has no published port.
-    pub(super) fn is_routed(&self) -> bool {
+    pub(crate) fn is_routed(&self) -> bool {
         matches!(self, Self::Client { protocol: Protocol::Tcp, published: 0, .. })
     }
 }

@@ -31,7 +31,7 @@ use super::http::{Requests, ResponseBody, own_response};
 use super::response::Held;
 use super::routes::Router;
 use super::socket::ClientSocket;
-use super::websocket::{self, Handshake, Tunnel};
+use super::websocket::{Handshake, Tunnel};
 use crate::sockets;
 use crate::tasks::engine::Stream;
 use crate::telemetry::traffic::Metered;
@@ -177,7 +177,8 @@ impl Connection {
     }
 
     async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
-        let upgrade = websocket::is_handshake(&request).then(|| hyper::upgrade::on(&mut request));
+        let upgrade = skep_runtime::is_websocket_handshake(&request)
+            .then(|| hyper::upgrade::on(&mut request));
         let (mut head, body) = request.into_parts();
         if let Err((status, text)) = head::normalize(&mut head, self.local) {
             let mut response = own_response(status, text);

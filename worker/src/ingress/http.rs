@@ -131,8 +131,6 @@ impl Requests {
         let answered =
             tracer.and_then(|tracer| tracer.request(&route.port.name, asked, &mut head.headers));
         if route.port.kind.is_some_and(WorkloadKind::takes_requests) {
-            // `wasi:http` has no upgrades: a handler sees an ordinary request.
-            head.extensions.remove::<Handshake>();
             delivery.h2c = false;
         }
         let (method, uri) = (head.method.clone(), head.uri.clone());

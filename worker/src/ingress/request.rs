@@ -6,11 +6,11 @@ use hyper::client::conn::http1;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::TokioIo;
-use skep_runtime::{HttpBody, HttpError, UploadWatch};
+use skep_runtime::{HttpBody, HttpError, UploadWatch, set_websocket_headers};
 
 use super::head::remove_hop_by_hop;
 use super::response::plain;
-use super::websocket::{Handshake, set_upgrade_headers};
+use super::websocket::Handshake;
 use crate::tasks::engine::Stream;
 
 /// Why a task did not respond. The request is returned if another task may get it.
@@ -45,7 +45,7 @@ pub(crate) async fn request_over(
     let copy = is_repeatable(&request).then(|| Box::new(copy(&request)));
     readdress(&mut request);
     if request.extensions().get::<Handshake>().is_some() {
-        set_upgrade_headers(request.headers_mut());
+        set_websocket_headers(request.headers_mut());
     }
     let (head, body) = request.into_parts();
     let (body, upload) = UploadWatch::start(body, None);

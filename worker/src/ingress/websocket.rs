@@ -1,15 +1,13 @@
-//! WebSocket connections through routes, to services that listen on a socket.
+//! WebSocket connections through published ports and routes. Each gets its own connection to a task.
 
 use http_body_util::BodyExt;
-use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::upgrade::OnUpgrade;
-use hyper::{Method, Request, Response, Version};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use skep_runtime::HttpBody;
+use skep_runtime::{HttpBody, Pipe, set_websocket_headers};
 use tokio::io::{AsyncWriteExt, copy, split};
 
 use super::balance::{LoadGuard, Target};
-use super::head::tokens;
 use super::request::{NoResponse, empty, request_over};
 use crate::fabric::{Fabric, TaskConnection};
 use crate::mesh::Origin;
@@ -26,21 +24,6 @@ pub(super) struct Tunnel {
     _response_body: HttpBody,
 }
 
-/// Other upgrades are not passed on: after `h2c`, requests would bypass the routes.
-pub(super) fn is_handshake<B>(request: &Request<B>) -> bool {
-    let has =
-        |name, token: &[u8]| tokens(request.headers(), name).any(|t| t.eq_ignore_ascii_case(token));
-    has(header::UPGRADE, b"websocket")
-        && has(header::CONNECTION, b"upgrade")
-        && request.method() == Method::GET
-        && request.version() == Version::HTTP_11
-}
-
-pub(super) fn set_upgrade_headers(headers: &mut HeaderMap) {
-    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-}
-
 /// Sends a handshake over a connection of its own, on whichever node the task runs.
 pub(super) async fn send(
     fabric: &Fabric,
@@ -54,7 +37,11 @@ pub(super) async fn send(
         Ok((TaskConnection::Stream(stream), turn)) => {
             Ok((request_over(stream, request).await?, turn))
         }
-        Ok((TaskConnection::Http(_), _)) => fabric.ask(target, port, origin, request).await,
+        Ok((TaskConnection::Http(permit), turn)) => {
+            let (near, far) = Pipe::pair();
+            tokio::spawn(permit.serve_forwarded(Box::new(far), origin.addr()));
+            Ok((request_over(near, request).await?, turn))
+        }
         Err(_) => Err(NoResponse::Refused(Box::new(request))),
     }
 }
@@ -67,7 +54,7 @@ impl Tunnel {
     ) -> Option<(Self, Response<HttpBody>)> {
         let (mut head, body) = response.into_parts();
         let task = head.extensions.remove()?;
-        set_upgrade_headers(&mut head.headers);
+        set_websocket_headers(&mut head.headers);
         let tunnel = Self { client, task, _response_body: body.boxed_unsync() };
         Some((tunnel, Response::from_parts(head, empty())))
     }

@@ -364,6 +364,10 @@ impl Links {
                 }
                 // The connection counts as the task's load until it ends.
                 let _turn = match taken {
+                    Taken::Http { visit, peer, turn } if call.origin.is_routed() => {
+                        visit.serve_forwarded(Box::new(stream), peer).await;
+                        turn
+                    }
                     Taken::Http { visit, peer, turn } => {
                         visit.serve(Box::new(stream), peer).await;
                         turn

@@ -18,6 +18,8 @@ use crate::command::{self, repository};
 /// Includes compiling an interpreter.
 const START_LIMIT: Duration = Duration::from_secs(600);
 const FURTHER_APPS: u32 = 5;
+/// As many as gunicorn has in `peers.sh`.
+const PEER_WORKERS: u32 = 2;
 const RUN_SECONDS: u32 = 4;
 const EDITS_PER_ROUND: usize = 3;
 /// Lets a node finish the work of a deploy before the next measurement.
@@ -116,7 +118,7 @@ impl Trial<'_> {
         for index in 0..=FURTHER_APPS {
             let text = format!("app {index}");
             self.save(&text)?;
-            wait_for_text(self.deploy()?, &text)?;
+            wait_for_text(self.deploy(1)?, &text)?;
             thread::sleep(REST);
             sizes.push(memory(&self.daemon)?.pss_kb / 1000.0);
         }
@@ -130,7 +132,7 @@ impl Trial<'_> {
 
     fn requests(&self) -> Result<()> {
         let App { name, path, .. } = *self.app;
-        let (mut ports, mut servers) = (vec![self.deploy()?], Vec::new());
+        let (mut ports, mut servers) = (vec![self.deploy(PEER_WORKERS)?], Vec::new());
         let what = format!("{name}: failed requests of {CONNECTIONS} at once to a new task");
         row(&what, &burst_failures(ports[0], path).to_string(), "0", "");
         let expected = http::get(ports[0], path)?.body;
@@ -153,7 +155,7 @@ impl Trial<'_> {
     }
 
     fn edits(&self) -> Result<()> {
-        let (port, log) = (self.write_compose_file()?, self.daemon.dir().join("up.log"));
+        let (port, log) = (self.write_compose_file(1)?, self.daemon.dir().join("up.log"));
         let output = fs::File::create(&log)?;
         let mut up = self.skep();
         up.args(["up", "--watch", "--http-port=0", "--https-port=0"]);
@@ -183,8 +185,8 @@ impl Trial<'_> {
     }
 
     /// Deploys the project as a new stack. Returns its port once it runs, and sends no request.
-    fn deploy(&self) -> Result<u16> {
-        let port = self.write_compose_file()?;
+    fn deploy(&self, workers: u32) -> Result<u16> {
+        let port = self.write_compose_file(workers)?;
         let mut skep = self.skep();
         skep.arg("-H").arg(self.daemon.host());
         skep.args(["stack", "deploy", "--build", "--detach=false", &format!("app{port}")]);
@@ -193,9 +195,10 @@ impl Trial<'_> {
     }
 
     /// Returns the new port that it publishes.
-    fn write_compose_file(&self) -> Result<u16> {
+    fn write_compose_file(&self, workers: u32) -> Result<u16> {
         let port = free_port()?;
-        let compose = format!("services: {{web: {{build: ., ports: ['{port}:80']}}}}");
+        let service = format!("ports: ['{port}:80'], environment: [WEB_CONCURRENCY={workers}]");
+        let compose = format!("services: {{web: {{build: ., {service}}}}}");
         fs::write(self.project().join("compose.yaml"), compose)?;
         Ok(port)
     }

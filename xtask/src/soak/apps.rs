@@ -41,6 +41,7 @@ pub(crate) fn run() -> Result<()> {
     command::run(&mut crate::release::ignored_tests("process", "projects::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "editor::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "frameworks::")?)?;
+    command::run(&mut crate::release::ignored_tests("swarm", "chat::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "sdk_apps::")?)
 }
 

@@ -73,7 +73,7 @@ export class Incoming {
   }
 
   /** The next chunk, or nothing at the end. Throws if the body was cut short. */
-  async read() {
+  async read(bytesMax = CHUNK_BYTES_MAX) {
     if (this.#end && "error" in this.#end)
       throw this.#end.error ?? new TypeError("the body was discarded");
     if (this.#end) return undefined;
@@ -81,7 +81,7 @@ export class Incoming {
     const release = hold();
     this.#isReading = true;
     try {
-      const chunk = await stream.read(CHUNK_BYTES_MAX);
+      const chunk = await stream.read(bytesMax);
       if (chunk.length > 0) return /** @type {Uint8Array} */ (chunk);
       const { tag, val } = await trailers.read();
       if (tag === "err") throw new TypeError(`the body is incomplete: ${val.tag}`);
@@ -106,7 +106,7 @@ export class Incoming {
   }
 
   #open() {
-    const result = wit.Future(wit.Future.RESULT_VOID_ERROR_CODE);
+    const result = wit.Future(wit.Future.RESULT_VOID_WASI_HTTP_TYPES_0_3_0_ERROR_CODE);
     const [stream, trailers] = this.#type.consumeBody(this.#message, result.readable);
     return { stream, trailers, result: result.writable };
   }
@@ -118,7 +118,11 @@ export class Incoming {
   }
 }
 
+let requests = 0;
+
 export class IncomingRequest extends Incoming {
+  /** As the host counts them: the request that loads the app is 0. */
+  number = requests++;
   /** @type {(() => void) | undefined} called if the client leaves during a streamed response */
   onAbort;
 

@@ -60,10 +60,14 @@ pub(crate) struct ServiceSettings {
     pub(crate) delivers_to_all: bool,
     pub(crate) message_attempts: u32,
     pub(crate) event_timeout: Option<std::time::Duration>,
+    pub(crate) stall_timeout: Option<std::time::Duration>,
+    pub(crate) workers: Option<u32>,
     /// Whether it runs again before each update of a service that waits for it to complete.
     pub(crate) runs_before_update: bool,
     /// The stages of an update; empty if it has none.
     pub(crate) stages: Vec<RolloutStage>,
+    /// Set for the job of a command: the service that it runs in.
+    pub(crate) command_of: Option<Id<Service>>,
     /// The values of the options that a running task cannot change.
     task_options: Vec<Option<String>>,
 }
@@ -128,8 +132,13 @@ impl ServiceSettings {
                 .get(TriggerGrant::TIMEOUT_LABEL)
                 .and_then(|text| skep_api::parse_duration(text).ok())
                 .filter(|limit| !limit.is_zero()),
+            stall_timeout: labels
+                .get("skep.stall_timeout")
+                .and_then(|text| skep_api::parse_duration(text).ok()),
+            workers: labels.get("skep.workers").and_then(|text| text.parse().ok()),
             runs_before_update: spec.runs_before_update(),
             stages: RolloutStage::of(spec).unwrap_or_default(),
+            command_of: crate::admit::RunOf::of(spec).map(|origin| origin.service),
             task_options: task_options.map(|o| o.value(labels).map(str::to_owned)).collect(),
         }
     }

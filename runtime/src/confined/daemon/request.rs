@@ -21,6 +21,7 @@ pub struct ConfinedRequestPermit {
     task: Arc<Task>,
     unsent: Option<TaskTrackerToken>,
     is_health_check: bool,
+    is_forwarded: bool,
 }
 
 impl ConfinedRequestPermit {
@@ -29,7 +30,7 @@ impl ConfinedRequestPermit {
         let unsent = Some(task.unsent.token());
         (!task.unsent.is_closed()).then(|| {
             task.state.lock().visits += 1;
-            Self { task: task.clone(), unsent, is_health_check: false }
+            Self { task: task.clone(), unsent, is_health_check: false, is_forwarded: false }
         })
     }
 
@@ -37,6 +38,14 @@ impl ConfinedRequestPermit {
     #[must_use]
     pub fn for_health_check(mut self) -> Self {
         self.is_health_check = true;
+        self
+    }
+
+    /// See [`Visit::forwarded`](crate::Visit::forwarded).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn forwarded(mut self) -> Self {
+        self.is_forwarded = true;
         self
     }
 
@@ -64,7 +73,8 @@ impl ConfinedRequestPermit {
 
     /// Has the task serve a connection from `peer`, until either ends.
     pub async fn serve(mut self, mut io: impl AsyncRead + AsyncWrite + Unpin, peer: SocketAddr) {
-        let command = Command::Serve { peer, is_health_check: self.is_health_check };
+        let Self { is_health_check, is_forwarded, .. } = self;
+        let command = Command::Serve { peer, is_health_check, is_forwarded };
         let Some((run, stream)) = self.task.send(command) else { return };
         self.unsent = None;
         let (near, far) = Pipe::pair();

@@ -20,6 +20,8 @@ mod pool;
 mod share;
 
 pub(crate) use deferred::defer;
+#[cfg(feature = "wasi-0-3")]
+pub(crate) use job::OwnedJob;
 pub(crate) use job::{Abort, JobHandle};
 pub(crate) use pool::{Account, Executor};
 pub(crate) use share::Share;

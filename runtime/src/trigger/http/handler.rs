@@ -1,5 +1,6 @@
 //! Handles a task's requests, each in a new instance unless the service reuses instances. A reused
-//! instance of WASI 0.3 is shared: it serves several requests at once.
+//! instance of WASI 0.3 is shared: it serves several requests at once. An interpreter can instead
+//! ask to be a process, which lives as long as its task.
 //!
 //! A limited number of a task's requests run at once, and [`REQUESTS_QUEUED_MAX`] wait.
 //! Further ones are refused with 503. A failed request gets a 500, is logged on the task's standard
@@ -17,16 +18,19 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use skep_api::{Durations, RequestOutcomes};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::WasiBody;
 
 use super::body::{FailureFlag, GuestBody};
-use super::delivery::{Delivery, Phase};
+use super::call::{Admission, Call, Client, Started, WaitingClient};
+use super::delivery::Delivery;
 use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
 use super::outcomes::Outcomes;
+#[cfg(feature = "wasi-0-3")]
+use super::process::{ProcessState, Workers};
 use super::queued::Queued;
 use super::request_log::{RequestName, Stopwatch};
 use super::routes::{Routed, Routes, Target};
@@ -37,7 +41,7 @@ use crate::host::engine::Engines;
 use crate::host::http::AppHandler;
 use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
-use crate::limits::executor::{Abort, Executor, JobHandle};
+use crate::limits::executor::{Executor, JobHandle};
 use crate::limits::slots::{Slot, SlotShare};
 use crate::os::panic::{PANICKED, contain_async};
 use crate::trigger::Running;
@@ -91,9 +95,11 @@ pub(crate) struct Handler {
     /// The permits and guests that have not finished.
     pub(super) open: TaskTracker,
     /// The responses whose bodies have not been read to the end.
-    responses: TaskTracker,
+    pub(super) responses: TaskTracker,
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) process: ProcessState,
     /// Has no permits until the trial instance has succeeded.
-    slots: Arc<Semaphore>,
+    pub(super) slots: Arc<Semaphore>,
     check_slots: Arc<Semaphore>,
     node_slots: Arc<SlotShare>,
     queued: AtomicUsize,
@@ -123,6 +129,10 @@ impl Running for Handler {
 
     /// Whether it has started, and no request or guest is in progress.
     fn is_idle(&self) -> bool {
+        #[cfg(feature = "wasi-0-3")]
+        if self.process.settings().is_some() {
+            return false;
+        }
         self.slots.available_permits() > 0 && self.open.is_empty() && self.responses.is_empty()
     }
 
@@ -159,6 +169,8 @@ impl Handler {
             task,
             open: TaskTracker::new(),
             responses: TaskTracker::new(),
+            #[cfg(feature = "wasi-0-3")]
+            process: ProcessState::default(),
             slots: Arc::new(Semaphore::new(0)),
             queued: AtomicUsize::new(0),
             check_slots: Arc::new(Semaphore::new(0)),
@@ -183,6 +195,8 @@ impl Handler {
             self.check_slots.close();
             return tried.flatten();
         };
+        #[cfg(feature = "wasi-0-3")]
+        let workers = Workers::start(self, executor);
         self.task.loaded.cancel();
         self.check_slots.add_permits(HEALTH_CHECKS_MAX);
         self.slots.add_permits(match self.task.limits.requests {
@@ -191,6 +205,10 @@ impl Handler {
             0 => REQUESTS_MAX,
             stated => stated as usize,
         });
+        #[cfg(feature = "wasi-0-3")]
+        if let Some(workers) = workers {
+            return Some(Box::pin(workers.run()).await);
+        }
         tokio::select! {
             () = self.stops.requested.cancelled() => {}
             never = self.instances.warm.expire() => match never {},
@@ -205,6 +223,8 @@ impl Handler {
     async fn finished(&self) {
         self.open.close();
         self.open.wait().await;
+        #[cfg(feature = "wasi-0-3")]
+        self.process.ended().await;
         self.instances.warm.clear();
     }
 
@@ -261,7 +281,10 @@ impl Handler {
         // A health check reports its own result.
         let stopwatch =
             (lane != Lane::HealthCheck).then(|| Stopwatch::new(&name, &*self.task.output, began));
-        let Some(admission) = self.admit(lane).await else {
+        let admission = self.admit(lane).await;
+        #[cfg(feature = "wasi-0-3")]
+        let admission = admission.and_then(|it| self.admit_websocket(&request, it));
+        let Some(admission) = admission else {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return Err(request);
         };
@@ -293,15 +316,15 @@ impl Handler {
                 Lane::HealthCheck => (None, Some(&self.check_slots)),
                 Lane::Internal => (None, None),
             };
-            let _of_task = match of_task {
+            let of_task = match of_task {
                 Some(slots) => Some(slots.clone().acquire_owned().await.ok()?),
                 None => None,
             };
-            let _of_node = match self.shares_instances {
+            let of_node = match self.shares_instances {
                 true => None,
                 false => Some(self.node_slot(lane).await?),
             };
-            Some(Admission { lane, _of_task, _of_node })
+            Some(Admission::new(lane, of_task, of_node))
         };
         tokio::select! {
             biased;
@@ -347,6 +370,10 @@ impl Handler {
         let tracer = self.task.tracer.as_ref();
         let answered = tracer.and_then(|tracer| tracer.begun(method, path, &mut parts.headers));
         let response = match self.routes.route(&mut parts, peer) {
+            #[cfg(feature = "wasi-0-3")]
+            Routed::Component(_) if self.process.settings().is_some() => {
+                self.call_process(Request::from_parts(parts, body), name, admission).await
+            }
             Routed::Component(target) => {
                 let (body, upload) = UploadWatch::start(body, Some(&self.task.output));
                 let request = Request::from_parts(parts, body);
@@ -364,7 +391,7 @@ impl Handler {
 
     /// Passes the request to an instance. That runs as a separate job, because it may continue
     /// after its response.
-    async fn call(
+    pub(super) async fn call(
         self: &Arc<Self>,
         target: usize,
         request: Request<WasiBody>,
@@ -493,7 +520,7 @@ pub(super) fn no_slot() -> Outcome {
     Outcome::Failed("it holds its whole share of the node's request slots".to_owned())
 }
 
-fn failure() -> HttpResponse {
+pub(super) fn failure() -> HttpResponse {
     plain(StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n")
 }
 
@@ -502,70 +529,4 @@ pub(crate) fn plain(status: StatusCode, text: &'static str) -> HttpResponse {
     let mut response = Response::new(body.map_err(|never| match never {}).boxed_unsync());
     *response.status_mut() = status;
     response
-}
-
-/// A request on its way to an instance.
-pub(super) struct Call {
-    pub(super) request: Request<WasiBody>,
-    pub(super) client: Client,
-}
-
-/// The sender of a request, as its instance sees it. Dropping it fails the request without a line in
-/// the log.
-pub(super) struct Client {
-    pub(super) name: RequestName,
-    pub(super) delivery: Arc<Delivery>,
-    /// Declared before the sender, so that it is dropped first.
-    pub(super) flag: FailureFlag,
-    /// Taken with the response.
-    pub(super) sender: Option<oneshot::Sender<GuestResult>>,
-    pub(super) admission: Admission,
-}
-
-/// The right to run one request.
-pub(super) struct Admission {
-    pub(super) lane: Lane,
-    pub(super) _of_task: Option<OwnedSemaphorePermit>,
-    pub(super) _of_node: Option<Slot>,
-}
-
-/// Where a request runs.
-enum Started {
-    Job(Abort),
-    #[cfg(feature = "wasi-0-3")]
-    Shared(SharedComponent),
-}
-
-impl Started {
-    /// Ends the request, unless it is in an instance that may have others.
-    fn abort(&self) {
-        match self {
-            Self::Job(job) => job.abort(),
-            #[cfg(feature = "wasi-0-3")]
-            Self::Shared(_) => {}
-        }
-    }
-}
-
-/// Notices a client that leaves before the response's head.
-struct WaitingClient {
-    /// Taken when the head arrives.
-    delivery: Option<Arc<Delivery>>,
-    lane: Lane,
-    started: Started,
-}
-
-impl Drop for WaitingClient {
-    fn drop(&mut self) {
-        if let Some(delivery) = &self.delivery {
-            delivery.enter(Phase::Abandoned);
-            match &self.started {
-                // A health check gets no grace period: it would hold up the next one.
-                Started::Job(job) if self.lane == Lane::HealthCheck => job.abort(),
-                Started::Job(_) => {}
-                #[cfg(feature = "wasi-0-3")]
-                Started::Shared(component) => component.drop_abandoned(),
-            }
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue};
+use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 
 /// Headers that proxies set. A client's own are removed, because it could forge them.
 const SPOOFABLE: [HeaderName; 6] = [
@@ -24,6 +24,28 @@ impl Forwarded {
         set_forwarded(&mut request.headers, client, scheme);
         request.extensions.insert(Self);
     }
+}
+
+/// Whether a request opens a WebSocket. Other upgrades are ignored: after `h2c`, requests would
+/// bypass the routes.
+#[doc(hidden)]
+pub fn is_websocket_handshake<B>(request: &http::Request<B>) -> bool {
+    let has = |name, token: &[u8]| {
+        let lines = request.headers().get_all(name).into_iter();
+        let mut tokens = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+        tokens.any(|found| found.trim_ascii().eq_ignore_ascii_case(token))
+    };
+    has(UPGRADE, b"websocket")
+        && has(CONNECTION, b"upgrade")
+        && request.method() == http::Method::GET
+        && request.version() == http::Version::HTTP_11
+}
+
+/// Sets the hop-by-hop headers of a WebSocket's request or response.
+#[doc(hidden)]
+pub fn set_websocket_headers(headers: &mut HeaderMap) {
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
 }
 
 /// Whether the client used HTTPS, once the forwarding headers are set.

@@ -190,6 +190,12 @@ impl Instance {
         Some((&mut self.store, *handle, &mut self.served, &mut self.usage))
     }
 
+    /// What its app asked for, if it is a process.
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) fn process_settings(&self) -> Option<crate::host::process::ProcessSettings> {
+        self.store.data().process.as_ref().map(|process| process.settings)
+    }
+
     /// Refunds its memory to the task. It must then be dropped.
     pub(super) fn release_memory(&mut self) {
         self.store.data_mut().memory.release();

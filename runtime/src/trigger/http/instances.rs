@@ -93,6 +93,14 @@ impl Instances {
         Ok(())
     }
 
+    /// A further instance of a process, unless the task's memory has no room for it.
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) async fn load_worker(&self, target: &Target) -> Result<Instance, Outcome> {
+        let mut instance = self.reuse_or_permit_load(target).await?;
+        instance.load().await?;
+        Ok(instance)
+    }
+
     pub(super) async fn provide(&self, lane: Lane, index: usize, target: &Target) -> Provided<'_> {
         match lane {
             Lane::Traffic => self.for_traffic(index, target).await,

@@ -4,6 +4,7 @@
 
 mod body;
 mod buffered;
+mod call;
 mod delivery;
 mod grpc;
 mod handler;
@@ -19,6 +20,8 @@ mod outcomes;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod permit;
+#[cfg(feature = "wasi-0-3")]
+mod process;
 mod queued;
 mod request_log;
 mod reuse;
@@ -39,7 +42,7 @@ use skep_api::{App, Error, Probe, TriggerKind};
 pub use self::grpc::end_with_grpc_status;
 pub(crate) use self::handler::{Handler, plain};
 pub use self::handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError};
-pub use self::headers::Forwarded;
+pub use self::headers::{Forwarded, is_websocket_handshake, set_websocket_headers};
 use self::instance::Export;
 pub use self::permit::Visit;
 use self::routes::Routes;

@@ -22,7 +22,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::{Error, WasiBody};
 
 use super::handler::{Handler, Lane, ServeError, plain};
-use super::{end_with_grpc_status, http_server};
+use super::{Forwarded, end_with_grpc_status, http_server};
 use crate::host::http::ServedBody;
 
 /// How long a stopping task waits for the first request on an admitted connection, which is usually
@@ -34,18 +34,27 @@ pub struct Visit {
     handler: Arc<Handler>,
     open: TaskTrackerToken,
     lane: Lane,
+    is_forwarded: bool,
 }
 
 impl Visit {
     /// `None` if the task is stopping.
     pub(crate) fn new(handler: &Arc<Handler>) -> Option<Self> {
-        Some(Self { open: handler.enter()?, handler: handler.clone(), lane: Lane::Traffic })
+        let open = handler.enter()?;
+        Some(Self { open, handler: handler.clone(), lane: Lane::Traffic, is_forwarded: false })
     }
 
     /// Marks its requests as health checks, which do not queue behind the task's traffic.
     #[must_use]
     pub fn for_health_check(self) -> Self {
         Self { lane: Lane::HealthCheck, ..self }
+    }
+
+    /// Marks its connection as one from a node that has set the forwarding headers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn forwarded(self) -> Self {
+        Self { is_forwarded: true, ..self }
     }
 
     /// Sends a request from `peer`. It is returned unchanged if the queue is full.
@@ -64,7 +73,7 @@ impl Visit {
         io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         peer: SocketAddr,
     ) -> Result<(), ServeError> {
-        let Self { handler, open: _open, lane } = self;
+        let Self { handler, open: _open, lane, is_forwarded } = self;
         let stops = handler.stops.clone();
         let (begun, is_new) = (CancellationToken::new(), AtomicBool::new(true));
         let first = begun.clone();
@@ -75,15 +84,16 @@ impl Visit {
             let handler = handler.clone();
             let served = ServedBody::for_request(&request);
             async move {
-                let request = request.map(|body| body.map_err(Error::from).boxed_unsync());
-                let response = handler.handle_in(lane, request, peer).await.unwrap_or_else(|_| {
-                    plain(StatusCode::SERVICE_UNAVAILABLE, "too many queued requests\n")
-                });
+                let mut request = request.map(|body| body.map_err(Error::from).boxed_unsync());
+                if is_forwarded {
+                    request.extensions_mut().insert(Forwarded);
+                }
+                let response = respond(handler, lane, request, peer).await;
                 Ok::<_, Infallible>(end_with_grpc_status(response).await.map(served))
             }
         });
         let server = http_server();
-        let mut connection = pin!(server.serve_connection(TokioIo::new(io), service));
+        let mut connection = pin!(server.serve_connection_with_upgrades(TokioIo::new(io), service));
         let failed = |error: Box<dyn std::error::Error + Send + Sync>| {
             ServeError::Connection(error.to_string())
         };
@@ -103,4 +113,19 @@ impl Visit {
             () = stops.killed.cancelled() => Err(ServeError::Stopping),
         }
     }
+}
+
+async fn respond(
+    handler: Arc<Handler>,
+    lane: Lane,
+    request: Request<WasiBody>,
+    peer: SocketAddr,
+) -> Response<WasiBody> {
+    #[cfg(feature = "wasi-0-3")]
+    if handler.takes_websocket(&request) {
+        return Box::pin(handler.open_websocket(request, peer)).await;
+    }
+    let response = handler.handle_in(lane, request, peer).await;
+    response
+        .unwrap_or_else(|_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many queued requests\n"))
 }

@@ -1,16 +1,21 @@
-"""Serves an ASGI app: the `http` scope, and the start-up half of `lifespan`."""
+"""Serves an ASGI app: the scopes `http`, `websocket` and `lifespan`."""
 
 import asyncio
 import inspect
 import sys
 import traceback
+from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote
 
 from . import calls
 from .exchange import Exchange
+from .websocket import Disconnected, WebSocket
 
 Message = dict[str, Any]
+
+# How long cancelled requests may delay the app's shutdown.
+CANCELLATION_SECONDS_MAX = 0.5
 
 
 def adapt(app: Any) -> Any:
@@ -38,7 +43,13 @@ class Server:
         self.state: dict[str, Any] = {}
         # Its result is the reason why start-up failed, or None.
         self.started: asyncio.Future[str | None] = loop.create_future()
-        self.tasks = {loop.create_task(self.lifespan())}
+        # Its result is whether the shutdown succeeded.
+        self.stopped: asyncio.Future[bool] = loop.create_future()
+        self.events: asyncio.Queue[Message] = asyncio.Queue()
+        self.life = loop.create_task(self.lifespan())
+        self.tasks: set[asyncio.Task[None]] = set()
+        # For each open request, what to call if its client leaves.
+        self.departures: dict[int, Callable[[], None]] = {}
 
     def accept(self, exchange: Exchange, *, is_load: bool) -> None:
         task = self.loop.create_task(self.serve(exchange, is_load=is_load))
@@ -46,7 +57,7 @@ class Server:
         task.add_done_callback(self.tasks.discard)
 
     async def lifespan(self) -> None:
-        events: asyncio.Queue[Message] = asyncio.Queue()
+        events = self.events
         events.put_nowait({"type": "lifespan.startup"})
 
         async def send(message: Message) -> None:
@@ -56,24 +67,46 @@ class Server:
                 reason = message.get("message", "").strip() or "start-up failed"
                 print(reason, file=sys.stderr)
                 self.started.set_result(reason.splitlines()[-1])
+            elif message["type"] == "lifespan.shutdown.complete":
+                self.stopped.set_result(True)
+            elif message["type"] == "lifespan.shutdown.failed":
+                print(message.get("message", "").strip() or "shutdown failed", file=sys.stderr)
+                self.stopped.set_result(False)
             else:
-                raise RuntimeError(f"{message['type']} is not a start-up message")
+                raise RuntimeError(f"{message['type']} is not a lifespan message")
 
         scope = {"type": "lifespan", "asgi": {"version": "3.0", "spec_version": "2.0"}, "state": self.state}
+        has_failed = False
         try:
             await self.app(scope, events.get, send)
         except (Exception, SystemExit, asyncio.CancelledError):
             # An app that raises before it takes the event does not support this scope.
-            if events.empty():
+            if events.empty() and not self.stopped.done():
                 traceback.print_exc()
+                has_failed = self.started.done()
         if not self.started.done():
             self.started.set_result(None)
+        if not self.stopped.done():
+            self.stopped.set_result(not has_failed)
+
+    async def shut_down(self, seconds: float) -> bool:
+        """Gives the work after responses that long to finish, and then runs the app's shutdown."""
+        if self.tasks and (late := (await asyncio.wait(self.tasks, timeout=seconds))[1]):
+            print(f"{len(late)} requests were cancelled, because `stop_grace_period` is nearly over", file=sys.stderr)
+            for task in late:
+                task.cancel()
+            await asyncio.wait(late, timeout=CANCELLATION_SECONDS_MAX)
+        self.events.put_nowait({"type": "lifespan.shutdown"})
+        return await self.stopped
 
     async def serve(self, exchange: Exchange, *, is_load: bool) -> None:
         failure = await self.started
         if is_load:
             return calls.spawn(exchange.reply(500 if failure else 200, failure or ""))
+        if exchange.is_upgrade and not failure:
+            return await self.serve_websocket(exchange)
         connection = Connection(exchange)
+        self.departures[exchange.number] = connection.closed.set
         try:
             if not failure:
                 await self.app(self.scope(exchange), connection.receive, connection.send)
@@ -82,9 +115,27 @@ class Server:
         except (Exception, SystemExit):
             traceback.print_exc()
         finally:
+            del self.departures[exchange.number]
             connection.closed.set()
             if not exchange.has_ended:
                 calls.spawn(exchange.reply(500, "Internal Server Error"))
+
+    async def serve_websocket(self, exchange: Exchange) -> None:
+        socket, has_failed = WebSocket(exchange, Connection(exchange).send), True
+        if status := socket.refusal():
+            exchange.start(status, [("sec-websocket-version", b"13")])
+            return exchange.end()
+        self.departures[exchange.number] = socket.disconnect
+        try:
+            await self.app(socket.scope(self.scope(exchange)), socket.receive, socket.send)
+            has_failed = False
+        except Disconnected:
+            pass
+        except (Exception, SystemExit):
+            traceback.print_exc()
+        finally:
+            del self.departures[exchange.number]
+            await socket.finish(has_failed=has_failed)
 
     def scope(self, exchange: Exchange) -> Message:
         return {

@@ -1,5 +1,6 @@
 """One incoming request and its response. The coroutines wait for the host; see `calls`."""
 
+import itertools
 from collections.abc import Iterable
 from typing import Any
 
@@ -17,6 +18,8 @@ HOP_BY_HOP |= {"proxy-authenticate", "proxy-authorization", "proxy-connection"}
 OK = Ok(None)
 METHODS = {kind: name.removeprefix("Method_").upper() for name, kind in vars(http).items() if "Method_" in name}
 del METHODS[http.Method_Other]
+# As the host counts requests: the one that loads the app is 0.
+NUMBERS = itertools.count()
 
 new_outcome = skep_wit.result_unit_wasi_http_types_0_3_0_error_code_future
 new_trailers = skep_wit.result_option_wasi_http_types_0_3_0_fields_wasi_http_types_0_3_0_error_code_future
@@ -24,7 +27,7 @@ new_trailers = skep_wit.result_option_wasi_http_types_0_3_0_fields_wasi_http_typ
 
 class Exchange:
     def __init__(self, request: Any) -> None:
-        self.call = calls.current
+        self.call, self.number = calls.current, next(NUMBERS)
         method = request.get_method()
         self.method: str = METHODS.get(type(method)) or method.value
         self.path, _, self.query = str(request.get_path_with_query() or "/").partition("?")
@@ -35,6 +38,8 @@ class Exchange:
         named = dict(self.headers)
         self.scheme = "https" if named.get("x-forwarded-proto") == b"https" else "http"
         self.client = named.get("x-forwarded-for", b"").rpartition(b",")[2].strip().decode("latin-1")
+        # The host sets it in place of `Upgrade`, if the connection can become a WebSocket.
+        self.is_upgrade = "skep-upgrade" in named
         host, _, port = authority.rpartition(":")
         self.server = (host, int(port)) if port.isdigit() else (authority, 443 if self.scheme == "https" else 80)
         self.request = request
@@ -42,21 +47,21 @@ class Exchange:
         self.writer: Any = None
         self.has_started = self.has_ended = False
 
-    async def read(self) -> bytes:
+    async def read(self, size: int = CHUNK_BYTES) -> bytes:
         """Returns the next chunk, or nothing at the end. Raises `ConnectionError` if the body was cut."""
         if self.request:
             request, self.request = self.request, None
             self.reader, self.outcome = http.Request.consume_body(request, new_outcome(lambda: OK)[1])
         reader, outcome = self.reader, self.outcome
         while not reader.writer_dropped:
-            if chunk := await reader.read(CHUNK_BYTES):
+            if chunk := await reader.read(size):
                 return chunk
         if isinstance(await outcome.read(), Err):
             raise ConnectionError("the request's body is incomplete")
         return b""
 
     def start(self, status: int, headers: Iterable[tuple[str, bytes]]) -> None:
-        if not 200 <= status <= 999:
+        if not 200 <= status <= 999 and not (status == 101 and self.is_upgrade):
             raise ValueError(f"a response's status must be between 200 and 999, got {status}")
         try:
             fields = http.Fields.from_list([pair for pair in headers if pair[0].lower() not in HOP_BY_HOP])

@@ -7,7 +7,7 @@ import pkgutil
 import traceback
 from typing import Any
 
-from . import asgi, calls, compat, wsgi
+from . import asgi, calls, compat, life, wsgi
 from .exchange import Exchange
 from .loop import Loop
 
@@ -23,6 +23,7 @@ async def handle(request: Any) -> None:
     try:
         if app is None:
             app = load()
+            life.become_process(app if type(app) is asgi.Server else None)
         if type(app) is asgi.Server:
             app.accept(exchange, is_load=is_load)
         elif is_load:

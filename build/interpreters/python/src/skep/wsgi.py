@@ -4,15 +4,19 @@ import contextvars
 import functools
 import io
 import sys
-import tempfile
 import threading
-from typing import IO, Any
+from typing import Any
 from urllib.parse import unquote
 
-from .exchange import Exchange
+from componentize_py_types import Err
+from skep_wit.imports import skep_interpreter_process_0_1_0 as host
+from skep_wit.imports import wasi_io_streams_0_2_6 as streams
 
-# A larger body goes to a temporary file.
-BODY_IN_MEMORY_MAX = 1024 * 1024
+from .exchange import CHUNK_BYTES, Exchange
+from .outgoing import drop
+
+# For reads of a line; larger ones bypass it.
+BUFFER_BYTES = 16 * 1024
 # More header names than a client usually sends.
 NAMES_MAX = 64
 CONSTANTS: dict[str, Any] = {
@@ -34,23 +38,45 @@ class Thread:
     """The owner of thread-local values."""
 
 
+class Body(io.RawIOBase):
+    """A request's body, which the host receives as the app reads it."""
+
+    def __init__(self, exchange: Exchange) -> None:
+        self.exchange = exchange
+        # The stream follows its parent, and must be dropped first.
+        self.resources: list[Any] = []
+        self.has_failed = False
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if request := self.exchange.request:
+            self.exchange.request = None
+            self.resources.append(host.take_body(request))
+            self.resources.append(self.resources[0].stream())
+        try:
+            while self.resources and not self.has_failed:
+                if chunk := self.resources[1].blocking_read(min(len(buffer), CHUNK_BYTES)):
+                    buffer[: len(chunk)] = chunk
+                    return len(chunk)
+        except Err as error:
+            self.has_failed = not isinstance(error.value, streams.StreamError_Closed)
+        if self.has_failed:
+            raise ConnectionError("the request's body is incomplete")
+        return 0
+
+    def close(self) -> None:
+        drop(self.resources)
+        super().close()
+
+
 async def serve(app: Any, exchange: Exchange) -> None:
     environ = environment(exchange)
-    body: IO[bytes] = io.BytesIO()
+    has_body = "CONTENT_LENGTH" in environ or exchange.method not in ("GET", "HEAD")
+    body = environ["wsgi.input"] = io.BufferedReader(Body(exchange), BUFFER_BYTES) if has_body else io.BytesIO()
     thread.set(own := idle_threads.pop() if idle_threads else Thread())
     try:
-        # Synchronous code cannot wait for a stream of WASI 0.3, so the body is received first.
-        if exchange.method not in ("GET", "HEAD") or "CONTENT_LENGTH" in environ or "CONTENT_TYPE" in environ:
-            try:
-                while chunk := await exchange.read():
-                    if isinstance(body, io.BytesIO) and body.tell() > BODY_IN_MEMORY_MAX:
-                        chunk, body = body.getvalue() + chunk, tempfile.TemporaryFile()
-                    body.write(chunk)
-            except ConnectionError as error:
-                return await exchange.reply(400, str(error))
-            environ["CONTENT_LENGTH"] = str(body.tell())
-            body.seek(0)
-        environ["wsgi.input"] = body
         await respond(app, environ, exchange)
     finally:
         idle_threads.append(own)

@@ -5,8 +5,8 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -16,23 +16,28 @@ use wasmtime::component::{Accessor, GuestTaskId};
 use wasmtime::{AsContextMut, Store, StoreContextMut};
 
 use super::Registration;
-use super::members::{Members, Observed};
+use super::members::{Members, Observed, process};
 use super::queue::Status;
-use crate::Outcome;
 use crate::host::http::{LastYield, OutgoingBodies, Trace};
 use crate::host::state::State;
 use crate::limits::executor::defer;
 use crate::limits::memory::Charge;
 use crate::os::panic::{PANICKED, contain_async};
+use crate::trigger::http::call::Call;
 use crate::trigger::http::delivery::CHECK_PERIOD;
-use crate::trigger::http::handler::{Call, GuestResult, Lane};
+use crate::trigger::http::handler::{GuestResult, Lane};
 use crate::trigger::http::instance::{Instance, served_max};
 use crate::trigger::http::p3::{Handle, Invocation, Undelivered};
 use crate::trigger::http::request_log::RequestName;
 use crate::trigger::trap;
+use crate::{Outcome, OutputStream};
 
 /// What the host keeps for each request after an instance's first: mainly a chunk of its response.
 const REQUEST_COST: u64 = 64 << 10;
+/// The same for a WebSocket, whose messages are mostly small.
+const WEBSOCKET_COST: u64 = 16 << 10;
+/// The streams, futures and calls that an interpreter holds for an open request, with room to spare.
+const HANDLES_PER_REQUEST: usize = 48;
 /// How many time slices in a row may end before an instance counts as busy computing. The first can
 /// end at once.
 const YIELDS_MAX: u32 = 2;
@@ -102,27 +107,11 @@ pub(super) async fn serve(
 ) -> bool {
     let Some((store, handle, served, usage)) = instance.for_sharing() else { return false };
     let task = &registration.component.target().task;
-    let busy = Busy {
-        registration,
-        handle,
-        is_exclusive: first.client.admission.lane == Lane::HealthCheck && !task.loads_app(),
-        last_yield: Arc::default(),
-        progress: Mutex::new(Progress {
-            members: Members::new(*served).draining_after(served_max(task)),
-            usage: *usage,
-            turns: 0,
-            offer: Offer::None,
-            newest: Undelivered::new(),
-            computing: None,
-            yields: 0,
-            has_backpressure: false,
-        }),
-    };
-    store.data_mut().share_among_requests(busy.last_yield.clone());
-    // The epoch has advanced while the instance was idle, so it would yield at once.
-    store.set_epoch_deadline(1);
+    let members = Members::new(*served).draining_after(served_max(task));
+    let mut busy = Busy::new(registration, store, handle, members, *usage);
+    busy.is_exclusive = first.client.admission.lane == Lane::HealthCheck && !task.loads_app();
     let ended = {
-        let run = pin!(busy.run(store, first));
+        let run = pin!(busy.run(store, Some(first)));
         tokio::select! {
             // In this order, a request that never waits sets no timer.
             biased;
@@ -145,9 +134,70 @@ pub(super) async fn serve(
     false
 }
 
+/// Runs a worker of a process until the guest ends or stalls.
+pub(super) async fn serve_as_worker(
+    registration: &Registration,
+    instance: &mut Instance,
+    stall_timeout: Option<Duration>,
+) -> Outcome {
+    let panicked = || Outcome::Failed(PANICKED.to_owned());
+    let Some((store, handle, _, usage)) = instance.for_sharing() else { return panicked() };
+    let Some(process) = &store.data().process else {
+        return Outcome::Failed("the app's workers differ: one is not a server".to_owned());
+    };
+    let departures = process.departures.clone();
+    let busy = Busy::new(registration, store, handle, Members::of_worker(stall_timeout), *usage);
+    let ended = {
+        let run = pin!(busy.run(store, None));
+        tokio::select! {
+            biased;
+            ended = contain_async(run) => Ok(ended),
+            fault = busy.watch_worker(departures) => Err(fault),
+        }
+    };
+    let outcome = match ended {
+        Ok(Some(Err(error))) => trap::outcome(store.data(), &error),
+        Ok(Some(Ok(())) | None) => panicked(),
+        Err(fault) => Outcome::Failed(fault),
+    };
+    let reason = match &outcome {
+        Outcome::Exited(code) => format!("the app exited with code {code}"),
+        outcome => outcome.to_string(),
+    };
+    let progress = busy.progress.lock();
+    busy.fail(&progress.members.failures(&reason));
+    outcome
+}
+
+impl<'a> Busy<'a> {
+    fn new(
+        registration: &'a Registration,
+        store: &mut Store<State>,
+        handle: Handle,
+        members: Members<GuestTaskId>,
+        usage: Usage,
+    ) -> Self {
+        let last_yield = LastYield::default();
+        store.data_mut().share_among_requests(last_yield.clone());
+        // The epoch has advanced while the instance was idle, so it would yield at once.
+        store.set_epoch_deadline(1);
+        let progress = Mutex::new(Progress {
+            members,
+            usage,
+            turns: 0,
+            offer: Offer::None,
+            newest: Undelivered::new(),
+            computing: None,
+            yields: 0,
+            has_backpressure: false,
+        });
+        Self { registration, handle, is_exclusive: false, last_yield, progress }
+    }
+}
+
 impl Busy<'_> {
     /// Polls the event loop, and tells the queue after each poll whether it can take a request.
-    async fn run(&self, store: &mut Store<State>, first: Call) -> wasmtime::Result<()> {
+    async fn run(&self, store: &mut Store<State>, first: Option<Call>) -> wasmtime::Result<()> {
         let mut event_loop: BoxFuture<'_, wasmtime::Result<()>> = Box::pin(async move {
             store.run_concurrent(async |store| self.serve_calls(store, first).await).await?
         });
@@ -206,10 +256,15 @@ impl Busy<'_> {
         })
     }
 
-    /// The future that the event loop polls at each turn.
-    async fn serve_calls(&self, store: &Accessor<State>, first: Call) -> wasmtime::Result<()> {
+    /// The future that the event loop polls at each turn. A worker has no first call, and no end.
+    async fn serve_calls(
+        &self,
+        store: &Accessor<State>,
+        first: Option<Call>,
+    ) -> wasmtime::Result<()> {
+        let is_worker = first.is_none();
         let mut calls = FuturesUnordered::new();
-        calls.push(self.begin(store, first, None)?);
+        calls.extend(first.map(|first| self.begin(store, first, None)).transpose()?);
         poll_fn(|cx| {
             let is_offered = {
                 let mut progress = self.progress.lock();
@@ -222,7 +277,7 @@ impl Busy<'_> {
             while let Poll::Ready(Some(finished)) = calls.poll_next_unpin(cx) {
                 finished?;
             }
-            if !calls.is_empty() || store.poll_no_interesting_tasks(cx).is_pending() {
+            if is_worker || !calls.is_empty() || store.poll_no_interesting_tasks(cx).is_pending() {
                 return Poll::Pending;
             }
             let readiness = store.poll_ready_for_concurrent_call(*self.handle.func(), cx);
@@ -245,16 +300,25 @@ impl Busy<'_> {
         }
         let active = progress.members.active();
         let usage = progress.usage;
-        if !store.with(|mut store| has_room(store.as_context_mut(), usage, active)) {
+        // No other instance could take a worker's request, so it waits only for memory that is about
+        // to be freed.
+        let may_wait = !progress.members.is_worker() || progress.members.has_recent_requests();
+        if may_wait && !store.with(|mut store| has_room(store.as_context_mut(), usage, active)) {
             return None;
         }
         let target = self.registration.component.target();
-        let charge = (active > 0).then(|| target.task.memory.charge(REQUEST_COST));
-        let charge = charge.transpose().ok()?;
+        let mut charge = match (active > 0).then(|| target.task.memory.charge(REQUEST_COST)) {
+            Some(Err(_)) if may_wait => return None,
+            charge => charge.and_then(Result::ok),
+        };
         progress.offer = Offer::None;
         drop(progress);
         // The rest of the queue need not wait until this request has had its first step.
         let call = self.registration.component.change(|queue| queue.take_if(|_| true))?;
+        if let Some(charge) = charge.as_mut().filter(|_| call.client.admission.socket.is_some()) {
+            // It cannot fail, because it shrinks.
+            let _ = charge.resize(WEBSOCKET_COST);
+        }
         Some((call, charge))
     }
 
@@ -270,7 +334,11 @@ impl Busy<'_> {
         let mut progress = self.progress.lock();
         let id = progress.members.add(client, bodies.settle_on_drop(), charge);
         progress.usage.peak = progress.usage.peak.max(progress.members.active());
+        let handles = (progress.usage.peak * HANDLES_PER_REQUEST).try_into().unwrap_or(u32::MAX);
         let invocation = store.with(|mut store| {
+            if let Some(process) = &mut store.data_mut().process {
+                process.request_handles = handles;
+            }
             let invocation = Invocation::start(store.as_context_mut(), self.handle, request)?;
             store.data_mut().switch_to(invocation.task());
             store.data_mut().client.trace = trace;
@@ -318,6 +386,37 @@ impl Busy<'_> {
         }
     }
 
+    /// Tells a worker which clients have left. Ends with the reason if it has stalled for too long.
+    async fn watch_worker(&self, departures: tokio::sync::mpsc::Sender<u64>) -> String {
+        let target = self.registration.component.target();
+        let (mut last_front, mut last_turns, mut last_newest) = (None, 0, Undelivered::new());
+        loop {
+            tokio::time::sleep(CHECK_PERIOD).await;
+            let front = target.queue.lock().front();
+            let verdict = {
+                let mut progress = self.progress.lock();
+                let is_locked = last_newest.strong_count() > 0;
+                let is_stalled = is_locked || last_turns == progress.turns;
+                (last_turns, last_newest) = (progress.turns, progress.newest.clone());
+                let is_queue_stuck = front.is_some() && front == last_front;
+                let computing = progress.computing;
+                let observed = process::Observed { is_stalled, computing, is_queue_stuck };
+                progress.members.check_worker(observed)
+            };
+            last_front = front;
+            self.fail(&verdict.failed);
+            // The queue is full only if the guest does not ask for departures.
+            verdict.departures.into_iter().for_each(|request| _ = departures.try_send(request));
+            for line in [&verdict.notice, &verdict.fault].into_iter().flatten() {
+                target.task.output.line(OutputStream::Stderr, line.as_bytes());
+            }
+            if let Some(fault) = verdict.fault {
+                return fault;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
     fn fail(&self, failed: &[(RequestName, String)]) {
         let handler = &self.registration.component.handler;
         failed.iter().for_each(|(name, reason)| handler.fail(name, reason));
@@ -326,12 +425,15 @@ impl Busy<'_> {
 
 /// Whether one more request can join `active` others without risking a trap.
 fn has_room(mut store: StoreContextMut<'_, State>, usage: Usage, active: usize) -> bool {
-    let handles = store.concurrent_state_table_size();
     let state = store.data();
-    let task = state.task();
     let needed = usage.needed(state.memory.size(), active);
+    let has_memory = needed == 0 || needed <= state.task().memory.free().0;
+    if state.process.is_some() {
+        return has_memory;
+    }
     // Work after responses is bounded only by the handles that it holds.
-    handles <= task.limits.handles as usize / 2
+    let handles_max = state.task().limits.handles as usize / 2;
+    has_memory
         && state.memory.refusal().is_none()
-        && (needed == 0 || needed <= task.memory.free().0)
+        && store.concurrent_state_table_size() <= handles_max
 }

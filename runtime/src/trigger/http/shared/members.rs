@@ -13,6 +13,10 @@
 //! | it has served [`SERVED_MAX`] requests, or another component needs its memory | it drains |
 //! | it drains, a stream or lasting work keeps it alive, and there is no room for a successor | it takes requests meanwhile |
 //! | it drains, and no other instance takes the queued requests | it takes requests again |
+//!
+//! A process keeps its state in its instance, and so has the different rules of [`process`].
+
+pub(super) mod process;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,8 +26,9 @@ use tokio::sync::oneshot;
 
 use crate::host::http::SettleOnDrop;
 use crate::limits::memory::Charge;
+use crate::trigger::http::call::{Admission, Client};
 use crate::trigger::http::delivery::{CHECK_PERIOD, Delivery};
-use crate::trigger::http::handler::{Admission, Client, GuestResult, Lane};
+use crate::trigger::http::handler::{GuestResult, Lane};
 use crate::trigger::http::instance::SERVED_MAX;
 use crate::trigger::http::request_log::RequestName;
 
@@ -52,6 +57,8 @@ pub(super) struct Members<T> {
     background_checks: u32,
     /// What is left of [`BACKGROUND_GRACE_MAX`].
     grace: Duration,
+    /// Set for a worker of a process.
+    worker: Option<process::Worker>,
 }
 
 struct Member<T> {
@@ -78,6 +85,8 @@ struct Active {
     client: Client,
     /// At how many checks it has been open.
     checks: u32,
+    /// Whether a process has been told that its client left.
+    has_departed: bool,
 }
 
 /// What the instance's surroundings were like since the last check.
@@ -110,6 +119,7 @@ impl<T: Copy + PartialEq> Members<T> {
             starves_another: false,
             background_checks: 0,
             grace: Duration::ZERO,
+            worker: None,
         }
     }
 
@@ -119,6 +129,9 @@ impl<T: Copy + PartialEq> Members<T> {
 
     /// Whether it takes another request. `has_successor` tells whether another instance could.
     pub(super) fn has_room(&self, has_successor: impl FnOnce() -> bool) -> bool {
+        if self.is_worker() {
+            return true;
+        }
         self.all.len() < REQUESTS_PER_INSTANCE_MAX
             && (!self.is_draining
                 || (!self.starves_another && self.may_never_end() && !has_successor()))
@@ -141,14 +154,15 @@ impl<T: Copy + PartialEq> Members<T> {
         charge: Option<Charge>,
     ) -> u64 {
         self.added += 1;
-        self.served += 1;
+        self.served = self.served.saturating_add(1);
         self.is_draining |= self.served >= self.served_max;
         self.last = None;
         if self.background_checks < LASTING_CHECKS_MIN {
             self.background_checks = 0;
         }
         let name = client.name.clone();
-        let active = Active { _body: body, _charge: charge, client, checks: 0 };
+        let active =
+            Active { _body: body, _charge: charge, client, checks: 0, has_departed: false };
         let stage = Stage::Active(Box::new(active));
         self.all.push(Member { id: self.added, task: None, name, stage });
         self.added
@@ -174,6 +188,9 @@ impl<T: Copy + PartialEq> Members<T> {
     /// The request has returned, and its response has been read or dropped.
     pub(super) fn finish(&mut self, id: u64) {
         let Some(index) = self.all.iter().position(|member| member.id == id) else { return };
+        if self.is_worker() {
+            return self.finish_in_process(index);
+        }
         // One overdue request that has returned stands for all, so they cannot fill the instance.
         if self.all[index].is_overdue() && self.all.iter().filter(|it| it.is_overdue()).count() == 1
         {

@@ -3,7 +3,7 @@
 //! A component's requests wait in its [`queue`], and each [`busy`] instance takes the next one
 //! whenever all of its own are waiting. Every such instance is one job of the executor. It ends, and
 //! the instance becomes an idle one, when the guest has nothing left to do. [`members`] decides what
-//! the end of one request means for the others.
+//! the end of one request means for the others. The job of a process's worker never ends that way.
 
 mod busy;
 mod members;
@@ -13,13 +13,16 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 pub(super) use self::busy::Usage;
 use self::queue::{InstanceId, Queue, Status};
-use super::handler::{Call, Handler, Lane, no_slot};
+use super::call::Call;
+use super::handler::{Handler, Lane, no_slot};
+use super::instance::Instance;
 use super::routes::Target;
 use crate::Outcome;
 use crate::os::panic::{PANICKED, contain_async};
@@ -39,7 +42,7 @@ pub(super) struct SharedComponent {
 }
 
 /// An instance's entry in its component's queue, from before it is created until it is idle.
-struct Registration {
+pub(super) struct Registration {
     component: SharedComponent,
     id: InstanceId,
     /// A stopping task waits for the guest, also for its work after the last response.
@@ -73,7 +76,8 @@ impl SharedComponent {
         let executor = handler.engines.executor().ok();
         let mut queue = self.target().queue.lock();
         let result = change(&mut queue);
-        let is_lost = !queue.is_empty() && handler.stops.killed.is_cancelled();
+        let is_lost = !queue.is_empty()
+            && (queue.has_lost_its_workers() || handler.stops.killed.is_cancelled());
         let lost = is_lost.then(|| queue.remove(|_, _| true));
         let plan = queue.plan(executor.map_or(0, |executor| executor.threads()));
         drop(queue);
@@ -101,6 +105,21 @@ impl SharedComponent {
 }
 
 impl Registration {
+    pub(super) fn of_worker(handler: &Arc<Handler>, open: TaskTrackerToken) -> Self {
+        let component = SharedComponent { handler: handler.clone(), index: 0 };
+        let id = component.target().queue.lock().add_worker();
+        Self { component, id, _open: open }
+    }
+
+    /// Serves requests until the guest ends or stalls.
+    pub(super) async fn serve_as_worker(
+        &self,
+        instance: &mut Instance,
+        stall_timeout: Option<Duration>,
+    ) -> Outcome {
+        busy::serve_as_worker(self, instance, stall_timeout).await
+    }
+
     /// The type is named, because the job can start another one.
     fn run(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(async move {

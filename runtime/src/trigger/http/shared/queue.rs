@@ -7,7 +7,8 @@
 //! | as many instances run as there are threads | wait: one more would get no CPU |
 //! | otherwise | start an instance |
 //!
-//! An instance that computes for long, blocks or is full does not count as running.
+//! An instance that computes for long, blocks or is full does not count as running. The workers of a
+//! process are the only instances of their queue.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -24,6 +25,7 @@ pub(in crate::trigger::http) struct Queue<T> {
     /// The oldest first.
     instances: Vec<(InstanceId, Status)>,
     started: InstanceId,
+    has_workers: bool,
 }
 
 /// Whether an instance can take a request.
@@ -54,7 +56,13 @@ pub(super) struct Plan {
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { calls: VecDeque::new(), taken: 0, instances: Vec::new(), started: 0 }
+        Self {
+            calls: VecDeque::new(),
+            taken: 0,
+            instances: Vec::new(),
+            started: 0,
+            has_workers: false,
+        }
     }
 }
 
@@ -103,6 +111,19 @@ impl<T> Queue<T> {
         self.instances.iter().any(|(_, status)| !matches!(status, Status::Starting(_)))
     }
 
+    /// Registers a worker of a process. No other instance is started afterwards.
+    pub(super) fn add_worker(&mut self) -> InstanceId {
+        self.has_workers = true;
+        self.started += 1;
+        self.instances.push((self.started, Status::Unavailable));
+        self.started
+    }
+
+    /// Whether it belongs to a process whose workers have all ended.
+    pub(super) fn has_lost_its_workers(&self) -> bool {
+        self.has_workers && self.instances.is_empty()
+    }
+
     pub(super) fn set(&mut self, id: InstanceId, status: Status) {
         if let Some(entry) = self.instances.iter_mut().find(|(of, _)| *of == id) {
             entry.1 = status;
@@ -140,7 +161,8 @@ impl<T> Queue<T> {
                 Status::Open(_) | Status::Unavailable => {}
             }
         }
-        if front.is_some() && plan.wake[1].is_none() && !is_starting && running < threads {
+        let may_start = !self.has_workers && !is_starting && running < threads;
+        if front.is_some() && plan.wake[1].is_none() && may_start {
             self.started += 1;
             self.instances.push((self.started, Status::Starting(None)));
             plan.start = Some(self.started);
@@ -176,6 +198,16 @@ mod tests {
         assert_eq!(plan(vec![Running, Running]), (false, false));
         assert_eq!(plan(vec![Running, Unavailable, Unavailable]), (false, true));
         assert_eq!(plan(vec![Unavailable, Starting(None)]), (false, false));
+    }
+
+    #[test]
+    fn a_process_gets_no_further_instance() {
+        let mut queue = Queue::default();
+        let worker = queue.add_worker();
+        queue.push(Lane::Traffic, ());
+        assert!(queue.plan(2).start.is_none() && !queue.has_lost_its_workers());
+        queue.leave(worker);
+        assert!(queue.plan(2).start.is_none() && queue.has_lost_its_workers());
     }
 
     #[test]

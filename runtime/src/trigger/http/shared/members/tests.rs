@@ -12,24 +12,24 @@ const CALM: Observed<u64> =
     Observed { computing: None, is_queue_stuck: false, starves_another: false };
 
 /// An instance of a task with 200 slots. A request's task has the request's ID.
-struct Rig {
-    members: Members<u64>,
+pub(super) struct Rig {
+    pub(super) members: Members<u64>,
     slots: Arc<Semaphore>,
 }
 
 impl Rig {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { members: Members::new(0), slots: Arc::new(Semaphore::new(200)) }
     }
 
-    fn add(&mut self, path: &str, phase: Phase) -> u64 {
-        let _of_task = self.slots.clone().try_acquire_owned().ok();
+    pub(super) fn add(&mut self, path: &str, phase: Phase) -> u64 {
+        let of_task = self.slots.clone().try_acquire_owned().ok();
         let client = Client {
             name: RequestName::of(&Request::get(path).body(()).unwrap()),
             delivery: Arc::default(),
             flag: FailureFlag::new().0,
             sender: Some(oneshot::channel().0),
-            admission: Admission { lane: Lane::Traffic, _of_task, _of_node: None },
+            admission: Admission::new(Lane::Traffic, of_task, None),
         };
         client.delivery.enter(phase);
         let id = self.members.add(client, OutgoingBodies::default().settle_on_drop(), None);
@@ -56,7 +56,7 @@ impl Rig {
         self.members.has_room(|| true)
     }
 
-    fn slots_held(&self) -> usize {
+    pub(super) fn slots_held(&self) -> usize {
         200 - self.slots.available_permits()
     }
 }

@@ -1,0 +1,194 @@
+//! WebSockets for a process, although `wasi:http` cannot upgrade a connection.
+//!
+//! The guest gets the handshake as a request with the header [`MARK`]. If it responds with 101, the two
+//! bodies carry the connection's bytes, and the guest does the framing.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::header::CONTENT_LENGTH;
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use wasmtime_wasi_http::WasiBody;
+
+use super::frames::{self, Frames};
+use crate::trigger::http::call::Admission;
+use crate::trigger::http::delivery::STALL_MAX;
+use crate::trigger::http::handler::{Handler, HttpResponse, Lane, plain};
+use crate::trigger::http::headers::{is_websocket_handshake, set_websocket_headers};
+
+/// `wasi:http` hides `Upgrade` from a guest.
+const MARK: HeaderName = HeaderName::from_static("skep-upgrade");
+/// Each idle connection holds a buffer of this size.
+const READ_BYTES_MAX: usize = 4096;
+/// How long one side has to finish after the other has closed.
+const CLOSING_MAX: Duration = Duration::from_secs(2);
+/// The status codes of a close frame.
+const INTERNAL_ERROR: u16 = 1011;
+const SERVICE_RESTART: u16 = 1012;
+
+/// A request extension: the connection can be upgraded.
+#[derive(Clone, Copy)]
+struct Upgradable;
+
+/// Sets or removes [`MARK`], and returns whether the request opens a WebSocket.
+pub(super) fn mark(head: &mut Parts) -> bool {
+    let is_upgradable = head.extensions.get::<Upgradable>().is_some();
+    match is_upgradable {
+        true => head.headers.insert(MARK, HeaderValue::from_static("websocket")),
+        false => head.headers.remove(MARK),
+    };
+    is_upgradable
+}
+
+impl Handler {
+    /// Any other task sees a handshake as an ordinary request.
+    pub(in crate::trigger::http) fn takes_websocket(&self, request: &Request<WasiBody>) -> bool {
+        self.process.settings().is_some_and(|settings| !settings.is_synchronous)
+            && is_websocket_handshake(request)
+    }
+
+    /// Exchanges a WebSocket's slot for a socket; `None` if the task has no more.
+    pub(in crate::trigger::http) fn admit_websocket(
+        &self,
+        request: &Request<WasiBody>,
+        mut admission: Admission,
+    ) -> Option<Admission> {
+        if self.process.settings().is_some() && request.extensions().get::<Upgradable>().is_some() {
+            admission = Admission::new(admission.lane, None, None);
+            admission.socket = Some(self.task.sockets.acquire().ok()?);
+        }
+        Some(admission)
+    }
+
+    pub(in crate::trigger::http) async fn open_websocket(
+        self: Arc<Self>,
+        mut request: Request<WasiBody>,
+        peer: SocketAddr,
+    ) -> HttpResponse {
+        let client = hyper::upgrade::on(&mut request);
+        let (to_guest, mut received) = mpsc::channel(1);
+        let frames = stream::poll_fn(move |cx| received.poll_recv(cx));
+        *request.body_mut() = StreamBody::new(frames.map(Frame::data).map(Ok)).boxed_unsync();
+        request.headers_mut().remove(CONTENT_LENGTH);
+        request.extensions_mut().insert(Upgradable);
+        let Ok(response) = self.clone().handle_in(Lane::Traffic, request, peer).await else {
+            return plain(StatusCode::SERVICE_UNAVAILABLE, "too many connections\n");
+        };
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return response;
+        }
+        let (mut head, from_guest) = response.into_parts();
+        set_websocket_headers(&mut head.headers);
+        let stops = self.stops.clone();
+        tokio::spawn(async move {
+            let relay = relay(client, to_guest, from_guest, &stops.requested);
+            stops.killed.run_until_cancelled(relay).await;
+        });
+        Response::from_parts(head, WasiBody::default())
+    }
+}
+
+async fn relay(
+    client: OnUpgrade,
+    to_guest: mpsc::Sender<Bytes>,
+    from_guest: WasiBody,
+    stop: &CancellationToken,
+) {
+    let Ok(client) = client.await else { return };
+    let (from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
+    let inbound = async {
+        receive(from_client, to_guest).await;
+        tokio::time::sleep(CLOSING_MAX).await;
+    };
+    tokio::select! { () = inbound => {}, _ = send(from_guest, &mut to_client, stop) => {} }
+    let _ = timeout(CLOSING_MAX, to_client.shutdown()).await;
+}
+
+/// Ends with the client's input.
+async fn receive(mut client: impl AsyncRead + Unpin, guest: mpsc::Sender<Bytes>) {
+    let mut buffer = vec![0; READ_BYTES_MAX];
+    while let Ok(count @ 1..) = client.read(&mut buffer).await {
+        // A guest that no longer reads may still write.
+        let _ = guest.send(Bytes::copy_from_slice(&buffer[..count])).await;
+    }
+}
+
+/// Ends with the guest's output. At a stop, the client gets a close frame, and its reply tells the guest.
+async fn send(
+    mut guest: WasiBody,
+    client: &mut (impl AsyncWrite + Unpin),
+    stop: &CancellationToken,
+) -> Option<()> {
+    let mut position = Frames::default();
+    let code = loop {
+        let frame = tokio::select! {
+            biased;
+            () = stop.cancelled(), if position.is_between_frames() => break SERVICE_RESTART,
+            frame = guest.frame() => frame?,
+        };
+        let Ok(frame) = frame else { break INTERNAL_ERROR };
+        let mut data = frame.into_data().ok()?;
+        match stop.is_cancelled() {
+            true => data.truncate(position.pass_one(&data)),
+            false => position.pass(&data),
+        }
+        write(client, &data).await?;
+    };
+    if position.is_between_frames() && !position.has_closed() {
+        write(client, &frames::close(code)).await?;
+    }
+    let discard = async { while let Some(Ok(_)) = guest.frame().await {} };
+    timeout(CLOSING_MAX, discard).await.ok()
+}
+
+async fn write(client: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> Option<()> {
+    let write = async { client.write_all(data).await.and(client.flush().await) };
+    timeout(STALL_MAX, write).await.ok()?.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use wasmtime_wasi_http::Error;
+
+    use super::*;
+
+    /// What the client receives if the task is stopped once the guest has written `before`.
+    async fn sent(before: &'static [u8], after: Result<&'static [u8], Error>) -> Vec<u8> {
+        let stop = CancellationToken::new();
+        let stopper = stop.clone();
+        let first = stream::iter([Ok(before)]);
+        let second = stream::once(async move {
+            if after.is_ok() {
+                stopper.cancel();
+                tokio::task::yield_now().await;
+            }
+            after
+        });
+        let frames = first.chain(second).map(|data| data.map(Bytes::from_static).map(Frame::data));
+        let mut client = Vec::new();
+        send(StreamBody::new(frames).boxed_unsync(), &mut client, &stop).await;
+        client
+    }
+
+    #[tokio::test]
+    async fn the_client_gets_one_close_frame_and_never_inside_another_frame() {
+        let failed = || Err(Error::HttpResponseIncomplete);
+        assert_eq!(sent(b"\x81\x01a", Ok(b"\x81\x01b")).await, b"\x81\x01a\x88\x02\x03\xf4");
+        assert_eq!(sent(b"\x81\x02a", Ok(b"b\x81\x01c")).await, b"\x81\x02ab\x88\x02\x03\xf4");
+        assert_eq!(sent(b"\x88\x00", Ok(b"")).await, b"\x88\x00");
+        assert_eq!(sent(b"\x81\x01a", failed()).await, b"\x81\x01a\x88\x02\x03\xf3");
+        assert_eq!(sent(b"\x81\x02a", failed()).await, b"\x81\x02a");
+    }
+}

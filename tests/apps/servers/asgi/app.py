@@ -1,0 +1,64 @@
+"""A chat server that keeps its state in memory. node/server.js has the same routes."""
+
+import asyncio
+import contextlib
+import time
+
+count = 0
+clients = set()
+
+
+async def lifespan(receive, send):
+    await receive()
+    asyncio.get_running_loop().call_later(0.1, print, "timer ran")
+    await send({"type": "lifespan.startup.complete"})
+    await receive()
+    print(f"shutdown with {count}")
+    await send({"type": "lifespan.shutdown.complete"})
+
+
+async def chat(scope, receive, send):
+    await receive()
+    if scope["path"] != "/chat":
+        return await send({"type": "websocket.close"})
+    await send({"type": "websocket.accept"})
+    await send({"type": "websocket.send", "text": scope["scheme"]})
+    clients.add(send)
+    while (message := await receive())["type"] == "websocket.receive":
+        for client in list(clients):
+            with contextlib.suppress(OSError):
+                await client(message | {"type": "websocket.send"})
+    clients.remove(send)
+    print(f"closed with {message['code']}")
+
+
+async def text_for(path, receive):
+    global count
+    if path == "/count":
+        time.sleep(0.02)
+        count += 1
+    elif path == "/wait":
+        print("waiting")
+        while (await receive())["type"] != "http.disconnect":
+            pass
+        print("client left")
+    elif path == "/slow":
+        print("slow began")
+        await asyncio.sleep(1.5)
+        print("slow ended")
+        return "slow"
+    elif path == "/throw":
+        raise ValueError("on purpose")
+    while path == "/spin":
+        pass
+    return str(count)
+
+
+async def app(scope, receive, send):
+    if scope["type"] == "lifespan":
+        return await lifespan(receive, send)
+    if scope["type"] == "websocket":
+        return await chat(scope, receive, send)
+    text = await text_for(scope["path"], receive)
+    await send({"type": "http.response.start", "status": 200, "headers": []})
+    await send({"type": "http.response.body", "body": text.encode()})

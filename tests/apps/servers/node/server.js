@@ -1,0 +1,43 @@
+// A chat server that keeps its state in memory. asgi/app.py has the same routes.
+
+import http from "node:http";
+
+import { WebSocketServer } from "ws";
+
+let count = 0;
+setTimeout(() => console.log("timer ran"), 100).unref();
+
+const server = http.createServer(async (request, response) => {
+  switch (request.url) {
+    case "/count":
+      for (const end = Date.now() + 20; Date.now() < end; );
+      return response.end(String(++count));
+    case "/wait":
+      console.log("waiting");
+      return response.on("close", () => console.log("client left"));
+    case "/slow":
+      console.log("slow began");
+      await new Promise((resolve) => setTimeout(resolve, 1500));
+      console.log("slow ended");
+      return response.end("slow");
+    case "/throw":
+      throw new Error("on purpose");
+    case "/spin":
+      for (;;);
+    default:
+      return response.end(String(count));
+  }
+});
+
+const chat = new WebSocketServer({ server, path: "/chat" });
+chat.on("connection", (socket, request) => {
+  socket.send(request.socket.encrypted ? "wss" : "ws");
+  socket.on("message", (data, binary) => {
+    for (const client of chat.clients) client.send(data, { binary });
+  });
+  socket.on("close", (code) => console.log(`closed with ${code}`));
+  socket.on("error", () => {});
+});
+
+process.on("SIGTERM", () => server.close(() => console.log(`shutdown with ${count}`)));
+server.listen(3000);

@@ -1,0 +1,232 @@
+//! Node.js and Python servers are programs that keep running: `tests/apps/servers`.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::thread;
+
+use anyhow::{Result, ensure};
+use skep_tests::websocket::{BINARY, CLOSE, CONTINUATION, MORE, PING, PONG, TEXT, WebSocket};
+use skep_tests::{Daemon, LIMIT, free_port, http, wait_for};
+
+use crate::source_apps::{add_interpreter, shell};
+
+/// More than `max_concurrency`, and than the handles of an ordinary instance would allow.
+const WEBSOCKETS: usize = 600;
+
+/// The service `name`, which runs an app of `tests/apps/servers`.
+struct Server<'a> {
+    daemon: &'a Daemon,
+    name: &'a str,
+    port: u16,
+}
+
+impl<'a> Server<'a> {
+    fn create(daemon: &'a Daemon, app: &str, options: &str) -> Result<Self> {
+        let port = free_port()?;
+        let script = format!(
+            "cp -R \"$APPS/servers/{app}\" app; skep build -t app:1 app
+             skep service create --name app -p {port}:80 --update-monitor 1ms {options} app:1"
+        );
+        shell(daemon, &script)?;
+        Ok(Self { daemon, name: "app", port })
+    }
+
+    fn connect(&self) -> Result<TcpStream> {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?;
+        stream.set_read_timeout(Some(LIMIT))?;
+        Ok(stream)
+    }
+
+    /// Sends a request's head, and does not wait for the response.
+    fn begin(&self, line: &str, headers: &str) -> Result<TcpStream> {
+        let mut stream = self.connect()?;
+        write!(stream, "{line} HTTP/1.1\r\nHost: app\r\n{headers}\r\n")?;
+        Ok(stream)
+    }
+
+    fn chat(&self) -> Result<WebSocket<TcpStream>> {
+        let mut socket = WebSocket::open(self.connect()?, "app", "/chat")?;
+        assert_eq!(socket.text()?, "ws");
+        Ok(socket)
+    }
+
+    fn get(&self, path: &str) -> Result<String> {
+        Ok(http::get(self.port, path)?.body)
+    }
+
+    /// Waits until the log has the text that often, and returns it.
+    fn logged(&self, text: &str, count: usize) -> Result<String> {
+        let log = || shell(self.daemon, &format!("skep service logs --raw {} 2>&1", self.name));
+        wait_for(text, log, |log| log.matches(text).count() >= count)
+    }
+
+    fn update(&self, options: &str) -> Result<()> {
+        shell(self.daemon, &format!("skep service update --force {options} {}", self.name))
+            .map(drop)
+    }
+}
+
+/// Makes the server see a reset, which a half-close is not.
+fn leave(stream: TcpStream) -> Result<()> {
+    Ok(rustix::net::sockopt::set_socket_linger(stream, Some(std::time::Duration::ZERO))?)
+}
+
+fn check_one_memory(server: &Server<'_>) -> Result<()> {
+    server.logged("timer ran", 1)?;
+    thread::scope(|scope| {
+        let clients = [(); 6]
+            .map(|()| scope.spawn(|| (0..5).try_for_each(|_| server.get("/count").map(drop))));
+        clients.into_iter().try_for_each(|client| client.join().expect("no panic"))
+    })?;
+    let waiting = server.begin("GET /wait", "")?;
+    server.logged("waiting", 1)?;
+    leave(waiting)?;
+    server.logged("client left", 1)?;
+    assert_eq!(http::get(server.port, "/throw")?.status, 500);
+    let forged = http::send(server.port, "GET", "/chat", &[("skep-upgrade", "websocket")], b"")?;
+    assert_eq!((forged.status, forged.body.as_str()), (200, "30"));
+    Ok(())
+}
+
+fn check_websockets(server: &Server<'_>) -> Result<()> {
+    let refused = WebSocket::open(server.connect()?, "app", "/other").expect_err("a refusal");
+    ensure!(refused.to_string().starts_with("HTTP/1.1 40"), "{refused}");
+    let (mut ann, mut bob) = (server.chat()?, server.chat()?);
+    ann.send(TEXT | MORE, b"caf\xc3")?;
+    ann.send(PING, b"there?")?;
+    ann.send(CONTINUATION, b"\xa9")?;
+    assert_eq!(ann.receive()?, (PONG, b"there?".to_vec()));
+    assert_eq!([ann.text()?, bob.text()?], ["café"; 2]);
+    bob.send(CLOSE, &4321_u16.to_be_bytes())?;
+    assert_eq!(bob.close_code()?, 4321);
+    server.logged("closed with 4321", 1)?;
+    let large = Vec::from_iter((0..200_000_u32).map(|at| (at % 251) as u8));
+    ann.send(BINARY, &large)?;
+    ensure!(ann.receive()? == (BINARY, large));
+    ann.send(TEXT, b"\xff")?;
+    assert_eq!(ann.close_code()?, 1007);
+
+    let mut all = (0..WEBSOCKETS).map(|_| server.chat()).collect::<Result<Vec<_>>>()?;
+    all[0].send(TEXT, b"hello")?;
+    all.iter_mut().try_for_each(|socket| socket.text().map(|text| assert_eq!(text, "hello")))?;
+    assert_eq!(server.get("/")?, "30");
+    let closed = server.logged("closed with", 2)?.matches("closed with 1006").count();
+    drop(all);
+    server.logged("closed with 1006", closed + WEBSOCKETS).map(drop)
+}
+
+fn check_stop(server: &Server<'_>) -> Result<()> {
+    let mut socket = server.chat()?;
+    thread::scope(|scope| {
+        let slow = scope.spawn(|| server.get("/slow"));
+        server.logged("slow began", 1)?;
+        let update = scope.spawn(|| server.update("--label-add skep.stall_timeout=2s"));
+        assert_eq!(socket.close_code()?, 1012);
+        assert_eq!(slow.join().expect("no panic")?, "slow");
+        update.join().expect("no panic")
+    })?;
+    let log = server.logged("shutdown with 30", 1)?;
+    ensure!(log.find("slow ended") < log.find("shutdown with"), "{log}");
+    ensure!(log.contains("closed with 1012"), "{log}");
+    Ok(())
+}
+
+fn check_stall(server: &Server<'_>) -> Result<()> {
+    assert_eq!(server.get("/count")?, "1");
+    let _socket = server.chat()?;
+    assert_eq!(http::get(server.port, "/spin")?.status, 500);
+    let errors = || Ok(serde_json::to_string(&server.daemon.tasks(server.name)?)?);
+    wait_for("the reason", errors, |tasks| {
+        tasks.contains("did not yield") && tasks.contains("GET /spin")
+    })?;
+    wait_for("a new task", || server.get("/"), |count| count == "0").map(drop)
+}
+
+fn check_command(daemon: &Daemon, command: &str) -> Result<()> {
+    let script =
+        format!("skep service create --name worker --stop-grace-period 1h app:1 {command}");
+    shell(daemon, &script)?;
+    let worker = Server { daemon, name: "worker", port: 0 };
+    worker.logged("worker started", 1)?;
+    shell(daemon, "skep service scale -d worker=0")?;
+    worker.logged("worker stopped", 1).map(drop)
+}
+
+fn check_server(language: &str, app: &str, command: &str) -> Result<Daemon> {
+    let daemon = Daemon::start_swarm()?;
+    add_interpreter(&daemon, language)?;
+    let server = Server::create(&daemon, app, "--restart-delay 1ms --stop-grace-period 1m")?;
+    check_one_memory(&server)?;
+    check_websockets(&server)?;
+    check_stop(&server)?;
+    check_stall(&server)?;
+    check_command(&daemon, command)?;
+    Ok(daemon)
+}
+
+#[test]
+fn an_asgi_app_is_one_program_with_websockets_and_a_shutdown() -> Result<()> {
+    check_server("Python", "asgi", "python worker.py").map(drop)
+}
+
+/// `cargo xtask test` leaves this one out where there is no npm.
+#[test]
+fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result<()> {
+    let daemon = check_server("JavaScript", "node", "node worker.js")?;
+    daemon.skep(&["swarm", "update", "--wasi-0-3", "everyone"])?.ok()?;
+    let server = Server { daemon: &daemon, name: "ann_app", port: free_port()? };
+    let script = format!(
+        "export SKEP_TOKEN=$(skep tenant create -q ann --ports {0} --cpus unlimited)
+         skep build -t ann/app app
+         skep service create --name ann_app -p {0}:80 --update-monitor 1ms --stop-grace-period 1m ann/app",
+        server.port
+    );
+    shell(&daemon, &script)?;
+    check_one_memory(&server)?;
+    check_stop(&server)
+}
+
+#[test]
+fn a_wsgi_app_has_its_workers_and_reads_a_body_on_demand() -> Result<()> {
+    const LARGE: &str = "Content-Length: 2000000000\r\n";
+    let daemon = Daemon::start_swarm()?;
+    add_interpreter(&daemon, "Python")?;
+    let server = Server::create(&daemon, "wsgi", "")?;
+    server.logged("worker loaded", 2)?;
+    let first = server.get("/")?;
+    let upload = |path: &str| {
+        let mut stream = server.begin(&format!("POST {path}"), LARGE)?;
+        stream.write_all(&vec![0; 1_100_000])?;
+        anyhow::Ok(stream)
+    };
+    let status = |mut stream: TcpStream| {
+        let mut line = [0; 12];
+        stream.read_exact(&mut line)?;
+        anyhow::Ok(String::from_utf8_lossy(&line[9..]).into_owned())
+    };
+    assert_eq!(status(upload("/refuse")?)?, "413");
+
+    // One worker waits for the upload, and the other serves.
+    let unfinished = upload("/digest")?;
+    server.logged("reading", 1)?;
+    wait_for("the second worker", || server.get("/"), |worker| *worker != first)?;
+    leave(unfinished)?;
+    server.logged("body is incomplete", 1)?;
+    let script = format!(
+        "head -c 5000000 /dev/urandom | tee big | sha256sum | cut -c-64
+         for file in big -; do curl -s -X POST -T $file 127.0.0.1:{}/digest <big; echo; done",
+        server.port
+    );
+    let digests = shell(&daemon, &script)?;
+    assert_eq!(Vec::from_iter(digests.lines()), [&digests[..64]; 3]);
+
+    // A slow upload cannot hold the only worker.
+    server.update("--label-add skep.workers=1 --label-add skep.stall_timeout=2s")?;
+    server.logged("worker stopped", 2)?;
+    let (only, slow) = (server.get("/")?, upload("/digest")?);
+    server.logged("reading", 4)?;
+    assert_eq!(server.get("/")?, only);
+    assert_eq!(status(slow)?, "400");
+    assert_eq!(server.logged("an upload was cancelled", 1)?.matches("worker loaded").count(), 3);
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! The chat servers of `tests/apps/servers` on three nodes, behind an HTTPS route.
+
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use skep_tests::load::Load;
+use skep_tests::swarm::{CLIENT, Swarm};
+use skep_tests::websocket::{PING, PONG, WebSocket};
+use skep_tests::{repository, wait_for, wait_for_within};
+
+const HOST: &str = "chat.test";
+const CLIENTS: usize = 1000;
+/// The interpreter is built, and compiled on each node.
+const BUILD_LIMIT: Duration = Duration::from_secs(1800);
+const STACK: &str = "
+services:
+  web:
+    build: .
+    ports: ['8080:80']
+    deploy: {replicas: 3, update_config: {monitor: 1s}}
+    x-skep: {routes: [chat.test]}
+";
+
+/// Clients that reconnect whenever their server restarts.
+struct Clients {
+    tls: Arc<ClientConfig>,
+    open: AtomicUsize,
+    /// How many have connected a second time.
+    moved: AtomicUsize,
+    is_over: AtomicBool,
+}
+
+impl Clients {
+    fn connect(
+        &self,
+        node: SocketAddr,
+    ) -> Result<WebSocket<StreamOwned<ClientConnection, TcpStream>>> {
+        let tls = ClientConnection::new(self.tls.clone(), HOST.try_into()?)?;
+        let stream = TcpStream::connect(node)?;
+        stream.set_read_timeout(Some(BUILD_LIMIT))?;
+        let mut socket = WebSocket::open(StreamOwned::new(tls, stream), HOST, "/chat")?;
+        assert_eq!(socket.text()?, "wss");
+        socket.send(PING, b"there?")?;
+        Ok(socket)
+    }
+
+    fn stay_connected(&self, node: SocketAddr) -> Result<()> {
+        for round in 0.. {
+            let mut socket = self.connect(node)?;
+            self.moved.fetch_add(usize::from(round == 1), Ordering::Relaxed);
+            self.open.fetch_add(1, Ordering::Relaxed);
+            // A task that stops at once need not answer the ping.
+            let mut frame = socket.receive()?;
+            if frame.0 == PONG {
+                frame = socket.receive()?;
+            }
+            self.open.fetch_sub(1, Ordering::Relaxed);
+            ensure!(frame.1 == 1012_u16.to_be_bytes(), "{frame:?}");
+            if self.is_over.load(Ordering::Relaxed) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn wait_for_all(&self, moved: usize) -> Result<()> {
+        let counts = || Ok([&self.open, &self.moved].map(|count| count.load(Ordering::Relaxed)));
+        wait_for("all clients", counts, |counts| *counts == [CLIENTS, moved]).map(drop)
+    }
+}
+
+fn deploy(swarm: &Swarm, app: &str) -> Result<()> {
+    let (manager, sources) = (&swarm["m1"], repository().join("tests/apps/servers").join(app));
+    manager.run(Command::new("cp").arg("-R").arg(sources).arg(manager.dir()))?.ok()?;
+    std::fs::write(manager.dir().join(app).join("compose.yaml"), STACK)?;
+    let mut deploy = manager.client();
+    deploy.current_dir(manager.dir().join(app));
+    // pip and npm find their settings there.
+    deploy.envs(std::env::var_os("HOME").map(|home| ("HOME", home)));
+    deploy.env("XDG_CACHE_HOME", repository().join("target/apps/cache"));
+    manager
+        .run_within(deploy.args(["stack", "deploy", "--build", "-d", "chat"]), BUILD_LIMIT)?
+        .ok()?;
+    wait_for_within(
+        BUILD_LIMIT,
+        "three tasks",
+        || manager.tasks("chat_web"),
+        |tasks| tasks.iter().filter(|task| task["Status"]["State"] == "running").count() == 3,
+    )
+    .map(drop)
+}
+
+fn check(app: &str) -> Result<()> {
+    let swarm = Swarm::form(1, 2)?;
+    deploy(&swarm, app)?;
+    let (manager, mut roots) = (&swarm["m1"], RootCertStore::empty());
+    roots.add(CertificateDer::from_pem_slice(manager.skep(&["route", "ca"])?.ok()?.as_bytes())?)?;
+    let tls = ClientConfig::builder_with_provider(skep_tls::provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let (open, moved, is_over) = Default::default();
+    let clients = Arc::new(Clients { tls: tls.into(), open, moved, is_over });
+    let at = |port| Vec::from_iter(swarm.nodes().map(|it| SocketAddr::from((it.address(), port))));
+    for node in at(443) {
+        let connect = || swarm.network().inside(CLIENT, || clients.connect(node).map(drop));
+        wait_for("the route", connect, |()| true)?;
+    }
+    let connect = |node| {
+        let clients = clients.clone();
+        swarm.network().spawn_inside(CLIENT, move || clients.stay_connected(node))
+    };
+    let threads =
+        at(443).into_iter().cycle().take(CLIENTS).map(connect).collect::<Result<Vec<_>>>()?;
+    let updated = (|| {
+        clients.wait_for_all(0)?;
+        let load = Load::start(&at(8080), |client| swarm.network().spawn_inside(CLIENT, client))?;
+        let mut update = manager.client();
+        manager
+            .run_within(update.args(["service", "update", "--force", "chat_web"]), BUILD_LIMIT)?
+            .ok()?;
+        clients.wait_for_all(CLIENTS)?;
+        load.end()
+    })();
+    clients.is_over.store(true, Ordering::Relaxed);
+    manager.skep(&["service", "scale", "-d", "chat_web=0"])?.ok()?;
+    threads.into_iter().try_for_each(|thread| thread.join().expect("no panic"))?;
+    updated.map(drop)
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_thousand_websockets_of_a_node_server_reconnect_through_a_rolling_update() -> Result<()> {
+    check("node")
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_thousand_websockets_of_an_asgi_app_reconnect_through_a_rolling_update() -> Result<()> {
+    check("asgi")
+}
