@@ -1,0 +1,68 @@
+"""The parts of `os`, `time` and `locale` for which WASI's C library makes up a result, and processes."""
+
+import _locale
+import concurrent.futures
+import errno
+import locale
+import multiprocessing.process
+import os
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from typing import Any, NoReturn
+
+UTC = re.compile(r":?((Etc/)?(UTC|GMT|UCT|Zulu|Universal)0?)?", re.I)
+set_any_locale = _locale.setlocale
+mask = 0o022
+
+
+def refusal(name: str, hint: str) -> Callable[..., NoReturn]:
+    def refuse(*args: Any, **options: Any) -> NoReturn:
+        raise NotImplementedError(f"{name} is not supported on Skep; {hint}")
+
+    return refuse
+
+
+def start_process(process: Any, args: Any, *more: Any, **options: Any) -> NoReturn:
+    """Programs that only try a command expect an OSError."""
+    raise OSError(errno.ENOTSUP, f"subprocess is not supported on Skep, so {args!r} cannot run")
+
+
+def setlocale(category: int, name: str | None = None) -> str:
+    """The C library accepts any name, and goes on as in the C locale."""
+    if name and not re.fullmatch(r"((LC_\w+=)?(C|POSIX)(\.UTF-?8)?(;|$))+", name, re.I):
+        raise locale.Error(f"locale.setlocale with {name} is not supported on Skep; use a package such as Babel")
+    return set_any_locale(category, name)
+
+
+def chmod(path: Any, mode: int, **options: Any) -> None:
+    """WASI has no file modes or users, but `shutil.copy` and Django's uploads set them."""
+    os.stat(path, **options)
+
+
+def umask(new: int) -> int:
+    global mask
+    old, mask = mask, new
+    return old
+
+
+def install() -> None:
+    # The C library would report the time that has passed.
+    for module, names in ((time, ["process_time", "process_time_ns"]), (os, ["times"])):
+        for name in names:
+            setattr(module, name, refusal(f"{module.__name__}.{name}", "a task cannot read its CPU time"))
+    hint = "add replicas or another service"
+    setattr(subprocess.Popen, "__init__", start_process)
+    setattr(multiprocessing.process.BaseProcess, "start", refusal("multiprocessing", hint))
+    setattr(concurrent.futures.ProcessPoolExecutor, "__init__", refusal("ProcessPoolExecutor", hint))
+    vars(os).update(chmod=chmod, umask=umask)
+    vars(_locale).update(setlocale=setlocale)
+    vars(locale).update(_setlocale=setlocale)
+
+
+def check_zone() -> None:
+    """`datetime` reads local time in C, where it cannot be refused."""
+    if not UTC.fullmatch(zone := os.environ.get("TZ", "")):
+        print(f"Warning: TZ={zone} is not supported on Skep, so local time is UTC; use zoneinfo", file=sys.stderr)
