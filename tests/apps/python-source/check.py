@@ -89,7 +89,7 @@ assert asgi.adapt(lambda environ, start_response: []) is None
 for app in (lambda scope, receive, send: scope + send, lambda scope: lambda receive, send: scope + send):
     assert asgi.adapt(app)(1, 2, 3) == 4
 
-raises(ssl.SSLError, ssl.create_default_context, cafile="/app/cacert.pem")
+raises(FileNotFoundError, ssl.create_default_context, cafile="/app/cacert.pem")
 connection = type("Custom", (http.client.HTTPSConnection,), {"default_port": 8443})("api.test")
 connection.connect()
 assert connection.sock.origin == ("https", "api.test:8443")

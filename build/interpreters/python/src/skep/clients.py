@@ -1,4 +1,7 @@
-"""Connects `http.client`, urllib3 and httpx to the host's HTTP client."""
+"""Connects `http.client`, urllib3 and httpx to the host's HTTP client.
+
+A connection with a proxy tunnel or its own settings for TLS runs the library's own code, on a socket.
+"""
 
 import contextlib
 import http.client
@@ -9,6 +12,12 @@ from typing import Any
 
 from . import tls
 from .outgoing import Request, block, wait
+
+# The node's HTTP client has no counterpart for these options of a connection.
+SOCKET_OPTIONS = (
+    "_tunnel_host", "assert_fingerprint", "assert_hostname", "ca_cert_data", "cert_file", "server_hostname",
+    "ssl_maximum_version", "ssl_minimum_version", "ssl_version",
+)  # fmt: skip
 
 
 class Socket:
@@ -71,12 +80,26 @@ class Response(io.RawIOBase):
         super().close()
 
 
-def connect(self: Any, scheme: str, default_port: int) -> None:
+def needs_socket(connection: Any) -> bool:
+    """Reads the options of both `http.client` and urllib3."""
+    option = vars(connection).get
+    context, file = option("_context") or option("ssl_context"), option("ca_certs") or option("ca_cert_dir")
+    return bool(
+        any(option(name) is not None for name in SOCKET_OPTIONS)
+        or option("cert_reqs") not in (None, "CERT_REQUIRED", "REQUIRED", tls.CERT_REQUIRED)
+        or (file and not tls.names_node_authorities(file))
+        or (context and not is_like_node(context))
+    )
+
+
+def is_like_node(context: Any) -> bool:
+    return isinstance(context, tls._SSLContext) and context._is_like_node()
+
+
+def connect(self: Any, own_code: Any, scheme: str, default_port: int) -> None:
     """Replaces the method of the connections of both `http.client` and urllib3."""
-    option = vars(self).get
-    if option("_tunnel_host") or option("cert_file") or option("assert_fingerprint"):
-        raise tls.SSLError("proxy tunnels, client certificates and pinned certificates are not supported on Skep")
-    tls.SSLContext().load_verify_locations(option("ca_certs"), option("ca_cert_dir"), option("ca_cert_data"))
+    if needs_socket(self):
+        return own_code(self)
     host = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
     authority = host if self.port == default_port else f"{host}:{self.port}"
     timeout = self.timeout if isinstance(self.timeout, int | float) else socket.getdefaulttimeout()
@@ -85,8 +108,9 @@ def connect(self: Any, scheme: str, default_port: int) -> None:
 
 
 def patch_connections(module: Any) -> None:
-    module.HTTPConnection.connect = lambda self: connect(self, "http", 80)
-    module.HTTPSConnection.connect = lambda self: connect(self, "https", 443)
+    plain, secure = module.HTTPConnection.connect, module.HTTPSConnection.connect
+    module.HTTPConnection.connect = lambda self: connect(self, plain, "http", 80)
+    module.HTTPSConnection.connect = lambda self: connect(self, secure, "https", 443)
 
 
 def patch_httpx(httpx: Any) -> None:
@@ -98,12 +122,10 @@ def patch_httpx(httpx: Any) -> None:
             raise (httpx.ReadTimeout if isinstance(error, TimeoutError) else kind)(str(error)) from error
 
     class Transfer(httpx.SyncByteStream, httpx.AsyncByteStream):
-        def __init__(self, transport: Any, request: Any) -> None:
+        def __init__(self, request: Any) -> None:
             url, self.timeout = request.url, request.extensions.get("timeout", {}).get("read")
             if url.scheme not in ("http", "https"):
                 raise httpx.UnsupportedProtocol(f"the URL's scheme must be http or https, got {url.scheme!r}")
-            if hasattr(transport._pool, "_proxy_url"):
-                raise httpx.ProxyError("proxies are not supported on Skep")
             target = url.scheme, url.netloc.decode(), url.raw_path.decode()
             self.request = Request(request.method, *target, request.headers.raw)
 
@@ -123,17 +145,28 @@ def patch_httpx(httpx: Any) -> None:
         async def aclose(self) -> None:
             self.close()
 
+    own_send, own_send_async = httpx.HTTPTransport.handle_request, httpx.AsyncHTTPTransport.handle_async_request
+
+    def uses_socket(pool: Any, request: Any) -> bool:
+        if hasattr(pool, "_proxy_url") or "sni_hostname" in request.extensions:
+            return True
+        return request.url.scheme == "https" and not is_like_node(pool._ssl_context)
+
     def send(transport: Any, request: Any) -> Any:
+        if uses_socket(transport._pool, request):
+            return own_send(transport, request)
         with errors(httpx.ConnectError):
-            transfer = Transfer(transport, request)
+            transfer = Transfer(request)
             for chunk in request.stream:
                 block(transfer.request.write(chunk), transfer.timeout)
             status, headers = block(transfer.request.response(), transfer.timeout)
         return httpx.Response(status, headers=headers, stream=transfer)
 
     async def send_async(transport: Any, request: Any) -> Any:
+        if uses_socket(transport._pool, request):
+            return await own_send_async(transport, request)
         with errors(httpx.ConnectError):
-            transfer = Transfer(transport, request)
+            transfer = Transfer(request)
             async for chunk in request.stream:
                 await wait(transfer.request.write(chunk), transfer.timeout)
             status, headers = await wait(transfer.request.response(), transfer.timeout)
