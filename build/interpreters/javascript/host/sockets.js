@@ -1,0 +1,196 @@
+// TCP connections and name lookups of `wasi:sockets`, with Node's errors.
+
+/* global wit */
+
+import { canonicalIpv6, parseIp } from "std:net/ip";
+import names from "wasi:sockets/ip-name-lookup@0.3.0";
+import types from "wasi:sockets/types@0.3.0";
+
+import { CHUNK_BYTES_MAX } from "../web/bytes.js";
+import { park } from "./tasks.js";
+import { hold } from "./timers.js";
+
+/** @typedef {{address: string, family: number}} Address */
+/** @typedef {{address: string, family: string, port: number}} Endpoint */
+
+/** @type {Record<string, [string, number]>} each error's code and number on Linux */
+const CODES = {
+  "access-denied": ["EACCES", -13],
+  "address-in-use": ["EADDRINUSE", -98],
+  "address-not-bindable": ["EADDRNOTAVAIL", -99],
+  "connection-aborted": ["ECONNABORTED", -103],
+  "connection-broken": ["EPIPE", -32],
+  "connection-refused": ["ECONNREFUSED", -111],
+  "connection-reset": ["ECONNRESET", -104],
+  "invalid-argument": ["EINVAL", -22],
+  "name-unresolvable": ["ENOTFOUND", -3008],
+  "out-of-memory": ["ENOMEM", -12],
+  "permanent-resolver-failure": ["EAI_FAIL", -3004],
+  "remote-unreachable": ["EHOSTUNREACH", -113],
+  "temporary-resolver-failure": ["EAI_AGAIN", -3001],
+  timeout: ["ETIMEDOUT", -110],
+};
+/** A call that the host completes at once settles within this many jobs. */
+const JOBS_MAX = 3;
+
+/**
+ * @param {{tag: string, val?: string}} cause
+ * @param {string} syscall
+ * @param {{hostname?: string, address?: string, port?: number}} [target]
+ */
+export function systemError({ tag, val }, syscall, target = {}) {
+  const [code, errno] = CODES[tag] ?? ["EIO", -5];
+  const where = target.hostname ?? (target.address && `${target.address}:${target.port}`);
+  const why = tag === "access-denied" ? "the egress rules do not allow it" : val;
+  const message = [syscall, code, where, why && `(${why})`].filter(Boolean).join(" ");
+  return Object.assign(new Error(message), { errno, code, syscall, ...target });
+}
+
+/** @param {any} tag @param {number[]} parts */
+function toText(tag, parts) {
+  if (tag === "ipv4") return parts.join(".");
+  return canonicalIpv6(Uint8Array.from(parts.flatMap((part) => [part >> 8, part & 255])));
+}
+
+/** @param {string} text @param {number} port */
+function toSocketAddress(text, port) {
+  const { family, bytes } = parseIp(text);
+  if (family === 4) return { tag: "ipv4", val: { port, address: [...bytes] } };
+  const address = Array.from({ length: 8 }, (_, at) => (bytes[2 * at] << 8) | bytes[2 * at + 1]);
+  return { tag: "ipv6", val: { port, flowInfo: 0, address, scopeId: 0 } };
+}
+
+/** @param {any} socketAddress @returns {Endpoint} */
+const toEndpoint = ({ tag, val }) => ({
+  address: toText(tag, val.address),
+  family: tag === "ipv4" ? "IPv4" : "IPv6",
+  port: val.port,
+});
+
+/**
+ * @param {string} hostname
+ * @param {number} wanted a family, or 0 for both
+ * @returns {Promise<Address[]>} at least one
+ */
+export async function resolve(hostname, wanted) {
+  const release = hold();
+  try {
+    /** @type {{tag: string, val: number[]}[]} */
+    const all = await names.resolveAddresses(hostname);
+    const found = all
+      .map(({ tag, val }) => ({ address: toText(tag, val), family: tag === "ipv4" ? 4 : 6 }))
+      .filter(({ family }) => !wanted || family === wanted);
+    if (found.length > 0) return found;
+  } catch (/** @type {any} */ error) {
+    if (!error.payload) throw error;
+    if (error.payload.tag !== "invalid-argument")
+      throw systemError(error.payload, "getaddrinfo", { hostname });
+  } finally {
+    release();
+  }
+  throw systemError({ tag: "name-unresolvable" }, "getaddrinfo", { hostname });
+}
+
+/** Any task can use or close it. It allows one read and one write at a time. */
+export class Connection {
+  /** @type {Endpoint | undefined} */
+  local;
+  /** @type {Endpoint | undefined} */
+  remote;
+  /** @type {Record<string, any>} */
+  #handles = {};
+  #isClosed = false;
+  #calls = 0;
+  /** @type {Set<() => void>} each makes a call's own task cancel it */
+  #cancellations = new Set();
+
+  /**
+   * @param {string} address
+   * @param {number} port
+   * @param {{localAddress?: string, localPort?: number}} from
+   */
+  async open(address, port, { localAddress, localPort }) {
+    const to = toSocketAddress(address, port);
+    try {
+      const tcp = (this.#handles.tcp = types.TcpSocket.create(to.tag));
+      const any = to.tag === "ipv4" ? "0.0.0.0" : "::";
+      if (localAddress || localPort) tcp.bind(toSocketAddress(localAddress || any, localPort ?? 0));
+      const connecting = tcp.connect(to);
+      await this.#wait(connecting, () => connecting.cancel?.());
+      if (this.#isClosed) return;
+      [this.local, this.remote] = [tcp.getLocalAddress(), tcp.getRemoteAddress()].map(toEndpoint);
+      // Each `stream<u8>` of the world is a type of its own, and this is the one of `send`.
+      const { readable, writable: output } = wit.Stream(wit.Stream.U8_2);
+      tcp.send(readable).drop();
+      const [input, ending] = tcp.receive();
+      Object.assign(this.#handles, { input, ending, output });
+    } catch (/** @type {any} */ error) {
+      this.close();
+      throw error.payload ? systemError(error.payload, "connect", { address, port }) : error;
+    }
+  }
+
+  /** @returns {Promise<Uint8Array | undefined>} nothing at the end */
+  async read() {
+    const { input, ending } = this.#handles;
+    const chunk = await this.#wait(input.read(CHUNK_BYTES_MAX), () => input.cancelRead());
+    if (this.#isClosed) return undefined;
+    if (chunk.length > 0) return chunk;
+    const { tag, val } = await this.#wait(ending.read(), () => ending.cancelRead());
+    if (tag === "err") throw systemError(val, "read");
+  }
+
+  /** @param {Uint8Array} bytes */
+  async write(bytes) {
+    const { output } = this.#handles;
+    for (let at = 0; at < bytes.length;) {
+      const part = bytes.subarray(at, at + CHUNK_BYTES_MAX);
+      const count =
+        !this.#isClosed && (await this.#wait(output.write(part), () => output.cancelWrite()));
+      if (!count) throw systemError({ tag: "connection-broken" }, "write");
+      at += count;
+    }
+  }
+
+  /** Ends the output, after the last write. */
+  end() {
+    this.#handles.output?.drop();
+    delete this.#handles.output;
+  }
+
+  close() {
+    this.#isClosed = true;
+    for (const cancel of this.#cancellations) cancel();
+    if (this.#calls > 0) return;
+    for (const name of ["output", "input", "ending", "tcp"])
+      this.#handles[name]?.[Symbol.dispose]();
+    this.#handles = {};
+  }
+
+  /**
+   * Waits for a call that has just started in this task.
+   * @param {Promise<any>} call @param {() => void} cancel
+   */
+  async #wait(call, cancel) {
+    let isSettled = false;
+    const settle = () => void (isSettled = true);
+    call.then(settle, settle);
+    this.#calls++;
+    for (let job = 0; job < JOBS_MAX && !isSettled; job++) await undefined;
+    let wake = () => {};
+    if (!isSettled) {
+      const parked = park();
+      this.#cancellations.add((wake = parked.wake));
+      parked.woken.then(() => isSettled || cancel());
+      if (this.#isClosed) wake();
+    }
+    try {
+      return await call;
+    } finally {
+      this.#cancellations.delete(wake);
+      wake();
+      this.#calls--;
+      if (this.#isClosed) this.close();
+    }
+  }
+}

@@ -1,0 +1,344 @@
+// `node:net`, for clients.
+
+import { addAbortSignal, Duplex } from "node:stream";
+
+import { captureAll, withCaptured } from "std:async-hooks/context";
+import { BlockList } from "std:net/block-list";
+import * as defaults from "std:net/defaults";
+import { isIP, isIPv4, isIPv6 } from "std:net/ip";
+import { normalizeArgs } from "std:net/normalize";
+import { SocketAddress } from "std:net/socket-address";
+
+import { Connection, systemError } from "../host/sockets.js";
+import { functions as timers, hold } from "../host/timers.js";
+import { refusals, refuse } from "../host/unsupported.js";
+import { lookup } from "./dns.js";
+
+/** Set by `node:tls`: takes each chunk instead of the stream, and returns whether it wants more. */
+export const DIVERT = Symbol("divert");
+/** Restarts the time after which a socket is idle. */
+export const TOUCH = Symbol("touch");
+/** The socket that has the addresses. */
+export const TRANSPORT = Symbol("transport");
+
+/** @param {string} module @param {Record<string, any>} options @param {string[]} names */
+export function refuseOptions(module, options, names) {
+  const name = names.find((it) => options[it] !== undefined && options[it] !== null);
+  if (name) refuse(`the option \`${name}\` of ${module}`);
+}
+
+/** @param {Uint8Array} bytes */
+export const asBuffer = (bytes) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+
+/** @param {string} name @param {unknown} value */
+function toPort(name, value) {
+  const port = typeof value === "string" && value.trim() ? Number(value) : value;
+  if (typeof port === "number" && port === (port & 0xffff)) return port;
+  const error = new RangeError(`${name} must be a number from 0 to 65535, got ${value}`);
+  throw Object.assign(error, { code: "ERR_SOCKET_BAD_PORT" });
+}
+
+/** @param {string} host @param {Record<string, any>} options @returns {Promise<any[]>} */
+function addressesOf(host, { lookup: own, family = 0, hints }) {
+  if (!own || isIP(host)) return lookup(host, { family, all: true });
+  return new Promise((resolve, reject) => {
+    /** @param {unknown} error @param {any} address */
+    const done = (error, address) =>
+      error ? reject(error) : resolve(Array.isArray(address) ? address : [{ address }]);
+    own(host, { family, hints, all: true }, done);
+  });
+}
+
+export class Socket extends Duplex {
+  connecting = false;
+  bytesRead = 0;
+  bytesWritten = 0;
+  /** @type {number | undefined} */
+  timeout;
+  /** @type {string | undefined} */
+  _host;
+  /** @type {((chunk: Buffer | null) => boolean) | undefined} */
+  [DIVERT];
+  /** @type {Connection | undefined} */
+  #connection;
+  /** @type {(() => void) | undefined} the write or the end that waits for the connection */
+  #deferred;
+  /** @type {(() => void) | undefined} */
+  #release;
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
+  /** @type {unknown} */
+  #context;
+  #options;
+  #isReferenced = true;
+  #isReading = false;
+  #isWriting = false;
+  #wantsData = false;
+  #hasEnded = false;
+
+  /** @param {Record<string, any>} [options] */
+  constructor(options = {}) {
+    refuseOptions("node:net", options, ["fd", "onread"]);
+    const { allowHalfOpen = false, signal, highWaterMark } = options;
+    const { readableHighWaterMark, writableHighWaterMark } = options;
+    const marks = { highWaterMark, readableHighWaterMark, writableHighWaterMark };
+    super({ allowHalfOpen, ...marks, emitClose: false });
+    this.#options = options;
+    // An aborted signal destroys the socket, which a subclass has yet to initialise.
+    if (signal) queueMicrotask(() => addAbortSignal(signal, this));
+  }
+
+  /** @param {any[]} args options or a port and a host, and a listener */
+  connect(...args) {
+    const [options, listener] = Array.isArray(args[0]) ? args[0] : normalizeArgs(args);
+    if (options.path) refuse(`the Unix socket ${options.path}`, "use a host and a port");
+    const port = toPort("port", options.port);
+    if (options.localPort) toPort("localPort", options.localPort);
+    if (options.localAddress && !isIP(options.localAddress))
+      throw new TypeError(`localAddress must be an IP address, got ${options.localAddress}`);
+    if (this.destroyed) /** @type {any} */ (this)._undestroy();
+    else if (this.#connection) throw new Error("the socket is already connecting or connected");
+    if (listener) this.once("connect", listener);
+    this.connecting = true;
+    this._host = options.host || "localhost";
+    this.#context = captureAll();
+    this.#isReading = this.#isWriting = this.#hasEnded = false;
+    this.#open(/** @type {string} */ (this._host), port, options).catch(reportError);
+    this.#updateHold();
+    this[TOUCH]();
+    return this;
+  }
+
+  /** @param {string} host @param {number} port @param {Record<string, any>} options */
+  async #open(host, port, options) {
+    let connection = (this.#connection = new Connection());
+    const isCurrent = () => this.#connection === connection;
+    /** @type {any} */
+    let failure = systemError({ tag: "name-unresolvable" }, "getaddrinfo", { hostname: host });
+    const found = await (async () => addressesOf(host, options))().catch((error) => {
+      failure = error;
+      return [];
+    });
+    for (const [index, { address }] of found.entries()) {
+      if (!isCurrent() || connection.remote) break;
+      connection = this.#connection = new Connection();
+      try {
+        if (!isIP(address)) throw new TypeError(`a lookup must give an IP address, got ${address}`);
+        if ((options.blockList ?? this.#options.blockList)?.check(address, `ipv${isIP(address)}`))
+          throw Object.assign(new Error(`IP ${address} is blocked`), { code: "ERR_IP_BLOCKED" });
+        await connection.open(address, port, options);
+      } catch (error) {
+        if (index === 0) failure = error;
+      }
+    }
+    if (!isCurrent()) return;
+    withCaptured(this.#context, () => (connection.remote ? this.#start() : this.destroy(failure)));
+  }
+
+  #start() {
+    const deferred = this.#deferred;
+    this.connecting = false;
+    this.#deferred = undefined;
+    this[TOUCH]();
+    deferred?.();
+    this._read();
+    this.emit("connect");
+    this.emit("ready");
+  }
+
+  _read() {
+    const connection = this.#connection;
+    this.#wantsData = true;
+    if (!connection || this.connecting || this.#isReading || this.#hasEnded) return;
+    this.#isReading = true;
+    this.#updateHold();
+    this.#after(connection, connection.read(), (error, chunk) => {
+      this.#isReading = this.#wantsData = false;
+      if (error) return void this.destroy(error);
+      this.#hasEnded = !chunk;
+      this.bytesRead += chunk?.length ?? 0;
+      const data = chunk ? asBuffer(chunk) : null;
+      const wantsMore = this[DIVERT] ? this[DIVERT](data) : this.push(data);
+      // Without a reader, the stream would not report its end.
+      if (!chunk) this.read(0);
+      else if (wantsMore || this.#wantsData) this._read();
+    });
+  }
+
+  /** @param {Buffer} chunk @param {any} encoding @param {(error?: any) => void} done */
+  _write(chunk, encoding, done) {
+    const connection = this.#connection;
+    if (this.connecting) return void (this.#deferred = () => this._write(chunk, encoding, done));
+    if (!connection)
+      return done(Object.assign(new Error("Socket is closed"), { code: "ERR_SOCKET_CLOSED" }));
+    this.bytesWritten += chunk.length;
+    this.#isWriting = true;
+    this.#updateHold();
+    const written = connection.write(chunk);
+    // A stream that is destroyed still waits for this callback.
+    const finish = (/** @type {unknown} */ error) => this.#connection === connection || done(error);
+    written.then(finish, finish).catch(reportError);
+    this.#after(connection, written, (error) => {
+      this.#isWriting = false;
+      done(error);
+    });
+  }
+
+  /** @param {{chunk: Buffer}[]} writes @param {(error?: any) => void} done */
+  _writev(writes, done) {
+    this._write(Buffer.concat(writes.map(({ chunk }) => chunk)), undefined, done);
+  }
+
+  /** @param {(error?: any) => void} done @returns {void} */
+  _final(done) {
+    if (this.connecting) return void (this.#deferred = () => this._final(done));
+    this.#connection?.end();
+    done();
+  }
+
+  /** @param {Error | null} error @param {(error: Error | null) => void} done */
+  _destroy(error, done) {
+    const deferred = this.#deferred;
+    this.#connection?.close();
+    this.#connection = this.#deferred = undefined;
+    this.connecting = false;
+    timers.clearTimeout(this.#timer);
+    this.#updateHold();
+    done(error);
+    deferred?.();
+    timers.setImmediate(() => this.emit("close", Boolean(error)));
+  }
+
+  /**
+   * Continues in the socket's context, unless the connection is closed by then.
+   * @template T
+   * @param {Connection} connection @param {Promise<T>} call
+   * @param {(error: any, value?: T) => void} next
+   */
+  #after(connection, call, next) {
+    /** @param {unknown} error @param {T} [value] */
+    const resume = (error, value) => {
+      if (this.#connection !== connection) return;
+      this[TOUCH]();
+      try {
+        withCaptured(this.#context, () => next(error, value));
+      } finally {
+        this.#updateHold();
+      }
+    };
+    call.then((value) => resume(undefined, value), resume).catch(reportError);
+  }
+
+  /** As in Node, only a socket that waits for the network keeps the event loop running. */
+  #updateHold() {
+    const isBusy = this.connecting || this.#isReading || this.#isWriting;
+    if (this.#isReferenced && this.#connection && isBusy) return void (this.#release ??= hold());
+    this.#release?.();
+    this.#release = undefined;
+  }
+
+  ref() {
+    this.#isReferenced = true;
+    this.#updateHold();
+    return this;
+  }
+
+  unref() {
+    this.#isReferenced = false;
+    this.#updateHold();
+    return this;
+  }
+
+  /** @param {number} timeout @param {() => void} [listener] */
+  setTimeout(timeout, listener) {
+    if (this.destroyed) return this;
+    if (typeof timeout !== "number" || !(timeout >= 0))
+      throw new TypeError(`a timeout must be a number of at least 0, got ${timeout}`);
+    this.timeout = timeout;
+    timers.clearTimeout(this.#timer);
+    this.#timer = undefined;
+    if (timeout) this.#timer = timers.setTimeout(() => this.emit("timeout"), timeout).unref();
+    if (listener) this[timeout ? "once" : "off"]("timeout", listener);
+    return this;
+  }
+
+  [TOUCH]() {
+    this.#timer?.refresh();
+  }
+
+  // The node sets both options on its own sockets, which carry the connection.
+  setNoDelay() {
+    return this;
+  }
+  setKeepAlive() {
+    return this;
+  }
+
+  destroySoon() {
+    if (this.writable) this.end();
+    if (this.writableFinished) this.destroy();
+    else this.once("finish", this.destroy);
+  }
+
+  resetAndDestroy() {
+    refuse("resetAndDestroy", "use destroy");
+  }
+
+  /** @returns {Connection | undefined} */
+  get [TRANSPORT]() {
+    return this.#connection;
+  }
+  address() {
+    return { ...this[TRANSPORT]?.local };
+  }
+  get localAddress() {
+    return this[TRANSPORT]?.local?.address;
+  }
+  get localFamily() {
+    return this[TRANSPORT]?.local?.family;
+  }
+  get localPort() {
+    return this[TRANSPORT]?.local?.port;
+  }
+  get remoteAddress() {
+    return this[TRANSPORT]?.remote?.address;
+  }
+  get remoteFamily() {
+    return this[TRANSPORT]?.remote?.family;
+  }
+  get remotePort() {
+    return this[TRANSPORT]?.remote?.port;
+  }
+  get bufferSize() {
+    return this.writableLength;
+  }
+  get pending() {
+    return !this[TRANSPORT]?.remote;
+  }
+  get readyState() {
+    if (this.connecting) return "opening";
+    if (this.readable) return this.writable ? "open" : "readOnly";
+    return this.writable ? "writeOnly" : "closed";
+  }
+}
+
+/** @param {any[]} args */
+function connect(...args) {
+  const normalized = normalizeArgs(args);
+  const [options] = normalized;
+  const socket = new Socket(options);
+  if (options.timeout) socket.setTimeout(options.timeout);
+  return socket.connect(normalized);
+}
+
+/** The server's side of a module, which throws when it is used. @param {string} module */
+export const serverOf = (module) =>
+  refusals(module, ["createServer", "Server"], "serve HTTP with node:http");
+
+export default {
+  ...defaults,
+  ...serverOf("net"),
+  ...{ BlockList, connect, isIP, isIPv4, isIPv6, Socket, SocketAddress },
+  createConnection: connect,
+  Stream: Socket,
+};
