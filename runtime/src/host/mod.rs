@@ -11,6 +11,7 @@
 
 pub(crate) mod backends;
 mod config;
+pub(crate) mod console;
 mod define;
 pub(crate) mod engine;
 pub(crate) mod files;
@@ -34,6 +35,8 @@ pub(crate) mod plan;
 #[cfg(feature = "postgres")]
 mod postgres;
 pub(crate) mod preview1;
+#[cfg(feature = "wasi-0-3")]
+pub(crate) mod process;
 pub(crate) mod redis;
 pub(crate) mod scope;
 pub(crate) mod sockets;
@@ -46,6 +49,7 @@ pub(crate) mod stores;
 #[cfg(feature = "wasi-0-3")]
 mod stream;
 pub(crate) mod task;
+mod tls;
 mod trigger_types;
 pub(crate) mod variables;
 pub(crate) mod wasi_2023;
@@ -67,6 +71,8 @@ const MODULES: &[&[Interface]] = &[
     otel::INTERFACES,
     #[cfg(feature = "postgres")]
     postgres::INTERFACES,
+    #[cfg(feature = "wasi-0-3")]
+    process::INTERFACES,
     #[cfg(feature = "redis")]
     redis::INTERFACES,
     spin_http::INTERFACES,
@@ -76,6 +82,7 @@ const MODULES: &[&[Interface]] = &[
     stores::sqlite::INTERFACES,
     stores::unversioned::INTERFACES,
     stores::wasi_key_value::INTERFACES,
+    tls::INTERFACES,
     trigger_types::INTERFACES,
 ];
 

@@ -9,6 +9,7 @@ use wasmtime_wasi::filesystem::WasiFilesystemCtxView;
 use wasmtime_wasi::p2::pipe::MemoryInputPipe;
 use wasmtime_wasi::{WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+use wasmtime_wasi_tls::{WasiTlsCtx, WasiTlsCtxView, WasiTlsView};
 
 use crate::OutputStream;
 use crate::host::files::{Files, FilesView};
@@ -27,6 +28,8 @@ const RANDOM_MAX: u64 = 1 << 20;
 pub(crate) struct State {
     wasi: WasiCtx,
     http: WasiHttpCtx,
+    /// Created on first use.
+    tls: Option<WasiTlsCtx>,
     pub(crate) client: Client,
     pub(crate) early_body: EarlyBody,
     table: ResourceTable,
@@ -34,6 +37,8 @@ pub(crate) struct State {
     files: Files,
     pub(super) descriptors: Descriptors,
     pub(crate) memory: MemoryMeter,
+    #[cfg(feature = "wasi-0-3")]
+    pub(crate) process: Option<Box<super::process::Process>>,
 }
 
 impl State {
@@ -44,12 +49,16 @@ impl State {
         if task.open_stdin {
             wasi.stdin(OpenStdin(task.stops.requested.clone()));
         }
-        let wasi = wasi.args(&task.args).envs(&task.env).stdout(stdout).build();
+        wasi.args(&task.args).envs(&task.env).stdout(stdout);
+        if let Some(console) = &task.extension.console {
+            crate::host::console::attach(&mut wasi, console);
+        }
         let mut table = ResourceTable::new();
         table.set_max_capacity(task.limits.handles as usize);
         Self {
-            wasi,
+            wasi: wasi.build(),
             http: WasiHttpCtx::new(),
+            tls: None,
             client: Client::new(task.clone()),
             early_body: EarlyBody::default(),
             table,
@@ -57,6 +66,8 @@ impl State {
             files: Files::of_task(task),
             descriptors: Descriptors::default(),
             memory: MemoryMeter::new(task.memory.clone()),
+            #[cfg(feature = "wasi-0-3")]
+            process: None,
         }
     }
 
@@ -120,7 +131,8 @@ pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<State> {
         state.memory.set_handle_bytes(handle_bytes(&mut state.table))?;
         #[cfg(feature = "wasi-0-3")]
         {
-            let max = state.task.limits.handles;
+            let of_requests = state.process.as_ref().map_or(0, |it| it.request_handles);
+            let max = state.task.limits.handles.saturating_add(of_requests);
             crate::host::http::note_yield(&mut store);
             crate::host::p3::check_handles(store, max)?;
         }
@@ -135,6 +147,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     let mut linker = Linker::new(engine);
     crate::host::p2::add_to_linker(&mut linker)?;
     lifecycle::add_to_linker(&mut linker)?;
+    crate::host::tls::add_to_linker(&mut linker)?;
     crate::host::add_to_linker(&mut linker)?;
     linker.allow_shadowing(true);
     EarlyBody::add_to_linker(&mut linker)?;
@@ -155,5 +168,12 @@ impl WasiView for State {
 impl WasiHttpView for State {
     fn http(&mut self) -> WasiHttpCtxView<'_> {
         WasiHttpCtxView { ctx: &mut self.http, table: &mut self.table, hooks: &mut self.client }
+    }
+}
+
+impl WasiTlsView for State {
+    fn tls(&mut self) -> WasiTlsCtxView<'_> {
+        let ctx = self.tls.get_or_insert_with(|| crate::host::tls::context(&self.task));
+        WasiTlsCtxView { ctx, table: &mut self.table }
     }
 }

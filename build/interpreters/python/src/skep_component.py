@@ -10,7 +10,7 @@ from typing import Any
 
 from skep_wit import exports
 
-from skep import command, compat, handles, server
+from skep import command, compat, handles, server, tls
 
 # These need a terminal or a display, serve only development, or act when imported.
 OMITTED = {"__main__", "_pyrepl", "antigravity", "curses", "ensurepip", "idlelib", "pydoc_data"}
@@ -63,6 +63,7 @@ def fill_gaps() -> object:
     return filling
 
 
+tls.install()
 with warnings.catch_warnings(action="ignore"):
     for standard in sorted(sys.stdlib_module_names):
         preload(standard)

@@ -6,13 +6,14 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
+use super::TLS_WIT;
 use crate::diagnostics::{Error, Result};
 use crate::perform::Note;
 use crate::plan::JavaScriptApp;
 
 macro_rules! sources {
     ($($name:literal,)*) => {
-        &[$(($name, include_str!(concat!("../../../interpreters/javascript/", $name)))),*]
+        &[$(($name, include_str!(concat!("../../../interpreters/javascript/", $name))),)* TLS_WIT]
     };
 }
 
@@ -23,26 +24,41 @@ pub(super) const SOURCES: &[(&str, &str)] = sources![
     "host/files.js",
     "host/hashes.js",
     "host/http.js",
+    "host/life.js",
     "host/rejections.js",
     "host/scripts.js",
     "host/skep.js",
+    "host/sockets.js",
     "host/tasks.js",
+    "host/ticks.js",
     "host/timers.js",
     "host/unbundled.js",
+    "host/unsupported.js",
     "link.mjs",
     "main.js",
     "native.wat",
     "node/buffer.js",
+    "node/certificates.js",
+    "node/console.js",
     "node/crypto.js",
+    "node/dns.js",
+    "node/events.js",
     "node/http.js",
     "node/inspect.js",
     "node/messages.js",
     "node/modules.js",
+    "node/net.js",
+    "node/os.js",
     "node/path.js",
     "node/process.js",
     "node/server.js",
+    "node/stdio.js",
+    "node/tls.js",
+    "node/upgrade.js",
+    "node/zlib.js",
     "package-lock.json",
     "package.json",
+    "stack.mjs",
     "web/blob.js",
     "web/body.js",
     "web/bytes.js",
@@ -50,6 +66,7 @@ pub(super) const SOURCES: &[(&str, &str)] = sources![
     "web/form.js",
     "web/headers.js",
     "web/idna.js",
+    "web/locale.js",
     "web/pairs.js",
     "web/subtle.js",
     "web/text.js",

@@ -31,6 +31,10 @@ use crate::formats::digest_of;
 use crate::plan::files::Selection;
 use crate::plan::{JavaScriptApp, PythonApp};
 
+/// A source of both interpreters, where their tools look for the packages that they import.
+const TLS_WIT: (&str, &str) =
+    ("wit/deps/skep-tls/client.wit", include_str!("../../../../wit/tls/client.wit"));
+
 /// A built app. Its interpreter and dependencies are read only if the node lacks them.
 pub struct Image {
     pub digest: Digest,

@@ -6,15 +6,16 @@ use std::{fs, io};
 
 use tempfile::TempDir;
 
-use super::{cache, requirements};
+use super::{TLS_WIT, cache, requirements};
 use crate::diagnostics::{Error, Result};
 use crate::perform::{Note, Unchanged};
 use crate::plan::PythonApp;
+use crate::plan::python::Entry;
 use crate::plan::requirements::Requirements;
 
 macro_rules! embed {
     ($($path:literal,)*) => {
-        &[$(($path, include_str!(concat!("../../../interpreters/python/", $path)))),*]
+        &[$(($path, include_str!(concat!("../../../interpreters/python/", $path))),)* TLS_WIT]
     };
 }
 
@@ -37,12 +38,19 @@ pub(super) const SOURCES: &[(&str, &str)] = embed![
     "src/skep/handles.py",
     "src/skep/hashes.py",
     "src/skep/imports.py",
+    "src/skep/life.py",
     "src/skep/loop.py",
     "src/skep/outgoing.py",
     "src/skep/server.py",
+    "src/skep/system.py",
+    "src/skep/terminal.py",
+    "src/skep/threads.py",
     "src/skep/tls.py",
+    "src/skep/tls_session.py",
+    "src/skep/websocket.py",
     "src/skep/wsgi.py",
     "src/skep_component.py",
+    "stack.py",
     "world.wit",
 ];
 
@@ -64,7 +72,11 @@ pub(super) fn prepare(
 ) -> Result<PathBuf> {
     let Requirements { directory, manifest, fallback } = &app.requirements;
     let project: PathBuf = project.join(directory).components().collect();
-    let settings = serde_json::json!({ "app": app.entry.app, "root": app.entry.root }).to_string();
+    let Entry { app: name, root, server } = &app.entry;
+    let settings = serde_json::json!({
+        "app": name, "root": root, "workers": server.workers, "timeout": server.timeout_seconds,
+    });
+    let settings = settings.to_string();
     let installed = cache.join(requirements::cache_key(&project, *manifest, &settings)?);
     if !installed.is_dir() || unchanged == Unchanged::Rebuild {
         note(&match manifest {

@@ -2,9 +2,8 @@
 
 import _threading_local
 import asyncio
-import concurrent.futures
-import contextvars
 import functools
+import getpass
 import hashlib
 import importlib
 import importlib.machinery
@@ -20,7 +19,7 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
-from . import clients, db, handles, hashes, imports, tls, wsgi  # noqa: F401 (`db` must be in the snapshot)
+from . import clients, db, handles, hashes, imports, system, terminal, threads, wsgi  # noqa: F401 (`db` must be in the snapshot)
 from .loop import Loop
 
 # Linked into the interpreter of an app that depends on it.
@@ -31,18 +30,17 @@ def install() -> None:
     """Runs before the snapshot."""
     sysconfig.get_config_vars()
     vars(hashlib).update(pbkdf2_hmac=hashes.pbkdf2_hmac, scrypt=hashes.scrypt)
-    sys.modules["ssl"] = tls
     # These define their HTTPS classes only if `ssl` exists.
     clients.patch_connections(importlib.reload(importlib.import_module("http.client")))
     importlib.reload(importlib.import_module("urllib.request"))
     warnings.filterwarnings("ignore", "urllib3 v2 only supports OpenSSL")
     for module in (asyncio, asyncio.events):
         vars(module).update(new_event_loop=Loop)
-    setattr(concurrent.futures.ThreadPoolExecutor, "submit", submit)
+    threads.install()
+    system.install()
     vars(_threading_local).update(current_thread=wsgi.thread.get)
     vars(threading).update(local=_threading_local.local)
-    # WASI has no file modes or users.
-    vars(os).update(chmod=lambda path, mode, **options: os.stat(path, **options) and None, umask=lambda mask: 0o022)
+    vars(getpass).update(getpass=terminal.getpass)
     vars(socket).update(gethostname=lambda: os.environ.get("HOSTNAME", "localhost"))
     vars(socket).update(getfqdn=lambda name="": name or socket.gethostname())
     sys.meta_path.insert(0, Patcher())
@@ -60,6 +58,7 @@ def start() -> None:
     """Runs in each instance, before the app."""
     handles.restore_weakref()
     random.seed()
+    system.check_zone()
     os.chdir(f"/app/{settings()['root']}")
     # Uploads pass through temporary files, and /tmp is small.
     if os.path.isdir("/var/tmp"):
@@ -81,16 +80,6 @@ def start() -> None:
         stream.reconfigure(encoding="utf-8", errors="backslashreplace", line_buffering=True, write_through=False)
 
 
-def submit(executor: Any, function: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
-    """A thread pool runs each job at once."""
-    future: concurrent.futures.Future[Any] = concurrent.futures.Future()
-    try:
-        future.set_result(contextvars.Context().run(function, *args, **options))
-    except Exception as error:
-        future.set_exception(error)
-    return future
-
-
 def patch_anyio(module: Any) -> None:
     async def run_sync(function: Callable[..., Any], *args: Any, **options: Any) -> Any:
         return await asyncio.get_running_loop().run_in_executor(None, function, *args)
@@ -101,6 +90,7 @@ def patch_anyio(module: Any) -> None:
 PATCHES: dict[str, Callable[[Any], None]] = {
     "anyio.to_thread": patch_anyio,
     "httpx": clients.patch_httpx,
+    "sentry_sdk.worker": threads.patch_sentry,
     "urllib3.connection": clients.patch_connections,
 }
 
