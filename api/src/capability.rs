@@ -11,6 +11,9 @@
 
 /// The node runs images with several components, with files, or with imports beyond core WASI.
 pub const APPS: &str = "apps";
+/// The node connects a command in the context of a service to its user.
+#[doc(hidden)]
+pub const COMMANDS: &str = "commands";
 /// The node applies a service's [connection settings](crate::ConnectionSettings).
 pub const CONNECTIONS: &str = "connections";
 /// The node reports the CPU load of its tasks.
@@ -91,6 +94,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (STANDBY, 6),
     (TEMPLATES, 4),
     (CPU_LOAD, 4),
+    (COMMANDS, 7),
     (CONNECTIONS, 7),
     (PACKED_ITEMS, 4),
     (IDLE_STOP, 6),

@@ -55,6 +55,14 @@ pub struct GrantExtension {
     /// How long a handler of those triggers may run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_timeout: Option<std::time::Duration>,
+    /// The option `stall_timeout`, if the service states it.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall_timeout: Option<std::time::Duration>,
+    /// The option `workers`, if the service states it.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workers: Option<u32>,
     /// Whether the task can publish MQTT messages, and has no other replica to share client IDs with.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_only_publisher: bool,
@@ -73,6 +81,9 @@ pub struct GrantExtension {
     /// The task's part in its slot, if the node keeps that running while it is offline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slot: Option<Box<crate::SlotGrant>>,
+    /// Whether the task is a command that runs only while its user is connected to it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_attached: bool,
 }
 
 /// The files of a task that its node renders as Go templates.

@@ -8,7 +8,7 @@ use protox::prost_reflect::{DescriptorPool, MessageDescriptor};
 
 /// Messages with a field that holds a secret: their `Debug` is written by hand in
 /// `src/redact.rs`, so that no debug print shows one.
-const NO_DERIVED_DEBUG: [&str; 24] = [
+const NO_DERIVED_DEBUG: [&str; 26] = [
     "skep.v1.SecretSpec",
     "skep.v1.StoreReport",
     "skep.v1.ComponentSpec",
@@ -33,6 +33,8 @@ const NO_DERIVED_DEBUG: [&str; 24] = [
     "skep.v1.RotateRequest",
     "skep.v1.RestoreSwarmRequest",
     "skep.v1.InvitationToken",
+    "skep.v1.CommandInput",
+    "skep.v1.CommandText",
 ];
 
 /// The messages and enums of Skep 0.4.0, which programs may build field by field. It never changes.

@@ -46,7 +46,7 @@ pub(crate) use rollout::Rollout;
 pub(crate) use route::{Maintenance, Route};
 pub(crate) use service::{
     Counts, Health, LogFlags, Logs, Options, Restart, Service, ServiceCreate, ServiceRollout,
-    ServiceScalars, ServiceUpdate, Waiting,
+    ServiceRun, ServiceScalars, ServiceUpdate, Waiting,
 };
 pub(crate) use stack::{ComposeFiles, Dialect, NameFiles, Stack, StackDeploy, StackName};
 pub(crate) use store::{RestoreStore, Store, StoreSet, StoreSql};

@@ -1,8 +1,11 @@
 //! `skep run`: runs one attached job, forwarding its output and exit code.
 
+pub(crate) mod in_service;
+mod terminal;
+
 use std::time::Duration;
 
-use skep_api::{Task, TaskCause, TaskState};
+use skep_api::{STACK_LABEL, Service, Task, TaskCause, TaskState};
 use skep_wire::pb;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -27,6 +30,11 @@ pub(crate) async fn run(client: &Client, args: args::Run) -> CliResult<()> {
     "replicated-job".clone_into(&mut job.mode);
     job.scalars.restart.restart_condition = Some("none".to_owned());
     let id = service::submit(client, &job).await?;
+    let interruption = interruption()?;
+    // The job runs whether or not this can be found out.
+    if let Ok(Some(notice)) = missing_context(client, &id).await {
+        out::note(&notice);
+    }
     if job.waiting.detach {
         return out::line(&id);
     }
@@ -37,13 +45,9 @@ pub(crate) async fn run(client: &Client, args: args::Run) -> CliResult<()> {
                 .hint(format!("it keeps running; `skep service rm {id}` stops it"))
                 .code(progress::CODE_TIMEOUT));
         }
-        _ = tokio::signal::ctrl_c() => {
+        signal = interruption => {
             kill(client, &id).await?;
-            Err(CliError::silent(CODE_INTERRUPTED))
-        }
-        Some(()) = async { signal(SignalKind::terminate()).ok()?.recv().await } => {
-            kill(client, &id).await?;
-            Err(CliError::silent(CODE_TERMINATED))
+            Err(signal)
         }
     };
     // A task that never ran would be retried.
@@ -52,6 +56,40 @@ pub(crate) async fn run(client: &Client, args: args::Run) -> CliResult<()> {
         client.control().remove_service(pb::ByName { name: id }).await?;
     }
     end_as(&ended?)
+}
+
+/// Catches Ctrl-C and SIGTERM from now on. The future gives the exit for the first of them.
+fn interruption() -> CliResult<impl Future<Output = CliError>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    Ok(async move {
+        CliError::silent(tokio::select! {
+            _ = interrupt.recv() => CODE_INTERRUPTED,
+            _ = terminate.recv() => CODE_TERMINATED,
+        })
+    })
+}
+
+/// The notice for a job with the image of a service, whose data the user may expect it to have.
+async fn missing_context(client: &Client, job: &str) -> CliResult<Option<String>> {
+    let rows = client.control().list_services(pb::ListRequest::default()).await?.into_inner();
+    let services = rows.services.into_iter().map(|row| row.service.unwrap_or_default());
+    let services = services.map(Service::try_from).collect::<Result<Vec<_>, _>>()?;
+    let Some(job) = services.iter().find(|it| it.id.to_string() == job) else { return Ok(None) };
+    // The same image can have several names.
+    let image = |of: &Service| of.spec.task.component.image.rsplit('@').next().map(str::to_owned);
+    // A job that names its stack has that stack's stores, on purpose.
+    let is_apart = !job.spec.labels.contains_key(STACK_LABEL);
+    // Other jobs of `skep run` belong to no stack.
+    let is_app = |it: &Service| !it.spec.mode.is_job() || it.spec.labels.contains_key(STACK_LABEL);
+    let users = services.iter().filter(|it| is_apart && is_app(it) && image(it) == image(job));
+    let first = users.min_by_key(|it| (it.spec.mode.is_job(), &it.spec.name));
+    Ok(first.map(|it| &it.spec.name).map(|name| {
+        format!(
+            "WARNING: this job does not get the stores, variables, secrets or volumes of the \
+             service {name}; for those, use `skep service run {name} COMMAND`"
+        )
+    }))
 }
 
 /// Kills the job's tasks.

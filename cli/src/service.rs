@@ -36,6 +36,7 @@ pub(crate) async fn run(client: &Client, verb: args::Service) -> CliResult<()> {
         args::Service::Ps { watch: true, list, services } => watch(client, &list, &services).await,
         args::Service::Inspect(inspect) => show(client, &inspect).await,
         args::Service::Logs { logs, nodes } => logs::run(client, &logs, &nodes).await,
+        args::Service::Run(command) => Box::pin(crate::run::in_service::run(client, command)).await,
         args::Service::Scale { waiting, scales } => scale::run(client, waiting, &scales).await,
         args::Service::Update(update) => self::update(client, &update).await,
         args::Service::Restart { waiting, services } => restart(client, &services, waiting).await,

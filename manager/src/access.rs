@@ -75,6 +75,8 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
     rule("/skep.v1.RetainedLogs/HoldLogs", &[Manager, Worker]),
     rule("/skep.v1.RetainedLogs/", &[User]),
+    rule("/skep.v1.Commands/AttachCommand", &[Manager, Worker]),
+    rule("/skep.v1.Commands/", &[User]),
     rule("/skep.v1.Rollouts/", &[User]),
     rule("/skep.v1.Sources/", &[User]),
     rule("/skep.v1.Routes/", &[User]),
@@ -150,6 +152,8 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
         "DeployStack", "RemoveStack",
     ]),
+    // An operator could create the same job.
+    (Operator, Scope::Stack, "/skep.v1.Commands/", &["RunCommand"]),
     (Operator, Scope::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
     (Viewer, Scope::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
     (Viewer, Scope::Stack, "/skep.v1.Invitations/", &["PreviewInvitation", "AcceptInvitation"]),

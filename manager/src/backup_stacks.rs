@@ -28,6 +28,7 @@ fn request(view: &View, stack: &str) -> pb::DeployStackRequest {
     let secrets = view.secrets().filter(|it| is_part(&it.meta, &it.spec.labels));
     let configs = view.configs().filter(|it| is_part(&it.meta, &it.spec.labels));
     let services = view.services().filter(|it| is_part(&it.meta, &it.spec.labels));
+    let services = services.filter(|it| !skep_manager_core::is_command_job(&it.spec));
     let components = || services.clone().map(|it| &it.spec.task.component);
     let mut current = newest(secrets.clone().map(|it| (&it.meta, &it.spec.name, &it.spec.labels)));
     current.extend(components().flat_map(|it| &it.secrets).map(|it| &it.name));

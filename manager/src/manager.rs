@@ -246,6 +246,7 @@ impl Manager {
             .add_service(pb::backups_server::BackupsServer::new(backups))
             .add_service(pb::backup_broker_server::BackupBrokerServer::new(self.backups.clone()))
             .add_service(self.stacks_server())
+            .add_service(self.control.commands_server())
             .add_service(pb::tenants_server::TenantsServer::new(tenants))
             .add_service(self.dispatcher_server())
             .add_service(self.dispatcher.reports_server())

@@ -51,6 +51,7 @@ pub use confined::{
     ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
     Tenants, run_confined_if_asked,
 };
+pub use host::console::Console;
 pub use host::engine::capacity::ProcessLimits;
 pub use host::files::{
     FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, PathStat, Space, TaskFile,
@@ -96,5 +97,7 @@ pub use trigger::http::{
     Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, UploadWatch, Visit,
     end_with_grpc_status, http_server,
 };
+#[doc(hidden)]
+pub use trigger::http::{is_websocket_handshake, set_websocket_headers};
 pub use trigger::load::RequestCounts;
 pub use trigger::trigger_names;

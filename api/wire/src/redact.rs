@@ -53,6 +53,28 @@ impl fmt::Debug for pb::InvitationToken {
     }
 }
 
+impl fmt::Debug for pb::CommandInput {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { start, data, is_received } = self;
+        f.debug_struct("CommandInput")
+            .field("start", start)
+            .field("data", &hidden(data.as_deref()))
+            .field("is_received", is_received)
+            .finish()
+    }
+}
+
+/// A command may print what it has read.
+impl fmt::Debug for pb::CommandText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { stderr, data } = self;
+        f.debug_struct("CommandText")
+            .field("stderr", stderr)
+            .field("data", &Hidden(data.len()))
+            .finish()
+    }
+}
+
 impl fmt::Debug for pb::StoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { disk_key, stores } = self;

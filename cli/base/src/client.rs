@@ -14,6 +14,7 @@ use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
 use skep_wire::pb::backups_client::BackupsClient;
 use skep_wire::pb::calendar_client::CalendarClient;
 use skep_wire::pb::certificates_client::CertificatesClient;
+use skep_wire::pb::commands_client::CommandsClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::enrolment_client::EnrolmentClient;
 use skep_wire::pb::invitations_client::InvitationsClient;
@@ -213,6 +214,10 @@ impl Client {
 
     pub fn web_ui(&self) -> WebUiClient<Way> {
         WebUiClient::new(self.way())
+    }
+
+    pub fn commands(&self) -> CommandsClient<Way> {
+        CommandsClient::new(self.way())
     }
 
     pub fn rollouts(&self) -> RolloutsClient<Way> {

@@ -37,6 +37,11 @@ pub(crate) enum Service {
         #[arg(long = "node", value_name = "NODE")]
         nodes: Vec<String>,
     },
+    /// Run a command with a service's image, variables, secrets, stores, networks and volumes
+    ///
+    /// The command gets standard input, and its exit code is returned. It publishes no ports, and
+    /// is removed when it ends or is interrupted.
+    Run(ServiceRun),
     /// Set the number of replicas of services
     Scale {
         #[command(flatten)]
@@ -80,6 +85,19 @@ pub(crate) enum Service {
     /// Remove services
     #[command(visible_alias = "remove")]
     Rm(Names),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceRun {
+    /// Set an additional environment variable (repeatable)
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    pub(crate) env: Vec<String>,
+    /// Node to run on (default: that of the service's first task, or of its volumes)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// The service, then the command and its arguments. Options for Skep go before the service
+    #[arg(required = true, trailing_var_arg = true, num_args = 2.., value_names = ["SERVICE", "COMMAND"])]
+    pub(crate) words: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]

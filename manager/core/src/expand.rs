@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use skep_api::{FileTemplates, ServiceSpec, Task};
 
+use crate::admit::RunOf;
 use crate::node_labels::LABEL_BYTES_MAX;
 use crate::store::View;
 
@@ -56,6 +57,14 @@ impl<'a> Context<'a> {
             // The slot of a global service is a node's ID.
             task_slot: task.slot.to_string(),
         }
+        .for_spec(spec)
+    }
+
+    /// Gives the job of a command the values of its service, and so the same volumes and variables.
+    pub(crate) fn for_spec(self, spec: &'a ServiceSpec) -> Self {
+        let Some(RunOf { service, name, slot }) = RunOf::of(spec) else { return self };
+        let (service_id, task_slot) = (service.to_string(), slot.to_owned());
+        Self { service_id, service_name: name, task_slot, ..self }
     }
 
     /// The templated files at `paths`, with these values as the data that a node renders them with.

@@ -187,7 +187,7 @@ impl StoreName {
         let current = view.spec_settings(service.id, service.spec_version)?;
         let is_owner = match stack(service, current) {
             Some(stack) => stack == self.owner,
-            None => self.owner.strip_prefix(LONE) == Some(&service.spec.name),
+            None => self.owner.strip_prefix(LONE) == Some(lone_name(&service.spec)),
         };
         let may_open = |settings: &&ServiceSettings| {
             let is_per_node = per_node::is_per_node(settings, &self.label);
@@ -451,7 +451,12 @@ fn stack_label(settings: &ServiceSettings) -> Option<&str> {
 }
 
 fn owner(stack: Option<&str>, spec: &ServiceSpec) -> String {
-    stack.map_or_else(|| format!("{LONE}{}", spec.name), str::to_owned)
+    stack.map_or_else(|| format!("{LONE}{}", lone_name(spec)), str::to_owned)
+}
+
+/// A command has the stores of its service.
+fn lone_name(spec: &ServiceSpec) -> &str {
+    crate::admit::RunOf::of(spec).map_or(&spec.name, |origin| origin.name)
 }
 
 fn task_owner(view: &View, task: &Task) -> Option<String> {
@@ -461,7 +466,7 @@ fn task_owner(view: &View, task: &Task) -> Option<String> {
         Some(service) => owner(stack(service, &view.service_settings(service)), spec),
         // Only the spec of a removed service is left. A stack-scoped credential cannot forge the
         // label, but can leave it out of a service named `STACK_...`.
-        None if spec.name.contains('_') => stack_label(settings)?.to_owned(),
+        None if lone_name(spec).contains('_') => stack_label(settings)?.to_owned(),
         None => owner(stack_label(settings), spec),
     })
 }

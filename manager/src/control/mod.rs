@@ -8,6 +8,7 @@ mod authorized;
 mod backup;
 mod calendar;
 mod certificates;
+mod commands;
 mod continuous_backup;
 mod dates;
 mod enrolment;
@@ -85,6 +86,7 @@ struct Inner {
     /// Held from admission to commit in a swarm with tenants, so that quotas count every write.
     write_lock: Arc<tokio::sync::Mutex<()>>,
     accept_rates: Arc<hosting::AcceptRates>,
+    commands: Arc<commands::Sessions>,
 }
 
 impl Control {
@@ -108,6 +110,7 @@ impl Control {
             caller: None,
             write_lock: Arc::default(),
             accept_rates: Arc::default(),
+            commands: Arc::default(),
         }))
     }
 

@@ -69,7 +69,7 @@ pub(super) enum ToChild {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Command {
     Request(Box<RequestHead>, SocketAddr),
-    Serve { peer: SocketAddr, is_health_check: bool },
+    Serve { peer: SocketAddr, is_health_check: bool, is_forwarded: bool },
     RunAgain(Vec<String>),
     Stop(Duration),
     UpdateTriggers(Box<TriggerGrant>),
@@ -83,6 +83,8 @@ pub(super) struct TaskSpec {
     #[serde(with = "LimitsDef")]
     pub(super) limits: Limits,
     pub(super) open_stdin: bool,
+    /// Set if it has a console: which of its streams are terminals.
+    pub(super) terminals: Option<[bool; 3]>,
     pub(super) instance_reuse: Option<bool>,
     /// The grant's extension, as JSON.
     pub(super) extension: String,
@@ -151,12 +153,16 @@ pub(crate) enum Call {
         bytes: u64,
     },
     Backend(BackendCall),
+    /// The next piece of the console's input.
+    ReadInput,
 }
 
 /// What a process reports about a task.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Event {
     Line(OutputStream, Blob),
+    /// For its console.
+    Output(OutputStream, Blob),
     Status(Status),
     Ended(Ending),
     /// Its interpreter has loaded the app.

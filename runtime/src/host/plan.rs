@@ -43,6 +43,9 @@ pub struct PlanExtension {
     pub telemetry: Option<Arc<dyn crate::Telemetry>>,
     /// The inputs of each file that was rendered from a template, by its index in [`Plan::files`].
     pub template_inputs: BTreeMap<usize, TemplateInputs>,
+    /// The standard streams of a command that a user is attached to, instead of the log.
+    #[doc(hidden)]
+    pub console: Option<Arc<dyn crate::Console>>,
 }
 
 /// The values that a template read, and that its output may therefore reveal.

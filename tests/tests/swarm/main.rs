@@ -7,6 +7,7 @@
 mod addresses;
 mod backups;
 mod client_push;
+mod chat;
 mod clocks;
 mod compiled;
 mod device_recovery;
@@ -38,6 +39,7 @@ mod replicated_stores;
 mod retained_logs;
 mod routes;
 mod secrets;
+mod service_run;
 mod sick_links;
 mod slow_link;
 mod staying;

@@ -1,5 +1,6 @@
 //! The life cycle of the tasks on this node.
 
+mod attachment;
 pub(crate) mod confined;
 pub(crate) mod engine;
 pub(crate) mod fetch;

@@ -145,6 +145,7 @@ struct Prepared {
     ready: Box<dyn Ready>,
     files: plan::Files,
     dirs: Vec<PlanDir>,
+    attachment: Option<super::attachment::Attachment>,
 }
 
 /// An event from a task's background futures.
@@ -534,7 +535,7 @@ async fn prepare<E: Engine>(
     preparing: Arc<Preparing>,
     task: Assignment,
     files: plan::Files,
-    GrantExtension { volume_labels, tenant, storage, .. }: GrantExtension,
+    GrantExtension { volume_labels, tenant, storage, is_attached, .. }: GrantExtension,
 ) -> Result<Prepared, Error> {
     engine.fetch(&task, &storage).await?;
     let mut is_repaired = false;
@@ -549,6 +550,7 @@ async fn prepare<E: Engine>(
         }
         is_repaired = true;
     };
+    let attachment = if is_attached { Some(engine.attach(&task).await?) } else { None };
     let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
     let dirs = tokio::task::spawn_blocking(move || {
         volumes.claim(task.task, &task.grant.dirs, &storage)?;
@@ -558,7 +560,7 @@ async fn prepare<E: Engine>(
     })
     .await;
     let dirs = dirs.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
-    Ok(Prepared { ready, files, dirs })
+    Ok(Prepared { ready, files, dirs, attachment })
 }
 
 fn refused(error: Error, conditions: &NodeConditions) -> Run {

@@ -10,6 +10,7 @@ mod action;
 mod audit;
 pub(crate) mod authority;
 mod automation;
+mod command;
 mod config;
 mod connections;
 mod current_version;
@@ -52,6 +53,8 @@ pub use self::audit::{note_action, note_deed, note_scoped_deed};
 pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
+pub(crate) use self::command::RunOf;
+pub use self::command::{CommandJob, CommandRequest, admit_command, is_command_job};
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
 pub use self::current_version::rotation_warnings;
 pub use self::exposure::{

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skep_api::{Error, ErrorCode, Result};
 
 /// A DNS label's length.
-const DNS_NAME_MAX: usize = 63;
+pub(super) const DNS_NAME_MAX: usize = 63;
 /// Swarm's limit for the names of secrets and configs.
 const FILE_NAME_MAX: usize = 64;
 

@@ -123,6 +123,8 @@ fn take_over(
         versions.iter().filter_map(|old| Replacement::new(old.key, key, &name)).collect();
     let uses = |spec: &ServiceSpec| version::references(&spec.task.component).any(is_version);
     let mut users = Vec::from_iter(view.services().filter(|it| live::needs(view, it, &uses)));
+    // A running command keeps the version that it started with.
+    users.retain(|service| !super::is_command_job(&service.spec));
     users.sort_by_key(|service| &service.spec.name);
     for service in &users {
         let (called, spec) = (&service.spec.name, rotation::rotated(&service.spec, &replacements));

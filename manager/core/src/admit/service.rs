@@ -151,6 +151,7 @@ pub(super) fn draft_update(
     service: &Service,
     mut spec: ServiceSpec,
 ) -> Result<Vec<Change>> {
+    super::command::expect_no_command(&service.spec)?;
     if spec.name != service.spec.name {
         let message = "renaming services is not supported";
         return Err(Error::new(ErrorKind::Unimplemented, message));

@@ -390,6 +390,8 @@ impl Deploy {
         let mut gone: Vec<_> = view
             .stack_services(&self.stack)
             .filter(|service| !kept.contains(&service.spec.name.to_lowercase()))
+            // A running command is in no file, and ends only with the whole stack.
+            .filter(|service| kept.is_empty() || !super::is_command_job(&service.spec))
             .map(|service| (service.spec.name.clone(), service.id))
             .collect();
         gone.sort();

@@ -30,8 +30,11 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.idle_stop_grace = super::finish::idle_stop_grace(view, task);
     extension.triggers = crate::triggers::grant(view, task).map(Box::new);
     extension.event_timeout = settings.event_timeout;
+    extension.stall_timeout = settings.stall_timeout;
+    extension.workers = settings.workers;
     extension.reports_requests = crate::rollout::failed_requests::is_reported(view, task);
     extension.slot = crate::owned_slot::grant(view, task).map(Box::new);
+    extension.is_attached = settings.command_of.is_some();
     let swarm = view.swarm_settings();
     extension.strict_imports = swarm.strict_imports;
     let workload = crate::rollout::workload(view, task);
@@ -49,6 +52,8 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
 
 fn is_only_replica(view: &View, task: &Task) -> bool {
     view.service(task.service).is_some_and(|service| match service.spec.mode {
+        // It runs beside the tasks of its service.
+        _ if view.service_settings(service).command_of.is_some() => false,
         Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent == 1,
         _ => view.replicas(service).is_some_and(|replicas| replicas <= 1),
     })

@@ -22,11 +22,12 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
     let has_mounts = view.task_settings(task).is_some_and(|it| !it.mounts.is_empty());
     grant.stack = (!stack.is_empty() && has_mounts).then(owner);
     grant.tenant = tenant.map(Tenant::storage);
-    grant.has_scoped_volumes = grant.stack.is_some()
-        && tenant.is_none()
-        && view.get::<ScopedVolumes>(&service.id.to_string()).is_some();
-    grant.needs_image_proof = is_incomplete(&component.image)
-        && view.get::<ScopedImage>(&service.id.to_string()).is_some();
+    // The limits of a service also apply to a command that an administrator runs in it.
+    let key = view.service_settings(service).command_of.unwrap_or(service.id).to_string();
+    grant.has_scoped_volumes =
+        grant.stack.is_some() && tenant.is_none() && view.get::<ScopedVolumes>(&key).is_some();
+    grant.needs_image_proof =
+        is_incomplete(&component.image) && view.get::<ScopedImage>(&key).is_some();
     grant.has_foreign_image_name =
         grant.needs_image_proof && !owns_image_name(view, stack, &component.image);
     let own = pinned_digest(&component.image);

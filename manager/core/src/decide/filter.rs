@@ -59,6 +59,7 @@ impl Filter {
             (capability::ROUTES, !view.routes_of(task.service).is_empty()),
             (capability::TENANTS, view.tenant_of_service(task.service).is_some()),
             (capability::EVENT_TIMEOUT, settings.is_some_and(|it| it.event_timeout.is_some())),
+            (capability::COMMANDS, settings.is_some_and(|it| it.command_of.is_some())),
             (capability::CPU_LOAD, scales_on_cpu),
             (capability::LLM, settings.is_some_and(|it| it.llm.is_some())),
             (capability::REPLICATED_STORES, crate::replication::requires_replication(view, task)),

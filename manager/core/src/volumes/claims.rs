@@ -228,7 +228,7 @@ fn mounted_by(view: &View, service: &Service, spec: &ServiceSpec) -> BTreeSet<(S
                 task_name: format!("{}.{}", spec.name, service.id),
                 task_slot: if is_numbered { ANY_SLOT.to_string() } else { node.id.to_string() },
             };
-            names.extend(expand(source, &context).map(|name| (name, is_declared)));
+            names.extend(expand(source, &context.for_spec(spec)).map(|name| (name, is_declared)));
         }
     }
     names

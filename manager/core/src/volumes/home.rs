@@ -91,10 +91,12 @@ impl Mounts<'_> {
 /// Records the homes of these slots.
 pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> Vec<Change> {
     let mut changes = Vec::new();
+    // A command only visits the volumes of its service.
+    let has_home = |it: &&Service| has_volumes(&it.spec) && !crate::is_command_job(&it.spec);
     let mut current: Option<(Id<Service>, Option<&Service>)> = None;
     for &(id, slot) in slots.iter().filter(|(_, slot)| slot.node().is_none()) {
         if current.is_none_or(|(known, _)| known != id) {
-            current = Some((id, view.service(id).filter(|service| has_volumes(&service.spec))));
+            current = Some((id, view.service(id).filter(has_home)));
         }
         let Some((_, Some(service))) = current else { continue };
         let key = key(&service.spec.name, slot);

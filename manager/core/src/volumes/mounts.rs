@@ -33,7 +33,7 @@ impl<'a> Mounts<'a> {
         Some(Self::new(view, (task.service, task.slot), spec, stack))
     }
 
-    pub(super) fn new(
+    pub(crate) fn new(
         view: &'a View,
         (service, slot): (Id<Service>, Slot),
         spec: &'a ServiceSpec,
@@ -98,6 +98,7 @@ impl<'a> Mounts<'a> {
             task_name: String::new(),
             task_slot: self.slot.to_string(),
         }
+        .for_spec(self.spec)
     }
 }
 

@@ -20,7 +20,7 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 impl Control {
-    /// Deletes what is due whenever this manager is the leader, until `stop`.
+    /// Deletes what is due, and abandoned commands, whenever this manager is the leader, until `stop`.
     pub(crate) async fn delete_expired(
         self,
         mut term: watch::Receiver<Option<u64>>,
@@ -31,6 +31,7 @@ impl Control {
                 let is_leader = term.borrow_and_update().is_some();
                 tokio::select! {
                     () = self.0.keep_deleting(), if is_leader => {}
+                    never = self.0.keep_removing_commands(), if is_leader => match never {},
                     changed = term.changed() => if changed.is_err() {
                         return;
                     },

@@ -1,6 +1,7 @@
 //! The confined process. Its standard input is the socket to the daemon, and it exits when that closes.
 
 mod client;
+mod console;
 mod network;
 mod task;
 

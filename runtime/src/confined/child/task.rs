@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::client::{Client, read_exact};
+use super::console::Proxy;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::{
     Command, Directory, Ending, Event, MountSource, MountSpec, PartSpec, Status, TaskSpec,
@@ -84,7 +85,9 @@ async fn start(
     };
     let daemon: Arc<dyn Daemon> = Arc::new(client);
     let kind = |serves| if serves { WorkloadKind::Http } else { WorkloadKind::Command };
+    let console = |terminals| Arc::new(Proxy { client, control: control.clone(), terminals }) as _;
     let mut extension = PlanExtension {
+        console: spec.terminals.map(console),
         grant: GrantExtension::decode(spec.extension.as_bytes())?,
         template_inputs: spec.template_inputs,
         interpreter: spec.interpreter_serves.map(kind),
@@ -187,9 +190,10 @@ fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
                 stream.while_open(pin!(respond(visit, head, peer, &stream))).await;
             });
         }
-        Command::Serve { peer, is_health_check } => {
+        Command::Serve { peer, is_health_check, is_forwarded } => {
             let Ok(visit) = sandbox.enter() else { return };
             let visit = if is_health_check { visit.for_health_check() } else { visit };
+            let visit = if is_forwarded { visit.forwarded() } else { visit };
             tokio::spawn(visit.serve(relay::pipe(stream, ()), peer));
         }
         Command::RunAgain(args) => {

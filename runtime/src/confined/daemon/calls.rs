@@ -32,6 +32,7 @@ const ITEM_COST: usize = 96;
 /// What the daemon holds on behalf of a task.
 pub(super) struct Host {
     pub(super) network: Arc<dyn Network>,
+    pub(super) console: Option<Arc<dyn crate::Console>>,
     pub(super) spaces: Vec<Arc<Space>>,
     pub(super) sockets: Semaphore,
     pub(super) reserved_bytes: u64,
@@ -97,6 +98,7 @@ impl Run {
                 stream.send(&space.take(bytes).await.is_ok());
             }
             Call::Backend(call) => self.backends.serve(call, stream).await,
+            Call::ReadInput => stream.send(&Blob(self.host.console.as_ref()?.read().await)),
         }
         None
     }

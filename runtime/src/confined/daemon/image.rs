@@ -193,6 +193,7 @@ impl Launch {
             cwd,
             limits,
             open_stdin,
+            terminals: extension.console.as_ref().map(|console| console.terminals()),
             instance_reuse,
             extension: serde_json::to_string(&extension.grant).expect("all map keys are strings"),
             interpreter_serves: extension.interpreter.map(WorkloadKind::takes_requests),
@@ -205,6 +206,7 @@ impl Launch {
         let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);
         let host = Arc::new(Host {
             network,
+            console: extension.console.clone(),
             spaces,
             sockets: Semaphore::new(sockets.min(Semaphore::MAX_PERMITS)),
             reserved_bytes: extension.grant.reserved_memory_bytes,

@@ -216,6 +216,7 @@ impl Task {
                 Ok(Some(Event::Line(stream, Blob(text)))) => {
                     tenant.log(&*self.launch.output, (stream, &text), &mut noticed);
                 }
+                Ok(Some(Event::Output(stream, Blob(bytes)))) => self.show(stream, &bytes).await,
                 Ok(Some(Event::Status(status))) => {
                     let served = status.stats().requests.served;
                     let before = std::mem::replace(&mut self.state.lock().status, status);
@@ -231,6 +232,16 @@ impl Task {
             }
         }
         Some(())
+    }
+
+    /// Passes output to the console. A user who does not read it cannot keep the task from stopping.
+    async fn show(&self, stream: crate::OutputStream, bytes: &[u8]) {
+        let Some(console) = &self.launch.extension.console else { return };
+        tokio::select! {
+            biased;
+            () = console.writable() => console.write(stream, bytes),
+            () = self.unsent.wait() => {}
+        }
     }
 
     fn unload_if_idle(&self) -> bool {

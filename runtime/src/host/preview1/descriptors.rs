@@ -181,11 +181,16 @@ impl Call<'_> {
     }
 
     pub(super) fn describe(&mut self, fd: u32, out: u32) -> Result {
+        let terminals = self.state.task().extension.console.as_ref().map(|it| it.terminals());
+        // C libraries take a character device for a terminal, so other streams have no type.
+        let stream = match terminals.and_then(|all| all.get(fd as usize).copied()) {
+            Some(true) => DescriptorType::CharacterDevice,
+            _ => DescriptorType::Unknown,
+        };
         let descriptor = self.state.descriptors.get(fd)?;
-        // A stream has no type: C libraries would take a character device for a terminal.
         let (kind, base, inherited) = match &descriptor.object {
-            Object::Input(_) => (DescriptorType::Unknown, rights::STREAM | rights::READ, 0),
-            Object::Output(_) => (DescriptorType::Unknown, rights::STREAM | rights::WRITE, 0),
+            Object::Input(_) => (stream, rights::STREAM | rights::READ, 0),
+            Object::Output(_) => (stream, rights::STREAM | rights::WRITE, 0),
             Object::Port(port) => {
                 (DescriptorType::CharacterDevice, rights::STREAM | port.rights, 0)
             }

@@ -6,12 +6,15 @@
 //! - `write PATH TEXT`: a whole file; `append PATH TEXT`: at its end;
 //! - `rm PATH`, `mkdir PATH`;
 //! - `env NAME`: a variable; `args`: how many arguments there are;
+//! - `ask PROMPT`: a line of standard input; `copy`: all of it, and its length;
+//! - `tty`: whether standard input and output are terminals; `hide`: turns the terminal's echo off;
+//! - `fail`: exits with 1;
 //! - `wait`: blocks until the task is stopped.
 //!
 //! A failed action prints `act PATH: error: KIND` and the next one runs, since tests also check refusals.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 fn main() {
@@ -21,6 +24,21 @@ fn main() {
         let (on, result) = match act.as_str() {
             "args" => (String::new(), Ok(std::env::args().count().to_string())),
             "wait" => wait(),
+            "fail" => std::process::exit(1),
+            "ask" => {
+                let prompt = next();
+                let result = ask(&prompt);
+                (prompt, result)
+            }
+            "copy" => {
+                let copied = io::copy(&mut io::stdin(), &mut io::stdout());
+                (String::new(), copied.map(|len| len.to_string()))
+            }
+            "tty" => {
+                let (input, output) = (io::stdin().is_terminal(), io::stdout().is_terminal());
+                (String::new(), Ok(format!("{input} {output}")))
+            }
+            "hide" => (String::new(), io::stderr().write_all(b"\x1b[12h").map(|()| String::new())),
             "ls" | "cat" | "sum" | "rm" | "mkdir" | "env" => {
                 let path = next();
                 let result = read(&act, &path);
@@ -61,6 +79,12 @@ fn write(act: &str, path: &str, text: &str) -> io::Result<String> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     Ok(format!("{} bytes", text.len()))
+}
+
+fn ask(prompt: &str) -> io::Result<String> {
+    print!("{prompt}");
+    io::stdout().flush()?;
+    io::stdin().lines().next().unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
 }
 
 fn list(path: &str) -> io::Result<String> {

@@ -42,6 +42,8 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Calendar", "AcceptTime"),
     (Closed, "Certificates", "RenewCertificate"),
     (Filtered, "Certificates", "GetLocalCa"),
+    (Closed, "Commands", "AttachCommand"),
+    (Owned, "Commands", "RunCommand"),
     (Closed, "Control", "UpdateCluster GetJoinTokens RotateJoinToken GetUnlockKey RotateUnlockKey
         RotateRootCa Backup UpdateNode RemoveNode CreateAccess ListAccesses RemoveAccess ListDeeds"),
     (Owned, "Control", "CreateService UpdateService RemoveService GetService Explain GetTask KillTask
@@ -234,6 +236,11 @@ impl Own {
             "AcceptInvitation" => {
                 let token = pb::InvitationToken { text: name };
                 message!(AcceptInvitationRequest { token: token, name: "new", proof: [1; 32] })
+            }
+            "RunCommand" => {
+                let mut start = pb::CommandStart::default();
+                (start.service, start.args) = (name, vec!["args".to_owned()]);
+                message!(CommandInput { start: start })
             }
             "RollbackStack" => {
                 message!(RollbackStackRequest { stack: "ann", remove: [name] })

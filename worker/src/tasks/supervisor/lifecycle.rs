@@ -65,12 +65,16 @@ impl<E: Engine> Supervisor<E> {
         let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
             return;
         };
-        let Some(Prepared { ready, files, dirs }) = entry.prepared.take() else { return };
+        let Some(Prepared { ready, files, dirs, attachment }) = entry.prepared.take() else {
+            return;
+        };
         let kind = ready.kind();
         let tracer = self.parts.tracer.as_ref();
         let granted = self.wanted.extension(id).unwrap_or_default();
         let opened = self.parts.serial_ports.claim(&granted.devices).and_then(|claims| {
-            Ok((claims, health_of(task, kind)?, self.parts.logs.output(task, tracer)?))
+            let logged = || self.parts.logs.output(task, tracer);
+            let output = attachment.as_ref().map_or_else(logged, |user| user.output(kind));
+            Ok((claims, health_of(task, kind)?, output?))
         });
         let (claims, health, output) = match opened {
             Ok(opened) => opened,
@@ -91,6 +95,7 @@ impl<E: Engine> Supervisor<E> {
         let extension =
             plan::extension(task, &self.wanted, template_inputs).map(|mut extension| {
                 extension.telemetry = telemetry;
+                extension.console = attachment.as_ref().map(|user| user.console());
                 self.parts.stores.grant(task, &plan.output, extension)
             });
         match extension.and_then(|extension| ready.start(plan, extension)) {
@@ -98,6 +103,7 @@ impl<E: Engine> Supervisor<E> {
                 if kind.takes_requests() {
                     member.serve_http(running.clone());
                 }
+                attachment.into_iter().for_each(|user| user.follow(running.clone()));
                 let (waited, sender) = (running.clone(), self.sender.clone());
                 let is_server = !kind.takes_requests() && !task.ports.is_empty();
                 let server = is_server.then(|| member.clone());

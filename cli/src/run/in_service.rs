@@ -1,0 +1,181 @@
+//! `skep service run`: a job that the leader makes from a service, with this process's standard streams.
+//!
+//! The job lasts as long as the call, so it is removed however this process ends.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use futures_util::stream;
+use skep_api::Task;
+use skep_wire::pb;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tonic::Streaming;
+
+use super::terminal::{self, Terminal};
+use super::{CODE_NOT_RUN, end_as, ended, interruption};
+use crate::client::Client;
+use crate::error::{CliError, CliResult};
+use crate::{args, flags, out};
+
+/// How often the leader is told that this process is still there. It waits six times as long.
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(10);
+/// How long to wait for the status of a task whose output is complete: its node may be lost.
+const STATUS_WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long to wait for the job's removal. The leader completes it without this process.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The code of a process that SIGPIPE ends.
+const CODE_BROKEN_PIPE: u8 = 141;
+
+/// The two streams of the call.
+struct Call {
+    to: mpsc::UnboundedSender<pb::CommandInput>,
+    from: Streaming<pb::CommandOutput>,
+}
+
+pub(crate) async fn run(client: &Client, args: args::ServiceRun) -> CliResult<()> {
+    let interruption = interruption()?;
+    tokio::pin!(interruption);
+    let (mut call, job) = tokio::select! {
+        begun = begin(client, args) => begun.map_err(|error| error.code(CODE_NOT_RUN))?,
+        signal = &mut interruption => return Err(signal),
+    };
+    let heartbeats = send_heartbeats(call.to.clone());
+    let task = tokio::select! {
+        task = attached(client, &job, &mut call) => task,
+        signal = interruption => Err(signal),
+        never = heartbeats => match never {},
+    };
+    drop(call.to);
+    let removal = async { while let Ok(Some(_)) = call.from.message().await {} };
+    let _ = tokio::time::timeout(REMOVAL_WAIT_MAX, removal).await;
+    end_as(&task?)
+}
+
+/// Creates the job, and returns its ID.
+async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, String)> {
+    let mut start = pb::CommandStart::default();
+    let mut words = args.words.into_iter();
+    start.service = words.next().unwrap_or_default();
+    start.args = words.skip_while(|word| word == "--").collect();
+    start.env = args.env.iter().map(|line| flags::variable(line)).collect::<CliResult<_>>()?;
+    start.node = args.node.unwrap_or_default();
+    start.stdin_is_terminal = io::stdin().is_terminal();
+    start.stdout_is_terminal = io::stdout().is_terminal();
+    start.stderr_is_terminal = io::stderr().is_terminal();
+    let (to, mut queued) = mpsc::unbounded_channel();
+    send(&to, |first| first.start = Some(start));
+    let sent = stream::poll_fn(move |context| queued.poll_recv(context));
+    let mut from = match client.commands().run_command(sent).await {
+        Err(status) if skep_wire::is_unknown_call(&status) => return Err(outdated(client).await),
+        response => response?.into_inner(),
+    };
+    let created = from.message().await?.ok_or_else(disconnected)?;
+    for warning in &created.warnings {
+        out::note(&format!("WARNING: {warning}"));
+    }
+    Ok((Call { to, from }, created.id))
+}
+
+/// The error that names the managers which do not know the call.
+async fn outdated(client: &Client) -> CliError {
+    let listed = client.control().list_nodes(pb::ListRequest::default()).await;
+    let nodes = listed.map(|listed| listed.into_inner().nodes).unwrap_or_default();
+    let nodes = nodes.into_iter().filter_map(|node| skep_api::Node::try_from(node).ok());
+    let old = nodes.filter(|node| {
+        node.role == skep_api::NodeRole::Manager
+            && !node.description.has(skep_api::capability::COMMANDS)
+    });
+    let subject = match Vec::from_iter(old.map(|node| node.description.hostname)).as_slice() {
+        [] => "a manager runs".to_owned(),
+        [one] => format!("node {one} runs"),
+        several => format!("nodes {} run", several.join(", ")),
+    };
+    CliError::new(format!("{subject} a release of Skep that lacks `skep service run`"))
+        .hint("upgrade every manager; `skep node ls` shows the versions")
+}
+
+/// Relays the standard streams until the job's task has ended.
+async fn attached(client: &Client, job: &str, call: &mut Call) -> CliResult<Task> {
+    let (relayed, ended) = (relay(call), ended(client, job));
+    tokio::pin!(relayed, ended);
+    tokio::select! {
+        biased;
+        relayed = &mut relayed => relayed?,
+        task = &mut ended => {
+            let task = task?;
+            // A task that never ran may have no output stream.
+            if task.status.exit.is_some() {
+                relayed.await?;
+            }
+            return Ok(task);
+        }
+    }
+    tokio::time::timeout(STATUS_WAIT_MAX, ended).await.unwrap_or_else(|_| {
+        Err(CliError::new("the command has ended, but its node did not report the exit code")
+            .hint("check what it has changed before you run it again"))
+    })
+}
+
+/// Prints output and sends input, until the last output.
+async fn relay(call: &mut Call) -> CliResult<()> {
+    let (mut terminal, (request, mut pieces)) = (Terminal::of_stdin(), terminal::input());
+    let (mut stdout, mut stderr) = (tokio::io::stdout(), tokio::io::stderr());
+    loop {
+        let output = tokio::select! {
+            output = call.from.message() => output?.ok_or_else(disconnected)?,
+            Some(piece) = pieces.recv() => {
+                let piece = piece.map_err(|it| CliError::io("read", "/dev/stdin".as_ref(), &it))?;
+                send(&call.to, |input| input.data = Some(piece));
+                continue;
+            }
+        };
+        for text in output.texts {
+            let data = match &mut terminal {
+                Some(terminal) => terminal.apply(&text.data)?,
+                None => text.data,
+            };
+            match text.stderr {
+                true => print(&mut stderr, &data).await?,
+                false => print(&mut stdout, &data).await?,
+            }
+        }
+        if output.is_last {
+            return Ok(());
+        }
+        send(&call.to, |input| input.is_received = true);
+        if output.wants_input {
+            // The thread lasts as long as `pieces`.
+            let _ = request.send(());
+        }
+    }
+}
+
+/// Writes without blocking the heartbeats, because a pager may take its time.
+async fn print(to: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> CliResult<()> {
+    match async { to.write_all(data).await.and(to.flush().await) }.await {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+            Err(CliError::silent(CODE_BROKEN_PIPE))
+        }
+        other => Ok(other?),
+    }
+}
+
+async fn send_heartbeats(to: mpsc::UnboundedSender<pb::CommandInput>) -> std::convert::Infallible {
+    loop {
+        tokio::time::sleep(HEARTBEAT_PERIOD).await;
+        send(&to, |_| {});
+    }
+}
+
+fn send(to: &mpsc::UnboundedSender<pb::CommandInput>, fill: impl FnOnce(&mut pb::CommandInput)) {
+    let mut message = pb::CommandInput::default();
+    fill(&mut message);
+    // If the call has ended, its response says why.
+    let _ = to.send(message);
+}
+
+fn disconnected() -> CliError {
+    CliError::new("the daemon ended the connection, so the command was stopped")
+        .hint("check what it has changed before you run it again")
+}

@@ -1,0 +1,319 @@
+//! A command in the context of a service: a job with one task, made from the service's spec.
+//!
+//! | the service has | the job runs on |
+//! |---|---|
+//! | named volumes, bind mounts or per-node stores | the node of its first task; without one, where its data last was |
+//! | none of these, and no reservations | the node of a running task, which has the compiled code |
+//! | neither tasks nor data | any node that its constraints allow |
+//!
+//! The job exists only while its user is connected to the leader that created it. [`RunOf`] marks it,
+//! so that the next leader can remove it.
+
+#[cfg(test)]
+mod tests;
+
+use skep_api::{
+    Availability, EndpointSpec, Error, ErrorKind, Healthcheck, Id, IdGen, Mode, MountKind, Node,
+    NodeRole, NodeState, RestartCondition, Result, Service, ServiceOptions, ServiceSpec, Slot,
+    StoreScope, Task, TaskState, Workload, WorkloadKind, capability,
+};
+
+use super::{name, service};
+use crate::change::{Change, Object};
+use crate::decide::constraint::all_hold;
+use crate::decide::is_ready;
+use crate::store::View;
+use crate::triggers::ServiceTriggers;
+use crate::volumes::mounts::{Mounts, has_volumes};
+
+/// The options that say what a task can reach. The others concern traffic, scaling and updates, or
+/// are for one task at a time, as serial ports are.
+const KEPT_OPTIONS: [&str; 6] =
+    ["connections", "egress", "expose_files", "extra_hosts", "llm", "stores"];
+/// The directory in which an interpreter's tasks have a volume for temporary files.
+const TEMPORARY_VOLUME: &str = "/var/tmp";
+
+/// What a user wants to run.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct CommandRequest {
+    pub service: String,
+    pub args: Vec<String>,
+    /// `KEY=value` lines, which override the service's.
+    pub env: Vec<String>,
+    pub node: Option<String>,
+}
+
+/// The job of a command.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommandJob {
+    pub id: Id<Service>,
+    pub warnings: Vec<String>,
+}
+
+/// The service and the slot that a command's job stands for, in templates and as the owner of stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RunOf<'a> {
+    pub(crate) service: Id<Service>,
+    pub(crate) name: &'a str,
+    pub(crate) slot: &'a str,
+}
+
+impl<'a> RunOf<'a> {
+    /// Its value is `NAME.SLOT.ID`. It is not an option, so admission refuses it from users.
+    const LABEL: &'static str = "skep.run_of";
+
+    pub(crate) fn of(spec: &'a ServiceSpec) -> Option<Self> {
+        let (name, rest) = spec.labels.get(Self::LABEL)?.split_once('.')?;
+        let (slot, service) = rest.split_once('.')?;
+        Some(Self { service: service.parse().ok()?, name, slot })
+    }
+
+    fn mark(self, spec: &mut ServiceSpec) {
+        let Self { service, name, slot } = self;
+        spec.labels.insert(Self::LABEL.to_owned(), format!("{name}.{slot}.{service}"));
+    }
+}
+
+/// Whether this is the job of a command, which ends with its user's connection.
+#[doc(hidden)]
+pub fn is_command_job(spec: &ServiceSpec) -> bool {
+    RunOf::of(spec).is_some()
+}
+
+/// Refuses to treat a command's job as a service of its own.
+pub(super) fn expect_no_command(spec: &ServiceSpec) -> Result<()> {
+    let Some(RunOf { name, .. }) = RunOf::of(spec) else { return Ok(()) };
+    Err(refused(format!("{} is a running command of the service {name}", spec.name))
+        .hint(format!("use {name} instead, or stop the command with `skep service rm`")))
+}
+
+/// Admits the job of a command. `view` is the caller's, and `swarm` has the tasks' nodes and data.
+#[doc(hidden)]
+pub fn admit_command(
+    (view, swarm): (&View, &View),
+    request: &CommandRequest,
+    id: Id<Service>,
+    ids: &mut IdGen,
+) -> Result<(Vec<Change>, CommandJob)> {
+    let origin = view.find_service(&request.service)?;
+    expect_no_command(&origin.spec)?;
+    let workload = workload(swarm, origin)?;
+    if request.args.is_empty() {
+        return Err(Error::invalid("the command is empty").hint("name it after the service"));
+    }
+    // Another manager that became the leader would leave the job in place.
+    swarm.nodes().filter(|node| node.role == NodeRole::Manager).try_for_each(expect_support)?;
+    let wanted = request.node.as_deref().map(|name| view.find_node(name)).transpose()?;
+    let place = Places::new(swarm, origin).choose(wanted)?;
+    let mut spec = job_spec(&origin.spec, request, id);
+    spec.task.placement.constraints.extend(place.node.map(|node| format!("node.id=={}", node.id)));
+    let mut changes = service::draft_create(view, spec, ids)?.changes;
+    if let [Change::Create(Object::Service(job))] = changes.as_mut_slice() {
+        let mut spec = ServiceSpec::clone(&job.spec);
+        let slot = &place.slot.to_string();
+        RunOf { service: origin.id, name: &origin.spec.name, slot }.mark(&mut spec);
+        *job = Service { workload, ..Service::new(id, spec) };
+        job.meta.stack.clone_from(&origin.meta.stack);
+    }
+    let warnings = place.warning.into_iter().chain(unshared_volumes(swarm, origin)).collect();
+    Ok((changes, CommandJob { id, warnings }))
+}
+
+/// What the service's image is when it gets a command.
+fn workload(view: &View, service: &Service) -> Result<Option<Workload>> {
+    let Some(workload) = &service.workload else { return Ok(None) };
+    let image = &service.spec.task.component.image;
+    let triggers = view.get::<ServiceTriggers>(&service.id.to_string());
+    let is_handler = workload.kind.takes_requests()
+        || triggers.is_some_and(|triggers| triggers.images.contains_key(image));
+    if is_handler && !workload.capabilities().contains(&capability::INTERPRETERS) {
+        let name = &service.spec.name;
+        return Err(refused(format!("the image of service {name} is a handler, not a command"))
+            .hint("use a Python or JavaScript app, or a component that exports `wasi:cli/run`"));
+    }
+    Ok(Some(Workload { kind: WorkloadKind::Command, ..workload.clone() }))
+}
+
+fn job_spec(origin: &ServiceSpec, request: &CommandRequest, id: Id<Service>) -> ServiceSpec {
+    let suffix = format!("-run-{}", &id.short()[..6]);
+    let prefix = &origin.name[..origin.name.len().min(name::DNS_NAME_MAX - suffix.len())];
+    let mut spec = ServiceSpec {
+        name: format!("{prefix}{suffix}"),
+        labels: origin.labels.clone(),
+        task: origin.task.clone(),
+        mode: Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+        update: None,
+        rollback: None,
+        endpoint: EndpointSpec::default(),
+    };
+    spec.labels.retain(|label, _| {
+        label.strip_prefix(ServiceOptions::PREFIX).is_none_or(|it| KEPT_OPTIONS.contains(&it))
+    });
+    let task = &mut spec.task;
+    task.restart.condition = RestartCondition::None;
+    // An alias would bring it some of the service's traffic.
+    task.networks.iter_mut().for_each(|network| network.aliases.clear());
+    task.component.args.clone_from(&request.args);
+    task.component.env.extend(request.env.iter().cloned());
+    task.component.healthcheck =
+        Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });
+    spec
+}
+
+/// The warnings about volumes that belong to one task.
+fn unshared_volumes(view: &View, service: &Service) -> Vec<String> {
+    let settings = view.service_settings(service);
+    let anonymous = settings.mounts.iter().filter(|(mount, _)| match &mount.kind {
+        MountKind::Volume { source, .. } => {
+            source.as_deref().is_none_or(str::is_empty) && mount.target != TEMPORARY_VOLUME
+        }
+        MountKind::Bind { .. } | MountKind::Tmpfs { .. } => false,
+    });
+    let warning = |path: &str| {
+        format!("the command gets an empty volume at {path}, because only named volumes are shared")
+    };
+    anonymous.map(|(mount, _)| warning(&mount.target)).collect()
+}
+
+/// Where a command runs, and as which slot.
+struct Place<'a> {
+    /// `None` leaves it to the scheduler.
+    node: Option<&'a Node>,
+    slot: Slot,
+    warning: Option<String>,
+}
+
+/// The nodes on which a service runs or ran.
+struct Places<'a> {
+    view: &'a View,
+    service: &'a Service,
+    /// Running tasks first, by slot; then the others that have started, the newest first.
+    tasks: Vec<(&'a Task, &'a Node)>,
+    has_local_data: bool,
+}
+
+impl<'a> Places<'a> {
+    fn new(view: &'a View, service: &'a Service) -> Self {
+        let started = view.tasks_of(service.id).filter(|task| {
+            task.status.started_at.is_some() || task.status.state == TaskState::Complete
+        });
+        let mut tasks = Vec::from_iter(started.filter_map(|it| Some((it, view.node(it.node?)?))));
+        tasks.sort_by_key(|(task, node)| {
+            let is_down = node.status.state != NodeState::Ready;
+            (!runs(task), is_down && runs(task), task.slot, std::cmp::Reverse(task.meta.created_at))
+        });
+        let settings = view.service_settings(service);
+        let has_local_data = has_volumes(&service.spec)
+            || settings.mounts.iter().any(|(it, _)| matches!(it.kind, MountKind::Bind { .. }))
+            || settings.stores.values().any(|store| store.scope == Some(StoreScope::Node));
+        Self { view, service, tasks, has_local_data }
+    }
+
+    fn choose(&self, wanted: Option<&'a Node>) -> Result<Place<'a>> {
+        let node = match wanted {
+            Some(node) => Some(node),
+            None if self.has_local_data => self.data_node()?,
+            None => self.warm_node(),
+        };
+        match node {
+            Some(node) => self.check(node)?,
+            None => self.check_any()?,
+        }
+        let here = self.tasks.iter().find(|(_, at)| node.is_some_and(|node| node.id == at.id));
+        let slot = here.map_or_else(|| self.first_slot(node), |(task, _)| task.slot);
+        let is_elsewhere = |(task, _): &(&Task, &Node)| runs(task) && task.slot != slot;
+        let name = &self.service.spec.name;
+        let warning = node.filter(|_| self.has_local_data).and_then(|node| {
+            let host = &node.description.hostname;
+            match (wanted, here) {
+                (Some(_), None) => Some(format!("node {host} may have no data of {name}")),
+                (None, _) if self.tasks.iter().any(is_elsewhere) => Some(format!(
+                    "{name} has several tasks; the command gets the local data of {name}.{slot} on \
+                     node {host}, and `--node` chooses another"
+                )),
+                _ => None,
+            }
+        });
+        Ok(Place { node, slot, warning })
+    }
+
+    fn first_slot(&self, node: Option<&Node>) -> Slot {
+        match (self.service.spec.mode, node) {
+            (Mode::Global | Mode::GlobalJob, Some(node)) => Slot::Node(node.id),
+            (Mode::ReplicatedJob { .. }, _) => Slot::Number(0),
+            _ => Slot::Number(1),
+        }
+    }
+
+    /// The node with the service's local data, unless there is none yet.
+    fn data_node(&self) -> Result<Option<&'a Node>> {
+        let (view, service) = (self.view, self.service);
+        let first = self.tasks.first();
+        let slot = (service.id, self.first_slot(None));
+        let home = Mounts::new(view, slot, &service.spec, &service.meta.stack).home();
+        match home.filter(|_| !first.is_some_and(|(task, _)| runs(task))) {
+            None => Ok(first.map(|(_, node)| *node)),
+            Some(home) => view.node(home.node).map(Some).ok_or_else(|| {
+                let (name, host) = (&service.spec.name, &home.hostname);
+                refused(format!("the volumes of {name} are on node {host}, which was removed"))
+                    .hint("choose another node with `--node`")
+            }),
+        }
+    }
+
+    /// A node that runs the service, if the command is sure to fit there.
+    fn warm_node(&self) -> Option<&'a Node> {
+        let running = self.tasks.iter().filter(|(task, _)| runs(task));
+        let usable = running.map(|(_, node)| *node).find(|node| self.check(node).is_ok());
+        usable.filter(|_| self.service.spec.task.reservations == Default::default())
+    }
+
+    fn suits(&self, node: &Node) -> bool {
+        let tenant = self.view.tenant_of_service(self.service.id);
+        all_hold(&self.service.spec, node)
+            && tenant.is_none_or(|tenant| crate::tenancy::tasks::policy_allows(tenant, node))
+    }
+
+    fn check(&self, node: &Node) -> Result<()> {
+        let (name, host) = (&self.service.spec.name, &node.description.hostname);
+        let (fault, fix) = if node.status.state != NodeState::Ready {
+            ("it is not ready", "start that node")
+        } else if node.spec.availability != Availability::Active {
+            ("it accepts no new tasks", "make that node active")
+        } else if !self.suits(node) {
+            ("the service may not be placed there", "change the constraints")
+        } else {
+            return expect_support(node);
+        };
+        Err(refused(format!("a command of {name} cannot run on node {host}: {fault}"))
+            .hint(format!("{fix}, or choose another with `--node`")))
+    }
+
+    /// Refuses a command that would wait only because its nodes are outdated.
+    fn check_any(&self) -> Result<()> {
+        let mut nodes = self.view.nodes().filter(|node| is_ready(node) && self.suits(node));
+        match nodes.clone().any(|node| expect_support(node).is_ok()) {
+            true => Ok(()),
+            false => nodes.try_for_each(expect_support),
+        }
+    }
+}
+
+fn runs(task: &Task) -> bool {
+    task.is_wanted() && task.status.state == TaskState::Running
+}
+
+fn expect_support(node: &Node) -> Result<()> {
+    if node.description.has(capability::COMMANDS) {
+        return Ok(());
+    }
+    let host = &node.description.hostname;
+    Err(refused(format!("node {host} runs a release of Skep that lacks `skep service run`"))
+        .hint("upgrade that node; `skep node ls` shows the versions"))
+}
+
+fn refused(message: String) -> Error {
+    Error::new(ErrorKind::FailedPrecondition, message)
+}

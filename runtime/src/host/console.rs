@@ -1,0 +1,208 @@
+//! The standard streams of a command that a user is attached to. They carry bytes, not log lines.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use wasmtime_wasi::WasiCtxBuilder;
+use wasmtime_wasi::cli::{IsTerminal, StdinStream, StdoutStream};
+use wasmtime_wasi::p2::{self, Pollable, StreamError, StreamResult};
+
+use crate::OutputStream;
+
+/// How much a guest may write at once.
+const WRITE_MAX: usize = 64 * 1024;
+
+/// The user's end of a command's standard streams.
+#[doc(hidden)]
+#[async_trait]
+pub trait Console: Send + Sync {
+    /// Whether standard input, output and error are terminals.
+    fn terminals(&self) -> [bool; 3];
+
+    /// Requests the next piece of input. It is empty at the end.
+    async fn read(&self) -> Vec<u8>;
+
+    /// Queues output. Must not block, because it runs on the guest's thread.
+    fn write(&self, stream: OutputStream, bytes: &[u8]);
+
+    /// Waits until little output is queued.
+    async fn writable(&self);
+}
+
+/// Gives an instance the streams of `console`.
+pub(crate) fn attach(wasi: &mut WasiCtxBuilder, console: &Arc<dyn Console>) {
+    wasi.stdin(Reader { console: console.clone(), input: Arc::default() });
+    wasi.stdout(Writer::new(console, OutputStream::Stdout));
+    wasi.stderr(Writer::new(console, OutputStream::Stderr));
+}
+
+/// Standard input. Clones share what has arrived, so a guest loses nothing by closing one.
+#[derive(Clone)]
+struct Reader {
+    console: Arc<dyn Console>,
+    input: Arc<Mutex<Input>>,
+}
+
+#[derive(Default)]
+struct Input {
+    unread: Bytes,
+    has_ended: bool,
+    request: Option<BoxFuture<'static, Vec<u8>>>,
+}
+
+impl Reader {
+    /// Up to `max` bytes, and from a terminal at most one line. `None` at the end.
+    fn poll_take(&self, cx: &mut Context<'_>, max: usize) -> Poll<Option<Bytes>> {
+        let input = &mut *self.input.lock();
+        if input.unread.is_empty() && !input.has_ended {
+            let console = self.console.clone();
+            let request = || Box::pin(async move { console.read().await }) as _;
+            input.unread =
+                ready!(input.request.get_or_insert_with(request).as_mut().poll(cx)).into();
+            (input.request, input.has_ended) = (None, input.unread.is_empty());
+        }
+        let unread = &input.unread[..max.min(input.unread.len())];
+        let newline = self.is_terminal().then(|| unread.iter().position(|byte| *byte == b'\n'));
+        let len = newline.flatten().map_or(unread.len(), |at| at + 1);
+        Poll::Ready((!input.has_ended).then(|| input.unread.split_to(len)))
+    }
+}
+
+impl IsTerminal for Reader {
+    fn is_terminal(&self) -> bool {
+        self.console.terminals()[0]
+    }
+}
+
+impl StdinStream for Reader {
+    fn p2_stream(&self) -> Box<dyn p2::InputStream> {
+        Box::new(self.clone())
+    }
+
+    fn async_stream(&self) -> Box<dyn AsyncRead + Send + Sync> {
+        Box::new(self.clone())
+    }
+}
+
+#[async_trait]
+impl Pollable for Reader {
+    async fn ready(&mut self) {
+        std::future::poll_fn(|cx| self.poll_take(cx, 0)).await;
+    }
+}
+
+impl p2::InputStream for Reader {
+    fn read(&mut self, size: usize) -> StreamResult<Bytes> {
+        match self.poll_take(&mut Context::from_waker(Waker::noop()), size) {
+            Poll::Ready(bytes) => bytes.ok_or(StreamError::Closed),
+            Poll::Pending => Ok(Bytes::new()),
+        }
+    }
+}
+
+impl AsyncRead for Reader {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let bytes = ready!(self.poll_take(cx, buffer.remaining()));
+        buffer.put_slice(&bytes.unwrap_or_default());
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Standard output or error.
+struct Writer {
+    console: Arc<dyn Console>,
+    stream: OutputStream,
+    /// The wait before the next write. The lock only makes it `Sync`.
+    wait: Mutex<Option<BoxFuture<'static, ()>>>,
+}
+
+impl Writer {
+    fn new(console: &Arc<dyn Console>, stream: OutputStream) -> Self {
+        Self { console: console.clone(), stream, wait: Mutex::default() }
+    }
+
+    fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let (console, wait) = (self.console.clone(), self.wait.get_mut());
+        let writable = || Box::pin(async move { console.writable().await }) as _;
+        ready!(wait.get_or_insert_with(writable).as_mut().poll(cx));
+        *wait = None;
+        Poll::Ready(())
+    }
+}
+
+impl IsTerminal for Writer {
+    fn is_terminal(&self) -> bool {
+        let [_, stdout, stderr] = self.console.terminals();
+        if self.stream == OutputStream::Stdout { stdout } else { stderr }
+    }
+}
+
+impl StdoutStream for Writer {
+    fn p2_stream(&self) -> Box<dyn p2::OutputStream> {
+        Box::new(Self::new(&self.console, self.stream))
+    }
+
+    fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
+        Box::new(Self::new(&self.console, self.stream))
+    }
+}
+
+#[async_trait]
+impl Pollable for Writer {
+    async fn ready(&mut self) {
+        std::future::poll_fn(|cx| self.poll_writable(cx)).await;
+    }
+}
+
+impl p2::OutputStream for Writer {
+    fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
+        if bytes.len() > WRITE_MAX {
+            return Err(StreamError::trap("the write is larger than `check-write` permits"));
+        }
+        self.console.write(self.stream, &bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> StreamResult<()> {
+        Ok(())
+    }
+
+    fn check_write(&mut self) -> StreamResult<usize> {
+        let is_ready = self.poll_writable(&mut Context::from_waker(Waker::noop())).is_ready();
+        // A wait that nothing polls again could keep its turn from the other output.
+        *self.wait.get_mut() = None;
+        Ok(if is_ready { WRITE_MAX } else { 0 })
+    }
+}
+
+impl AsyncWrite for Writer {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_writable(cx));
+        let written = bytes.len().min(WRITE_MAX);
+        self.console.write(self.stream, &bytes[..written]);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
