@@ -1,11 +1,13 @@
 //! The image store as this node's manager uses it.
 
 #[cfg(feature = "compiler")]
-use skep_api::Digest;
+use skep_api::{Digest, ErrorKind};
 use skep_api::{Error, ImageInfo, Result, SecretBytes, Workload};
 use skep_daemon::plugin;
 use skep_images::{ImageStore, Resolution};
 use skep_manager::{ResolveImage, ResolvedImage};
+#[cfg(feature = "compiler")]
+use skep_runtime::{CompileLimit, PrepareError};
 
 /// Pins tags for managers, from the node's own store or a registry, and compiles for nodes that can't.
 pub(crate) struct Resolver {
@@ -97,7 +99,14 @@ impl ResolveImage for Resolver {
         let component = component.unwrap_or(local.digest);
         let is_part = self.images.components(&local.info.digest).contains(&component);
         let path = self.images.blob(&component).filter(|_| is_part).ok_or_else(missing)?;
-        let (made, file) = self.runtime.compile_for(engine, component, &path).await?;
+        let compiled = self.runtime.compile_for(engine, component, &path).await;
+        let (made, file) = compiled.map_err(|error| match error {
+            PrepareError::Limit(CompileLimit::Memory(_)) => {
+                Error::new(ErrorKind::FailedPrecondition, format!("{error} on a manager"))
+                    .hint("raise the limit there with `skep daemon --compile-memory`")
+            }
+            other => other.into(),
+        })?;
         let unknown = || Error::internal("this manager has no certificate yet");
         let proof = self.dialer.identity().ok_or_else(unknown)?.current().sign(&made.signed())?;
         Ok(skep_manager::CompiledImage { proof, file })

@@ -166,7 +166,7 @@ impl Worker {
         let tracer = tracer(&config);
         let fetcher = Arc::new(Fetcher::new(&images, &channel));
         let needs_code = options.never_compiles || !cfg!(feature = "compiler");
-        let compilers = config.mesh.as_ref().filter(|_| needs_code).map(|mesh| Compilers {
+        let compilers = config.mesh.as_ref().map(|mesh| Compilers {
             fetcher: fetcher.clone(),
             images: images.clone(),
             runtime: runtime.clone(),
@@ -178,11 +178,14 @@ impl Worker {
             images,
             runtime,
             compilers: compilers.clone(),
+            #[cfg(feature = "compiler")]
+            compiles: !needs_code,
+            managers: channel.clone(),
             pulls: pulls.clone(),
             tracer,
         };
         let mut worker = Self::start_on(engine, config, options, channel)?;
-        (worker.pulls, worker.compilers) = (pulls, compilers);
+        (worker.pulls, worker.compilers) = (pulls, compilers.filter(|_| needs_code));
         Ok(worker)
     }
 

@@ -62,7 +62,8 @@ pub trait ResolveImage: Send + Sync + 'static {
     fn loaded(&self, image: &str) -> Option<(String, ImageInfo)>;
 
     /// The compiled code of a pinned image's component, for nodes without a compiler. UNAVAILABLE means
-    /// that this manager does not compile for that engine, which is the default.
+    /// that this manager does not compile for that engine, which is the default, and FAILED_PRECONDITION
+    /// that it has too little memory.
     async fn compile(
         &self,
         _image: &str,

@@ -1,4 +1,4 @@
-//! Compilation for nodes without a compiler, by any manager that has one for their engine.
+//! Compilation for nodes without a compiler or the memory for it, by any manager that has one for their engine.
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
@@ -55,14 +55,14 @@ impl Blobs {
         let made = self.images.compile_part(&component.image, part, auth, &request.engine).await;
         match made {
             Ok(compiled) => Ok(Code::Local(compiled)),
-            Err(error) if error.kind == ErrorKind::Unavailable && request.node_id.is_empty() => {
+            Err(error) if concerns_this_manager(&error) && request.node_id.is_empty() => {
                 self.ask_others(&view, node, request, error).await.map(Code::Relayed)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Requests the code from a manager with another version or target.
+    /// Requests the code from a manager with another version, another target or more memory.
     async fn ask_others(
         &self,
         view: &View,
@@ -79,10 +79,18 @@ impl Blobs {
                 Err(status) => refusals.push(format!("{}: {}", seat.addr, from_status(&status))),
             }
         }
+        if own.kind != ErrorKind::Unavailable {
+            return Err(Error { message: refusals.join("; "), ..own });
+        }
         let message = format!("no manager compiles for this node: {}", refusals.join("; "));
         Err(Error::new(ErrorKind::Unavailable, message)
             .hint("run this node's version of Skep on at least one manager"))
     }
+}
+
+/// Whether another manager may succeed: this one lacks the engine, or the memory.
+fn concerns_this_manager(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::Unavailable | ErrorKind::FailedPrecondition)
 }
 
 /// The requesting node, direct or via a manager.

@@ -91,6 +91,17 @@ impl CodeCache {
         }
     }
 
+    /// The same, unless another node compiled it: such code is used only if its proof is checked.
+    pub(crate) fn find_own(&self, component: &Digest) -> Option<(PathBuf, ValidEntry)> {
+        self.find(component).filter(|(_, entry)| entry.proof.is_empty())
+    }
+
+    /// Whether the entry of a component is from another node. Reads only its trailer.
+    pub(crate) fn has_proof(&self, component: &Digest) -> bool {
+        let trailer = File::open(self.path(component)).and_then(|file| read_trailer(&file));
+        trailer.is_ok_and(|(_, _, proof_len)| proof_len > 0)
+    }
+
     /// The cached bytes of each component, summed over all engines. Usually there is only this
     /// version's engine.
     pub(crate) fn sizes(cache_dir: &Path) -> BTreeMap<Digest, u64> {
@@ -138,9 +149,19 @@ impl CodeCache {
     }
 
     /// A new entry for a component's code. It is invisible until it is passed to [`Self::keep`].
+    #[cfg(any(test, feature = "compiler"))]
     pub(crate) fn draft(&self, component: &Digest) -> io::Result<Draft> {
+        self.draft_as(component, "new")
+    }
+
+    /// The same for code from another node. A manager may be compiling the component meanwhile.
+    pub(crate) fn download(&self, component: &Digest) -> io::Result<Draft> {
+        self.draft_as(component, "download")
+    }
+
+    fn draft_as(&self, component: &Digest, extension: &str) -> io::Result<Draft> {
         let path = self.path(component);
-        let temporary = path.with_extension("new");
+        let temporary = path.with_extension(extension);
         // A killed node may have left this file, and its compiler may still be writing to it.
         let _ = fs::remove_file(&temporary);
         Ok(Draft { file: File::create_new(&temporary)?, place: Some((temporary, path)) })
@@ -249,22 +270,27 @@ pub(crate) fn write_entry(mut to: &File, fingerprint: u64, code: &[u8]) -> io::R
 
 /// Reads an entry, and verifies that it is intact and for engines with that fingerprint.
 pub(crate) fn read_entry(mut file: &File, fingerprint: u64) -> io::Result<ValidEntry> {
-    let damaged = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-    let too_short = || damaged("it is too short");
+    let (written, len, proof_len) = read_trailer(file)?;
+    let mut proof = vec![0; proof_len as usize];
+    file.rewind()?;
+    let code = Digest(sha256(file.take(len))?);
+    if written[..] != trailer(fingerprint, len, &code.0) {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "its checksum does not match"));
+    }
+    file.read_exact(&mut proof)?;
+    Ok(ValidEntry { code, len, proof })
+}
+
+/// The trailer of an entry, and the lengths of its code and its proof.
+fn read_trailer(mut file: &File) -> io::Result<([u8; TRAILER_LEN], u64, u64)> {
+    let too_short = || io::Error::new(io::ErrorKind::InvalidData, "it is too short");
     let end = file.metadata()?.len().checked_sub(TRAILER_LEN as u64).ok_or_else(too_short)?;
     file.seek(SeekFrom::Start(end))?;
     let mut written = [0; TRAILER_LEN];
     file.read_exact(&mut written)?;
     let len = written[8..16].iter().rev().fold(0, |len, byte| len << 8 | u64::from(*byte));
     let proof = end.checked_sub(len).filter(|proof| *proof <= PROOF_MAX);
-    let mut proof = vec![0; proof.ok_or_else(too_short)? as usize];
-    file.rewind()?;
-    let code = Digest(sha256(file.take(len))?);
-    if written[..] != trailer(fingerprint, len, &code.0) {
-        return Err(damaged("its checksum does not match"));
-    }
-    file.read_exact(&mut proof)?;
-    Ok(ValidEntry { code, len, proof })
+    Ok((written, len, proof.ok_or_else(too_short)?))
 }
 
 /// Adds the proof of origin to an entry that another node compiled.

@@ -5,6 +5,7 @@ mod kept_compilers;
 #[cfg(feature = "compiler")]
 mod local;
 mod next_engine;
+mod refusals;
 mod unloaded;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use skep_api::{Bytes, Digest, DurationCounts};
 use tokio::sync::OnceCell;
 
 use crate::code::cache::{CodeCache, Draft};
-use crate::code::compiler::{CompileElsewhere, CompileLimit, CompileQueue, compile_elsewhere};
+use crate::code::compiler::{CompileElsewhere, CompileQueue, compile_elsewhere};
 #[cfg(feature = "compiler")]
 use crate::code::compiler::{Compiler, Owner};
 use crate::code::error::{PrepareError, blocking};
@@ -30,9 +31,6 @@ use crate::host::plan::{Plan, PlanExtension, StartError};
 use crate::limits::memory::MEMORY_DEFAULT;
 use crate::sandbox::Sandbox;
 use crate::trigger::component::{Component, Prepared, load_cached, load_compiled};
-
-/// How many components are remembered as having exceeded a compile limit.
-const REFUSED_MAX: usize = 1000;
 
 /// The settings of a runtime.
 #[derive(Debug, Clone)]
@@ -85,6 +83,7 @@ struct Inner {
     downloads: [tokio::sync::Mutex<()>; 32],
     /// The components that are being prepared, and those that are in use.
     components: Mutex<BTreeMap<Digest, Slot>>,
+    refusals: refusals::Refusals,
 }
 
 /// A runtime's statistics and current load.
@@ -110,8 +109,6 @@ type Preparing = Arc<OnceCell<Result<Component, PrepareError>>>;
 enum Slot {
     Preparing(Preparing),
     Loaded(Weak<Prepared>),
-    /// It exceeded a compile limit, and would again.
-    Refused(CompileLimit),
 }
 
 /// The source of a component's compiled code.
@@ -145,7 +142,6 @@ impl CodeSource {
 enum Found {
     Preparing(Preparing),
     Loaded(Component),
-    Refused(CompileLimit),
 }
 
 impl Runtime {
@@ -163,6 +159,7 @@ impl Runtime {
             compiles: CompileQueue::new(),
             downloads: Default::default(),
             components: Mutex::default(),
+            refusals: Default::default(),
         }))
     }
 
@@ -188,14 +185,28 @@ impl Runtime {
         component: Digest,
         by: CodeSource,
     ) -> Result<Component, PrepareError> {
-        let preparing = match self.find(component) {
-            Found::Loaded(loaded) => return Ok(loaded),
-            Found::Refused(limit) => return Err(PrepareError::Limit(limit)),
-            Found::Preparing(preparing) => preparing,
-        };
-        let result = preparing.get_or_init(|| self.cached_or_compiled(component, by)).await.clone();
-        self.settle(component, &preparing, &result);
-        result
+        loop {
+            let preparing = match self.find(component) {
+                Found::Loaded(loaded) => return Ok(loaded),
+                Found::Preparing(preparing) => preparing,
+            };
+            let prepare = || self.cached_or_compiled(component, by.clone());
+            let result = preparing.get_or_init(prepare).await.clone();
+            self.settle(component, &preparing, &result);
+            match (&result, by.others()) {
+                // It joined a preparation from the other source, whose failure says nothing about its own.
+                (Err(PrepareError::Limit(_)), Some(_))
+                | (Err(PrepareError::Elsewhere(_)), None) => {}
+                _ => return result,
+            }
+        }
+    }
+
+    /// Whether the cached code of a component is from another node, and so must be prepared with
+    /// [`Self::prepare_elsewhere`], which checks its proof.
+    #[doc(hidden)]
+    pub fn has_foreign_code(&self, component: &Digest) -> bool {
+        self.0.cache().has_proof(component)
     }
 
     /// Whether the cache has code for a component. The code is validated only when it is loaded.
@@ -286,14 +297,12 @@ impl Runtime {
         components.retain(|_, slot| match slot {
             Slot::Preparing(preparing) => Arc::strong_count(preparing) > 1,
             Slot::Loaded(loaded) => loaded.strong_count() > 0,
-            Slot::Refused(_) => true,
         });
         match components.get(&digest) {
             Some(Slot::Preparing(preparing)) => Found::Preparing(preparing.clone()),
             Some(Slot::Loaded(loaded)) if let Some(loaded) = loaded.upgrade() => {
                 Found::Loaded(Component(loaded))
             }
-            Some(Slot::Refused(limit)) => Found::Refused(*limit),
             _ => {
                 let preparing = Preparing::default();
                 components.insert(digest, Slot::Preparing(preparing.clone()));
@@ -302,8 +311,7 @@ impl Runtime {
         }
     }
 
-    /// Records the result of a preparation, so that the component is shared from now on. A failure
-    /// is retried, unless it tied up the compiler and would do so again.
+    /// Records the result of a preparation, so that the component is shared from now on.
     fn settle(
         &self,
         digest: Digest,
@@ -313,21 +321,11 @@ impl Runtime {
         let mut components = self.0.components.lock();
         let is_ours = matches!(components.get(&digest),
             Some(Slot::Preparing(ours)) if Arc::ptr_eq(ours, preparing));
-        let refused = components.values().filter(|slot| matches!(slot, Slot::Refused(_))).count();
         match result {
-            Err(PrepareError::Limit(limit))
-                if is_ours && limit.is_lasting() && refused < REFUSED_MAX =>
-            {
-                components.insert(digest, Slot::Refused(*limit));
-            }
-            Ok(component) if is_ours => {
-                components.insert(digest, Slot::Loaded(Arc::downgrade(&component.0)));
-            }
-            Err(_) if is_ours => {
-                components.remove(&digest);
-            }
-            _ => {}
-        }
+            _ if !is_ours => None,
+            Ok(component) => components.insert(digest, Slot::Loaded(Arc::downgrade(&component.0))),
+            Err(_) => components.remove(&digest),
+        };
     }
 
     async fn cached_or_compiled(
@@ -342,6 +340,7 @@ impl Runtime {
         if let Some(component) = blocking(find).await? {
             return Ok(component);
         }
+        self.0.refusals.check(digest, &by)?;
         // Only compiling has to wait its turn.
         let _turn = self.0.turn(digest, &by).await;
         self.compile_and_load(&OWN, digest, &by).await
@@ -388,7 +387,8 @@ impl Runtime {
     ) -> Result<Draft, PrepareError> {
         match by {
             CodeSource::Others(others) => {
-                let draft = new_draft(cache, &digest)?;
+                let draft = cache.map_or_else(Draft::in_memory, |cache| cache.download(&digest));
+                let draft = draft.map_err(cache_error)?;
                 let file = draft.file().map_err(cache_error)?;
                 compile_elsewhere(others.as_ref(), target.engine(), digest, file)
                     .await
@@ -396,7 +396,9 @@ impl Runtime {
             }
             #[cfg(feature = "compiler")]
             CodeSource::Own(wasm, owner) => {
-                Box::pin(self.compile_here(cache, target, digest, wasm, owner)).await
+                let compiled =
+                    Box::pin(self.compile_here(cache, target, digest, wasm, owner)).await;
+                compiled.inspect_err(|error| self.0.refusals.note(digest, by, error))
             }
         }
     }
@@ -429,6 +431,7 @@ impl Inner {
 }
 
 /// A new entry in `cache`, or without one in memory.
+#[cfg(feature = "compiler")]
 fn new_draft(cache: Option<&CodeCache>, component: &Digest) -> Result<Draft, PrepareError> {
     cache.map_or_else(Draft::in_memory, |cache| cache.draft(component)).map_err(cache_error)
 }

@@ -165,7 +165,8 @@ pub(crate) fn load_cached(
     digest: Digest,
     others: Option<&dyn CompileElsewhere>,
 ) -> Result<Option<Component>, PrepareError> {
-    let Some((path, kept)) = cache.find(&digest) else { return Ok(None) };
+    let found = if others.is_some() { cache.find(&digest) } else { cache.find_own(&digest) };
+    let Some((path, kept)) = found else { return Ok(None) };
     let host = engines.on_demand().map_err(PrepareError::Engine)?;
     let made = Compiled { component: digest, engine: target.engine(), code: kept.code };
     let vouched = others.map_or(Ok(()), |others| others.check(&made, &kept.proof));

@@ -68,6 +68,21 @@ async fn precompiled_code_runs_only_while_it_is_vouched_for() {
     }
 }
 
+#[tokio::test]
+async fn a_node_with_a_compiler_neither_runs_nor_passes_on_foreign_code_unchecked() {
+    let (there, here) = (Bench::new(), tempfile::tempdir().unwrap());
+    let (digest, wasm) = guest_file("exit-code");
+    let friend = Friend::new(&there, wasm);
+    runtime(here.path()).prepare_elsewhere(digest, friend).await.unwrap();
+    let own = runtime(here.path());
+    assert!(own.has_foreign_code(&digest) && !there.runtime.has_foreign_code(&digest));
+    // Both fail only because they try to compile.
+    let missing = &here.path().join("missing.wasm");
+    assert!(matches!(own.prepare(digest, missing).await, Err(PrepareError::Read(_))));
+    let passed_on = own.compile_for(&skep_runtime::engine_name(), digest, missing).await;
+    assert!(matches!(passed_on, Err(PrepareError::Read(_))));
+}
+
 /// Sends code without a valid proof.
 struct Forger(Arc<Friend>);
 

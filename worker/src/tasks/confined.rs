@@ -49,19 +49,22 @@ impl Sandboxes {
         let kind = image.defaults.interpreter_kind(&task.grant).unwrap_or(kind);
         let (began, mut parts) = (clock::now(), Vec::new());
         for local in &image.parts {
+            let fetched =
+                async { tenant.prepare_elsewhere(local.digest, self.compilers(name)?).await };
             #[cfg(feature = "compiler")]
-            let is_shared = storage.is_image_shared
-                || storage.shared_interpreters.contains(&local.digest.to_string());
-            #[cfg(feature = "compiler")]
-            let mut part = match is_shared {
-                _ if self.compilers.is_some() => {
-                    tenant.prepare_elsewhere(local.digest, self.compilers(name)?).await?
-                }
-                true => tenant.prepare_shared(local.digest, &local.path).await?,
-                false => tenant.prepare(local.digest, &local.path).await?,
+            let fetched = {
+                let is_shared = storage.is_image_shared
+                    || storage.shared_interpreters.contains(&local.digest.to_string());
+                let tenant = &tenant;
+                let own = async move {
+                    match is_shared {
+                        true => tenant.prepare_shared(local.digest, &local.path).await,
+                        false => tenant.prepare(local.digest, &local.path).await,
+                    }
+                };
+                self.own_or_fetched(local.digest, own, fetched)
             };
-            #[cfg(not(feature = "compiler"))]
-            let mut part = tenant.prepare_elsewhere(local.digest, self.compilers(name)?).await?;
+            let mut part = Box::pin(fetched).await?;
             local.files.iter().try_for_each(|files| part.set_files(files))?;
             parts.push(part);
         }
@@ -145,6 +148,10 @@ impl Running for ConfinedSandbox {
 impl RequestPermit for ConfinedRequestPermit {
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
         ConfinedRequestPermit::serve(*self, io, peer).await;
+    }
+
+    async fn serve_forwarded(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
+        self.forwarded().serve(io, peer).await;
     }
 
     async fn answer(

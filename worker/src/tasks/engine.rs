@@ -21,6 +21,7 @@ use skep_runtime::{
 pub(crate) use skep_store::Stream;
 use skep_worker_core::Usage;
 
+use super::attachment::Attachment;
 use super::fetch::Fetcher;
 use crate::clock;
 use crate::telemetry::otlp::Tracer;
@@ -61,6 +62,11 @@ pub(crate) trait Engine: Send + Sync + 'static {
         _: &StorageGrant,
     ) -> Result<Box<dyn Ready>, Error> {
         Err(Error::internal("this engine cannot confine tasks"))
+    }
+
+    /// Connects the task of a command to its user.
+    async fn attach(&self, _: &Assignment) -> Result<Attachment, Error> {
+        Err(Error::internal("this engine cannot attach users"))
     }
 
     /// The tenants' processes; fakes have none.
@@ -144,6 +150,11 @@ pub(crate) trait RequestPermit: Send {
     /// Serves http on a connection, until that or the task ends.
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr);
 
+    /// The same for a route's connection, whose requests already have their forwarding headers.
+    async fn serve_forwarded(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
+        self.serve(io, peer).await;
+    }
+
     /// Handles a request. Returns it unchanged if the queue is full.
     async fn answer(
         self: Box<Self>,
@@ -158,8 +169,12 @@ pub(crate) struct Sandboxes {
     pub(crate) runtime: Runtime,
     pub(crate) tenants: Tenants,
     pub(crate) fetcher: Arc<Fetcher>,
-    /// `None` if this node compiles its own code.
+    /// `None` without a mesh, whose credentials verify the managers' signatures.
     pub(crate) compilers: Option<super::precompiled::Compilers>,
+    /// Whether this node compiles what fits into its memory limit.
+    #[cfg(feature = "compiler")]
+    pub(crate) compiles: bool,
+    pub(crate) managers: tonic::transport::Channel,
     /// How long it took to fetch images.
     pub(crate) pulls: Arc<Durations>,
     /// Exports traces, if a collector is set.
@@ -221,6 +236,10 @@ impl Engine for Sandboxes {
         self.ready_confined(task, tenant, storage).await
     }
 
+    async fn attach(&self, task: &Assignment) -> Result<Attachment, Error> {
+        Attachment::open(self.managers.clone(), task.task).await
+    }
+
     fn tenants(&self) -> Option<&Tenants> {
         Some(&self.tenants)
     }
@@ -270,11 +289,15 @@ impl Sandboxes {
 
     /// The code of a pinned image's component.
     async fn compiled(&self, image: &str, local: &RunnablePart) -> Result<Component, Error> {
+        let RunnablePart { digest, .. } = *local;
+        let fetched =
+            async { Ok(self.runtime.prepare_elsewhere(digest, self.compilers(image)?).await?) };
         #[cfg(feature = "compiler")]
-        if self.compilers.is_none() {
-            return Ok(self.runtime.prepare(local.digest, &local.path).await?);
-        }
-        Ok(self.runtime.prepare_elsewhere(local.digest, self.compilers(image)?).await?)
+        let fetched = {
+            let own = async { Ok(self.runtime.prepare(digest, &local.path).await?) };
+            self.own_or_fetched(digest, own, fetched)
+        };
+        Box::pin(fetched).await
     }
 
     /// The managers, as the compilers of a pinned image.
@@ -386,6 +409,10 @@ impl RequestPermit for skep_runtime::Visit {
             // Usually the client's fault; the task's own errors are in its output.
             tracing::debug!(%peer, %error, "connection ended");
         }
+    }
+
+    async fn serve_forwarded(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
+        RequestPermit::serve(Box::new(self.forwarded()), io, peer).await;
     }
 
     async fn answer(

@@ -1,4 +1,4 @@
-//! Code for nodes without a compiler, compiled and signed by managers.
+//! Code for nodes without a compiler, or without the memory for it, compiled and signed by managers.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,6 +6,8 @@ use std::fs::File;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+#[cfg(feature = "compiler")]
+use futures_util::future::Either;
 use prost::Message;
 use skep_api::{Bytes, Digest, Error, ErrorKind};
 use skep_images::ImageStore;
@@ -67,6 +69,48 @@ impl Compilers {
         });
         Ok(Arc::new(Managers { node: self.clone(), image: image.to_owned(), bases }))
     }
+}
+
+#[cfg(feature = "compiler")]
+impl super::engine::Sandboxes {
+    /// The code of a component from this node's compiler, or else from the managers.
+    ///
+    /// | the cache has | tried first | if that fails |
+    /// |---|---|---|
+    /// | the managers' code | `fetched`, which checks its proof | `own` |
+    /// | other code, or none | `own` | `fetched`, if the cause was the memory limit |
+    pub(super) async fn own_or_fetched<T>(
+        &self,
+        component: Digest,
+        own: impl Future<Output = Result<T, Error>>,
+        fetched: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        if !self.compiles && self.compilers.is_some() {
+            return fetched.await;
+        }
+        // The managers' refusal if they were asked first, and otherwise the request.
+        let fetched = match self.runtime.has_foreign_code(&component) {
+            true => match fetched.await {
+                Ok(code) => return Ok(code),
+                refused => Either::Left(std::future::ready(refused)),
+            },
+            false => Either::Right(fetched),
+        };
+        match (own.await, self.runtime.exceeded_memory(component)) {
+            (Err(_), Some(limit)) => fetched.await.map_err(|refusal| both_failed(limit, refusal)),
+            (result, _) => result,
+        }
+    }
+}
+
+/// It keeps the kind of the managers' refusal, which says whether a retry may succeed.
+#[cfg(feature = "compiler")]
+fn both_failed(limit: Bytes, refusal: Error) -> Error {
+    let own = skep_runtime::PrepareError::Limit(skep_runtime::CompileLimit::Memory(limit));
+    let message = format!("{own} on this node, and no manager supplied the code: {refusal}");
+    Error::new(refusal.kind, message).hint(
+        "raise `skep daemon --compile-memory` on this node, or on a manager with the same version",
+    )
 }
 
 impl fmt::Debug for Compilers {

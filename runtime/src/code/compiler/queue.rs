@@ -14,6 +14,9 @@ pub(crate) struct CompileQueue {
     small: Semaphore,
     large: Semaphore,
     remote: Semaphore,
+    /// Apart from `remote`, because a manager with little memory requests code from itself first.
+    #[cfg(feature = "compiler")]
+    lookups: Semaphore,
 }
 
 impl CompileQueue {
@@ -22,10 +25,18 @@ impl CompileQueue {
             small: Semaphore::new(1),
             large: Semaphore::new(1),
             remote: Semaphore::new(REMOTE_MAX),
+            #[cfg(feature = "compiler")]
+            lookups: Semaphore::new(REMOTE_MAX),
         }
     }
 
-    /// Waits for the right to compile the file `wasm`, or without one to request or look up code.
+    /// Waits for the right to look up code for another node.
+    #[cfg(feature = "compiler")]
+    pub(crate) async fn lookup(&self) -> SemaphorePermit<'_> {
+        self.lookups.acquire().await.expect("the semaphores are never closed")
+    }
+
+    /// Waits for the right to compile the file `wasm`, or without one to request code.
     pub(crate) async fn turn(&self, wasm: Option<&Path>) -> SemaphorePermit<'_> {
         let lane = match wasm.map(Path::metadata) {
             None => &self.remote,

@@ -26,19 +26,20 @@ impl Runtime {
         let cache = self.0.cache_named(engine);
         let find = || {
             let cache = cache.clone();
-            blocking(move || Ok(cache.find(&component)))
+            blocking(move || Ok(cache.find_own(&component)))
         };
         // A lookup hashes the code, and a fleet asks for it all at once.
-        let lookup = self.0.compiles.turn(None).await;
+        let lookup = self.0.compiles.lookup().await;
         let mut found = find().await?;
         drop(lookup);
         if found.is_none() {
+            let by = CodeSource::Own(wasm.to_owned(), Owner::Unknown);
+            self.0.refusals.check(component, &by)?;
             let _turn = self.0.compiles.turn(Some(wasm)).await;
             // An earlier turn may have compiled the same component.
             if find().await?.is_none() {
                 let draft = match compiler {
                     EngineCompiler::Own(target) => {
-                        let by = CodeSource::Own(wasm.to_owned(), Owner::Unknown);
                         self.compile(&cache, &target, component, &by).await?
                     }
                     EngineCompiler::Kept(binary, limits) => {

@@ -24,7 +24,11 @@ impl Runtime {
         let (inner, source) = (self.0.clone(), by.clone());
         let find = move || {
             let cache = inner.cache();
-            Ok(cache.find(&component).or_else(|| cache.private(source.layer()?).find(&component)))
+            let shared = match source.others() {
+                Some(_) => cache.find(&component),
+                None => cache.find_own(&component),
+            };
+            Ok(shared.or_else(|| cache.private(source.layer()?).find(&component)))
         };
         let (path, kept) = blocking(find).await.ok()??;
         let made = Compiled { component, engine: OWN.engine(), code: kept.code };
@@ -39,6 +43,7 @@ impl Runtime {
         limit: Duration,
         charge: impl FnMut(Duration),
     ) -> Result<PathBuf, PrepareError> {
+        self.0.refusals.check(component, by)?;
         let _turn = self.0.turn(component, by).await;
         if let Some(path) = self.code_file(component, by).await {
             return Ok(path);
