@@ -8,7 +8,7 @@ import path from "node:path";
 import { componentize } from "componentize-qjs";
 import { build } from "esbuild";
 
-import { linkNative } from "./link.mjs";
+import { linkNative, withStackLimit } from "./link.mjs";
 
 // One directory of each is needed, so they are unpacked without their large dependencies.
 const WASI = {
@@ -110,4 +110,5 @@ const { outputFiles } = await build({
 const { component } = await componentize({ witPath: "wit", jsSource: outputFiles[0].text });
 const wasm = await import(`./${unpack(TOOLS)}/wasm-tools.js`);
 await wasm.$init;
-fs.writeFileSync("interpreter.wasm", linkNative(component, wasm.tools));
+const limited = withStackLimit(component, wasm.tools);
+fs.writeFileSync("interpreter.wasm", linkNative(limited, wasm.tools));

@@ -143,7 +143,9 @@ async function bundle({ contents, directory, tracksContext, main }, resolve) {
     .filter(isFile)
     .map((file) => path.resolve(directory, file));
   const script = { map: String(outputFiles[0].text), code: String(outputFiles[1].text) };
-  return { ...(main || tracksContext ? await withoutAwait(script) : script), directory, inputs };
+  const isCommonJs = main && metafile.inputs[path.relative(directory, main)]?.format !== "esm";
+  const final = main || tracksContext ? await withoutAwait(script) : script;
+  return { ...final, directory, inputs, isCommonJs };
 }
 
 /** The files outside node_modules that the project imports by name, such as a workspace's. */
@@ -326,7 +328,7 @@ async function bundleProgram(file) {
   const name = `.skep/${hash(file)}`;
   const sources = { file: `/app/${name}`, ...write(output, path.join(app, name)) };
   const script = { file: `/deps/${bundled.name}`, ...bundled.script };
-  return { tracksContext, sources, imports, packages: script };
+  return { tracksContext, isCommonJs: output.isCommonJs, sources, imports, packages: script };
 }
 
 /** @param {any} error */

@@ -52,15 +52,23 @@ define({
         reportError(error);
       }
     }),
-  /** @param {unknown} value */
-  structuredClone(value) {
+  /** @param {unknown} value @param {{transfer?: ArrayBuffer[]}} [options] */
+  structuredClone(value, options) {
     const { serialize, deserialize } = require("@ungap/structured-clone");
-    return deserialize(serialize(value));
+    try {
+      const clone = deserialize(serialize(value));
+      for (const buffer of options?.transfer ?? []) buffer.transfer(0);
+      return clone;
+    } catch (error) {
+      throw error instanceof TypeError ? new DOMException(error.message, "DataCloneError") : error;
+    }
   },
   crypto: {
     ...require("std:crypto/random").createRandomCrypto(getRandomBytes),
     /** @param {ArrayBufferView} array */
     getRandomValues(array) {
+      if (array instanceof Float32Array || array instanceof Float64Array)
+        throw new DOMException("the array must have integers", "TypeMismatchError");
       view(array).set(getRandomBytes(BigInt(array.byteLength)));
       return array;
     },
@@ -71,6 +79,15 @@ define({
 });
 define(require("./web/text.js"));
 define(require("event-target-shim"), ["Event", "EventTarget"]);
+define({
+  CustomEvent: class CustomEvent extends Event {
+    /** @param {string} type @param {CustomEventInit} [options] */
+    constructor(type, options) {
+      super(type, options);
+      this.detail = options?.detail ?? null;
+    }
+  },
+});
 define(require("std:abort-globals"));
 define(require("web-streams-polyfill"));
 define(require("./web/transforms.js"));
@@ -79,7 +96,7 @@ define(require("./web/headers.js"), ["Headers"]);
 define(require("./web/form.js"), ["FormData"]);
 define(require("./web/fetch.js"), ["Request", "Response", "fetch"]);
 define(require("./node/process.js"), ["process", "console"]);
-define({ performance: new (require("unenv/node/perf_hooks").Performance)() });
+define(require("std:perf-hooks"), ["performance"]);
 defineLazily(() => require("./web/subtle.js"), ["CryptoKey"]);
 
 // The engine's generator was seeded before the snapshot, and would repeat in every instance.
@@ -88,4 +105,11 @@ let unused = 0;
 Math.random = () => {
   if (unused === 0) unused = crypto.getRandomValues(words).length;
   return ((words[--unused] >>> 11) * 2 ** 32 + words[--unused]) / 2 ** 53;
+};
+
+// The engine checks its stack in a call, but one iterator helper advances the next without a call.
+const helper = Object.getPrototypeOf([].values().drop(0));
+const advance = helper.next;
+helper.next = function next() {
+  return advance.call(this);
 };

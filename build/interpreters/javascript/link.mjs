@@ -2,11 +2,13 @@
 
 import fs from "node:fs";
 
+import { limitStack } from "./stack.mjs";
+
 /** In the order in which host/hashes.js numbers them. */
 const HASHES = ["md5", "sha1", "sha256", "sha512"];
 const FUNCTIONS = ["GetBuffer", "GetState", "Init", "Update", "Final"];
 /** The IDs of a component's sections. */
-const [COMPONENT, INSTANCES, IMPORTS] = [4, 5, 10];
+const [MODULE, COMPONENT, INSTANCES, IMPORTS] = [1, 4, 5, 10];
 
 /** @typedef {{parse(text: string): Uint8Array, print(binary: Uint8Array): string}} Tools */
 
@@ -71,4 +73,26 @@ export function linkNative(component, tools) {
     else linked.push(section(id, content));
   }
   return Buffer.concat(linked);
+}
+
+/**
+ * Applies stack.mjs to the engine, which is a module of a nested component.
+ * @param {Buffer} component @param {Tools} tools
+ */
+export function withStackLimit(component, tools) {
+  let engines = 0;
+  /** @param {Buffer} parent @returns {Buffer} */
+  function rewrite(parent) {
+    const parts = [...sections(parent)].map(({ id, content }) => {
+      if (id === COMPONENT) return section(id, rewrite(content));
+      const isEngine = id === MODULE && content.includes("__wasm_apply_data_relocs");
+      if (!isEngine || !content.includes("local:init/module-loader")) return section(id, content);
+      engines++;
+      return section(id, tools.parse(limitStack(tools.print(content))));
+    });
+    return Buffer.concat([parent.subarray(0, 8), ...parts]);
+  }
+  const limited = rewrite(component);
+  if (engines !== 1) throw new Error(`one module must be the engine, but ${engines} are`);
+  return limited;
 }

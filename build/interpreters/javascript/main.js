@@ -5,16 +5,18 @@ import "./globals.js";
 import { captureAll, installAsyncPropagation, withCaptured } from "std:async-hooks/context";
 
 import { IncomingRequest, respond } from "./host/http.js";
+import { becomeProcess, exitWhenIdle, watchStop } from "./host/life.js";
 import { watchRejections } from "./host/rejections.js";
 import { evaluate, isFile, readJson } from "./host/scripts.js";
 import { env } from "./host/skep.js";
 import { inThisTask } from "./host/tasks.js";
+import { runTicks } from "./host/ticks.js";
 import { catchUp, hold, idle, nextTurn } from "./host/timers.js";
 import { runUnbundled } from "./host/unbundled.js";
 import { load, MODULES } from "./node/modules.js";
 import path from "./node/path.js";
 import { startProcess } from "./node/process.js";
-import { dispatch, listening, Server } from "./node/server.js";
+import { dispatch, listening, Server, serving, stopServing } from "./node/server.js";
 import { fromUtf8 } from "./web/bytes.js";
 import { replyOf, Request } from "./web/fetch.js";
 
@@ -70,7 +72,14 @@ function prepare(file, args) {
   process.argv = ["node", `/app/${file}`, ...args];
   if (program.tracksContext) installAsyncPropagation();
   evaluate(program.packages)(load, MODULES);
-  if (isFile(`${program.sources.file}.js`)) return () => evaluate(program.sources)(load);
+  if (isFile(`${program.sources.file}.js`)) {
+    return () => {
+      const exported = evaluate(program.sources)(load);
+      // Node runs an ES module as a promise job, so there the other jobs come first.
+      if (program.isCommonJs) runTicks();
+      return exported;
+    };
+  }
   if (program.tracksContext)
     console.warn("Warning: in an edited app, AsyncLocalStorage loses its value at `await`");
   const main = path.join("/app", programs[file] ? file : `${file}.js`);
@@ -94,7 +103,7 @@ async function adapt(entry, execute) {
   const exported = await execute();
   await nextTurn();
   const main = exported.default ?? exported;
-  if (typeof main.fetch === "function") {
+  if (typeof main.fetch === "function" && !serving?.listening) {
     return (request) => {
       const response = main.fetch(new Request(request), env, contextOf(request));
       return response?.then ? response.then(replyOf) : replyOf(response);
@@ -102,7 +111,11 @@ async function adapt(entry, execute) {
   }
   const unstarted = typeof main === "function" ? new Server(main) : main;
   const server = (await Promise.race([listening, idle()])) ?? unstarted;
-  if (server instanceof Server) return (request) => dispatch(server, request);
+  if (server instanceof Server) {
+    if (!serving?.listening) server.listen();
+    if (!becomeProcess(stopServing)) serving?.unref();
+    return dispatch;
+  }
   throw `${entry} does not serve HTTP: add \`export default { fetch }\`, call \`listen\` on a server of node:http, or give the service a \`command\``;
 }
 
@@ -125,6 +138,7 @@ export const handler = {
       if (isLoad) return respond(request, { status: 204, headers: [], body: null });
       catchUp();
       const reply = withCaptured((initialContext ??= captureAll()), () => app?.(request));
+      runTicks();
       return respond(request, reply instanceof Promise ? await inThisTask(reply, hold) : reply);
     } catch (/** @type {any} */ error) {
       console.error(
@@ -158,9 +172,10 @@ async function runCommand() {
   listening.then(() => fail(`${file} is a server; remove the service's \`command\` to serve it`));
   const execute = prepare(path.relative("/app", file), args);
   watchRejections(reportError);
+  // Like a container's first process, a command without a listener has its grace period to finish.
+  watchStop(() => {});
   await execute();
-  await idle();
-  process.exit();
+  await exitWhenIdle();
 }
 
 export const run = { run: () => inThisTask(runCommand().catch(fail), holdNothing) };

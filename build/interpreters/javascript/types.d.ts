@@ -19,6 +19,7 @@ declare module "unenv/*";
 declare module "web-streams-polyfill";
 declare module "whatwg-url";
 
+declare const __cqjs: { getMemoryUsage(): Record<string, number> };
 declare const wit: { Stream: any; Future: any };
 
 interface Uint8ArrayConstructor {

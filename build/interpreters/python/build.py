@@ -15,6 +15,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from stack import limit_stack
+
 COMPONENTIZE = "componentize-py==0.25.1"
 PYTHON_VERSION = "3.14"  # The one in componentize-py.
 WIT = "spin-sdk==5.0.0"
@@ -55,6 +57,7 @@ def build_interpreter() -> None:
     for name in ("wasi:http/handler@0.3.0=handler", "wasi:cli/run@0.3.0=run"):
         options += ["--export-interface-name", name]
     componentize(tools, *options, "componentize", "-p", "src", "-o", "interpreter.wasm", "skep_component")
+    Path("interpreter.wasm").write_bytes(limit_stack(Path("interpreter.wasm").read_bytes()))
     shutil.rmtree(tools)
 
 

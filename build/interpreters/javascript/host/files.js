@@ -4,6 +4,8 @@ import { createWasiVfs } from "std:wasi-filesystem";
 import { getDirectories } from "wasi:filesystem/preopens@0.2.12";
 
 import path from "../node/path.js";
+import { readAllInput, readInput } from "../node/stdio.js";
+import { refuse } from "./unsupported.js";
 
 const backend = createWasiVfs({ preopens: { getDirectories } });
 
@@ -26,6 +28,15 @@ function absolute(value) {
 /** @type {Record<string, (...args: any[]) => any>} */
 const operations = {
   ...backend,
+  read(fd, length, position) {
+    if (fd !== 0) return backend.read(fd, length, position);
+    const data = readInput(length);
+    return { data, bytesRead: data.length };
+  },
+  readFile: (file, options) =>
+    file.val === 0 || file.val.val === "/dev/stdin"
+      ? readAllInput()
+      : backend.readFile(file, options),
   write(fd, bytes, position) {
     if (fd > 2) return backend.write(fd, bytes, position);
     (fd === 1 ? process.stdout : process.stderr).write(bytes);
@@ -57,8 +68,13 @@ for (const [name, operation] of Object.entries(operations)) {
         ...args.map((arg, index) => (name === "symlink" && index === 0 ? arg : absolute(arg))),
       );
     } catch (/** @type {any} */ error) {
+      if (error.code === "ERR_JCO_UNSUPPORTED_NODE_API")
+        refuse(`fs.${name}`, "WASI has no such call");
       const file = args[0]?.val?.val ?? args[0]?.val;
       if (typeof file !== "string") throw error;
+      // WASI opens a directory, and then refuses to read it.
+      if (name === "readFile" && error.code === "EBADF")
+        Object.assign(error, { code: "EISDIR", message: "EISDIR: cannot read the directory" });
       throw Object.assign(error, { path: file, message: `${error.message} '${file}'` });
     }
   };

@@ -4,6 +4,7 @@ import { captureAll, withCaptured } from "std:async-hooks/context";
 import { now, waitFor } from "wasi:clocks/monotonic-clock@0.3.0";
 
 import { park } from "./tasks.js";
+import { runTicks } from "./ticks.js";
 
 /** @type {Timeout[]} by deadline */
 const timers = [];
@@ -12,7 +13,8 @@ let references = 0;
 /** @type {{deadline: number, wake: () => void} | undefined} */
 let sleep;
 let isRunning = false;
-let onIdle = () => {};
+/** @type {((value?: unknown) => void)[]} */
+const onIdle = [];
 
 export const milliseconds = () => Number(now()) / 1e6;
 
@@ -28,10 +30,12 @@ function release() {
   update();
 }
 
+export const isBusy = () => references > 0;
+
 /** Resolves when no work is left. */
 export async function idle() {
   do {
-    if (references > 0) await new Promise((resolve) => (onIdle = () => resolve(undefined)));
+    if (references > 0) await new Promise((resolve) => onIdle.push(resolve));
     await nextTurn();
   } while (references > 0);
 }
@@ -44,7 +48,7 @@ export function nextTurn() {
 }
 
 function update() {
-  if (references === 0) onIdle();
+  while (references === 0 && onIdle.length > 0) onIdle.pop()?.();
   if (references === 0 || timers.length === 0) sleep?.wake();
   else if (!isRunning) loop();
   else if (sleep && timers[0].deadline < sleep.deadline) sleep.wake();
@@ -111,6 +115,7 @@ class Timeout {
     } catch (error) {
       reportError(error);
     }
+    runTicks();
   }
 
   /** @param {boolean} isScheduled @param {boolean} isReferenced */
@@ -161,14 +166,22 @@ export const functions = {
   clearImmediate: clear,
 };
 
-/** @type {Record<string, (...args: any[]) => any>} `node:timers/promises` */
+/** What Node's own APIs throw when their signal is aborted. @param {AbortSignal} signal */
+export const abortError = (signal) =>
+  Object.assign(new Error("The operation was aborted", { cause: signal.reason }), {
+    name: "AbortError",
+    code: "ABORT_ERR",
+  });
+
+/** @type {Record<string, any>} `node:timers/promises` */
 export const promises = {
+  /** @param {number} delay @param {unknown} value @param {any} options */
   setTimeout: (delay, value, { signal, ref = true } = {}) =>
     new Promise((resolve, reject) => {
-      signal?.throwIfAborted();
+      if (signal?.aborted) throw abortError(signal);
       const abort = () => {
         timer.close();
-        reject(signal.reason);
+        reject(abortError(signal));
       };
       const timer = functions.setTimeout(() => {
         signal?.removeEventListener("abort", abort);
@@ -177,9 +190,16 @@ export const promises = {
       if (!ref) timer.unref();
       signal?.addEventListener("abort", abort);
     }),
+  /** @param {unknown} value */
   setImmediate: (value) => new Promise((resolve) => functions.setImmediate(resolve, value)),
+  /** @param {unknown[]} args */
   async *setInterval(...args) {
     for (;;) yield await promises.setTimeout(...args);
+  },
+  scheduler: {
+    /** @param {number} delay @param {object} [options] */
+    wait: (delay, options) => promises.setTimeout(delay, undefined, options),
+    yield: () => promises.setImmediate(),
   },
 };
 

@@ -9,6 +9,11 @@ export const { Buffer, SlowBuffer, kMaxLength, INSPECT_MAX_BYTES } = library;
 export const { atob, btoa } = globalThis;
 export const constants = { MAX_LENGTH: kMaxLength, MAX_STRING_LENGTH: 2 ** 30 - 1 };
 
+/** @param {any} data */
+export const isAscii = (data) => view(data).every((byte) => byte < 128);
+/** Decoding replaces malformed bytes. @param {any} data */
+export const isUtf8 = (data) => Buffer.compare(fromUtf8(toUtf8(view(data))), view(data)) === 0;
+
 const { from, byteLength, isEncoding, prototype } = Buffer;
 const { toString, indexOf } = prototype;
 

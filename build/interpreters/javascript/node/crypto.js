@@ -24,18 +24,24 @@ class Hash extends Transform {
 
   /** @param {unknown} data @param {string} [encoding] */
   update(data, encoding) {
-    this.#state.update(bytesOf(data, encoding));
+    this.#open().update(bytesOf(data, encoding));
     return this;
   }
 
   /** @param {any} [encoding] */
   digest(encoding) {
-    const bytes = Buffer.from(this.#state.digest());
+    const bytes = Buffer.from(this.#open().digest());
+    this.#state = undefined;
     return encoding && encoding !== "buffer" ? bytes.toString(encoding) : bytes;
   }
 
   copy() {
-    return new Hash(this.#state._cloneInto());
+    return new Hash(this.#open()._cloneInto());
+  }
+
+  #open() {
+    if (this.#state) return this.#state;
+    throw Object.assign(new Error("Digest already called"), { code: "ERR_CRYPTO_HASH_FINALIZED" });
   }
 
   /** @type {Transform["_transform"]} */

@@ -4,9 +4,27 @@ import { Agent } from "unenv/node/internal/http/agent";
 import * as constants from "unenv/node/internal/http/constants";
 
 import { send } from "../host/http.js";
+import { refuse } from "../host/unsupported.js";
 import { headerName, headerValue, TOKEN } from "../web/headers.js";
 import { headerList, IncomingMessage, OutgoingMessage, START } from "./messages.js";
 import { Server, ServerResponse } from "./server.js";
+
+/** The host makes the connection, so it cannot follow these options of a request or its agent. */
+const CONNECTION_OPTIONS =
+  "ca cert checkServerIdentity createConnection localAddress lookup pfx socketPath".split(" ");
+
+/** @param {Record<string, any>} options */
+function checkConnection(options) {
+  const hint = "the node makes the connection";
+  for (const name of CONNECTION_OPTIONS) {
+    const value = options[name] ?? options.agent?.options?.[name];
+    // Some clients pass Node's default, which is the check that the node makes.
+    if (value && value !== require("./tls.js").default.checkServerIdentity)
+      refuse(`the request option ${name}`, hint);
+  }
+  // Agents for proxies have this method.
+  if (options.agent?.connect) refuse("an agent that connects by itself", hint);
+}
 
 class ClientRequest extends OutgoingMessage {
   #controller = new AbortController();
@@ -16,8 +34,11 @@ class ClientRequest extends OutgoingMessage {
   res;
 
   /** @param {Record<string, any>} options */
-  constructor({ protocol, hostname, host, port, path, method, headers, auth, timeout, signal }) {
+  constructor(options) {
     super();
+    checkConnection(options);
+    const { protocol, hostname, host, port, path, method, headers, auth, timeout, signal } =
+      options;
     this.method = (method || "GET").toUpperCase();
     if (!TOKEN.test(this.method)) throw new TypeError(`"${method}" is not a valid method`);
     this.path = path || "/";
@@ -28,7 +49,11 @@ class ClientRequest extends OutgoingMessage {
     if (url.href !== `${url.origin}/`) throw new TypeError(`"${name}" is not a valid host`);
     if (auth) this.setHeader("authorization", `Basic ${Buffer.from(auth).toString("base64")}`);
     for (const name in headers) this.setHeader(name, headers[name]);
+    if (!this.hasHeader("host")) this.setHeader("Host", url.host);
+    this.#checkHost(url);
+    Object.assign(this, { host: hostname || host || "localhost", protocol });
     this[START] = (body) => {
+      this.#checkHost(url);
       if (body instanceof Uint8Array && body.length === 0 && this.method === "GET") body = null;
       send({
         method: this.method,
@@ -49,6 +74,13 @@ class ClientRequest extends OutgoingMessage {
     if (signal?.aborted) this.destroy(signal.reason);
     signal?.addEventListener("abort", () => this.destroy(signal.reason));
     queueMicrotask(() => this.emit("socket", this.socket));
+  }
+
+  /** The host takes this header from the address that it connects to. @param {URL} url */
+  #checkHost(url) {
+    const named = this.getHeader("host") ?? url.host;
+    if (URL.parse(`${url.protocol}//${named}`)?.host !== url.host)
+      refuse(`the header Host: ${named} in a request to ${url.host}`, "remove the header");
   }
 
   /** @param {Awaited<ReturnType<typeof send>>} reply */

@@ -1,4 +1,6 @@
-// `process` and `console`.
+// `process`, and the `console` that writes to it.
+
+/* global __cqjs */
 
 import { Writable } from "node:stream";
 import { Process } from "unenv/node/internal/process/process";
@@ -8,7 +10,12 @@ import { getStderr } from "wasi:cli/stderr@0.2.12";
 import { getStdout } from "wasi:cli/stdout@0.2.12";
 import { now } from "wasi:clocks/monotonic-clock@0.3.0";
 
+import { nextTick } from "../host/ticks.js";
+import { refusals } from "../host/unsupported.js";
+import { watchZone } from "../web/locale.js";
+import { Console } from "./console.js";
 import path from "./path.js";
+import { addTerminal, createStdin } from "./stdio.js";
 
 /** WASI's limit for a blocking write. */
 const WRITE_BYTES_MAX = 4096;
@@ -35,18 +42,49 @@ function hrtime([seconds, nanoseconds] = [0, 0]) {
 }
 hrtime.bigint = now;
 
-/** @param {Function} callback @param {unknown[]} args */
-const nextTick = (callback, ...args) => queueMicrotask(() => callback(...args));
+/** The engine's own count, for which it visits every object. */
+function memoryUsage() {
+  const { mallocSize, memoryUsedSize } = __cqjs.getMemoryUsage();
+  return { rss: mallocSize, heapTotal: mallocSize, heapUsed: memoryUsedSize };
+}
+memoryUsage.rss = () => memoryUsage().rss;
+
+/** @param {any} warning @param {any} [type] or options @param {unknown} [code] */
+function emitWarning(warning, type, code) {
+  const options = typeof type === "string" ? { type, code } : { ...type };
+  if (typeof warning === "string") {
+    warning = Object.assign(new Error(warning), { name: options.type ?? "Warning" });
+    if (typeof options.code === "string") warning.code = options.code;
+    if (options.detail) warning.detail = options.detail;
+  }
+  nextTick(() => {
+    console.warn(`${warning.code ? `[${warning.code}] ` : ""}${warning}`);
+    process.emit("warning", warning);
+  });
+}
 
 export const process = new Process({ env: {}, hrtime, nextTick });
 let directory = "/app";
+/** @type {unknown} */
+let stdin;
 const overrides = {
+  ...refusals("process", ["availableMemory", "cpuUsage", "resourceUsage", "umask"]),
+  ...{ emitWarning, memoryUsage },
+  // As in a container.
+  ...{ pid: 1, ppid: 0, title: "node", argv0: "node" },
   platform: "linux",
   arch: "wasm32",
+  get stdin() {
+    return (stdin ??= createStdin());
+  },
   stdout: output(1, getStdout),
   stderr: output(2, getStderr),
   cwd: () => directory,
-  chdir: (/** @type {string} */ to) => void (directory = path.resolve(to)),
+  /** @param {string} to */
+  chdir(to) {
+    require("std:fs").default.opendirSync(to).closeSync();
+    directory = path.resolve(to);
+  },
   uptime: () => performance.now() / 1000,
   exit(code = process.exitCode ?? 0) {
     process.emit("exit", code);
@@ -62,39 +100,12 @@ Object.defineProperty(process, Symbol.toStringTag, { value: "process" });
  */
 export function startProcess() {
   Object.assign(process.env, { NODE_ENV: "production" }, Object.fromEntries(getEnvironment()));
+  watchZone(process.env);
   const start = now();
-  Object.assign(performance, { now: () => Number(now() - start) / 1e6, timeOrigin: Date.now() });
+  performance.now = () => Number(now() - start) / 1e6;
+  Object.defineProperty(performance, "timeOrigin", { value: Date.now() });
+  [process.stdout, process.stderr].forEach(addTerminal);
   return getArguments();
-}
-
-/** @param {unknown[]} values @returns {string} */
-const format = (values) =>
-  values.length === 1 && typeof values[0] === "string"
-    ? values[0]
-    : require("./inspect.js").format(...values);
-
-/** @param {any} stdout @param {any} [stderr] */
-function Console(stdout, stderr = stdout.stderr ?? stdout.stdout ?? stdout) {
-  const [log, error] = [stdout.stdout ?? stdout, stderr].map(
-    (stream) =>
-      (/** @type {unknown[]} */ ...values) =>
-        void stream.write(`${format(values)}\n`),
-  );
-  const [counts, times] = [new Map(), new Map()];
-  const timeLog = (label = "default") =>
-    log(`${label}: ${(performance.now() - times.get(label)).toFixed(3)}ms`);
-  return {
-    ...{ Console, log, info: log, debug: log, table: log, group: log, groupCollapsed: log },
-    ...{ error, warn: error, timeLog, timeEnd: timeLog, groupEnd() {}, clear() {} },
-    dir: (/** @type {unknown[]} */ ...args) => log(require("./inspect.js").inspect(...args)),
-    trace: (/** @type {unknown[]} */ ...values) => error(new Error(format(values)).stack),
-    assert: (holds = false, /** @type {unknown[]} */ ...values) =>
-      void (holds || error("Assertion failed", ...values)),
-    count: (label = "default") =>
-      log(`${label}: ${counts.set(label, (counts.get(label) ?? 0) + 1).get(label)}`),
-    countReset: (label = "default") => void counts.delete(label),
-    time: (label = "default") => void times.set(label, performance.now()),
-  };
 }
 
 export const console = Console(process);
