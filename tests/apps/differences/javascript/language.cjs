@@ -1,0 +1,267 @@
+// The language and the global names.
+
+const DEEP = 200_000;
+const late = new Date("2026-07-01T23:30:05Z");
+
+function nested(wrap, value = 0, levels = DEEP) {
+  for (let level = 0; level < levels; level++) value = wrap(value);
+  return value;
+}
+
+/** An engine may manage any depth, or throw an error that the program can catch. */
+const survives = (work) => async () => {
+  try {
+    await work();
+  } catch (error) {
+    if (!/stack|too (large|deep)|too many/i.test(error.message)) throw error;
+  }
+  return "survived";
+};
+const compiles = (opening, middle, closing = "") =>
+  survives(() => new Function(opening.repeat(DEEP / 4) + middle + closing.repeat(DEEP / 4)));
+
+const endless = () => 1 + endless();
+const depth = (levels) => (levels === 0 ? 0 : 1 + depth(levels - 1));
+
+function withZone(work) {
+  process.env.TZ = "America/New_York";
+  try {
+    return work();
+  } finally {
+    process.env.TZ = "UTC";
+  }
+}
+
+const WORDS = ["Zoe", "ann", "Ann", "élan", "Elan", "ëlan", "a b", "a_b", "a-b", "a10", "a9", ""];
+const sorted = (options) => WORDS.toSorted((a, b) => a.localeCompare(b, "en", options));
+
+module.exports = {
+  "endless recursion": endless,
+  "the line of endless recursion"() {
+    try {
+      return endless();
+    } catch (error) {
+      return [error.message, /language\.cjs:\d+/.exec(error.stack)[0]];
+    }
+  },
+  "2,000 nested calls": () => depth(2000),
+  RangeError: () => depth(5000),
+  "recursion through a getter": () =>
+    Object.defineProperty({}, "a", {
+      get() {
+        return this.a;
+      },
+    }).a,
+  "recursion through a callback": function again() {
+    return [1].map(again);
+  },
+  "recursion through sort": function again() {
+    return [1, 2].sort(again);
+  },
+  "recursion through replace": function again() {
+    return "a".replace(/a/, again);
+  },
+  "recursion through toString": () =>
+    `${{
+      toString() {
+        return `${this}`;
+      },
+    }}`,
+  "recursion through a constructor": () =>
+    new (class Again {
+      child = new Again();
+    })(),
+  "recursion through a generator": () => [
+    ...(function* again() {
+      yield* again();
+    })(),
+  ],
+  "recursion through an async function": survives(async function again() {
+    await again();
+  }),
+  "recursion through eval": survives(function again() {
+    return eval("again()");
+  }),
+  "deep JSON.parse": survives(() => JSON.parse("[".repeat(DEEP) + "]".repeat(DEEP))),
+  "deep JSON.parse of objects": survives(() =>
+    JSON.parse(`${'{"a":'.repeat(DEEP)}0${"}".repeat(DEEP)}`, (_, it) => it),
+  ),
+  "deep JSON.stringify": survives(() => JSON.stringify(nested((it) => [it]))),
+  "JSON with 1,000 levels": () =>
+    JSON.stringify(JSON.parse("[".repeat(1000) + "]".repeat(1000))).length,
+  "deep flat": survives(() => nested((it) => [it]).flat(Infinity)),
+  "deep join": survives(() => `${nested((it) => [it])}`),
+  "deep structuredClone": survives(() => structuredClone(nested((it) => ({ it })))),
+  "deep proxies": survives(() => nested((it) => new Proxy(it, {}), {}).a),
+  "deep proxies of an array": survives(() => Array.isArray(nested((it) => new Proxy(it, {}), []))),
+  "deep bound functions": survives(() =>
+    nested(
+      (it) => Object.defineProperty(it.bind(), "name", { value: "" }),
+      () => 0,
+    )(),
+  ),
+  "deep instanceof": survives(
+    () =>
+      ({}) instanceof
+      nested((it) => Object.defineProperty(it.bind(), "name", { value: "" }), Object),
+  ),
+  "deep iterator helpers": survives(
+    () => globalThis.Iterator && nested((it) => it.drop(0), [1].values()).next(),
+  ),
+  "deep closures": survives(() => nested((it) => () => it)),
+  "deep string concatenation": () => nested((it) => `${it}a`, "").at(-1),
+  "deep promises": () => nested((it) => it.then((count) => count + 1), Promise.resolve(0), 20_000),
+  "deep groups in a RegExp": survives(() =>
+    new RegExp("(?:".repeat(DEEP) + ")".repeat(DEEP)).test(""),
+  ),
+  "deep classes in a RegExp": survives(() =>
+    new RegExp("[".repeat(DEEP / 10) + "]".repeat(DEEP / 10), "v").test(""),
+  ),
+  "long backtracking in a RegExp": survives(() => /^(a|b)*c/.test("ab".repeat(DEEP))),
+  "deep parentheses": compiles("(", "0", ")"),
+  "deep arrays in source": compiles("[", "0", "]"),
+  "deep blocks": compiles("{", "", "}"),
+  "deep operators": compiles("!", "0"),
+  "deep assignments": compiles("a=", "0"),
+  "deep conditions": compiles("a?b:", "0"),
+  "deep functions": compiles("a=>", "0"),
+  "deep templates": compiles("`${", "0", "}`"),
+  "deep new": compiles("new ", "a"),
+
+  "numbers in en-US": () =>
+    [0, -0, 1234.5, -1e6, 0.0005, 1e21, 1.5e-7, 999.9996, NaN, -Infinity, 10n ** 20n].map((it) =>
+      it.toLocaleString(),
+    ),
+  "fraction digits": () =>
+    [1.005, 2, 1234.567].map((it) =>
+      it.toLocaleString("en-US", { minimumFractionDigits: 1, maximumFractionDigits: 2 }),
+    ),
+  "dates in en-US": () =>
+    [late, new Date(0), new Date(NaN)].flatMap((it) =>
+      [
+        it.toLocaleString(),
+        it.toLocaleDateString("en-US", { timeZone: "UTC" }),
+        it.toLocaleTimeString(),
+      ].map((text) => text.replace("\u202f", " ")),
+    ),
+  "arrays in en-US": () => [1234.5, null, "a"].toLocaleString("en", { minimumFractionDigits: 2 }),
+  "order in en-US": () => [sorted(), sorted({ numeric: true }), sorted({ sensitivity: "base" })],
+  "order of ASCII": () =>
+    Array.from({ length: 95 }, (_, at) => String.fromCharCode(32 + at))
+      .sort((a, b) => a.localeCompare(b))
+      .join(""),
+  "order of accents": () => [..."aáàăâǎåäãȧąāAÁoőöcçć"].sort((a, b) => a.localeCompare(b)).join(""),
+  toLocaleString: () => (1234.5).toLocaleString("en-US", { style: "currency", currency: "USD" }),
+  toLocaleDateString: () => late.toLocaleDateString("en-GB"),
+  toLocaleTimeString: () => late.toLocaleTimeString("en-US", { timeZone: "Asia/Tokyo" }),
+  toLocaleUpperCase: () => "i".toLocaleUpperCase("tr"),
+  localeCompare: () => "я".localeCompare("Б"),
+  TZ: () => withZone(() => late.getHours()),
+  "absolute times in another zone": () =>
+    withZone(() => [
+      new Date("2026-07-01"),
+      new Date("2026-07-01T10:00+02:00"),
+      new Date(5) instanceof Date,
+    ]),
+  "local times in another zone are right or refused": () =>
+    [
+      () => new Date(2026, 6, 1),
+      () => new Date("2026-07-01T00:00"),
+      () => new Date(Date.parse("July 1, 2026")),
+    ].map((create) => {
+      try {
+        return withZone(create).getUTCHours() === 4;
+      } catch (error) {
+        return error.message.includes("TZ");
+      }
+    }),
+  Intl: () => new Intl.NumberFormat("de").format(1.5),
+  WebAssembly: () => typeof WebAssembly.compile,
+  Atomics: () => Atomics.add(new Int32Array(1), 0, 1),
+  MessageChannel: () => new MessageChannel().port1.close(),
+  BroadcastChannel: () => new BroadcastChannel("a").close(),
+  CustomEvent: () => new CustomEvent("a", { detail: 1 }).detail,
+  "Error.message"() {
+    try {
+      return null.a;
+    } catch (error) {
+      return error.message;
+    }
+  },
+  "Error.captureStackTrace"() {
+    const holder = {};
+    Error.captureStackTrace(holder);
+    return holder.stack.includes("language.cjs");
+  },
+  "Date.parse": () =>
+    [
+      "1 July 2026 10:00 GMT",
+      "2026-07-01 10:00:00",
+      "Wed, 01 Jul 2026 10:00:00 +0200",
+      "2026/07/01",
+      "no",
+    ].map(Date.parse),
+  "Date.toString": () => late.toString().slice(0, 33),
+  "structuredClone of data": () =>
+    structuredClone({
+      a: new Map([[1, new Set([2n])]]),
+      b: late,
+      c: /a/g,
+      d: new Uint8Array(2),
+      e: [undefined, NaN, -0],
+    }),
+  "structuredClone of a function": () => structuredClone(() => {}),
+  "structuredClone of an error": () => {
+    const clone = structuredClone(new RangeError("a", { cause: 1 }));
+    return [clone.name, clone.message, clone.cause];
+  },
+  structuredClone: () => structuredClone(new Blob(["a"])).size,
+  "structuredClone with transfer"() {
+    const { buffer } = Uint8Array.of(1, 2);
+    return [new Uint8Array(structuredClone(buffer, { transfer: [buffer] })), buffer.byteLength];
+  },
+  "utf-16le": () => new TextDecoder("utf-16le").decode(Uint8Array.of(97, 0)),
+  "TextDecoder in Latin-1": () => new TextDecoder("latin1").decode(Uint8Array.of(233)),
+  shift_jis: () => new TextDecoder("shift_jis").decode(Uint8Array.of(0x82, 0xa0)),
+  "Error.code": () => new TextDecoder("utf-8", { fatal: true }).decode(Uint8Array.of(255)),
+  "AbortSignal.timeout"() {
+    const signal = AbortSignal.timeout(1);
+    return new Promise((resolve) => setTimeout(() => resolve(signal.reason.name), 30));
+  },
+  "crypto.getRandomValues of floats": () => crypto.getRandomValues(new Float32Array(1)).length,
+  ECDSA: async () =>
+    (await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, false, ["sign"]))
+      .privateKey.type,
+  integrity: async () =>
+    (await fetch("data:,", { integrity: "sha256-47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=" }))
+      .status,
+  "performance.measure"() {
+    performance.mark("a", { startTime: 5 });
+    performance.mark("b", { startTime: 12 });
+    return [
+      performance.measure("c", "a", "b").duration,
+      performance.getEntriesByType("mark").length,
+    ];
+  },
+  "performance.measure without its mark": () => performance.measure("c", "missing"),
+  "performance.timeOrigin": () =>
+    Math.abs(performance.timeOrigin + performance.now() - Date.now()) < 5000,
+  "performance.eventLoopUtilization": () => typeof performance.eventLoopUtilization().idle,
+  "order in a timer": () =>
+    new Promise((resolve) => {
+      const order = [];
+      setImmediate(() => resolve(order));
+      Promise.resolve().then(() => order.push("promise"));
+      queueMicrotask(() => order.push("microtask"));
+      process.nextTick(() => process.nextTick(() => order.push("second tick")));
+      process.nextTick((name) => order.push(name), "tick");
+    }),
+  async "process.nextTick"() {
+    await null;
+    const order = [];
+    process.nextTick(() => order.push("tick"));
+    await null;
+    return [...order];
+  },
+  "process.nextTick without a function": () => process.nextTick(1),
+};

@@ -1,0 +1,16 @@
+"""Prints a line for each probe: its name, its outcome and an error's message, between tabs.
+
+tests/tests/process/differences.rs compares the outcomes on CPython and on Skep.
+"""
+
+import depth
+import library
+import waits
+
+if __name__ == "__main__":
+    for name, probe in {**depth.PROBES, **waits.PROBES, **library.PROBES}.items():
+        try:
+            outcome = ascii(probe())
+        except Exception as error:
+            outcome = f"throws {type(error).__name__}\t{str(error)[:300]!a}"
+        print(f"{name}\t{outcome}", flush=True)
