@@ -50,7 +50,10 @@ class TLSSocket extends Socket {
     if (options.isServer) refuse("the server's side of node:tls");
     refuseOptions("node:tls", options, ["pskCallback"]);
     super({ ...options, allowHalfOpen: transport?.allowHalfOpen ?? options.allowHalfOpen });
-    const rejects = options.rejectUnauthorized ?? process.env.NODE_TLS_REJECT_UNAUTHORIZED !== "0";
+    if (options.requestOCSP) refuseOptions("node:tls", options, ["requestOCSP"]);
+    // As in Node, even an option that is `undefined` overrides the variable.
+    const fallback = { rejectUnauthorized: process.env.NODE_TLS_REJECT_UNAUTHORIZED !== "0" };
+    const rejects = { ...fallback, ...options }.rejectUnauthorized;
     const check = options.checkServerIdentity ?? tls.checkServerIdentity;
     this.#options = { ...options, rejects: rejects !== false, check };
     this.#context = options.secureContext ?? contextOf(options);
@@ -97,6 +100,8 @@ class TLSSocket extends Socket {
     this.#receive(Buffer.alloc(0));
     if (transport instanceof Socket && !(transport instanceof TLSSocket)) {
       transport[DIVERT] = (chunk) => this.#receive(chunk);
+      // Unread plaintext must fail the handshake, or its reader could take it for encrypted data.
+      if (transport.readableLength > 0) this.#receive(Buffer.from(transport.read()));
     } else {
       transport.on("data", (/** @type {Buffer} */ it) => this.#receive(it) || transport.pause());
       transport.on("end", () => this.#receive(null));
@@ -127,7 +132,12 @@ class TLSSocket extends Socket {
     const [details, deferred] = [this.#session.details(), this.#deferred];
     const { check, rejects } = this.#options;
     let error = details.distrust && errorOf(details.distrust);
-    if (check !== checkServerIdentity) error ||= check(this._host, chainOf(details.certificates));
+    try {
+      if (check !== checkServerIdentity) error ||= check(this._host, chainOf(details.certificates));
+    } catch (/** @type {any} */ thrown) {
+      // The server chooses the certificates, and must not be able to end the process.
+      return void this.destroy(thrown);
+    }
     this.authorized = !error;
     this.authorizationError = error ? error.code || error.message : null;
     if (error && rejects) return void this.destroy(error);
@@ -215,7 +225,8 @@ class TLSSocket extends Socket {
   /** @param {boolean} [detailed] */
   getPeerCertificate(detailed) {
     if (!this.#details) return this.destroyed ? null : {};
-    return chainOf(this.#details.certificates.slice(0, detailed ? undefined : 1));
+    const { certificates: chain } = this.#details;
+    return detailed ? chainOf(chain) : describe(chain[0]);
   }
 
   // Sessions are never resumed or renegotiated.
@@ -229,9 +240,29 @@ class TLSSocket extends Socket {
 
 Object.assign(TLSSocket.prototype, refusals("TLSSocket", UNSUPPORTED));
 
-/** @param {Uint8Array[]} chain */
-const chainOf = (chain) =>
-  chain.map(describe).reduceRight((issuerCertificate, it) => ({ ...it, issuerCertificate }));
+/**
+ * Links each certificate to the one that has its issuer's name, and a root to itself. The server
+ * can also send unrelated and invalid ones, which verification ignores.
+ * @param {Uint8Array[]} chain
+ */
+function chainOf([first, ...rest]) {
+  const others = rest.flatMap((der) => {
+    try {
+      return describe(der);
+    } catch {
+      return [];
+    }
+  });
+  const leaf = describe(first);
+  const linked = new Set([leaf]);
+  for (const certificate of linked) {
+    const name = JSON.stringify(certificate.issuer);
+    const candidates = [certificate, ...others.filter((it) => !linked.has(it))];
+    const issuer = candidates.find((it) => JSON.stringify(it.subject) === name);
+    if (issuer) linked.add((certificate.issuerCertificate = issuer));
+  }
+  return leaf;
+}
 
 /** @param {any[]} args options, or a port, a host and options; then a listener */
 function connect(...args) {

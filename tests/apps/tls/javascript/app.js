@@ -74,6 +74,27 @@ async function checkVerification() {
   assert.throws(() => tls.createSecureContext({ cert, key: fs.readFileSync("server.key") }));
 }
 
+async function checkHazards() {
+  process.env.NODE_TLS_REJECT_UNAUTHORIZED = "0";
+  await close(await connect({}));
+  const unset = { rejectUnauthorized: undefined };
+  await assert.rejects(connect(unset), { code: "SELF_SIGNED_CERT_IN_CHAIN" });
+  delete process.env.NODE_TLS_REJECT_UNAUTHORIZED;
+  await assert.rejects(connect({ ca, checkServerIdentity: () => assert.fail("thrown") }), /thrown/);
+  const socket = await connect({ ca });
+  const root = socket.getPeerCertificate(true).issuerCertificate;
+  assert.ok(root.subject.CN === "authority" && root.issuerCertificate === root);
+  await close(socket);
+  const plain = net.connect(SMTP, host);
+  await reply(plain);
+  await reply(plain, "STARTTLS");
+  plain.pause().unshift("250 injected\r\n");
+  await assert.rejects(once(tls.connect({ socket: plain, ca }), "secureConnect"), {
+    code: "EPROTO",
+  });
+  assert.throws(() => tls.connect(SMTPS, host, { requestOCSP: true }), /`requestOCSP`/);
+}
+
 async function checkDetails() {
   const ciphers = "ECDHE+AES128+AESGCM";
   const secureContext = tls.createSecureContext({ ca, maxVersion: "TLSv1.2", ciphers });
@@ -125,6 +146,7 @@ async function check() {
     await close(kept);
   }
   for (const part of [checkStartTls, checkVerification, checkDetails, checkTransfers]) await part();
+  await checkHazards();
   await checkLimits();
   // It must not keep a command from exiting.
   kept = (await connect(identified)).unref();

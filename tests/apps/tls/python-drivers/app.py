@@ -10,6 +10,7 @@ import pg8000.native
 import redis
 import redis.asyncio
 import requests
+import urllib3
 
 HOST, PASSWORD = os.environ["HOST"], os.environ["PASSWORD"]
 HTTPS, POSTGRES, REDIS, MQTT = map(int, os.environ["PORTS"].split(","))
@@ -45,4 +46,6 @@ check_mqtt()
 assert requests.get(URL, verify="ca.pem", cert=("client.pem", "client.key")).text == "None ann TLSv1.3"
 assert httpx.get(URL, verify=CONTEXT, timeout=60).text == "None ann TLSv1.3"
 asyncio.run(check_asyncio())
+os.environ["SSL_CERT_FILE"] = "ca.pem"
+assert urllib3.PoolManager().request("GET", URL).data == b"None None TLSv1.3"
 print("ok")

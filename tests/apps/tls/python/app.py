@@ -141,6 +141,14 @@ def check_https() -> None:
     assert connection.getresponse().read() == b"None None TLSv1.3"
     fails(OSError, "", urllib.request.urlopen, url)
 
+    class Pinning(ssl.SSLContext):
+        def wrap_socket(self, *args: object, **options: object) -> ssl.SSLSocket:
+            raise ssl.SSLError("the pin differs")
+
+    pinning = Pinning(ssl.PROTOCOL_TLS_CLIENT)
+    pinning.load_default_certs()
+    fails(ssl.SSLError, "the pin differs", http.client.HTTPSConnection(HOST, HTTPS, context=pinning).connect)
+
 
 def check_limits() -> None:
     fails(PermissionError, "", socket.create_connection, (HOST, DENIED))

@@ -6,6 +6,7 @@ A connection with a proxy tunnel or its own settings for TLS runs the library's 
 import contextlib
 import http.client
 import io
+import os
 import socket
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
@@ -16,7 +17,7 @@ from .outgoing import Request, block, wait
 # The node's HTTP client has no counterpart for these options of a connection.
 SOCKET_OPTIONS = (
     "_tunnel_host", "assert_fingerprint", "assert_hostname", "ca_cert_data", "cert_file", "server_hostname",
-    "ssl_maximum_version", "ssl_minimum_version", "ssl_version",
+    "source_address", "ssl_maximum_version", "ssl_minimum_version", "ssl_version",
 )  # fmt: skip
 
 
@@ -83,11 +84,14 @@ class Response(io.RawIOBase):
 def needs_socket(connection: Any) -> bool:
     """Reads the options of both `http.client` and urllib3."""
     option = vars(connection).get
-    context, file = option("_context") or option("ssl_context"), option("ca_certs") or option("ca_cert_dir")
+    context, files = option("_context") or option("ssl_context"), [option("ca_certs"), option("ca_cert_dir")]
+    if "ssl_context" in vars(connection) and not context and not any(files):
+        # urllib3 would load the default authorities when it connects.
+        files = [os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR")]
     return bool(
         any(option(name) is not None for name in SOCKET_OPTIONS)
         or option("cert_reqs") not in (None, "CERT_REQUIRED", "REQUIRED", tls.CERT_REQUIRED)
-        or (file and not tls.names_node_authorities(file))
+        or any(file and not tls.names_node_authorities(file) for file in files)
         or (context and not is_like_node(context))
     )
 
@@ -148,7 +152,7 @@ def patch_httpx(httpx: Any) -> None:
     own_send, own_send_async = httpx.HTTPTransport.handle_request, httpx.AsyncHTTPTransport.handle_async_request
 
     def uses_socket(pool: Any, request: Any) -> bool:
-        if hasattr(pool, "_proxy_url") or "sni_hostname" in request.extensions:
+        if hasattr(pool, "_proxy_url") or pool._uds or pool._local_address or "sni_hostname" in request.extensions:
             return True
         return request.url.scheme == "https" and not is_like_node(pool._ssl_context)
 

@@ -168,7 +168,7 @@ class _SSLContext:
     def set_default_verify_paths(self) -> None:
         file, directory = os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR")
         if file or directory:
-            self.load_verify_locations(file, directory)
+            self.load_verify_locations(file or None, directory or None)
         else:
             self._trusts_node = True
 
@@ -221,7 +221,10 @@ class _SSLContext:
         # urllib3 1 and httpx 0.27 set lists that begin with these, which are all of the node's ciphers.
         has_all_ciphers = (self._ciphers or "ECDHE+AESGCM:ECDHE+CHACHA20").startswith("ECDHE+AESGCM:ECDHE+CHACHA20")
         is_plain = has_all_ciphers and not self._authorities and not self._identity and len(self._versions()) == 2
-        return is_plain and self._trusts_node and self.check_hostname
+        # An app's own class or method can make further checks, such as of a pinned key.
+        classes = type(self), getattr(self, "sslsocket_class", object), getattr(self, "sslobject_class", object)
+        is_standard = all(it.__module__ == "ssl" for it in classes) and not {"wrap_socket", "wrap_bio"} & {*vars(self)}
+        return is_plain and is_standard and self._trusts_node and self.check_hostname
 
     def _start(self, server_side: bool, server_hostname: str | None, session: Any) -> Any:
         if server_side or self.protocol == PROTOCOL_TLS_SERVER:
