@@ -38,7 +38,12 @@ pub trait Console: Send + Sync {
 
 /// Gives an instance the streams of `console`.
 pub(crate) fn attach(wasi: &mut WasiCtxBuilder, console: &Arc<dyn Console>) {
-    wasi.stdin(Reader { console: console.clone(), input: Arc::default() });
+    let reader = Reader { console: console.clone(), input: Arc::default() };
+    // Programs such as Django's shell check, without waiting, whether input was piped to them.
+    if !reader.is_terminal() {
+        let _ = reader.poll_take(&mut Context::from_waker(Waker::noop()), 0);
+    }
+    wasi.stdin(reader);
     wasi.stdout(Writer::new(console, OutputStream::Stdout));
     wasi.stderr(Writer::new(console, OutputStream::Stderr));
 }
@@ -204,5 +209,48 @@ impl AsyncWrite for Writer {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    struct Typist {
+        is_terminal: bool,
+        requests: AtomicUsize,
+    }
+
+    #[async_trait]
+    impl Console for Typist {
+        fn terminals(&self) -> [bool; 3] {
+            [self.is_terminal; 3]
+        }
+
+        async fn read(&self) -> Vec<u8> {
+            let is_first = self.requests.fetch_add(1, Ordering::Relaxed) == 0;
+            if is_first { b"a\nb\n".to_vec() } else { Vec::new() }
+        }
+
+        fn write(&self, _: OutputStream, _: &[u8]) {}
+
+        async fn writable(&self) {}
+    }
+
+    #[test]
+    fn only_a_pipe_is_read_ahead_and_only_a_terminal_by_lines() {
+        for (is_terminal, requests, pieces) in [(false, 1, "a\nb\n|"), (true, 0, "a\n|b\n|")] {
+            let typist = || Arc::new(Typist { is_terminal, requests: AtomicUsize::new(0) });
+            let attached = typist();
+            attach(&mut WasiCtxBuilder::new(), &(attached.clone() as _));
+            assert_eq!(attached.requests.load(Ordering::Relaxed), requests);
+
+            let mut reader = Reader { console: typist(), input: Arc::default() };
+            let read = std::iter::from_fn(|| p2::InputStream::read(&mut reader, 64).ok());
+            let read = read.map(|piece| format!("{}|", String::from_utf8_lossy(&piece)));
+            assert_eq!(String::from_iter(read), pieces);
+        }
     }
 }

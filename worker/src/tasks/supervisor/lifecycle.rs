@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{HealthGrant, Id, Task};
+use skep_api::{Error, HealthGrant, Id, Task};
 use skep_runtime::Plan;
 use skep_worker_core::{HealthState, Pressure, Run, shortened_grace};
 use tokio::sync::mpsc;
@@ -125,12 +125,17 @@ impl<E: Engine> Supervisor<E> {
                 self.sample_soon();
                 self.watch_triggers(id);
             }
-            Err(error) => {
-                entry.seen.run = refused(error, &self.parts.conditions);
-                self.parts.fabric.leave(id);
-                self.parts.volumes.release(id);
-            }
+            Err(error) => self.refuse_start(id, error),
         }
+    }
+
+    /// Releases what a task that could not start was given.
+    fn refuse_start(&mut self, id: Id<Task>, error: Error) {
+        if let Some(entry) = self.tasks.get_mut(&id) {
+            entry.seen.run = refused(error, &self.parts.conditions);
+        }
+        self.parts.fabric.leave(id);
+        self.parts.volumes.release(id);
     }
 
     /// Shows in a task's status that it does not listen where its published ports lead.
