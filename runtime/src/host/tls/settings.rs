@@ -27,7 +27,7 @@ const IDENTITY_BYTES_MAX: usize = 64 << 10;
 /// All protocol names together, which must fit into the first message.
 const PROTOCOLS_BYTES_MAX: usize = 4 << 10;
 /// The longest name in DNS.
-const NAME_BYTES_MAX: usize = 254;
+pub(super) const NAME_BYTES_MAX: usize = 254;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ComponentType, Lift, Lower)]
 #[component(enum)]

@@ -6,14 +6,15 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
-use wasmtime::component::Linker;
+use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi_tls::p2::LinkOptions;
+use wasmtime_wasi_tls::p2::bindings::types::HostClientHandshake;
 use wasmtime_wasi_tls::{
-    Error, TlsProvider, TlsStream, TlsTransport, WasiTlsCtx, WasiTlsCtxBuilder,
+    Error, TlsProvider, TlsStream, TlsTransport, WasiTlsCtx, WasiTlsCtxBuilder, WasiTlsView,
 };
 
 use super::session::SESSION_BYTES;
-use super::settings::{Prepared, Settings, Surroundings};
+use super::settings::{NAME_BYTES_MAX, Prepared, Settings, Surroundings};
 use crate::host::state::State;
 use crate::host::task::Task;
 use crate::limits::memory::Charge;
@@ -24,7 +25,18 @@ const STREAM_BYTES: usize = 192 << 10;
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     #[cfg(feature = "wasi-0-3")]
     wasmtime_wasi_tls::p3::add_to_linker(linker)?;
-    wasmtime_wasi_tls::p2::add_to_linker(linker, LinkOptions::default().tls(true))
+    wasmtime_wasi_tls::p2::add_to_linker(linker, LinkOptions::default().tls(true))?;
+    // Wasmtime would keep a name of any length, uncharged, until the handshake begins.
+    linker.allow_shadowing(true).instance("wasi:tls/types@0.2.0-draft")?.func_wrap(
+        "[constructor]client-handshake",
+        |mut store, (name, input, output): (String, Resource<_>, Resource<_>)| {
+            // One byte too many is enough for the handshake to refuse it.
+            let name = name[..name.ceil_char_boundary(NAME_BYTES_MAX + 1)].to_owned();
+            Ok((HostClientHandshake::new(&mut store.data_mut().tls(), name, input, output)?,))
+        },
+    )?;
+    linker.allow_shadowing(false);
+    Ok(())
 }
 
 /// The state of `wasi:tls` for one instance.

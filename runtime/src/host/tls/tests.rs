@@ -124,6 +124,19 @@ async fn a_certificate_needs_a_trusted_issuer_its_dates_and_the_name() {
 }
 
 #[tokio::test]
+async fn only_a_current_authority_vouches_for_other_certificates() {
+    let server = issue("other.test", None, |it| it.is_ca = IsCa::ExplicitNoCa);
+    let expired = issue("authority", None, |params| {
+        as_authority(params);
+        params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    });
+    for trusted in [server, expired] {
+        let signed = issue(NAME, Some(&trusted), |_| ());
+        assert_eq!(verdict(trusting(&trusted), &signed).await, Some(Kind::UnknownAuthority));
+    }
+}
+
+#[tokio::test]
 async fn a_common_name_counts_only_on_request_and_without_alternatives_or_constraints() {
     let free = issue("authority", None, as_authority);
     let constrained = issue("authority", None, |params| {

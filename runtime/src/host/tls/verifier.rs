@@ -25,7 +25,7 @@ pub(super) struct Verifier {
     /// The machine's authorities, if they are trusted.
     public: Option<Arc<RootCertStore>>,
     private: RootCertStore,
-    /// The certificates of `private`.
+    /// The certificates of `private`, and those that vouch only for themselves.
     pinned: Vec<CertificateDer<'static>>,
     name_check: NameCheck,
     verification: Verification,
@@ -47,7 +47,8 @@ impl Verifier {
         verification: Verification,
     ) -> Self {
         let mut private = RootCertStore::empty();
-        private.add_parsable_certificates(pinned.iter().map(|der| CertificateDer::from(&der[..])));
+        let issuers = pinned.iter().filter(|der| parse(der).is_ok_and(|it| can_issue(&it)));
+        private.add_parsable_certificates(issuers.map(|der| CertificateDer::from(&der[..])));
         let algorithms = skep_tls::provider().signature_verification_algorithms;
         let distrust = OnceLock::new();
         Self { public, private, pinned, name_check, verification, algorithms, distrust }
@@ -123,6 +124,16 @@ impl Verifier {
         self.private.roots.iter().any(|root| root.name_constraints.is_some())
             || !chain.iter().all(is_free)
     }
+}
+
+/// Whether OpenSSL takes a trusted certificate for an authority. rustls would take any.
+fn can_issue(certificate: &X509Certificate<'_>) -> bool {
+    let signs = certificate.key_usage().ok().flatten().map(|usage| usage.value.key_cert_sign());
+    let is_authority = match certificate.basic_constraints() {
+        Ok(Some(constraints)) => constraints.value.ca,
+        _ => certificate.version().0 == 0 || signs == Some(true),
+    };
+    is_authority && signs != Some(false) && certificate.validity().is_valid()
 }
 
 fn check_dates(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Failure> {
