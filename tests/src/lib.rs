@@ -26,6 +26,7 @@ pub mod todo;
 pub mod transcript;
 mod visitor;
 mod wait;
+pub mod websocket;
 
 pub use clock::Clock;
 pub use daemon::{Daemon, Remote, Setup, binary};

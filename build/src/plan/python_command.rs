@@ -47,6 +47,8 @@ const REPLACED_OPTIONS: [&str; 14] = [
 const WORKERS_OPTIONS: [&str; 2] = ["--workers", "-w"];
 /// Only gunicorn has these.
 const TIMEOUT_OPTIONS: [&str; 2] = ["--timeout", "-t"];
+/// With these, one of gunicorn's workers serves several WSGI requests at once.
+const CONCURRENT_WSGI_CLASSES: [&str; 3] = ["eventlet", "gevent", "gthread"];
 /// Their values can look like modules.
 const NAME_OPTIONS: [&str; 4] = ["-c", "--config", "-n", "--name"];
 
@@ -230,8 +232,14 @@ fn from_arguments(facts: &Facts, step: &Step, words: &[&str]) -> Result<Server, 
         [&DIRECTORY_OPTIONS[usize::from(has_unused_path)..], &FACTORY_OPTIONS, &["-e", "--env"]]
             .concat();
     entry.server.workers = number(words, WORKERS_OPTIONS, &mut used).filter(|count| *count > 0);
-    entry.server.timeout_seconds = number(words, TIMEOUT_OPTIONS, &mut used);
+    if step.texts().iter().any(|word| word.ends_with("gunicorn")) {
+        entry.server.timeout_seconds = number(words, TIMEOUT_OPTIONS, &mut used);
+    }
     let mut server = Server::new(App::Python(entry), unused_options(&others, &used));
+    let is_concurrent = |class: &&str| CONCURRENT_WSGI_CLASSES.iter().any(|it| class.contains(it));
+    if let Some(class) = values(&["-k", "--worker-class"]).find(is_concurrent) {
+        server.unused.push(format!("--worker-class {}", skep_api::excerpt(class)));
+    }
     for (name, value) in values(&["-e", "--env"]).filter_map(|it| it.split_once('=')) {
         match value.contains('$') {
             true => server.unused.push(format!("{name}=")),

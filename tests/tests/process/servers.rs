@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use anyhow::{Result, ensure};
@@ -106,6 +107,21 @@ fn check_websockets(server: &Server<'_>) -> Result<()> {
     ann.send(TEXT, b"\xff")?;
     assert_eq!(ann.close_code()?, 1007);
 
+    // A client that sends without pause does not keep others waiting.
+    let (mut flood, is_over) = (server.chat()?, AtomicBool::new(false));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                flood.send(PONG, b"").expect("the connection stays open");
+            }
+        });
+        let counts = [(); 3].map(|()| server.get("/"));
+        is_over.store(true, Ordering::Relaxed);
+        counts.into_iter().try_for_each(|count| count.map(|count| assert_eq!(count, "30")))
+    })?;
+    flood.send(CLOSE, &1000_u16.to_be_bytes())?;
+    assert_eq!(flood.close_code()?, 1000);
+
     let mut all = (0..WEBSOCKETS).map(|_| server.chat()).collect::<Result<Vec<_>>>()?;
     all[0].send(TEXT, b"hello")?;
     all.iter_mut().try_for_each(|socket| socket.text().map(|text| assert_eq!(text, "hello")))?;
@@ -182,6 +198,9 @@ fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result
         server.port
     );
     shell(&daemon, &script)?;
+    for path in ["/throw-later", "/destroy"] {
+        assert_eq!(http::get(server.port, path)?.status, 500, "{path}");
+    }
     check_one_memory(&server)?;
     check_stop(&server)
 }

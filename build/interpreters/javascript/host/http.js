@@ -29,6 +29,8 @@ const FORBIDDEN = new Set([
   "transfer-encoding",
   "upgrade",
 ]);
+/** The limit of `wasi:http`. */
+const STATUS_MAX = 599;
 const OK = { tag: "ok", val: null };
 /** @type {Record<string, string>} the standard methods, by their names in WIT */
 const METHODS = {};
@@ -244,7 +246,14 @@ async function pump(source, { stream, trailers, sent }, request) {
 
 /** @param {IncomingRequest} request @param {Reply} reply */
 export function respond(request, { status, headers, body }) {
-  const response = create(types.Response, headers, body, request);
+  let response;
+  try {
+    if (status > STATUS_MAX) throw new RangeError(`a status must be at most ${STATUS_MAX}, got ${status}`);
+    response = create(types.Response, headers, body, request);
+  } catch (error) {
+    if (!(body instanceof Uint8Array)) body?.cancel(error);
+    throw error;
+  }
   if (status !== 200) response.setStatusCode(status);
   request.release();
   return response;

@@ -12,7 +12,11 @@ const QUEUED_BYTES_MAX = 64 * 1024;
 /** Node keeps only the first of each of these headers. */
 const SINGLE =
   /^(age|authorization|content-(length|type)|etag|expires|from|if-(un)?modified-since|last-modified|location|max-forwards|referer|retry-after|server|user-agent)$/;
+/** What `node:http` accepts in a header's value. */
+const VALUE = /^[\t\x20-\x7e\x80-\xff]*$/;
 export const START = Symbol("start");
+export const ABORT = Symbol("abort");
+export const DISCARD = Symbol("discard");
 
 /** The host owns the connection. Frameworks only ask this object for its state. */
 export class Socket extends Stream {
@@ -53,6 +57,7 @@ export class IncomingMessage extends Readable {
   /** @type {Record<string, any>} */
   headers = {};
   #source;
+  #isDiscarded = false;
 
   /** @param {Socket} socket @param {Source} [source] @param {HeaderList} list */
   constructor(socket, source, list = []) {
@@ -76,24 +81,36 @@ export class IncomingMessage extends Readable {
       this.complete = !chunk;
       this.push(chunk ?? null);
     };
-    const abort = (/** @type {unknown} */ cause) => {
-      this.aborted = true;
-      this.emit("aborted");
-      this.destroy(Object.assign(new Error("aborted", { cause }), { code: "ECONNRESET" }));
-      this.socket.destroy();
-    };
     this.#source
       ?.read()
-      .then(deliver, abort)
+      .then(deliver, (cause) => this[ABORT](cause))
       .catch((error) => {
         reportError(error);
-        this.socket.destroy();
+        this.socket?.destroy();
       });
+  }
+
+  /** @param {unknown} [cause] why the peer's message or connection has broken off */
+  [ABORT](cause) {
+    if (this.destroyed) return;
+    this.destroy(Object.assign(new Error("aborted", { cause }), { code: "ECONNRESET" }));
+    this.socket.destroy();
+  }
+
+  /** Drops an unread body, and keeps the connection. */
+  [DISCARD]() {
+    this.#isDiscarded = true;
+    this.destroy();
   }
 
   /** @param {Error | null} error @param {(error: Error | null) => void} done */
   _destroy(error, done) {
     this.#source?.cancel();
+    if (!this.readableEnded && !this.#isDiscarded) {
+      this.aborted = true;
+      this.emit("aborted");
+      this.socket?.destroy();
+    }
     done(this.listenerCount("error") > 0 ? error : null);
   }
 }
@@ -136,7 +153,10 @@ export class OutgoingMessage extends Stream {
   setHeader(name, value) {
     requireUnsent(this);
     if (value === undefined) throw new TypeError(`the header ${name} needs a value`);
-    headerValue(value);
+    if (!VALUE.test(value)) {
+      const error = new TypeError(`Invalid character in header content ["${name}"]`);
+      throw Object.assign(error, { code: "ERR_INVALID_CHAR" });
+    }
     this.#headers.set(headerName(name), value);
     return this;
   }

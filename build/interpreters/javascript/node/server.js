@@ -6,6 +6,8 @@ import { exitWithCode } from "wasi:cli/exit@0.3.0";
 import { departures } from "../host/life.js";
 import { hold } from "../host/timers.js";
 import {
+  ABORT,
+  DISCARD,
   headerList,
   IncomingMessage,
   OutgoingMessage,
@@ -23,6 +25,8 @@ const LAST_WRITES_MILLISECONDS = 50;
 /** @type {Source} */
 const EMPTY = { read: async () => undefined, cancel() {} };
 const TRACK = Symbol("track");
+const END_STREAMS = Symbol("end streams");
+const FAIL = Symbol("fail");
 
 /** @type {Server | undefined} the one that gets the task's requests */
 export let serving;
@@ -30,6 +34,29 @@ export let serving;
 let announce;
 /** @type {Promise<Server>} the first server that listens */
 export const listening = new Promise((resolve) => (announce = resolve));
+
+class ServerRequest extends IncomingMessage {
+  /** @type {(error: unknown) => void} */
+  [FAIL] = reportError;
+  /** An own property, because Express replaces the prototype. */
+  emit = emitGuarded;
+  /** By these, `node:stream` knows to keep the connection when it destroys the request. */
+  _consuming = false;
+  _dumped = false;
+}
+
+/**
+ * Lets an error in a request's listener fail only that request.
+ * @this {ServerRequest} @param {[string, ...unknown[]]} args
+ */
+function emitGuarded(...args) {
+  try {
+    return EventEmitter.prototype.emit.apply(this, args);
+  } catch (error) {
+    this[FAIL](error);
+    return true;
+  }
+}
 
 export class ServerResponse extends OutgoingMessage {
   statusCode = 200;
@@ -58,6 +85,29 @@ export class ServerResponse extends OutgoingMessage {
 
   _implicitHeader() {
     this.writeHead(this.statusCode);
+  }
+
+  /**
+   * Frameworks answer an `upgrade` event this way, unless they accept it.
+   * @param {any} socket
+   */
+  assignSocket(socket) {
+    this.socket = this.connection = socket;
+    this[START] = async (content) => {
+      const lines = headerList(this).map(([name, value]) => `${name}: ${value}\r\n`);
+      socket.write(`HTTP/1.1 ${this.statusCode}\r\n${lines.join("")}\r\n`, "latin1");
+      if (content instanceof Uint8Array) return socket.end(content);
+      try {
+        for (let chunk; (chunk = await content?.read()); ) socket.write(chunk);
+        socket.end();
+      } catch {
+        socket.destroy();
+      }
+    };
+  }
+
+  detachSocket() {
+    this[START] = () => {};
   }
 }
 
@@ -108,6 +158,10 @@ export class Server extends EventEmitter {
 
   closeAllConnections() {
     for (const socket of this.#sockets) if (socket instanceof Socket) socket.destroy();
+  }
+  [END_STREAMS]() {
+    for (const socket of /** @type {Set<any>} */ (this.#sockets))
+      if (socket._httpMessage?.headersSent !== false) socket.destroy();
   }
   /** The host owns idle connections, so the server has none. */
   closeIdleConnections() {}
@@ -160,9 +214,10 @@ export class Server extends EventEmitter {
   }
 }
 
-/** What SIGTERM does without a listener: the program exits, but first finishes its requests. */
+/** What SIGTERM does without a listener: the program exits, but first responds to its requests. */
 export function stopServing() {
   const exit = () => setTimeout(() => exitWithCode(0), LAST_WRITES_MILLISECONDS);
+  serving?.[END_STREAMS]();
   serving?.getConnections((_, count) => (count > 0 ? serving?.close(exit) : exitWithCode(0)));
 }
 
@@ -190,7 +245,7 @@ export function dispatch(incoming) {
 
 /** @param {any} socket @param {IncomingRequest} incoming @param {HeaderList} headers @param {Source} body */
 function requestOf(socket, { method, path: url, scheme }, headers, body) {
-  const request = Object.assign(new IncomingMessage(socket, body, headers), { method, url });
+  const request = Object.assign(new ServerRequest(socket, body, headers), { method, url });
   const remoteAddress = request.headers["x-forwarded-for"]?.split(",").at(-1).trim();
   Object.assign(socket, { remoteAddress, encrypted: scheme === "https" });
   // The host removes this header, and body parsers skip a request without it or a length.
@@ -221,6 +276,7 @@ function dispatchRequest(server, incoming, headers, body) {
   const request = requestOf(socket, incoming, headers, body);
   if (body === incoming) incoming.retain();
   const response = new ServerResponse(request);
+  Object.assign(socket, { _httpMessage: response });
   const untrack = server[TRACK](socket, incoming.number);
   return new Promise((resolve, reject) => {
     response[START] = (content) => {
@@ -238,10 +294,11 @@ function dispatchRequest(server, incoming, headers, body) {
         else resolve({ status: 500, headers: [], body: null });
       }
       const hasReader = request.listenerCount("data") + request.listenerCount("readable") > 0;
-      if (!response.writableFinished || !(hasReader || request.readableFlowing)) request.destroy();
+      if (!response.writableFinished) request[ABORT]();
+      else if (!(hasReader || request.readableFlowing)) request[DISCARD]();
     });
-    emit(server, "request", [request, response], (error) =>
-      response.finished || response.destroyed ? console.error(error) : response.destroy(error),
-    );
+    request[FAIL] = (error) =>
+      response.finished || response.destroyed ? console.error(error) : response.destroy(error);
+    emit(server, "request", [request, response], request[FAIL]);
   });
 }

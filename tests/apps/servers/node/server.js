@@ -22,6 +22,10 @@ const server = http.createServer(async (request, response) => {
       return response.end("slow");
     case "/throw":
       throw new Error("on purpose");
+    case "/throw-later":
+      return request.resume().on("end", () => JSON.parse("{"));
+    case "/destroy":
+      return request.destroy();
     case "/spin":
       for (;;);
     default:

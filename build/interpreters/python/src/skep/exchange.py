@@ -41,7 +41,8 @@ class Exchange:
         # The host sets it in place of `Upgrade`, if the connection can become a WebSocket.
         self.is_upgrade = "skep-upgrade" in named
         host, _, port = authority.rpartition(":")
-        self.server = (host, int(port)) if port.isdigit() else (authority, 443 if self.scheme == "https" else 80)
+        has_port = len(port) <= len("65535") and port.isascii() and port.isdigit()
+        self.server = (host, int(port)) if has_port else (authority, 443 if self.scheme == "https" else 80)
         self.request = request
         self.reader: Any = None
         self.writer: Any = None
@@ -61,8 +62,8 @@ class Exchange:
         return b""
 
     def start(self, status: int, headers: Iterable[tuple[str, bytes]]) -> None:
-        if not 200 <= status <= 999 and not (status == 101 and self.is_upgrade):
-            raise ValueError(f"a response's status must be between 200 and 999, got {status}")
+        if not 200 <= status <= 599 and not (status == 101 and self.is_upgrade):
+            raise ValueError(f"a response's status must be between 200 and 599, got {status}")
         try:
             fields = http.Fields.from_list([pair for pair in headers if pair[0].lower() not in HOP_BY_HOP])
         except Err:

@@ -4,6 +4,7 @@ import asyncio
 import base64
 import hashlib
 import sys
+import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -21,10 +22,16 @@ VALID_CODES = (range(1000, 1004), range(1007, 1015), range(3000, 5000))
 CONTROL_BYTES_MAX = 125
 # As in uvicorn.
 MESSAGE_BYTES_MAX = 16 * 1024 * 1024
+# The unfinished messages of all connections, so that clients cannot fill the app's memory.
+UNFINISHED_BYTES_MAX = 3 * MESSAGE_BYTES_MAX
+# How far a connection is read ahead of the app, with an estimate for each message's objects.
+QUEUED_BYTES_MAX, MESSAGE_OVERHEAD_BYTES = 64 * 1024, 256
 # Each idle connection holds a buffer of this size.
 READ_BYTES_MIN = 4096
 # How long a client has to answer the server's close frame.
 CLOSING_SECONDS_MAX = 2
+
+unfinished_bytes = 0
 
 
 class Closed(Exception):
@@ -67,9 +74,12 @@ def parse_close(payload: bytes) -> Closed:
 class WebSocket:
     def __init__(self, exchange: Exchange, send_http: Callable[[Message], Awaitable[None]]) -> None:
         self.exchange, self.send_http = exchange, send_http
-        # The reader stays at most two messages ahead of the app.
-        self.messages: asyncio.Queue[Message] = asyncio.Queue(1)
-        self.messages.put_nowait({"type": "websocket.connect"})
+        # Each message with its size.
+        self.messages: asyncio.Queue[tuple[Message, int]] = asyncio.Queue()
+        self.messages.put_nowait(({"type": "websocket.connect"}, 0))
+        self.queued_bytes = 0
+        # The payload of the message that is arriving.
+        self.data = bytearray()
         self.buffer = bytearray()
         self.reader: asyncio.Task[None] | None = None
         self.writing: asyncio.Future[bool] | None = None
@@ -101,9 +111,12 @@ class WebSocket:
 
     async def receive(self) -> Message:
         try:
-            return await self.messages.get()
+            message, size = await self.messages.get()
         except asyncio.QueueShutDown:
             return dict(self.ending or {})
+        self.queued_bytes -= size
+        self.messages.task_done()
+        return message
 
     async def send(self, message: Message) -> None:
         kind = message["type"]
@@ -147,6 +160,8 @@ class WebSocket:
     async def finish(self, *, has_failed: bool) -> None:
         """Runs after the app has returned."""
         self.messages.shutdown()
+        while not self.messages.empty():  # The reader may be waiting for room.
+            await self.receive()
         if self.reader:
             await self.close(INTERNAL_ERROR if has_failed else NORMAL, "")
             await asyncio.wait([self.reader], timeout=CLOSING_SECONDS_MAX)
@@ -179,36 +194,56 @@ class WebSocket:
     async def read_messages(self) -> None:
         try:
             while True:
-                message = await self.read_message()
-                try:
-                    await self.messages.put(message)
-                except asyncio.QueueShutDown:
-                    continue  # The client's close frame is still to come.
+                await self.deliver(await self.read_message())
         except Closed as closed:
-            await self.close(*closed.args)
-            self.disconnect(*closed.args)
-            self.end()
+            code, reason = closed.args
+        except Exception:
+            traceback.print_exc()
+            code, reason = INTERNAL_ERROR, ""
+        finally:
+            self.clear_data()
+        await self.close(code, reason)
+        self.disconnect(code, reason)
+        self.end()
+
+    async def deliver(self, message: Message) -> None:
+        size = len(self.data) + MESSAGE_OVERHEAD_BYTES
+        self.clear_data()
+        try:
+            self.messages.put_nowait((message, size))
+        except asyncio.QueueShutDown:
+            return  # The client's close frame is still to come.
+        self.queued_bytes += size
+        if self.queued_bytes > QUEUED_BYTES_MAX:
+            await self.messages.join()
+
+    def clear_data(self) -> None:
+        global unfinished_bytes
+        unfinished_bytes -= len(self.data)
+        self.data.clear()
 
     async def read_message(self) -> Message:
-        kind, data = None, bytearray()
+        kind = None
         while True:
-            is_last, opcode, payload = await self.read_frame(MESSAGE_BYTES_MAX - len(data))
-            if opcode == CLOSE:
-                raise parse_close(payload)
-            if opcode == PING and not self.has_sent_close:
-                await self.write(frame(PONG, payload))
-            if opcode in (PING, PONG):
+            is_last, opcode, size, mask = await self.read_header()
+            if opcode in (CLOSE, PING, PONG):
+                payload = unmask(await self.take(size), mask)
+                if opcode == CLOSE:
+                    raise parse_close(payload)
+                if opcode == PING and not self.has_sent_close:
+                    await self.write(frame(PONG, payload))
                 continue
             if (opcode == CONTINUATION) == (kind is None):
                 raise Closed(PROTOCOL_ERROR, "unexpected fragment")
             kind = kind or opcode
-            data += payload
+            await self.read_payload(size, mask)
             if is_last and kind == TEXT:
-                return {"type": "websocket.receive", "text": decode(data)}
+                return {"type": "websocket.receive", "text": decode(self.data)}
             if is_last:
-                return {"type": "websocket.receive", "bytes": bytes(data)}
+                return {"type": "websocket.receive", "bytes": bytes(self.data)}
 
-    async def read_frame(self, bytes_max: int) -> tuple[bool, int, bytes]:
+    async def read_header(self) -> tuple[bool, int, int, bytes]:
+        """Returns whether the frame ends its message, its opcode, its size and its mask."""
         first, second = await self.take(2)
         is_last, opcode, size = first >= 0x80, first & 0x7F, second & 0x7F
         is_control = opcode in (CLOSE, PING, PONG) and is_last and size <= CONTROL_BYTES_MAX
@@ -216,10 +251,19 @@ class WebSocket:
             raise Closed(PROTOCOL_ERROR, "invalid frame")
         if size >= 126:
             size = int.from_bytes(await self.take(2 if size == 126 else 8))
-        if size > bytes_max and not is_control:
+        return is_last, opcode, size, await self.take(4)
+
+    async def read_payload(self, size: int, mask: bytes) -> None:
+        global unfinished_bytes
+        if len(self.data) + size > MESSAGE_BYTES_MAX:
             raise Closed(TOO_BIG, "a message may have at most 16 MiB")
-        mask = await self.take(4)
-        return is_last, opcode, unmask(await self.take(size), mask)
+        # Each piece is a multiple of the mask's length.
+        for offset in range(0, size, CHUNK_BYTES):
+            piece = unmask(await self.take(min(size - offset, CHUNK_BYTES)), mask)
+            if self.data and unfinished_bytes + len(piece) > UNFINISHED_BYTES_MAX:
+                raise Closed(TOO_BIG, "too many large messages are arriving at once")
+            self.data += piece
+            unfinished_bytes += len(piece)
 
     async def take(self, count: int) -> bytes:
         while len(self.buffer) < count:

@@ -71,10 +71,21 @@ class Body(io.RawIOBase):
         super().close()
 
 
+class Input(io.BufferedReader):
+    def read(self, size: int | None = -1, /) -> bytes:
+        """Apps pass the length that the client claims, for which the base class would allocate at once."""
+        if size is None or size <= CHUNK_BYTES:
+            return super().read(size)
+        data = io.BytesIO()
+        while (left := size - data.tell()) and (chunk := super().read(min(left, CHUNK_BYTES))):
+            data.write(chunk)
+        return data.getvalue()
+
+
 async def serve(app: Any, exchange: Exchange) -> None:
     environ = environment(exchange)
     has_body = "CONTENT_LENGTH" in environ or exchange.method not in ("GET", "HEAD")
-    body = environ["wsgi.input"] = io.BufferedReader(Body(exchange), BUFFER_BYTES) if has_body else io.BytesIO()
+    body = environ["wsgi.input"] = Input(Body(exchange), BUFFER_BYTES) if has_body else io.BytesIO()
     thread.set(own := idle_threads.pop() if idle_threads else Thread())
     try:
         await respond(app, environ, exchange)

@@ -79,7 +79,12 @@ impl Handler {
     ) -> HttpResponse {
         let client = hyper::upgrade::on(&mut request);
         let (to_guest, mut received) = mpsc::channel(1);
-        let frames = stream::poll_fn(move |cx| received.poll_recv(cx));
+        // A read that completes at once would not let the guest do other work, so a client that sends
+        // without pause could stall it.
+        let frames = stream::poll_fn(move |cx| received.poll_recv(cx)).then(async |data| {
+            tokio::task::yield_now().await;
+            data
+        });
         *request.body_mut() = StreamBody::new(frames.map(Frame::data).map(Ok)).boxed_unsync();
         request.headers_mut().remove(CONTENT_LENGTH);
         request.extensions_mut().insert(Upgradable);
