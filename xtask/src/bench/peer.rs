@@ -49,7 +49,11 @@ impl fmt::Display for Pool {
 }
 
 pub(super) fn require_wasmtime() -> Result<()> {
-    ensure!(found("wasmtime"), "the peer is missing: `cargo install --locked wasmtime-cli@^48`");
+    ensure!(
+        found("wasmtime"),
+        "the peer is missing: download a release of wasmtime 48, or build it as they are built, with \
+         `CARGO_PROFILE_RELEASE_PANIC=abort cargo install --locked wasmtime-cli@^48`"
+    );
     Ok(())
 }
 

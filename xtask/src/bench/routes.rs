@@ -7,8 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use skep_tests::{Daemon, Setup, free_port, guest, wait_for};
 
-use super::peer::{POOLS, Peer, in_turns};
-use crate::command::found;
+use super::peer::{POOLS, Peer, in_turns, require_wasmtime};
 use crate::{guests, install, release};
 
 const SERVICES: usize = 100;
@@ -18,7 +17,7 @@ const CONNECTIONS: usize = 32;
 /// Measures for `seconds` per subject and round.
 pub(crate) fn run(seconds: &str) -> Result<()> {
     let seconds: u32 = seconds.parse().context("--seconds takes a whole number")?;
-    ensure!(found("wasmtime"), "the peer is missing: `cargo install --locked wasmtime-cli@^48`");
+    require_wasmtime()?;
     install::programs(&[("caddy", "caddy"), ("wrk", "wrk")])?;
     guests::build()?;
     let binary = release::build()?;
