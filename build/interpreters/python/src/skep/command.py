@@ -1,6 +1,5 @@
 """Runs a task's command: a script, `-m MODULE`, `-c CODE`, or a dependency's console script."""
 
-import atexit
 import importlib.metadata
 import os
 import re
@@ -11,7 +10,7 @@ import traceback
 from skep_wit.imports import wasi_cli_environment_0_2_6 as environment
 from skep_wit.imports import wasi_cli_exit_0_3_0 as process
 
-from . import calls, compat
+from . import calls, compat, life
 
 SERVERS = {"daphne", "granian", "gunicorn", "hypercorn", "uvicorn", "waitress-serve"}
 
@@ -20,19 +19,14 @@ def run() -> None:
     status = 0
     try:
         compat.start()
+        life.deliver_sigterm_in_sleep()
         execute(environment.get_arguments()[1:])
     except SystemExit as stop:
-        if isinstance(stop.code, int):
-            status = stop.code % 256
-        elif stop.code is not None:
-            print(stop.code, file=sys.stderr)
-            status = 1
+        status = life.status_of(stop)
     except BaseException:
         traceback.print_exc()
         status = 1
-    atexit._run_exitfuncs()
-    sys.stdout.flush()
-    sys.stderr.flush()
+    life.finish()
     if status:
         process.exit_with_code(status)
     calls.current.finish(None)
