@@ -6,8 +6,8 @@
 
 mod addresses;
 mod backups;
-mod client_push;
 mod chat;
+mod client_push;
 mod clocks;
 mod compiled;
 mod device_recovery;
