@@ -98,6 +98,6 @@ pub use trigger::http::{
     end_with_grpc_status, http_server,
 };
 #[doc(hidden)]
-pub use trigger::http::{is_websocket_handshake, set_websocket_headers};
+pub use trigger::http::{is_websocket_handshake, send_websocket_frames, set_websocket_headers};
 pub use trigger::load::RequestCounts;
 pub use trigger::trigger_names;

@@ -12,6 +12,7 @@ declare module "buffer/index.js";
 declare module "componentize-qjs";
 declare module "esbuild";
 declare module "event-target-shim";
+declare module "http-parser-js";
 declare module "node-inspect-extracted";
 declare module "sucrase";
 declare module "tr46/*";

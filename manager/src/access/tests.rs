@@ -96,6 +96,8 @@ fn each_method_admits_exactly_its_callers() {
             ("BackupPeers", _) => &[Manager],
             ("RetainedLogs", "HoldLogs") => &[Manager, Worker],
             ("RetainedLogs", _) => &[User],
+            ("Commands", "AttachCommand") => &[Manager, Worker],
+            ("Commands", _) => &[User],
             ("Relay", _) => &[Manager, Worker],
             ("Rollouts" | "RouteRetention" | "Routes" | "Sources", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),

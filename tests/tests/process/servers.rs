@@ -168,27 +168,41 @@ fn check_command(daemon: &Daemon, command: &str) -> Result<()> {
     worker.logged("worker stopped", 1).map(drop)
 }
 
-fn check_server(language: &str, app: &str, command: &str) -> Result<Daemon> {
+fn check_server(language: &str, app: &str, command: &str) -> Result<(Daemon, u16)> {
     let daemon = Daemon::start_swarm()?;
     add_interpreter(&daemon, language)?;
-    let server = Server::create(&daemon, app, "--restart-delay 1ms --stop-grace-period 1m")?;
+    shell(&daemon, "skep network create -d overlay back")?;
+    let options = "--network back --restart-delay 1ms --stop-grace-period 1m";
+    let server = Server::create(&daemon, app, options)?;
     check_one_memory(&server)?;
     check_websockets(&server)?;
     check_stop(&server)?;
     check_stall(&server)?;
     check_command(&daemon, command)?;
-    Ok(daemon)
+    let port = server.port;
+    Ok((daemon, port))
 }
 
 #[test]
 fn an_asgi_app_is_one_program_with_websockets_and_a_shutdown() -> Result<()> {
-    check_server("Python", "asgi", "python worker.py").map(drop)
+    let (mut daemon, port) = check_server("Python", "asgi", "python worker.py")?;
+    let mut socket = Server { daemon: &daemon, name: "app", port }.chat()?;
+    daemon.stop()?;
+    assert_eq!(socket.close_code()?, 1012);
+    Ok(())
 }
 
 /// `cargo xtask test` leaves this one out where there is no npm.
 #[test]
 fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result<()> {
-    let daemon = check_server("JavaScript", "node", "node worker.js")?;
+    let (daemon, port) = check_server("JavaScript", "node", "node worker.js")?;
+    assert_eq!(shell(&daemon, "skep service run app node client.js")?, "other.example: one two\n");
+    // One refused allocation fails alone, but a full memory ends the task.
+    let server = Server { daemon: &daemon, name: "app", port };
+    assert_eq!((http::get(port, "/huge")?.status, server.get("/count")?.as_str()), (500, "1"));
+    assert_eq!(http::get(port, "/leak")?.status, 500);
+    wait_for("a new task", || server.get("/"), |count| count == "0")?;
+
     daemon.skep(&["swarm", "update", "--wasi-0-3", "everyone"])?.ok()?;
     let server = Server { daemon: &daemon, name: "ann_app", port: free_port()? };
     let script = format!(

@@ -94,14 +94,12 @@ impl Server {
                 }
             }
             let tunnel = connection.tunnel.lock().take();
-            let rest = async {
-                if let Some(tunnel) = tunnel {
-                    let _active = connection.client.ask();
-                    tunnel.run().await;
-                }
-                connection.unless_dismissed(socket.clone().linger()).await;
-            };
-            tokio::select! { () = Box::pin(rest) => {}, () = connection.server.closing() => {} }
+            if let Some(tunnel) = tunnel {
+                let _active = connection.client.ask();
+                Box::pin(tunnel.run(connection.server.closing())).await;
+            }
+            let linger = Box::pin(connection.unless_dismissed(socket.clone().linger()));
+            tokio::select! { _ = linger => {}, () = connection.server.closing() => {} }
         };
         tokio::select! { biased; () = served => {}, () = socket.abandoned() => {} }
     }

@@ -1,16 +1,27 @@
 //! WebSocket connections through published ports and routes. Each gets its own connection to a task.
 
-use http_body_util::BodyExt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use skep_runtime::{HttpBody, Pipe, set_websocket_headers};
-use tokio::io::{AsyncWriteExt, copy, split};
+use skep_runtime::{HttpBody, HttpError, Pipe, send_websocket_frames, set_websocket_headers};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, copy, split};
+use tokio_util::sync::CancellationToken;
 
 use super::balance::{LoadGuard, Target};
 use super::request::{NoResponse, empty, request_over};
 use crate::fabric::{Fabric, TaskConnection};
 use crate::mesh::Origin;
+
+/// How long the close frames may delay a listener's end or a restart of the daemon.
+const CLOSING_MAX: Duration = Duration::from_secs(1);
+/// Each idle connection holds a buffer of this size.
+const READ_BYTES_MAX: usize = 8 << 10;
 
 /// Marks an opening handshake, whose upgrade headers are removed with the other hop-by-hop headers.
 #[derive(Debug, Clone, Copy)]
@@ -59,17 +70,38 @@ impl Tunnel {
         Some((tunnel, Response::from_parts(head, empty())))
     }
 
-    /// Copies both ways until the task closes or either side fails.
-    pub(super) async fn run(self) {
+    /// Copies both ways until the task closes or either side fails. After `closing`, the client gets a
+    /// close frame.
+    pub(super) async fn run(self, closing: impl Future<Output = ()>) {
         let (Ok(client), Ok(task)) = (self.client.await, self.task.await) else { return };
         let (mut from_client, mut to_client) = split(TokioIo::new(client));
-        let (mut from_task, mut to_task) = split(TokioIo::new(task));
+        let (from_task, mut to_task) = split(TokioIo::new(task));
         let inbound = async {
             let _ = copy(&mut from_client, &mut to_task).await;
             let _ = to_task.shutdown().await;
             std::future::pending::<()>().await;
         };
-        tokio::select! { () = inbound => {}, _ = copy(&mut from_task, &mut to_client) => {} }
-        let _ = to_client.shutdown().await;
+        let stop = CancellationToken::new();
+        let outbound = async {
+            send_websocket_frames(body_of(from_task), &mut to_client, &stop).await;
+            let _ = to_client.shutdown().await;
+        };
+        let expired = async {
+            closing.await;
+            stop.cancel();
+            tokio::time::sleep(CLOSING_MAX).await;
+        };
+        tokio::select! { () = inbound => {}, () = outbound => {}, () = expired => {} }
     }
+}
+
+fn body_of(task: impl AsyncRead + Unpin + Send + 'static) -> HttpBody {
+    let chunks =
+        stream::try_unfold((task, vec![0; READ_BYTES_MAX]), async |(mut task, mut buffer)| {
+            let count =
+                task.read(&mut buffer).await.map_err(|_| HttpError::ConnectionTerminated)?;
+            let frame = Frame::data(Bytes::copy_from_slice(&buffer[..count]));
+            Ok((count > 0).then_some((frame, (task, buffer))))
+        });
+    StreamBody::new(chunks.fuse()).boxed_unsync()
 }

@@ -15,7 +15,7 @@ export const isAscii = (data) => view(data).every((byte) => byte < 128);
 export const isUtf8 = (data) => Buffer.compare(fromUtf8(toUtf8(view(data))), view(data)) === 0;
 
 const { from, byteLength, isEncoding, prototype } = Buffer;
-const { toString, indexOf } = prototype;
+const { toString, indexOf, fill } = prototype;
 
 /** @type {Record<string, (bytes: Uint8Array) => string>} */
 const TO_TEXT = {
@@ -69,6 +69,13 @@ prototype.indexOf = function (value, start = 0, encoding) {
   if (!value?.length || typeof start !== "number")
     return indexOf.call(this, value, start, encoding);
   return search(this, typeof value === "string" ? Buffer.from(value, encoding) : value, start);
+};
+
+/** The library fills byte by byte. @param {any} value @param {any[]} rest the range and the encoding */
+prototype.fill = function (value, ...rest) {
+  if (typeof value !== "number" || rest.some((it) => it !== undefined))
+    return fill.call(this, value, ...rest);
+  return Uint8Array.prototype.fill.call(this, value);
 };
 
 // Undocumented, but parsers such as busboy call them.

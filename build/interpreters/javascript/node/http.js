@@ -1,4 +1,5 @@
-// `node:http` and `node:https`, with their client. The host does TLS and pools connections.
+// `node:http` and `node:https`, with their client. For an ordinary request, the host does TLS and pools
+// connections.
 
 import { Agent } from "unenv/node/internal/http/agent";
 import * as constants from "unenv/node/internal/http/constants";
@@ -9,34 +10,35 @@ import { headerName, headerValue, TOKEN } from "../web/headers.js";
 import { headerList, IncomingMessage, OutgoingMessage, START } from "./messages.js";
 import { Server, ServerResponse } from "./server.js";
 
-/** The host makes the connection, so it cannot follow these options of a request or its agent. */
+/** @import { Content } from "../host/http.js" */
+/** @import { Received } from "./http1.js" */
+
+/** The host's client cannot follow these options of a request or its agent. */
 const CONNECTION_OPTIONS =
-  "ca cert checkServerIdentity createConnection localAddress lookup pfx socketPath".split(" ");
+  `ca cert checkServerIdentity ciphers createConnection localAddress lookup maxVersion minVersion pfx
+   secureContext servername socketPath`.split(/\s+/);
 
 /** @param {Record<string, any>} options */
-function checkConnection(options) {
-  const hint = "the node makes the connection";
-  for (const name of CONNECTION_OPTIONS) {
-    const value = options[name] ?? options.agent?.options?.[name];
-    // Some clients pass Node's default, which is the check that the node makes.
-    if (value && value !== require("./tls.js").default.checkServerIdentity)
-      refuse(`the request option ${name}`, hint);
-  }
-  // Agents for proxies have this method.
-  if (options.agent?.connect) refuse("an agent that connects by itself", hint);
+function needsSocket(options) {
+  const valueOf = (/** @type {string} */ name) => options.agent?.options?.[name] ?? options[name];
+  // Some clients pass Node's default, which is the check that the host makes.
+  const isSet = (/** @type {string} */ name) =>
+    valueOf(name) && valueOf(name) !== require("./tls.js").default.checkServerIdentity;
+  return CONNECTION_OPTIONS.some(isSet) || valueOf("rejectUnauthorized") === false;
 }
 
 class ClientRequest extends OutgoingMessage {
   #controller = new AbortController();
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
-  /** @type {IncomingMessage | undefined} */
+  /** @type {IncomingMessage & {upgrade?: boolean} | undefined} */
   res;
 
   /** @param {Record<string, any>} options */
   constructor(options) {
     super();
-    checkConnection(options);
+    // Agents for proxies have this method.
+    if (options.agent?.connect) refuse("an agent that connects by itself");
     const { protocol, hostname, host, port, path, method, headers, auth, timeout, signal } =
       options;
     this.method = (method || "GET").toUpperCase();
@@ -50,20 +52,10 @@ class ClientRequest extends OutgoingMessage {
     if (auth) this.setHeader("authorization", `Basic ${Buffer.from(auth).toString("base64")}`);
     for (const name in headers) this.setHeader(name, headers[name]);
     if (!this.hasHeader("host")) this.setHeader("Host", url.host);
-    this.#checkHost(url);
     Object.assign(this, { host: hostname || host || "localhost", protocol });
     this[START] = (body) => {
-      this.#checkHost(url);
       if (body instanceof Uint8Array && body.length === 0 && this.method === "GET") body = null;
-      send({
-        method: this.method,
-        url,
-        // A URL would resolve `..`, and so name another resource.
-        path: this.path.replace(/["#<>`\x7f-\xff]/g, encodeURIComponent),
-        headers: headerList(this),
-        body,
-        signal: this.#controller.signal,
-      })
+      this.#send(options, url, body)
         .then(
           (reply) => this.#receive(reply),
           (error) => this.destroy(error),
@@ -76,22 +68,43 @@ class ClientRequest extends OutgoingMessage {
     queueMicrotask(() => this.emit("socket", this.socket));
   }
 
-  /** The host takes this header from the address that it connects to. @param {URL} url */
-  #checkHost(url) {
+  /** @param {Record<string, any>} options @param {URL} url @param {Content} body @returns {Promise<Received>} */
+  async #send(options, url, body) {
+    const { method, path } = this;
+    const [headers, { signal }] = [headerList(this), this.#controller];
     const named = this.getHeader("host") ?? url.host;
-    if (URL.parse(`${url.protocol}//${named}`)?.host !== url.host)
-      refuse(`the header Host: ${named} in a request to ${url.host}`, "remove the header");
+    // The host takes this header from the address that it connects to.
+    const hasOwnHost = URL.parse(`${url.protocol}//${named}`)?.host !== url.host;
+    if (!hasOwnHost && !this.hasHeader("upgrade") && !needsSocket(options)) {
+      // A URL would resolve `..`, and so name another resource.
+      const escaped = path.replace(/["#<>`\x7f-\xff]/g, encodeURIComponent);
+      const reply = await send({ method, url, path: escaped, headers, body, signal });
+      return { ...reply, socket: this.socket };
+    }
+    const { connect, exchange } = require("./http1.js");
+    const socket = await connect(options, url, named);
+    const response = exchange(socket, { method, path, headers, body });
+    const abort = () => this.res?.upgrade || socket.destroy();
+    if (signal.aborted) abort();
+    signal.addEventListener("abort", abort);
+    return response;
   }
 
-  /** @param {Awaited<ReturnType<typeof send>>} reply */
-  #receive({ status, message }) {
+  /** @param {Received} reply */
+  #receive({ status, message, socket, rest }) {
     clearTimeout(this.#timer);
-    const response = (this.res = new IncomingMessage(this.socket, message, message.headers));
+    if (this.destroyed) return void (message.cancel(), socket.destroy());
+    const response = (this.res = new IncomingMessage(socket, message, message.headers));
     Object.assign(response, {
       statusCode: status,
       statusMessage: constants.STATUS_CODES[status],
       req: this,
+      upgrade: Boolean(rest),
     });
+    if (rest) {
+      if (!this.emit("upgrade", response, socket, rest)) socket.destroy();
+      return void super.destroy();
+    }
     response.on("close", () => this.destroy());
     if (!this.emit("response", response)) response.resume();
   }
@@ -134,7 +147,8 @@ export function httpModule(protocol) {
     if (typeof args[0] === "string" || args[0] instanceof URL) {
       args[0] = require("std:url/http-options").urlToHttpOptions(new URL(args[0]));
     }
-    const created = new ClientRequest(Object.assign({ protocol }, ...args));
+    const options = Object.assign({}, ...args);
+    const created = new ClientRequest({ ...options, protocol: options.protocol ?? protocol });
     return listener ? created.once("response", listener) : created;
   }
   return {

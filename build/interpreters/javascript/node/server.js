@@ -131,12 +131,14 @@ export class Server extends EventEmitter {
   listen(...args) {
     if (typeof args.at(-1) === "function") this.once("listening", args.pop());
     this.#port = Number(args[0]?.port ?? args[0]) || 80;
-    if (serving?.listening && serving !== this) {
+    if (!serving?.listening) serving = this;
+    // Fastify opens a server for each address of a host name.
+    else if (serving.#port !== this.#port) {
       console.warn(
         `Warning: the server on port ${this.#port} gets no requests, because a task serves only its first; ` +
           "attach its handlers to that server, or run it as another service",
       );
-    } else serving = this;
+    }
     this.listening = true;
     this.#update();
     queueMicrotask(() => this.emit("listening"));

@@ -44,6 +44,7 @@ pub(super) const SOURCES: &[(&str, &str)] = sources![
     "node/dns.js",
     "node/events.js",
     "node/http.js",
+    "node/http1.js",
     "node/inspect.js",
     "node/messages.js",
     "node/modules.js",

@@ -38,6 +38,7 @@ fn each_line_of_a_python_project_runs_or_is_named() {
     let lines = [
         "web: gunicorn shop.wsgi --log-file -\nworker: python -u jobs.py\nrelease: ./manage.py migrate --no-input",
         "web: gunicorn -w 4 -b 0.0.0.0:$PORT --name app -e MODE=live 'api.main:create_app()'",
+        "web: gunicorn -k eventlet -w 1 --timeout 90 app:app",
         "web: uv run python3 -m uvicorn --factory --app-dir=api main:create_app --port ${PORT:-80}",
         "web: python manage.py migrate && python manage.py collectstatic && cd shop && gunicorn wsgi",
         "web: python manage.py runserver 0.0.0.0:$PORT",

@@ -77,6 +77,11 @@ impl MemoryMeter {
         self.refusal
     }
 
+    #[cfg(feature = "wasi-0-3")]
+    pub(crate) fn forget_refusal(&mut self) {
+        self.refusal = None;
+    }
+
     /// Charges what the host already holds behind handles. The error must end the instance.
     pub(crate) fn set_handle_bytes(&mut self, size: u64) -> wasmtime::Result<()> {
         let charged = self.handles.resize(size.saturating_sub(INSTANCE_COST.0));

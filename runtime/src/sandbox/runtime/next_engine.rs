@@ -2,7 +2,7 @@
 
 use skep_api::Digest;
 
-use super::{Runtime, blocking, cache_error, new_draft};
+use super::{Runtime, blocking, cache_error};
 use crate::code::compiler::compile_elsewhere;
 use crate::{CompileElsewhere, Compiled, PrepareError};
 
@@ -22,7 +22,7 @@ impl Runtime {
         if found.is_some_and(|(_, kept)| others.check(&made(kept.code), &kept.proof).is_ok()) {
             return Ok(());
         }
-        let draft = new_draft(Some(&cache), &component)?;
+        let draft = cache.draft(&component).map_err(cache_error)?;
         let entry = draft.file().map_err(cache_error)?;
         compile_elsewhere(others, engine.to_owned(), component, entry).await?;
         blocking(move || cache.keep(draft).map(drop).map_err(cache_error)).await

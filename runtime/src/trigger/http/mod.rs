@@ -6,6 +6,7 @@ mod body;
 mod buffered;
 mod call;
 mod delivery;
+mod frames;
 mod grpc;
 mod handler;
 mod headers;
@@ -39,6 +40,7 @@ use std::sync::Arc;
 
 use skep_api::{App, Error, Probe, TriggerKind};
 
+pub use self::frames::send_websocket_frames;
 pub use self::grpc::end_with_grpc_status;
 pub(crate) use self::handler::{Handler, plain};
 pub use self::handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError};

@@ -88,6 +88,7 @@ module.exports = {
   "the default check of a server": () =>
     request({ checkServerIdentity: require("node:tls").checkServerIdentity }).method,
   lookup: () => request({ lookup() {} }).method,
+  agent: () => request({ agent: Object.assign(new http.Agent(), { addRequest() {}, connect() {} }) }).method,
   "http2.createServer": () => typeof http2.createServer(),
   "http2's constants and classes": () => [
     http2.constants.HTTP2_HEADER_PATH,

@@ -144,6 +144,7 @@ PROBES = {
     "ThreadPoolExecutor": job_runs_beside,
     "ProcessPoolExecutor": process_pool,
     "multiprocessing": process,
+    "importing locks for processes": lambda: __import__("multiprocessing.synchronize").synchronize.Event.__name__,
     "subprocess": lambda: subprocess.run(["true"]).returncode,
     "asyncio.create_subprocess_exec": lambda: asyncio.run(child()),
     "asyncio.wait_for": timed(lambda: asyncio.run(asyncio.wait_for(asyncio.sleep(60), WAIT))),

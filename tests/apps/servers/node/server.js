@@ -5,6 +5,7 @@ import http from "node:http";
 import { WebSocketServer } from "ws";
 
 let count = 0;
+const leaked = [];
 setTimeout(() => console.log("timer ran"), 100).unref();
 
 const server = http.createServer(async (request, response) => {
@@ -24,6 +25,13 @@ const server = http.createServer(async (request, response) => {
       throw new Error("on purpose");
     case "/throw-later":
       return request.resume().on("end", () => JSON.parse("{"));
+    case "/echo":
+      response.write(`${request.headers.host}: `);
+      return request.pipe(response);
+    case "/huge":
+      return response.end(String(new Uint8Array(1 << 30).length));
+    case "/leak":
+      for (;;) leaked.push(new Uint8Array(1 << 20));
     case "/destroy":
       return request.destroy();
     case "/spin":

@@ -6,13 +6,14 @@ import { Buffer } from "node:buffer";
 import dns from "node:dns";
 import { once } from "node:events";
 import fs from "node:fs";
+import https from "node:https";
 import net from "node:net";
 import process from "node:process";
 import { Duplex } from "node:stream";
 import tls from "node:tls";
 
 const host = process.env.HOST;
-const [SMTP, SMTPS, , , DENIED] = process.env.PORTS.split(",").map(Number);
+const [SMTP, SMTPS, , HTTPS, DENIED] = process.env.PORTS.split(",").map(Number);
 const [ca, cert, key] = ["ca.pem", "client.pem", "client.key"].map((it) => fs.readFileSync(it));
 const identified = { ca, cert, key, ALPNProtocols: ["h2", "smtp"] };
 const DATA = Buffer.alloc(1 << 20, "0123456");
@@ -129,6 +130,14 @@ async function checkTransfers() {
   await close(net.connect(SMTP, host));
 }
 
+async function checkHttps() {
+  const agent = new https.Agent({ ca, cert, key });
+  const [response] = await once(https.get({ host, port: HTTPS, agent }), "response");
+  assert.match((await response.toArray()).join(""), / ann /);
+  const misnamed = https.get({ host, port: HTTPS, ca, headers: { host: "other.example" } });
+  await assert.rejects(once(misnamed, "response"), { code: "ERR_TLS_CERT_ALTNAME_INVALID" });
+}
+
 async function checkLimits() {
   await assert.rejects(once(net.connect(DENIED, host), "connect"), { code: "EACCES" });
   await assert.rejects(dns.promises.resolveMx(host), /resolveMx/);
@@ -147,6 +156,7 @@ async function check() {
   }
   for (const part of [checkStartTls, checkVerification, checkDetails, checkTransfers]) await part();
   await checkHazards();
+  await checkHttps();
   await checkLimits();
   // It must not keep a command from exiting.
   kept = (await connect(identified)).unref();

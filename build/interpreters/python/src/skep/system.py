@@ -10,8 +10,11 @@ import re
 import subprocess
 import sys
 import time
+import types
 from collections.abc import Callable
 from typing import Any, NoReturn
+
+from skep_wit.imports.wasi_cli_exit_0_3_0 import exit_with_code
 
 UTC = re.compile(r":?((Etc/)?(UTC|GMT|UCT|Zulu|Universal)0?)?", re.I)
 set_any_locale = _locale.setlocale
@@ -57,7 +60,12 @@ def install() -> None:
     setattr(subprocess.Popen, "__init__", start_process)
     setattr(multiprocessing.process.BaseProcess, "start", refusal("multiprocessing", hint))
     setattr(concurrent.futures.ProcessPoolExecutor, "__init__", refusal("ProcessPoolExecutor", hint))
-    vars(os).update(chmod=chmod, umask=umask)
+    vars(os).update(chmod=chmod, umask=umask, _exit=lambda status: exit_with_code(status % 256))
+    # Servers such as Hypercorn import its classes for their annotations.
+    locks = sys.modules["multiprocessing.synchronize"] = types.ModuleType("multiprocessing.synchronize")
+    for name in ("Barrier", "BoundedSemaphore", "Condition", "Event", "Lock", "RLock", "Semaphore"):
+        setattr(locks, name, type(name, (), {"__init__": refusal(f"multiprocessing.{name}", hint)}))
+    setattr(multiprocessing, "synchronize", locks)
     vars(_locale).update(setlocale=setlocale)
     vars(locale).update(_setlocale=setlocale)
 

@@ -3,11 +3,10 @@
 //!
 //! | event | result |
 //! |---|---|
-//! | a worker exits, traps or stalls | the task ends with that outcome |
+//! | a worker exits, traps, stalls or fills the task's memory | the task ends with that outcome |
 //! | the task's memory has no room for a further worker | the log says so, and the others serve |
 //! | the task is stopped | WebSockets close and requests finish; then each worker gets SIGTERM |
 
-mod frames;
 mod upload;
 mod websocket;
 
@@ -133,6 +132,15 @@ impl Workers {
                 Some(outcome) => return outcome,
                 None => return Some(Outcome::Failed(PANICKED.to_owned())),
             }
+        }
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        if !self.jobs.is_empty() && self.handler.stops.drained.is_cancelled() {
+            let line = "the app was killed, because it had not stopped within `stop_grace_period`";
+            log(&self.handler.task, line);
         }
     }
 }

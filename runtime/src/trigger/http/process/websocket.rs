@@ -5,7 +5,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -16,15 +15,14 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::WasiBody;
 
-use super::frames::{self, Frames};
 use crate::trigger::http::call::Admission;
-use crate::trigger::http::delivery::STALL_MAX;
+use crate::trigger::http::frames::{CLOSING_MAX, send_websocket_frames};
 use crate::trigger::http::handler::{Handler, HttpResponse, Lane, plain};
 use crate::trigger::http::headers::{is_websocket_handshake, set_websocket_headers};
 
@@ -32,11 +30,6 @@ use crate::trigger::http::headers::{is_websocket_handshake, set_websocket_header
 const MARK: HeaderName = HeaderName::from_static("skep-upgrade");
 /// Each idle connection holds a buffer of this size.
 const READ_BYTES_MAX: usize = 4096;
-/// How long one side has to finish after the other has closed.
-const CLOSING_MAX: Duration = Duration::from_secs(2);
-/// The status codes of a close frame.
-const INTERNAL_ERROR: u16 = 1011;
-const SERVICE_RESTART: u16 = 1012;
 
 /// A request extension: the connection can be upgraded.
 #[derive(Clone, Copy)]
@@ -117,7 +110,8 @@ async fn relay(
         receive(from_client, to_guest).await;
         tokio::time::sleep(CLOSING_MAX).await;
     };
-    tokio::select! { () = inbound => {}, _ = send(from_guest, &mut to_client, stop) => {} }
+    let outbound = send_websocket_frames(from_guest, &mut to_client, stop);
+    tokio::select! { () = inbound => {}, _ = outbound => {} }
     let _ = timeout(CLOSING_MAX, to_client.shutdown()).await;
 }
 
@@ -127,73 +121,5 @@ async fn receive(mut client: impl AsyncRead + Unpin, guest: mpsc::Sender<Bytes>)
     while let Ok(count @ 1..) = client.read(&mut buffer).await {
         // A guest that no longer reads may still write.
         let _ = guest.send(Bytes::copy_from_slice(&buffer[..count])).await;
-    }
-}
-
-/// Ends with the guest's output. At a stop, the client gets a close frame, and its reply tells the guest.
-async fn send(
-    mut guest: WasiBody,
-    client: &mut (impl AsyncWrite + Unpin),
-    stop: &CancellationToken,
-) -> Option<()> {
-    let mut position = Frames::default();
-    let code = loop {
-        let frame = tokio::select! {
-            biased;
-            () = stop.cancelled(), if position.is_between_frames() => break SERVICE_RESTART,
-            frame = guest.frame() => frame?,
-        };
-        let Ok(frame) = frame else { break INTERNAL_ERROR };
-        let mut data = frame.into_data().ok()?;
-        match stop.is_cancelled() {
-            true => data.truncate(position.pass_one(&data)),
-            false => position.pass(&data),
-        }
-        write(client, &data).await?;
-    };
-    if position.is_between_frames() && !position.has_closed() {
-        write(client, &frames::close(code)).await?;
-    }
-    let discard = async { while let Some(Ok(_)) = guest.frame().await {} };
-    timeout(CLOSING_MAX, discard).await.ok()
-}
-
-async fn write(client: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> Option<()> {
-    let write = async { client.write_all(data).await.and(client.flush().await) };
-    timeout(STALL_MAX, write).await.ok()?.ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use wasmtime_wasi_http::Error;
-
-    use super::*;
-
-    /// What the client receives if the task is stopped once the guest has written `before`.
-    async fn sent(before: &'static [u8], after: Result<&'static [u8], Error>) -> Vec<u8> {
-        let stop = CancellationToken::new();
-        let stopper = stop.clone();
-        let first = stream::iter([Ok(before)]);
-        let second = stream::once(async move {
-            if after.is_ok() {
-                stopper.cancel();
-                tokio::task::yield_now().await;
-            }
-            after
-        });
-        let frames = first.chain(second).map(|data| data.map(Bytes::from_static).map(Frame::data));
-        let mut client = Vec::new();
-        send(StreamBody::new(frames).boxed_unsync(), &mut client, &stop).await;
-        client
-    }
-
-    #[tokio::test]
-    async fn the_client_gets_one_close_frame_and_never_inside_another_frame() {
-        let failed = || Err(Error::HttpResponseIncomplete);
-        assert_eq!(sent(b"\x81\x01a", Ok(b"\x81\x01b")).await, b"\x81\x01a\x88\x02\x03\xf4");
-        assert_eq!(sent(b"\x81\x02a", Ok(b"b\x81\x01c")).await, b"\x81\x02ab\x88\x02\x03\xf4");
-        assert_eq!(sent(b"\x88\x00", Ok(b"")).await, b"\x88\x00");
-        assert_eq!(sent(b"\x81\x01a", failed()).await, b"\x81\x01a\x88\x02\x03\xf3");
-        assert_eq!(sent(b"\x81\x02a", failed()).await, b"\x81\x02a");
     }
 }

@@ -276,6 +276,9 @@ impl Busy<'_> {
             }
             while let Poll::Ready(Some(finished)) = calls.poll_next_unpin(cx) {
                 finished?;
+                if is_worker {
+                    store.with(|mut store| check_memory(store.data_mut()))?;
+                }
             }
             if is_worker || !calls.is_empty() || store.poll_no_interesting_tasks(cx).is_pending() {
                 return Poll::Pending;
@@ -421,6 +424,18 @@ impl Busy<'_> {
         let handler = &self.registration.component.handler;
         failed.iter().for_each(|(name, reason)| handler.fail(name, reason));
     }
+}
+
+/// Ends a worker that has filled its task's memory, as the kernel would end a container. Interpreters
+/// survive a refused allocation, but an app with a leak would then fail every request.
+fn check_memory(state: &mut State) -> wasmtime::Result<()> {
+    if state.memory.refusal().is_some() {
+        let memory = &state.task().memory;
+        wasmtime::ensure!(memory.free().0 > memory.used().0 / 8, "its memory is full");
+        // The allocation was too large by itself.
+        state.memory.forget_refusal();
+    }
+    Ok(())
 }
 
 /// Whether one more request can join `active` others without risking a trap.

@@ -1,0 +1,20 @@
+// Talks to the server from another task.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+
+import WebSocket from "ws";
+
+const socket = new WebSocket("ws://app/chat");
+assert.equal(String((await once(socket, "message"))[0]), "ws");
+socket.send("hello");
+assert.equal(String((await once(socket, "message"))[0]), "hello");
+socket.close(4000);
+assert.equal((await once(socket, "close"))[0], 4000);
+
+const request = http.request("http://app/echo", { method: "POST", headers: { host: "other.example" } });
+request.write("one ");
+request.end("two");
+const [response] = await once(request, "response");
+console.log((await response.toArray()).join(""));
