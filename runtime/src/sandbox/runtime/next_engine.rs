@@ -22,7 +22,7 @@ impl Runtime {
         if found.is_some_and(|(_, kept)| others.check(&made(kept.code), &kept.proof).is_ok()) {
             return Ok(());
         }
-        let draft = cache.draft(&component).map_err(cache_error)?;
+        let draft = cache.download(&component).map_err(cache_error)?;
         let entry = draft.file().map_err(cache_error)?;
         compile_elsewhere(others, engine.to_owned(), component, entry).await?;
         blocking(move || cache.keep(draft).map(drop).map_err(cache_error)).await
