@@ -23,6 +23,7 @@ pub enum CompileLimit {
 
 impl CompileLimit {
     /// Whether the same component would exceed it again, even on an idle machine.
+    #[cfg(feature = "compiler")]
     pub(crate) fn is_lasting(self) -> bool {
         !matches!(self, Self::Time(_))
     }
