@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use skep_tests::load::Load;
 use skep_tests::swarm::{CLIENT, Swarm};
-use skep_tests::websocket::{PING, PONG, WebSocket};
+use skep_tests::websocket::{CLOSE, TEXT, WebSocket};
 use skep_tests::{repository, wait_for, wait_for_within};
 
 const HOST: &str = "chat.test";
@@ -45,27 +45,26 @@ impl Clients {
         let tls = ClientConnection::new(self.tls.clone(), HOST.try_into()?)?;
         let stream = TcpStream::connect(node)?;
         stream.set_read_timeout(Some(BUILD_LIMIT))?;
-        let mut socket = WebSocket::open(StreamOwned::new(tls, stream), HOST, "/chat")?;
-        assert_eq!(socket.text()?, "wss");
-        socket.send(PING, b"there?")?;
-        Ok(socket)
+        WebSocket::open(StreamOwned::new(tls, stream), HOST, "/chat")
     }
 
     fn stay_connected(&self, node: SocketAddr) -> Result<()> {
-        for round in 0.. {
+        let mut greetings = 0;
+        while !self.is_over.load(Ordering::Relaxed) {
             let mut socket = self.connect(node)?;
-            self.moved.fetch_add(usize::from(round == 1), Ordering::Relaxed);
-            self.open.fetch_add(1, Ordering::Relaxed);
-            // A task that stops at once need not answer the ping.
+            // A task that is about to stop can close a connection before it greets.
             let mut frame = socket.receive()?;
-            if frame.0 == PONG {
+            if frame.0 == TEXT {
+                assert_eq!(frame.1, b"wss");
+                greetings += 1;
+                self.moved.fetch_add(usize::from(greetings == 2), Ordering::Relaxed);
+                self.open.fetch_add(1, Ordering::Relaxed);
                 frame = socket.receive()?;
+                self.open.fetch_sub(1, Ordering::Relaxed);
             }
-            self.open.fetch_sub(1, Ordering::Relaxed);
-            ensure!(frame.1 == 1012_u16.to_be_bytes(), "{frame:?}");
-            if self.is_over.load(Ordering::Relaxed) {
-                break;
-            }
+            ensure!(frame == (CLOSE, 1012_u16.to_be_bytes().into()), "{frame:?}");
+            // The server may already have closed the connection.
+            let _ = socket.send(CLOSE, &frame.1);
         }
         Ok(())
     }
