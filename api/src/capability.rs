@@ -31,6 +31,9 @@ pub const INBOUND_HTTP: &str = "inbound-http";
 pub const INTERPRETERS: &str = "interpreters";
 /// The node forwards calls to the language model endpoint that a service names.
 pub const LLM: &str = "llm";
+/// The node keeps calls to a service with `traffic: local` on the caller's node.
+#[doc(hidden)]
+pub const LOCAL_TRAFFIC: &str = "local-traffic";
 /// The node runs Spin apps with composed HTTP middleware.
 pub const MIDDLEWARE: &str = "middleware";
 /// The node reports its named volumes and its busy tasks.
@@ -101,6 +104,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (EVENT_TIMEOUT, 7),
     (INBOUND_HTTP, 6),
     (LLM, 6),
+    (LOCAL_TRAFFIC, 8),
     (OWNED_SLOTS, 7),
     (MIDDLEWARE, 6),
     (ROUTE_OPTIONS, 6),

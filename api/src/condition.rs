@@ -27,6 +27,9 @@ pub enum NodeCondition {
     ClockWrong,
     /// Several daemons use the node's certificate. Only the leader can tell.
     DuplicateIdentity,
+    /// The daemon has started without a file that its settings name.
+    #[doc(hidden)]
+    FileMissing,
 }
 
 impl NodeCondition {
@@ -37,6 +40,7 @@ impl NodeCondition {
         Self::DiskStalled,
         Self::ClockWrong,
         Self::DuplicateIdentity,
+        Self::FileMissing,
     ];
 
     /// Its name in tables, events, metrics and stored data.
@@ -47,6 +51,7 @@ impl NodeCondition {
             Self::DiskStalled => "disk-stalled",
             Self::ClockWrong => "clock-wrong",
             Self::DuplicateIdentity => "duplicate-identity",
+            Self::FileMissing => "file-missing",
         }
     }
 
@@ -65,6 +70,7 @@ impl NodeCondition {
             }
             Self::DiskStalled => "check `dmesg` and the disk's load on the node",
             Self::ClockWrong => "set the node's clock, for example with NTP",
+            Self::FileMissing => "restore the file, which `skep info` on the node names",
             Self::DuplicateIdentity => {
                 "run `skep swarm leave --force` on each machine with a copy of its disk, and join \
                  again there"
@@ -82,6 +88,7 @@ impl fmt::Display for NodeCondition {
             Self::DiskStalled => "disk is stalled",
             Self::ClockWrong => "clock is wrong",
             Self::DuplicateIdentity => "identity is in use on several machines",
+            Self::FileMissing => "daemon runs without a file that its settings name",
         })
     }
 }

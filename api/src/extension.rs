@@ -3,7 +3,7 @@
 //! [`Grant`](crate::Grant) is a released type that programs build field by field, so additions are
 //! [items](crate::Item) of their own. Their JSON is sent and cached: give new fields a default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
@@ -118,6 +118,10 @@ pub struct NodeExtension {
     /// The domain under which a host without a route gets the page for expired demos; empty for none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tenant_domain: String,
+    /// The services on the node's networks that tasks reach only on their own node.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub local_services: BTreeSet<crate::Id<crate::Service>>,
 }
 
 /// The host address of a published port.

@@ -47,6 +47,7 @@ pub mod membership;
 mod object;
 mod option_fields;
 mod options;
+mod provenance;
 mod record;
 mod recovery;
 mod reference;
@@ -134,6 +135,7 @@ pub use object::{
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
+pub use provenance::Provenance;
 pub use record::{Record, Records};
 pub use reference::Reference;
 pub use rollout::{Portion, RequestOutcomes, RolloutStage};
@@ -145,7 +147,7 @@ pub use schedule::{Overlap, RunState, Schedule, ScheduleStatus, ScheduledRun};
 pub use secret::SecretBytes;
 pub use session_timing::SessionTiming;
 pub use signing_key::SigningKey;
-pub use slot::{SlotGrant, Verdict};
+pub use slot::{SlotGrant, Verdict, WritesRefused};
 pub use spawn::{boxed, essential_task};
 pub use spec::{
     ComponentSpec, ConfigRef, EndpointMode, EndpointSpec, FileTarget, Healthcheck, LogDriver, Mode,

@@ -1,15 +1,17 @@
 //! The user-written specs of services and their tasks.
 //!
 //! Names and defaults are Swarm's (semantics parts 1.4 and 11). `None` means unset; the effective
-//! default is a constant or a method beside the field.
+//! default is a constant or a method beside the field. Revisions store their JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{Bytes, Config, Id, NanoCpus, Secret};
 
 /// The spec of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServiceSpec {
     /// Its name: a DNS label of at most 63 characters, unique in the swarm.
     pub name: String,
@@ -28,7 +30,8 @@ pub struct ServiceSpec {
 }
 
 /// How many tasks a service has, and where.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Mode {
     /// A fixed number, anywhere.
     Replicated {
@@ -72,7 +75,7 @@ impl Mode {
 }
 
 /// The spec of a task. Two tasks with equal specs are interchangeable.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskSpec {
     /// What runs.
     pub component: ComponentSpec,
@@ -93,7 +96,7 @@ pub struct TaskSpec {
 }
 
 /// The component a task runs, and what it sees.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ComponentSpec {
     /// The image; with its digest once the tag was resolved, `web:1.0@sha256:...`.
     pub image: String,
@@ -122,6 +125,7 @@ pub struct ComponentSpec {
     /// Its health check.
     pub healthcheck: Option<Healthcheck>,
     /// Registry credentials that came with the request, kept for workers' pulls; never shown.
+    #[serde(skip)]
     pub registry_auth: Option<crate::SecretBytes>,
 }
 
@@ -131,7 +135,7 @@ impl ComponentSpec {
 }
 
 /// A mounted directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
     /// Its kind.
     pub kind: MountKind,
@@ -142,7 +146,8 @@ pub struct Mount {
 }
 
 /// A mount's backing storage.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum MountKind {
     /// A volume of the node; without a source an anonymous one, removed with the task.
     Volume {
@@ -164,7 +169,7 @@ pub enum MountKind {
 }
 
 /// Where a secret or config appears as a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileTarget {
     /// The file's name; relative to `/run/secrets` for a secret, to `/` for a config.
     pub name: String,
@@ -177,7 +182,7 @@ pub struct FileTarget {
 }
 
 /// A secret a task uses.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretRef {
     /// Its id.
     pub id: Id<Secret>,
@@ -188,7 +193,7 @@ pub struct SecretRef {
 }
 
 /// A config a task uses.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigRef {
     /// Its id.
     pub id: Id<Config>,
@@ -199,7 +204,7 @@ pub struct ConfigRef {
 }
 
 /// A task's health check. Zero durations and retries mean the default.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", ...]`, `["CMD-SHELL", ...]`, `["HTTP", path]`, `["HTTP", path, port]`,
     /// `["TCP", port]`; empty for the component's default, see [`crate::Probe::Default`].
@@ -217,7 +222,7 @@ pub struct Healthcheck {
 }
 
 /// Amounts of resources; zero means not stated.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Resources {
     /// CPU time.
     pub cpus: NanoCpus,
@@ -230,7 +235,7 @@ pub struct Resources {
 }
 
 /// When a task that ended is replaced (semantics part 5).
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartPolicy {
     /// Which exits cause a restart.
     pub condition: RestartCondition,
@@ -254,7 +259,8 @@ impl Default for RestartPolicy {
 }
 
 /// Which exits cause a restart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum RestartCondition {
     /// Never.
     None,
@@ -266,7 +272,7 @@ pub enum RestartCondition {
 }
 
 /// Where a task may run.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Placement {
     /// `node.labels.storage == raid`; all must hold.
     pub constraints: Vec<String>,
@@ -277,14 +283,15 @@ pub struct Placement {
 }
 
 /// A placement preference.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Preference {
     /// Evenly over the values of a label, `node.labels.zone`.
     Spread(String),
 }
 
 /// A network a task is on.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NetworkAttachment {
     /// The network's name or id as given; its id once stored.
     pub target: String,
@@ -293,7 +300,7 @@ pub struct NetworkAttachment {
 }
 
 /// A log driver's name and options.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LogDriver {
     /// Its name.
     pub name: String,
@@ -302,7 +309,7 @@ pub struct LogDriver {
 }
 
 /// How an update or a rollback rolls out (semantics part 4).
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct UpdateConfig {
     /// Tasks at once; 0 is all.
     pub parallelism: u64,
@@ -336,7 +343,8 @@ impl Default for UpdateConfig {
 }
 
 /// What an update does when tasks fail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum UpdateFailureAction {
     /// Stop and wait for the user.
     #[default]
@@ -348,7 +356,8 @@ pub enum UpdateFailureAction {
 }
 
 /// Which of the two tasks of an update comes first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum UpdateOrder {
     /// The old one stops before the new one starts.
     #[default]
@@ -358,7 +367,7 @@ pub enum UpdateOrder {
 }
 
 /// How a service is reached.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EndpointSpec {
     /// By one virtual address or by its tasks' own.
     pub mode: EndpointMode,
@@ -367,7 +376,8 @@ pub struct EndpointSpec {
 }
 
 /// How a service's name resolves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EndpointMode {
     /// To one virtual address.
     #[default]
@@ -377,7 +387,7 @@ pub enum EndpointMode {
 }
 
 /// A published port.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PortConfig {
     /// A name, kept and shown.
     pub name: String,
@@ -393,17 +403,7 @@ pub struct PortConfig {
 
 /// A transport protocol.
 #[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Default,
-    serde::Serialize,
-    serde::Deserialize,
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum Protocol {
     /// TCP.
@@ -424,7 +424,10 @@ impl Protocol {
 }
 
 /// On which nodes a published port listens.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
 pub enum PublishMode {
     /// On all, routing to any task.
     #[default]

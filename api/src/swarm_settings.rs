@@ -8,6 +8,9 @@ use crate::{AcmeSettings, Error, Record, Result, excerpt};
 
 /// Admission compares each of a tenant's names and hosts with all reserved names.
 const RESERVED_NAMES_MAX: usize = 1000;
+/// Each revision keeps its images, and a list of revisions tries the rollback to each.
+const REVISIONS_MAX: usize = 100;
+const REVISIONS_DEFAULT: usize = 5;
 
 /// Skep's own settings of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -41,6 +44,10 @@ pub struct SwarmSettings {
     /// Where nodes serve the web UI.
     #[serde(skip_serializing_if = "crate::WebUiSettings::is_empty")]
     pub web_ui: crate::WebUiSettings,
+    /// See [`Self::revisions_kept`]. Needs feature level 8.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision_history_limit: Option<usize>,
 }
 
 /// Which credentials may deploy WASI 0.3 components.
@@ -77,6 +84,12 @@ impl SwarmSettings {
     /// The prefix of the names in [`Self::docker_fields`].
     pub const DOCKER_PREFIX: &'static str = "docker.";
 
+    /// How many revisions each stack keeps, with the current one.
+    #[doc(hidden)]
+    pub fn revisions_kept(&self) -> usize {
+        self.revision_history_limit.unwrap_or(REVISIONS_DEFAULT)
+    }
+
     /// Changes one setting, named as its flag is.
     pub fn set(&mut self, name: &str, value: &str) -> Result<()> {
         let invalid = |rule| Error::invalid(format!("{name} must be {rule}, got `{value}`"));
@@ -86,6 +99,11 @@ impl SwarmSettings {
             }
             "replicate-stores" => {
                 self.replicate_stores = value.parse().map_err(|_| invalid("`true` or `false`"))?;
+            }
+            "revision-history-limit" => {
+                let limit = value.parse().ok().filter(|it| (2..=REVISIONS_MAX).contains(it));
+                let limit = limit.ok_or_else(|| invalid("a number from 2 to 100"))?;
+                self.revision_history_limit = Some(limit).filter(|it| *it != REVISIONS_DEFAULT);
             }
             "trusted-proxy" => self.trusted_proxies = value.to_owned().try_into()?,
             "wasi-0-3" => {
@@ -135,6 +153,8 @@ impl SwarmSettings {
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
         ]);
         values.extend(self.acme.values());
+        let limit = self.revision_history_limit;
+        values.extend(limit.map(|it| ("revision-history-limit".to_owned(), it.to_string())));
         if !self.signing_keys.is_empty() {
             values.insert("signing-keys".to_owned(), self.signing_keys.concat());
         }

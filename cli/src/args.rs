@@ -48,7 +48,9 @@ pub(crate) use service::{
     Counts, Health, LogFlags, Logs, Options, Restart, Service, ServiceCreate, ServiceRollout,
     ServiceRun, ServiceScalars, ServiceUpdate, Waiting,
 };
-pub(crate) use stack::{ComposeFiles, Dialect, NameFiles, Stack, StackDeploy, StackName};
+pub(crate) use stack::{
+    ComposeFiles, Dialect, NameFiles, Stack, StackDeploy, StackName, StackRollback,
+};
 pub(crate) use store::{RestoreStore, Store, StoreSet, StoreSql};
 pub(crate) use swarm::{
     Backup, Ca, Settings, Swarm, SwarmInit, SwarmToken, SwarmUpdate, TokenCreate,

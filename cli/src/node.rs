@@ -3,6 +3,7 @@
 mod dates;
 mod list;
 mod readmit;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -29,6 +30,11 @@ pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
             crate::logs::of_daemon(client, &node, request).await
         }
         args::Node::Update(args) => update(client, &args).await,
+        args::Node::Targets { format, nodes } => {
+            targets::list(client, format.as_deref(), &nodes).await
+        }
+        args::Node::Pin { node, stack } => targets::pin(client, &node, stack).await,
+        args::Node::Unpin { node, stack } => targets::unpin(client, &node, stack).await,
         args::Node::Promote(names) => change_roles(client, &names.names, NodeRole::Manager).await,
         args::Node::Demote(names) => change_roles(client, &names.names, NodeRole::Worker).await,
         args::Node::Pending(list) => enrolment::pending(client, &list).await,

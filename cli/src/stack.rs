@@ -5,6 +5,7 @@ mod deploy;
 mod files;
 mod name;
 mod push;
+mod released_history;
 mod remove;
 mod revisions;
 mod rollback;
@@ -37,7 +38,10 @@ pub(crate) async fn run(client: &Client, verb: args::Stack) -> CliResult<()> {
             let off = if skip_interpolation { Interpolation::Off } else { Interpolation::On };
             config(&files, off)
         }
-        args::Stack::History { list, stack } => {
+        args::Stack::History { diff: true, stack, .. } => {
+            revisions::differences(client, &name::to_read(&stack)?).await
+        }
+        args::Stack::History { list, stack, .. } => {
             revisions::history(client, &list, &name::to_read(&stack)?).await
         }
         args::Stack::Logs { flags, nodes, services, stack } => {
@@ -51,9 +55,10 @@ pub(crate) async fn run(client: &Client, verb: args::Stack) -> CliResult<()> {
             }
             remove::run(client, &stacks, detach).await
         }
-        args::Stack::Rollback { to, waiting, stack } => {
-            let stack = stack.name.map_or_else(|| name::to_change(&stack.files), Ok)?;
-            rollback::run(client, &stack, to, waiting).await
+        args::Stack::Rollback(args) => {
+            let named = args.stack.name.clone();
+            let stack = named.map_or_else(|| name::to_change(&args.stack.files), Ok)?;
+            rollback::run(client, &stack, &args).await
         }
         args::Stack::Services { list, stack } => {
             services(client, &list, &name::to_read(&stack)?).await

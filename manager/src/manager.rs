@@ -225,7 +225,8 @@ impl Manager {
         let (control, jobs) = (self.control.clone(), self.logs.store_jobs());
         let backups = BackupService { control, backups: self.backups.clone(), jobs };
         let web_ui = WebUiService { group: self.group.clone(), slot: self.web_ui.clone() };
-        let led = Routes::new(Called(self.control.clone()))
+        let led = backups
+            .add_to(Routes::new(Called(self.control.clone())))
             .add_service(pb::web_ui_server::WebUiServer::new(web_ui.clone()))
             .add_service(pb::stores_server::StoresServer::new(stores.clone()))
             .add_service(pb::store_catalog_server::StoreCatalogServer::new(stores.clone()))
@@ -242,9 +243,6 @@ impl Manager {
                 self.control.clone(),
             ))
             .add_service(pb::calendar_server::CalendarServer::new(self.control.clone()))
-            .add_service(pb::backup_coverage_server::BackupCoverageServer::new(backups.clone()))
-            .add_service(pb::backups_server::BackupsServer::new(backups))
-            .add_service(pb::backup_broker_server::BackupBrokerServer::new(self.backups.clone()))
             .add_service(self.stacks_server())
             .add_service(self.control.commands_server())
             .add_service(pb::tenants_server::TenantsServer::new(tenants))
@@ -255,6 +253,7 @@ impl Manager {
             .add_service(self.ca_server())
             .add_service(pb::enrolment_server::EnrolmentServer::new(self.control.clone()))
             .add_service(self.control.readmission_server())
+            .add_service(self.control.targets_server())
             .add_service(self.dispatcher.relay().server())
             .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))

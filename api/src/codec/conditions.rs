@@ -31,7 +31,8 @@ mod tests {
     fn the_stored_form_of_conditions_is_stable() {
         let mut node = NodeDescription::default();
         node.set_conditions(NodeCondition::ALL);
-        let stored = "disk-read-only,disk-full,disk-stalled,clock-wrong,duplicate-identity";
+        let stored =
+            "disk-read-only,disk-full,disk-stalled,clock-wrong,duplicate-identity,file-missing";
         assert_eq!(node.engine_labels["skep.conditions"], stored);
         assert_eq!(node.conditions(), NodeCondition::ALL);
         node.engine_labels.insert(LABEL.to_owned(), "later,disk-full".to_owned());

@@ -387,6 +387,16 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "traffic",
+        kind: Kind::Choice(&["swarm", "local"]),
+        default: Some("swarm"),
+        example: r#""local""#,
+        help: "Which of the service's tasks another task reaches: any with `swarm`, and only those \
+               on the caller's node with `local`. See [Fleets](fleets.md#keep-calls-on-the-device).",
+        restricts: true,
+        ..ROW
+    },
+    ServiceOption {
         name: "volume_affinity",
         kind: Kind::Choice(&["preferred", "required"]),
         default: Some("preferred"),

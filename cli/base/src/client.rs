@@ -11,6 +11,7 @@ use serde_json::Value;
 use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::archives_client::ArchivesClient;
 use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
+use skep_wire::pb::backup_lineage_client::BackupLineageClient;
 use skep_wire::pb::backups_client::BackupsClient;
 use skep_wire::pb::calendar_client::CalendarClient;
 use skep_wire::pb::certificates_client::CertificatesClient;
@@ -24,6 +25,7 @@ use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::rebuild_client::RebuildClient;
 use skep_wire::pb::retained_logs_client::RetainedLogsClient;
+use skep_wire::pb::revisions_client::RevisionsClient;
 use skep_wire::pb::rollouts_client::RolloutsClient;
 use skep_wire::pb::route_retention_client::RouteRetentionClient;
 use skep_wire::pb::routes_client::RoutesClient;
@@ -34,6 +36,7 @@ use skep_wire::pb::store_catalog_client::StoreCatalogClient;
 use skep_wire::pb::store_data_client::StoreDataClient;
 use skep_wire::pb::store_replication_client::StoreReplicationClient;
 use skep_wire::pb::stores_client::StoresClient;
+use skep_wire::pb::targets_client::TargetsClient;
 use skep_wire::pb::tenant_templates_client::TenantTemplatesClient;
 use skep_wire::pb::tenants_client::TenantsClient;
 use skep_wire::pb::web_ui_client::WebUiClient;
@@ -204,6 +207,11 @@ impl Client {
         BackupCoverageClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
+    /// The branches and restore checks of backups.
+    pub fn backup_lineage(&self) -> BackupLineageClient<Way> {
+        BackupLineageClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
     pub fn rebuild(&self) -> RebuildClient<Way> {
         RebuildClient::new(self.way())
     }
@@ -218,6 +226,10 @@ impl Client {
 
     pub fn commands(&self) -> CommandsClient<Way> {
         CommandsClient::new(self.way())
+    }
+
+    pub fn targets(&self) -> TargetsClient<Way> {
+        TargetsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub fn rollouts(&self) -> RolloutsClient<Way> {
@@ -262,6 +274,11 @@ impl Client {
 
     pub fn stack_expiries(&self) -> StackExpiriesClient<Way> {
         StackExpiriesClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// The revisions of stacks.
+    pub fn revisions(&self) -> RevisionsClient<Way> {
+        RevisionsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// Whether it presents a token or uses TLS. Otherwise its user is an administrator.

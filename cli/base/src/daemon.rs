@@ -236,7 +236,11 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
         options.serial_ports.push(text.parse::<skep_api::SerialPort>()?);
     }
     options.route_ports = file.ingress(args).1;
-    if let Some(path) = args.access_log.as_ref().or(file.access_log.as_ref()) {
+    let root = args.data_root.clone().or_else(|| file.data_root.clone());
+    let root = root.unwrap_or_else(skep_daemon::default_data_root);
+    if let Some(path) = args.access_log.as_ref().or(file.access_log.as_ref())
+        && (args.validate || !reload::omits_access_log(path, &root))
+    {
         let invalid =
             |error: std::io::Error| CliError::flag("--access-log", &path.to_string_lossy(), &error);
         options.access_log = reload::open_access_log(path).map_err(invalid)?;

@@ -42,6 +42,29 @@ pub(crate) enum Node {
     },
     /// Update a node
     Update(NodeUpdate),
+    /// List the version that nodes should run of each global service, and what they run
+    Targets {
+        /// Output format: `json`, `yaml`, `table TEMPLATE` or a Go template
+        #[arg(long, value_name = "TEMPLATE")]
+        format: Option<String>,
+        /// Node names or IDs (default: all nodes)
+        #[arg(value_name = "NODE")]
+        nodes: Vec<String>,
+    },
+    /// Hold a node's global services at the revision that it runs
+    Pin {
+        /// Node name or ID
+        node: String,
+        /// Only this stack (default: all services)
+        stack: Option<String>,
+    },
+    /// Let a pinned node follow updates again
+    Unpin {
+        /// Node name or ID
+        node: String,
+        /// Only this stack (default: all services)
+        stack: Option<String>,
+    },
     /// Promote workers to managers
     Promote(Names),
     /// Demote managers to workers

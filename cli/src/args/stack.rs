@@ -1,5 +1,6 @@
 //! `skep stack`.
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use super::{FormatOnly, ListArgs, LogFlags, TaskListArgs, Waiting};
@@ -25,6 +26,9 @@ pub(crate) enum Stack {
     },
     /// List the revisions of a stack
     History {
+        /// Show the settings that each revision changed
+        #[arg(long, conflicts_with_all = ["format", "quiet"])]
+        diff: bool,
         #[command(flatten)]
         list: ListArgs,
         #[command(flatten)]
@@ -68,15 +72,7 @@ pub(crate) enum Stack {
         stacks: Vec<String>,
     },
     /// Roll a stack back to its previous revision
-    Rollback {
-        /// Roll back to this revision from `skep stack history`
-        #[arg(long, value_name = "REVISION")]
-        to: Option<u64>,
-        #[command(flatten)]
-        waiting: Waiting,
-        #[command(flatten)]
-        stack: StackName,
-    },
+    Rollback(StackRollback),
     /// List the services of a stack
     Services {
         #[command(flatten)]
@@ -144,8 +140,11 @@ pub(crate) struct StackDeploy {
     #[command(flatten)]
     pub(crate) files: ComposeFiles,
     /// First build and load the images of services that have `build:`
-    #[arg(long, conflicts_with_all = ["dry_run", "resolve_image"])]
+    #[arg(long, conflicts_with = "resolve_image")]
     pub(crate) build: bool,
+    /// Describe the revision (default: the subject of the project's last commit)
+    #[arg(short, long, value_name = "TEXT")]
+    pub(crate) message: Option<String>,
     /// Remove services that are no longer in the files
     #[arg(long)]
     pub(crate) prune: bool,
@@ -168,4 +167,21 @@ pub(crate) struct StackDeploy {
     pub(crate) waiting: Waiting,
     /// Stack name (default: `name:` in the compose file)
     pub(crate) stack: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StackRollback {
+    /// Roll back to the revision with this number or ID in `skep stack history`
+    #[arg(long, value_name = "REVISION", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) to: Option<String>,
+    /// Remove all services that were added since
+    #[arg(long)]
+    pub(crate) prune: bool,
+    /// Validate and show the changes without applying them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) waiting: Waiting,
+    #[command(flatten)]
+    pub(crate) stack: StackName,
 }

@@ -174,6 +174,9 @@ pub(crate) struct SwarmUpdate {
     /// Refuse components with imports that Skep does not provide, instead of warning
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) strict_imports: Option<bool>,
+    /// Revisions that each stack keeps, with their images (default 5)
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) revision_history_limit: Option<String>,
     /// Replicate new stores unless their services set `replicated: false`; needs three nodes
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) replicate_stores: Option<bool>,

@@ -9,7 +9,7 @@ use sha2::Digest as _;
 use skep_api::{Digest, Node, NodeState};
 use skep_wire::pb;
 
-use super::{dates, upgrade};
+use super::{dates, targets, upgrade};
 use crate::args::ListArgs;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -43,7 +43,11 @@ const WIDE: &[Column] = &[
 /// Tables have it only while a node has a condition, and otherwise match Docker's.
 const CONDITIONS: Column = ("Conditions", "CONDITIONS");
 
+/// Likewise, only while a node fails to run a global service or is held back.
+const TARGETS: Column = ("Targets", "TARGETS");
+
 const FURTHER: &[Column] = &[
+    TARGETS,
     CONDITIONS,
     ("Self", "SELF"),
     ("TLSStatus", "TLS STATUS"),
@@ -76,8 +80,18 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
         Some(format) if format.contains(".Conditions") => true,
         _ => nodes.iter().any(|node| !node.conditions().is_empty()),
     };
+    let names_targets = args.format.as_ref().is_some_and(|format| format.contains(".Targets"));
+    let targets = match is_table || names_targets {
+        true => targets::summaries(client, names_targets).await?,
+        false => Default::default(),
+    };
+    let shows_targets = names_targets || !targets.is_empty();
     let rows = nodes.iter().map(|node| {
         let mut row = about.row(node, is_table);
+        if shows_targets {
+            let summary = targets.get(&node.id.to_string()).cloned().unwrap_or_default();
+            row.insert(TARGETS.0.to_owned(), summary.into());
+        }
         if shows_conditions {
             let names: Vec<_> = node.conditions().iter().map(|it| it.name()).collect();
             row.insert(CONDITIONS.0.to_owned(), names.join(",").into());
@@ -89,9 +103,15 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
         row
     });
     let mut columns = if wide { WIDE } else { COLUMNS }.to_vec();
+    columns.extend(shows_targets.then_some(TARGETS));
     columns.extend(shows_conditions.then_some(CONDITIONS));
     List { columns: columns.leak(), further: FURTHER, quiet_key: "ID", rows: rows.collect() }
         .print(args.format.as_deref(), args.quiet)?;
+    print_notes(&nodes, args, is_table);
+    Ok(())
+}
+
+fn print_notes(nodes: &[Node], args: &ListArgs, is_table: bool) {
     // A ready node's message is about its mesh connections.
     for node in nodes.iter().filter(|node| {
         is_table && node.status.state == NodeState::Ready && !node.status.message.is_empty()
@@ -115,7 +135,6 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
             nodes.iter().filter_map(|node| upgrade::warning(&node.description, &managers));
         warnings.for_each(|warning| out::note(&warning));
     }
-    Ok(())
 }
 
 /// The list request for the filters, and the memberships that they name.

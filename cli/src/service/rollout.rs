@@ -63,7 +63,7 @@ fn page(rollout: &pb::Rollout) -> String {
         false => format!("\n{}", out::table(header.iter().map(|it| (*it).into()).collect(), rows)),
     };
     let mut page = match rollout.state.as_str() {
-        "none" => format!("{}: no update\n", rollout.service_name),
+        "none" if rollout.message.is_empty() => format!("{}: no update\n", rollout.service_name),
         _ => format!("{}: {}\n", rollout.service_name, escape::field(&rollout.message)),
     };
     let stages = rollout.stages.iter().zip(1_u32..).map(|(rules, number)| {

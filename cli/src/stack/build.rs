@@ -10,6 +10,7 @@ use skep_build::{Artifact, BuildFiles, Job, Report, Service, Unchanged, context_
 use skep_compose::{Build, Interpolation, Warning, discover};
 
 use self::load::load_all;
+pub(super) use self::load::{Purpose, remove_trial_images};
 use super::files::{self, Files, Found};
 use super::push::{self, Registries};
 use crate::client::Client;
@@ -40,7 +41,7 @@ pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
     }
     let (builds, files) = requested(args)?;
     let images = Box::pin(builds.run(&files, unchanged(args), &[])).await?;
-    load_all(client, images, unchanged(args), out::line).await
+    load_all(client, images, unchanged(args), Purpose::Any).await.map(drop)
 }
 
 /// `skep build --push`.
@@ -166,17 +167,7 @@ pub(super) async fn services(
     found: &mut Found,
     stack: &str,
     edited: &[PathBuf],
-) -> CliResult<()> {
-    services_reported(client, found, stack, edited, out::line).await
-}
-
-/// Like [`services`], with each loaded image passed to `report` instead of standard output.
-pub(super) async fn services_reported(
-    client: &Client,
-    found: &mut Found,
-    stack: &str,
-    edited: &[PathBuf],
-    report: fn(&str) -> CliResult<()>,
+    purpose: Purpose<'_>,
 ) -> CliResult<()> {
     let builds = Builds::of(found, stack, &[])?;
     found.check(stack, &builds.contexts)?;
@@ -186,7 +177,8 @@ pub(super) async fn services_reported(
         !keys.is_empty()
     });
     let images = builds.run(&found.build_files, Unchanged::Skip, edited).await?;
-    load_all(client, images, Unchanged::Skip, report).await
+    found.built = load_all(client, images, Unchanged::Skip, purpose).await?;
+    Ok(())
 }
 
 impl Builds {

@@ -8,8 +8,9 @@ use std::path::Path;
 use skep_compose::{Compat, Interpolation, Warning, discover};
 use skep_wire::pb;
 
+use super::build::{self, Purpose};
 use super::files::{self, Files, Found};
-use super::{check_name, list_services, print_actions, rollback};
+use super::{check_name, list_services, print_actions, revisions, rollback};
 use crate::args::StackDeploy;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -32,11 +33,19 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     let stack = name(args, &found)?;
     let in_file = found.loaded.project.expires().map_err(skep_api::Error::from)?;
     let expires = args.expires.as_deref().or(in_file).map(str::to_owned);
+    // Before the build, which may add files.
+    let provenance = revisions::provenance(&found.dir, args.message.as_deref())?;
+    if args.message.is_some()
+        && !revisions::list(client, &stack).await?.is_some_and(|it| it.is_stored)
+    {
+        out::note("Ignoring --message: it needs feature level 8; upgrade every manager");
+    }
     let mut services = found.loaded.project.services.values();
     if args.build {
         // Fails before the build if the node is not a manager.
         list_services(client, &stack).await?;
-        super::build::services(client, &mut found, &stack, &[]).await?;
+        let purpose = if args.dry_run { Purpose::DryRun(&stack) } else { Purpose::Deploy(&stack) };
+        Box::pin(build::services(client, &mut found, &stack, &[], purpose)).await?;
     } else if services.any(|service| !service.build.context.is_empty()) {
         out::note("Using existing images; pass --build to build them first");
         found.loaded.warnings.retain_mut(|warning| {
@@ -48,7 +57,10 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
-    let done = Box::pin(send(client, request(args, &found, &stack)?, expires)).await;
+    let done = Box::pin(send(client, request(args, &found, &stack)?, expires, &provenance)).await;
+    if args.dry_run {
+        build::remove_trial_images(client, &found.built).await;
+    }
     let done = done.map_err(|status| found.refusal(&stack, &status))?.into_inner();
     for warning in &done.warnings {
         out::note(warning);
@@ -74,10 +86,16 @@ async fn send(
     client: &Client,
     request: pb::DeployStackRequest,
     expires: Option<String>,
+    provenance: &skep_api::Records,
 ) -> Result<tonic::Response<pb::DeployStackResponse>, tonic::Status> {
-    let Some(expires) = expires else { return client.control().deploy_stack(request).await };
+    let Some(expires) = expires else {
+        return client.control().deploy_stack(revisions::described(request, provenance)?).await;
+    };
     let request = pb::DeployExpiringStackRequest { deploy: Some(request), expires };
-    let done = client.stack_expiries().deploy_expiring_stack(request).await;
+    let done = client
+        .stack_expiries()
+        .deploy_expiring_stack(revisions::described(request, provenance)?)
+        .await;
     done.map_err(|status| match skep_wire::is_unknown_call(&status) {
         true => tonic::Status::failed_precondition(
             "the expiry of a stack needs feature level 6; upgrade every manager",
@@ -123,7 +141,7 @@ fn request(args: &StackDeploy, found: &Found, stack: &str) -> CliResult<pb::Depl
 }
 
 /// What would change, object by object.
-fn print_dry_run(actions: &[pb::Action]) -> CliResult<()> {
+pub(super) fn print_dry_run(actions: &[pb::Action]) -> CliResult<()> {
     let mut changes = 0;
     for pb::Action { verb, kind, name, changes: parts, .. } in actions {
         let line = match (verb.as_str(), parts.is_empty()) {

@@ -74,6 +74,8 @@ pub(super) struct Found {
     pub(super) build_files: BuildFiles,
     /// Skep wrote the compose file for a project that has none, so its services have one image.
     pub(super) is_generated: bool,
+    /// The images that were just built, by tag. Another build may take a tag before the deploy.
+    pub(super) built: BTreeMap<String, String>,
     /// The name and text of each file, to find the lines of later errors.
     texts: Vec<(String, String)>,
 }
@@ -128,6 +130,9 @@ impl Found {
         for service in &mut spec.services {
             let component = &mut service.task.component;
             component.registry_auth = credentials(&component.image)?;
+            if let Some(pinned) = self.built.get(&component.image) {
+                component.image.clone_from(pinned);
+            }
         }
         Ok(pb::DeployStackRequest {
             stack: stack.to_owned(),
@@ -192,7 +197,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let named = secrets.chain(env_files.map(|file| &file.path)).map(|file| working_dir.join(file));
     let private = given.chain(&args.env_files).map(PathBuf::from).chain(named).collect();
     let build_files = BuildFiles { private, ..BuildFiles::default() };
-    Ok(Found { loaded, dir, compat, build_files, is_generated, texts })
+    Ok(Found { loaded, dir, compat, build_files, is_generated, built: BTreeMap::new(), texts })
 }
 
 fn sources(texts: &[(String, String)]) -> Vec<SourceFile<'_>> {

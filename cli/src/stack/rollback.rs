@@ -3,15 +3,41 @@
 use skep_api::{Service, ServiceSpec, Time, UpdateState};
 use skep_wire::pb;
 
-use super::revisions::{At, History, at};
-use crate::args::Waiting;
+use super::released_history::{At, History, at};
+use super::{deploy, nothing_found, revisions};
+use crate::args::{StackRollback, Waiting};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::progress::{self, After};
 use crate::{out, service};
 
 /// Returns every service to a revision, by default the one before the newest.
-pub(super) async fn run(
+pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> CliResult<()> {
+    let Some(listed) = revisions::list(client, stack).await? else {
+        let to = args.to.as_deref().map(str::parse).transpose().ok();
+        let to = to.filter(|_| !args.prune && !args.dry_run);
+        let to = to.ok_or_else(|| revisions::needs_upgrade("an ID, --prune or --dry-run"))?;
+        return run_released(client, stack, to, args.waiting).await;
+    };
+    if listed.revisions.is_empty() {
+        return Err(nothing_found(client, stack));
+    }
+    let mut request = pb::RestoreRevisionRequest::default();
+    (request.stack, request.revision) = (stack.to_owned(), args.to.clone().unwrap_or_default());
+    (request.prune, request.dry_run) = (args.prune, args.dry_run);
+    let done = client.revisions().restore_revision(request).await?.into_inner();
+    done.warnings.iter().for_each(|warning| out::note(warning));
+    if args.dry_run {
+        return deploy::print_dry_run(&done.actions);
+    }
+    if done.actions.is_empty() {
+        out::note(&format!("no service of stack {stack} has to change for revision {}", done.id));
+    }
+    print(&done.actions)?;
+    progress::wait_for_actions(client, &done.actions, After::Rollback, args.waiting).await
+}
+
+async fn run_released(
     client: &Client,
     stack: &str,
     to: Option<u64>,
@@ -134,14 +160,18 @@ async fn submit(
         }
         true => submit_singly(client, history, request).await?,
     };
-    for pb::Action { verb, name, id, .. } in &actions {
+    print(&actions).map(|()| actions)
+}
+
+fn print(actions: &[pb::Action]) -> CliResult<()> {
+    for pb::Action { verb, name, id, .. } in actions {
         out::line(&match verb.as_str() {
             "Creating" => format!("Restoring service {name}"),
             "Removing" => format!("Removing service {name}"),
             _ => format!("Rolling back service {name} (id: {id})"),
         })?;
     }
-    Ok(actions)
+    Ok(())
 }
 
 async fn submit_singly(

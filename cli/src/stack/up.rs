@@ -199,7 +199,8 @@ impl Deployer<'_> {
         found.build_files.private.extend(supplied.files().map(Path::to_owned));
         // Before the build, which may take minutes.
         supplied.apply(client, &found.loaded.project).await?;
-        Box::pin(build::services(client, found, stack, edited)).await?;
+        Box::pin(build::services(client, found, stack, edited, build::Purpose::Deploy(stack)))
+            .await?;
         for warning in &found.loaded.warnings {
             out::note(warning.to_string().trim_end_matches('\n'));
         }

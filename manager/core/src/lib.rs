@@ -38,6 +38,7 @@ mod expand;
 mod explain;
 pub mod hosting;
 mod live;
+mod local_traffic;
 mod node_labels;
 mod owned_slot;
 mod path;
@@ -46,6 +47,8 @@ pub mod planted;
 pub mod replication;
 mod resubmission;
 mod revise;
+#[doc(hidden)]
+pub mod revision;
 mod rollback_workload;
 mod rollout;
 mod routes;
@@ -54,6 +57,7 @@ mod standby;
 mod status;
 mod store;
 mod stores;
+mod target;
 mod tenancy;
 mod tenant_data;
 #[cfg(test)]
@@ -91,8 +95,8 @@ pub use cron::zoned_time;
 pub use decide::{
     Decision, Dirty, PASS_CHANGES_MAX, RETURN_PERIODS, RotationProgress, UpdateReason, UpdateWait,
     cpu_demand, decide, decide_with, demand, device_warnings, disconnected_nodes, is_up_to_date,
-    renew_at, root_digest, rotation_progress, schedule_status, start_at, unmet_dependencies,
-    unseated, waits_for, wake_at,
+    placement_warnings, renew_at, root_digest, rotation_progress, schedule_status, start_at,
+    unmet_dependencies, unseated, waits_for, wake_at,
 };
 pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};
@@ -117,6 +121,10 @@ pub use stores::{
     HeldStore, ReportOutcome, Retirement, STORE_CATALOG_LEVEL, StoreCopy, StoreName, StorePlan,
     StoreReport, admit_store_scopes, begin_store_survey, sole_data_warnings,
 };
+pub use target::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
+pub use target::resuming::admit_resuming_report;
+pub use target::state::{DeviceProgress, DeviceState, device_states};
+pub use target::{HoldReason, Target, target};
 pub use tenancy::{
     QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
     admit_tenant_limits, conceal_names, find_tenant, quota_use, tenant_not_found, tenant_warnings,

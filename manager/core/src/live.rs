@@ -7,6 +7,7 @@
 //! | it has a wanted task, even an ended one or one on an offline node | the task may have to start again |
 //! | it is the last complete version of an update that is not over | an abort or a failure returns to it |
 //! | it is the fallback of an [owned slot](crate::owned_slot) | the node may return to it |
+//! | a node is [pinned](crate::target::pin) to it | the node gets new tasks of it |
 //! | it is in effect while an update waits for a migration | a failed migration returns to it |
 //!
 //! Each spec is resolved when it is written. It has its image's digest and
@@ -27,9 +28,9 @@ use skep_api::{
 };
 
 use crate::decide::gate;
-use crate::owned_slot::has_grant;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
+use crate::target::is_kept;
 
 /// One live version of a service.
 #[derive(Debug, Clone, Copy)]
@@ -42,8 +43,7 @@ pub(crate) struct LiveVersion<'a> {
 /// The live versions of a service, the current one first.
 pub(crate) fn live_versions<'a>(view: &'a View, service: &'a Service) -> Vec<LiveVersion<'a>> {
     let record = Rollout::of(view, service);
-    let running =
-        view.tasks_of(service.id).filter(|task| task.is_wanted() || has_grant(view, task));
+    let running = view.tasks_of(service.id).filter(|task| task.is_wanted() || is_kept(view, task));
     let earlier = running.map(|task| task.spec_version).chain(record.map(Rollout::previous));
     let earlier = BTreeSet::from_iter(earlier.filter(|number| *number != service.spec_version));
     let mut live = vec![LiveVersion { spec: &service.spec, number: Some(service.spec_version) }];

@@ -16,14 +16,16 @@
 pub(crate) mod release;
 
 use skep_api::{
-    Availability, Compat, Id, Node, Service, Slot, SlotGrant, SpecVersion, Task, TaskState,
-    UpdateFailureAction, UpdateState, Verdict, capability,
+    Availability, Compat, Id, Node, Service, Slot, SlotGrant, Task, TaskState, UpdateFailureAction,
+    UpdateState, Verdict, capability,
 };
 
-use crate::decide::gate::{self, Gates};
-use crate::decide::{global, node_migration, prefetch, restart};
+use crate::admit::kept_secrets::revives;
+use crate::decide::gate::Gates;
+use crate::decide::{global, prefetch, restart};
 use crate::rollout;
 use crate::store::{View, held_until};
+use crate::target::{self, HoldReason};
 use crate::tenancy::tasks::is_barred;
 
 /// The part of `task` in its slot, if its node owns that.
@@ -57,7 +59,9 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<SlotGrant> {
         })
         .map(|at| at.since(task.meta.created_at));
     let spec = view.spec_of(task)?;
-    let is_new = rollout::replaces_tasks(view.spec_of(last)?, spec) && could_run(view, last);
+    let is_new = rollout::replaces_tasks(view.spec_of(last)?, spec)
+        && could_run(view, last)
+        && !revives(view, service, view.spec_of(last)?);
     let update =
         spec.update.as_ref().filter(|it| it.failure_action == UpdateFailureAction::Rollback);
     grant.monitor = update.filter(|_| is_new).map(|update| update.monitor);
@@ -76,35 +80,13 @@ impl View {
     }
 }
 
-/// The version that a new task in `slot` must have instead of `planned`, because its node has rolled
-/// that back or has yet to migrate.
-pub(crate) fn kept_version(
-    view: &View,
-    service: &Service,
-    slot: Slot,
-    planned: SpecVersion,
-) -> Option<SpecVersion> {
-    let kept = returned_to(view, service, slot, planned)
-        .or_else(|| node_migration::unmigrated(view, service, slot))?;
-    Some(kept.spec_version)
-}
-
-/// Whether the service's current version must not replace the tasks of `slot`.
-pub(crate) fn is_held_back(view: &View, service: &Service, slot: Slot) -> bool {
-    has_returned(view, service, slot) || node_migration::awaited(view, service, slot).is_some()
-}
-
-/// Whether the node of `slot` has rolled the service's current version back.
-pub(crate) fn has_returned(view: &View, service: &Service, slot: Slot) -> bool {
-    returned_to(view, service, slot, service.spec_version).is_some()
-}
-
 /// Whether the node of `task` has rolled it back, and its successor has the version before.
 pub(crate) fn is_undone(view: &View, task: &Task) -> bool {
     task.status.verdict() == Some(Verdict::RolledBack)
         && view
             .service(task.service)
-            .is_some_and(|it| returned_to(view, it, task.slot, task.spec_version).is_some())
+            .and_then(|it| target::own(view, it, task.slot, task.spec_version)?.hold)
+            .is_some_and(|hold| matches!(hold, HoldReason::RolledBack | HoldReason::Pinned))
 }
 
 /// The slot's last established task.
@@ -140,24 +122,6 @@ pub(crate) fn stays(view: &View, service: &Service) -> bool {
         && view.compat() == Compat::Skep
 }
 
-fn returned_to<'a>(
-    view: &'a View,
-    service: &Service,
-    slot: Slot,
-    planned: SpecVersion,
-) -> Option<&'a Task> {
-    let failed = stays(view, service).then(|| last_rolled_back(view, service.id, slot))??;
-    let last = last_established(view, service.id, slot)?;
-    let kept = view.spec_of(last).filter(|it| rollout::is_whole(view, it))?;
-    // During a rotation, `planned` may be the same release with the content before.
-    let has_failed = |version| release::has_failed(view, service, version, failed, kept);
-    let applies = failed.spec_version == planned
-        || gate::holds_update(view, service)
-        || has_failed(service.spec_version)
-        || has_failed(planned);
-    applies.then_some(last)
-}
-
 fn owner<'a>(view: &'a View, task: &Task) -> Option<(&'a Service, &'a Node)> {
     let service = view.service(task.service).filter(|service| stays(view, service))?;
     let node = view.node(task.node?)?;
@@ -171,7 +135,7 @@ fn owner<'a>(view: &'a View, task: &Task) -> Option<(&'a Service, &'a Node)> {
 fn is_bound(view: &View, service: &Service, slot: Slot, node: &Node) -> bool {
     let suits = |node: &Node| global::is_meant_for(view, service, node);
     match slot {
-        Slot::Node(_) => suits(node) || rollout::keeps_node(view, service, node),
+        Slot::Node(_) => suits(node) || target::keeps_node(view, service, node),
         Slot::Number(_) => suits(node) && view.nodes().all(|it| it.id == node.id || !suits(it)),
     }
 }
@@ -200,4 +164,4 @@ fn could_run(view: &View, task: &Task) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -26,6 +26,16 @@ pub enum Bug {
     RollbackUndoesRotation,
     /// A stored registry login is kept when the service's image moves to another registry.
     LoginFollowsImage,
+    /// A global service counts its tasks that are told to run, so a node whose task fails drops out.
+    FailingDeviceUncounted,
+    /// A new placement or reservation stops tasks at once, even if their successors fit no node.
+    PlacementStopsTasks,
+    /// A rollback to an earlier spec returns to the versions of its secrets.
+    RollbackRevivesSecret,
+    /// A prune keeps only the last two images of each service, although revisions have more.
+    RevisionImagesPruned,
+    /// An unchanged deploy begins an update for the nodes that have missed the last one.
+    UnchangedDeployUpdates,
 }
 
 thread_local! {

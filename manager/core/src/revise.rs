@@ -25,11 +25,7 @@ pub(crate) fn revise(view: &View, service: &Service, spec: Arc<ServiceSpec>) -> 
     // The store stamps when.
     let until = Time::ZERO;
     history.push(Revision { version: service.spec_version, spec: Arc::clone(in_effect), until });
-    let limit = view.cluster().map_or(REVISIONS_MAX, |cluster| {
-        // A negative limit keeps all that can be kept.
-        usize::try_from(cluster.spec.task_history_limit).unwrap_or(REVISIONS_MAX)
-    });
-    history.drain(..history.len().saturating_sub(limit.min(REVISIONS_MAX)));
+    history.drain(..history.len().saturating_sub(history_limit(view)));
     Service {
         spec,
         spec_version: SpecVersion(service.meta.version),
@@ -38,4 +34,13 @@ pub(crate) fn revise(view: &View, service: &Service, spec: Arc<ServiceSpec>) -> 
         update_status: None,
         ..service.clone()
     }
+}
+
+/// How many old specs a service keeps.
+pub(crate) fn history_limit(view: &View) -> usize {
+    let limit = view.cluster().map_or(REVISIONS_MAX, |cluster| {
+        // A negative limit keeps all that can be kept.
+        usize::try_from(cluster.spec.task_history_limit).unwrap_or(REVISIONS_MAX)
+    });
+    limit.min(REVISIONS_MAX)
 }

@@ -1,18 +1,21 @@
 //! A service's task counts, as `service ls` shows them (semantics part 14, line 101).
 
-use skep_api::{Id, Mode, Service, Task, TaskState};
+use skep_api::{Compat, Id, Mode, Service, Task, TaskState};
 
+use crate::decide::job::ended_by_itself;
 use crate::store::View;
+use crate::target::state::{DeviceProgress, device_states, runs};
 
 /// The numbers of a service: `running/desired`, and `completed` for a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ServiceStatus {
     /// Tasks observed RUNNING, whatever their desired state: `4/2` while two are stopping. Tasks on
-    /// down or removed nodes do not count.
+    /// down or removed nodes do not count, nor do those that their node is starting again. For a
+    /// global service, the nodes on which a task serves.
     pub running: u64,
     /// The desired count: replicas (zero when scaled to zero); a job's concurrency (not its
-    /// remainder); for a global service, tasks with desired state RUNNING; for a global job, tasks
-    /// yet to complete.
+    /// remainder); for a global service, the nodes that should run it; for a global job, the nodes
+    /// on which it has failed or has yet to complete.
     pub desired: u64,
     /// Tasks that completed; for a job, those of its current iteration.
     pub completed: u64,
@@ -38,6 +41,22 @@ pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
             view.at_work(service.id)
         }
         Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
+        Mode::Global if counts_nodes(view) => {
+            let mut devices = device_states(view, service);
+            devices.retain(|device| device.progress != DeviceProgress::Finished);
+            status.running =
+                devices.iter().filter(|device| device.serving.is_some()).count() as u64;
+            devices.len() as u64
+        }
+        Mode::GlobalJob if counts_nodes(view) && !view.service_settings(service).is_scheduled => {
+            let tasks = Vec::from_iter(view.tasks_of(service.id).filter(counts));
+            let is_owed = |slot: &&[&Task]| {
+                slot.iter().all(|task| task.status.state != TaskState::Complete)
+                    && slot.iter().any(|task| task.is_wanted() || ended_by_itself(task))
+                    && slot[0].slot.node().is_some_and(|node| view.node(node).is_some())
+            };
+            tasks.chunk_by(|a, b| a.slot == b.slot).filter(is_owed).count() as u64
+        }
         Mode::Global => to_run,
         Mode::GlobalJob => to_complete,
     };
@@ -58,8 +77,13 @@ pub fn service_status_of(view: &View, service: Id<Service>) -> ServiceStatus {
     status
 }
 
-fn runs(view: &View, task: &Task) -> bool {
-    task.status.state == TaskState::Running && !task.node.is_some_and(|node| view.is_lost(node))
+/// Swarm counts the tasks that are told to run, so a node drops out while its task fails.
+fn counts_nodes(view: &View) -> bool {
+    #[cfg(feature = "planted-bugs")]
+    if crate::planted::is_planted(crate::planted::Bug::FailingDeviceUncounted) {
+        return false;
+    }
+    view.compat() == Compat::Skep
 }
 
 #[cfg(test)]
@@ -72,7 +96,7 @@ mod tests {
 
     /// A service of that mode with tasks in these states: seen, desired, iteration.
     fn count(mode: Mode, tasks: &[(TaskState, TaskState, u64)]) -> (Cluster, Service) {
-        let mut cluster = cluster("node n1");
+        let mut cluster = cluster("compat swarm\nnode n1");
         let spec = ServiceSpec { name: "web".to_owned(), mode, ..ServiceSpec::default() };
         let mut service = Service::new(cluster.ids.next(), spec);
         if let Some(job) = &mut service.job {

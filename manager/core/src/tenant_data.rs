@@ -48,16 +48,23 @@ impl View {
         let run = services.flat_map(|service| {
             image_history(service).into_iter().take(2).chain(live_digests(self, service))
         });
-        listed.map(|image| image.info.digest).chain(run).collect()
+        // A tenant's older revisions give way to its new images, so they cannot fill its quota.
+        let revisions = self.revision_images();
+        let revisions = revisions.filter(|it| counts(it.1) && self.tenant_of_stack(it.1).is_none());
+        listed.map(|image| image.info.digest).chain(run).chain(revisions.map(|it| it.0)).collect()
     }
 
     /// The images that services would roll back to, by digest or as their specs name them.
     #[doc(hidden)]
     pub fn rollback_images(&self) -> impl Iterator<Item = String> {
-        self.services().flat_map(|service| {
+        let revisions = self.revision_specs().map(|(_, spec)| spec.task.component.image.clone());
+        #[cfg(feature = "planted-bugs")]
+        let revisions = revisions
+            .filter(|_| !crate::planted::is_planted(crate::planted::Bug::RevisionImagesPruned));
+        revisions.chain(self.services().flat_map(|service| {
             let pinned = image_history(service).into_iter().take(2).map(|it| it.to_string());
             pinned.chain(service.previous.as_ref().map(|spec| spec.task.component.image.clone()))
-        })
+        }))
     }
 
     /// The images that a stack's services run or have run.

@@ -123,6 +123,8 @@ pub(crate) struct Found {
     pub(crate) is_deploy: bool,
     /// The configs of that stack, which may not be stored yet.
     pub(crate) configs: Vec<skep_api::ConfigSpec>,
+    /// An image that its registry refuses or no longer has.
+    pub(super) lost: Option<(String, Error)>,
     /// Warnings for the user.
     pub(crate) warnings: Vec<String>,
 }

@@ -108,6 +108,10 @@ impl Inner {
         if let Err(error) = pulled {
             found.forget(image);
             found.warn(format!("image {image} cannot be downloaded: {}", error.message));
+            // During an outage, nodes may still have their copies.
+            if error.kind != ErrorKind::Unavailable {
+                found.lost = Some((image.clone(), error));
+            }
         }
     }
 

@@ -16,15 +16,16 @@ struct Row<'a> {
     labels: &'a BTreeMap<String, String>,
 }
 
-/// The services that match a request.
-pub(crate) fn services(view: &View, wanted: &pb::ListRequest) -> Vec<pb::ServiceRow> {
+/// The services that match a request. Their counts need the whole `swarm`, which has the tenants'
+/// policies and the nodes' reports.
+pub(crate) fn services(view: &View, swarm: &View, wanted: &pb::ListRequest) -> Vec<pb::ServiceRow> {
     let mode = |service: &Service| {
         let name = service.spec.mode.name().replace(' ', "-");
         any(&wanted.modes, |mode| mode.replace(' ', "-") == name)
     };
     view.services()
         .filter(|s| matches(wanted, &row(s.id, &s.spec.name, &s.spec.labels)) && mode(s))
-        .map(|service| service_row(view, service))
+        .map(|service| service_row(swarm, service))
         .collect()
 }
 

@@ -6,6 +6,7 @@
 mod access;
 mod authorized;
 mod backup;
+mod backup_lineage;
 mod calendar;
 mod certificates;
 mod commands;
@@ -23,12 +24,14 @@ mod membership;
 mod names;
 mod pruned;
 mod readmission;
+mod revisions;
 mod rollouts;
 mod routes;
 mod schedule;
 mod sources;
 mod stacks;
 mod stores;
+mod targets;
 mod tenants;
 mod write;
 
@@ -81,9 +84,11 @@ struct Inner {
     stack: Option<String>,
     /// The caller's identity, for the audit log.
     by: Author,
+    /// For the revisions that this call creates.
+    provenance: skep_api::Provenance,
     /// The caller, whose rights are checked again when it writes.
     caller: Option<skep_api::Caller>,
-    /// Held from admission to commit in a swarm with tenants, so that quotas count every write.
+    /// See [`Self::write`].
     write_lock: Arc<tokio::sync::Mutex<()>>,
     accept_rates: Arc<hosting::AcceptRates>,
     commands: Arc<commands::Sessions>,
@@ -107,6 +112,7 @@ impl Control {
             stop,
             stack: None,
             by: Author::default(),
+            provenance: Default::default(),
             caller: None,
             write_lock: Arc::default(),
             accept_rates: Arc::default(),
@@ -322,7 +328,8 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::ListRequest>,
     ) -> RpcResult<pb::ListServicesResponse> {
-        let services = list::services(&self.view(), request.get_ref());
+        let services =
+            list::services(&self.view(), &self.0.group.reader().view(), request.get_ref());
         self.dated(Ok(pb::ListServicesResponse { services }))
     }
 
@@ -533,7 +540,8 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::DeployStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {
-        answer(self.0.deploy(request.into_inner(), None).await)
+        let (metadata, _, request) = request.into_parts();
+        answer(self.0.deploy_from(&metadata, request, None).await)
     }
 
     async fn remove_stack(

@@ -12,9 +12,9 @@ use skep_manager_core::{
     StackRequest, Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
     admit_remove_stack, admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits,
     admit_update_service, backup, closed_ports, conceal_names, editing, excluded_imports_warning,
-    missing_imports_warning, node_label_warning, note_scoped_deed, removal_warnings,
-    rotation_warnings, route_warnings, tenant_warnings, unapplied_network_changes,
-    updated_template_users, volume_warnings,
+    missing_imports_warning, node_label_warning, note_scoped_deed, placement_warnings,
+    removal_warnings, revision, rotation_warnings, route_warnings, tenant_warnings,
+    unapplied_network_changes, updated_template_users, volume_warnings,
 };
 use skep_wire::pb;
 use tokio::sync::OwnedMutexGuard;
@@ -33,27 +33,32 @@ type Admit<'a> = dyn FnMut(&View, &mut IdGen) -> Result<Vec<Change>> + 'a;
 
 impl Inner {
     /// Admits and proposes. On success the write is committed and visible to later reads.
+    ///
+    /// Writes are serialised from admission to commit while tenants exist, so that two cannot spend one
+    /// quota, and if they add a revision.
     pub(super) async fn write<T>(
         &self,
         admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<T> {
-        let mut refused = None;
+        let (mut refused, mut must_lock) = (None, false);
         for _ in 0..ADMISSIONS_MAX {
-            let lock = self.lock_writes().await;
+            let has_tenants = self.group.reader().view().tenants().next().is_some();
+            let lock = match has_tenants || must_lock {
+                true => Some(self.write_lock.clone().lock_owned().await),
+                false => self.write_lock.clone().try_lock_owned().ok(),
+            };
             let (changes, outcome) = self.admitted(&admit)?;
+            must_lock = has_tenants || changes.iter().any(revision::is_recording);
+            if must_lock && lock.is_none() {
+                continue;
+            }
+            let lock = lock.filter(|_| must_lock);
             refused = self.propose_admitted(changes, lock).await?;
             if refused.is_none() {
                 return Ok(outcome);
             }
         }
         Err(refused.unwrap_or_else(|| Error::internal("nothing was admitted")))
-    }
-
-    /// While tenants exist, serialises writes from admission to commit, so that two requests cannot
-    /// spend one quota.
-    async fn lock_writes(&self) -> Option<OwnedMutexGuard<()>> {
-        let has_tenants = self.group.reader().view().tenants().next().is_some();
-        if has_tenants { Some(self.write_lock.clone().lock_owned().await) } else { None }
     }
 
     /// Commits `changes`, or returns the refusal if the store has changed since their admission.
@@ -129,6 +134,7 @@ impl Inner {
             &mut self.ids.lock(),
             &mut changes,
         );
+        changes.extend(self.new_revisions(&view, &changes));
         skep_manager_core::replication::guard_group(&view, &mut changes);
         Ok(changes)
     }
@@ -156,7 +162,7 @@ impl Inner {
     }
 
     /// Refuses a stack outside the caller's scope, in the same words whether or not it exists.
-    fn expect_own_stack(&self, stack: &str) -> Result<()> {
+    pub(super) fn expect_own_stack(&self, stack: &str) -> Result<()> {
         match &self.stack {
             Some(own) if !self.group.reader().view().is_in_scope(own, stack) => Err(Error::new(
                 skep_api::ErrorKind::PermissionDenied,
@@ -319,7 +325,7 @@ impl Inner {
             let mut changes = admit_update_service(view, id, request.version, write.clone())?;
             found.complete(view, &*self.images, ids, &mut changes)?;
             changes.extend(view.resubmission(id, &changes));
-            let removals = removal_warnings(view, &changes);
+            let removals = effects(view, &changes);
             Ok((changes, removals))
         });
         let removals = removals.await?;
@@ -346,7 +352,11 @@ impl Inner {
         let mut found = Found::default();
         found.is_deploy = true;
         found.configs.clone_from(&stack.configs);
+        let (whole, scope) = (self.group.reader().view(), self.stack.as_deref());
         for spec in &mut stack.services {
+            if let Some(warning) = revision::keep_own_build(&whole, scope, &stack.stack, spec) {
+                found.warn(warning);
+            }
             self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
         }
         found.warnings.extend(unapplied_network_changes(&view, &stack.stack, &stack.networks));
@@ -359,10 +369,13 @@ impl Inner {
             if let Some(expires) = expires {
                 changes.extend(admit_stack_expiry(view, &stack.stack, expires, now)?);
             }
-            let removals = removal_warnings(view, &changes);
+            let removals = effects(view, &changes);
             Ok((changes, (actions, removals)))
         };
         let (changes, (mut actions, mut removals)) = self.admitted(&admit)?;
+        if lookup != Lookup::Never {
+            Box::pin(self.check_successors(&view, &changes)).await?;
+        }
         let queues = self.check_subscriptions(&self.view(), &changes).await;
         if is_dry_run {
             mark_new_runs(&self.view(), &changes, &mut actions);
@@ -383,6 +396,27 @@ impl Inner {
         found.warnings.extend(removals.into_iter().chain(queues));
         let actions = actions.iter().map(action).collect();
         Ok(pb::DeployStackResponse { actions, warnings: found.warnings })
+    }
+
+    /// Refuses to prune a service that runs for a new one that has no image.
+    async fn check_successors(&self, view: &View, changes: &[Change]) -> Result<()> {
+        let runs = |id| view.tasks_of(id).any(|it| it.status.state == skep_api::TaskState::Running);
+        let pruned = changes.iter().find_map(|change| match change {
+            Change::Remove(Key::Service(id)) if runs(*id) => view.service(*id),
+            _ => None,
+        });
+        for change in changes {
+            if let (Some(old), Change::Create(Object::Service(new))) = (pruned, change)
+                && self.lacks_image(&new.spec).await
+            {
+                return Err(Error::invalid(format!(
+                    "service {} would be removed, but the swarm has no image {} for service {}",
+                    old.spec.name, new.spec.task.component.image, new.spec.name
+                ))
+                .hint("build or load the image, or deploy without --prune"));
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn rollback_stack(
@@ -468,6 +502,11 @@ impl Inner {
     }
 }
 
+/// Warnings about the protections, values and tasks that `changes` remove.
+pub(super) fn effects(view: &View, changes: &[Change]) -> Vec<String> {
+    [removal_warnings(view, changes), placement_warnings(view, changes)].concat()
+}
+
 /// How many ports this node could publish. Nodes with a lower limit enforce their own.
 fn published_ports_max() -> usize {
     DescriptorShares::of(getrlimit(Resource::Nofile).current).published_ports
@@ -529,7 +568,7 @@ fn all<P, D: TryFrom<P, Error = skep_wire::WireError>>(messages: Vec<P>) -> Resu
 }
 
 /// Converts an action for display, as in `Creating service web`.
-fn action(action: &Action) -> pb::Action {
+pub(super) fn action(action: &Action) -> pb::Action {
     let (kind, id) = action.key.parts();
     pb::Action {
         verb: action.verb.progressive().to_owned(),

@@ -525,9 +525,15 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
         request: Request<pb::HeartbeatRequest>,
     ) -> RpcResult<pb::HeartbeatResponse> {
         let period = self.0.heartbeat(&request);
-        answer(period.map(|period| pb::HeartbeatResponse {
+        let mut response = answer(period.map(|period| pb::HeartbeatResponse {
             period_ns: u64::try_from(period.as_nanos()).unwrap_or(u64::MAX),
-        }))
+        }))?;
+        if self.0.group.is_disk_full() {
+            let mut records = skep_api::Records::default();
+            records.put(&skep_api::WritesRefused::default());
+            answer(skep_wire::attach_records(response.metadata_mut(), &records))?;
+        }
+        Ok(response)
     }
 
     async fn assign(&self, request: Request<pb::AssignRequest>) -> RpcResult<Self::AssignStream> {

@@ -88,6 +88,8 @@ struct Open {
     /// Taken when no more is expected; publishers hold clones until they finish.
     sender: Option<mpsc::Sender<pb::LogsMessage>>,
     nodes: BTreeMap<Id<Node>, Progress>,
+    /// The time of the last line from each node, after which a follower resumes.
+    last_lines: BTreeMap<Id<Node>, u64>,
 }
 
 /// A node's progress on a subscription.
@@ -169,7 +171,12 @@ impl Publisher {
         if message == pb::LogsMessage::default() {
             return !self.sender.is_closed();
         }
-        self.sender.send(message).await.is_ok()
+        let newest = message.lines.iter().map(|line| line.at_ns).max();
+        let is_sent = self.sender.send(message).await.is_ok();
+        if let Some((at, open)) = newest.zip(self.state.lock().open.get_mut(&self.id)) {
+            open.last_lines.insert(self.node, at);
+        }
+        is_sent
     }
 
     /// Tells a reader of retained logs that the node's lines end early.
@@ -193,10 +200,18 @@ impl Drop for Publisher {
 }
 
 impl Open {
-    /// Whether a node is subscribed again after it reconnects: usage can resume, but log lines
-    /// would be duplicated.
+    /// Whether a node is subscribed again after it reconnects.
     const fn asks_again(&self) -> bool {
-        self.request.follow && self.request.usage != pb::UsageOf::UsageNone as i32
+        self.request.follow && self.sender.is_some()
+    }
+
+    /// The request to `node`, without the lines that it has sent.
+    fn request_to(&self, node: Id<Node>) -> pb::LogsRequest {
+        let mut request = self.request.clone();
+        if let Some(last) = self.last_lines.get(&node) {
+            (request.since_ns, request.tail) = (Some(last.saturating_add(1)), None);
+        }
+        request
     }
 
     /// Closes once every node is done, unless the reader follows tasks, which may start elsewhere.
@@ -272,7 +287,15 @@ impl Broker {
         let nodes = state.publishers(view, &wanted, &scope);
         let nodes = nodes.into_iter().map(|node| (node, Progress::Expected)).collect();
         let tenant = tenant.map(|tenant| tenant.id.clone());
-        let mut open = Open { request, tenant, wanted, scope, sender: Some(sender), nodes };
+        let mut open = Open {
+            request,
+            tenant,
+            wanted,
+            scope,
+            sender: Some(sender),
+            nodes,
+            last_lines: BTreeMap::new(),
+        };
         open.close_if_done();
         let others = state.open.values().map(|other| &other.tenant);
         let own = others.clone().filter(|other| **other == open.tenant).count();
@@ -343,7 +366,7 @@ impl Broker {
             }
             announced.push(*id);
             open.nodes.insert(node, Progress::Expected);
-            let request = Some(open.request.clone());
+            let request = Some(open.request_to(node));
             message.begin.push(pb::Subscription { id: *id, request });
         }
         (!message.begin.is_empty() || !message.end.is_empty()).then_some(message)
@@ -371,8 +394,7 @@ impl Open {
         match self.nodes.get(&node) {
             Some(Progress::Expected) => true,
             Some(Progress::Publishing) => false,
-            Some(Progress::Absent) => self.request.follow && self.sender.is_some(),
-            Some(Progress::Done) => self.asks_again(),
+            Some(Progress::Absent | Progress::Done) => self.asks_again(),
             None => {
                 self.request.follow && self.scope.allows(node) && self.wanted.includes(view, node)
             }

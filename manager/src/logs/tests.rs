@@ -290,3 +290,21 @@ fn the_daemon_log_of_a_released_or_absent_node_is_an_error() {
         assert!(error.message.contains(words), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_follower_resumes_after_the_last_line_of_a_node_that_returns() {
+    let (view, broker, node) = (Swarm::new().view(), Broker::default(), Id::from_u128(1));
+    let mut reading =
+        broker.open(&view, pb::LogsRequest { tail: Some(5), ..request(true) }).expect("opened");
+    for (expected, at_ns) in [((None, Some(5)), 70), ((Some(71), None), 90), ((Some(91), None), 99)]
+    {
+        let mut session = Vec::new();
+        let begun = broker.news(&view, node, &mut session).expect("asked").begin.remove(0);
+        assert_eq!(begun.request.map(|it| (it.since_ns, it.tail)), Some(expected));
+        let mut message = line("reading");
+        message.lines[0].at_ns = at_ns;
+        assert!(broker.publisher(begun.id, node).expect("asked").send(message).await);
+        assert_eq!(taken(&mut reading), (vec!["reading".to_owned()], false));
+        assert_eq!(broker.news(&view, node, &mut session), None, "once in a session");
+    }
+}

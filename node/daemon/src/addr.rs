@@ -117,14 +117,35 @@ pub(crate) fn interface_addrs() -> Vec<(String, IpAddr)> {
     }
 }
 
-/// Connecting a UDP socket sends nothing: it only asks the routing table which address would be used.
+/// The address of the default route. Without one, it is the machine's only address, or loopback.
 pub(crate) fn own_addr() -> IpAddr {
-    let ask = || -> std::io::Result<IpAddr> {
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.connect((Ipv4Addr::new(192, 0, 2, 1), SWARM_PORT))?;
-        Ok(socket.local_addr()?.ip())
-    };
-    ask().ok().filter(|ip| !ip.is_unspecified()).unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
+    source_for((Ipv4Addr::new(192, 0, 2, 1), SWARM_PORT).into())
+        .or_else(|| only_addr(&interface_addrs()))
+        .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
+}
+
+fn only_addr(interfaces: &[(String, IpAddr)]) -> Option<IpAddr> {
+    let is_routable =
+        |ip: &IpAddr| matches!(ip, IpAddr::V4(ip) if !ip.is_loopback() && !ip.is_link_local());
+    let mut all = interfaces.iter().map(|(_, ip)| *ip).filter(is_routable);
+    all.next().filter(|_| all.next().is_none())
+}
+
+/// The address from which this machine reaches `HOST:PORT`, unless no other machine could use it.
+pub(crate) async fn towards(remote: &str) -> Option<IpAddr> {
+    let found = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(remote));
+    let sources = found.await.ok()?.ok()?.filter_map(source_for);
+    let is_scoped = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    sources.filter(|ip| !ip.is_loopback() && !is_scoped(ip)).min_by_key(IpAddr::is_ipv6)
+}
+
+/// Connecting a UDP socket sends nothing: it only asks the routing table which address would be used.
+fn source_for(remote: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(remote).ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
 #[cfg(test)]
@@ -153,6 +174,18 @@ mod tests {
         }
         for bad in ["nosuchif", "eth0:http", "10.0.0.1:99999", ":99", ""] {
             assert_eq!(read(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn without_a_default_route_only_a_single_address_is_chosen() {
+        for (all, chosen) in [
+            ("127.0.0.1 fe80::1 10.0.0.7", "10.0.0.7"),
+            ("10.0.0.7 10.1.0.7", ""),
+            ("127.0.0.1", ""),
+        ] {
+            let interfaces = all.split(' ').map(|ip| (String::new(), ip.parse().unwrap()));
+            assert_eq!(only_addr(&Vec::from_iter(interfaces)), chosen.parse().ok(), "{all}");
         }
     }
 

@@ -45,6 +45,7 @@ impl Swarm {
         info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
         info.warnings.extend(crate::serial_ports::warnings(&machine.options.serial_ports));
         info.warnings.extend(crate::reload::failure().map(|why| format!("{RELOAD_FAILED}{why}")));
+        info.warnings.extend(crate::reload::missing::warnings());
         info.warnings.extend(self.restart().engine_switch.warning());
         let join_settings = crate::swarm::auto_join::settings_warning(&machine.options);
         info.warnings.extend(join_settings.map(|text| format!("WARNING: {text}")));

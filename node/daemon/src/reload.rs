@@ -10,6 +10,7 @@
 //! An exec leaves nothing of a half-started node but its sockets. The state is global, like theirs.
 //! After a reboot or a crash, the previous settings come from the data directory.
 
+pub(crate) mod missing;
 pub(crate) mod saved;
 
 use std::ffi::OsStr;
@@ -24,8 +25,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skep_worker::{AccessLog, sockets};
 
+pub use self::missing::omits_access_log;
 pub use self::saved::{peek, set_in_force};
-use crate::config::{Listen, NodeConfig, NodeOptions};
+use crate::config::NodeConfig;
 use crate::restart::{OWN_BINARY, command_line, execute};
 use crate::seal_key;
 pub use crate::validate::check_ingress;
@@ -160,24 +162,6 @@ pub(crate) fn take_absent_binds(config: &mut NodeConfig) -> Vec<PathBuf> {
         tracing::error!("--allow-bind {} is missing, so tasks cannot use it yet", path.display());
     }
     absent
-}
-
-/// After a failed restart, drops each setting whose file is gone, if that only takes access away.
-pub(crate) fn omit_vanished(config: &mut NodeConfig, options: &mut NodeOptions) {
-    let is_gone = |path: &Path| {
-        let is_gone = failure().is_some() && !path.exists();
-        if is_gone {
-            tracing::error!("{} is missing, so the daemon runs without it", path.display());
-        }
-        is_gone
-    };
-    config.allow_binds.retain(|path| !is_gone(path));
-    config.registry_cas.retain(|path| !is_gone(path));
-    options.acme_dns_hook.take_if(|path| is_gone(path));
-    if config.tls.iter().flat_map(|tls| [&tls.ca, &tls.cert, &tls.key]).any(|path| is_gone(path)) {
-        config.listen.retain(|listen| matches!(listen, Listen::Unix(_)));
-        config.ui_addr = None;
-    }
 }
 
 /// Opens the access log. After a failed restart, the daemon runs without one that is unusable.

@@ -61,7 +61,7 @@ async fn run(
     sockets::inherit();
     let hangups = crate::restart::hangups()?;
     edition.check(&config)?;
-    reload::omit_vanished(&mut config, &mut options);
+    reload::missing::omit(&mut config, &mut options);
     let absent_binds = reload::take_absent_binds(&mut config);
     options.check_consistency(&config)?;
     engine_switch::resume_previous(edition, &config.data_root, &options).await?;
@@ -104,6 +104,7 @@ async fn run(
         never = auto_join::run(&swarm) => match never {},
         error = addressing::follow_machine(&swarm) => return Err(error),
         never = crate::clock::report_unset(&swarm.machine().conditions) => match never {},
+        never = reload::missing::watch(&swarm.machine().conditions) => match never {},
         never = disk_probe::watch(swarm.machine()) => match never {},
         never = garbage_collection::run(&swarm) => match never {},
     };

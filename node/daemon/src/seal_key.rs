@@ -35,9 +35,13 @@ pub(crate) fn place(file: Option<&Path>) -> &'static str {
     if file.is_some() { "file" } else { "data-root" }
 }
 
-/// Loads `file`, which must exist. Without one, loads or generates `own` in the data directory.
+/// Loads `file`. Without one, loads or generates `own` in the data directory.
 pub(crate) fn load(file: Option<&Path>, own: &Path) -> Result<SealKey> {
     let key = match file {
+        // Nothing that this key encrypts can be read after the process ends.
+        Some(file) if reload::missing::lacks(file) => {
+            random().map_err(|error| unusable(file, &error))?
+        }
         Some(file) => return load_file(file),
         None => match read(own) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -116,10 +120,15 @@ fn read(path: &Path) -> io::Result<Bytes> {
     Ok(key)
 }
 
-/// Generates a key and saves it durably. If a crash lost it, the cache would be unreadable.
-fn generate(path: &Path) -> io::Result<Bytes> {
+fn random() -> io::Result<Bytes> {
     let mut key = Bytes::default();
     getrandom::fill(&mut *key).map_err(io::Error::other)?;
+    Ok(key)
+}
+
+/// Generates a key and saves it durably. If a crash lost it, the cache would be unreadable.
+fn generate(path: &Path) -> io::Result<Bytes> {
+    let key = random()?;
     if let Err(error) = skep_durable::replace(path, &*key, skep_durable::PRIVATE) {
         tracing::warn!(%error, "the sealing key was not saved: the next start will need a manager");
     }

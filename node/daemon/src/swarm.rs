@@ -158,6 +158,7 @@ impl Swarm {
             (NodeRole::Manager, None) => return Err(skep_api::membership::manager_token_refused()),
         }
         let mut place = NodeAddresses { node_id: peer.node, ..place };
+        place.advertise_towards(&remote).await;
         place.addressing.joined_at = Some(remote.clone());
         // The marker is written last: a member that knows no manager could never connect.
         self.remotes().set(vec![remote]);

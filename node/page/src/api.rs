@@ -6,6 +6,7 @@ use skep_wire::pb::invitations_client::InvitationsClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::retained_logs_client::RetainedLogsClient;
+use skep_wire::pb::revisions_client::RevisionsClient;
 use skep_wire::pb::rollouts_client::RolloutsClient;
 use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::shared_images_client::SharedImagesClient;
@@ -38,6 +39,10 @@ impl Api {
     /// This node's service.
     pub(crate) fn node(&self) -> NodeControlClient<UserChannel> {
         NodeControlClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn revisions(&self) -> RevisionsClient<UserChannel> {
+        RevisionsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn rollouts(&self) -> RolloutsClient<UserChannel> {

@@ -60,6 +60,7 @@ const ASSETS: &[Asset] = &[
     ("/stores.js", SCRIPT, include_str!("../web/stores.js")),
     ("/tenant-admin.js", SCRIPT, include_str!("../web/tenant-admin.js")),
     ("/secrets.js", SCRIPT, include_str!("../web/secrets.js")),
+    ("/revisions.js", SCRIPT, include_str!("../web/revisions.js")),
     ("/rollout.js", SCRIPT, include_str!("../web/rollout.js")),
 ];
 

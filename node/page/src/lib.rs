@@ -28,6 +28,7 @@ mod project;
 mod removal;
 mod resources;
 mod revert;
+mod revisions;
 mod rollout;
 mod rotate;
 mod routes;

@@ -15,8 +15,8 @@ use tonic::{Code, Status};
 use crate::api::Api;
 use crate::live::{self, Feed, RefreshLock};
 use crate::{
-    actions, body, caller, deploy, logs, password, resources, rollout, rotate, routes, settings,
-    sources, stores, tenants, upload,
+    actions, body, caller, deploy, logs, password, resources, revisions, rollout, rotate, routes,
+    settings, sources, stores, tenants, upload,
 };
 
 /// The delay before a credential is watched again, after a change of leader for example.
@@ -49,6 +49,7 @@ impl Backend {
             .route("/api/secrets", get(resources::secrets).post(resources::create_secret))
             .route("/api/images", get(resources::images))
             .route("/api/volumes", get(resources::volumes))
+            .route("/api/revisions", get(revisions::list).post(revisions::restore))
             .route("/api/rollout", get(rollout::status).post(rollout::act))
             .route("/api/routes", get(routes::list))
             .route("/api/tenants", get(tenants::list).post(tenants::put))

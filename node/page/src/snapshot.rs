@@ -41,9 +41,10 @@ pub(crate) async fn build_rows(
     }
     let mut known = Vec::with_capacity(services.len());
     let serving = serving(&tasks, &lost);
-    for pb::ServiceRow { service, desired, completed, .. } in services {
+    for pb::ServiceRow { service, running, desired, completed } in services {
         let service = Service::try_from(service.unwrap_or_default())?;
-        let running = serving.get(&service.id).copied().unwrap_or_default();
+        // Only managers know which tasks are resuming.
+        let running = serving.get(&service.id).copied().unwrap_or_default().min(running);
         let progress = progress(&service, running, desired, completed);
         known.push((service, progress));
     }

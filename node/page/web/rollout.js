@@ -43,7 +43,7 @@ export function rollout(service, changed) {
   const unit = status.global ? "node" : "replica";
   return h("section", { key: "rollout", "aria-labelledby": "rollout" },
     h("h3", { id: "rollout" }, "Roll-out"),
-    h("p", null, h("span", { class: "state", "data-is": /paused|blocked|rollback/.test(state) ? "bad" : "busy" }, state.replace("_", " ")), ` ${status.message}`),
+    h("p", null, h("span", { class: "state", "data-is": /paused|blocked|rollback|reverted/.test(state) ? "bad" : "busy" }, state.replace("_", " ")), ` ${status.message}`),
     stage > 0 && h("ol", { "aria-label": "Stages" }, stages.map((rules, index) =>
       index + 1 === stage ? h("li", { "aria-current": "step" }, h("strong", null, rules)) : h("li", { class: "soft" }, rules, index < stage && " (passed)"))),
     h("ul", { class: "things rows", "aria-label": "Versions" }, versions.map((version) => versionRow(version, unit))),

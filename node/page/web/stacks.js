@@ -1,9 +1,10 @@
-// One stack: its services, its expiry and its removal.
+// One stack: its services, its history, its expiry and its removal.
 
 import { when } from "./account.js";
 import { h } from "./dom.js";
 import { poll } from "./poll.js";
 import { removeButton } from "./removal.js";
+import { revisions } from "./revisions.js";
 import { sorted } from "./swarm.js";
 import { count } from "./words.js";
 
@@ -32,6 +33,7 @@ export function stack(encoded, changed) {
       services.map((service) => h("li", { key: service.id },
         h("a", { href: `#/service/${service.id}` }, service.name), h("span", { class: "soft" }, count(service)))),
       networks.map((network) => h("li", { key: network.id }, network.name, h("span", { class: "soft" }, "network")))),
+    revisions(name, changed),
     h("p", { class: "actions" }, removeButton("stack", name, { next: "#/" })),
     h("p", { class: "command" }, h("code", null, `skep stack services ${name}`)),
   ]];

@@ -10,7 +10,9 @@ use skep_api::{
     Availability, Id, LoadMetric, Mode, Node, NodeState, RestartCondition, Service, Slot, Task,
     TaskState, Time, UpdateState,
 };
-use skep_manager_core::{View, is_up_to_date, rollout_status, unmet_dependencies};
+use skep_manager_core::{
+    HoldReason, View, is_up_to_date, rollout_status, target, unmet_dependencies,
+};
 
 use crate::agent::Agent;
 use crate::clients::NANO_CPUS_PER_REQUEST;
@@ -155,13 +157,20 @@ fn service_unmet(view: &View, service: &Service) -> Option<Unmet> {
     let strays = view.tasks_of(service.id).filter(|task| {
         let live = task.is_wanted() && !task.status.state.is_terminal();
         // A paused node keeps what it has.
-        live && !slots.contains(&task.slot) && !on_paused(view, task)
+        live && !slots.contains(&task.slot)
+            && !on_paused(view, task)
+            && !is_spared(view, service, task.slot)
     });
     let stray = strays.into_iter().next()?;
     Unmet::new(format!(
         "{} has a task in {}, which it does not need",
         service.spec.name, stray.slot
     ))
+}
+
+/// Whether a node keeps its task because of a pin, or of an update that cannot finish.
+fn is_spared(view: &View, service: &Service, slot: Slot) -> bool {
+    target(view, service, slot).hold.is_some() && is_explained(view, service, slot)
 }
 
 fn is_current(service: &Service, task: &Task) -> bool {
@@ -234,6 +243,8 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
     let mut awaited =
         unmet_dependencies(view, service).into_iter().filter_map(|name| view.service_named(&name));
     paused
+        || (target(view, service, slot).hold == Some(HoldReason::Pinned)
+            && view.tasks_in(service.id, slot).any(|it| it.status.state == TaskState::Running))
         || awaited.any(|other| view.tasks_of(other.id).any(waits))
         || blocked
         || (updating

@@ -44,6 +44,11 @@ impl Swarm {
         self.set_address(name, Ipv4Addr::new(172, 31, subnet, 2))
     }
 
+    /// Runs `ip` commands, one in each line, on a host.
+    pub fn ip(&self, host: &str, commands: &str) -> Result<()> {
+        batch(&self.network.namespace(host), commands)
+    }
+
     /// Runs nftables commands on a host.
     pub fn nft(&self, host: &str, commands: &str) -> Result<()> {
         let mut nft = Command::new("ip");

@@ -345,12 +345,13 @@ fn an_agent_reports_what_its_node_is_until_it_is_told_to_stop() -> Result<()> {
 }
 
 /// The files of each sample that make a stack together.
-const STACKS: [(&str, &[&str]); 11] = [
+const STACKS: [(&str, &[&str]); 12] = [
     ("numbers", &["core.yml", "v1.yml"]),
     ("numbers", &["core.yml", "v2.yml"]),
     ("numbers", &["core.yml", "v3.yml"]),
     ("numbers", &["core.yml", "v4.yml"]),
     ("numbers", &["core.yml", "v5-bad.yml"]),
+    ("numbers", &["devices.yml"]),
     ("dailylog", &["core.yml", "one-network.yml"]),
     ("dailylog", &["core.yml", "two-networks.yml"]),
     ("cache", &["compose.yml"]),

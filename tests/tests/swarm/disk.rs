@@ -19,10 +19,10 @@ use crate::failures::check_time;
 const LEFT: u64 = 3 << 19;
 
 /// A small disk.
-struct Disk(TempDir);
+pub(crate) struct Disk(TempDir);
 
 impl Disk {
-    fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let disk = Self(tempfile::tempdir()?);
         let args = ["-t", "tmpfs", "-o", "size=64m", "tmpfs"];
         let status = Command::new("mount").args(args).arg(disk.path()).status()?;
@@ -30,11 +30,11 @@ impl Disk {
         Ok(disk)
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 
-    fn fill(&self, left: u64) -> Result<()> {
+    pub(crate) fn fill(&self, left: u64) -> Result<()> {
         let disk = statvfs(self.path())?;
         let ballast = File::create(self.path().join("ballast"))?;
         let length = disk.f_bavail * disk.f_frsize - left;

@@ -47,6 +47,7 @@ mod sick_links;
 mod slow_link;
 mod staying;
 mod stores;
+mod targets;
 mod throughput;
 mod unauthenticated;
 mod upgrade;

@@ -26,7 +26,7 @@ pub use health::{Health, HealthState};
 pub use log_retention::{LOG_AGE_MAX, RetainedLog, expired_logs};
 pub use pause::{PAUSE_GRACE_MAX, step_paused};
 pub use pressure::{Pressure, Usage};
-pub use resume::ResumeAttempts;
+pub use resume::{ResumeAttempts, reset_failure};
 pub use step::{
     Cause, Contact, Ending, Observed, RETRY_DELAY, Run, Step, Wanted, shortened_grace, step,
 };

@@ -12,6 +12,25 @@ use crate::{Contact, Observed, Run, Step};
 /// As long as managers wait for a node that restarts.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
 
+/// The resets that an unconfirmed version may cause. One or two may well be power cuts.
+const RESETS_MAX: u64 = 2;
+
+/// Why an unconfirmed version must not start again, after its node went down during that many runs.
+#[doc(hidden)]
+pub fn reset_failure(resets: u64) -> Option<String> {
+    (resets > RESETS_MAX).then(|| {
+        format!("the node was reset {resets} times in a row before it confirmed this version")
+    })
+}
+
+impl Observed {
+    /// Whether the task is reported as running, but has yet to run again.
+    #[doc(hidden)]
+    pub fn is_resuming(&self) -> bool {
+        self.status.state == TaskState::Running && self.state_here() != TaskState::Running
+    }
+}
+
 /// A task's consecutive failures to prepare or start while managers are reachable.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ResumeAttempts {

@@ -5,6 +5,7 @@
 //! starts while no manager is reachable uses its cached assignments.
 
 mod assignment_cache;
+mod local;
 mod slot;
 mod standby;
 
@@ -99,7 +100,11 @@ impl WantedSet {
             affected.ports = before.ports != self.ports;
             affected.peers = before.peers != self.peers;
         }
-        affected.ports |= node_before != self.node_extension();
+        if node_before != self.node_extension() {
+            affected.ports = true;
+            // It says which services are local.
+            affected.names.extend(self.names.keys());
+        }
         affected.tasks.extend(regranted.into_iter().filter(|id| self.tasks.contains_key(id)));
         self.update_slots(&mut affected);
         affected

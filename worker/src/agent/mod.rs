@@ -23,7 +23,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use skep_api::membership::START_ID_HEADER;
-use skep_api::{Assignments, ErrorCode, Id, LoadMetric, Node, NodeCondition, NodeDescription};
+use skep_api::{
+    Assignments, ErrorCode, Id, LoadMetric, Node, NodeCondition, NodeDescription, WritesRefused,
+};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
 use skep_worker_core::Contact;
@@ -220,8 +222,9 @@ impl<E: Engine> Agent<E> {
 
     /// Keeps a session open for as long as it is polled.
     pub(crate) async fn run(self) -> Infallible {
-        let detours = self.detours.clone();
+        let (detours, reports) = (self.detours.clone(), self.ends.reports.clone());
         tokio::select! {
+            never = reports.watch_deadline() => never,
             never = self.open_sessions() => never,
             never = Box::pin(detours.run()) => never,
         }
@@ -349,7 +352,11 @@ impl<E: Engine> Agent<E> {
     }
 
     async fn report_node(&self) -> Result<Infallible, SessionError> {
-        match self.ends.node_reports.run(|| self.timing().period).await {}
+        match self
+            .ends
+            .node_reports
+            .run(self.ends.reports.resuming(), || self.timing().period)
+            .await {}
     }
 
     /// Publishes logs on request. A failure is retried here and does not end the session.
@@ -393,13 +400,16 @@ impl<E: Engine> Agent<E> {
             let limit = current.session().response_timeout();
             let beat = tokio::select! {
                 biased;
-                beat = with_timeout(limit, client.heartbeat(request)) => beat?.into_inner(),
+                beat = with_timeout(limit, client.heartbeat(request)) => beat?,
                 () = self.detours.rejected(session) => return Err(SessionError::TimedOut),
             };
             self.detours.responded();
+            let refusal =
+                skep_wire::records_of(beat.metadata()).and_then(|it| it.get::<WritesRefused>());
+            self.ends.reports.set_refuses_writes(matches!(refusal, Ok(Some(_))));
             // One slow response must not delay the next detour much.
             round_trip = sent_at.elapsed().min(round_trip * 2 + current.session().ping_after());
-            let period = Duration::from_nanos(beat.period_ns).max(HEARTBEAT_PERIOD_MIN);
+            let period = Duration::from_nanos(beat.get_ref().period_ns).max(HEARTBEAT_PERIOD_MIN);
             if let Some(links) = &self.sources.0.links {
                 links.set_heartbeat_period(period);
             }

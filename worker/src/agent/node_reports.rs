@@ -1,9 +1,9 @@
-//! Reports the node's volumes, its busy tasks and the requests of tasks in a roll-out, each when it
-//! changes.
+//! Reports the node's volumes, its busy and resuming tasks and the requests of tasks in a roll-out,
+//! each when it changes.
 //!
 //! A failure never ends the session. Managers of earlier releases do not accept every report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,9 @@ use std::time::Duration;
 use skep_api::{Id, Node, Task};
 use skep_wire::pb::node_reports_client::NodeReportsClient;
 use skep_wire::pb::request_reports_client::RequestReportsClient;
+use skep_wire::pb::targets_client::TargetsClient;
 use skep_wire::{from_status, pb};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -37,6 +39,7 @@ const REQUEST_ROWS_MAX: usize = 1_000;
 pub(crate) struct NodeReports {
     client: NodeReportsClient<Channel>,
     requests: RequestReportsClient<Channel>,
+    targets: TargetsClient<Channel>,
     present: Arc<Present>,
     inventory: Inventory,
     fabric: Arc<Fabric>,
@@ -56,6 +59,7 @@ impl NodeReports {
         Self {
             client,
             requests: RequestReportsClient::new(channel.clone()),
+            targets: TargetsClient::new(channel.clone()),
             present: present.clone(),
             inventory,
             fabric: fabric.clone(),
@@ -73,9 +77,14 @@ impl NodeReports {
     }
 
     /// Runs for the length of a session. `period` gives the node's heartbeat period.
-    pub(super) async fn run(&self, period: impl Fn() -> Duration) -> Infallible {
+    pub(super) async fn run(
+        &self,
+        resuming: watch::Receiver<BTreeSet<Id<Task>>>,
+        period: impl Fn() -> Duration,
+    ) -> Infallible {
         tokio::join!(
             self.follow_volumes(),
+            self.follow_resuming(resuming),
             self.follow_busy_tasks(&period),
             self.follow_requests(&period)
         );
@@ -95,6 +104,30 @@ impl NodeReports {
                 Err(status) if is_unsupported(&status) => return,
                 Err(status) => {
                     tracing::debug!(error = %from_status(&status), "cannot report the volumes");
+                    sleep(retry).await;
+                    retry = (retry * 2).min(RETRY_MAX);
+                }
+            }
+        }
+    }
+
+    async fn follow_resuming(&self, mut tasks: watch::Receiver<BTreeSet<Id<Task>>>) {
+        let mut retry = RETRY_MIN;
+        loop {
+            // Most tasks run again by then, so that managers store nothing.
+            sleep(PAUSE_MIN).await;
+            let mut request = pb::ReportResumingRequest::default();
+            request.tasks.extend(
+                tasks.borrow_and_update().iter().take(BUSY_TASKS_MAX).map(ToString::to_string),
+            );
+            match self.targets.clone().report_resuming(request).await {
+                Ok(_) => {
+                    retry = RETRY_MIN;
+                    let Ok(()) = tasks.changed().await else { return };
+                }
+                Err(status) if is_unsupported(&status) => return,
+                Err(status) => {
+                    tracing::debug!(error = %from_status(&status), "cannot report the resuming tasks");
                     sleep(retry).await;
                     retry = (retry * 2).min(RETRY_MAX);
                 }

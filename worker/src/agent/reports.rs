@@ -1,19 +1,39 @@
 //! The queue of status reports: the newest status of each task, until managers acknowledge it.
+//!
+//! Managers are *stalled* while they say that they can store nothing, or leave a batch unacknowledged
+//! for [`STORE_WAIT_MAX`]. The node then handles task failures itself, as it does without a link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{Id, Task, TaskReport};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// The most statuses in one request: far below gRPC's 4 MiB, a few Raft entries.
 const BATCH_MAX: usize = 1000;
+/// Longer than an election, or a commit on a slow disk.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The unacknowledged reports: at most one queued and one in flight for each task.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     state: Mutex<State>,
     notify: Notify,
+    /// When a batch was first sent since the last acknowledgement.
+    unstored_since: watch::Sender<Option<Instant>>,
+    stall: watch::Sender<Stall>,
+    /// The tasks that are reported as running, but have yet to run again.
+    resuming: watch::Sender<BTreeSet<Id<Task>>>,
+}
+
+/// Why managers are stalled.
+#[derive(Debug, Default)]
+pub(crate) struct Stall {
+    refuses_writes: bool,
+    is_overdue: bool,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +59,52 @@ impl Reports {
         let mut state = self.state.lock();
         state.waiting.remove(&task);
         state.sent.remove(&task);
+        if state.waiting.is_empty() && state.sent.is_empty() {
+            self.unstored_since.send_replace(None);
+        }
+        self.set_resuming(task, false);
+    }
+
+    pub(crate) fn set_resuming(&self, task: Id<Task>, is_resuming: bool) {
+        self.resuming
+            .send_if_modified(|all| if is_resuming { all.insert(task) } else { all.remove(&task) });
+    }
+
+    pub(super) fn resuming(&self) -> watch::Receiver<BTreeSet<Id<Task>>> {
+        self.resuming.subscribe()
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        let stall = self.stall.borrow();
+        stall.refuses_writes || stall.is_overdue
+    }
+
+    /// Signals each change of [`Self::is_stalled`].
+    pub(crate) fn stalls(&self) -> watch::Receiver<Stall> {
+        self.stall.subscribe()
+    }
+
+    /// Records what the leader said with its last response to a heartbeat.
+    pub(super) fn set_refuses_writes(&self, refuses: bool) {
+        self.stall
+            .send_if_modified(|it| std::mem::replace(&mut it.refuses_writes, refuses) != refuses);
+    }
+
+    /// Notices overdue batches for as long as it is polled, across sessions.
+    pub(super) async fn watch_deadline(&self) -> Infallible {
+        let mut since = self.unstored_since.subscribe();
+        loop {
+            let due = since.borrow_and_update().map(|since| since + STORE_WAIT_MAX);
+            let is_overdue = due.is_some_and(|due| due <= Instant::now());
+            self.stall.send_if_modified(|it| {
+                std::mem::replace(&mut it.is_overdue, is_overdue) != is_overdue
+            });
+            // The sender is a field of `self`, so it is not dropped.
+            let _ = match due.filter(|_| !is_overdue) {
+                Some(due) => tokio::time::timeout_at(due, since.changed()).await,
+                None => Ok(since.changed().await),
+            };
+        }
     }
 
     /// Waits for reports and returns a batch to send. No other batch is returned before
@@ -46,6 +112,7 @@ impl Reports {
     pub(crate) async fn next(&self) -> Vec<TaskReport> {
         loop {
             if let Some(batch) = self.state.lock().take() {
+                self.unstored_since.send_modify(|since| *since = since.or(Some(Instant::now())));
                 return batch;
             }
             self.notify.notified().await;
@@ -55,6 +122,7 @@ impl Reports {
     /// Marks the batch in flight as acknowledged.
     pub(crate) fn arrived(&self) {
         self.state.lock().sent.clear();
+        self.unstored_since.send_replace(None);
     }
 
     /// Requeues the batch in flight, which may be lost, except where a newer report is queued.

@@ -75,6 +75,8 @@ struct State {
     members: BTreeMap<Id<Task>, Arc<Member>>,
     /// The target ports of each service's routes.
     routed: BTreeMap<Id<Service>, BTreeSet<u16>>,
+    /// The services that accept no connections from the tasks of other nodes.
+    local: BTreeSet<Id<Service>>,
 }
 
 /// A task's handle to the fabric.

@@ -6,14 +6,14 @@
 //!
 //! A call waits for a task that the tables do not list yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use skep_api::{Id, Node, PortRoute, RoutedTask};
+use skep_api::{Id, Node, PortRoute, RoutedTask, Service};
 use skep_runtime::Pipe;
 use tokio::net::UdpSocket;
 
@@ -68,6 +68,11 @@ struct Entrance {
 }
 
 impl Fabric {
+    /// Replaces the services with local traffic.
+    pub(crate) fn set_local(&self, services: BTreeSet<Id<Service>>) {
+        self.state.write().local = services;
+    }
+
     /// A connection that a task or a published port of the node `from` opens to a task here.
     pub(crate) async fn take_call(&self, from: Id<Node>, call: &Call) -> Result<Taken, Refusal> {
         let mut tables = self.tables.subscribe();
@@ -77,6 +82,11 @@ impl Fabric {
             tables.borrow_and_update();
             match self.judge(from, call) {
                 Verdict::Allowed { member, at, peer } => {
+                    // A node of an earlier release calls any task, and then tries the next.
+                    let is_local = self.state.read().local.contains(&member.service);
+                    if is_local && matches!(call.origin, Origin::Task { .. }) {
+                        return Err(Refusal::NoListener);
+                    }
                     let turn = self.loads.begin(&member.load);
                     if let Some(visit) = member.http(at.port()) {
                         return Ok(Taken::Http { visit, peer, turn });

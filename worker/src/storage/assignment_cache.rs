@@ -4,6 +4,7 @@
 //! assignments       tasks, names and ports, and when they were written
 //! config-ID         a config
 //! secret-ID         an offline secret, or a shard of route certificates
+//! reserve           blocks that are released for a write on a full disk
 //! ```
 //!
 //! All files are encrypted with the node's own key. This detects corruption, and keeps a service's
@@ -15,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chacha20poly1305::{AeadInOut, KeyInit, Tag, XChaCha20Poly1305, XNonce};
@@ -28,6 +29,9 @@ use skep_worker_core::Kept;
 use zeroize::Zeroizing;
 
 const ASSIGNMENTS: &str = "assignments";
+const RESERVE: &str = "reserve";
+/// The reserve beyond a second copy of the assignments: room for the largest new config.
+const RESERVE_BYTES: u64 = 1 << 20;
 /// The largest file: 10,000 tasks with grants of 25 kB. A node with more starts without a cache.
 const FILE_BYTES_MAX: usize = 256 << 20;
 /// The total size of cached secrets and configs. Tasks that need the rest wait for managers. A task has
@@ -102,6 +106,39 @@ impl AssignmentCache {
 
     /// Replaces the whole cache with `saved`. Blocks.
     pub(crate) fn write(&mut self, saved: &Kept) -> io::Result<()> {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        let mut written = self.write_files(saved);
+        if written.as_ref().is_err_and(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
+        {
+            let reserve = self.dir.join(RESERVE);
+            skep_durable::remove_if_exists(&reserve)?;
+            // A journal frees the blocks only with its next commit.
+            skep_durable::sync_parent(&reserve)?;
+            written = self.write_files(saved);
+        }
+        if let Err(error) = self.refill_reserve() {
+            tracing::debug!(%error, "the assignment cache has less than its reserve");
+        }
+        written
+    }
+
+    /// Allocates the reserve without writing to it. It does so in steps, to get what a full disk has.
+    fn refill_reserve(&self) -> io::Result<()> {
+        const STEP: u64 = 64 << 10;
+        let wanted = RESERVE_BYTES + fs::metadata(self.dir.join(ASSIGNMENTS))?.len();
+        let file =
+            File::options().append(true).create(true).mode(0o600).open(self.dir.join(RESERVE))?;
+        for offset in (file.metadata()?.len()..wanted).step_by(STEP as usize) {
+            rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), offset, STEP)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    fn write_files(&mut self, saved: &Kept) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let there = self.names()?;
         let (mut named, mut room, mut items) = (BTreeSet::new(), CONTENTS_BYTES_MAX, Vec::new());
@@ -179,7 +216,9 @@ impl AssignmentCache {
     /// The names of the secret and config files, including leftovers from a crash.
     fn names(&self) -> io::Result<BTreeSet<OsString>> {
         let names = fs::read_dir(&self.dir)?.map(|entry| entry.map(|entry| entry.file_name()));
-        names.filter(|name| !name.as_ref().is_ok_and(|name| name == ASSIGNMENTS)).collect()
+        names
+            .filter(|name| !name.as_ref().is_ok_and(|name| name == ASSIGNMENTS || name == RESERVE))
+            .collect()
     }
 
     fn content(&self, name: &OsString) -> io::Result<Option<AssignmentItem>> {
@@ -288,9 +327,12 @@ mod tests {
         ]
     }
 
-    fn files(dir: &std::path::Path) -> Vec<PathBuf> {
+    fn files(dir: &Path) -> Vec<PathBuf> {
         let entries = fs::read_dir(dir).expect("a directory");
-        entries.map(|entry| entry.expect("an entry").path()).collect()
+        entries
+            .map(|entry| entry.expect("an entry").path())
+            .filter(|it| !it.ends_with(RESERVE))
+            .collect()
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub(crate) mod requests;
 mod slots;
 mod standby;
 mod storage;
+mod trials;
 mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,6 +102,7 @@ pub(crate) struct Supervisor<E> {
     triggers: triggers::Triggers,
     paused: pause::Paused,
     cache: CacheWriter,
+    trials: trials::Trials,
     /// The standby tasks that were started here, by service.
     woken: BTreeMap<Id<Service>, Id<Task>>,
     sender: mpsc::Sender<Event>,
@@ -164,6 +166,7 @@ impl<E: Engine> Supervisor<E> {
     pub(crate) fn new(parts: Parts<E>, disk: AssignmentCache, clock: Clock) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
+            trials: trials::Trials::new(disk.dir().with_file_name("trials")),
             cache: CacheWriter::new(disk, clock, parts.reports.clone()),
             woken: BTreeMap::new(),
             parts,
@@ -193,8 +196,9 @@ impl<E: Engine> Supervisor<E> {
         let demands = self.parts.fabric.loads().demands().clone();
         let _sweeper = self.parts.logs.start_sweeper(self.parts.volumes.reserve());
         let mut pauses = self.parts.volumes.pauses();
+        let mut stalls = self.parts.reports.stalls();
         loop {
-            let is_alone = self.contact() == Contact::CutOff;
+            let is_alone = self.connection() == Contact::CutOff;
             let wake_at = self.wakes.values().copied().chain(self.port_retry);
             let wake_at = wake_at.chain(self.look_at).chain(self.cpu_load.sample_at);
             let wake_at = wake_at.chain(self.triggers.sample_at).chain(self.slots_due()).min();
@@ -203,6 +207,7 @@ impl<E: Engine> Supervisor<E> {
                 Some(message) = assignments.recv() => self.assigned(message).await,
                 Some(event) = self.events.recv() => self.happened(event),
                 Ok(()) = self.parts.contact.changed() => self.contact_changed(),
+                Ok(()) = stalls.changed() => self.contact_changed(),
                 Ok(()) = pauses.changed() => self.pause(&pauses),
                 Some(request) = self.parts.asks.recv() => self.respond(request),
                 due = self.cache.due() => self.sync_cache(due).await,
@@ -212,6 +217,7 @@ impl<E: Engine> Supervisor<E> {
             self.settle_slots().await;
             self.flush_reports();
         }
+        self.tasks.keys().for_each(|id| self.trials.end(*id));
         self.keep_last().await;
         self.end_all().await;
     }
@@ -250,9 +256,10 @@ impl<E: Engine> Supervisor<E> {
             self.parts.fabric.outside().set_peers(self.wanted.peers());
         }
         self.update_storage(&affected.tasks);
+        self.parts.fabric.set_local(self.wanted.local_services());
         for network in affected.names {
-            match self.wanted.names(network) {
-                Some(table) => self.parts.fabric.set_names(table),
+            match self.wanted.names_for(network, self.parts.node) {
+                Some(table) => self.parts.fabric.set_names(&table),
                 None => self.parts.fabric.remove_names(network),
             }
         }
@@ -289,20 +296,6 @@ impl<E: Engine> Supervisor<E> {
             }
             let troubles = self.parts.publisher.set(self.wanted.ports().cloned()).await;
             self.ports_tried(troubles);
-        }
-    }
-
-    /// Handles lost or restored contact with managers, which decides whether they or this node handle task
-    /// failures.
-    fn contact_changed(&mut self) {
-        self.parts.contact.mark_unchanged();
-        let contact = self.contact();
-        tracing::debug!(?contact, "contact with managers changed");
-        for id in self.tasks.keys().copied().collect::<Vec<_>>() {
-            if let Some(entry) = self.tasks.get_mut(&id) {
-                entry.seen.contact = contact;
-                self.advance(id);
-            }
         }
     }
 
@@ -409,6 +402,7 @@ impl<E: Engine> Supervisor<E> {
             let _span = entry.span.clone().entered();
             let wanted = self.wanted.wanted(id, self.cache.now());
             let step = self.paused.step(id, wanted, &entry.seen, step);
+            let is_resuming = entry.seen.is_resuming();
             let is_covered = self.wanted.is_covered_by_stand_in(id);
             match entry.attempts.step(&entry.seen, is_covered, step, clock::steady()) {
                 Step::Report(status) => {
@@ -424,6 +418,9 @@ impl<E: Engine> Supervisor<E> {
                     self.outbox.insert(id, report(id, &status));
                     if let (Some(tracer), Some(task)) = (&self.parts.tracer, self.wanted.task(id)) {
                         tracer.reported(task, entry.seen.status.state, &status);
+                    }
+                    if status.is_established() {
+                        self.trials.end(id);
                     }
                     entry.seen.status = status;
                 }
@@ -443,6 +440,7 @@ impl<E: Engine> Supervisor<E> {
                 Step::Stop { grace } => self.stop(id, grace),
                 Step::Remove => return self.remove(id),
                 Step::Wait(until) => {
+                    self.parts.reports.set_resuming(id, is_resuming);
                     let until = until.into_iter().chain(self.secrets_return(id)).min();
                     self.wakes.extend(until.map(|at| (id, at)));
                     return self.shorten_grace(id);

@@ -25,6 +25,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 pub(crate) struct Managers {
     /// Refuses sessions and everything else.
     pub(crate) away: AtomicBool,
+    /// Keeps its sessions, but stores no report.
+    pub(crate) refuses_reports: AtomicBool,
     /// Never responds to heartbeats.
     pub(crate) ignores_heartbeats: AtomicBool,
     /// Responds to heartbeats like a leader that does not know their session.
@@ -213,6 +215,9 @@ impl Dispatcher for Served {
         request: Request<pb::UpdateTaskStatusRequest>,
     ) -> Result<Response<pb::UpdateTaskStatusResponse>, Status> {
         self.here()?;
+        if self.0.refuses_reports.load(Ordering::SeqCst) {
+            return Err(Status::resource_exhausted("the disk is full"));
+        }
         let reports = request.into_inner().reports.into_iter();
         let reports: Result<Vec<TaskReport>, _> = reports.map(TryInto::try_into).collect();
         let reports = reports.map_err(Status::from)?;

@@ -1,9 +1,10 @@
 //! Loads built images into the swarm, unless it has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 
 use futures_util::StreamExt;
+use skep_api::Reference;
 use skep_build::{Artifact, SpinImage, Unchanged, digest_of};
 use skep_wire::pb;
 use tonic::Code;
@@ -12,25 +13,100 @@ use crate::client::Client;
 use crate::error::CliResult;
 use crate::{image, out};
 
+/// The tag under which a dry run loads an image for the managers to check.
+const TRIAL_TAG: &str = "skep-dry-run";
+
+/// What images are built for.
+#[derive(Clone, Copy)]
+pub(in crate::stack) enum Purpose<'a> {
+    /// Every stack that names their tags.
+    Any,
+    /// An invitation, whose link is the command's only output.
+    Starter,
+    /// A deploy of that stack.
+    Deploy(&'a str),
+    /// Its dry run, which leaves their tags as they are.
+    DryRun(&'a str),
+}
+
+/// Returns the name and digest with which to deploy each tag.
 pub(super) async fn load_all(
     client: &Client,
     images: BTreeMap<String, Artifact>,
     unchanged: Unchanged,
-    report: fn(&str) -> CliResult<()>,
-) -> CliResult<()> {
+    purpose: Purpose<'_>,
+) -> CliResult<BTreeMap<String, String>> {
+    let mut pinned = BTreeMap::new();
     for (tag, artifact) in images {
-        report(&load(client, &tag, artifact, unchanged).await?)?;
+        let stack = match purpose {
+            Purpose::Starter => {
+                out::note(&load(client, &tag, artifact, unchanged).await?.0);
+                continue;
+            }
+            Purpose::DryRun(stack) => {
+                let image = Box::pin(trial_image(client, stack, &tag, artifact)).await?;
+                pinned.insert(tag, image);
+                continue;
+            }
+            Purpose::Deploy(stack) => stack,
+            Purpose::Any => "",
+        };
+        let (line, digest) = load(client, &tag, artifact, unchanged).await?;
+        let mut request = pb::RecordBuildRequest::default();
+        (request.stack, request.name, request.digest) = (stack.to_owned(), tag.clone(), digest);
+        match client.revisions().record_build(request).await {
+            Ok(recorded) => drop(pinned.insert(tag, recorded.into_inner().pinned)),
+            // A node that is not a manager loads images too.
+            Err(status) if stack.is_empty() || skep_wire::is_unknown_call(&status) => {}
+            Err(status) => return Err(status.into()),
+        }
+        out::line(&line)?;
     }
-    Ok(())
+    Ok(pinned)
 }
 
-/// Returns a line for the user.
+/// The image with the content of `artifact`: one that the swarm has, or else a temporary one.
+async fn trial_image(
+    client: &Client,
+    stack: &str,
+    tag: &str,
+    artifact: Artifact,
+) -> CliResult<String> {
+    let (repository, version) = Reference::split_tag(tag);
+    let services = crate::stack::list_services(client, stack).await?;
+    for name in services.iter().map(|it| it.spec.task.component.image.as_str()).chain([tag]) {
+        if let Some(image) = loaded_image(client, name).await
+            && has_content(&image, &artifact)
+        {
+            return Ok(format!("{repository}:{}@{}", version.unwrap_or("latest"), image.digest));
+        }
+    }
+    let name = format!("{repository}:{TRIAL_TAG}");
+    let (_, digest) = load(client, &name, artifact, Unchanged::Skip).await?;
+    Ok(format!("{name}@{digest}"))
+}
+
+/// Removes the temporary images among the results of [`load_all`].
+pub(in crate::stack) async fn remove_trial_images(
+    client: &Client,
+    built: &BTreeMap<String, String>,
+) {
+    let names = built.values().filter_map(|pinned| pinned.split('@').next());
+    for name in BTreeSet::from_iter(names.filter(|name| name.ends_with(TRIAL_TAG))) {
+        let request = pb::ImageByName { name: name.to_owned(), force: false };
+        if let Err(status) = client.node().remove_image(request).await {
+            out::note(&format!("Warning: the temporary image {name} stays: {}", status.message()));
+        }
+    }
+}
+
+/// Returns a line for the user, and the image's digest.
 async fn load(
     client: &Client,
     tag: &str,
     artifact: Artifact,
     unchanged: Unchanged,
-) -> CliResult<String> {
+) -> CliResult<(String, String)> {
     if matches!(artifact, Artifact::Archive { has_site_rules: true, .. }) {
         Box::pin(warn_of_ignored_rules(client)).await;
     }
@@ -38,28 +114,28 @@ async fn load(
         Unchanged::Skip => Box::pin(loaded_image(client, tag)).await,
         Unchanged::Rebuild => None,
     };
-    if loaded.as_ref().is_some_and(|image| has_content(image, &artifact)) {
-        return Ok(format!("Image is up to date: {tag}"));
+    if let Some(image) = loaded.as_ref().filter(|image| has_content(image, &artifact)) {
+        return Ok((format!("Image is up to date: {tag}"), image.digest.clone()));
     }
-    match artifact {
+    let digest = match artifact {
         Artifact::Component(bytes) | Artifact::Archive { bytes, .. } => {
-            Box::pin(image::upload(client, tag, source(bytes))).await?;
+            Box::pin(image::upload(client, tag, source(bytes))).await?
         }
         Artifact::Interpreted(mut app) => {
             // The node refuses the update unless its image has the other layers.
             let update = source(std::mem::take(&mut app.update));
-            if loaded.is_none() || Box::pin(image::upload(client, tag, update)).await.is_err() {
-                Box::pin(image::upload(
-                    client,
-                    tag,
-                    source(app.archive().map_err(skep_api::Error::from)?),
-                ))
-                .await?;
+            if loaded.is_some()
+                && let Ok(digest) = Box::pin(image::upload(client, tag, update)).await
+            {
+                digest
+            } else {
+                let archive = source(app.archive().map_err(skep_api::Error::from)?);
+                Box::pin(image::upload(client, tag, archive)).await?
             }
         }
         Artifact::App(app) => Box::pin(load_app(client, tag, &app)).await?,
-    }
-    Ok(format!("Loaded image: {tag}"))
+    };
+    Ok((format!("Loaded image: {tag}"), digest))
 }
 
 async fn warn_of_ignored_rules(client: &Client) {
@@ -90,15 +166,15 @@ fn has_content(image: &pb::Image, artifact: &Artifact) -> bool {
     }
 }
 
-async fn load_app(client: &Client, tag: &str, app: &SpinImage) -> CliResult<()> {
+async fn load_app(client: &Client, tag: &str, app: &SpinImage) -> CliResult<String> {
     let chunks = image::chunks(source(app.archive(tag)?)).map(|data| pb::Chunk { data });
     let loaded = client.node().load_images(chunks).await;
     match loaded {
         // A tenant can load an archive only as a named image, which 0.2.0 does not accept.
         Err(status) if status.code() == Code::PermissionDenied => {
-            image::upload(client, tag, source(app.archive(tag)?)).await.map(drop)
+            image::upload(client, tag, source(app.archive(tag)?)).await
         }
-        loaded => Ok(loaded.map(drop)?),
+        loaded => Ok(loaded?.into_inner().images.pop().unwrap_or_default().digest),
     }
 }
 

@@ -9,6 +9,7 @@ use crate::admit::replaced_content::ReplacedContent;
 use crate::change::{Change, Key, Object};
 use crate::live::connectivity::RetainedConnectivity;
 use crate::resubmission::Resubmission;
+use crate::revision::{BuiltImage, RevisionSpec, StackRevision};
 use crate::rollback_workload::RollbackWorkload;
 use crate::rollout::Rollout;
 use crate::routes::retention::RetainedRoutes;
@@ -117,6 +118,9 @@ fn describe(view: &View, change: &Change) -> Option<String> {
                 Resubmission::KIND,
                 RetainedConnectivity::KIND,
                 RetainedRoutes::KIND,
+                BuiltImage::KIND,
+                RevisionSpec::KIND,
+                StackRevision::KIND,
                 RollbackWorkload::KIND,
                 Rollout::KIND,
                 ScopedImage::KIND,

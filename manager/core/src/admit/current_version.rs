@@ -68,6 +68,12 @@ pub(super) fn newest_name(view: &View, kind: Key, name: &str) -> Option<String> 
     versions(view, kind, name).map(|versions| versions.newest.name)
 }
 
+/// The version that the original name of a secret means.
+pub(super) fn of_secret(view: &View, name: &str) -> Option<Id<skep_api::Secret>> {
+    let current = versions(view, Key::Secret(Id::from_u128(0)), name)?.current;
+    view.secret_named(&current.name).map(|secret| secret.id)
+}
+
 /// The newest of `versions` that a service of `stack` uses.
 pub(super) fn deployed<'a>(
     view: &View,

@@ -1,5 +1,5 @@
 //! The content that rotations have replaced in a stack's secret. It may have leaked, so a compose file
-//! that still has it must not bring it back. Only another rotation or a rollback does.
+//! that still has it must not bring it back. Only another rotation does.
 //!
 //! The earlier versions cannot tell: they can be removed, and a deploy creates versions too.
 
@@ -54,10 +54,16 @@ pub(super) fn note(
     (!stack.is_empty() && record != before && view.can_store(&change)).then_some(change)
 }
 
+/// Whether a rotation has replaced `data` in a secret.
+pub(super) fn has(view: &View, (stack, base): (&str, &str), data: &[u8]) -> bool {
+    let key = key(stack, base);
+    view.get::<ReplacedContent>(&key).is_some_and(|it| it.digests.contains(&digest(&key, data)))
+}
+
 /// The version that a stack keeps, if its file has replaced content for the secret `spec`.
 pub(super) fn kept(view: &View, stack: &str, spec: &SecretSpec) -> Option<Version> {
-    let (key, data) = (key(stack, &spec.name), spec.data.expose());
-    if !view.get::<ReplacedContent>(&key)?.digests.contains(&digest(&key, data)) {
+    let data = spec.data.expose();
+    if !has(view, (stack, &spec.name), data) {
         return None;
     }
     let versions = version::secrets(view, stack, &spec.name, |held| held == data);

@@ -7,6 +7,7 @@ use skep_api::{
     UpdateState, UpdateStatus,
 };
 
+use super::kept_secrets::{self, Return};
 use super::{
     Admitted, automation, current_version, migration, out_of_sequence, port, reference, spec,
     version,
@@ -86,9 +87,11 @@ pub fn admit_update_service(
             }
             if changes.is_empty() { rerun(service) } else { changes }
         }
-        ServiceWrite::Rollback => draft_rollback(view, service, previous(service)?)?,
+        ServiceWrite::Rollback => {
+            draft_rollback(view, service, previous(service)?, Return::Rollback)?
+        }
         ServiceWrite::RollbackTo(version) => {
-            draft_rollback(view, service, revision(service, version)?)?
+            draft_rollback(view, service, revision(service, version)?, Return::Rollback)?
         }
     };
     if let [Change::Update(Object::Service(next))] = changes.as_slice()
@@ -113,7 +116,7 @@ pub fn admit_abort_rollout(view: &View, id: Id<Service>) -> Result<Vec<Change>> 
     if spec.endpoint != service.spec.endpoint {
         port::check_conflicts(view, id, spec)?;
     }
-    draft_rollback(view, service, spec)
+    draft_rollback(view, service, spec, Return::Undo)
 }
 
 /// Admits a service's removal. The leader loop stops its tasks.
@@ -192,6 +195,9 @@ fn resumed(view: &View, service: &Service) -> Option<Change> {
         UpdateStatus { state: UpdateState::Completed, message, ..status.clone() }
     });
     let update_status = update_status.or_else(|| lasting_status(view, service, &service.spec));
+    #[cfg(feature = "planted-bugs")]
+    let update_status = update_status
+        .filter(|_| !crate::planted::is_planted(crate::planted::Bug::UnchangedDeployUpdates));
     let under_way = status.state.is_in_progress();
     let spec_version = SpecVersion(service.meta.version);
     (!under_way && update_status != service.update_status).then(|| {
@@ -205,9 +211,11 @@ pub(super) fn draft_rollback(
     view: &View,
     service: &Service,
     spec: &ServiceSpec,
+    why: Return,
 ) -> Result<Vec<Change>> {
-    let spec = crate::live::with_current_login(service, spec);
-    let mut changes = draft_update(view, service, with_edits(view, service, &spec))?;
+    let spec = with_edits(view, service, &crate::live::with_current_login(service, spec));
+    let kept = kept_secrets::apply(view, Some(service), &spec, why)?;
+    let mut changes = draft_update(view, service, kept)?;
     if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
         && next.spec.is_scheduled()
     {
@@ -216,7 +224,7 @@ pub(super) fn draft_rollback(
     }
     if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
         && !next.spec.mode.is_job()
-        && !rollout::needs_stages(view, service, &next.spec)
+        && [&spec, &*next.spec].iter().any(|it| !rollout::needs_stages(view, service, it))
     {
         next.update_status = Some(UpdateStatus {
             state: UpdateState::RollbackStarted,

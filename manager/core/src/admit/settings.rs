@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Result, SwarmSettings};
+use skep_api::{Error, ErrorKind, Result, SwarmSettings};
 
 use crate::change::Change;
 use crate::store::View;
@@ -14,6 +14,12 @@ pub fn admit_update_settings(
 ) -> Result<Option<Change>> {
     let mut settings = view.settings();
     values.iter().try_for_each(|(name, value)| settings.set(name, value))?;
+    if settings.revision_history_limit.is_some() && view.level() < crate::revision::LEVEL {
+        let message = "revision-history-limit needs feature level 8";
+        return Err(
+            Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade every manager")
+        );
+    }
     crate::certificates::check_settings(view, &settings.acme)?;
     crate::web_ui::check_settings(view, &settings)?;
     crate::tenancy::names::check_settings(view, &settings)?;

@@ -3,6 +3,7 @@
 use skep_api::{Error, Id, IdGen, Result, STACK_LABEL, Service, ServiceSpec, SpecVersion};
 
 use super::action::{Action, Actions, Verb};
+use super::kept_secrets::{self, Return};
 use super::stack::failed;
 use super::{port, service};
 use crate::change::{Change, Key};
@@ -27,28 +28,53 @@ pub fn admit_rollback_stack(
     steps: &[RollbackStep],
     ids: &mut IdGen,
 ) -> Result<(Vec<Change>, Vec<Action>)> {
+    let mut resolved = Vec::new();
+    for step in steps {
+        resolved.push(match step {
+            RollbackStep::Remove(id) => Step::Remove(*id),
+            RollbackStep::Revert(id, None) => {
+                Step::Undo(service::previous(own(view, stack, *id)?)?)
+            }
+            RollbackStep::Revert(id, Some(version)) => {
+                Step::Return(service::revision(own(view, stack, *id)?, *version)?)
+            }
+            RollbackStep::Restore(pruned, None) => Step::Undo(&pruned.spec),
+            RollbackStep::Restore(pruned, Some(version)) => {
+                Step::Return(service::revision(pruned, *version)?)
+            }
+        });
+    }
+    admit_steps(view, stack, &resolved, ids)
+}
+
+/// A step with its spec, which goes to the stack's service of that name or to a new one.
+pub(crate) enum Step<'a> {
+    Remove(Id<Service>),
+    Return(&'a ServiceSpec),
+    /// The spec before a deploy that has failed.
+    Undo(&'a ServiceSpec),
+}
+
+pub(crate) fn admit_steps(
+    view: &View,
+    stack: &str,
+    steps: &[Step<'_>],
+    ids: &mut IdGen,
+) -> Result<(Vec<Change>, Vec<Action>)> {
     let mut acts = Actions::new(view);
     let mut written = Vec::new();
     for step in steps {
-        let view = acts.view();
-        let own = |id: Id<Service>| {
-            let found = view.service(id).filter(|service| is_in(service, stack));
-            found.ok_or_else(|| not_found("service", &id.to_string()))
-        };
-        let spec = match step {
-            RollbackStep::Remove(id) => {
-                let key = Key::Service(*id);
-                acts.write(Verb::Remove, key, &own(*id)?.spec.name, vec![Change::Remove(key)]);
+        let (spec, why) = match *step {
+            Step::Remove(id) => {
+                let (key, name) = (Key::Service(id), &own(view, stack, id)?.spec.name);
+                acts.write(Verb::Remove, key, name, vec![Change::Remove(key)]);
                 continue;
             }
-            RollbackStep::Revert(id, None) => service::previous(own(*id)?)?,
-            RollbackStep::Revert(id, Some(version)) => service::revision(own(*id)?, *version)?,
-            RollbackStep::Restore(pruned, version) => {
-                service::revision(pruned, version.unwrap_or(pruned.spec_version))?
-            }
+            Step::Return(spec) => (spec, Return::Rollback),
+            Step::Undo(spec) => (spec, Return::Undo),
         };
-        let (verb, id, changes) =
-            draft(&view, stack, spec, ids).map_err(|error| refused(spec, error))?;
+        let drafted = draft([view, &acts.view()], stack, (spec, why), ids);
+        let (verb, id, changes) = drafted.map_err(|error| refused(spec, error))?;
         if written.contains(&id) {
             return Err(Error::invalid(format!("service {} is in the rollback twice", spec.name)));
         }
@@ -65,18 +91,24 @@ pub fn admit_rollback_stack(
 
 /// Gives the stack's service of that name the spec, or creates it.
 fn draft(
-    view: &View,
+    [before, view]: [&View; 2],
     stack: &str,
-    spec: &ServiceSpec,
+    (spec, why): (&ServiceSpec, Return),
     ids: &mut IdGen,
 ) -> Result<(Verb, Id<Service>, Vec<Change>)> {
     if let Some(current) = view.service_named(&spec.name).filter(|found| is_in(found, stack)) {
-        let mut changes = service::draft_rollback(view, current, spec)?;
+        let mut changes = service::draft_rollback(view, current, spec, why)?;
         port::release_dropped(&mut changes);
         return Ok((Verb::Update, current.id, changes));
     }
-    let created = service::draft_create(view, spec.clone(), ids)?;
+    // A service that the rollback has removed may be the only one with a secret's current version.
+    let created = service::draft_create(view, kept_secrets::apply(before, None, spec, why)?, ids)?;
     Ok((Verb::Create, created.id, created.changes))
+}
+
+fn own<'a>(view: &'a View, stack: &str, id: Id<Service>) -> Result<&'a Service> {
+    let found = view.service(id).filter(|service| is_in(service, stack));
+    found.ok_or_else(|| not_found("service", &id.to_string()))
 }
 
 fn is_in(service: &Service, stack: &str) -> bool {

@@ -167,7 +167,7 @@ pub(crate) fn are_versions(view: &View, one: Key, other: Key) -> bool {
 }
 
 /// The versions to remove. Keeps the one in use, the `kept` newest others, and any that a live
-/// version of a service refers to.
+/// version of a service refers to. The configs of revisions stay too, unless `kept` was lowered.
 pub(super) fn surplus(
     view: &View,
     versions: &[Version],
@@ -185,7 +185,10 @@ pub(super) fn surplus(
         let live = live_versions(view, service).into_iter().map(|version| version.spec);
         live.chain(service.previous.as_ref().filter(|_| begins))
     });
-    let used: BTreeSet<Key> = specs.flat_map(|spec| references(&spec.task.component)).collect();
+    let mut used = BTreeSet::from_iter(specs.flat_map(|spec| references(&spec.task.component)));
+    if kept >= ServiceOptions::KEEP_VERSIONS_DEFAULT {
+        used.extend(view.revision_specs().flat_map(|(_, spec)| references(&spec.task.component)));
+    }
     former.into_iter().filter(|version| !used.contains(&version.key)).cloned().collect()
 }
 

@@ -48,13 +48,22 @@ fn of_node(view: &View, node: Id<Node>) -> Vec<Item> {
     crate::stores::assignments(view, node)
 }
 
-/// The node's settings, unless they are the default. Inputs: those of [`own`].
-fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Option<Item> {
+/// The node's settings, unless they are the default. Inputs: those of [`own`], and the services with
+/// local traffic.
+fn node_extension(
+    view: &View,
+    node: Id<Node>,
+    networks: &BTreeSet<Id<Network>>,
+    ingress: &[PortAddress],
+) -> Option<Item> {
     let mut extension = NodeExtension::default();
     extension.trusted_proxies = view.swarm_settings().trusted_proxies.clone();
     extension.web_ui_host.clone_from(&view.swarm_settings().web_ui.host);
     extension.tenant_domain.clone_from(&view.swarm_settings().tenant_domain);
     extension.backup = crate::backup::plan(view);
+    extension
+        .local_services
+        .extend(networks.iter().flat_map(|it| route::local_services(view, *it)));
     extension.port_addresses = ingress.to_vec();
     extension.port_addresses.extend(port_address::of_host(view, node));
     (extension != NodeExtension::default()).then(|| Item::Node(Arc::new(extension)))
@@ -119,7 +128,7 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
     own.items.extend(active.into_iter().flat_map(|task| route::host_routes(view, task)));
     own.items.extend(of_node(view, node));
     if is_extended {
-        own.items.extend(node_extension(view, node, ingress));
+        own.items.extend(node_extension(view, node, &own.networks, ingress));
     } else {
         port_address::withhold(view, node, &mut own.items);
     }

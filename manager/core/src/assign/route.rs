@@ -1,5 +1,7 @@
 //! The targets of names and published ports: running, wanted tasks on nodes that are up.
 
+use std::collections::BTreeSet;
+
 use skep_api::{
     Balance, CallingTask, Compat, Id, Item, LoadMetric, NameTable, NamedService, NamedTask,
     Network, PortConfig, PortRoute, PublishMode, RoutedTask, Service, Sleeps, Task, TaskState,
@@ -7,6 +9,7 @@ use skep_api::{
 
 use crate::live::connectivity;
 use crate::store::{ServiceSettings, View};
+use crate::target::pin;
 use crate::{rollout, standby};
 
 /// The names of a network; none if it is gone.
@@ -27,8 +30,20 @@ pub(super) fn names(view: &View, network: Id<Network>) -> Option<Item> {
 /// The services that an update may be taking off a network. Their older tasks work there until they
 /// end.
 fn leaving(view: &View, network: Id<Network>) -> impl Iterator<Item = &Service> {
-    let unfinished = view.updating().chain(rollout::paused(view));
-    unfinished.filter(move |service| view.services_on(network).all(|on| on.id != service.id))
+    let unfinished = view.updating().chain(rollout::paused(view)).map(|service| service.id);
+    let ids = BTreeSet::from_iter(unfinished.chain(pin::all(view).map(|pin| pin.service)));
+    ids.into_iter()
+        .filter_map(|id| view.service(id))
+        .filter(move |service| view.services_on(network).all(|on| on.id != service.id))
+}
+
+/// The services on a network that tasks reach only on their own node.
+pub(super) fn local_services(
+    view: &View,
+    network: Id<Network>,
+) -> impl Iterator<Item = Id<Service>> {
+    let services = view.services_on(network).chain(leaving(view, network));
+    services.filter(|service| view.service_settings(service).is_local).map(|service| service.id)
 }
 
 /// The tasks on a network that no name resolves to. They include those of lost nodes, because a

@@ -78,7 +78,7 @@ pub fn images(view: &View) -> BTreeMap<Digest, Option<String>> {
         all.into_iter().map(move |digest| (digest, &service.meta.stack))
     });
     let mut images = BTreeMap::new();
-    for (digest, stack) in listed.chain(of_services) {
+    for (digest, stack) in listed.chain(of_services).chain(view.revision_images()) {
         let tenant = view.tenant_of_stack(stack).map(|tenant| tenant.id.clone());
         let owner = images.entry(digest).or_insert_with(|| tenant.clone());
         if *owner != tenant {
@@ -110,6 +110,7 @@ pub fn state_inputs(view: &View) -> Vec<u64> {
     inputs.extend(records::<BackupSettings>(view).chain(records::<LostNode>(view)));
     inputs.extend(records::<RouteCertificate>(view).chain(records::<NodeVolumes>(view)));
     inputs.extend(records::<crate::enrolment::NamedToken>(view));
+    inputs.extend(records::<crate::revision::BuiltImage>(view));
     inputs.extend(records::<Invitation>(view).chain(records::<TenantTemplate>(view)));
     inputs.extend(records::<SharedImages>(view).chain(records::<StackExpiry>(view)));
     inputs.extend(records::<Rollout>(view).chain(records::<VolumeHome>(view)));

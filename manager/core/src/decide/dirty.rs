@@ -13,10 +13,10 @@ use crate::store::{Event, Happened, TaskEvent, TaskHappened, View};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dirty {
     everything: bool,
-    pub(super) services: BTreeSet<Id<Service>>,
+    pub(crate) services: BTreeSet<Id<Service>>,
     /// Services whose update has more to do right away.
     pub(super) updates: BTreeSet<Id<Service>>,
-    pub(super) slots: BTreeSet<(Id<Service>, Slot)>,
+    pub(crate) slots: BTreeSet<(Id<Service>, Slot)>,
     pub(super) nodes: BTreeSet<Id<Node>>,
     pub(super) networks: BTreeSet<Id<Network>>,
     /// Records that were written, whose kinds say which services they affect.

@@ -61,6 +61,10 @@ impl Filter {
             (capability::EVENT_TIMEOUT, settings.is_some_and(|it| it.event_timeout.is_some())),
             (capability::COMMANDS, settings.is_some_and(|it| it.command_of.is_some())),
             (capability::CPU_LOAD, scales_on_cpu),
+            (
+                capability::LOCAL_TRAFFIC,
+                view.service(task.service).is_some_and(|it| view.service_settings(it).is_local),
+            ),
             (capability::LLM, settings.is_some_and(|it| it.llm.is_some())),
             (capability::REPLICATED_STORES, crate::replication::requires_replication(view, task)),
         ];

@@ -24,11 +24,11 @@ use skep_api::{
 };
 
 use super::outdated::Outdated;
-use super::{job, migration, node_migration};
+use super::{job, migration};
 use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
 use crate::store::View;
-use crate::{owned_slot, rollout};
+use crate::{owned_slot, rollout, target};
 
 /// Caches each service's gate, so that it is evaluated once for all its held tasks.
 #[derive(Debug, Default)]
@@ -45,7 +45,9 @@ impl Gates {
         });
         match closed {
             Some(ran) => !ran.contains(&task.spec_version) && !rollout::is_previous(view, task),
-            None => is_abandoned(view, service, task) || node_migration::holds(view, service, task),
+            None => {
+                is_abandoned(view, service, task) || target::migration::holds(view, service, task)
+            }
         }
     }
 }
@@ -57,7 +59,7 @@ pub(crate) fn is_closed(view: &View, service: &Service) -> bool {
 
 /// Whether it may not start in `slot` yet.
 pub(super) fn is_closed_for(view: &View, service: &Service, slot: Slot) -> bool {
-    is_closed(view, service) || node_migration::awaited(view, service, slot).is_some()
+    is_closed(view, service) || target::awaits_migration(view, service, slot)
 }
 
 /// Describes each condition that closes a service's gate.
@@ -106,7 +108,7 @@ pub(super) fn successor(
         task.spec_version = old.spec_version;
         return change;
     }
-    rollout::or_previous(view, service, Some(old), change)
+    target::apply(view, service, Some(old), change)
 }
 
 fn unmet_needs(view: &View, service: &Service) -> Vec<Dependency> {
@@ -168,7 +170,7 @@ fn is_met(view: &View, waiter: &Service, need: &Dependency) -> bool {
 }
 
 /// Whether the task was told to run, or follows one that ran.
-pub(super) fn was_let_in(task: &Task) -> bool {
+pub(crate) fn was_let_in(task: &Task) -> bool {
     matches!(task.desired, TaskState::Running | TaskState::Complete)
         || task.status.started_at.is_some()
         || task.origin == Origin::Restart
@@ -188,7 +190,7 @@ fn is_fresh(view: &View, service: &Service) -> bool {
 }
 
 /// Whether the current spec got past its migrations, or is one that the service returned to.
-pub(super) fn is_settled(service: &Service) -> bool {
+pub(crate) fn is_settled(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
     !matches!(state, None | Some(UpdateState::Updating | UpdateState::Paused))
 }

@@ -9,14 +9,14 @@
 //! | ... and the node still stops one of its tasks | the new one is held until that ended |
 //! | ... and an update is paused, or has stages | the task may have the previous version: see [`crate::rollout`] |
 //! | ... and an update waits for a migration | the task has the previous version |
-//! | only the new constraints of an update with stages exclude a node | it stays open until the update completes |
+//! | only the new constraints of an update exclude a node | it stays open until its turn: see [`super::withdrawal`] |
 //! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is created elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
 //! | a paused node | none: its failed tasks are not restarted until the node is active |
 //! | several live tasks of one spec version on a node | all but the most advanced: desired SHUTDOWN |
 //! | an open node has an out-of-date task, and the service's update is over | it is told to stop, a new one waits for that |
 //! | ... and that update stated start-first | a new one starts beside it |
-//! | ... and the node has rolled the update back, or has yet to migrate | none: see [`crate::owned_slot`] |
+//! | ... and the node is pinned, has rolled the update back, or has yet to migrate | none: see [`mod@crate::target`] |
 //! | ... and the update is under way or paused | none: [`super::update`] sets the pace |
 //!
 //! A slot is *given up* if the restart policy allows no successor to its newest task. Only a new
@@ -31,8 +31,8 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Availability, Id, IdGen, Mode, Node, NodeState, Origin, Service, Slot, Task, TaskState, Time,
-    UpdateOrder, UpdateState,
+    Availability, Id, IdGen, Mode, Node, NodeState, Origin, Service, Slot, SpecVersion, Task,
+    TaskState, Time, UpdateOrder, UpdateState,
 };
 
 use super::outdated::Outdated;
@@ -42,9 +42,10 @@ use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
 use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
 use crate::live::rotation::Rotation;
-use crate::owned_slot;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
+use crate::target;
+use crate::target::pin::{self, Pin};
 
 /// Whether a node may run a task of a global service or job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,24 +86,47 @@ pub(crate) fn on_node(view: &View, node: Id<Node>, now: Time, ids: &mut IdGen) -
 
 /// Whether `node` may run a task of `service`.
 pub(crate) fn eligibility(view: &View, service: &Service, node: &Node) -> Eligibility {
-    let fits = || suits(view, service, node) || rollout::keeps_node(view, service, node);
-    match node.spec.availability {
-        _ if node.status.state == NodeState::Down => Eligibility::Closed,
-        _ if !is_allowed(view, service, node) || !fits() => Eligibility::Closed,
-        Availability::Drain => Eligibility::Closed,
-        Availability::Pause => Eligibility::Paused,
-        Availability::Active => Eligibility::Open,
+    if node.status.state == NodeState::Down || !has_target(view, service, node) {
+        Eligibility::Closed
+    } else if node.spec.availability == Availability::Pause
+        || pin::holds_migration(view, service, node.id)
+    {
+        Eligibility::Paused
+    } else {
+        Eligibility::Open
     }
+}
+
+/// Whether `node` may run some version of `service` whenever it is online.
+pub(crate) fn has_target(view: &View, service: &Service, node: &Node) -> bool {
+    node.spec.availability != Availability::Drain
+        && is_allowed(view, service, node)
+        && (suits(view, service, node) || target::keeps_node(view, service, node))
 }
 
 /// Whether `node` may run the current spec of `service` whenever it is online.
 pub(crate) fn is_meant_for(view: &View, service: &Service, node: &Node) -> bool {
-    node.spec.availability != Availability::Drain
-        && is_allowed(view, service, node)
-        && suits(view, service, node)
+    node.spec.availability != Availability::Drain && could_host(view, service, node)
 }
 
-fn suits(view: &View, service: &Service, node: &Node) -> bool {
+/// The same, whatever its availability.
+pub(super) fn could_host(view: &View, service: &Service, node: &Node) -> bool {
+    is_allowed(view, service, node) && suits(view, service, node)
+}
+
+/// Whether a node meets the constraints of a version, and offers its serial ports.
+pub(crate) fn suits_version(
+    view: &View,
+    service: Id<Service>,
+    version: SpecVersion,
+    node: &Node,
+) -> bool {
+    let settings = view.spec_settings(service, version);
+    view.spec(service, version).is_some_and(|spec| constraint::all_hold(spec, node))
+        && settings.is_some_and(|it| super::devices::missing(node, &it.devices).is_none())
+}
+
+pub(super) fn suits(view: &View, service: &Service, node: &Node) -> bool {
     constraint::all_hold(&service.spec, node) && super::devices::suit_global(view, service, node)
 }
 
@@ -138,10 +162,11 @@ pub(crate) fn fill(
     if let Change::Create(Object::Task(task)) = &mut change
         && let Some(record) = Rollout::of(view, service)
         && gate::holds_update(view, service)
+        && Pin::of(view, service.id, slot).is_none()
     {
         task.spec_version = record.previous();
     }
-    rollout::or_previous(view, service, last, change)
+    target::apply(view, service, last, change)
 }
 
 fn one_node(
@@ -214,7 +239,7 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
     };
     over && outdated.is_outdated(task)
         && (!had_turn() || was_interrupted())
-        && !owned_slot::is_held_back(view, service, task.slot)
+        && target::hold(view, service, task.slot).is_none()
 }
 
 /// The tasks of a slot that another one of the same spec version makes superfluous.

@@ -216,7 +216,7 @@ fn needs_task(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
         && !newest.is_some_and(gave_up)
 }
 
-pub(super) fn is_current(service: &Service, task: &Task) -> bool {
+pub(crate) fn is_current(service: &Service, task: &Task) -> bool {
     service.job.is_some_and(|job| job.iteration == task.job_iteration)
 }
 

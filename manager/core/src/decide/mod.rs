@@ -24,7 +24,7 @@
 //! | `nodes`, `disconnect`, `drain` | What happens to the tasks of a changed node, and which stay on one that is down or drained |
 //! | `restart`, `backoff`, `gate` | Which tasks are replaced, after what delay, and when a held task starts |
 //! | `migration` | Whether a migration has completed or failed. `gate` holds the update until then, and `admit::migration` starts the runs. |
-//! | `node_migration` | Whether a slot waits for the migration on its own node |
+//! | `withdrawal`, `forecast` | When a global service leaves the nodes that an update excludes, and what a new placement will do |
 //! | `triggers` | Which task holds each MQTT session, and which gets each cron run |
 //! | `place`, `affinity`, `filter`, `rank`, `candidate`, `generic`, `devices` | Which node gets a task |
 //! | `reap`, `rebalance` | Which tasks are deleted or moved |
@@ -46,16 +46,17 @@ pub(crate) mod drain;
 mod endpoint;
 mod filter;
 mod followed;
+mod forecast;
 pub(crate) mod gate;
 mod generic;
 pub(crate) mod global;
-mod job;
+pub(crate) mod job;
 mod level;
 pub(crate) mod migration;
-pub(crate) mod node_migration;
 mod nodes;
 mod order_fallback;
 mod outdated;
+mod pins;
 mod place;
 pub(crate) mod prefetch;
 pub(crate) mod proof;
@@ -79,6 +80,7 @@ mod triggers;
 mod update;
 mod update_failure;
 mod update_progress;
+pub(crate) mod withdrawal;
 
 use std::collections::BTreeSet;
 
@@ -89,6 +91,7 @@ pub use self::devices::device_warnings;
 pub use self::dirty::Dirty;
 pub use self::disconnect::disconnected_nodes;
 pub(crate) use self::filter::{Filter, is_ready};
+pub use self::forecast::placement_warnings;
 pub use self::gate::unmet_dependencies;
 pub use self::outdated::is_up_to_date;
 pub(crate) use self::outdated::{Difference, Outdated, tasks_differ};
@@ -108,7 +111,7 @@ use crate::draft::Draft;
 use crate::live::{connectivity, retaining};
 use crate::routes::retention::{self, Author};
 use crate::store::View;
-use crate::{enrolment, rollback_workload, rollout, tenancy, volumes};
+use crate::{enrolment, rollback_workload, rollout, target, tenancy, volumes};
 
 /// The changes after which a pass leaves the rest to the next one; it finishes the current step
 /// first. This is 50 Raft entries, so that a service of a million tasks neither fills the memory
@@ -181,6 +184,9 @@ pub fn decide_with(
     pass.jobs(&services, &nodes);
     // Again, because tasks that the restarts stopped are no longer in flight.
     pass.updates();
+    pass.pins();
+    pass.missed_secrets(&services);
+    pass.step(|view, _, _| target::resuming::clean_up(view));
     pass.step(refresh::reconcile);
     pass.step(|view, _, _| place::end(view));
     // After all steps that start or stop tasks, so that a node learns of both together.
@@ -301,8 +307,10 @@ impl Pass<'_> {
         }
         self.left.nodes.extend(update::left_behind(&view, service, view.tasks_of(id)));
         let state = service.update_status.as_ref().map(|update| update.state);
-        if state == Some(UpdateState::RollbackPaused) {
-            // The paused rollback no longer handles the tasks that failed before it.
+        let is_global = service.spec.mode == Mode::Global;
+        if state == Some(UpdateState::RollbackPaused) || (is_global && rollout::is_paused(service))
+        {
+            // It no longer handles the tasks that failed before a rollback, or the excluded nodes.
             self.left.services.insert(id);
         }
     }
@@ -383,7 +391,8 @@ impl Pass<'_> {
         self.step(|view, now, _| scale_to_zero::reconcile(view, now));
         self.step(|view, now, _| triggers::wake(view, now));
         let view = self.draft.view();
-        self.dirty.services.extend(node_migration::affected(&view, &self.dirty));
+        self.dirty.services.extend(target::migration::affected(&view, &self.dirty));
+        self.mark_pinned_nodes(&view);
         self.dirty.nodes.extend(nodes::due(&view, self.draft.now()));
         for node in &self.dirty.nodes {
             self.dirty.services.extend(nodes::services_to_compare(&view, *node));

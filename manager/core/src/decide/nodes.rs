@@ -29,6 +29,7 @@ use skep_api::{
 use super::{SlotKey, constraint, disconnect};
 use crate::change::Change;
 use crate::store::View;
+use crate::target::pin::Pin;
 
 /// How long a node is down before its tasks are orphaned, as in Swarm.
 const DOWN_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -145,8 +146,9 @@ fn suits(view: &View, task: &Task, own: &ServiceSpec, node: &Node) -> bool {
     let Some(service) = view.service(task.service).filter(|s| !is_scheduled(s)) else {
         return constraint::all_hold(own, node);
     };
+    let is_pinned = || Pin::of(view, task.service, task.slot).is_some();
     constraint::all_hold(&service.spec, node)
-        || (is_replaced(view, service, task) && constraint::all_hold(own, node))
+        || ((is_replaced(view, service, task) || is_pinned()) && constraint::all_hold(own, node))
 }
 
 /// Whether an update will replace a task, or has already created its successor.

@@ -2,13 +2,14 @@
 //!
 //! | situation | result |
 //! |---|---|
-//! | a running task is replaced by one with another image | the new task is held beside it |
+//! | a running task is replaced by one with another image, placement or reservation | the new task is held beside it |
 //! | the new task is prepared | the old task is told to stop; the new one starts after that |
 //! | the new task is rejected | the old task keeps running |
 //! | the old task stays on a node that is down | the new one is held until the node returns |
 //! | nothing can compile for the old task's node | the old task runs until that changes, or another node prepares the new one |
 //! | the new task reads node labels | it is held likewise, and the old task runs for as long as one is missing |
 //! | no node has room for the new task beside the old one | the old task is told to stop |
+//! | ... and none would have without it | the old task keeps running |
 //! | ... and the managers could not get the new image | the old task keeps running, and the update fails |
 //! | `--compat=swarm` | the old task is told to stop at once, unless nothing can compile for its node |
 
@@ -19,7 +20,8 @@ use skep_api::{
 
 use super::filter::Filter;
 use super::place::verdicts;
-use super::{disconnect, is_up_to_date, restart};
+use super::{disconnect, is_up_to_date, restart, withdrawal};
+use crate::draft::Draft;
 use crate::node_labels::LabelReads;
 use crate::rollout;
 use crate::store::View;
@@ -79,6 +81,24 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
     node.status.state == NodeState::Ready
         && filter.is_some()
         && (is_bound || nodes.iter().all(|(_, filter)| filter.is_some()))
+        && (!withdrawal::spares_tasks(view) || fits_without(view, task, old))
+}
+
+/// Whether some node could take `task` once `old` has stopped. A port that is in use does not count,
+/// because two services could then never exchange theirs.
+fn fits_without(view: &View, task: &Task, old: &Task) -> bool {
+    let mut draft = Draft::new(view, view.time());
+    draft.add(vec![restart::shut(old)]);
+    let (without, is_bound) = (draft.view(), task.slot.node().is_some() || waits_for_volume(task));
+    verdicts(&without, task).into_iter().any(|(node, filter)| {
+        matches!(filter, None | Some(Filter::HostPorts | Filter::DevicesInUse))
+            && (!is_bound || Some(node.id) == old.node)
+    })
+}
+
+/// Whether two specs may fit different nodes.
+pub(super) fn changes_placement(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    old.task.placement != new.task.placement || old.task.reservations != new.task.reservations
 }
 
 /// Why an update fails if it could try an image that the managers did not get only by stopping a task.
@@ -147,13 +167,14 @@ pub(super) fn is_same_image(a: &ServiceSpec, b: &ServiceSpec) -> bool {
 /// update is a chance to place the task better.
 pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
     let old = predecessor(view, task)?;
-    let (before, after) = (&view.spec_of(old)?.task, &view.spec_of(task)?.task);
-    let is_same = before.placement == after.placement && before.reservations == after.reservations;
-    let has_mounts = !after.component.mounts.is_empty();
+    let spec = view.spec_of(task)?;
+    let is_same = !changes_placement(view.spec_of(old)?, spec);
+    let has_mounts = !spec.task.component.mounts.is_empty();
     old.node.filter(|node| is_same && (has_mounts || view.spread(task.service, *node) == 1))
 }
 
-/// Whether a task of `spec` is prepared before `old` stops: it has another image, or reads node labels.
+/// Whether a task of `spec` is prepared before `old` stops: it has another image or placement, or
+/// reads node labels.
 pub(super) fn prepares_first(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
     #[cfg(feature = "planted-bugs")]
     if crate::planted::is_planted(crate::planted::Bug::MissingImageStopsTask)
@@ -163,6 +184,8 @@ pub(super) fn prepares_first(view: &View, old: &Task, spec: &ServiceSpec) -> boo
     }
     (view.compat() == Compat::Skep
         && view.spec_of(old).is_some_and(|old| !is_same_image(old, spec)))
+        || (withdrawal::spares_tasks(view)
+            && view.spec_of(old).is_some_and(|old| changes_placement(old, spec)))
         || needs_missing_compiler(view, old, spec)
         || !LabelReads::of_task(view, old, spec).is_empty()
 }

@@ -28,6 +28,8 @@ use super::update_progress::{InFlight, UpdatePolicy, is_failure};
 use crate::owned_slot::awaits_verdict;
 use crate::rollout::Rollout;
 use crate::store::View;
+use crate::target::pin;
+use crate::target::resuming::is_resuming;
 
 /// Whether the service's version has yet to succeed one that has run, even if no task is out of date.
 pub(super) fn is_owed(view: &View, service: &Service) -> bool {
@@ -100,6 +102,9 @@ pub(crate) fn obstacle(view: &View, service: &Service, now: Time) -> Option<Stri
     let wait = waits_for(view, service, now).filter(|_| !awaits_verdict(view, service))?;
     let why = match view.replicas(service) {
         Some(0) => "the service is scaled to 0",
+        _ if pin::all(view).any(|pin| pin.service == service.id) => {
+            "its nodes are pinned or offline"
+        }
         _ => "no node that is online has a task of it",
     };
     (wait == UpdateWait { reason: UpdateReason::Monitor, until: None })
@@ -268,7 +273,9 @@ fn proves_at(view: &View, task: &Task, policy: &UpdatePolicy) -> Option<Time> {
         return Some(Time::ZERO);
     }
     let node = view.node(task.node?).filter(|node| node.status.state == NodeState::Ready)?;
-    let since = status.started_at.filter(|_| task.is_active() && status.failures == 0)?;
+    let since = status
+        .started_at
+        .filter(|_| task.is_active() && status.failures == 0 && !is_resuming(view, task))?;
     // A node that returns is ready before it has reported what happened meanwhile.
     let reported_at = node.status.since.after(policy.watch.min(silence_max(view)));
     Some(view.deadline(since, policy.watch).max(reported_at))

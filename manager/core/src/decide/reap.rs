@@ -15,6 +15,7 @@
 //! - the task that the last update created: that update may be in progress and count its failures;
 //! - the last task with stages that failed, since a roll-out counts it;
 //! - the task that an [owned slot](crate::owned_slot) returns to, and the one that it rolled back;
+//! - the last task of a [pinned](crate::target::pin) version;
 //! - a job's completed tasks in the slot's latest iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails forever must
@@ -26,6 +27,7 @@ use super::{SlotKey, restart};
 use crate::change::{Change, Key};
 use crate::owned_slot;
 use crate::store::View;
+use crate::target::pin::Pin;
 use crate::tenancy::tasks::is_preserved;
 
 /// Swarm's default of `task-history-limit`, for a store without a swarm.
@@ -69,6 +71,10 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     if (stays || rolled_back.is_some()) && service.job.is_none() && view.compat() == Compat::Skep {
         let needed = [rolled_back, owned_slot::last_established(view, service.id, slot)];
         tasks.retain(|task| needed.iter().flatten().all(|needed| needed.id != task.id));
+    }
+    let is_pinned = |task: &&Task| Pin::of_task(view, task).is_some();
+    if let Some(last) = tasks.iter().rposition(is_pinned).filter(|_| !is_pinned(&newest)) {
+        tasks.remove(last);
     }
     let mut counted = 0;
     // Newest first, so that the oldest counted attempts are removed first.

@@ -18,13 +18,13 @@ use skep_api::{
 
 use super::outdated::Outdated;
 use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait};
-use super::{gate, global, is_ready, node_migration, order_fallback, restart};
+use super::{gate, global, is_ready, order_fallback, restart};
 use crate::change::{Change, Object};
 use crate::live::rotation::Rotation;
 use crate::node_labels::LabelReads;
-use crate::owned_slot;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
+use crate::target::{self, HoldReason};
 
 /// The default restart delay. A task that follows a failure must also run this long before the
 /// next slot is restarted, so that content which crashes the tasks does not reach them all.
@@ -144,9 +144,10 @@ impl<'a> Refresh<'a> {
         let (outdated, is_held) =
             (Outdated::new(view, service), Rollout::holding(view, service).is_some());
         let is_left_behind = |task: &Task| {
-            (node_migration::unmigrated(view, service, task.slot).is_some()
-                || owned_slot::has_returned(view, service, task.slot))
-                && !gate::holds_update(view, service)
+            target::own(view, service, task.slot, service.spec_version).is_some_and(|own| {
+                own.version != service.spec_version
+                    && (own.hold == Some(HoldReason::Pinned) || !gate::holds_update(view, service))
+            })
         };
         stale.retain(|task| {
             task.status.state == TaskState::Running
@@ -203,7 +204,7 @@ impl<'a> Refresh<'a> {
         // A task that missed a whole update may also have missed a rotation.
         let missed = Rollout::of(view, service).filter(|_| !rollout::is_previous(view, old));
         let number = missed.map_or(old.spec_version, |it| it.previous().max(old.spec_version));
-        owned_slot::kept_version(view, service, old.slot, number).unwrap_or(number)
+        target::own(view, service, old.slot, number).map_or(number, |own| own.version)
     }
 
     fn beside(&self, old: &Task) -> impl Iterator<Item = &'a Task> {

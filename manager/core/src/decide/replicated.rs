@@ -83,7 +83,7 @@ pub(crate) fn reconcile(
         let start_after = is_used.then_some(now);
         let making = Making { slot, origin: Origin::Fill, desired, start_after };
         let task = new_task(ids.next(), service, making);
-        changes.push(rollout::or_previous(view, service, None, task));
+        changes.push(crate::target::apply(view, service, None, task));
     }
     if missing < PASS_CHANGES_MAX {
         changes.extend(dead.into_values().flatten().copied().filter_map(removed));

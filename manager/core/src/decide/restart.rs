@@ -49,6 +49,7 @@ use crate::draft::Making;
 use crate::owned_slot;
 use crate::rollout::{self, Rollout};
 use crate::store::{View, held_until};
+use crate::target::{self, HoldReason};
 
 /// How long a new task waits for the one before it to stop, as in Swarm.
 pub(crate) const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -209,8 +210,7 @@ pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
     // The replacement uses the current spec, which may already have failed beside this task.
     let may_try = || {
         let present = view.service(task.service).and_then(|service| {
-            let version = rollout::fallback(view, service, task.slot, Some(task));
-            let version = version.unwrap_or(service.spec_version);
+            let version = target::after(view, service, task.slot, Some(task)).version;
             Some((version, view.spec(service.id, version)?))
         });
         let present = present.filter(|(version, _)| *version != task.spec_version);
@@ -246,7 +246,9 @@ fn has_tries(
 fn is_left_behind(view: &View, task: &Task) -> bool {
     let Some(service) = view.service(task.service) else { return false };
     let state = service.update_status.as_ref().map(|update| update.state);
-    state == Some(UpdateState::RollbackStarted) && Outdated::new(view, service).is_outdated(task)
+    state == Some(UpdateState::RollbackStarted)
+        && Outdated::new(view, service).is_outdated(task)
+        && target::hold(view, service, task.slot) != Some(HoldReason::Pinned)
 }
 
 /// The outcome of a task that needs replacing.
@@ -348,7 +350,7 @@ fn has_successor(view: &View, service: &Service, lost: &Task, live: &[&Task]) ->
     live.iter().filter(stays).any(|other| {
         other.spec_version >= lost.spec_version
             || !Outdated::new(view, service).is_outdated(other)
-            || rollout::fallback(view, service, lost.slot, Some(lost)).is_some()
+            || target::after(view, service, lost.slot, Some(lost)).version != service.spec_version
     })
 }
 
@@ -368,7 +370,7 @@ fn succeeded<'a>(
     let runs = runs.filter(|task| several.is_some() && !is_old(task));
     let heir = runs.max_by_key(|task| age(task)).map(|task| age(task));
     // A slot that an update holds back may never get a task that is up to date.
-    let is_held_back = |task: &&Task| owned_slot::is_held_back(view, service, task.slot);
+    let is_held_back = |task: &&Task| target::hold(view, service, task.slot).is_some();
     let is_held = several.is_some()
         && heir.is_none()
         && (Rollout::holding(view, service).is_some() || live.first().is_some_and(is_held_back));

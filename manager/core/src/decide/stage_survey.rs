@@ -28,6 +28,7 @@ use super::update_progress::UpdatePolicy;
 use super::{disconnect, global, is_ready, restart, scale_to_zero, update};
 use crate::rollout::Rollout;
 use crate::store::View;
+use crate::target;
 use crate::volumes::mounts::has_volumes;
 
 /// How many slots a stage updates beyond its size, because all its members are offline. Without a
@@ -187,7 +188,7 @@ impl<'a> Surveyor<'a, '_> {
     /// When the new version will have run in a slot for the time to watch.
     fn observed_at(&self, row: &Row<'_>) -> Option<Time> {
         let watch = self.stage.watch;
-        let running = row.live.filter(|task| task.status.state == TaskState::Running);
+        let running = row.live.filter(|task| target::state::runs(self.view, task));
         let watched = running.and_then(|task| task.status.started_at);
         let completed_at = row.completed_at.filter(|_| row.failure.is_none());
         let at = completed_at.or(watched.map(|since| self.view.deadline(since, watch)))?;
@@ -294,7 +295,7 @@ impl<'a> Surveyor<'a, '_> {
             has_run: new.clone().any(|task| task.status.started_at.is_some()),
             completed_at: completed.map(|task| task.status.at).min(),
             is_candidate: is_free
-                && !crate::owned_slot::is_held_back(view, self.service, slot)
+                && target::hold(view, self.service, slot).is_none()
                 && (slot.node().is_none() || node.is_some_and(takes_tasks))
                 // A slot that failed gets one turn for each spec version.
                 && !(has_new && all.clone().any(|task| update::is_made_by(self.service, task))),

@@ -16,6 +16,7 @@
 //! | more of the new tasks failed than may | paused, or back to the spec before |
 //! | ... and a tenant's quota or policy refuses the spec before | paused |
 //! | a rollback's tasks fail | paused, whatever its config says |
+//! | the new placement of a global service excludes nodes | see [`super::withdrawal`] |
 //! | no slot is out of date, and the last new task was watched for long enough | COMPLETED, once the version has run: see [`super::proof`] |
 //! | ... but a replica stays on a node that is down | it waits for the node: see [`super::disconnect`] |
 //! | paused, completed, or no update | nothing, until the spec is written |
@@ -42,14 +43,14 @@ use super::outdated::{Difference, Outdated};
 use super::update_failure::{abandon, stop};
 use super::update_progress::{InFlight, UpdatePolicy};
 use super::{
-    disconnect, gate, global, migration, node_migration, order_fallback, prefetch, proof, restart,
-    stages,
+    disconnect, gate, global, migration, order_fallback, prefetch, proof, restart, stages,
+    withdrawal,
 };
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
-use crate::owned_slot;
 use crate::rollout::Rollout;
 use crate::store::View;
+use crate::target;
 
 /// How many slots one step takes at most, if parallelism does not bound it: a pass stays short, and
 /// the next one continues.
@@ -71,7 +72,11 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
     }
     let slots = outdated_slots(view, service);
     let staged = Rollout::staged(view, service).map(|it| stages::message(view, service, it));
-    let is_due = slots > 0 || migrates || staged.is_some() || proof::is_owed(view, service);
+    let is_due = slots > 0
+        || migrates
+        || staged.is_some()
+        || proof::is_owed(view, service)
+        || withdrawal::remaining(view, service).next().is_some();
     let status = UpdateStatus {
         state: UpdateState::Updating,
         started_at: now,
@@ -79,7 +84,10 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
         message: staged.unwrap_or_else(|| "update in progress".to_owned()),
         slots,
     };
-    is_due.then(|| with_status(service, status)).into_iter().collect()
+    if !is_due {
+        return Vec::new();
+    }
+    [withdrawal::evictions(view, service), vec![with_status(service, status)]].concat()
 }
 
 /// Advances a service's active update or rollback by one step.
@@ -90,6 +98,10 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
         Next::Replace(slots, order) => {
             let replace = |slot: Slot| replace(view, service, slot, order, now, ids);
             slots.into_iter().flat_map(replace).collect()
+        }
+        Next::Withdraw(slots) => {
+            let tasks = slots.into_iter().flat_map(|slot| view.tasks_in(service.id, slot));
+            tasks.filter(|task| task.is_wanted()).map(restart::shut).collect()
         }
         Next::FallBack(tasks) => {
             let tasks = tasks.into_iter().filter_map(|task| view.task(task));
@@ -152,6 +164,7 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         Next::Wait(wait) => wait.until,
         Next::Nothing => None,
         Next::Replace(..)
+        | Next::Withdraw(_)
         | Next::FallBack(_)
         | Next::Stop(..)
         | Next::Record(_)
@@ -218,7 +231,11 @@ pub(crate) fn outdated_slots(view: &View, service: &Service) -> u64 {
         (global::is_open(view, service, *slot) && wanted.any(|task| outdated.is_outdated(task)))
             || is_work(view, service, &outdated, *slot, view.time())
     };
-    slots(view, service).filter(is_dirty).count() as u64
+    let takes_part = |slot: &Slot| {
+        use target::HoldReason::{Excluded, Pinned};
+        !matches!(target::hold(view, service, *slot), Some(Excluded | Pinned))
+    };
+    slots(view, service).filter(is_dirty).filter(takes_part).count() as u64
 }
 
 /// An update's next step.
@@ -227,6 +244,8 @@ pub(super) enum Next {
     Nothing,
     /// These slots get new tasks, in that order of new and old.
     Replace(Vec<Slot>, UpdateOrder),
+    /// These slots lose their tasks, because the new placement excludes their nodes.
+    Withdraw(Vec<Slot>),
     /// These new tasks have no room beside the old ones.
     FallBack(Vec<Id<Task>>),
     /// Too many tasks failed, this one last.
@@ -246,7 +265,10 @@ pub(super) enum Next {
 /// The next step of a service's update. If it waits until some moment, it does something else
 /// from that moment on, even without another event, so a wake-up is never wasted.
 fn next(view: &View, service: &Service, now: Time) -> Next {
-    super::refresh::hold_success(view, service, now, &|at| next_by_own_tasks(view, service, at))
+    let own = |at| next_by_own_tasks(view, service, at);
+    withdrawal::next(view, service, now, &|at| {
+        super::refresh::hold_success(view, service, at, &own)
+    })
 }
 
 fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
@@ -322,11 +344,11 @@ pub(super) fn disconnected(
     outdated: &Outdated<'_>,
 ) -> Option<UpdateReason> {
     view.replicas(service)?;
-    let all = node_migration::may_wait(view, service).then(|| view.tasks_of(service.id));
+    let all = target::migration::may_wait(view, service).then(|| view.tasks_of(service.id));
     let unmigrated = all.into_iter().flatten().filter(|task| {
         task.is_wanted()
             && !disconnect::stays(view, task)
-            && node_migration::awaited(view, service, task.slot).is_some()
+            && target::awaits_migration(view, service, task.slot)
     });
     let mut tasks = disconnect::staying(view, service)
         .chain(unmigrated)
@@ -411,7 +433,7 @@ fn is_work(view: &View, service: &Service, outdated: &Outdated<'_>, slot: Slot, 
     needs
         && (!tasks.any(|task| is_made_by(service, task)) || was_interrupted())
         && global::is_open(view, service, slot)
-        && !owned_slot::is_held_back(view, service, slot)
+        && target::hold(view, service, slot).is_none()
 }
 
 /// The nodes of the out-of-date tasks among these that an update which is over left as they are, and

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use skep_api::{
-    Service, SpecVersion, TaskState, Time, UpdateFailureAction, UpdateState, UpdateStatus,
+    Service, ServiceSpec, SpecVersion, TaskState, Time, UpdateFailureAction, UpdateState,
+    UpdateStatus,
 };
 
 use super::update::{outdated_slots, with_status};
 use super::{gate, is_up_to_date, replicated, restart};
+use crate::admit::kept_secrets::{self, Return};
 use crate::change::{Change, Object};
 use crate::live::rotation;
 use crate::revise::revise;
@@ -56,26 +58,8 @@ pub(super) fn stop(
     if let (true, UpdateFailureAction::Rollback, Some(previous)) =
         (is_update, action, &rollout::rollback_target(view, service))
     {
-        let mut back = revise(view, service, Arc::clone(previous));
-        // An earlier step of this pass may have written the service, with the draft's own version.
-        back.spec_version = SpecVersion(service.meta.version.min(view.version() - 1));
-        // There is nothing to go back to from here: doing it again would be an update.
-        back.previous = None;
-        back.workload = rollout::restored_workload(view, service, previous)
-            .or_else(|| rollback_workload::restored(view, &back))
-            .or_else(|| service.workload.clone());
-        back.update_status = Some(UpdateStatus {
-            state: UpdateState::RollbackStarted,
-            message: format!("update rolled back {because}"),
-            slots: outdated_slots(view, &back),
-            ..status.clone()
-        });
-        // They stop first, because the rollback does not wait for tasks that run.
-        let stops = restart::running_beside_heirs(view, &back);
-        let restored = rotation::of_write(view, service, &back);
-        let changes = vec![Change::Update(Object::Service(back))];
-        match admit_rollback(view, service, &changes) {
-            Ok(()) => return [stops, changes, Vec::from_iter(restored)].concat(),
+        match roll_back(view, service, status, previous, &because) {
+            Ok(changes) => return changes,
             Err(error) => because = format!("{because}; cannot roll back: {}", error.message),
         }
     }
@@ -86,6 +70,36 @@ pub(super) fn stop(
     };
     let message = format!("{what} paused {because}");
     vec![with_status(service, UpdateStatus { state, message, ..status.clone() })]
+}
+
+fn roll_back(
+    view: &View,
+    service: &Service,
+    status: &UpdateStatus,
+    previous: &ServiceSpec,
+    because: &str,
+) -> skep_api::Result<Vec<Change>> {
+    let spec = kept_secrets::apply(view, Some(service), previous, Return::Undo)?;
+    let mut back = revise(view, service, Arc::new(spec));
+    // An earlier step of this pass may have written the service, with the draft's own version.
+    back.spec_version = SpecVersion(service.meta.version.min(view.version() - 1));
+    // There is nothing to go back to from here: doing it again would be an update.
+    back.previous = None;
+    back.workload = rollout::restored_workload(view, service, previous)
+        .or_else(|| rollback_workload::restored(view, &back))
+        .or_else(|| service.workload.clone());
+    back.update_status = Some(UpdateStatus {
+        state: UpdateState::RollbackStarted,
+        message: format!("update rolled back {because}"),
+        slots: outdated_slots(view, &back),
+        ..status.clone()
+    });
+    // They stop first, because the rollback does not wait for tasks that run.
+    let stops = restart::running_beside_heirs(view, &back);
+    let restored = rotation::of_write(view, service, &back);
+    let changes = vec![Change::Update(Object::Service(back))];
+    admit_rollback(view, service, &changes)?;
+    Ok([stops, changes, Vec::from_iter(restored)].concat())
 }
 
 /// Another service may have taken a port of the previous spec, and a tenant's may no longer fit its

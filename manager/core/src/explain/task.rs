@@ -8,9 +8,10 @@ use skep_api::{
 };
 
 use super::node;
-use crate::decide::{disconnect, drain, gate, global, node_migration, prefetch, restart};
+use crate::decide::{disconnect, drain, gate, global, prefetch, restart};
 use crate::owned_slot;
 use crate::store::{View, held_until};
+use crate::target::{self, HoldReason};
 
 /// Whether it is waiting to be scheduled.
 pub(super) fn waits_for_a_node(task: &Task) -> bool {
@@ -35,7 +36,9 @@ pub(super) fn held(view: &View, task: &Task, now: Time) -> Option<String> {
         return Some(format!("waits for {}", waits.join(", and for ")));
     }
     if task.status.state < TaskState::Ready && prefetch::predecessor(view, task).is_some() {
-        return Some("the previous task runs until the image is fetched".to_owned());
+        let until =
+            if task.node.is_some() { "the image is fetched" } else { "this one has a node" };
+        return Some(format!("the previous task runs until {until}"));
     }
     let start = restart::start_at(view, task)?;
     if start > earliest {
@@ -119,10 +122,19 @@ pub(super) fn on_its_node(view: &View, task: &Task, now: Time) -> Vec<String> {
     if disconnect::stays(view, task) {
         lines.push(format!("node {name} is down: the task stays there until the node is drained"));
     }
-    let service = view.service(task.service);
-    if let Some(migration) = service.and_then(|it| node_migration::awaited(view, it, task.slot)) {
-        let migration = &migration.spec.name;
-        lines.push(format!("the current version waits for {migration} to complete on {name}"));
+    let hold = view.service(task.service).and_then(|it| target::hold(view, it, task.slot));
+    lines.extend(match hold {
+        Some(HoldReason::Pinned) => Some(format!("node {name} is pinned to this version")),
+        Some(HoldReason::Excluded) => {
+            Some(format!("the new placement excludes {name}: the task runs until the update ends"))
+        }
+        Some(HoldReason::Migration(job)) => view.service(job).map(|job| {
+            format!("the current version waits for {} to complete on {name}", job.spec.name)
+        }),
+        _ => None,
+    });
+    if target::resuming::is_resuming(view, task) {
+        lines.push(format!("node {name} is starting it again"));
     }
     let failed = owned_slot::last_rolled_back(view, task.service, task.slot);
     if let Some(failed) = failed.filter(|failed| failed.spec_version > task.spec_version) {

@@ -330,7 +330,7 @@ fn an_update_says_what_it_waits_for_and_for_how_long() {
         update::lines(&view, web, cluster.now).join("\n")
     };
     expect![[r#"
-        waits for web.1 to run (pending, created 1m40s ago: no suitable node (insufficient resources on 1 node)), at most 8m20s more
+        waits for web.1 to run (pending, created 1m40s ago: no suitable node (insufficient resources on 1 node)), at most 9m20s more
         and for 1 more"#]].assert_eq(&update(&cluster));
     cluster.run("node n1 memory=40g\nrun\nwait 4");
     expect!["waits 6s more: the delay between tasks"].assert_eq(&update(&cluster));

@@ -21,10 +21,11 @@ use skep_api::{ComponentSpec, Config, Id, Record, Secret, Service, ServiceSpec, 
 use super::live_versions;
 use crate::admit::version;
 use crate::change::{Change, Key, Object};
-use crate::decide::{Outdated, gate, is_failure, node_migration};
-use crate::owned_slot::{self, release};
+use crate::decide::{Outdated, gate, is_failure};
+use crate::owned_slot::release;
 use crate::rollout::{self, Rollout, replaces_tasks};
 use crate::store::View;
+use crate::target;
 
 /// The latest rotation in a service's earlier versions, stored under its ID until no task has the
 /// old content.
@@ -132,7 +133,7 @@ pub(crate) fn misses_node(view: &View, stored: &Service, replacements: &[Replace
 fn for_left_behind(view: &View, stored: &Service, replacements: &[Replacement]) -> Option<Change> {
     let kept = view
         .tasks_of(stored.id)
-        .filter_map(|task| node_migration::unmigrated(view, stored, task.slot))
+        .filter_map(|task| target::unmigrated(view, stored, task.slot))
         .filter(|task| {
             view.spec_of(task).is_some_and(|spec| {
                 rotated(spec, replacements).task.component.secrets != spec.task.component.secrets
@@ -148,8 +149,7 @@ fn for_left_behind(view: &View, stored: &Service, replacements: &[Replacement]) 
 /// whatever command. A rollback also undoes the rotation of a config.
 pub(crate) fn of_write(view: &View, stored: &Service, next: &Service) -> Option<Change> {
     let (old, new) = (&stored.spec.task.component, &next.spec.task.component);
-    if !owned_slot::stays(view, stored)
-        || (old.secrets == new.secrets && old.configs == new.configs)
+    if !target::may_lag(view, stored) || (old.secrets == new.secrets && old.configs == new.configs)
     {
         return None;
     }
@@ -189,14 +189,14 @@ fn earlier_releases<'a>(
     stored: &'a Service,
 ) -> impl Iterator<Item = (u64, &'a ServiceSpec)> {
     let restored = Rollout::of(view, stored).map(Rollout::previous);
-    let live = owned_slot::stays(view, stored).then(|| live_versions(view, stored));
+    let live = target::may_lag(view, stored).then(|| live_versions(view, stored));
     let live = live.into_iter().flatten().filter(move |it| it.number != restored);
     live.filter(|it| !release::is_same(it.spec, &stored.spec))
         .filter_map(|it| Some((it.number?.0, &**it.spec)))
 }
 
 /// The record that applies `replacements` to `versions`, if there are any.
-fn record(
+pub(crate) fn record(
     view: &View,
     stored: &Service,
     mut versions: BTreeSet<u64>,

@@ -15,14 +15,13 @@
 
 use skep_api::{Mode, Service, ServiceSpec, SpecVersion, Task, UpdateState, UpdateStatus};
 
-use super::stays;
 use crate::decide::Outdated;
 use crate::rollout::{previous_spec, replaces_tasks};
 use crate::store::View;
 
 /// Whether the version `planned` is still the finished release of the task `failed`, whose node has
 /// returned to the spec `kept`.
-pub(super) fn has_failed(
+pub(crate) fn has_failed(
     view: &View,
     service: &Service,
     planned: SpecVersion,
@@ -79,7 +78,7 @@ pub(crate) fn lasting_status(
         matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted)
     })?;
     let outdated = Outdated::new(view, service);
-    let lasts = stays(view, service)
+    let lasts = crate::target::may_lag(view, service)
         && spec.mode == Mode::Global
         && spec.task.placement == service.spec.task.placement
         && !replaces_tasks(&service.spec, spec)

@@ -6,13 +6,13 @@ use super::*;
 use crate::testing::{Cluster, cluster};
 use crate::{Change, FEATURE_LEVEL, Object, admit_rotate_secret, assignments, live_images};
 
-const STAYS: &str = "label=skep.stay_on_disconnect:true";
-const LATER: &str = "run\nwait 30\nrun\nwait 30\nrun";
+pub(crate) const STAYS: &str = "label=skep.stay_on_disconnect:true";
+pub(crate) const LATER: &str = "run\nwait 30\nrun\nwait 30\nrun";
 const RETURNS: &str =
     "node n1 ready\ndecide\nstate web.n1 ready\ndecide\nstate web.n1/a shutdown\ndecide";
 
 /// Runs `script` with two nodes that own their slots, and no history to spare.
-fn devices(script: &str) -> Cluster {
+pub(crate) fn devices(script: &str) -> Cluster {
     let mut swarm = cluster("node n1\nnode n2\nhistory 0");
     let mut changes = vec![Change::Level(FEATURE_LEVEL)];
     for mut node in swarm.view().nodes().cloned() {
@@ -25,13 +25,13 @@ fn devices(script: &str) -> Cluster {
     swarm
 }
 
-fn report(swarm: &mut Cluster, task: &str, state: TaskState, verdict: Verdict) {
+pub(crate) fn report(swarm: &mut Cluster, task: &str, state: TaskState, verdict: Verdict) {
     let status = TaskStatus { state, ..TaskStatus::default() }.with_verdict(verdict);
     swarm.apply(vec![Change::TaskStatus { task: swarm.find(task).id, status }]);
 }
 
 /// The image that runs on n1 some time after `script`.
-fn image_after(swarm: &mut Cluster, script: &str) -> String {
+pub(crate) fn image_after(swarm: &mut Cluster, script: &str) -> String {
     swarm.run(&format!("{script}\n{LATER}"));
     let (view, task) = (swarm.view(), swarm.find("web.n1"));
     let spec = view.spec_of(&task).filter(|_| task.status.state == TaskState::Running);
@@ -47,7 +47,7 @@ fn missing_a_release(settings: &str) -> Cluster {
 }
 
 /// The same once n1 is back, and its new task is to start.
-fn catching_up(settings: &str) -> Cluster {
+pub(crate) fn catching_up(settings: &str) -> Cluster {
     let mut swarm = missing_a_release(settings);
     swarm.run(RETURNS);
     swarm
@@ -107,7 +107,7 @@ fn a_node_that_rolls_back_after_the_update_keeps_its_version_until_the_next() {
 }
 
 /// A release that completed without n1, which has since tried it and rolled it back.
-fn rolled_back(settings: &str) -> Cluster {
+pub(crate) fn rolled_back(settings: &str) -> Cluster {
     let mut swarm = catching_up(&format!("secret=key config=file {settings}"));
     report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
     assert_eq!(image_after(&mut swarm, ""), "web:1");
@@ -115,7 +115,7 @@ fn rolled_back(settings: &str) -> Cluster {
 }
 
 /// The image, secret and config of each task that is to run on n1, and then on n2.
-fn fleet(swarm: &Cluster) -> Vec<String> {
+pub(crate) fn fleet(swarm: &Cluster) -> Vec<String> {
     let view = swarm.view();
     let tasks = ["n1", "n2"].map(|node| view.tasks_on(view.find_node(node).unwrap().id));
     let describe = |task: &Task| {
@@ -125,11 +125,11 @@ fn fleet(swarm: &Cluster) -> Vec<String> {
     tasks.into_iter().flatten().filter(|task| task.is_wanted()).map(describe).collect()
 }
 
-fn state(swarm: &Cluster) -> Option<UpdateState> {
+pub(crate) fn state(swarm: &Cluster) -> Option<UpdateState> {
     Some(swarm.view().service_named("web").unwrap().update_status.as_ref()?.state)
 }
 
-fn rotate(swarm: &mut Cluster, name: &str, byte: u8) {
+pub(crate) fn rotate(swarm: &mut Cluster, name: &str, byte: u8) {
     let (view, ids) = (swarm.view(), &mut swarm.ids);
     let rotation = match name {
         "file" => crate::admit_rotate_config(&view, name, vec![byte].into(), ids),
@@ -229,13 +229,34 @@ fn a_node_that_rolled_back_follows_an_exchanged_secret_but_not_a_changed_config(
 }
 
 #[test]
-fn a_failed_rotation_is_also_undone_on_a_node_that_rolled_back() {
-    for name in ["key", "file"] {
+fn a_node_that_rolled_back_follows_the_outcome_of_a_failed_rotation() {
+    for (name, key, end) in
+        [("key", "key-v2", UpdateState::Paused), ("file", "key", UpdateState::RollbackCompleted)]
+    {
         let mut swarm = rolled_back("");
         rotate(&mut swarm, name, 101);
         swarm.run(&format!("run\nstate web.n2 failed\n{LATER}"));
-        assert_eq!(fleet(&swarm), ["web:1 key file", "web:2 key file"], "{name}");
-        assert_eq!(state(&swarm), Some(UpdateState::RollbackCompleted), "{name}");
+        assert_eq!(fleet(&swarm), [1, 2].map(|it| format!("web:{it} {key} file")), "{name}");
+        assert_eq!(state(&swarm), Some(end), "{name}");
+    }
+}
+
+#[test]
+fn a_node_that_missed_a_rotation_can_roll_back_a_release_but_never_the_secret() {
+    for (release, is_monitored) in [("", false), ("update web image=web:2", true)] {
+        let mut swarm = devices(&format!(
+            "secret key\nconfig file\nsvc web mode=global update.action=rollback secret=key config=file {STAYS}
+             run\nnode n1 down"
+        ));
+        rotate(&mut swarm, "key", 101);
+        swarm.run(&format!("{LATER}\n{release}\n{LATER}\n{RETURNS}"));
+        let granted = grant(&swarm.view(), &swarm.find("web.n1")).unwrap();
+        assert_eq!(granted.monitor.is_some(), is_monitored);
+        if is_monitored {
+            report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
+        }
+        swarm.run(LATER);
+        assert_eq!(fleet(&swarm)[0], "web:1 key-v2 file");
     }
 }
 

@@ -37,13 +37,14 @@ pub(crate) use self::admit::{
 };
 use self::failed_requests::RequestFindings;
 pub use self::status::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
-use crate::change::{Change, Object};
-use crate::decide::constraint::{Constraint, all_hold};
+use crate::change::Change;
+use crate::decide::constraint::Constraint;
 use crate::decide::restart::{Fate, fate};
-use crate::decide::{Difference, Outdated, devices, is_ready, tasks_differ};
+use crate::decide::{Difference, Outdated, global, is_ready, tasks_differ};
 use crate::live::connectivity;
-use crate::owned_slot;
 use crate::store::{View, networks};
+use crate::target::pin::Pin;
+use crate::target::{self, target};
 
 /// The failed slots that later stages disregard. Each adds 30 bytes to the record.
 const ACCEPTED_MAX: usize = 2_000;
@@ -79,7 +80,7 @@ impl Record for Rollout {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredWorkload", into = "StoredWorkload")]
-struct KeptWorkload(Workload);
+pub(crate) struct KeptWorkload(pub(crate) Workload);
 
 #[derive(Serialize, Deserialize)]
 struct StoredWorkload {
@@ -158,9 +159,7 @@ impl Rollout {
 
     /// Whether a node meets the constraints of the previous version, and offers its serial ports.
     fn suited(&self, view: &View, service: &Service, node: &Node) -> bool {
-        let settings = view.spec_settings(service.id, self.previous());
-        view.spec(service.id, self.previous()).is_some_and(|spec| all_hold(spec, node))
-            && settings.is_some_and(|it| devices::missing(node, &it.devices).is_none())
+        global::suits_version(view, service.id, self.previous(), node)
     }
 
     pub(crate) fn accepts_failure_of(&self, slot: Slot) -> bool {
@@ -197,19 +196,8 @@ pub(crate) fn is_whole(view: &View, spec: &ServiceSpec) -> bool {
         && networks(spec).all(|id| view.network(id).is_some())
 }
 
-/// An earlier version, if a new task in `slot` must have it. `last` is the task before it.
-pub(crate) fn fallback(
-    view: &View,
-    service: &Service,
-    slot: Slot,
-    last: Option<&Task>,
-) -> Option<SpecVersion> {
-    let held = held_version(view, service, slot, last);
-    owned_slot::kept_version(view, service, slot, held.unwrap_or(service.spec_version)).or(held)
-}
-
 /// The previous version, if the update keeps `slot` on it.
-fn held_version(
+pub(crate) fn held_version(
     view: &View,
     service: &Service,
     slot: Slot,
@@ -243,21 +231,6 @@ fn held_version(
     falls_back.then(|| record.previous())
 }
 
-/// Gives the task that `change` creates the previous version, if it must have it.
-pub(crate) fn or_previous(
-    view: &View,
-    service: &Service,
-    last: Option<&Task>,
-    mut change: Change,
-) -> Change {
-    if let Change::Create(Object::Task(task)) = &mut change
-        && let Some(version) = fallback(view, service, task.slot, last)
-    {
-        task.spec_version = version;
-    }
-    change
-}
-
 /// The previous spec of a service whose update is not over. Its image must stay available.
 pub(crate) fn previous_spec<'a>(view: &'a View, service: &Service) -> Option<&'a Arc<ServiceSpec>> {
     view.spec(service.id, Rollout::of(view, service)?.previous())
@@ -272,13 +245,23 @@ pub(crate) fn held_spec<'a>(view: &'a View, service: &Service) -> Option<&'a Arc
 pub(crate) fn has_no_version(view: &View, service: &Service, node: &Node) -> bool {
     let slot = Slot::Node(node.id);
     Rollout::holding(view, service).is_some_and(|record| !record.suited(view, service, node))
-        && fallback(view, service, slot, view.newest_in(service.id, slot)).is_some()
+        && target(view, service, slot).version != service.spec_version
+        && Pin::of(view, service.id, slot).is_none()
+        && crate::decide::withdrawal::kept(view, service, slot).is_none()
 }
 
 /// Whether only the new constraints or serial ports exclude a node, and the update has paused or
 /// has stages left.
 pub(crate) fn keeps_node(view: &View, service: &Service, node: &Node) -> bool {
-    Rollout::holding(view, service).is_some_and(|record| record.suited(view, service, node))
+    // The end of the last stage empties such slots, which must not be filled again.
+    let is_withdrawn = |record: &Rollout| {
+        record.watched_since.is_some()
+            && record.stage + 1 == view.service_settings(service).stages.len()
+            && !is_paused(service)
+            && !view.tasks_in(service.id, Slot::Node(node.id)).any(Task::is_wanted)
+    };
+    Rollout::holding(view, service)
+        .is_some_and(|record| record.suited(view, service, node) && !is_withdrawn(record))
 }
 
 /// The record of the update whose previous version `task` has. Its tasks may have an earlier spec
@@ -298,6 +281,9 @@ pub(crate) fn is_previous(view: &View, task: &Task) -> bool {
 
 /// What the image of `task` is, as far as managers know.
 pub(crate) fn workload<'a>(view: &'a View, task: &Task) -> Option<&'a Workload> {
+    if let Some(kept) = Pin::of_task(view, task).and_then(|pin| pin.workload.as_ref()) {
+        return Some(&kept.0);
+    }
     match of_previous(view, task) {
         Some(record) => record.workload.as_ref().map(|kept| &kept.0),
         None => view.service(task.service)?.workload.as_ref(),
@@ -338,7 +324,7 @@ pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<V
     };
     let dropped = connectivity::dropped_ports(view, service).into_iter();
     let kept = dropped.filter(|port| connectivity::keeps_port(view, task, port));
-    (is_previous(view, task) || owned_slot::is_held_back(view, service, task.slot))
+    (is_previous(view, task) || target::hold(view, service, task.slot).is_some())
         .then(|| spec.endpoint.ports.iter().filter_map(given).chain(kept).collect())
 }
 
@@ -396,6 +382,6 @@ fn state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
 
-fn is_paused(service: &Service) -> bool {
+pub(crate) fn is_paused(service: &Service) -> bool {
     matches!(state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
 }

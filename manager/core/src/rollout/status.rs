@@ -7,6 +7,9 @@ use skep_api::{Id, Service, SpecVersion, Task, TaskState, Time, UpdateState};
 use super::{Rollout, is_previous, state};
 use crate::decide::{Difference, Outdated, gate, global, is_failure, proof, stages, tasks_differ};
 use crate::store::View;
+use crate::target::HoldReason;
+use crate::target::resuming::is_resuming;
+use crate::target::state::device_states;
 
 /// The failures that are listed. The rest are only counted.
 const FAILURES_MAX: usize = 100;
@@ -17,7 +20,8 @@ const FAILURES_MAX: usize = 100;
 pub struct RolloutStatus {
     /// `none` or the [name](UpdateState::name) of the update's state. During stages, `updating`
     /// gives way to `watching`, `awaiting_promotion` or `blocked`. Any update or rollback is
-    /// `blocked` while it has no task to observe.
+    /// `blocked` while it has no task to observe, and `reverted` if it is over
+    /// but all nodes have rolled it back.
     pub state: &'static str,
     /// What the update waits for, or how it ended.
     pub message: String,
@@ -81,6 +85,7 @@ pub fn rollout_status(view: &View, service: &Service, now: Time) -> RolloutStatu
     let described = described.or_else(|| Some(("blocked", proof::obstacle(view, service, now)?)));
     let plain = status.map(|status| (status.state.name(), status.message.clone()));
     let (state, message) = described.or(plain).unwrap_or(("none", String::new()));
+    let (state, message) = with_held_nodes(view, service, state, message);
 
     let tasks = view.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove);
     let tasks: Vec<_> = tasks.collect();
@@ -104,6 +109,36 @@ pub fn rollout_status(view: &View, service: &Service, now: Time) -> RolloutStatu
     }
 }
 
+/// Adds the nodes that keep another version although no update is in progress.
+fn with_held_nodes(
+    view: &View,
+    service: &Service,
+    name: &'static str,
+    message: String,
+) -> (&'static str, String) {
+    if !matches!(
+        state(service),
+        None | Some(UpdateState::Completed | UpdateState::RollbackCompleted)
+    ) {
+        return (name, message);
+    }
+    let devices = device_states(view, service);
+    let holds = Vec::from_iter(devices.iter().filter_map(|device| device.target.hold));
+    if holds.is_empty() {
+        return (name, message);
+    }
+    let mut reasons = BTreeMap::<_, usize>::new();
+    holds.iter().for_each(|hold| *reasons.entry(hold.name()).or_default() += 1);
+    let reasons =
+        Vec::from_iter(reasons.iter().map(|(reason, nodes)| format!("{reason}: {nodes}")))
+            .join(", ");
+    if holds.len() == devices.len() && holds.contains(&HoldReason::RolledBack) {
+        return ("reverted", format!("no node runs the current version ({reasons})"));
+    }
+    let held = format!("held back on {} of {} nodes ({reasons})", holds.len(), devices.len());
+    (name, if message.is_empty() { held } else { format!("{message}; {held}") })
+}
+
 fn versions(view: &View, service: &Service, tasks: &[&Task]) -> Vec<RolloutVersion> {
     let outdated = Outdated::new(view, service);
     let previous = Rollout::of(view, service).map(Rollout::previous);
@@ -112,12 +147,13 @@ fn versions(view: &View, service: &Service, tasks: &[&Task]) -> Vec<RolloutVersi
         previous.into_iter().chain([service.spec_version]).map(|it| (it, Default::default())),
     );
     for slot in tasks.chunk_by(|a, b| a.slot == b.slot) {
-        let runs = |task: &Task| task.is_wanted() && task.status.state == TaskState::Running;
+        let runs = |task: &Task| {
+            task.is_wanted() && task.status.state == TaskState::Running && !is_resuming(view, task)
+        };
         let rank = |task: &&&Task| (runs(task), task.is_wanted(), task.meta.created_at, task.id);
         let Some(task) = slot.iter().max_by_key(rank) else { continue };
         let own_node = task.slot.node().and_then(|node| view.node(node));
-        if !task.is_wanted() && own_node.is_some_and(|it| !global::is_meant_for(view, service, it))
-        {
+        if !task.is_wanted() && own_node.is_some_and(|it| !global::has_target(view, service, it)) {
             continue;
         }
         let version = match outdated.difference(task.spec_version) {

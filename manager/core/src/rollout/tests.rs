@@ -3,6 +3,7 @@
 use skep_api::{AssignmentItem, Mode, Slot, TaskState, UpdateState};
 
 use super::*;
+use crate::Object;
 use crate::calendar::{SwarmClock, follow};
 use crate::testing::{Cluster, cluster};
 use crate::{FEATURE_LEVEL, Store, admit_abort_rollout, admit_remove_secret, pinned_digest};

@@ -107,7 +107,8 @@ impl Outcome<'_> {
             }
             if is_rival && conflict(route, other) {
                 return Err(refused(format!("it is already in use by {}", self.name(owner))).hint(
-                    "use another host or path; to share the traffic, set a `weight` on both routes",
+                    "use another host or path; to share the traffic, set a `weight` on both routes; \
+                     if the service was renamed, deploy with --prune",
                 ));
             }
             if is_rival

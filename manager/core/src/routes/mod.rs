@@ -23,7 +23,7 @@ pub use self::status::{RouteStatus, route_statuses, route_warnings};
 use skep_api::RouteSpec;
 
 /// Whether two services cannot both have these routes of one host.
-fn conflict(route: &RouteSpec, other: &RouteSpec) -> bool {
+pub(crate) fn conflict(route: &RouteSpec, other: &RouteSpec) -> bool {
     let is_shared = route.weight.is_some() && other.weight.is_some();
     route.path == other.path && (!is_shared || route.redirect_to != other.redirect_to)
 }

@@ -318,7 +318,7 @@ pub(crate) fn live(view: &View, service: &Service) -> BTreeSet<SpecVersion> {
         !task.status.state.is_terminal()
             && (task.is_wanted() || task.node.is_some_and(|node| !view.is_lost(node)))
     };
-    let may_serve = |task: &&Task| may_serve(task) || crate::owned_slot::has_grant(view, task);
+    let may_serve = |task: &&Task| may_serve(task) || crate::target::is_kept(view, task);
     let running = view.tasks_of(service.id).filter(may_serve).map(|task| task.spec_version);
     running.chain(Rollout::of(view, service).map(Rollout::previous)).collect()
 }

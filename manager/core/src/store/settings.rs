@@ -50,6 +50,8 @@ pub(crate) struct ServiceSettings {
     /// if it equals the default.
     pub(crate) backs_off: bool,
     pub(crate) stays_on_disconnect: bool,
+    /// Whether other tasks reach it only on their own node.
+    pub(crate) is_local: bool,
     /// Whether a task waits for the node that has its named volumes.
     pub(crate) requires_volumes: bool,
     /// Whether it is a job that runs on a schedule instead of at each deploy.
@@ -119,6 +121,7 @@ impl ServiceSettings {
             scale_to_zero: spec.scale_to_zero(),
             backs_off: spec.backs_off(),
             stays_on_disconnect: spec.stays_on_disconnect(),
+            is_local: crate::local_traffic::is_local(spec),
             requires_volumes: spec.requires_volumes(),
             is_scheduled: spec.is_scheduled(),
             schedule: labels.get(Schedule::LABEL).and_then(|text| Schedule::parse(text).ok()),

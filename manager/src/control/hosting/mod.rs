@@ -20,7 +20,7 @@ use crate::images::hold_by_most;
 use crate::response::{RpcResult, answer};
 
 impl Control {
-    /// The services of this module and of the editor, without a fallback.
+    /// The services of this module, the editor and revisions, without a fallback.
     pub(crate) fn hosting_routes(&self) -> axum::Router {
         let expiries = pb::stack_expiries_server::StackExpiriesServer::new(self.clone());
         let sources = pb::sources_server::SourcesServer::new(self.clone());
@@ -29,6 +29,7 @@ impl Control {
             .add_service(pb::shared_images_server::SharedImagesServer::new(self.clone()))
             .add_service(expiries.max_decoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(sources.max_decoding_message_size(MESSAGE_BYTES_MAX))
+            .add_service(pb::revisions_server::RevisionsServer::new(self.clone()))
             .into_axum_router()
             .reset_fallback()
     }
@@ -160,9 +161,10 @@ impl pb::stack_expiries_server::StackExpiries for Control {
         request: Request<pb::DeployExpiringStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {
         let control = self.current_for_caller(request.extensions(), "DeployStack").await?;
-        let pb::DeployExpiringStackRequest { deploy, expires } = request.into_inner();
+        let (metadata, _, pb::DeployExpiringStackRequest { deploy, expires }) =
+            request.into_parts();
         crate::timekeeper::catch_up(&self.0.group).await;
-        answer(control.0.deploy(deploy.unwrap_or_default(), Some(&expires)).await)
+        answer(control.0.deploy_from(&metadata, deploy.unwrap_or_default(), Some(&expires)).await)
     }
 
     async fn list_stack_expiries(

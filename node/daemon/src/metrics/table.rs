@@ -66,7 +66,7 @@ metrics! {
     FILES_MAX = Gauge "process_max_fds" [] "Limit on open files and connections.";
     STARTED = Gauge "process_start_time_seconds" [] "When the node was started.";
     DISK_FREE = Gauge "skep_disk_free_bytes" [] "Free space on the disk of the data directory.";
-    CONDITION = Gauge "skep_condition" ["condition"] "Whether this node has the condition: disk-read-only, disk-full, disk-stalled or clock-wrong.";
+    CONDITION = Gauge "skep_condition" ["condition"] "Whether this node has the condition: disk-read-only, disk-full, disk-stalled, file-missing or clock-wrong.";
     PANICS = Counter "skep_panics_total" [] "Panics that ended a task or a request. Each is a bug in Skep, and is in the node's log.";
     GUEST_MEMORY = Gauge "skep_guest_memory_bytes" [] "Memory used by all tasks.";
     GUEST_MEMORY_MAX = Gauge "skep_guest_memory_limit_bytes" [] "Memory limit for all tasks together.";

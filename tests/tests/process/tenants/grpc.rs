@@ -33,6 +33,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Archives", "Stat Export Import"),
     (Closed, "BackupBroker", "UploadBackup ReportBackups"),
     (Closed, "BackupCoverage", "FollowBackup ReportCoverage CompareVolume TuneBackups"),
+    (Closed, "BackupLineage", "DeclareOrigin GetLineage AcceptBranch RecordProofs"),
     (Closed, "BackupPeers", "CheckBackupDirectory"),
     (Closed, "Backups", "EnableBackups DisableBackups RequestBackup GetBackupStatus ListBackupObjects
         ReadBackupObject AdvanceRebuild RestoreVolume RetireOriginal"),
@@ -97,6 +98,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "StoreReports", "ReportStores"),
     (Owned, "Stores", "InspectStore ExportStore ImportStore RemoveStore"),
     (Filtered, "Stores", "ListStores"),
+    (Closed, "Targets", "ListTargets PinNode UnpinNode ReportResuming"),
     (Closed, "TenantTemplates", "PutTenantTemplate ListTenantTemplates RemoveTenantTemplate"),
     (Closed, "Tenants", "PutTenants RemoveTenant UpdateTenantDefaults"),
     (Filtered, "Tenants", "ListTenants GetTenantUsage"),

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Error, HealthGrant, Id, Task};
+use skep_api::{Error, HealthGrant, Id, Task, Verdict};
 use skep_runtime::Plan;
 use skep_worker_core::{HealthState, Pressure, Run, shortened_grace};
 use tokio::sync::mpsc;
@@ -60,6 +60,20 @@ impl<E: Engine> Supervisor<E> {
     }
 
     pub(super) fn start(&mut self, id: Id<Task>) {
+        let verdict = self.tasks.get(&id).and_then(|entry| entry.seen.status.verdict());
+        if let (Some(Verdict::Unconfirmed), Some(task)) = (verdict, self.wanted.task(id))
+            && let Some(slot) = self.wanted.extension(id).ok().and_then(|it| it.slot)
+            && let Err(error) = self.trials.begin(task, &slot)
+        {
+            return self.refuse_start(id, error);
+        }
+        self.start_sandbox(id);
+        if self.tasks.get(&id).is_none_or(|entry| entry.running.is_none()) {
+            self.trials.end(id);
+        }
+    }
+
+    fn start_sandbox(&mut self, id: Id<Task>) {
         // Preparing applied the quotas from when it began.
         self.update_quotas(id);
         let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
@@ -198,6 +212,7 @@ impl<E: Engine> Supervisor<E> {
         entry.waiter = None;
         entry.checker = None;
         self.parts.present.ended(id);
+        self.trials.end(id);
         entry.running = None;
         entry.serial_ports = None;
         self.parts.fabric.leave(id);

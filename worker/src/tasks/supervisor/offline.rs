@@ -22,7 +22,7 @@ use crate::tasks::engine::Engine;
 /// The pause between two writes: at least this long, or a multiple of the last write's duration.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_TIMES: u32 = 10;
-/// The pause after a failed write that reports were waiting for.
+/// The pause after a failed write.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The longest that offline secrets outlast a step of the clock, or a suspend.
 const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(2);
@@ -46,6 +46,8 @@ pub(super) struct CacheWriter {
     /// The time of the last contact with managers.
     heard_at: Time,
     changed: bool,
+    /// Whether the last write failed. Its retries are not logged.
+    is_failing: bool,
     /// When an unchanged cache gets a new timestamp.
     stamp_at: Option<Instant>,
 }
@@ -83,6 +85,7 @@ impl CacheWriter {
             restore_at: Some(now + RECALL_AFTER),
             heard_at: Time::ZERO,
             changed: false,
+            is_failing: false,
             stamp_at: None,
         }
     }
@@ -139,7 +142,8 @@ impl CacheWriter {
         let took = self.began.elapsed();
         self.rest_until = now + (took * REST_TIMES).max(REST_MIN);
         self.urgent_at = now + took;
-        if written != Written::Saved && !self.saving.is_empty() {
+        self.is_failing = written != Written::Saved;
+        if self.is_failing {
             self.changed = true;
             self.rest_until = now + RETRY_AFTER;
         }
@@ -161,9 +165,12 @@ impl CacheWriter {
         };
         self.saving = std::mem::take(&mut self.unsaved);
         let ended = self.saving.iter().map(|report| report.task).collect();
+        let is_retry = self.is_failing;
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let Err(error) = disk.write(&cached) else { return (disk, Written::Saved) };
-            tracing::warn!(%error, "cannot cache the assignments for an offline start");
+            if !is_retry {
+                tracing::warn!(%error, "cannot cache the assignments for an offline start");
+            }
             let Err(error) = disk.exclude(&ended) else { return (disk, Written::Harmless) };
             tracing::warn!(%error, "the end of a job cannot be saved, so it is not reported yet");
             (disk, Written::Failed)
@@ -191,8 +198,27 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Whether managers handle task failures. They do not while the node runs on cached assignments.
+    /// Handles lost or restored contact with managers, which decides whether they or this node handle task
+    /// failures.
+    pub(super) fn contact_changed(&mut self) {
+        self.parts.contact.mark_unchanged();
+        let contact = self.contact();
+        tracing::debug!(?contact, "contact with managers changed");
+        for id in self.tasks.keys().copied().collect::<Vec<_>>() {
+            if let Some(entry) = self.tasks.get_mut(&id) {
+                entry.seen.contact = contact;
+                self.advance(id);
+            }
+        }
+    }
+
+    /// Whether managers handle task failures. For that, they must also be able to store changes.
     pub(super) fn contact(&self) -> Contact {
+        if self.parts.reports.is_stalled() { Contact::CutOff } else { self.connection() }
+    }
+
+    /// Whether managers are reachable. They are not while the node runs on cached assignments.
+    pub(super) fn connection(&self) -> Contact {
         match self.wanted.is_recalled() {
             true => Contact::CutOff,
             false => *self.parts.contact.borrow(),
@@ -232,7 +258,7 @@ impl<E: Engine> Supervisor<E> {
     }
 
     fn write_cache(&mut self) {
-        if self.contact() == Contact::Managed {
+        if self.connection() == Contact::Managed {
             self.cache.clock.reset();
             self.cache.heard_at = self.cache.now();
         }

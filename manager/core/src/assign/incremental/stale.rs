@@ -3,7 +3,7 @@
 //! | changed | services | networks | nodes |
 //! |---|---|---|---|
 //! | a task | its own | its own | those of its slot |
-//! | a service | itself | its own and its tasks' | its tasks' |
+//! | a service | itself | its own and its tasks' | its tasks'; all if it has local traffic |
 //! | a node | its tasks' | its tasks' | itself; all if it holds a store |
 //! | any of these | | | the home nodes of the stores that those services may open |
 //! | a service with standby tasks, their record or their node | itself | its own | those in the record |
@@ -52,6 +52,7 @@ impl Stale {
         };
         for service in services.iter().flatten().flatten() {
             stale.networks.extend(networks(&service.spec));
+            stale.all_nodes |= crate::local_traffic::is_local(&service.spec);
             if stale.services.insert(service.id) {
                 view.tasks_of(service.id).for_each(|task| stale.add(task));
             }

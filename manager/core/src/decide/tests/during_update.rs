@@ -354,7 +354,7 @@ fn constraints_move_what_does_not_fit_at_the_updates_pace() {
          show
          status web",
         expect![[r#"
-            web.1 running n1 desired=shutdown
+            web.1 running n1
             web.1 assigned n2 desired=ready
             web.2 running n2
             web.3 running n1
@@ -481,7 +481,7 @@ fn a_task_whose_constraint_was_lifted_is_not_held_to_it_amid_the_next_update() {
          decide
          show",
         expect![[r#"
-            web.1 running n1 desired=shutdown
+            web.1 running n1
             web.1 assigned n1 desired=ready
             web.2 running n1
             --

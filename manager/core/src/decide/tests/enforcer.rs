@@ -128,7 +128,7 @@ fn behaviour_52_the_services_current_constraints_count() {
             web.1 running n1
             --
             web.1 running n1 desired=shutdown
-            web.1 pending - desired=ready "no suitable node (scheduling constraints not satisfied on 2 nodes)"
+            web.1 pending - "no suitable node (scheduling constraints not satisfied on 2 nodes)"
             --
         "#]],
     );
@@ -246,14 +246,14 @@ fn an_update_continues_at_once_when_the_task_it_waits_for_is_rejected() {
          decide
          show",
         expect![[r#"
-            all.n1 running n1 desired=shutdown
+            all.n1 running n1
             all.n1 assigned n1 desired=ready
             all.n2 running n2
             --
-            all.n1 running n1 desired=shutdown
+            all.n1 running n1
             all.n1 rejected n1 desired=shutdown "assigned node no longer meets constraints"
             all.n1 pending - desired=ready "insufficient resources on 1 node"
-            all.n2 running n2 desired=shutdown
+            all.n2 running n2
             all.n2 assigned n2 desired=ready
             --
         "#]],

@@ -110,7 +110,10 @@ fn check_jobs(view: &View) {
 fn check_global(view: &View, service: &Service) {
     for node in view.nodes() {
         let slot = Slot::Node(node.id);
-        let live = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).count();
+        // A successor that does not fit waits beside the old task.
+        let wanted = view.tasks_in(service.id, slot).filter(|task| task.is_wanted());
+        let placed = wanted.clone().filter(|task| task.node.is_some()).count();
+        let live = if placed > 0 { placed } else { wanted.count() };
         let newest = view.newest_in(service.id, slot);
         match eligibility(view, service, node) {
             Eligibility::Open if live == 0 => {

@@ -82,12 +82,12 @@ fn behaviour_34_and_48_constraints_that_the_node_meets_replace_nothing() {
          show",
         expect![[r#"
             web.1 running n1
-            web.2 running n2 desired=shutdown
+            web.2 running n2
             web.2 assigned n1 desired=ready
             --
-            web.1 running n1 desired=shutdown
+            web.1 running n1
             web.1 assigned n1 desired=ready
-            web.2 running n2 desired=shutdown
+            web.2 running n2
             web.2 assigned n1 desired=shutdown
             web.2 assigned n1 desired=ready
             --
@@ -219,7 +219,7 @@ fn new_constraints_let_the_old_task_stop_in_order_under_a_new_leader() {
          decide
          show",
         expect![[r#"
-            web.1 running n1 desired=shutdown
+            web.1 running n1
             web.1 assigned n2 desired=ready
             --
         "#]],
@@ -242,7 +242,7 @@ fn a_task_of_an_older_spec_is_compared_again_when_its_node_changes() {
         expect![[r#"
             web.1 running n1
             --
-            web.1 running n1 desired=shutdown
+            web.1 running n1
             web.1 assigned n2 desired=ready
             --
         "#]],

@@ -104,6 +104,16 @@ impl NodeAddresses {
         Ok(place)
     }
 
+    /// Advertises the address that leads to the manager at `remote`, unless the user chose one.
+    pub(crate) async fn advertise_towards(&mut self, remote: &str) {
+        if self.addressing.advertise == Source::DefaultRoute
+            && let Some(ip) = addr::towards(remote).await.filter(|ip| *ip != self.ip())
+        {
+            self.addressing.advertise = Source::of(&ip.to_string(), ip);
+            self.set_advertised(ip, self.addressing.resolved.port());
+        }
+    }
+
     /// Opens the swarm's port. Port 0 becomes the one that the system chose.
     pub fn bind(&mut self) -> Result<Bound> {
         let bound = Bound::new(self.listen_addr)?;

@@ -221,3 +221,49 @@ async fn a_client_wakes_a_standby_task_only_while_no_manager_is_reachable() {
     wait_until("the port's opening", async || connect().await.is_ok()).await;
     wait_until("its start after a reboot", async || swarm.worker.running() == 1).await;
 }
+
+/// A task in an owned slot, which restarts at once.
+fn owned(monitor: Option<Duration>) -> Vec<AssignmentItem> {
+    let mut task = assignment(1, TaskState::Running);
+    task.restart = Some(RestartPolicy { delay: Duration::ZERO, ..RestartPolicy::default() });
+    let mut extension = GrantExtension::default();
+    extension.slot.get_or_insert_default().monitor = monitor;
+    vec![skep_api::Item::Grant(task.task, Arc::new(extension)).encode(), item(task)]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_restarts_its_task_while_managers_store_no_report() {
+    let swarm = Swarm::start();
+    swarm.assign(owned(None));
+    swarm.reaches(1, TaskState::Running).await;
+    swarm.managers.refuses_reports.store(true, Ordering::SeqCst);
+    swarm.run(0).end(Outcome::Exited(1));
+    wait_until("the restart", async || swarm.runs() == 2).await;
+    assert!(swarm.worker.is_managed());
+    swarm.managers.refuses_reports.store(false, Ordering::SeqCst);
+    swarm.reaches(1, TaskState::Failed).await;
+}
+
+#[tokio::test]
+async fn a_version_is_rolled_back_after_three_resets_in_a_row() {
+    let start = |root| {
+        let swarm = Swarm::start_in(root);
+        swarm.assign(owned(Some(Duration::from_secs(3600))));
+        swarm
+    };
+    let mut swarm = start(tempfile::tempdir().expect("a directory"));
+    for is_reset in [true, true, false, true, true, true] {
+        swarm.reaches(1, TaskState::Running).await;
+        if !is_reset {
+            swarm.worker.stop(Parting::Returns).await;
+        }
+        // The next node starts from the counts that are on the disk at this moment.
+        let root = tempfile::tempdir().expect("a directory");
+        std::fs::rename(swarm.root.path().join("trials"), root.path().join("trials"))
+            .expect("moved");
+        swarm = start(root);
+    }
+    let status = swarm.reaches(1, TaskState::Failed).await;
+    assert_eq!((status.verdict(), swarm.runs()), (Some(skep_api::Verdict::RolledBack), 0));
+    assert!(status.err.contains("reset 3 times"), "{}", status.err);
+}

@@ -1,4 +1,4 @@
-//! Migrations that run on each node. [`super::gate`] opens once the nodes that are online have
+//! Migrations that run on each node. [`crate::decide::gate`] opens once the nodes that are online have
 //! migrated, so a node that returns or joins later must still wait for its own run.
 //!
 //! | a global or staying slot whose node has not completed the migration | result |
@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Mode, Origin, Service, Slot, Task, TaskState, Verdict};
 
-use super::{Dirty, gate, global, is_up_to_date, job, migration, tasks_differ};
+use crate::decide::{Dirty, gate, global, is_up_to_date, job, migration, tasks_differ};
 use crate::store::View;
 use crate::{owned_slot, rollout};
 
 /// The migration that the node of `slot` must complete before it gets the service's current version.
-pub(crate) fn awaited<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Service> {
+pub(super) fn awaited<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Service> {
     if !may_wait(view, service) {
         return None;
     }
@@ -38,22 +38,21 @@ pub(crate) fn awaited<'a>(view: &'a View, service: &Service, slot: Slot) -> Opti
 }
 
 /// The task whose version `slot` keeps while it waits.
-pub(crate) fn unmigrated<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Task> {
-    awaited(view, service, slot)?;
+pub(super) fn kept<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Task> {
     let last = last_started(view, service, slot)?;
     let is_live = last.is_wanted() || owned_slot::stays(view, service);
     (is_live && rollout::is_whole(view, view.spec_of(last)?)).then_some(last)
 }
 
 /// Whether the held `task` waits for its node's migration. An update creates its tasks after that.
-pub(super) fn holds(view: &View, service: &Service, task: &Task) -> bool {
+pub(crate) fn holds(view: &View, service: &Service, task: &Task) -> bool {
     task.origin != Origin::Update
-        && awaited(view, service, task.slot).is_some()
+        && super::awaits_migration(view, service, task.slot)
         && is_up_to_date(view, service, task)
 }
 
 /// The global services whose migrations may have completed on a node, changed or been removed.
-pub(super) fn affected(view: &View, dirty: &Dirty) -> BTreeSet<Id<Service>> {
+pub(crate) fn affected(view: &View, dirty: &Dirty) -> BTreeSet<Id<Service>> {
     let has_completed = |migration: &Service| {
         let slots = dirty.slots.range((migration.id, Slot::FIRST)..);
         let slots = slots.take_while(|(id, slot)| *id == migration.id && slot.node().is_some());
@@ -69,7 +68,7 @@ pub(super) fn affected(view: &View, dirty: &Dirty) -> BTreeSet<Id<Service>> {
     affected.map(|service| service.id).collect()
 }
 
-pub(super) fn may_wait(view: &View, service: &Service) -> bool {
+pub(crate) fn may_wait(view: &View, service: &Service) -> bool {
     view.service_settings(service).has_migrations()
         && (service.spec.mode == Mode::Global || owned_slot::stays(view, service))
 }

@@ -1,0 +1,178 @@
+//! Takes a global service off the nodes that its new placement excludes, as the last part of an update.
+//!
+//! | the update excludes nodes that have tasks, and | result |
+//! |---|---|
+//! | no node suits the new spec | it fails, and the tasks stay; with `continue`, they stop as below |
+//! | has other work left, or is paused | the tasks stay, and restart with their own version |
+//! | would otherwise complete | they stop, by its parallelism and delay |
+//! | is complete | [`super::nodes`] rejects those that stayed on offline nodes |
+//!
+//! With `--compat=swarm`, they all stop at once.
+
+use skep_api::{
+    Compat, Mode, Node, NodeState, Service, Slot, Task, TaskState, Time, UpdateFailureAction,
+    UpdateState,
+};
+
+use super::restart::{self, Fate, STOP_WAIT_MAX};
+use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait};
+use super::update_progress::UpdatePolicy;
+use super::{constraint, disconnect, global, is_ready, prefetch, proof, verdicts};
+use crate::change::Change;
+use crate::rollout::{self, Rollout};
+use crate::store::View;
+use crate::target::pin::Pin;
+
+/// Whether a change of placement or reservations spares the tasks that it cannot replace.
+pub(super) fn spares_tasks(view: &View) -> bool {
+    #[cfg(feature = "planted-bugs")]
+    if crate::planted::is_planted(crate::planted::Bug::PlacementStopsTasks) {
+        return false;
+    }
+    view.compat() == Compat::Skep
+}
+
+/// The task whose version `slot` keeps, if only an unfinished update excludes its node.
+pub(crate) fn kept<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Task> {
+    let node = view.node(slot.node()?).filter(|_| may_exclude(view, service))?;
+    if has_changed_itself(view, service, node) || global::suits(view, service, node) {
+        return None;
+    }
+    let suits = |task: &Task| global::suits_version(view, service.id, task.spec_version, node);
+    let mut wanted = view.tasks_in(service.id, slot).filter(|task| task.is_wanted());
+    if let Some(oldest) = wanted.clone().min_by_key(|task| (task.meta.created_at, task.id)) {
+        return wanted.all(suits).then_some(oldest);
+    }
+    // A node that returns during a pause. After a release, the roll-out has its version.
+    let previous = service.previous.as_ref().filter(|previous| {
+        rollout::is_paused(service)
+            && Rollout::of(view, service).is_none()
+            && constraint::all_hold(previous, node)
+    })?;
+    view.newest_in(service.id, slot).filter(|task| {
+        let is_same = view.spec_of(task).is_some_and(|it| !rollout::replaces_tasks(it, previous));
+        task.desired < TaskState::Remove
+            && is_same
+            && suits(task)
+            && rollout::is_whole(view, previous)
+    })
+}
+
+/// Whether a node was written after its service, which has no update. If it no longer suits the service,
+/// it has lost a label. A new leader marks all nodes as unknown, which says nothing.
+fn has_changed_itself(view: &View, service: &Service, node: &Node) -> bool {
+    service.update_status.is_none()
+        && node.meta.version > service.meta.version
+        && node.status.state != NodeState::Unknown
+        && Rollout::of(view, service).is_none()
+}
+
+/// Stops the replicas on such nodes that have nowhere to go, and that the update would therefore spare.
+pub(super) fn evictions(view: &View, service: &Service) -> Vec<Change> {
+    if !spares_tasks(view) || !prefetch::stops_first(view, service) {
+        return Vec::new();
+    }
+    let is_unfit = |node: &Node| {
+        is_ready(node)
+            && has_changed_itself(view, service, node)
+            && !constraint::all_hold(&service.spec, node)
+    };
+    let unfit = Vec::from_iter(view.tasks_of(service.id).filter(|task| {
+        task.is_active() && task.node.and_then(|node| view.node(node)).is_some_and(is_unfit)
+    }));
+    let can_move = unfit.first().is_none_or(|task| {
+        verdicts(view, &Task::new(task.id, service, task.slot))
+            .iter()
+            .any(|(_, filter)| filter.is_none())
+    });
+    unfit.into_iter().filter(|_| !can_move).map(restart::shut).collect()
+}
+
+fn may_exclude(view: &View, service: &Service) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    service.spec.mode == Mode::Global
+        && !matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted))
+        && spares_tasks(view)
+        && !(service.spec.task.placement.constraints.is_empty()
+            && view.service_settings(service).devices.is_empty())
+}
+
+/// A task of each slot that the update has yet to empty.
+pub(super) fn remaining<'a>(
+    view: &'a View,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a Task> {
+    let nodes = may_exclude(view, service).then(|| view.nodes()).into_iter().flatten();
+    let tasks = nodes.filter_map(|node| kept(view, service, Slot::Node(node.id)));
+    tasks.filter(|task| task.is_wanted() && Pin::of(view, task.service, task.slot).is_none())
+}
+
+/// An update's next step. `next_at` gives its step without the excluded nodes.
+pub(super) fn next(
+    view: &View,
+    service: &Service,
+    now: Time,
+    next_at: &dyn Fn(Time) -> Next,
+) -> Next {
+    let Some(policy) =
+        may_exclude(view, service).then(|| UpdatePolicy::of(view, service)).flatten()
+    else {
+        return next_at(now);
+    };
+    if !view.nodes().any(|node| global::could_host(view, service, node)) {
+        if policy.action == UpdateFailureAction::Continue {
+            let unowed = || (!proof::is_owed(view, service)).then_some(Next::Complete);
+            return withdraw(view, service, &policy, now)
+                .or_else(unowed)
+                .unwrap_or_else(|| next_at(now));
+        } else if remaining(view, service).next().is_some() {
+            return Next::Halt(format!("because {}", no_node(view, service)), policy.action);
+        }
+    }
+    let next = next_at(now);
+    match next {
+        Next::Complete => withdraw(view, service, &policy, now).unwrap_or(next),
+        Next::Wait(UpdateWait { until: Some(at), .. }) if matches!(next_at(at), Next::Complete) => {
+            let later = withdraw(view, service, &policy, at);
+            later.filter(|later| matches!(later, Next::Wait(_))).unwrap_or(next)
+        }
+        _ => next,
+    }
+}
+
+/// The clause for a spec that suits no node.
+pub(super) fn no_node(view: &View, service: &Service) -> String {
+    let mut needs = service.spec.task.placement.constraints.clone();
+    let settings = view.service_settings(service);
+    needs.extend(settings.devices.iter().map(|device| format!("serial port {}", device.source)));
+    format!("no node matches its placement ({})", needs.join(", "))
+}
+
+/// The step that empties the next slots, or waits for that. `None` if none is left.
+fn withdraw(view: &View, service: &Service, policy: &UpdatePolicy, now: Time) -> Option<Next> {
+    let mut due = remaining(view, service).filter(|task| !disconnect::stays(view, task)).peekable();
+    due.peek()?;
+    let started_at = service.update_status.as_ref()?.started_at;
+    let excluded = view.nodes().filter(|node| !global::suits(view, service, node));
+    let stopped = excluded.filter_map(|node| view.newest_in(service.id, Slot::Node(node.id)));
+    let stopped = stopped.filter(|task| {
+        !task.is_wanted()
+            && restart::fate(task) == Fate::Moved
+            && task.meta.updated_at >= started_at
+    });
+    let ends = stopped.map(|task| match restart::may_run(view, task) {
+        true => task.meta.updated_at.after(STOP_WAIT_MAX).after(policy.delay),
+        false => task.meta.updated_at.after(policy.delay),
+    });
+    let mut in_flight = Vec::from_iter(ends.filter(|end| *end > now));
+    in_flight.sort_unstable();
+    Some(match in_flight.len().checked_sub(policy.parallelism) {
+        Some(nth) => {
+            Next::Wait(UpdateWait { reason: UpdateReason::Delay, until: Some(in_flight[nth]) })
+        }
+        None => {
+            let room = (policy.parallelism - in_flight.len()).min(STEP_SLOTS_MAX);
+            Next::Withdraw(due.take(room).map(|task| task.slot).collect())
+        }
+    })
+}

@@ -1,0 +1,287 @@
+//! The revisions of a stack: what was shipped, when and by whom.
+//!
+//! A revision is the set of a stack's [specs](content), and its ID is a hash of them. The history
+//! has one immutable record for each time that the stack got another revision. Revisions share the
+//! records of their specs.
+//!
+//! | event | the history |
+//! |---|---|
+//! | a user's write changes the content | gains an entry in the same request |
+//! | a service rolls back by itself, or a request is cut short | shows the result, which the next write stores |
+//! | the stack is older than feature level 8 | is [derived](released) from its services, until the next write stores it |
+//! | it has more entries than the swarm's limit | loses the oldest, except the last that has each live version |
+//! | the stack's last service is removed | is removed |
+
+mod built;
+mod content;
+mod difference;
+mod released;
+mod rollback;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use skep_api::{Provenance, Record, STACK_LABEL, Service, ServiceSpec, Time, UpdateState};
+
+pub(crate) use self::built::BuiltImage;
+pub use self::built::{admit_build, keep_own_build};
+pub(crate) use self::content::RevisionSpec;
+pub use self::difference::Difference;
+pub use self::released::Pruned;
+use crate::change::{Change, ENTRY_BYTES_MAX, Key, Object};
+use crate::live::live_versions;
+use crate::routes::retention::applied;
+use crate::store::View;
+
+/// The feature level from which revisions are stored.
+pub const LEVEL: u32 = 8;
+/// The hexadecimal digits of a revision's ID.
+const ID_DIGITS: usize = 12;
+/// A record must fit into a Raft entry. No rollback can return to a larger spec.
+const RECORD_BYTES_MAX: usize = ENTRY_BYTES_MAX / 3 * 2;
+
+/// One entry of a history, stored under `STACK/SEQUENCE`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StackRevision {
+    /// The same for all entries with the same content.
+    pub id: String,
+    /// The digest of each service's spec, by name.
+    services: BTreeMap<String, String>,
+    /// When the stack got it.
+    pub at: Time,
+    /// The name of the credential; empty if no user is known to have written it.
+    pub author: String,
+    /// The commit and the message.
+    pub provenance: Provenance,
+    /// Whether a service's failure action undid a part of the entry before.
+    pub is_automatic_rollback: bool,
+}
+
+impl Record for StackRevision {
+    const KIND: &'static str = "revision";
+}
+
+/// The revisions of one stack.
+#[derive(Debug)]
+pub struct History<'a> {
+    view: &'a View,
+    stack: &'a str,
+    /// By sequence number.
+    entries: BTreeMap<u64, StackRevision>,
+    /// The specs that were read from services, by digest, each with its service's owner.
+    specs: BTreeMap<String, (RevisionSpec, String)>,
+}
+
+impl<'a> History<'a> {
+    /// The history of `stack`. `pruned` is called only if none is stored.
+    pub fn of(view: &'a View, stack: &'a str, pruned: &dyn Fn(&str) -> Pruned) -> Self {
+        let entries = stored(view, stack).map(|(number, it)| (number, it.clone())).collect();
+        let mut history = Self { view, stack, entries, specs: BTreeMap::new() };
+        if history.entries.is_empty() {
+            released::derive(&mut history, &pruned(stack));
+        }
+        let last = members(view, stack).max_by_key(|service| released::changed_at(service));
+        if let Some(last) = last
+            && let Some(entry) = history.push_current(view, released::changed_at(last))
+        {
+            entry.is_automatic_rollback = has_rolled_back(last);
+        }
+        history
+    }
+
+    /// The entries, newest first. The first is the stack as it is.
+    pub fn entries(&self) -> impl Iterator<Item = &StackRevision> {
+        self.entries.values().rev()
+    }
+
+    /// The spec that a service has in `revision`, without secrets' versions and without a login.
+    pub fn spec(&self, revision: &StackRevision, service: &str) -> Option<&ServiceSpec> {
+        Some(&self.content(revision.services.get(service)?)?.spec)
+    }
+
+    fn content(&self, digest: &str) -> Option<&RevisionSpec> {
+        self.specs.get(digest).map(|it| &it.0).or_else(|| self.view.get(&self.key(digest)))
+    }
+
+    fn key(&self, name: impl std::fmt::Display) -> String {
+        format!("{}/{name}", self.stack)
+    }
+
+    fn push_current(&mut self, view: &View, at: Time) -> Option<&mut StackRevision> {
+        let specs = members(view, self.stack).map(|service| (service, &*service.spec));
+        self.push(view, specs.collect(), at)
+    }
+
+    /// Appends an entry, unless the newest has that content.
+    fn push(
+        &mut self,
+        view: &View,
+        specs: Vec<(&Service, &ServiceSpec)>,
+        at: Time,
+    ) -> Option<&mut StackRevision> {
+        let mut services = BTreeMap::new();
+        for (service, spec) in specs {
+            let content = RevisionSpec::new(view, spec);
+            let digest = content.digest();
+            services.insert(spec.name.clone(), digest.clone());
+            self.specs.insert(digest, (content, service.meta.stack.clone()));
+        }
+        let last = self.entries.last_key_value();
+        if last.is_some_and(|(_, last)| last.services == services) {
+            return None;
+        }
+        let number = last.map_or(0, |(number, _)| number + 1);
+        let id = content::hash(&services)[..ID_DIGITS].to_owned();
+        let (author, provenance, is_automatic_rollback) = Default::default();
+        let entry = StackRevision { id, services, at, author, provenance, is_automatic_rollback };
+        Some(self.entries.entry(number).or_insert(entry))
+    }
+
+    /// Drops the entries that are not kept in the state `after`.
+    fn trim(&mut self, after: &View) {
+        let limit = after.swarm_settings().revisions_kept();
+        if members(after, self.stack).next().is_none() {
+            self.entries.clear();
+        }
+        if self.entries.len() <= limit {
+            return;
+        }
+        let mut kept = BTreeSet::from_iter(self.entries.keys().rev().take(limit).copied());
+        for service in members(after, self.stack) {
+            for version in live_versions(after, service).into_iter().skip(1) {
+                let digest = RevisionSpec::new(after, version.spec).digest();
+                let last = self.entries.iter().rfind(|(_, it)| it.has(service, &digest));
+                kept.extend(last.map(|(number, _)| *number));
+            }
+        }
+        self.entries.retain(|number, _| kept.contains(number));
+    }
+
+    /// The changes that store this history. No cut between them leaves an entry without its specs.
+    fn changes(&self) -> Vec<Change> {
+        let Self { view, stack, .. } = *self;
+        let used = self.entries.values().flat_map(|it| it.services.values()).map(String::as_str);
+        let (used, mut changes) = (BTreeSet::from_iter(used), Vec::new());
+        for (digest, (content, owner)) in &self.specs {
+            let key = self.key(digest);
+            if used.contains(digest.as_str()) && view.get(&key) != Some(content) {
+                changes.push(view.put_record(&key, owner, content));
+            }
+        }
+        for (number, entry) in &self.entries {
+            if view.get::<StackRevision>(&self.key(number)).is_none() {
+                changes.push(view.put_record(&self.key(number), stack, entry));
+            }
+        }
+        changes.retain(|it| record_of(it).is_some_and(|it| it.spec.data.len() <= RECORD_BYTES_MAX));
+        for (number, _) in stored(view, stack).filter(|it| !self.entries.contains_key(&it.0)) {
+            changes.extend(view.remove_record::<StackRevision>(&self.key(number)));
+        }
+        for (key, _) in view.all::<RevisionSpec>() {
+            if name_in(key, stack).is_some_and(|digest| !used.contains(digest)) {
+                changes.extend(view.remove_record::<RevisionSpec>(key));
+            }
+        }
+        changes
+    }
+}
+
+impl StackRevision {
+    fn has(&self, service: &Service, digest: &str) -> bool {
+        self.services.get(&service.spec.name).is_some_and(|own| own == digest)
+    }
+}
+
+/// The records to write after `changes`, a request of `author`, for each stack that they change.
+pub fn record(
+    view: &View,
+    changes: &[Change],
+    (author, provenance, now): (&str, &Provenance, Time),
+    pruned: &dyn Fn(&str) -> Pruned,
+) -> Vec<Change> {
+    let written = changes.iter().flat_map(|change| match change {
+        Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) => {
+            [Some(it), view.service(it.id)]
+        }
+        Change::Remove(Key::Service(id)) => [view.service(*id), None],
+        _ => [None; 2],
+    });
+    let stacks = written.flatten().filter_map(|service| service.spec.labels.get(STACK_LABEL));
+    let stacks = BTreeSet::from_iter(stacks);
+    if stacks.is_empty() || view.level() < LEVEL {
+        return Vec::new();
+    }
+    let (after, mut records) = (applied(view, changes), Vec::new());
+    for stack in stacks {
+        let mut history = History::of(view, stack, pruned);
+        if let Some(entry) = history.push_current(&after, now) {
+            (entry.author, entry.provenance) = (author.to_owned(), provenance.clone());
+        }
+        history.trim(&after);
+        records.extend(history.changes());
+    }
+    records
+}
+
+/// Whether `change` writes a part of a history. Two such requests for one stack would conflict.
+pub fn is_recording(change: &Change) -> bool {
+    matches!(change, Change::Create(it) | Change::Update(it)
+        if it.is_record::<StackRevision>() || it.is_record::<RevisionSpec>())
+}
+
+impl View {
+    /// The ID of the newest stored revision in which `service` has `spec`.
+    #[doc(hidden)]
+    pub fn revision_of(&self, service: &Service, spec: &ServiceSpec) -> Option<&str> {
+        let all = stored(self, service.spec.labels.get(STACK_LABEL)?);
+        let digest = RevisionSpec::new(self, spec).digest();
+        let (_, newest) = all.filter(|(_, it)| it.has(service, &digest)).max_by_key(|it| it.0)?;
+        Some(&newest.id)
+    }
+
+    /// The specs of all stored revisions, each with its stack.
+    pub(crate) fn revision_specs(&self) -> impl Iterator<Item = (&String, &ServiceSpec)> {
+        let all = self.all::<RevisionSpec>();
+        all.filter_map(|(_, it)| Some((it.spec.labels.get(STACK_LABEL)?, &it.spec)))
+    }
+
+    /// Their images.
+    pub(crate) fn revision_images(&self) -> impl Iterator<Item = (skep_api::Digest, &String)> {
+        self.revision_specs().filter_map(|(stack, spec)| {
+            Some((crate::pinned_digest(&spec.task.component.image)?, stack))
+        })
+    }
+}
+
+/// The services of a stack, without its running commands.
+fn members<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a Service> {
+    view.stack_services(stack).filter(|service| !crate::is_command_job(&service.spec))
+}
+
+fn stored<'a>(view: &'a View, stack: &str) -> impl Iterator<Item = (u64, &'a StackRevision)> {
+    let all = view.all::<StackRevision>();
+    all.filter_map(move |(key, entry)| Some((name_in(key, stack)?.parse().ok()?, entry)))
+}
+
+/// The last part of a key of `stack`, whose own name may have a slash.
+fn name_in<'a>(key: &'a str, stack: &str) -> Option<&'a str> {
+    key.strip_prefix(stack)?.strip_prefix('/').filter(|name| !name.contains('/'))
+}
+
+fn record_of(change: &Change) -> Option<&skep_api::Config> {
+    match change {
+        Change::Create(Object::Config(it)) | Change::Update(Object::Config(it)) => Some(it),
+        _ => None,
+    }
+}
+
+/// Whether the last change of the spec was a failure action, which leaves no previous spec.
+fn has_rolled_back(service: &Service) -> bool {
+    use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
+    let state = service.update_status.as_ref().map(|status| status.state);
+    service.previous.is_none()
+        && matches!(state, Some(RollbackStarted | RollbackPaused | RollbackCompleted))
+}

@@ -1,0 +1,47 @@
+//! Gives the earlier releases that nodes keep the secrets that they have missed: in a deploy that also
+//! changed the release, or in an update while their node was offline.
+
+use std::collections::BTreeSet;
+
+use skep_api::{Id, Service, SpecVersion};
+
+use crate::admit::version::are_versions;
+use crate::change::{Change, Key};
+use crate::live::live_versions;
+use crate::live::rotation::{self, Replacement};
+use crate::owned_slot::release;
+use crate::rollout;
+use crate::store::View;
+
+/// The rotation that brings those releases up to the service's last complete version.
+pub(crate) fn renew(view: &View, service: Id<Service>) -> Option<Change> {
+    let service = view.service(service).filter(|it| may_miss(view, it))?;
+    let (mut versions, mut replacements) = (BTreeSet::new(), Vec::new());
+    for version in live_versions(view, service).iter().filter_map(|it| it.number) {
+        let missed = missed_secrets(view, service, version);
+        versions.extend(missed.first().map(|_| version.0));
+        replacements.extend(missed);
+    }
+    rotation::record(view, service, versions, &replacements)
+}
+
+/// A rollback's record names the rejected version, whose secrets must not spread.
+fn may_miss(view: &View, service: &Service) -> bool {
+    !service.spec.task.component.secrets.is_empty()
+        && !rollout::is_rolling_back(service)
+        && super::may_lag(view, service)
+}
+
+fn missed_secrets(view: &View, service: &Service, version: SpecVersion) -> Vec<Replacement> {
+    let kept = view.spec(service.id, version).filter(|it| !release::is_same(it, &service.spec));
+    let complete = rollout::previous_spec(view, service).unwrap_or(&service.spec);
+    let created = |id| view.secret(id).map(|secret| secret.meta.created_at);
+    let missed = kept.into_iter().flat_map(|it| &it.task.component.secrets).filter_map(|old| {
+        let new = complete.task.component.secrets.iter().find(|new| {
+            created(new.id) > created(old.id)
+                && are_versions(view, Key::Secret(old.id), Key::Secret(new.id))
+        })?;
+        Replacement::new(Key::Secret(old.id), Key::Secret(new.id), &new.name)
+    });
+    missed.collect()
+}

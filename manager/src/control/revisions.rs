@@ -1,0 +1,226 @@
+//! The `Revisions` service.
+
+use skep_api::{Error, ErrorKind, IdGen, Provenance, Reference, Result, ServiceSpec, excerpt};
+use skep_manager_core::revision::{self, Difference, History, Pruned, StackRevision};
+use skep_manager_core::{Action, Change, Object, Prune, View, pinned_digest};
+use skep_wire::pb;
+use tonic::Request;
+use tonic::metadata::MetadataMap;
+
+use super::image::Found;
+use super::write::{action, effects};
+use super::{Control, Inner, pruned};
+use crate::images::fetch_unnamed;
+use crate::response::{RpcResult, answer};
+
+/// The differences that are listed for one revision, and the characters of each value. A hundred
+/// revisions then fit into a response.
+const DIFFERENCES_MAX: usize = 100;
+const VALUE_CHARS_MAX: usize = 300;
+
+/// The actions of a rollback, and its warnings.
+type Outcome = (Vec<Action>, Vec<String>);
+
+#[skep_async_impl::async_impl]
+impl pb::revisions_server::Revisions for Control {
+    async fn list_revisions(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::ListRevisionsResponse> {
+        let control = self.current_for_caller(request.extensions(), "ListRevisions").await?;
+        answer(Ok(Box::pin(control.0.list_revisions(&request.get_ref().name)).await))
+    }
+
+    async fn restore_revision(
+        &self,
+        request: Request<pb::RestoreRevisionRequest>,
+    ) -> RpcResult<pb::RestoreRevisionResponse> {
+        let control = self.current_for_caller(request.extensions(), "RollbackStack").await?;
+        answer(Box::pin(control.0.restore_revision(request.get_ref())).await)
+    }
+
+    async fn record_build(
+        &self,
+        request: Request<pb::RecordBuildRequest>,
+    ) -> RpcResult<pb::RecordBuildResponse> {
+        let control = self.current_for_caller(request.extensions(), "RecordBuild").await?;
+        answer(control.0.record_build(request.get_ref()).await)
+    }
+}
+
+impl Inner {
+    /// Deploys a stack, with the provenance in the call's `metadata`.
+    pub(super) async fn deploy_from(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::DeployStackRequest,
+        expires: Option<&str>,
+    ) -> Result<pb::DeployStackResponse> {
+        let sent: Provenance = skep_wire::records_of(metadata)?.get()?.unwrap_or_default();
+        let provenance = Provenance::new(sent.commit, sent.message)?;
+        Box::pin(Self { provenance, ..self.clone() }.deploy(request, expires)).await
+    }
+
+    /// The records of the revisions that `changes` create.
+    pub(super) fn new_revisions(&self, view: &View, changes: &[Change]) -> Vec<Change> {
+        let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
+        revision::record(view, changes, origin, &pruned_in(view))
+    }
+
+    async fn list_revisions(&self, stack: &str) -> pb::ListRevisionsResponse {
+        let view = self.view();
+        let history = History::of(&view, stack, &pruned_in(&view));
+        let entries = Vec::from_iter(history.entries());
+        let mut response = pb::ListRevisionsResponse::default();
+        response.is_stored = view.level() >= revision::LEVEL;
+        for (index, entry) in entries.iter().enumerate() {
+            let mut row = row(&history, entry, entries.get(index + 1).copied());
+            row.at_ns = view.date_of_past(entry.at).as_nanos();
+            if let Err(error) = self.try_rollback(stack, &entry.id, Prune::Keep).await {
+                row.refusal = error.message;
+            }
+            response.revisions.push(row);
+        }
+        response
+    }
+
+    async fn restore_revision(
+        &self,
+        request: &pb::RestoreRevisionRequest,
+    ) -> Result<pb::RestoreRevisionResponse> {
+        let (view, stack) = (self.view(), &request.stack);
+        self.expect_own_stack(stack)?;
+        let history = History::of(&view, stack, &pruned_in(&view));
+        let StackRevision { id, provenance, .. } = history.find(&request.revision)?;
+        let prune = if request.prune { Prune::Remove } else { Prune::Keep };
+        let (changes, mut outcome) = self.try_rollback(stack, id, prune).await?;
+        let queues = self.check_subscriptions(&view, &changes).await;
+        self.group.check_proposal(changes.clone())?;
+        let found = self.check_restored_images(changes).await?;
+        if let Some((image, error)) = &found.lost {
+            return Err(missing_image(image, &format!("cannot be downloaded: {}", error.message)));
+        }
+        if !request.dry_run {
+            let provenance =
+                Provenance::new(provenance.commit.clone(), format!("Roll back to {id}"))?;
+            let writer = Self { provenance, ..self.clone() };
+            outcome =
+                writer.write(|view, ids| self.admit_rollback(view, stack, id, prune, ids)).await?;
+        }
+        let mut response = pb::RestoreRevisionResponse::default();
+        response.id.clone_from(id);
+        response.actions = outcome.0.iter().map(action).collect();
+        response.warnings = outcome.1.into_iter().chain(queues).chain(found.warnings).collect();
+        Ok(response)
+    }
+
+    /// Runs those checks of a rollback that need no registry.
+    async fn try_rollback(
+        &self,
+        stack: &str,
+        id: &str,
+        prune: Prune,
+    ) -> Result<(Vec<Change>, Outcome)> {
+        let admit = |view: &View, ids: &mut IdGen| self.admit_rollback(view, stack, id, prune, ids);
+        let (changes, outcome) = self.admitted(&admit)?;
+        for change in &changes {
+            if let Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) =
+                change
+                && self.lacks_image(&it.spec).await
+            {
+                return Err(missing_image(&it.spec.task.component.image, "is not in the swarm"));
+            }
+        }
+        Ok((changes, outcome))
+    }
+
+    /// Whether the image of `spec` has no registry, and no manager has it.
+    pub(super) async fn lacks_image(&self, spec: &ServiceSpec) -> bool {
+        let image = &spec.task.component.image;
+        if Reference::parse(&self.store.qualified(image)).is_some_and(|it| it.host.is_some()) {
+            return false;
+        }
+        match pinned_digest(image) {
+            Some(digest) if self.store.holds(&digest) => false,
+            Some(digest) => !Box::pin(fetch_unnamed(&self.group, &self.store, digest)).await,
+            None => self.view().pinned_if_loaded(image).is_none(),
+        }
+    }
+
+    fn admit_rollback(
+        &self,
+        view: &View,
+        stack: &str,
+        id: &str,
+        prune: Prune,
+        ids: &mut IdGen,
+    ) -> Result<(Vec<Change>, Outcome)> {
+        let history = History::of(view, stack, &pruned_in(view));
+        let (mut changes, actions, mut notes) =
+            history.admit_rollback(history.find(id)?, prune, ids)?;
+        Found::default().complete(view, &*self.images, ids, &mut changes)?;
+        pruned::record(&self.view(), stack, &mut changes);
+        notes.extend(effects(view, &changes));
+        Ok((changes, (actions, notes)))
+    }
+
+    async fn record_build(
+        &self,
+        pb::RecordBuildRequest { stack, name, digest, .. }: &pb::RecordBuildRequest,
+    ) -> Result<pb::RecordBuildResponse> {
+        if !stack.is_empty() {
+            self.expect_own_stack(stack)?;
+        }
+        let invalid = |_| Error::invalid(format!("`{}` is not a digest", excerpt(digest)));
+        let (image, scope) = ((&**name, digest.parse().map_err(invalid)?), self.stack.as_deref());
+        let mut response = pb::RecordBuildResponse::default();
+        response.pinned =
+            self.write(|view, _| Ok(revision::admit_build(view, scope, stack, image))).await?;
+        Ok(response)
+    }
+}
+
+/// A damaged record costs the revisions that it is part of, and must not block a write.
+fn pruned_in(view: &View) -> impl Fn(&str) -> Pruned {
+    move |stack| {
+        let listed = pruned::list(view, stack);
+        listed
+            .inspect_err(|error| tracing::warn!(%error, stack, "incomplete history"))
+            .unwrap_or_default()
+    }
+}
+
+fn missing_image(image: &str, why: &str) -> Error {
+    Error::new(ErrorKind::FailedPrecondition, format!("image {image} {why}"))
+        .hint("nothing was rolled back; choose another revision, or build and deploy its commit")
+}
+
+fn row(
+    history: &History<'_>,
+    entry: &StackRevision,
+    before: Option<&StackRevision>,
+) -> pb::StackRevision {
+    let mut row = pb::StackRevision::default();
+    let StackRevision { id, author, provenance, is_automatic_rollback, .. } = entry.clone();
+    (row.id, row.author, row.commit) = (id, author, provenance.commit);
+    row.message = match is_automatic_rollback {
+        true => "Automatic rollback".to_owned(),
+        false => provenance.message,
+    };
+    row.changed = entry.changed_since(before).into_iter().cloned().collect();
+    let differences = history.differences(before, entry);
+    row.differences_omitted = differences.len().saturating_sub(DIFFERENCES_MAX) as u64;
+    row.differences = differences.into_iter().take(DIFFERENCES_MAX).map(difference).collect();
+    row
+}
+
+fn difference(found: Difference) -> pb::RevisionDifference {
+    let cut = |text: String| match text.char_indices().nth(VALUE_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    };
+    let mut shown = pb::RevisionDifference::default();
+    (shown.service, shown.setting) = (found.service, cut(found.setting));
+    (shown.before, shown.after) = (found.before.map(cut), found.after.map(cut));
+    shown
+}
