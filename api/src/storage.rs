@@ -29,6 +29,10 @@ pub struct StorageGrant {
     /// For the restore of a volume: whether its present files are deleted first.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replaces_files: bool,
+    /// For that restore: whether those files must be backed up before.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub saves_files: bool,
     /// Whether a stack-scoped credential chose the task's volumes, so that none may belong to a stack
     /// with an overlapping name.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -1,6 +1,7 @@
 //! Finds, downloads and decrypts backups, through the leader or straight from the target.
 
 mod fallback;
+mod lineage;
 mod manifest;
 mod order;
 mod time;
@@ -23,7 +24,7 @@ use skep_wire::{from_status, pb};
 use tokio::runtime::Handle;
 
 pub(crate) use self::fallback::{OLDER_TRIED_MAX, with_usable};
-pub(crate) use self::time::{time, with_age};
+pub(crate) use self::time::{span_seconds, time, with_age};
 use crate::args::BackupTarget;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -214,6 +215,7 @@ impl Source {
             let oldest = self.snapshots().filter(|(_, it)| it.subject == subject).last();
             not_found(&format!("store {name}"), oldest.map(|(_, it)| it.time))
         })?;
+        self.check_choice((set, snapshot), StoreIdentity::split_name(name).1, at)?;
         let (logs, gap) = self.log_chain(set, snapshot).await?;
         let names = std::iter::once(snapshot.name(set)).chain(logs);
         Ok(Objects {
@@ -300,12 +302,13 @@ impl Source {
         if hosts.len() > 1 && node.is_none() {
             let hosts = Vec::from_iter(hosts).join(", ");
             return Err(CliError::new(format!("volume {name} has backups from {hosts}"))
-                .hint("choose one with `--node`, or in `skep restore volume` as NAME@HOST"));
+                .hint("name one as NAME@HOST, or with `--node` in `skep backup export-volume`"));
         }
         let timely = self.until(at).filter(|it| copies.contains(it));
         let newest = timely.max_by_key(|it| self.position(*it));
         let oldest = copies.iter().map(|(_, it)| it.time).min();
-        newest.ok_or_else(|| not_found(&format!("volume {name}"), oldest))
+        let found = newest.ok_or_else(|| not_found(&format!("volume {name}"), oldest))?;
+        self.check_choice(found, node, at).map(|()| found)
     }
 
     /// The names of the objects with the blobs of a set.

@@ -41,6 +41,16 @@ pub(crate) enum Backups {
         /// The file that `skep backup keygen` wrote
         #[arg(long, value_name = "FILE")]
         key_file: PathBuf,
+        /// Keep running, and repeat the check after this time, such as `1d`
+        #[arg(long, value_name = "DURATION")]
+        every: Option<String>,
+    },
+    /// Keep the present data of a store or volume whose backups have branched
+    ///
+    /// The data from before the branch is deleted after one more retention period.
+    Accept {
+        /// The store or volume, with `@NODE` for that of one node
+        name: String,
     },
     /// Save the backup of a volume as a tar archive, for `skep volume import`
     #[command(name = "export-volume")]
@@ -83,7 +93,7 @@ pub(crate) struct BackupEnable {
     /// The secret with the bucket's credentials, as `ACCESS_KEY:SECRET_KEY`
     #[arg(long, value_name = "NAME")]
     pub(crate) secret: Option<String>,
-    /// How far back a restore must be possible (default 168h, or the current value)
+    /// How far back a restore must be possible, such as `30d` (default 7d, or the current value)
     #[arg(long, value_name = "DURATION")]
     pub(crate) retention: Option<String>,
     /// Time between two backups of the state and of volumes (default 1h, or the current value)

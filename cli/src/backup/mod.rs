@@ -1,5 +1,6 @@
 //! `skep backup`: continuous backups. The secret key is used here, and never sent to a daemon.
 
+pub(crate) mod lineage;
 mod list;
 mod rebuild;
 pub(crate) mod restore;
@@ -16,7 +17,7 @@ use skep_backup::{PublicKey, SecretKey};
 use skep_wire::pb;
 
 use crate::args::{BackupEnable, BackupExportVolume, Backups};
-use crate::backup_source::{Source, in_file, is_key, read_text, time};
+use crate::backup_source::{Source, in_file, is_key, read_text, span_seconds, time};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
@@ -36,7 +37,13 @@ pub(crate) async fn run(client: &Client, verb: Backups) -> CliResult<()> {
         }
         Backups::Status { format } => status::show(client, format.as_deref()).await,
         Backups::Ls(args) => Box::pin(list::run(client, &args)).await,
-        Backups::Verify { key_file } => Box::pin(verify::run(client, &key_file)).await,
+        Backups::Verify { key_file, every } => match seconds("--every", every.as_deref())? {
+            Some(secs) => {
+                Box::pin(verify::repeat(client, &key_file, Duration::from_secs(secs))).await
+            }
+            None => Box::pin(verify::run(client, &key_file)).await,
+        },
+        Backups::Accept { name } => lineage::accept(client, &name).await,
         Backups::ExportVolume(args) => export_volume(client, *args).await,
         Backups::Restore(args) => Box::pin(rebuild::run(client, &args)).await,
         Backups::Drill(args) => rebuild::drill::run(client, &args).await,
@@ -99,7 +106,11 @@ async fn enable(client: &Client, args: BackupEnable) -> CliResult<()> {
 
 fn seconds(flag: &str, text: Option<&str>) -> CliResult<Option<u64>> {
     let Some(text) = text else { return Ok(None) };
-    let value = duration(flag, text)?;
+    let value = match span_seconds(text) {
+        Some(secs) => Duration::from_secs(secs),
+        None => duration(flag, text)
+            .map_err(|it| it.hint("write a duration such as 90s, 12h or 30d"))?,
+    };
     if value < Duration::from_secs(1) || value.subsec_nanos() != 0 {
         return Err(CliError::flag(flag, text, &"it must be whole seconds, and at least 1s"));
     }

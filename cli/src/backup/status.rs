@@ -11,8 +11,14 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 
-const COLUMNS: &[Column] =
-    &[("Kind", "KIND"), ("Name", "NAME"), ("Node", "NODE"), ("Age", "AGE"), ("Status", "STATUS")];
+const COLUMNS: &[Column] = &[
+    ("Kind", "KIND"),
+    ("Name", "NAME"),
+    ("Node", "NODE"),
+    ("Age", "AGE"),
+    ("Proven", "LAST PROVEN"),
+    ("Status", "STATUS"),
+];
 const FURTHER: &[Column] = &[("AgeSeconds", "AGE SECONDS"), ("AsOf", "AS OF"), ("Error", "ERROR")];
 /// The time between two looks at the status.
 const POLL: Duration = Duration::from_millis(250);
@@ -41,18 +47,31 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
         tune(client, pb::BackupTuning::default()).await?;
         out::line("")?;
     }
+    let lineage = super::lineage::items(client).await?;
     let rows = status.items.iter().map(|item| {
+        let own = lineage.iter().find(|it| {
+            (&it.kind, &it.name) == (&item.kind, &item.name)
+                && (it.node_name.is_empty() || it.node_name == item.node_name)
+        });
+        let fault = own.map(|it| it.fault.as_str()).filter(|it| !it.is_empty());
+        let proven = own.map_or("-".to_owned(), |it| {
+            it.proven_ns.map_or("never".to_owned(), |ns| crate::ago::ago(Time::from_nanos(ns)))
+        });
         let age = item.as_of_ns.map(|_| format_duration(Duration::from_secs(item.age_secs)));
         let as_of = item.as_of_ns.map(|ns| Time::from_nanos(ns).to_string());
         let reason =
             if item.error.is_empty() { String::new() } else { format!(": {}", item.error) };
-        let shown =
-            format!("{}{}", word(item), if format.is_none() { reason.as_str() } else { "" });
+        let shown = format!(
+            "{}{}",
+            fault.unwrap_or(word(item)),
+            if format.is_none() { reason.as_str() } else { "" }
+        );
         row([
             ("Kind", item.kind.as_str().into()),
             ("Name", item.name.as_str().into()),
             ("Node", item.node_name.as_str().into()),
             ("Age", age.unwrap_or_else(|| "-".to_owned()).into()),
+            ("Proven", proven.into()),
             ("Status", shown.into()),
             ("AgeSeconds", item.age_secs.into()),
             ("AsOf", as_of.unwrap_or_default().into()),
@@ -63,11 +82,17 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
     list.print(format, false)?;
     let overdue = status.items.iter().filter(|item| item.age_secs > item.age_limit_secs).count();
     match (status.error.as_str(), overdue) {
-        ("", 0) => Ok(()),
+        ("", 0) => check_faults(&lineage),
         ("", 1) => Err(CliError::new("1 backup is overdue")),
         ("", _) => Err(CliError::new(format!("{overdue} backups are overdue"))),
         (error, _) => Err(CliError::new(error)),
     }
+}
+
+fn check_faults(lineage: &[pb::LineageItem]) -> CliResult<()> {
+    let Some(item) = lineage.iter().find(|it| !it.fault.is_empty()) else { return Ok(()) };
+    Err(CliError::new(format!("{} {} has the status {}", item.kind, item.name, item.fault))
+        .hint("follow the warnings above; `skep backup verify` shows why a backup is unusable"))
 }
 
 fn word(item: &pb::BackupItem) -> &'static str {

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::Path;
+use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 use skep_api::{Digest, ErrorKind};
 use skep_backup::StateImage;
-use skep_backup::layout::Subject;
+use skep_backup::layout::{Snapshot, Subject};
 
 use crate::backup_source::{Source, not_found, read_key};
 use crate::client::Client;
@@ -16,8 +17,20 @@ use crate::store::temporary_directory;
 use crate::transfer::blocking;
 use crate::{node_api, out};
 
+/// Checks again after each `pause`, whatever the outcome. The status shows it.
+pub(super) async fn repeat(client: &Client, key_file: &Path, pause: Duration) -> CliResult<()> {
+    read_key(key_file)?;
+    loop {
+        if let Err(error) = Box::pin(run(client, key_file)).await {
+            out::note(&format!("warning: {error}"));
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
 pub(super) async fn run(client: &Client, key_file: &Path) -> CliResult<()> {
-    let source = Source::with_key(client, read_key(key_file)?).await?;
+    let mut source = Source::with_key(client, read_key(key_file)?).await?;
+    source.ignore_branches();
     let found = source.find(&Subject::State, None);
     let (set, state) = found.ok_or_else(|| not_found("the swarm's state", None))?;
     let read = source.stacks(state.name(set)).await;
@@ -52,13 +65,19 @@ pub(super) async fn run(client: &Client, key_file: &Path) -> CliResult<()> {
         let name = image.names.first().cloned().unwrap_or_else(|| image.digest.to_string());
         report(format!("image {name}"), check_image(&source, &blobs, image).await)?;
     }
+    let mut proofs = BTreeMap::from([(state.name(set), true)]);
     for name in &header.stores {
-        report(format!("store {name}"), Box::pin(check_store(&source, name)).await)?;
+        let checked = Box::pin(check_store(&source, name)).await;
+        proofs.extend(proof(&source, source.find(&Subject::Store(name.clone()), None), &checked));
+        report(format!("store {name}"), checked)?;
     }
     for (name, node) in &header.volumes {
         let checked = check_volume(&source, name, &node.to_string()).await;
+        let found = source.find_volume(name, Some(&node.to_string()), None).ok();
+        proofs.extend(proof(&source, found, &checked));
         report(format!("volume {name} of node {node}"), checked)?;
     }
+    super::lineage::record_proofs(client, proofs).await;
     match (failures, unchecked) {
         (0, 0) => Ok(()),
         (0, _) => Err(CliError::new(format!("{unchecked} of the backups could not be checked"))
@@ -70,6 +89,17 @@ pub(super) async fn run(client: &Client, key_file: &Path) -> CliResult<()> {
              snapshot or blob out of the target and repeat that",
         )),
     }
+}
+
+/// What a check says about a snapshot. An interrupted one says nothing.
+fn proof(
+    source: &Source,
+    found: Option<(&str, &Snapshot)>,
+    checked: &CliResult<()>,
+) -> Option<(String, bool)> {
+    let (set, snapshot) =
+        found.filter(|_| checked.is_ok() || !source.interruption.has_occurred())?;
+    Some((snapshot.name(set), checked.is_ok()))
 }
 
 async fn check_image(

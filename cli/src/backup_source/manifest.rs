@@ -45,6 +45,7 @@ impl Source {
                     }
                 }
             }
+            self.add_branches(&set).await?;
             self.sets.push((set, catalog));
         }
         Ok(())

@@ -37,7 +37,7 @@ fn parse(text: &str, now: Time, zone: &TimeZone) -> Option<Time> {
         return Some(now);
     }
     if let Some(span) = text.strip_suffix(" ago") {
-        let nanos = seconds(span)?.checked_mul(1_000_000_000)?;
+        let nanos = span_seconds(span)?.checked_mul(1_000_000_000)?;
         return now.as_nanos().checked_sub(nanos).map(Time::from_nanos);
     }
     let instant = match text.strip_suffix("utc") {
@@ -65,7 +65,7 @@ fn in_zone(text: &str, now: Time, zone: &TimeZone) -> Option<Timestamp> {
 }
 
 /// The length of `1 hour 30 minutes`, `an hour` or `90m`.
-fn seconds(span: &str) -> Option<u64> {
+pub(crate) fn span_seconds(span: &str) -> Option<u64> {
     let span = match span.split_once(' ') {
         Some(("a" | "an", unit)) => format!("1{unit}"),
         _ => span.to_owned(),

@@ -9,6 +9,7 @@
 //! | it has snapshots with an intact successor | delete the oldest, with its logs |
 //! | otherwise, the logs of a store outweigh its snapshot | replace them with a new snapshot |
 //! | even without those logs | delete the last backups of removed data, oldest first |
+//! | even without those | delete the snapshots that their lineage holds, oldest first |
 //! | otherwise | none: the newest backup of existing data is always kept |
 
 use std::collections::BTreeMap;
@@ -68,7 +69,15 @@ impl Thinning {
             let Some(&budget) = budgets.get(owner) else { continue };
             let mut used: u64 = all.iter().map(|it| it.entry.bytes + it.entry.log_bytes).sum();
             drop_reserved(&mut all, budget / 2, horizon);
-            all.sort_by_key(|it| (!it.is_replaced, it.is_removed, it.snapshot.ordinal));
+            let is_held = |it: &Snapshot| policy.held_of(&it.subject).contains(&it.ordinal);
+            all.sort_by_key(|it| {
+                (
+                    it.is_replaced && is_held(it.snapshot),
+                    !it.is_replaced,
+                    it.is_removed,
+                    it.snapshot.ordinal,
+                )
+            });
             for Backup { snapshot, entry, is_replaced, is_removed } in all {
                 if used > budget && (is_replaced || is_removed) {
                     used -= entry.bytes + entry.log_bytes;
@@ -162,6 +171,14 @@ mod tests {
             let script = format!("gone0:1:2:8 gone1:1:2:2 gone2:1:2:2 a:1:2:2 a:1:{newest}:0");
             check(&script, delete, &[]);
         }
+    }
+
+    #[test]
+    fn a_held_backup_outlasts_later_ones() {
+        let (catalog, mut manifest) = uploads("a:1:9:0 a:1:5:0 a:1:5:0 a:1:5:0");
+        let held = [(Subject::Store("a".into()), vec![2])].into();
+        let policy = Policy { held, ..Policy::default() };
+        assert_eq!(ordinals(&plan(&catalog, &mut manifest, &policy).delete), [3]);
     }
 
     #[test]

@@ -8,7 +8,9 @@
 //! SET/snapshots/state/ORDINAL.TIME                       the swarm's state
 //! SET/snapshots/store/NAME/ORDINAL.TIME.OWNER.NODE.ID    the start of a store's generation
 //! SET/snapshots/volume/NAME/HOST/ORDINAL.TIME.OWNER.NODE a volume, as a tar archive
+//! SET/snapshots/volume/NAME/HOST/...NODE.BASE            its changes since the snapshot BASE
 //! SET/logs/ORDINAL.TIME.OWNER.NODE.ID/SEQUENCE.TIME      the later writes of that generation
+//! SET/branches/...                                       empty; see `lineage`
 //! SET/blobs/DIGEST.OWNER                                 a blob of an image
 //! SET/unused/DIGEST.ORDINAL                              empty; no state from ORDINAL on needs the blob
 //! ```
@@ -58,6 +60,9 @@ pub struct Snapshot {
     pub store: Option<Id<StoreRecord>>,
     /// The host name of a volume's node.
     pub host: String,
+    /// The ordinal of the snapshot whose chain has the rest of a volume.
+    #[doc(hidden)]
+    pub base: Option<u64>,
 }
 
 /// The name of a blob.
@@ -77,7 +82,16 @@ impl Snapshot {
             Subject::Volume(_, node) => Some(*node),
             Subject::State | Subject::Store(_) => None,
         };
-        Self { subject, ordinal, time, owner: None, node, store: None, host: String::new() }
+        Self {
+            subject,
+            ordinal,
+            time,
+            owner: None,
+            node,
+            store: None,
+            host: String::new(),
+            base: None,
+        }
     }
 
     /// The last part of its name, which also names its logs.
@@ -88,6 +102,7 @@ impl Snapshot {
         }
         parts.extend(self.node.map(|node| node.to_string()));
         parts.extend(self.store.map(|store| store.to_string()));
+        parts.extend(self.base.map(|base| base.to_string()));
         parts.join(".")
     }
 
@@ -116,7 +131,8 @@ impl Snapshot {
                 store: Some(id.parse().ok()?),
                 ..Self::new(Subject::Store(unescape(store)?), ordinal, time)
             },
-            (["volume", volume, host], [owner, node]) => Self {
+            (["volume", volume, host], [owner, node, base @ ..]) => Self {
+                base: base.first().and_then(|base| base.parse().ok()),
                 owner: read_owner(owner)?,
                 host: unescape(host)?,
                 ..Self::new(Subject::Volume(unescape(volume)?, node.parse().ok()?), ordinal, time)
@@ -153,6 +169,13 @@ pub fn is_set(name: &str) -> bool {
 /// Whether `name` has the form of a store's generation.
 pub fn is_generation(name: &str) -> bool {
     Snapshot::parse("set", &format!("{}store/name/{name}", snapshots("set"))).is_some()
+}
+
+/// Whether a volume's snapshot of this generation has a base.
+#[doc(hidden)]
+pub fn is_incremental(generation: &str) -> bool {
+    let name = format!("{}volume/name/host/{generation}", snapshots("set"));
+    Snapshot::parse("set", &name).is_some_and(|snapshot| snapshot.base.is_some())
 }
 
 /// The name of the object that marks a set.

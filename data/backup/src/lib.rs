@@ -6,10 +6,12 @@
 //! | `layout` | the names of objects |
 //! | `catalog` | the snapshots of a set, in order |
 //! | `manifest` | what a set should contain; pure |
+//! | `lineage` | the branches and proofs of a set; pure |
 //! | `budget` | which backups exceed a tenant's budget; pure |
 //! | `state` | the content of a state object |
 //! | `retention` | which objects have expired; pure |
 //! | `intent` | whether a restore may replace a volume; pure |
+//! | `volume` | full and incremental snapshots of volumes |
 //! | `target` | a bucket or a directory |
 //!
 //! It knows nothing of the swarm's state, or of what is inside the objects of a store.
@@ -19,10 +21,14 @@ mod catalog;
 mod intent;
 mod key;
 pub mod layout;
+#[doc(hidden)]
+pub mod lineage;
 mod manifest;
 pub mod retention;
 mod state;
 mod target;
+#[doc(hidden)]
+pub mod volume;
 
 pub use budget::Thinning;
 pub use catalog::Catalog;

@@ -28,6 +28,9 @@ pub struct Manifest {
     pub marked: Time,
     /// The objects, by name.
     pub objects: BTreeMap<String, ManifestEntry>,
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "crate::lineage::is_default")]
+    pub lineage: crate::lineage::SetLineage,
 }
 
 /// A snapshot with its logs, or a blob.
@@ -51,9 +54,20 @@ pub struct ManifestEntry {
     pub recorded: LogSummary,
     /// A volume's salted digest, and when its node last found the same.
     pub content: Option<(Digest, Time)>,
+    /// The files of a volume that it lacks, or that changed while they were read.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_zero")]
+    pub flaws: u64,
+    /// Whether a restore made it, of the files that it replaced.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_undo: bool,
     /// The ordinal of a tenant's next snapshot, which its budget may have deleted since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_by: Option<u64>,
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "crate::lineage::is_default")]
+    pub lineage: crate::lineage::Provenance,
 }
 
 /// Consecutive logs, in constant space: a generation can have 86,400.
@@ -232,6 +246,10 @@ impl Checksum {
         digest.copy_from_slice(self.1.finish().as_ref());
         (self.0, Digest(digest))
     }
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 #[cfg(test)]

@@ -9,19 +9,20 @@
 //! | object | expired if |
 //! |---|---|
 //! | a snapshot or an unneeded blob of a removed tenant | always |
-//! | the newest snapshot of a subject | never |
+//! | the newest snapshot of a subject, or one that its lineage holds | never |
 //! | a snapshot of a store or volume | its successor began before the horizon |
 //! | ... whose newest came from a node that was removed, and may be forged | the newest is before the horizon, and it is not the oldest |
 //! | a state | it is before the horizon, or its neighbours are within one interval |
 //! | a blob | no remaining state needs it |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::{Digest, Time};
 
 use crate::Catalog;
 use crate::layout::{Blob, Owner, Snapshot, Subject};
+use crate::lineage::is_expired;
 
 /// The newest states are kept however close together they are, to undo recent changes.
 const RECENT_STATES: usize = 10;
@@ -40,6 +41,8 @@ pub struct Policy {
     pub tenants: BTreeSet<String>,
     /// The subjects whose newest snapshot is not trusted to replace the earlier ones.
     pub distrusted: BTreeSet<Subject>,
+    /// The ordinals that are kept whatever their age.
+    pub(crate) held: BTreeMap<Subject, Vec<u64>>,
 }
 
 /// What to do about blobs, after a state was uploaded.
@@ -69,7 +72,10 @@ impl Policy {
                 true => &kept[1..],
                 false => &kept[..],
             };
-            let replaced = candidates.windows(2).filter(|two| two[1].ordinal <= horizon);
+            let held = self.held_of(&newest.subject);
+            let replaced = candidates
+                .windows(2)
+                .filter(|two| is_expired(two[0].ordinal, two[1].ordinal, horizon, held));
             expired.extend(replaced.map(|two| two[0]));
         }
         expired
@@ -146,6 +152,7 @@ mod tests {
             interval: Duration::from_secs(HOUR),
             tenants: ["ann".to_owned()].into(),
             distrusted: [Subject::Store("stolen".into())].into(),
+            held: BTreeMap::new(),
         }
     }
 

@@ -10,18 +10,21 @@
 //! | [`fence`] | each node, and the group's leader | when a moving store is withheld, reported and served again |
 //! | [`copies`] | the leader, and the group's members | which copies could take over, and which nodes are needed |
 //! | [`member`] | each node | what becomes of its copy of the group |
+//! | `lineage` | the leader, and clients | whether a backup continues its predecessor, is kept, and may be restored |
 //!
 //! Nodes link this crate too, so it does not know the managers' state. `skep-manager-core` supplies
 //! the observations and turns decisions into changes. It also keeps the rules that read much of that
 //! state: those for nodes' reports and for rebuilds.
 //!
-//! The simulator runs all of them under faults (`sim --only data`). It checks that a store has one
+//! The simulator runs all of them under faults (`sim --only data`, and `backups`). It checks that a store has one
 //! writer, loses no acknowledged write, and never starts empty while its data exists.
 
 pub mod conversion;
 pub mod copies;
 pub mod fence;
 mod inventory;
+#[doc(hidden)]
+pub mod lineage;
 pub mod member;
 pub mod membership;
 pub mod placement;

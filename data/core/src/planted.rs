@@ -18,6 +18,12 @@ pub enum DataBug {
     RacesWithGroup,
     /// After a restore, a first use does not wait for the nodes' reports.
     SkipsSurvey,
+    /// A disk that went back within a generation continues its backup.
+    #[doc(hidden)]
+    IgnoresLogs,
+    /// Retention deletes the last backup before a branch.
+    #[doc(hidden)]
+    ExpiresPredecessor,
 }
 
 thread_local! {

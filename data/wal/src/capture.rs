@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::follower::Follower;
 use crate::page_set::PageSet;
-use crate::source::{FileMark, Source};
+use crate::source::{FileMark, PageCheck, Source};
 use crate::{Segment, StoreFile, StoreFiles};
 
 /// Reads a store for any number of followers, while SQLite writes it.
@@ -103,6 +103,18 @@ impl Capture {
         self.last_id += 1;
         self.followers.insert(FollowerId(self.last_id), Follower::new(changed));
         Ok(Some(FollowerId(self.last_id)))
+    }
+
+    /// Checks every page that is read from a database file from now on.
+    #[doc(hidden)]
+    pub fn check_pages(&mut self, check: PageCheck) {
+        self.sources.iter_mut().for_each(|source| source.check = Some(check));
+    }
+
+    /// The first page that has failed that check for a follower. Its last segment may have it.
+    #[doc(hidden)]
+    pub fn damage(&self, id: FollowerId) -> Option<(StoreFile, u32)> {
+        self.followers.get(&id)?.damage
     }
 
     /// Removes a follower.

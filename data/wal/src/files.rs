@@ -71,6 +71,10 @@ impl StoreFiles {
         Self { directory: directory.into(), databases: Default::default() }
     }
 
+    pub(crate) fn path(&self, file: StoreFile) -> PathBuf {
+        self.directory.join(file.name())
+    }
+
     pub(crate) fn stamp(&self, file: StoreFile) -> io::Result<Stamp> {
         let found = self.directory.join(file.name()).symlink_metadata();
         found.map(|found| Stamp::of(&found)).map_err(|error| explain(file, error))

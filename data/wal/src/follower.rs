@@ -26,6 +26,8 @@ pub(crate) struct Follower {
     next: (StoreFile, u32),
     /// The state at its last commit.
     pub(crate) reached: Option<Progress>,
+    /// The first damaged page that was read for it.
+    pub(crate) damage: Option<(StoreFile, u32)>,
 }
 
 struct Round {
@@ -37,7 +39,7 @@ struct Round {
 
 impl Follower {
     pub(crate) fn new(changed: [PageSet; 2]) -> Self {
-        Self { changed, round: None, next: (StoreFile::KeyValue, 1), reached: None }
+        Self { changed, round: None, next: (StoreFile::KeyValue, 1), reached: None, damage: None }
     }
 
     pub(crate) fn is_in_round(&self) -> bool {
@@ -56,7 +58,7 @@ impl Follower {
         transaction: &Transaction,
     ) -> io::Result<()> {
         if let Some(round) = &mut self.round
-            && !round.save(files, (file, source, log), transaction)?
+            && !round.save(files, (file, source, log), transaction, &mut self.damage)?
             && let Some(abandoned) = self.round.take()
         {
             for (changed, remaining) in self.changed.iter_mut().zip(abandoned.remaining) {
@@ -92,6 +94,7 @@ impl Follower {
         let remaining = &mut round.remaining[file.index()];
         let pages = Vec::from_iter(remaining.starting_at(first).take(DATA_BYTES_MAX / page_size));
         let mut data = source.read(files, &pages)?;
+        self.damage = self.damage.or(source.first_damaged(files, &pages, &data)?);
         for (page, buffer) in pages.iter().zip(data.chunks_exact_mut(page_size)) {
             remaining.remove(*page);
             self.next = (file, page + 1);
@@ -127,6 +130,7 @@ impl Round {
         files: &StoreFiles,
         (file, source, log): (StoreFile, &Source, &Log),
         transaction: &Transaction,
+        damage: &mut Option<(StoreFile, u32)>,
     ) -> io::Result<bool> {
         let remaining = &self.remaining[file.index()];
         if remaining.starting_at(transaction.file_pages + 1).next().is_some() {
@@ -142,6 +146,7 @@ impl Round {
                 return Ok(false);
             }
             source.read_from(files, Some(log), &[page], &mut old)?;
+            *damage = damage.or(source.first_damaged(files, &[page], &old)?);
             self.saved.insert((file, page), old);
         }
         Ok(true)

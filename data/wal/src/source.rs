@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ use crate::files::{Stamp, missing, read_at};
 use crate::log::{Cursor, Log, Transaction, damaged};
 use crate::page_set::PageSet;
 use crate::seal::Seal;
-use crate::segment::check_size;
+use crate::segment::{check_size, number_at};
 use crate::{StoreFile, StoreFiles, invalid};
 
 /// The frames after which a checkpoint is due: SQLite's default.
@@ -27,7 +28,12 @@ const LOCK_PAGE_BYTES_MAX: u64 = 65536;
 /// A log restarts at most once between two checkpoints, so the second attempt to read it succeeds.
 const ATTEMPTS_MAX: usize = 3;
 
+/// Returns the first damaged one of the pages that were read from the database file at a path.
+#[doc(hidden)]
+pub type PageCheck = fn(&Path, &[(u32, &[u8])]) -> io::Result<Option<u32>>;
+
 pub(crate) struct Source {
+    pub(crate) check: Option<PageCheck>,
     file: StoreFile,
     inode: u64,
     /// The file with the log's seal.
@@ -98,6 +104,7 @@ impl Source {
         let pages = stamp.bytes.div_ceil(page_size.into());
         check_size(page_size, pages)?;
         Ok(Self {
+            check: None,
             file,
             inode: stamp.inode,
             sums: files.sums(file)?,
@@ -183,6 +190,27 @@ impl Source {
             read_at(database, buffer, u64::from(page - 1) * u64::from(self.page_size))?;
         }
         Ok(())
+    }
+
+    /// The first damaged one of the pages that were just read. The log has its own checksums.
+    pub(crate) fn first_damaged(
+        &self,
+        files: &StoreFiles,
+        pages: &[u32],
+        data: &[u8],
+    ) -> io::Result<Option<(StoreFile, u32)>> {
+        let Some(check) = self.check else { return Ok(None) };
+        let pages = pages.iter().copied().zip(data.chunks_exact(self.page_size as usize));
+        let pages = Vec::from_iter(pages.filter(|(page, _)| self.frame(*page).is_none()));
+        let damaged = match pages.first() {
+            None => None,
+            // The header states the length if its two change counters agree.
+            Some((1, it)) if it[24..28] == it[92..96] && number_at(it, 28) > self.pages => {
+                Some(self.pages + 1)
+            }
+            Some(_) => check(&files.path(self.file), &pages)?,
+        };
+        Ok(damaged.map(|page| (self.file, page)))
     }
 
     /// Fails if the pages that were read so far may not be those of the scanned transactions.

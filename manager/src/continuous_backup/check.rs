@@ -99,7 +99,29 @@ impl Session {
 
     /// Downloads the newest restore point, and compares its checksums.
     pub(super) async fn read_back(&self) -> Result<()> {
-        for (name, entry) in self.select_verifiable() {
+        self.compare_checksums(self.select_verifiable()).await
+    }
+
+    /// The same for each backup that would be the only one of its data without the `expired` ones.
+    pub(super) async fn read_back_survivors(
+        &self,
+        catalog: &Catalog,
+        expired: &[&Snapshot],
+    ) -> Result<()> {
+        let expired = BTreeSet::from_iter(expired.iter().map(|it| it.ordinal));
+        let survivors = Vec::from_iter(catalog.all().filter_map(|series| {
+            let ((newest, older), known) = (series.split_last()?, self.known.lock());
+            // A refused deletion is repeated at each sweep, and the download is not.
+            let is_due = !known.deleting.contains(&older.last()?.name(&self.set))
+                && older.iter().all(|it| expired.contains(&it.ordinal));
+            let entry = known.manifest.entry(newest).filter(|it| is_due && it.is_verifiable())?;
+            Some((newest.name(&self.set), entry.clone()))
+        }));
+        self.compare_checksums(survivors).await
+    }
+
+    async fn compare_checksums(&self, objects: Vec<(String, ManifestEntry)>) -> Result<()> {
+        for (name, entry) in objects {
             let is_intact = match Box::pin(self.is_intact(&name, &entry)).await {
                 Err(error) if error.kind == ErrorKind::NotFound => false,
                 outcome => outcome?,

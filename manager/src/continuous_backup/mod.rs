@@ -6,6 +6,7 @@
 //! | `uploads` | what nodes upload and report |
 //! | `state` | uploads of the swarm's state and images |
 //! | `check` | comparing the manifest with the target |
+//! | `lineage` | branches, and the results of restore checks |
 //! | `objects` | storing the manifest; deleting objects |
 //! | `rewrite` | keeping needed objects from lifecycle rules |
 //! | `sweep` | regular checks, retention and the tenants' budgets |
@@ -22,6 +23,7 @@
 
 mod check;
 mod coverage;
+mod lineage;
 mod objects;
 mod peers;
 mod rewrite;

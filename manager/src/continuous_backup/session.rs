@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::check::has_remains;
 use super::coverage::Coverage;
+use super::lineage::Declared;
 use super::objects::load_manifest;
 use super::uploads::Slots;
 use crate::storage::blocking;
@@ -59,6 +60,7 @@ pub(super) struct Known {
     /// Recent losses of history, oldest first.
     pub(super) warnings: Vec<(Instant, String)>,
     pub(super) coverage: Coverage,
+    pub(super) declared: Declared,
     /// The snapshots that were stored since the last listing began, which it may lack.
     pub(super) added: Vec<Snapshot>,
     pub(super) stores: BTreeMap<Id<StoreRecord>, StoreProgress>,
@@ -198,6 +200,7 @@ impl Session {
             budgets_due: Notify::new(),
         };
         Box::pin(session.compare()).await?;
+        session.load_marks().await?;
         Ok(session)
     }
 
@@ -213,6 +216,10 @@ impl Session {
     pub(super) fn add(&self, snapshot: Snapshot, sum: (u64, Digest), request: Time) {
         let mut known = self.known.lock();
         known.manifest.record(snapshot.name(&self.set), sum, snapshot.time);
+        let declared = known.declared.pending.remove(&(snapshot.subject.clone(), snapshot.node));
+        if let Some(entry) = known.manifest.objects.get_mut(&snapshot.name(&self.set)) {
+            entry.lineage = declared.unwrap_or_default();
+        }
         // A check may have listed it before its checksum was known.
         known.renewing.retain(|_, ordinal| *ordinal != snapshot.ordinal);
         known.coverage.confirm(&snapshot, request);

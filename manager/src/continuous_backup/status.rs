@@ -139,6 +139,7 @@ impl Backups {
             Some(Ok(session)) => {
                 let known = session.known.lock();
                 status.items = items(&view, settings, &known, now, dates);
+                status.warnings.extend(super::lineage::warnings(&view, &known, &session.set));
                 let missing = known.missing_images.iter();
                 status.warnings.extend(missing.map(|image| {
                     format!("image {image} is not backed up, because no manager has it")

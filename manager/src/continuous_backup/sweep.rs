@@ -114,7 +114,8 @@ impl Backups {
                 !live.contains(&it.subject) && it.node.is_some_and(|node| view.node(node).is_some())
             };
             let known = &mut *session.known.lock();
-            let (catalog, policy) = (&known.catalog, self.policy(&known.catalog)?);
+            let (catalog, mut policy) = (&known.catalog, self.policy(&known.catalog)?);
+            policy.hold(&session.set, catalog, &known.manifest);
             let plan = Thinning::plan(catalog, &mut known.manifest, &policy, &budgets, is_removed);
             known.renewing.extend(plan.renew.into_iter().map(|it| (it.subject, it.ordinal)));
             plan.delete
@@ -150,8 +151,11 @@ impl Backups {
         let catalog = Box::pin(session.compare()).await?;
         let generations = generations?;
         self.group.read().await?;
-        let policy = self.policy(&catalog)?;
+        let marks = Box::pin(session.sweep_marks()).await;
+        let mut policy = self.policy(&catalog)?;
+        policy.hold(set, &catalog, &session.known.lock().manifest);
         let mut expired = policy.expired(&catalog);
+        Box::pin(session.read_back_survivors(&catalog, &expired)).await?;
         // A damaged backup replaces none.
         expired.retain(|it| {
             it.owner.as_ref().is_some_and(|tenant| !policy.tenants.contains(tenant))
@@ -163,7 +167,7 @@ impl Backups {
         let logs = delete_orphaned_logs(target, set, generations, &catalog).await;
         self.forget_removed(session);
         let earlier = Box::pin(self.sweep_earlier_sets(session, &catalog)).await;
-        let incomplete = target.delete_incomplete(set).await;
+        let incomplete = target.delete_incomplete(set).await.and(marks);
         // The status shows these failures, and the next sweep tries again.
         let _ = session.note(Activity::Retention, deleted.and(logs).and(incomplete).and(earlier));
         session.budgets_due.notify_one();

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use skep_api::{Digest, ErrorKind, Id, Time};
 use skep_backup::layout::{self, Blob, Snapshot, Subject};
+use skep_backup::lineage::{Cause, Fork};
 use skep_backup::retention::Policy;
 use skep_backup::{Location, SecretKey, Target};
 use skep_manager_core::backup::BackupSettings;
@@ -74,6 +75,37 @@ async fn an_emptied_bucket_makes_everything_due_and_removed_data_is_forgotten() 
     assert_eq!(saved_names(&session).await, [state]);
     session.save_changed_manifest().await.unwrap();
     assert!(root.path().join("s/manifests/000000000001").exists());
+}
+
+#[tokio::test]
+async fn a_branch_outlives_its_object_or_the_manifest_but_not_its_predecessor() {
+    let root = tempfile::tempdir().unwrap();
+    let first = open(root.path(), "s").await;
+    let name = upload(&first, store(), day(0)).await;
+    let mark =
+        Fork::new(Snapshot::parse("s", &name).unwrap(), &store()).opening("s", Cause::Reverted);
+    first.mark(mark.clone()).await.unwrap();
+    open(root.path(), "s").await.save_manifest().await.unwrap();
+    fs::remove_file(root.path().join(&mark)).unwrap();
+    let third = open(root.path(), "s").await;
+    third.sweep_marks().await.unwrap();
+    assert!(root.path().join(&mark).exists());
+    third.delete(vec![name]).await.unwrap();
+    third.sweep_marks().await.unwrap();
+    assert!(!root.path().join(&mark).exists());
+}
+
+#[tokio::test]
+async fn a_backup_is_read_before_it_becomes_the_only_one() {
+    let root = tempfile::tempdir().unwrap();
+    let session = open(root.path(), "s").await;
+    upload(&session, store(), day(0)).await;
+    fs::write(root.path().join(upload(&session, store(), day(1)).await), "date").unwrap();
+    let catalog = session.compare().await.unwrap();
+    session.read_back_survivors(&catalog, &[]).await.unwrap();
+    assert!(session.newest(&store()).is_some());
+    session.read_back_survivors(&catalog, &[&catalog.series(&store())[0]]).await.unwrap();
+    assert_eq!(session.newest(&store()), None);
 }
 
 #[tokio::test]

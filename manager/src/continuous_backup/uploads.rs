@@ -170,6 +170,10 @@ impl Backups {
                 header.sequence - 1,
             )?
         };
+        // Only the last log can be repeated. An earlier one is from a clone or a reverted machine.
+        if header.sequence < session.known.lock().manifest.position(&snapshot) {
+            return Err(Error::not_found("the generation has later logs than this node knows"));
+        }
         let date = if header.generation.is_empty() { snapshot.time } else { date };
         Ok(Accepted { session, node, header, snapshot, date, request: settings.requested, slots })
     }
@@ -364,7 +368,7 @@ fn target_outcome(session: &Session, outcome: Result<()>) -> Result<()> {
 }
 
 /// The ID, name and owner of a store that `node` holds.
-fn held_store(
+pub(super) fn held_store(
     session: &Session,
     view: &View,
     node: Id<Node>,
@@ -438,7 +442,7 @@ async fn next(messages: &mut Streaming<pb::BackupUpload>) -> Result<pb::BackupUp
 }
 
 /// A node's text goes to a terminal.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     let letters = text.chars().take(ERROR_CHARS_MAX);
     letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }

@@ -31,7 +31,7 @@ pub(crate) struct BackupService {
 }
 
 impl BackupService {
-    async fn called(
+    pub(super) async fn called(
         &self,
         caller: &http::Extensions,
         call: &str,

@@ -11,6 +11,7 @@
 //! [`run_device`] cuts a device's link and power at each step of a restart or an update.
 //!
 //! [`run_data`] is a world of its own, in which stores move between nodes while clients write.
+//! [`run_backups`] is another, with one store's uploads and retention on a disk that fails.
 //!
 //! All managers share one store, with one leader per epoch; Raft itself is not simulated. Sandboxes
 //! are fakes. Everything else is production code: `manager/core` decides, admits and assigns, and
@@ -20,6 +21,7 @@
 //! the same to the byte.
 
 mod agent;
+mod backups;
 mod chance;
 mod clients;
 mod converge;
@@ -42,6 +44,7 @@ mod worker;
 mod world;
 mod write;
 
+pub use backups::run_backups;
 pub use data::run_data;
 pub use invariants::Violation;
 #[cfg(feature = "planted-bugs")]

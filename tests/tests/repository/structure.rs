@@ -15,7 +15,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("skep-durable", &[]),
     ("skep-async-impl", &[]),
     ("skep-wal", &["skep-api", "skep-durable"]),
-    ("skep-backup", &["skep-api", "skep-durable", "skep-images"]),
+    ("skep-backup", &["skep-api", "skep-data-core", "skep-durable", "skep-images"]),
     ("skep-raft", &["skep-api", "skep-wire"]),
     ("skep-replication", &["skep-api", "skep-durable", "skep-raft", "skep-wal", "skep-wire"]),
     ("skep-wire", &["skep-api"]),

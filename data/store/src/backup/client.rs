@@ -10,6 +10,7 @@ use skep_api::{BackupPlan, Error, ErrorKind, Id, Result, StoreRecord, Time};
 use skep_backup::{Encryptor, PublicKey};
 use skep_wire::pb::backup_broker_client::BackupBrokerClient;
 use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
+use skep_wire::pb::backup_lineage_client::BackupLineageClient;
 use skep_wire::{from_status, pb};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
@@ -35,6 +36,7 @@ pub(crate) struct BackupClient(pub(super) Arc<Shared>);
 pub(super) struct Shared {
     pub(super) leader: BackupBrokerClient<Channel>,
     pub(super) coverage: BackupCoverageClient<Channel>,
+    pub(super) lineage: BackupLineageClient<Channel>,
     pub(super) plan: watch::Sender<Option<BackupPlan>>,
     pub(super) void: watch::Sender<BTreeSet<Generation>>,
     pub(super) progress: Mutex<BTreeMap<Id<StoreRecord>, StoreProgress>>,
@@ -73,6 +75,7 @@ pub(crate) struct StoreProgress {
 pub(crate) struct Upload {
     encryptor: Box<Encryptor>,
     call: Box<Call>,
+    generation: String,
     time: Time,
 }
 
@@ -88,6 +91,7 @@ impl BackupClient {
         Self(Arc::new(Shared {
             leader: BackupBrokerClient::new(managers.clone()),
             coverage: BackupCoverageClient::new(managers.clone()),
+            lineage: BackupLineageClient::new(managers.clone()),
             plan: watch::Sender::new(None),
             void: watch::Sender::new(BTreeSet::new()),
             progress: Mutex::default(),
@@ -191,8 +195,9 @@ impl BackupClient {
             let responses = leader.upload_backup(ReceiverStream::new(queued)).await;
             let responses = Mutex::new(responses.map_err(|it| from_status(&it))?.into_inner());
             let mut call = Box::new(Call { messages, responses, _slot: slot });
-            let time = Time::from_nanos(response(&mut call.responses).await?.time_ns);
-            Ok(Upload { encryptor, call, time })
+            let pb::BackupUploaded { generation, time_ns } = response(&mut call.responses).await?;
+            let time = Time::from_nanos(time_ns);
+            Ok(Upload { encryptor, call, generation, time })
         };
         tokio::time::timeout(ACCEPT_TIME_MAX, Box::pin(accept)).await.map_err(|_| stalled())?
     }
@@ -219,6 +224,11 @@ impl StoreProgress {
 }
 
 impl Upload {
+    /// The generation that it begins or continues.
+    pub(super) fn generation(&self) -> &str {
+        &self.generation
+    }
+
     /// The leader's date for the object.
     pub(crate) fn time(&self) -> Time {
         self.time

@@ -163,6 +163,9 @@ impl Logs<'_> {
         is_saved: bool,
         snapshot_due: &Notify,
     ) -> Result<Infallible> {
+        if is_saved {
+            Box::pin(self.uploader.confirm_resumed(&position)).await?;
+        }
         // The mark in the position's file, if there is one.
         let mut saved = position.mark.filter(|_| is_saved);
         loop {
@@ -219,6 +222,7 @@ impl Logs<'_> {
     /// Uploads a log, however often it fails. Returns the leader's date.
     async fn send_log(&self, position: &mut Position, log: Log) -> Result<Time> {
         let header = position.header.next(object_id()?);
+        self.uploader.record_log(position, header.sequence).await?;
         let mut retry = Retry::new();
         // Each attempt must send the same bytes, so the first one's clock dates the commits.
         let mut clock = None;

@@ -10,6 +10,7 @@
 //! | the logs outgrow the snapshot or span a day, the leader's clock went back, or the machine rebooted | upload a snapshot, and go on with logs until it is complete |
 //! | a backup is requested | upload up to the last commit, and then report the request as covered |
 //! | an upload fails | repeat it. Changes wait in bounded memory, then merge into one round. |
+//! | a page is damaged | store no object with it, tell the leader, and go on with logs if possible |
 //! | the daemon restarts | continue the generation if the files tell what changed since |
 //!
 //! | module | job |
@@ -17,6 +18,7 @@
 //! | `uploader` | the generations of one store |
 //! | `logs` | the logs of one generation |
 //! | `position` | how far a generation is, and its file |
+//! | `lineage` | which backup the data on this disk contains |
 //! | `client` | encrypts objects and streams them to the leader |
 //! | `reporter` | tells the leader how current each store is, and follows its orders |
 //! | `volumes` | uploads and restores volumes |
@@ -24,6 +26,7 @@
 //! A node has the public key and nothing else: it cannot reach the target, or name an object.
 
 pub(crate) mod client;
+pub(crate) mod lineage;
 mod logs;
 mod position;
 mod reporter;

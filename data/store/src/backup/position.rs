@@ -4,8 +4,9 @@
 //! target has no later log, which a different log with the same number would contradict. Losing the
 //! file costs only a new snapshot, so writing it needs no sync.
 //!
-//! The exception is a machine that was reset to an earlier image of its disk. It cannot tell that
-//! from a reboot, so the first change after any reboot also begins a new generation.
+//! The exception is a machine that was reset to an earlier image of its disk. The leader notices
+//! that from the store's receipt. One of release 0.4.0 does not, so the first change after any
+//! reboot also begins a new generation.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{Error, Id, Result, StoreRecord, Time};
+use skep_backup::lineage::{Origin, Point, point};
 use skep_wal::{ObjectHeader, encode_commit_time};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::client::{StoreProgress, Upload};
+use super::lineage::{StoreReceipt, declare_store, on_disk};
 use super::position::{Position, boot_id, commit_time};
 use super::snapshot::Snapshot;
 use super::{Shared, logs};
@@ -23,12 +25,17 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
 /// A generation that ends sooner delays the next one, up to this long.
 const GENERATION_TIME_MIN: Duration = Duration::from_secs(60);
+/// Reading a damaged store again takes at most the time divided by this.
+const RECHECK_SHARE: u32 = 50;
 
 pub(super) struct Uploader {
     pub(super) shared: Arc<Shared>,
     pub(super) id: Id<StoreRecord>,
     set: String,
     progress: Mutex<StoreProgress>,
+    receipt: Arc<StoreReceipt>,
+    /// Why no snapshot can be uploaded.
+    damage: Mutex<Option<String>>,
 }
 
 /// A generation whose snapshot is uploaded, and the changes that follow it.
@@ -53,7 +60,9 @@ pub(super) struct Retry(Duration);
 
 impl Uploader {
     pub(super) fn new(shared: Arc<Shared>, id: Id<StoreRecord>, set: String) -> Self {
-        let uploader = Self { shared, id, set, progress: Mutex::default() };
+        let receipt = Arc::new(StoreReceipt::new(shared.home.directory(id)));
+        let (progress, damage) = Default::default();
+        let uploader = Self { shared, id, set, progress, receipt, damage };
         uploader.report(|progress| progress.pending_since = Some(Instant::now()));
         uploader
     }
@@ -86,6 +95,8 @@ impl Uploader {
     pub(super) fn report(&self, change: impl FnOnce(&mut StoreProgress)) {
         let mut progress = self.progress.lock();
         change(&mut progress);
+        // Logs can succeed although snapshots fail.
+        progress.error = self.damage.lock().clone().or(progress.error.take());
         self.shared.client.set_progress(self.id, progress.clone());
     }
 
@@ -142,14 +153,88 @@ impl Uploader {
     async fn begin_generation(&self) -> Box<Chain> {
         let mut retry = Retry::new();
         loop {
-            match self.upload_snapshot().await {
+            let began = Instant::now();
+            let is_recheck = self.damage.lock().is_some();
+            let error = match Box::pin(self.upload_snapshot()).await {
                 Ok(chain) => return chain,
-                Err(error) => self.back_off(&mut retry, &error).await,
+                Err(error) => error,
+            };
+            let damage = self.damage.lock().clone();
+            if damage.is_some() {
+                if is_recheck {
+                    retry.0 = retry.0.max(began.elapsed() * RECHECK_SHARE);
+                } else {
+                    tracing::error!(store = %self.id, damage, "a store cannot be backed up");
+                }
+                // The next attempt tells the leader again.
+                let _ =
+                    declare_store(&self.shared.client, self.id, Origin::Untracked, damage).await;
             }
+            self.back_off(&mut retry, &error).await;
         }
     }
 
+    /// Fails unless a generation from before a restart is still the store's whole history.
+    pub(super) async fn confirm_resumed(&self, position: &Position) -> Result<()> {
+        let sequence = position.header.sequence;
+        // Releases up to 0.4.0 left a position, and no receipt.
+        if self.origin().await?.0 == Origin::New {
+            self.record_log(position, sequence).await?;
+        }
+        let ((origin, _), mut retry) = (self.origin().await?, Retry::new());
+        loop {
+            match declare_store(&self.shared.client, self.id, origin, None).await {
+                Ok(verdict) if verdict.branches || verdict.sequence > sequence => {
+                    return Err(internal("the store's files do not continue its backup"));
+                }
+                Ok(_) => break,
+                Err(error) => self.back_off(&mut retry, &error).await,
+            }
+        }
+        self.report(|progress| progress.error = None);
+        Ok(())
+    }
+
+    /// Writes the receipt for a log that is about to be uploaded.
+    pub(super) async fn record_log(&self, position: &Position, sequence: u64) -> Result<()> {
+        let (receipt, point) = (self.receipt.clone(), point_of(&position.generation.0, sequence)?);
+        on_disk(move || {
+            receipt.record_log(point);
+            Ok(())
+        })
+        .await
+    }
+
+    async fn origin(&self) -> Result<(Origin, u64)> {
+        let receipt = self.receipt.clone();
+        on_disk(move || receipt.read()).await
+    }
+
+    /// Declares the origin of the next snapshot, and returns the store's resets.
+    async fn declare(&self) -> Result<u64> {
+        let (mut origin, resets) = self.origin().await?;
+        if let Origin::After(point) = &mut origin
+            && self.progress.lock().generation.is_some()
+        {
+            // This node's further logs can reach the leader first.
+            point.sequence = u64::MAX;
+        }
+        declare_store(&self.shared.client, self.id, origin, None).await.map(|_| resets)
+    }
+
+    /// Reads a store that was found damaged, so that no upload is begun in vain.
+    async fn recheck(&self) -> Result<()> {
+        if self.damage.lock().is_some() {
+            let mut follower = self.shared.home.follow(self.id).await.map_err(internal)?;
+            while !follower.next().await.map_err(internal)?.is_commit() {}
+            *self.damage.lock() = None;
+        }
+        Ok(())
+    }
+
     async fn upload_snapshot(&self) -> Result<Box<Chain>> {
+        Box::pin(self.recheck()).await?;
+        let resets = Box::pin(self.declare()).await?;
         let mut upload = self.shared.client.snapshot(self.id).await?;
         let (clock, began) = (LeaderClock::of(&upload), Instant::now());
         let request = self.shared.client.last_request();
@@ -165,7 +250,13 @@ impl Uploader {
             false => Snapshot::as_of_start(&mut follower),
         };
         loop {
-            let segment = snapshot.next().await.map_err(internal)?;
+            let segment = match snapshot.next().await {
+                Ok(segment) => segment,
+                Err(error) => {
+                    *self.damage.lock() = follower.damage().map(str::to_owned);
+                    return Err(internal(error));
+                }
+            };
             upload.write(segment.as_bytes()).await?;
             snapshot_bytes += segment.as_bytes().len() as u64;
             if segment.is_commit() {
@@ -176,6 +267,8 @@ impl Uploader {
         let started = commit_time(header.started, Time::ZERO);
         let committed = commit_time(clock.date_of(follower.committed_at()), started);
         upload.write(&encode_commit_time(committed)).await?;
+        let (receipt, point) = (self.receipt.clone(), point_of(upload.generation(), 0)?);
+        on_disk(move || receipt.record_snapshot(point, resets)).await?;
         let position = Position {
             generation: upload.finish().await?,
             set: self.set.clone(),
@@ -207,6 +300,10 @@ impl Retry {
     pub(super) fn new() -> Self {
         Self(RETRY_DELAY_MIN)
     }
+}
+
+fn point_of(generation: &str, sequence: u64) -> Result<Point> {
+    point(generation, sequence).ok_or_else(|| internal(format!("invalid generation {generation}")))
 }
 
 pub(super) fn object_id() -> Result<u64> {

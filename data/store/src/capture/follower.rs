@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use skep_runtime::StoreResult;
-use skep_wal::{Capture, FollowerId, Mark, Progress, Segment, StoreFiles};
+use skep_wal::{Capture, FollowerId, Mark, Progress, Segment, StoreFile, StoreFiles};
 use tokio::sync::watch;
 
 use super::tap::Subscription;
@@ -14,8 +14,8 @@ use super::{CheckpointGate, Source};
 use crate::call::failed;
 use crate::store::captured::CLOSED;
 
-/// A segment, if there is one, and the follower's progress with it.
-type Read = (Option<Segment>, Option<Progress>);
+/// A segment, if there is one, the follower's progress with it, and any damaged page.
+type Read = (Option<Segment>, Option<Progress>, Option<(StoreFile, u32)>);
 type Reading = Pin<Box<dyn Future<Output = StoreResult<Read>> + Send + Sync>>;
 
 /// Receives the pages of a store at its own pace. Cancelling a call loses no segment.
@@ -30,6 +30,9 @@ pub(crate) struct Follower {
     /// Whether the last read found nothing.
     is_drained: bool,
     progress: Option<Box<Progress>>,
+    /// What is wrong with a plain store's files, and whether that fails this follower.
+    damage: Option<String>,
+    is_checked: bool,
     /// Must approve each commit.
     commit_gate: Option<Arc<dyn CheckpointGate>>,
     /// The tap's gate, which lasts as long as this follower.
@@ -46,6 +49,7 @@ impl Follower {
     ) -> StoreResult<Option<Self>> {
         let tap = subscription.0.clone();
         let changes = tap.changes.subscribe();
+        let damage = tap.lost_log.map(|it| format!("{} has lost committed writes", it.log_name()));
         let subscription = subscription.clone();
         // Built on the store's thread, so that it is removed again if this call is cancelled.
         let added = tap.with(move |capture, files| {
@@ -57,6 +61,8 @@ impl Follower {
                 ready: None,
                 is_drained: false,
                 progress: capture.progress(id).map(Box::new),
+                damage,
+                is_checked: true,
                 commit_gate: None,
                 _checkpoint_gate: None,
             }))
@@ -68,6 +74,17 @@ impl Follower {
     pub(crate) fn gated(mut self, gate: Arc<dyn CheckpointGate>) -> Self {
         self.commit_gate = Some(gate);
         self
+    }
+
+    /// Also yields a plain store's damaged pages, so that an export can save what is left.
+    pub(crate) fn unchecked(mut self) -> Self {
+        self.is_checked = false;
+        self
+    }
+
+    /// The damage that has failed it, if any.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.damage.as_deref().filter(|_| self.is_checked)
     }
 
     /// What it reads.
@@ -94,11 +111,16 @@ impl Follower {
             let id = self.id;
             let read = self.subscription.0.clone().with(move |capture, files| {
                 let segment = capture.read(files, id)?;
-                Ok((segment, capture.progress(id)))
+                Ok((segment, capture.progress(id), capture.damage(id)))
             });
             self.reading = Some(Box::pin(read));
             self.finish_read().await?;
             self.is_drained = self.ready.is_none();
+        }
+        if let Some(damage) = self.damage() {
+            return Err(failed(format!(
+                "{damage} on the store's node; restore the store from a backup"
+            )));
         }
         if let Some((gate, segment)) = self.commit_gate.as_ref().zip(self.ready.as_ref()) {
             gate.check_pages(segment).await?;
@@ -149,7 +171,10 @@ impl Follower {
         let Some(reading) = &mut self.reading else { return Ok(()) };
         let read = reading.await;
         self.reading = None;
-        let (segment, progress) = read?;
+        let (segment, progress, damage) = read?;
+        if let Some((file, page)) = damage {
+            self.damage = Some(format!("page {page} of {} is damaged", file.name()));
+        }
         self.ready = segment;
         self.progress = progress.map(Box::new);
         Ok(())

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::CheckpointGate;
 use crate::call::failed;
-use crate::sqlite::Durability;
 use crate::sqlite::checkpoints::{Hold, LOG_BYTES_KEPT};
 use crate::sqlite::database::blocking;
+use crate::sqlite::{Durability, checksums};
 use crate::store::captured::{Activity, CLOSED, Observer};
 use crate::store::pause::Pause;
 use crate::store::{Store, tenant};
@@ -40,7 +40,11 @@ pub(super) struct Tap {
     /// Changes after new transactions, a checkpoint or the end.
     pub(super) changes: watch::Sender<()>,
     pub(super) gate: Mutex<Option<Weak<dyn CheckpointGate>>>,
-    hold: Mutex<Option<Hold>>,
+    hold: Mutex<Option<Arc<Hold>>>,
+    /// The store's resets when the tap was opened, if it has checksums.
+    resets: Option<u64>,
+    /// The database whose log lacked commits then.
+    pub(super) lost_log: Option<StoreFile>,
     /// Why it ended.
     error: OnceLock<StoreError>,
     ended: CancellationToken,
@@ -66,15 +70,26 @@ impl Tap {
         let context = store.context.clone();
         let capture = blocking(move || {
             context.checkpoints.wait();
-            Capture::open(&context.files()).map_err(failed)
+            let resets = checksums::resets(&context.directory).map_err(failed)?;
+            let mut capture = Capture::open(&context.files()).map_err(failed)?;
+            if resets.is_some() {
+                capture.check_pages(checksums::first_damaged);
+            }
+            Ok((
+                Mutex::new(capture),
+                resets,
+                checksums::lost_log(&context.directory).map_err(failed)?,
+            ))
         });
-        let capture = Mutex::new(capture.await?);
+        let (capture, resets, lost_log) = capture.await?;
         let tap = Arc::new(Self {
             store: store.clone(),
             capture,
             changes: watch::Sender::new(()),
             gate: Mutex::default(),
-            hold: Mutex::new(Some(hold)),
+            hold: Mutex::new(Some(Arc::new(hold))),
+            resets,
+            lost_log,
             error: OnceLock::new(),
             ended: CancellationToken::new(),
         });
@@ -109,9 +124,12 @@ impl Tap {
     {
         blocking(move || {
             let mut capture = self.capture.lock();
+            // Even if the tap ends meanwhile, no checkpoint may write a page that is getting its checksum.
+            let _hold = self.hold.lock().clone();
             self.check()?;
             let position = capture.position();
             let outcome = work(&mut capture, &self.store.context.files()).map_err(failed);
+            let outcome = self.check_resets().and(outcome);
             match &outcome {
                 Err(error) => self.end(error.clone()),
                 Ok(_) if capture.position() != position => self.changes.send_replace(()),
@@ -119,6 +137,15 @@ impl Tap {
             }
             self.check().and(outcome)
         })
+    }
+
+    /// After a reset, SQLite overwrites frames that were scanned. Blocks.
+    fn check_resets(&self) -> StoreResult<()> {
+        let directory = &self.store.context.directory;
+        if self.resets.is_some() && checksums::resets(directory).map_err(failed)? != self.resets {
+            return Err(failed("the store has lost writes, or was changed by another program"));
+        }
+        Ok(())
     }
 
     /// Scans a database while calls may write it, and runs its checkpoints.

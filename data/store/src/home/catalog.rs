@@ -19,6 +19,7 @@ use super::directory::{Root, encode_successor, new_id, remove_directory};
 use super::scratch::Scratch;
 use crate::call::failed;
 use crate::host::Volumes;
+use crate::sqlite::checksums::{self, CREATED, KNOWN_BYTES_MAX};
 use crate::sqlite::database::blocking;
 use crate::store::archive;
 
@@ -59,6 +60,7 @@ impl Catalog {
                 tracing::error!(store = %id, %error, "cannot take over a per-node store");
                 (id, root.read(id))
             });
+            checksums::create(&root.directory(id), 0);
             inventory.directories.insert(id, file);
         }
         Arc::new(Self {
@@ -98,6 +100,7 @@ impl Catalog {
             let mut file = IdentityFile::default();
             file.identity.tenant = tenant;
             catalog.root.protect(id, &file)?;
+            checksums::create(scratch.path(), KNOWN_BYTES_MAX);
             scratch.keep(&catalog.root.directory(id))?;
             let mut inventory = catalog.inventory.lock();
             inventory.directories.insert(id, file);
@@ -121,6 +124,11 @@ impl Catalog {
                 return Ok(());
             }
             archive::create(scratch.path()).map_err(|error| io::Error::other(error.to_string()))?;
+            checksums::create(scratch.path(), KNOWN_BYTES_MAX);
+            checksums::open(scratch.path())?
+                .iter()
+                .flatten()
+                .try_for_each(|it| it.set_note(CREATED))?;
             let file = IdentityFile { identity: grant.identity, ..IdentityFile::default() };
             catalog.root.write_in(scratch.path(), id, &file)?;
             scratch.keep(&catalog.root.directory(id))?;

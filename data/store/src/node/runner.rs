@@ -127,7 +127,7 @@ impl NodeStores {
         self.home.await_listing(id).await;
         let follow = self.replicas.follow_or(&self.home, id);
         let Some(successor) = successor else {
-            return send_round(&mut follow.await?, streams).await.map(drop);
+            return send_round(&mut follow.await?.unchecked(), streams).await.map(drop);
         };
         let sending = self.catalog.begin_sending(id)?;
         send_and_fence(&self.home, id, follow.await?, sending.fence(successor), streams).await

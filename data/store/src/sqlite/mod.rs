@@ -7,9 +7,10 @@
 //! | `checkpoints` | whether SQLite or a capture runs them |
 //! | `confine`, `pragmas` | what a guest's SQL may do |
 //! | `script`, `dump` | the statements of a script, and of the `sqlite3` shell's `.dump` |
-//! | `structure` | whether a file is damaged |
+//! | `checksums`, `structure` | whether a file is damaged |
 
 pub(crate) mod checkpoints;
+pub(crate) mod checksums;
 pub(crate) mod confine;
 pub(crate) mod connections;
 pub(crate) mod database;

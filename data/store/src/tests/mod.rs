@@ -4,6 +4,7 @@ mod archives;
 mod batches;
 mod capture;
 mod catalog;
+mod checksums;
 mod commands;
 mod large;
 mod reuse;

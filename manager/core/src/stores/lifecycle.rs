@@ -220,16 +220,23 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
     let stores = list(names.map(|name| name.display(view)).collect());
     let volumes = list(view.volumes_on(node).keys().cloned().collect());
     let host = host_name(view, node);
+    let is_up = view.node(node).is_some_and(|it| it.status.state == skep_api::NodeState::Ready);
     let stores = stores.map(|stores| {
+        let fix = match is_up {
+            true => "`skep store move` moves a shared one while the node is up",
+            false => "`skep restore store NAME` restores one that has a backup",
+        };
         format!(
             "only node {host} holds the data of these stores: {stores}; they are unavailable \
-             without it, and `skep store move` moves a shared one while the node is up"
+             without it, and {fix}"
         )
     });
     let volumes = volumes.map(|volumes| {
+        let export =
+            if is_up { "save one with `skep volume export` on that node, or " } else { "" };
         format!(
-            "only node {host} holds the data of these volumes: {volumes}; save one with \
-             `skep volume export` on that node"
+            "only node {host} holds the data of these volumes: {volumes}; {export}restore one that \
+             has a backup with `skep restore volume NAME@{node} --node NODE`"
         )
     });
     stores.into_iter().chain(replication::leaving_warning(view, node)).chain(volumes).collect()

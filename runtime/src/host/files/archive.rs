@@ -3,6 +3,7 @@
 //! Both work with a task's own rights: paths resolve beneath a mount, writes count against its size
 //! limit, and configs and secrets can be neither read nor replaced. Every call blocks.
 
+mod backup;
 mod export;
 mod import;
 mod location;
@@ -13,6 +14,7 @@ mod tests;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use skep_api::{Bytes, Error, ErrorKind};
 use tokio::runtime::Handle;
@@ -82,7 +84,7 @@ impl FileTree {
         if !self.is_directory(path)? {
             return Err(Error::invalid(format!("{path:?} is not a directory")));
         }
-        export::run(&self.0, &normalize(path)?, None, None, archive, warn)
+        export::run(&self.0, &normalize(path)?, None, archive, warn)
     }
 
     /// Describes `path`. Symbolic links are followed, except a last name without a slash after it.
@@ -101,7 +103,7 @@ impl FileTree {
         archive: &mut dyn Write,
         warn: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
-        export::run(&self.0, &normalize(path)?, Some(name), None, archive, warn)
+        export::run(&self.0, &normalize(path)?, Some(name), archive, warn)
     }
 
     /// Exports a whole volume, and stores a file with several names only once.
@@ -110,7 +112,23 @@ impl FileTree {
         archive: &mut dyn Write,
         warn: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
-        export::run(&self.0, "", None, Some(export::Links::default()), archive, warn)
+        match self.space() {
+            Ok(_) => self.back_up_live(Some(SystemTime::UNIX_EPOCH), archive, warn).map(drop),
+            Err(_) => export::run(&self.0, "", None, archive, warn),
+        }
+    }
+
+    /// Like [`Self::back_up`]. Only files that changed after `copies_since` are read from a copy.
+    /// Returns whether another one changed while it was read.
+    #[doc(hidden)]
+    pub fn back_up_live(
+        &self,
+        copies_since: Option<SystemTime>,
+        archive: &mut dyn Write,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<bool, Error> {
+        let space = self.space().map_err(|error| failed("back up", "/", &error))?;
+        backup::run(&space, export::Writer::of_volume(archive, warn), copies_since)
     }
 
     /// Extracts a tar archive into the directory `path`, which is created if necessary. An archive
@@ -137,10 +155,14 @@ impl FileTree {
     }
 
     fn root(&self) -> io::Result<cap_std::fs::Dir> {
+        self.space()?.directory()
+    }
+
+    fn space(&self) -> io::Result<Arc<Space>> {
         if let Found::MountPath(place) | Found::Directory(_, Some(place)) = self.0.find(&split(""))
-            && let Location::Host { root, .. } = Location::new(&self.0, place)?
+            && let Location::Host { space, .. } = Location::new(&self.0, place)?
         {
-            return Ok(root);
+            return Ok(space);
         }
         Err(io::Error::other("it is not a volume"))
     }

@@ -18,11 +18,14 @@ use super::descriptor::Fd;
 use super::resolve::HostTarget;
 
 /// How a database begins, unless it is still empty.
-const MAGIC: &[u8] = b"SQLite format 3\0";
+pub(super) const MAGIC: &[u8] = b"SQLite format 3\0";
 
 impl FilesView<'_> {
     pub(super) async fn create_host_directory(&mut self, target: HostTarget) -> FsResult<()> {
         let key = (target.base.rep(), target.path.clone());
+        if target.path.ends_with(".lock") {
+            self.wait_for_backup(&target.base).await;
+        }
         let database = self.lock_database(&target).await?;
         let created =
             self.thread().run(self.wasi.create_directory_at(target.base, target.path)).await;
@@ -47,6 +50,13 @@ impl FilesView<'_> {
             self.close_host(database).map_err(FsError::trap)?;
         }
         removed
+    }
+
+    /// SQLite locks or syncs before it changes a database. A task waits there while that is copied.
+    pub(super) async fn wait_for_backup(&mut self, fd: &Fd) {
+        if let Some(space) = self.files.opened.get(&fd.rep()).map(|opened| opened.space.clone()) {
+            space.wait_for_backup().await;
+        }
     }
 
     /// Opens and locks the database that `lock` belongs to, if there is one.

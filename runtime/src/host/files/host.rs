@@ -59,6 +59,7 @@ impl HostDescriptor for FilesView<'_> {
     }
 
     async fn sync_data(&mut self, fd: Fd) -> FsResult<()> {
+        self.wait_for_backup(&fd).await;
         match self.ours(&fd) {
             Some(descriptor) => self.sync_below(descriptor).await,
             None => self.thread().run(self.wasi.sync_data(fd)).await,
@@ -66,6 +67,7 @@ impl HostDescriptor for FilesView<'_> {
     }
 
     async fn sync(&mut self, fd: Fd) -> FsResult<()> {
+        self.wait_for_backup(&fd).await;
         match self.ours(&fd) {
             Some(descriptor) => self.sync_below(descriptor).await,
             None => self.thread().run(self.wasi.sync(fd)).await,

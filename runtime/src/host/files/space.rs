@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, FileType, FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 use skep_api::Bytes;
 use tokio::sync::watch;
@@ -36,6 +36,9 @@ const DISK_PERIOD: Duration = Duration::from_millis(100);
 const FULL_PERIOD: Duration = Duration::from_secs(10);
 /// Measuring takes at most the time divided by this.
 const MEASURE_SHARE: u32 = 10;
+/// How long a task waits for a backup's copy of a database. After that, the copy fails instead.
+const BACKUP_WAIT_MAX: Duration = Duration::from_secs(10);
+const BACKUP_POLL: Duration = Duration::from_millis(5);
 
 /// How much guests may write to one directory of the host. Shared by all tasks that mount it.
 #[derive(Debug)]
@@ -136,6 +139,24 @@ impl Space {
     /// Opens the directory again.
     pub(super) fn directory(&self) -> std::io::Result<cap_std::fs::Dir> {
         cap_std::fs::Dir::reopen_dir(&self.directory)
+    }
+
+    /// Whether the disk has that many bytes beyond its reserve.
+    pub(super) fn has_disk_room(&self, bytes: u64) -> bool {
+        self.disk_has(&mut self.state.lock(), bytes)
+    }
+
+    /// Waits while a backup has locked the directory. That lock also reaches a tenant's process.
+    pub(super) async fn wait_for_backup(&self) {
+        let began = Instant::now();
+        while flock(&self.directory, FlockOperation::NonBlockingLockShared)
+            == Err(Errno::WOULDBLOCK)
+            && began.elapsed() < BACKUP_WAIT_MAX
+        {
+            tokio::time::sleep(BACKUP_POLL).await;
+        }
+        // The file system may have no locks.
+        let _ = flock(&self.directory, FlockOperation::Unlock);
     }
 
     /// Reserves that many bytes, or fails if they do not fit.

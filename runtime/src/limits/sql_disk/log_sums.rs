@@ -32,6 +32,18 @@ pub(super) struct LogSums {
     /// The committed pieces and their digest, once the log was opened.
     sealed: Option<(usize, u64)>,
     is_damaged: bool,
+    /// A plain store's seal that waits for the sync of its commit.
+    pending: Option<[u64; 2]>,
+}
+
+impl LogSums {
+    pub(super) fn unsealed(pieces: Vec<u64>) -> Self {
+        Self { pieces, sealed: Some((0, 0)), ..Self::default() }
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        self.sealed.is_some()
+    }
 }
 
 impl PageSums {
@@ -39,6 +51,7 @@ impl PageSums {
     pub(super) fn open_log(&self, path: &Path) -> io::Result<()> {
         let mut log = self.log.lock();
         let checked = match log.sealed {
+            _ if self.is_durable() => Ok(()),
             None => self.load_log(path).map(|loaded| *log = loaded),
             Some((count, _)) => {
                 require(path.metadata().map_or(0, |it| it.len()) >= self.offset_of(count))
@@ -66,7 +79,7 @@ impl PageSums {
         let mut log = self.log.lock();
         require(!log.is_damaged)?;
         self.write_seal(EMPTY_SEAL)?;
-        *log = LogSums { sealed: Some((0, 0)), ..LogSums::default() };
+        *log = LogSums::unsealed(Vec::new());
         Ok(())
     }
 
@@ -75,6 +88,11 @@ impl PageSums {
         let piece = self.piece_at(offset, data.len()).ok_or(io::ErrorKind::InvalidInput)?;
         let (sum, mut log) = (Self::checksum(data), self.log.lock());
         require(!log.is_damaged)?;
+        if self.is_durable() && log.sealed.is_some_and(|(count, _)| piece < count) {
+            // SQLite overwrites a commit that failed after its last frame.
+            self.write_seal(EMPTY_SEAL)?;
+            (log.sealed, log.pending) = (Some((0, 0)), None);
+        }
         if log.pieces.len() <= piece {
             log.pieces.resize(piece + 1, UNKNOWN);
         }
@@ -89,13 +107,30 @@ impl PageSums {
         let digest = digest(before, log.pieces.get(known..).ok_or(io::ErrorKind::InvalidInput)?);
         let frames = (count / 2) as u32;
         let end = (u64::from(u32::from_be_bytes(salt)) << 32) | u64::from(!frames);
-        self.write_seal([end, digest])?;
+        match self.is_durable() {
+            true => log.pending = Some([end, digest]),
+            false => self.write_seal([end, digest])?,
+        }
         log.sealed = Some((count, digest));
         Ok(())
     }
 
-    /// Refuses further writes, and has the daemon discard the log.
+    /// Runs `sync`, which returns whether it succeeded, and then seals the commit before it.
+    pub(super) fn sync_log(&self, sync: impl FnOnce() -> bool) {
+        let seal = self.log.lock().pending;
+        let is_synced = sync();
+        let mut log = self.log.lock();
+        if let Some(seal) = log.pending.take_if(|it| Some(*it) == seal).filter(|_| is_synced) {
+            // The commit is durable, and the earlier seal is still true.
+            let _ = self.write_seal(seal);
+        }
+    }
+
+    /// Refuses further writes, and has the daemon discard the log, unless that is the only copy.
     pub(super) fn condemn_log(&self) {
+        if self.is_durable() {
+            return;
+        }
         let mut log = self.log.lock();
         log.is_damaged = true;
         // If it fails, the daemon still sees SQLite's errors.
@@ -106,17 +141,14 @@ impl PageSums {
         let mut seal = [[0; 8]; 2];
         self.file.read_exact_at(seal.as_flattened_mut(), SEAL_OFFSET)?;
         let [end, expected] = seal.map(u64::from_be_bytes);
-        let count = match !(end as u32) as usize {
-            0 => 0,
-            frames => frames.saturating_mul(2).saturating_add(1),
-        };
+        let count = sealed_pieces(end);
         let file = options().create(true).truncate(false).open(path)?;
         let pieces = (0..count).map(|piece| self.read_piece(&file, piece));
         let pieces = pieces.collect::<io::Result<Vec<u64>>>()?;
         require(digest(0, &pieces) == expected)?;
         // A process that was killed within a commit leaves frames that no seal covers.
         file.set_len(self.offset_of(count))?;
-        Ok(LogSums { pieces, sealed: Some((count, expected)), is_damaged: false })
+        Ok(LogSums { pieces, sealed: Some((count, expected)), ..LogSums::default() })
     }
 
     fn read_piece(&self, log: &File, piece: usize) -> io::Result<u64> {
@@ -125,11 +157,7 @@ impl PageSums {
         log.read_exact_at(&mut data, offset).map(|()| Self::checksum(&data))
     }
 
-    fn write_seal(&self, seal: [u64; 2]) -> io::Result<()> {
-        self.file.write_all_at(seal.map(u64::to_be_bytes).as_flattened(), SEAL_OFFSET)
-    }
-
-    fn offset_of(&self, piece: usize) -> u64 {
+    pub(super) fn offset_of(&self, piece: usize) -> u64 {
         let Some(before) = (piece as u64).checked_sub(1) else { return 0 };
         HEADER_BYTES + before.div_ceil(2) * FRAME_HEADER_BYTES + before / 2 * self.page_size
     }
@@ -142,7 +170,15 @@ impl PageSums {
     }
 }
 
-fn digest(before: u64, pieces: &[u64]) -> u64 {
+/// The pieces that a seal covers.
+pub(super) fn sealed_pieces(end: u64) -> usize {
+    match !(end as u32) as usize {
+        0 => 0,
+        frames => frames.saturating_mul(2).saturating_add(1),
+    }
+}
+
+pub(super) fn digest(before: u64, pieces: &[u64]) -> u64 {
     pieces.iter().fold(before, |digest, sum| PageSums::checksum(&(digest ^ sum).to_be_bytes()))
 }
 

@@ -4,6 +4,7 @@
 //! SQLite has one directory for the temporary files of a whole process, and no limit on their size.
 //! So `vfs` replaces them with those of `temporary_file`, which belong to the store's directory.
 
+mod durable_sums;
 mod log_sums;
 mod no_wait;
 mod page_sums;

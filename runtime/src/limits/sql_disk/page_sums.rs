@@ -2,7 +2,7 @@
 //!
 //! That file has big-endian numbers of 8 bytes: the page size, two for the seal of `log_sums`, then
 //! each page's checksum, or 0 if it is unknown. SQLite's writes update it. It is never synced, so it
-//! must not outlive a crash.
+//! must not outlive a crash. `durable_sums` has the variant for plain stores, which does.
 #![expect(unsafe_code, reason = "SQLite takes a file's methods as C callbacks")]
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use std::{io, slice};
 use parking_lot::Mutex;
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods};
 
+use super::durable_sums::HEADER_NUMBERS;
 use super::log_sums::{EMPTY_SEAL, LogSums};
 use super::no_wait;
 use super::vfs::{Methods, code, sums_of};
@@ -35,6 +36,8 @@ pub struct PageSums {
     pub(super) file: File,
     pub(super) page_size: u64,
     pub(super) log: Mutex<LogSums>,
+    /// The path of the database, if it is a plain store's.
+    pub(super) durable: Option<PathBuf>,
 }
 
 impl PageSums {
@@ -45,12 +48,12 @@ impl PageSums {
 
     /// Writes those of a database that is not open yet, with 0 for an unknown one. Blocks.
     pub fn create(database: &Path, page_size: u32, sums: &[u64]) -> io::Result<Self> {
-        let (path, page_size) = (sums_path(database), u64::from(page_size));
+        let (path, page_size) = (beside(database, "-sums"), u64::from(page_size));
         let file = options().create_new(true).open(&path)?;
         let numbers = [&page_size].into_iter().chain(&EMPTY_SEAL).chain(sums);
         let bytes = Vec::from_iter(numbers.flat_map(|it| it.to_be_bytes()));
         file.write_all_at(&bytes, 0).inspect_err(|_| drop(fs::remove_file(&path)))?;
-        Ok(Self { file, page_size, log: Mutex::default() })
+        Ok(Self::new(file, page_size, None))
     }
 
     /// Whether a page, counted from 1, is damaged. SQLite may write it meanwhile. Blocks.
@@ -62,9 +65,19 @@ impl PageSums {
         Ok(sum != UNKNOWN && differs && self.get(page)? == sum)
     }
 
+    pub(super) fn new(file: File, page_size: u64, durable: Option<&Path>) -> Self {
+        Self { file, page_size, log: Mutex::default(), durable: durable.map(Path::to_owned) }
+    }
+
+    pub(super) fn is_durable(&self) -> bool {
+        self.durable.is_some()
+    }
+
     pub(super) fn open(database: &Path) -> io::Result<Option<Arc<Self>>> {
-        let file = match options().open(sums_path(database)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        let file = match options().open(beside(database, "-sums")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Self::open_durable(database);
+            }
             opened => opened?,
         };
         let (metadata, mut first) = (file.metadata()?, [0; 8]);
@@ -73,14 +86,24 @@ impl PageSums {
         if !(512..=65536).contains(&page_size) {
             return Err(io::ErrorKind::InvalidData.into());
         }
+        Ok(Self::share(&metadata, Some(Self::new(file, page_size, None))))
+    }
+
+    /// The connections of a database keep their checksums even if that file is lost meanwhile.
+    fn open_durable(database: &Path) -> io::Result<Option<Arc<Self>>> {
+        let Ok(metadata) = database.metadata() else { return Ok(None) };
+        let sums = Self::share(&metadata, Self::durable(database)?);
+        sums.map(|sums| sums.recover(database).map(|()| sums)).transpose()
+    }
+
+    /// The open checksums that belong to `file`, or else `new`.
+    fn share(file: &fs::Metadata, new: Option<Self>) -> Option<Arc<Self>> {
         let mut open = OPEN.lock();
         open.retain(|_, sums| sums.strong_count() > 0);
-        let shared = open.entry((metadata.dev(), metadata.ino())).or_default();
-        let sums = shared
-            .upgrade()
-            .unwrap_or_else(|| Arc::new(Self { file, page_size, log: Mutex::default() }));
+        let shared = open.entry((file.dev(), file.ino())).or_default();
+        let sums = shared.upgrade().or_else(|| new.map(Arc::new))?;
         *shared = Arc::downgrade(&sums);
-        Ok(Some(sums))
+        Some(sums)
     }
 
     /// # Safety
@@ -97,6 +120,7 @@ impl PageSums {
                     xTruncate: Some(truncate),
                     xFileSize: Some(file_size),
                     xClose: Some(close),
+                    xSync: Some(sync),
                     ..original
                 };
                 Methods { original, checked }
@@ -106,32 +130,36 @@ impl PageSums {
         }
     }
 
-    fn get(&self, page: u64) -> io::Result<u64> {
-        let (mut sum, offset) = ([0_u8; 8], slot(page).cast_signed());
+    pub(super) fn get(&self, page: u64) -> io::Result<u64> {
+        let (mut sum, offset) = ([0_u8; 8], self.slot(page).cast_signed());
         // SAFETY: the file is open, and `sum` has 8 bytes.
         let count =
             unsafe { no_wait::read(self.file.as_raw_fd(), sum.as_mut_ptr().cast(), 8, offset) };
         if count < 0 { Err(io::Error::last_os_error()) } else { Ok(u64::from_be_bytes(sum)) }
     }
 
-    fn set(&self, page: u64, sum: u64) -> c_int {
-        code(self.file.write_all_at(&sum.to_be_bytes(), slot(page)))
+    pub(super) fn set(&self, page: u64, sum: u64) -> c_int {
+        match self.file.write_all_at(&sum.to_be_bytes(), self.slot(page)) {
+            // A full disk must not prevent the checkpoint that follows a deletion.
+            Err(_) if self.is_durable() && self.get(page).ok() == Some(UNKNOWN) => ffi::SQLITE_OK,
+            written => code(written),
+        }
+    }
+
+    fn slot(&self, page: u64) -> u64 {
+        8 * (page + if self.is_durable() { HEADER_NUMBERS - 1 } else { EMPTY_SEAL.len() as u64 })
     }
 }
 
-fn slot(page: u64) -> u64 {
-    8 * (page + EMPTY_SEAL.len() as u64)
-}
-
-fn sums_path(database: &Path) -> PathBuf {
+pub(super) fn beside(database: &Path, suffix: &str) -> PathBuf {
     let mut path = database.as_os_str().to_owned();
-    path.push("-sums");
+    path.push(suffix);
     path.into()
 }
 
 pub(super) fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
-    options.read(true).write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    options.read(true).write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
     options
 }
 
@@ -165,6 +193,7 @@ unsafe extern "C" fn read(
         };
         match sums.get(index + 1) {
             Ok(sum) if sum == UNKNOWN || sum == found => outcome,
+            Ok(_) if sums.is_durable() => ffi::SQLITE_CORRUPT,
             _ => ffi::SQLITE_IOERR_READ,
         }
     }
@@ -185,8 +214,8 @@ unsafe extern "C" fn write(
         let (sums, content) =
             (&**sums_of(file), slice::from_raw_parts(data.cast::<u8>(), len as usize));
         let page = offset as u64 / sums.page_size + 1;
-        // So that `is_damaged` ignores a page that is being written.
-        let mut outcome = sums.set(page, UNKNOWN);
+        // So that `is_damaged` ignores a page that is being written, in a working copy.
+        let mut outcome = if sums.is_durable() { ffi::SQLITE_OK } else { sums.set(page, UNKNOWN) };
         if outcome == ffi::SQLITE_OK {
             outcome = write(file, data, len, offset);
         }
@@ -205,8 +234,21 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, len: i64) -> c_int {
     // SAFETY: `attach` has prepared `file`.
     unsafe {
         let sums = &**sums_of(file);
-        match code(sums.file.set_len(slot(len as u64 / sums.page_size + 1))) {
+        match code(sums.file.set_len(sums.slot(len as u64 / sums.page_size + 1))) {
             ffi::SQLITE_OK => truncate(file, len),
+            failure => failure,
+        }
+    }
+}
+
+unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
+    let Some(sync) = METHODS.get().and_then(|it| it.original.xSync) else {
+        return ffi::SQLITE_IOERR_FSYNC;
+    };
+    // SAFETY: `attach` has prepared `file`.
+    unsafe {
+        match sync(file, flags) {
+            ffi::SQLITE_OK => code((**sums_of(file)).record_checkpoint()),
             failure => failure,
         }
     }

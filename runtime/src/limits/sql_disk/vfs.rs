@@ -130,6 +130,7 @@ unsafe extern "C" fn open(
                     xRead: Some(read_log),
                     xWrite: Some(write_log),
                     xTruncate: Some(truncate_log),
+                    xSync: Some(sync_log),
                     ..original
                 };
                 Methods { original, checked }
@@ -209,6 +210,20 @@ unsafe extern "C" fn read_log(
         }
         outcome
     }
+}
+
+unsafe extern "C" fn sync_log(file: *mut sqlite3_file, flags: c_int) -> c_int {
+    let mut outcome = ffi::SQLITE_IOERR_FSYNC;
+    let Some(sync) = LOG_METHODS.get().and_then(|it| it.original.xSync) else { return outcome };
+    // SAFETY: `open` has prepared `file`, and the parent gets SQLite's arguments.
+    unsafe {
+        let Some(sums) = (*sums_of(file)).as_ref() else { return sync(file, flags) };
+        sums.sync_log(|| {
+            outcome = sync(file, flags);
+            outcome == ffi::SQLITE_OK
+        });
+    }
+    outcome
 }
 
 unsafe extern "C" fn truncate_log(file: *mut sqlite3_file, len: i64) -> c_int {

@@ -61,6 +61,18 @@ fn the_operator_finds_each_undone_fix_within_200_seeds() {
 }
 
 #[test]
+fn the_backup_world_finds_its_bugs_within_200_seeds() {
+    let failed =
+        |seed| sim::run_backups(seed, &Setting::default()).violation.map(|it| it.invariant);
+    for (bug, check) in
+        [(DataBug::IgnoresLogs, "not_less"), (DataBug::ExpiresPredecessor, "restorable")]
+    {
+        let finds = |seed| bug.during(|| failed(seed)) == Some(check) && failed(seed).is_none();
+        assert!((1..=SEEDS).any(finds), "{bug:?}");
+    }
+}
+
+#[test]
 fn each_check_of_the_data_world_finds_its_bugs_within_200_seeds() {
     const CHECKS: [&str; 4] = ["one_writer", "durable", "not_empty", "available"];
     let hidden = [

@@ -8,6 +8,7 @@
 //! | [`observe`], [`visitors`] | what the CLI and the ports show |
 //! | [`promises`] | the checks |
 //! | [`damage`] | a second soak, which damages backups and copies |
+//! | [`source_damage`] | a third, which damages the data that is backed up |
 //!
 //! Each round has its own swarm and seed. The seed determines the operations, but not their timing.
 #![expect(clippy::print_stdout, reason = "the soak reports its progress")]
@@ -20,6 +21,7 @@ mod observe;
 mod operator;
 mod plan;
 mod promises;
+mod source_damage;
 mod visitors;
 
 use std::time::{Duration, Instant, SystemTime};

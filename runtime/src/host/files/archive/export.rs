@@ -17,14 +17,13 @@ pub(super) fn run<'a>(
     tree: &'a Tree,
     root: &'a str,
     root_name: Option<&'a str>,
-    links: Option<Links>,
     archive: &'a mut dyn Write,
     warn: &'a mut dyn FnMut(String),
 ) -> Result<(), Error> {
-    let archive = ManuallyDrop::new(Builder::new(archive));
+    let writer = Writer { root, root_name, links: None, ..Writer::of_volume(archive, warn) };
     let pending = BTreeSet::from([root.to_owned()]);
     let budget = PathBudget::default();
-    let mut export = Export { tree, root, root_name, archive, warn, pending, budget, links };
+    let mut export = Export { tree, writer, pending, budget };
     while let Some(path) = export.pending.pop_first() {
         export.budget.refund(&path);
         let may_vanish = root_name.is_none() || path != root;
@@ -34,25 +33,30 @@ pub(super) fn run<'a>(
             other => other.map_err(|error| failed("export", &path, &error))?,
         }
     }
-    export.archive.finish().map_err(|error| failed("export", root, &error))
+    export.writer.finish().map_err(|error| failed("export", root, &error))
 }
 
 struct Export<'a> {
     tree: &'a Tree,
+    writer: Writer<'a>,
+    pending: BTreeSet<String>,
+    budget: PathBudget,
+}
+
+/// Writes the entries of an archive.
+pub(super) struct Writer<'a> {
     root: &'a str,
     /// The name of the root's entry. Without one, only its contents are exported.
     root_name: Option<&'a str>,
     /// Dropping a builder writes the end marker, which would make a failed export look complete.
     archive: ManuallyDrop<Builder<&'a mut dyn Write>>,
     warn: &'a mut dyn FnMut(String),
-    pending: BTreeSet<String>,
-    budget: PathBudget,
     links: Option<Links>,
 }
 
 /// The first name of each file that has several. Beyond the budget, each name gets a copy.
 #[derive(Default)]
-pub(super) struct Links {
+struct Links {
     /// The time tells a reused inode apart.
     names: BTreeMap<((u64, u64), SystemTime), String>,
     budget: PathBudget,
@@ -63,9 +67,11 @@ impl Export<'_> {
         let (tree, names) = (self.tree, split(path));
         match tree.find(&names) {
             Found::Missing | Found::NotDirectory => {}
-            Found::File(_) => (self.warn)(format!("skipped {path:?}: it is a config or a secret")),
+            Found::File(_) => {
+                self.writer.warn(format!("skipped {path:?}: it is a config or a secret"))
+            }
             Found::Directory(_, below) => {
-                self.append(path, &Stat::directory(tree.started()), &mut io::empty())?;
+                self.writer.append(path, &Stat::directory(tree.started()), &mut io::empty())?;
                 for (name, _) in tree.names(&names) {
                     self.enqueue(path, name.into())?;
                 }
@@ -77,8 +83,8 @@ impl Export<'_> {
                 let location = Location::new(tree, place)?;
                 let stat = location.stat()?;
                 match stat.kind {
-                    Kind::File => self.append(path, &stat, &mut location.open()?)?,
-                    _ => self.append(path, &stat, &mut io::empty())?,
+                    Kind::File => self.writer.append(path, &stat, &mut location.open()?)?,
+                    _ => self.writer.append(path, &stat, &mut io::empty())?,
                 }
                 if stat.kind == Kind::Directory {
                     location.list(|name| self.enqueue(path, name))?;
@@ -90,13 +96,30 @@ impl Export<'_> {
 
     fn enqueue(&mut self, parent: &str, name: OsString) -> io::Result<()> {
         let Some(name) = name.to_str() else {
-            (self.warn)(format!("skipped {name:?} in {parent:?}: the name is not valid UTF-8"));
+            self.writer
+                .warn(format!("skipped {name:?} in {parent:?}: the name is not valid UTF-8"));
             return Ok(());
         };
         let path = format!("{parent}/{name}");
         self.budget.charge(&path)?;
         self.pending.insert(path);
         Ok(())
+    }
+}
+
+impl<'a> Writer<'a> {
+    /// For a whole volume. It stores a file with several names only once.
+    pub(super) fn of_volume(archive: &'a mut dyn Write, warn: &'a mut dyn FnMut(String)) -> Self {
+        let archive = ManuallyDrop::new(Builder::new(archive));
+        Self { root: "", root_name: None, archive, warn, links: Some(Links::default()) }
+    }
+
+    pub(super) fn warn(&mut self, warning: String) {
+        (self.warn)(warning);
+    }
+
+    pub(super) fn finish(&mut self) -> io::Result<()> {
+        self.archive.finish()
     }
 
     /// The name for the header of `path`, unless it has no entry.
@@ -115,7 +138,12 @@ impl Export<'_> {
         Ok(Some(name))
     }
 
-    fn append(&mut self, path: &str, stat: &Stat, data: &mut dyn Read) -> io::Result<()> {
+    pub(super) fn append(
+        &mut self,
+        path: &str,
+        stat: &Stat,
+        data: &mut dyn Read,
+    ) -> io::Result<()> {
         let skipped = match &stat.kind {
             // No task can follow it, and an import would reject the whole archive.
             Kind::Symlink(target) if target.is_absolute() => {

@@ -1,0 +1,56 @@
+//! The snapshots of volumes.
+//!
+//! A *full* snapshot is a tar archive. An *incremental* one names a base, and has only those chunks
+//! of its archive that are in none of the snapshots of that base's *chain*.
+//!
+//! | module | job |
+//! |---|---|
+//! | `chain` | which snapshots another one needs |
+//! | `index` | what a node remembers of its chain, and the choice of a base |
+//! | `delta` | writing and reading snapshots |
+//! | `trailer` | the labels and flaws that follow an archive |
+
+mod chain;
+mod delta;
+mod index;
+#[cfg(test)]
+mod tests;
+mod trailer;
+
+use serde::{Deserialize, Serialize};
+use skep_api::Record;
+
+pub use self::delta::{Decoder, Encoder};
+pub use self::index::ChunkIndex;
+pub use self::trailer::{Flaws, Trailer, TrailerReader};
+
+/// The snapshots in a chain. A restore downloads each, and keeps it open.
+#[doc(hidden)]
+pub const CHAIN_MAX: usize = 64;
+/// The feature level from which all managers keep bases, and a node saves what a restore replaces.
+#[doc(hidden)]
+pub const LEVEL: u32 = 8;
+
+/// Beside a volume's restore: the present files must be backed up first. The response has the date
+/// of that backup.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SaveReplaced {
+    pub time: Option<skep_api::Time>,
+}
+
+impl Record for SaveReplaced {
+    const KIND: &'static str = "save-replaced";
+}
+
+/// Beside a request for a backup: volumes keep their schedule. Their newest backup may be the one
+/// that the user is about to restore.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WithoutVolumes {}
+
+impl Record for WithoutVolumes {
+    const KIND: &'static str = "without-volumes";
+}
