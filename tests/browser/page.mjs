@@ -102,6 +102,21 @@ await desk.getByRole("button", { name: "Roll back" }).click();
 await desk.locator(".facts", { hasText: "todo-web:1.0" }).waitFor();
 await headline(desk, "Everything is running");
 
+step("a stack's history shows what changed, and returns to a revision");
+await desk.keyboard.press("Escape");
+await desk.locator('a[href="#/stack/todo"]').first().click();
+const revisions = desk.getByRole("list", { name: "Revisions" }).getByRole("listitem");
+await revisions.nth(1).getByText("Changes to todo_web").click();
+await revisions.nth(1).locator("ins", { hasText: "todo-web:1.1" }).waitFor();
+await look(desk, "history");
+await revisions.nth(1).getByRole("button", { name: /^Roll back to/ }).click();
+await desk.getByRole("button", { name: "Roll back", exact: true }).click();
+await desk.locator("#said", { hasText: "Rolling todo back to" }).waitFor();
+await revisions.first().locator("strong", { hasText: "Roll back to" }).waitFor();
+skep("stack", "rollback", "todo");
+await desk.keyboard.press("Escape");
+await headline(desk, "Everything is running");
+
 step("a config is typed over, a secret is typed and then taken from a file, and their services have them");
 /** What programs are told by the stack, once its tasks are those that they are to be. */
 async function told() {

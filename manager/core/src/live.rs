@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_api::{
-    Compat, Error, ErrorKind, Id, Reference, SecretBytes, Service, ServiceSpec, SpecVersion,
+    Compat, Error, ErrorKind, Id, Reference, SecretBytes, Service, ServiceSpec, SpecVersion, Task,
     UpdateFailureAction, UpdateState,
 };
 
@@ -43,9 +43,8 @@ pub(crate) struct LiveVersion<'a> {
 /// The live versions of a service, the current one first.
 pub(crate) fn live_versions<'a>(view: &'a View, service: &'a Service) -> Vec<LiveVersion<'a>> {
     let record = Rollout::of(view, service);
-    let running = view.tasks_of(service.id).filter(|task| task.is_wanted() || is_kept(view, task));
-    let earlier = running.map(|task| task.spec_version).chain(record.map(Rollout::previous));
-    let earlier = BTreeSet::from_iter(earlier.filter(|number| *number != service.spec_version));
+    let mut earlier = numbers(view, service, Task::is_wanted);
+    earlier.remove(&service.spec_version);
     let mut live = vec![LiveVersion { spec: &service.spec, number: Some(service.spec_version) }];
     live.extend(earlier.into_iter().rev().filter_map(|number| {
         Some(LiveVersion { spec: view.spec(service.id, number)?, number: Some(number) })
@@ -59,6 +58,26 @@ pub(crate) fn live_versions<'a>(view: &'a View, service: &'a Service) -> Vec<Liv
         live.extend(service.previous.as_ref().map(|spec| LiveVersion { spec, number: None }));
     }
     live
+}
+
+/// The versions whose routes and ports must stay. An ended task gets no requests, but one that is
+/// stopping does, unless its node is down: the others never send it one again.
+pub(crate) fn serving_versions(view: &View, service: &Service) -> BTreeSet<SpecVersion> {
+    numbers(view, service, |task| {
+        !task.status.state.is_terminal()
+            && (task.is_wanted() || task.node.is_some_and(|node| !view.is_lost(node)))
+    })
+}
+
+/// The versions of the tasks that count, and those to which a node or an update can return.
+fn numbers(
+    view: &View,
+    service: &Service,
+    counts: impl Fn(&Task) -> bool,
+) -> BTreeSet<SpecVersion> {
+    let tasks = view.tasks_of(service.id).filter(|task| counts(task) || is_kept(view, task));
+    let previous = Rollout::of(view, service).map(Rollout::previous);
+    tasks.map(|task| task.spec_version).chain(previous).collect()
 }
 
 /// The services that retain routes, ports or egress lists for earlier versions. One may occur twice.

@@ -49,6 +49,7 @@ mod registry;
 mod released;
 mod remote;
 mod restart;
+mod revisions;
 mod rollouts;
 mod routes;
 mod running;

@@ -46,13 +46,13 @@ secrets:
   users: {external: true}
 "#;
 /// The passwords `secret` and `changed` of the user `ann`: as a line of htpasswd, and in a request.
-const PASSWORDS: [(&str, &str); 2] = [
+pub(crate) const PASSWORDS: [(&str, &str); 2] = [
     ("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=", "Authorization: Basic YW5uOnNlY3JldA==\n"),
     ("ann:{SHA}N8bFe+30MF70EknBeUdgtcuPrRc=", "Authorization: Basic YW5uOmNoYW5nZWQ=\n"),
 ];
 
 /// A port of a node.
-struct Endpoint<'a>(&'a Swarm, &'a str, u16);
+pub(crate) struct Endpoint<'a>(pub(crate) &'a Swarm, pub(crate) &'a str, pub(crate) u16);
 
 impl Endpoint<'_> {
     fn open(&self, request: &str) -> Result<TcpStream> {
@@ -71,14 +71,14 @@ impl Endpoint<'_> {
         Ok(response)
     }
 
-    fn check(&self, request: &str, expected: &str) -> Result<()> {
+    pub(crate) fn check(&self, request: &str, expected: &str) -> Result<()> {
         let response = self.send(request)?;
         let is_right = response.contains(expected) && !response.contains("x-hop");
         ensure!(is_right, "{}:{}: {request:.200} got {response:.600}", self.1, self.2);
         Ok(())
     }
 
-    fn wait_for(&self, request: &str, expected: &str) -> Result<()> {
+    pub(crate) fn wait_for(&self, request: &str, expected: &str) -> Result<()> {
         wait_for(expected, || self.send(request), |response| response.contains(expected)).map(drop)
     }
 }
@@ -92,7 +92,7 @@ fn read_until(stream: &mut TcpStream, end: &str) -> Result<String> {
     Ok(text)
 }
 
-fn get(host: &str, headers: &str) -> String {
+pub(crate) fn get(host: &str, headers: &str) -> String {
     format!("GET /headers HTTP/1.1\nHost: {host}\n{headers}\n")
 }
 

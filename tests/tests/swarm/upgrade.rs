@@ -10,6 +10,9 @@ use skep_tests::load::Load;
 use skep_tests::swarm::{CLIENT, Swarm};
 use skep_tests::{LIMIT, Remote, Setup, binary, http, wait_for};
 
+use crate::addresses::skep;
+use crate::routes::{Endpoint, PASSWORDS, get};
+
 const NODES: [&str; 3] = ["m1", "m2", "m3"];
 const PORT: u16 = 8080;
 const WRITE_EVERY: Duration = Duration::from_millis(200);
@@ -54,12 +57,68 @@ fn a_released_swarm_is_upgraded_node_by_node_under_load() -> Result<()> {
     Ok(())
 }
 
-/// Replaces a node's binary, then rolls out an update on the mixed swarm.
-fn upgrade(swarm: &mut Swarm, node: &str) -> Result<()> {
+#[test]
+#[ignore = "needs the released binary: cargo xtask soak upgrade"]
+#[expect(clippy::print_stdout, reason = "the soak reports its progress")]
+fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> Result<()> {
+    let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
+    let setup = Setup { binary: Some(old.into()), ..Setup::default() };
+    let mut swarm = Swarm::form_with(NODES.len(), 0, &setup, &[])?;
+    // Earlier releases drop the password at the deploy.
+    let level = feature_level(&swarm).unwrap_or(0);
+    let deploy = |swarm: &Swarm, image: &str, route: &str| {
+        let file = format!(
+            "{{services: {{web: {{image: '{image}', x-skep: {{routes: [{route}]}}, deploy: \
+             {{replicas: 3, update_config: {{monitor: 2s}}, rollback_config: {{monitor: 1s}}}}}}}}, \
+             secrets: {{users: {{external: true}}}}}}"
+        );
+        swarm["m1"].skep_input(&["stack", "deploy", "-c", "-", "site"], file.as_bytes())
+    };
+    if level < 7 {
+        println!("this release, at feature level {level}, retains no routes to upgrade");
+        return Ok(());
+    }
+    swarm["m1"].load("hello-http", "web:1")?;
+    swarm["m1"].load("exit-code", "web:2")?;
+    swarm["m1"].skep_input(&["secret", "create", "users", "-"], PASSWORDS[0].0.as_bytes())?.ok()?;
+    deploy(&swarm, "web:1", "{host: staff.test, basic_auth: users}")?.ok()?;
+    ensure!(deploy(&swarm, "web:2", "staff.test")?.code != 0, "the broken version converged");
+    let state =
+        |swarm: &Swarm| skep(swarm, "m1", "service inspect -f {{.UpdateStatus.State}} site_web");
+    wait_for("the pause", || state(&swarm), |state| state.trim() == "paused")?;
+    let is_protected = |swarm: &Swarm| {
+        NODES.iter().try_for_each(|node| {
+            let at = Endpoint(swarm, node, 80);
+            at.wait_for(&get("staff.test", PASSWORDS[0].1), "Hello from")?;
+            (0..6).try_for_each(|_| at.check(&get("staff.test", ""), "HTTP/1.1 401"))
+        })
+    };
+    is_protected(&swarm)?;
+
+    for node in NODES {
+        replace_binary(&mut swarm, node)?;
+        is_protected(&swarm)?;
+    }
+    wait_for("a later feature level", || feature_level(&swarm), |now| *now > level)?;
+    is_protected(&swarm)?;
+    ensure!(state(&swarm)?.trim() == "paused");
+    ensure!(skep(&swarm, "m1", "stack history -q site")? == "1\n2\n");
+    skep(&swarm, "m1", "stack rollback site")?;
+    swarm.wait_tasks("m1", "site_web", NODES.len(), |_| true)?;
+    ensure!(skep(&swarm, "m1", "service ls --format {{.Image}}")?.trim() == "web:1");
+    is_protected(&swarm)
+}
+
+fn replace_binary(swarm: &mut Swarm, node: &str) -> Result<()> {
     ensure!(swarm[node].stop()? == 0, "{node} did not stop cleanly");
     swarm[node].set_binary(binary()?);
     swarm[node].restart()?;
-    swarm.wait_settled(node)?;
+    swarm.wait_settled(node).map(drop)
+}
+
+/// Replaces a node's binary, then rolls out an update on the mixed swarm.
+fn upgrade(swarm: &mut Swarm, node: &str) -> Result<()> {
+    replace_binary(swarm, node)?;
     swarm.wait_tasks(node, "web", NODES.len(), |_| true)?;
     swarm[node].skep(&["service", "update", &format!("--env-add=TASK={node}"), "web"])?.ok()?;
     ensure!(swarm.wait_http(node, PORT)?.body.contains(node), "the update did not arrive");

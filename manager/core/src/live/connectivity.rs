@@ -22,7 +22,7 @@ use skep_api::{
 
 use crate::change::{Change, Object};
 use crate::rollout::replaces_tasks;
-use crate::routes::retention::{RECORD_BYTES_MAX, live};
+use crate::routes::retention::RECORD_BYTES_MAX;
 use crate::routes::route_ports;
 use crate::store::View;
 use crate::tenancy::policy::allows_port;
@@ -243,7 +243,11 @@ fn retain_versions(all: &mut Vec<Connectivity>, stays: &dyn Fn(&u64) -> bool) {
 
 /// Includes the current version, which may get a task until the write that replaces it commits.
 fn live_numbers(view: &View, service: &Service) -> BTreeSet<u64> {
-    live(view, service).into_iter().chain([service.spec_version]).map(|it| it.0).collect()
+    super::serving_versions(view, service)
+        .into_iter()
+        .chain([service.spec_version])
+        .map(|it| it.0)
+        .collect()
 }
 
 fn is_release(old: &ServiceSpec, new: &ServiceSpec) -> bool {

@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use skep_api::{
     BasicAuth, ClientNetworks, Id, Protocol, Record, RouteSpec, Service, ServiceSpec, SpecVersion,
-    Task,
 };
 
 use super::admit::route_ports;
 use super::conflict;
 use super::merge::{RouteTable, key, moved};
 use crate::change::{Change, Object};
+use crate::live::serving_versions;
 use crate::rollout::{self, Rollout, replaces_tasks};
 use crate::store::{Trial, View};
 use crate::tenancy::policy::allows_host;
@@ -214,7 +214,7 @@ impl RetainedRoutes {
 
     /// Without the entries that cover no live version.
     fn pruned(mut self, view: &View, service: &Service) -> Self {
-        let (live, mut from) = (live(view, service), 0);
+        let (live, mut from) = (serving_versions(view, service), 0);
         self.versions.retain(|version| {
             let first = SpecVersion(std::mem::replace(&mut from, version.until + 1));
             live.range(first..).next().is_some_and(|it| it.0 <= version.until)
@@ -311,18 +311,6 @@ fn protection(route: &RouteSpec) -> (Option<&BasicAuth>, Option<&ClientNetworks>
     (route.basic_auth.as_ref(), route.allow_from.as_ref())
 }
 
-/// The spec versions whose tasks may get requests. A task that was replaced while its node is down
-/// gets none: that node still has the old routes, and the others never send it one again.
-pub(crate) fn live(view: &View, service: &Service) -> BTreeSet<SpecVersion> {
-    let may_serve = |task: &&Task| {
-        !task.status.state.is_terminal()
-            && (task.is_wanted() || task.node.is_some_and(|node| !view.is_lost(node)))
-    };
-    let may_serve = |task: &&Task| may_serve(task) || crate::target::is_kept(view, task);
-    let running = view.tasks_of(service.id).filter(may_serve).map(|task| task.spec_version);
-    running.chain(Rollout::of(view, service).map(Rollout::previous)).collect()
-}
-
 /// Whether a spec that the service still keeps has other routes than the current one.
 fn has_stale_label(view: &View, service: &Service) -> bool {
     let history = service.history.iter().map(|revision| &revision.spec);
@@ -332,7 +320,9 @@ fn has_stale_label(view: &View, service: &Service) -> bool {
 }
 
 fn has_outdated(view: &View, service: &Service) -> bool {
-    live(view, service).into_iter().any(|version| outdated_spec(view, service, version).is_some())
+    serving_versions(view, service)
+        .into_iter()
+        .any(|version| outdated_spec(view, service, version).is_some())
 }
 
 fn outdated_spec<'a>(

@@ -77,6 +77,8 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Relay", "Listen CallBack Tunnel"),
     (Closed, "RetainedLogs", "ReadDaemonLog HoldLogs"),
     (Owned, "RetainedLogs", "ReadServiceLogs"),
+    (Owned, "Revisions", "RestoreRevision RecordBuild"),
+    (Filtered, "Revisions", "ListRevisions"),
     (Owned, "Rollouts", "GetRollout PromoteRollout AbortRollout"),
     (Filtered, "RouteRetention", "ListRetainedRoutes"),
     (Filtered, "Routes", "ListRoutes"),
@@ -247,7 +249,7 @@ impl Own {
             "RollbackStack" => {
                 message!(RollbackStackRequest { stack: "ann", remove: [name] })
             }
-            "ListPrunedServices" => message!(ByName { name: "neighbour" }),
+            "ListPrunedServices" | "ListRevisions" => message!(ByName { name: "neighbour" }),
             "Events" => message!(EventsRequest { since_ns: 1 }),
             "Read" => message!(LogsRequest { services: [name], stdout: true }),
             "ReadServiceLogs" => {

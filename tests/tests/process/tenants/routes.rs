@@ -17,7 +17,8 @@ const FILTERED: &str = "
     POST /networks/prune | POST /containers/prune | POST /build/prune
     GET /api/session | GET /api/configs | GET /api/secrets | GET /api/images | GET /api/volumes
     GET /api/routes | GET /api/tenants | GET /api/tenants/usage | GET /api/live
-    GET /api/me?app=a | GET /api/stacks | GET /api/stores | GET /api/live?poll=true";
+    GET /api/me?app=a | GET /api/stacks | GET /api/stores | GET /api/live?poll=true
+    GET /api/revisions?stack=neighbour";
 
 /// Requests that are refused. `@` stands for each reference in turn.
 const REFUSED: &str = r#"
@@ -49,6 +50,7 @@ const REFUSED: &str = r#"
     POST /api/act {"act":"image","service":"@","image":"ann/app:1"}
     POST /api/act {"act":"rollback","service":"@"} | POST /api/act {"act":"revert","service":"@"}
     GET /api/rollout?service=@ | POST /api/rollout {"act":"abort","service":"@"}
+    POST /api/revisions {"stack":"@","revision":"1"}
     GET /api/sources?service=@ | POST /api/sources {"service":"@","files":{"a":"b"}}
     POST /api/sources/download {"service":"@","files":{}}
     GET /api/settings?service=@ | POST /api/secrets?name=@ x | GET /api/tenants/templates
