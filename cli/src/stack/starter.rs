@@ -35,13 +35,8 @@ pub(crate) async fn build(
             service.image = format!("{}{name}:latest", image_prefix(invitation));
         }
     }
-    // Standard output is for the link alone.
-    let report = |line: &str| {
-        out::note(line);
-        Ok(())
-    };
-    let stack = Tenant::NAME_PLACEHOLDER;
-    Box::pin(super::build::services_reported(client, &mut found, stack, &[], report)).await?;
+    let (stack, purpose) = (Tenant::NAME_PLACEHOLDER, super::build::Purpose::Starter);
+    Box::pin(super::build::services(client, &mut found, stack, &[], purpose)).await?;
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }

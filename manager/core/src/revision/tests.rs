@@ -175,6 +175,7 @@ fn a_revision_is_found_by_its_position_or_the_start_of_its_id() {
 #[test]
 fn the_limit_decides_which_images_stay_and_a_removed_stack_leaves_no_record() {
     let mut swarm = swarm();
+    swarm.run("history 0");
     let limit = [("revision-history-limit".to_owned(), "3".to_owned())].into();
     swarm.apply(Vec::from_iter(admit_update_settings(&swarm.view(), &limit).unwrap()));
     for byte in 1..=5 {
@@ -301,5 +302,9 @@ fn the_stored_form_and_the_id_of_a_revision_are_stable() {
     let view = swarm.view();
     let (revision, spec) = (view.all::<StackRevision>().next(), view.all::<RevisionSpec>().next());
     let stored = format!("{}\n", serde_json::to_string(&(revision, spec)).unwrap());
-    assert_eq!(stored, include_str!("../../../../tests/golden/level-8.revision.json"));
+    let golden = include_str!("../../../../tests/golden/level-8.revision.json");
+    assert_eq!(stored, golden);
+    let read: ((String, StackRevision), (String, RevisionSpec)) =
+        serde_json::from_str(golden).unwrap();
+    assert_eq!((Some(&read.0.1), Some(&read.1.1)), (revision.map(|it| it.1), spec.map(|it| it.1)));
 }
