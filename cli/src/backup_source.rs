@@ -1,5 +1,6 @@
 //! Finds, downloads and decrypts backups, through the leader or straight from the target.
 
+mod archive;
 mod fallback;
 mod lineage;
 mod manifest;
@@ -173,13 +174,15 @@ impl Source {
         self.until(at).find(|(_, snapshot)| snapshot.subject == *subject)
     }
 
-    /// Like [`Self::snapshots`], for those that began by `at`.
+    /// Like [`Self::snapshots`], for those that began by `at` and that a restore to it may use.
     pub(crate) fn until(&self, at: Option<Time>) -> impl Iterator<Item = (&str, &Snapshot)> {
         let order = at.and_then(|at| {
             order::last_position(self.snapshots().map(|it| (it.1.time, self.position(it))), at)
         });
         self.snapshots().filter(move |it| {
-            at.is_none_or(|at| it.1.time <= at && Some(self.position(*it)) <= order)
+            self.undo_for(*it, at).unwrap_or_else(|| {
+                at.is_none_or(|at| it.1.time <= at && Some(self.position(*it)) <= order)
+            })
         })
     }
 
@@ -277,26 +280,18 @@ impl Source {
         (!list.is_empty()).then(|| format!("name a removed or replaced node by its ID: {list}"))
     }
 
-    /// The name of the object with a volume's archive. `node` is a host name or an ID.
-    pub(crate) fn volume(
-        &self,
-        name: &str,
-        node: Option<&str>,
-        at: Option<Time>,
-    ) -> CliResult<String> {
-        self.find_volume(name, node, at).map(|(set, snapshot)| snapshot.name(set))
-    }
-
-    /// The snapshot that [`Self::volume`] names, and its set.
+    /// The snapshot of a volume, and its set. `node` is a host name or an ID.
     pub(crate) fn find_volume(
         &self,
         name: &str,
         node: Option<&str>,
         at: Option<Time>,
     ) -> CliResult<(&str, &Snapshot)> {
-        let copies = Vec::from_iter(self.snapshots().filter(|(_, it)| {
+        let copies = Vec::from_iter(self.snapshots().filter(|(set, it)| {
             let Subject::Volume(volume, id) = &it.subject else { return false };
-            volume == name && node.is_none_or(|node| node == it.host || node == id.to_string())
+            volume == name
+                && self.undo_for((set, it), at) != Some(false)
+                && node.is_none_or(|node| node == it.host || node == id.to_string())
         }));
         let hosts = BTreeSet::from_iter(copies.iter().map(|(_, it)| it.host.as_str()));
         if hosts.len() > 1 && node.is_none() {
@@ -436,12 +431,15 @@ impl Origin {
 impl Object {
     /// The plaintext. It blocks, and so does the reader.
     pub(crate) fn open(mut self) -> io::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(Named { plaintext: self.decrypt()?, name: self.name }))
+    }
+
+    fn decrypt(&mut self) -> io::Result<Box<dyn Read + Send>> {
         let download = self.download.take().unwrap_or_else(|| self.start());
-        let opened = self.key.decrypt(Box::new(download)).map_err(|error| {
+        self.key.decrypt(Box::new(download)).map_err(|error| {
             let message = format!("cannot read {}: {}", self.name, error.message);
             io::Error::other(Error { message, ..error })
-        })?;
-        Ok(Box::new(Named { plaintext: opened, name: self.name }))
+        })
     }
 
     /// The header of a state, and the file that follows it.
@@ -479,17 +477,19 @@ struct Named {
 
 impl Read for Named {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.plaintext.read(buffer).map_err(|error| {
-            // These kinds come from decryption. A failed `Download` has the kind `Other`.
-            let reason = match error.kind() {
-                io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
-                    "the backup is damaged or truncated".to_owned()
-                }
-                _ => error.to_string(),
-            };
-            io::Error::other(format!("cannot read {}: {reason}", self.name))
-        })
+        self.plaintext.read(buffer).map_err(|error| unreadable(&self.name, &error))
     }
+}
+
+fn unreadable(name: &str, error: &io::Error) -> io::Error {
+    // These kinds come from decoding. A failed `Download` has the kind `Other`.
+    let reason = match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+            "the backup is damaged or truncated".to_owned()
+        }
+        _ => error.to_string(),
+    };
+    io::Error::other(format!("cannot read {name}: {reason}"))
 }
 
 impl Objects {

@@ -2,12 +2,12 @@
 
 mod data;
 mod export;
+mod import_file;
 mod replication;
 pub(crate) mod restore;
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::Path;
 
 use futures_util::stream;
@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 use skep_api::Bytes;
 use skep_wire::pb::store_details::State;
 use skep_wire::{is_unknown_call, pb};
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
 use self::export::copy_directory;
-pub(crate) use self::export::{pack, temporary_directory};
+pub(crate) use self::export::{pack, pack_unchecked, temporary_directory};
+use self::import_file::ImportFile;
 use self::replication::Group;
 use crate::args::{self, Inspect, ListArgs};
 use crate::client::Client;
@@ -36,8 +36,6 @@ const COLUMNS: &[Column] = &[
     ("Services", "SERVICES"),
 ];
 const FURTHER: &[Column] = &[("ID", "ID"), ("Stack", "STACK"), ("SizeLimit", "SIZE LIMIT")];
-/// The size of a piece of an upload: far below gRPC's 4 MiB.
-const CHUNK_BYTES: usize = 256 << 10;
 
 pub(crate) async fn run(client: &Client, verb: args::Store) -> CliResult<()> {
     match verb {
@@ -191,12 +189,12 @@ async fn import(
     header: pb::ImportStoreRequest,
     path: &Path,
 ) -> CliResult<pb::StoreInfo> {
-    let mut file = open(path).await?;
+    let mut file = ImportFile::open(path).await?;
     let (sender, mut messages) = mpsc::channel(1);
     let read = async move {
         loop {
-            let mut data = Vec::with_capacity(CHUNK_BYTES);
-            let end = file.read_buf(&mut data).await.map_err(|error| unusable(path, &error))? == 0;
+            let data = file.next().await?;
+            let end = data.is_empty();
             let chunk = Some(pb::StoreChunk { data, end });
             let sent = sender.send(pb::ImportStoreRequest { chunk, ..header.clone() }).await;
             if end || sent.is_err() {
@@ -208,23 +206,6 @@ async fn import(
     let upload = async { Ok(client.stores().import_store(messages).await?) };
     let ((), store) = tokio::try_join!(read, upload)?;
     Ok(print_warnings(store))
-}
-
-async fn open(path: &Path) -> CliResult<Box<dyn AsyncRead + Unpin>> {
-    if path == Path::new("-") {
-        return match io::stdin().is_terminal() {
-            true => {
-                Err(CliError::new("no file to import").hint("run `skep store import NAME FILE`"))
-            }
-            false => Ok(Box::new(tokio::io::stdin())),
-        };
-    }
-    let log = format!("{}-wal", path.display());
-    if fs::metadata(&log).is_ok_and(|log| log.len() > 0) {
-        return Err(CliError::new(format!("{log} may hold writes that are not in the file yet"))
-            .hint("import a copy made with `sqlite3 FILE '.backup COPY'`"));
-    }
-    Ok(Box::new(tokio::fs::File::open(path).await.map_err(|error| unusable(path, &error))?))
 }
 
 fn state_name(state: State) -> &'static str {

@@ -107,6 +107,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.BackupCoverage/CompareVolume", &[Manager, Worker]),
     rule("/skep.v1.BackupCoverage/TuneBackups", &[User]),
     rule("/skep.v1.BackupLineage/DeclareOrigin", &[Manager, Worker]),
+    rule("/skep.v1.BackupLineage/ReportFlaws", &[Manager, Worker]),
     rule("/skep.v1.BackupLineage/", &[User]),
     rule("/skep.v1.BackupPeers/", &[Manager]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),

@@ -42,7 +42,8 @@ fn request(view: &View, stack: &str) -> pb::DeployStackRequest {
         secrets: secrets.map(|it| (&it.spec).into()).collect(),
         configs: configs.map(|it| (&it.spec).into()).collect(),
         services: services.map(|it| (&without_ids(view, &it.spec)).into()).collect(),
-        resolve_image: "changed".to_owned(),
+        // With `changed`, a service would keep a later build of the same tag.
+        resolve_image: "always".to_owned(),
         // Each version of a secret keeps its name.
         fixed_content: true,
         ..Default::default()

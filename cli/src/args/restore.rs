@@ -49,6 +49,9 @@ pub(crate) struct RestoreFlags {
     /// Replace existing data without asking
     #[arg(short, long)]
     pub(crate) force: bool,
+    /// Do not back up the data that is replaced, so that the restore cannot be undone
+    #[arg(long)]
+    pub(crate) no_save: bool,
     /// Show the plan, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,

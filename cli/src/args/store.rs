@@ -128,6 +128,9 @@ pub(crate) struct RestoreStore {
     /// Replace the data of an existing store
     #[arg(short, long)]
     pub(crate) force: bool,
+    /// Do not back up the data that is replaced, so that the restore cannot be undone
+    #[arg(long)]
+    pub(crate) no_save: bool,
     /// The home node (default: the current home, or else the leader)
     #[arg(long)]
     pub(crate) node: Option<String>,

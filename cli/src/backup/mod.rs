@@ -4,6 +4,7 @@ pub(crate) mod lineage;
 mod list;
 mod rebuild;
 pub(crate) mod restore;
+pub(crate) mod save;
 mod status;
 mod verify;
 
@@ -121,10 +122,10 @@ async fn export_volume(client: &Client, args: BackupExportVolume) -> CliResult<(
     let at = time(args.to.as_deref())?;
     let source = Source::of_swarm(client, &args.key_file).await?;
     source.check_time(at)?;
-    let name = source.volume(&args.name, args.node.as_deref(), at)?;
-    let object = source.object(name.clone());
-    let saved = restore::save(args.output.unwrap_or_else(|| "-".into()), move || object.open());
-    source.or_older(&name, saved.await).await
+    let (set, snapshot) = source.find_volume(&args.name, args.node.as_deref(), at)?;
+    let archive = source.archive((set, snapshot));
+    let saved = restore::save(args.output.unwrap_or_else(|| "-".into()), move || archive.open());
+    source.or_older(&snapshot.name(set), saved.await).await
 }
 
 /// The value of `--recipient`. Errors do not repeat a value that could be a key.

@@ -23,7 +23,7 @@ const FURTHER: &[Column] = &[("AgeSeconds", "AGE SECONDS"), ("AsOf", "AS OF"), (
 /// The time between two looks at the status.
 const POLL: Duration = Duration::from_millis(250);
 /// How long `now` waits for a target or an item that keeps failing. The leader retries sooner.
-const FAILING_MAX: Duration = Duration::from_secs(15);
+pub(super) const FAILING_MAX: Duration = Duration::from_secs(15);
 /// How long it waits for a leader.
 const FAILOVER_MAX: Duration = Duration::from_secs(60);
 /// The time for a last look at the status when the timeout is over.
@@ -95,6 +95,16 @@ fn check_faults(lineage: &[pb::LineageItem]) -> CliResult<()> {
         .hint("follow the warnings above; `skep backup verify` shows why a backup is unusable"))
 }
 
+/// Fails if there are `volumes` whose backups have flaws.
+pub(super) fn check_flaws(volumes: &[&str]) -> CliResult<()> {
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let names = volumes[..volumes.len().min(NAMED_MAX)].join(", ");
+    Err(CliError::new(format!("the backups of these volumes are incomplete: {names}"))
+        .hint("their other files can be restored, and each one's last complete backup is kept"))
+}
+
 fn word(item: &pb::BackupItem) -> &'static str {
     match item.as_of_ns {
         None => "Missing",
@@ -148,6 +158,9 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
                     CliError::new(message).hint("upgrade all managers, and run the command again")
                 );
             }
+            let items = super::lineage::items(client).await?;
+            let flawed = items.iter().filter(|it| it.flaws > 0).map(|it| it.name.as_str());
+            check_flaws(&Vec::from_iter(flawed))?;
             return out::line("Everything is backed up.");
         }
         if status.error.is_empty() && old.iter().any(|item| item.error.is_empty()) {
@@ -172,7 +185,7 @@ async fn follow(client: &Client) -> Result<(pb::BackupStatus, bool), tonic::Stat
 }
 
 /// Whether there is no leader, or the connection broke during the call.
-fn is_transient(error: &tonic::Status) -> bool {
+pub(super) fn is_transient(error: &tonic::Status) -> bool {
     matches!(error.code(), Code::Unavailable | Code::Unknown | Code::Cancelled)
 }
 

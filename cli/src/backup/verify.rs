@@ -9,6 +9,7 @@ use sha2::{Digest as _, Sha256};
 use skep_api::{Digest, ErrorKind};
 use skep_backup::StateImage;
 use skep_backup::layout::{Snapshot, Subject};
+use skep_backup::volume::Flaws;
 
 use crate::backup_source::{Source, not_found, read_key};
 use crate::client::Client;
@@ -71,15 +72,28 @@ pub(super) async fn run(client: &Client, key_file: &Path) -> CliResult<()> {
         proofs.extend(proof(&source, source.find(&Subject::Store(name.clone()), None), &checked));
         report(format!("store {name}"), checked)?;
     }
+    let mut flawed = Vec::new();
     for (name, node) in &header.volumes {
-        let checked = check_volume(&source, name, &node.to_string()).await;
-        let found = source.find_volume(name, Some(&node.to_string()), None).ok();
-        proofs.extend(proof(&source, found, &checked));
-        report(format!("volume {name} of node {node}"), checked)?;
+        let (node, what) = (node.to_string(), format!("volume {name} of node {node}"));
+        let checked = check_volume(&source, name, &node).await;
+        let flaws = checked.as_ref().ok().filter(|it| it.count > 0).map(Flaws::to_string);
+        let checked = checked.map(drop);
+        proofs.extend(proof(&source, source.find_volume(name, Some(&node), None).ok(), &checked));
+        match flaws {
+            Some(flaws) => {
+                out::line(&format!("{what}: INCOMPLETE: {flaws}"))?;
+                flawed.push(name.as_str());
+            }
+            None => report(what, checked)?,
+        }
     }
     super::lineage::record_proofs(client, proofs).await;
+    conclude(failures, unchecked, &flawed)
+}
+
+fn conclude(failures: usize, unchecked: usize, flawed: &[&str]) -> CliResult<()> {
     match (failures, unchecked) {
-        (0, 0) => Ok(()),
+        (0, 0) => super::status::check_flaws(flawed),
         (0, _) => Err(CliError::new(format!("{unchecked} of the backups could not be checked"))
             .hint(
                 "no damage was found; check the connection and the room in TMPDIR, and try again",
@@ -133,18 +147,20 @@ async fn check_store(source: &Source, name: &str) -> CliResult<()> {
     crate::store::pack(directory.path()).await.map(drop)
 }
 
-async fn check_volume(source: &Source, name: &str, node: &str) -> CliResult<()> {
-    let name = source.volume(name, Some(node), None)?;
-    let object = source.object(name.clone());
+async fn check_volume(source: &Source, name: &str, node: &str) -> CliResult<Flaws> {
+    let (set, snapshot) = source.find_volume(name, Some(node), None)?;
+    let archive = source.archive((set, snapshot));
     let (scratch, interruption) = (temporary_directory()?, source.interruption.clone());
     let extracted = blocking(move || {
-        node_api::extract_volume(&mut object.open()?, scratch.path()).map_err(|error| {
+        let mut archive = archive.open_with_trailer()?;
+        node_api::extract_volume(&mut archive, scratch.path()).map_err(|error| {
             // The importer's kind for a full disk.
             if error.kind == ErrorKind::FailedPrecondition {
                 interruption.record();
             }
             io::Error::other(error)
-        })
+        })?;
+        Ok(archive.take_trailer().unwrap_or_default().flaws)
     });
-    source.or_older(&name, extracted.await).await
+    source.or_older(&snapshot.name(set), extracted.await).await
 }

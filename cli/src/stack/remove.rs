@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use skep_wire::pb;
 
 use super::{list_services, note_nothing_found, print_actions};
+use crate::backup::save::last_backup;
 use crate::client::Client;
 use crate::error::{CliResult, Errors};
 use crate::out;
@@ -17,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Removes stacks, and waits until their tasks have ended, so that the next deploy does not overlap
-/// with them.
+/// with them. It also waits for their last backups.
 pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> CliResult<()> {
     let mut errors = Errors::default();
     for stack in stacks {
@@ -31,8 +32,15 @@ pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> Cli
                 }
                 print_actions(&actions)?;
                 if !detach {
+                    let ended = async {
+                        tasks_ended(client, ids).await?;
+                        if !actions.is_empty() {
+                            last_backup(client, stack).await;
+                        }
+                        CliResult::Ok(())
+                    };
                     tokio::select! {
-                        ended = tasks_ended(client, ids) => ended?,
+                        ended = Box::pin(ended) => ended?,
                         _ = tokio::signal::ctrl_c() => {
                             out::note("Operation continuing in background.");
                             return Ok(());

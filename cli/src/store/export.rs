@@ -71,6 +71,23 @@ pub(crate) async fn pack(directory: &Path) -> CliResult<PathBuf> {
     Ok(file)
 }
 
+/// Like [`pack`], for a file that the user gets in any case: damage causes only a warning.
+pub(crate) async fn pack_unchecked(directory: &Path) -> CliResult<PathBuf> {
+    let file = directory.join(StoreFile::Sql.name());
+    let (packed, loss) = match node_api::pack_store(directory.to_owned()).await {
+        Ok(file) => (node_api::check_store_export(file).await, ""),
+        Err(error) => (Err(error), ", and may lack the key-value data"),
+    };
+    match packed {
+        Err(error) if node_api::HAS_SQLITE && file.exists() => out::note(&format!(
+            "warning: {}; the file is for `sqlite3 FILE .recover`{loss}",
+            error.message
+        )),
+        packed => packed?,
+    }
+    Ok(file)
+}
+
 /// Copies the directory of a store that no node serves, with the commits in its logs.
 pub(super) async fn copy_directory(directory: &Path) -> CliResult<TempDir> {
     let scratch = temporary_directory()?;
@@ -166,4 +183,19 @@ pub(crate) fn temporary_directory() -> CliResult<TempDir> {
 fn scratch_in(parent: &Path) -> io::Result<TempDir> {
     let private = Permissions::from_mode(0o700);
     tempfile::Builder::new().prefix(".skep-store-").permissions(private).tempdir_in(parent)
+}
+
+#[cfg(all(test, feature = "node"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn data_that_fails_its_check_still_makes_a_file() {
+        let scratch = temporary_directory().unwrap();
+        assert!(pack_unchecked(scratch.path()).await.is_err());
+        fs::write(scratch.path().join(StoreFile::Sql.name()), "not a database").unwrap();
+        assert!(pack(scratch.path()).await.is_err());
+        let file = pack_unchecked(scratch.path()).await.unwrap();
+        assert_eq!(fs::read_to_string(file).unwrap(), "not a database");
+    }
 }

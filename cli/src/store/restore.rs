@@ -14,11 +14,13 @@ use tempfile::TempDir;
 use super::export::temporary_directory;
 use super::{import, pack};
 use crate::args::RestoreStore;
+use crate::backup::lineage;
 use crate::backup::restore::{Step, open_for_swarm};
+use crate::backup::save::Undo;
 use crate::backup_source::{self, OLDER_TRIED_MAX, Objects, Source, with_usable};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::out;
+use crate::{node_api, out};
 
 /// A store that is rebuilt and checked, and not imported yet.
 pub(crate) struct StorePlan {
@@ -29,7 +31,7 @@ pub(crate) struct StorePlan {
 }
 
 pub(super) async fn run(client: &Client, args: RestoreStore) -> CliResult<()> {
-    let RestoreStore { to, key_file, force, node, new_name, origin, name } = args;
+    let RestoreStore { to, key_file, force, no_save, node, new_name, origin, name } = args;
     let at = backup_source::time(to.as_deref())?;
     let target = new_name.unwrap_or_else(|| name.clone());
     let source = open_for_swarm(client, &origin, &key_file).await?;
@@ -40,7 +42,8 @@ pub(super) async fn run(client: &Client, args: RestoreStore) -> CliResult<()> {
     let node = Some(node.unwrap_or_default());
     let mut plan = StorePlan::new(client, &source, &name, at, &target, node).await?;
     plan.header.force = force;
-    let restored = plan.apply(client).await?;
+    let undo = Undo::new(no_save, &key_file, &origin);
+    let restored = Box::pin(plan.apply_with(client, &undo)).await?;
     out::note(&format!("restored the data as of {}", plan.step.time));
     out::line(&restored)
 }
@@ -56,7 +59,13 @@ impl StorePlan {
         mut node: Option<String>,
     ) -> CliResult<Self> {
         let (scratch, time) = Box::pin(rebuild(source, name, at)).await?;
-        let file = pack(scratch.path()).await?;
+        let file = pack(scratch.path()).await.map_err(|error| match node_api::HAS_SQLITE {
+            true => error.hint(format!(
+                "restore an earlier time with `--to`, or save the data with `skep restore store \
+                 {name} -o FILE`"
+            )),
+            false => error,
+        })?;
         let stores = client.stores().list_stores(pb::ListStoresRequest {}).await?.into_inner();
         let old = stores.stores.iter().find(|store| is_named(store, target));
         let mut home = node.clone().or_else(|| old.map(|old| old.node_name.clone()));
@@ -73,9 +82,28 @@ impl StorePlan {
         Ok(Self { step, header, file, _scratch: scratch })
     }
 
+    /// The name of the store, if it has data that the restore replaces.
+    pub(crate) fn replaced(&self) -> Option<String> {
+        self.step.exists.then(|| self.header.name.clone())
+    }
+
     /// Returns the store's name.
     pub(crate) async fn apply(&self, client: &Client) -> CliResult<String> {
-        Ok(Box::pin(import(client, self.header.clone(), &self.file)).await?.name)
+        let name = Box::pin(import(client, self.header.clone(), &self.file)).await?.name;
+        Box::pin(lineage::settle(client, name.clone())).await;
+        Ok(name)
+    }
+
+    /// Like [`Self::apply`], after saving the present data.
+    pub(crate) async fn apply_with(&self, client: &Client, undo: &Undo) -> CliResult<String> {
+        if let Some(name) = self.replaced()
+            && let Some(saved) = undo.save(client, vec![name.clone()], false).await?
+            && saved.is_complete
+        {
+            // It is printed first, because an import that reports an error may have taken effect.
+            undo.print("store", &name, saved.time);
+        }
+        self.apply(client).await
     }
 }
 

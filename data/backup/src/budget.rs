@@ -11,11 +11,14 @@
 //! | even without those logs | delete the last backups of removed data, oldest first |
 //! | even without those | delete the snapshots that their lineage holds, oldest first |
 //! | otherwise | none: the newest backup of existing data is always kept |
+//!
+//! A volume's snapshot is deleted only after those that build on it.
 
 use std::collections::BTreeMap;
 
 use crate::layout::{Snapshot, Subject};
 use crate::retention::Policy;
+use crate::volume::Deletions;
 use crate::{Catalog, Manifest, ManifestEntry};
 
 /// What brings the tenants back within their budgets.
@@ -52,19 +55,20 @@ impl Thinning {
             let mut successor = None;
             for snapshot in series.iter().rev() {
                 let Some(owner) = &snapshot.owner else { continue };
+                let is_restorable = manifest.is_restorable(catalog, snapshot);
                 let Some(entry) = manifest.entry_mut(snapshot) else { continue };
                 entry.replaced_by = entry.replaced_by.or(successor);
                 let is_replaced = successor.is_some();
                 let is_removed = !is_replaced && is_removed(snapshot);
                 let backup = Backup { snapshot, entry: entry.clone(), is_replaced, is_removed };
                 owned.entry((owner, snapshot.node)).or_default().push(backup);
-                if !entry.damaged {
+                if is_restorable {
                     successor = Some(snapshot.ordinal);
                 }
             }
         }
         let horizon = policy.horizon(catalog.series(&Subject::State));
-        let mut plan = Self::default();
+        let (mut plan, mut deletions) = (Self::default(), Deletions::new(catalog));
         for ((owner, _), mut all) in owned {
             let Some(&budget) = budgets.get(owner) else { continue };
             let mut used: u64 = all.iter().map(|it| it.entry.bytes + it.entry.log_bytes).sum();
@@ -80,8 +84,11 @@ impl Thinning {
             });
             for Backup { snapshot, entry, is_replaced, is_removed } in all {
                 if used > budget && (is_replaced || is_removed) {
-                    used -= entry.bytes + entry.log_bytes;
-                    plan.delete.push(snapshot.clone());
+                    for (snapshot, bytes) in deletions.add(snapshot, entry.bytes + entry.log_bytes)
+                    {
+                        used -= bytes;
+                        plan.delete.push(snapshot.clone());
+                    }
                 } else if used > budget && entry.log_bytes > entry.bytes {
                     used -= entry.log_bytes;
                     plan.renew.push(snapshot.clone());
@@ -179,6 +186,30 @@ mod tests {
         let held = [(Subject::Store("a".into()), vec![2])].into();
         let policy = Policy { held, ..Policy::default() };
         assert_eq!(ordinals(&plan(&catalog, &mut manifest, &policy).delete), [3]);
+    }
+
+    #[test]
+    fn a_base_goes_only_after_the_snapshots_that_build_on_it() {
+        // The base and the size of each snapshot, from ordinal 1.
+        for (series, delete) in [
+            (&[(None, 11), (Some(1), 11), (Some(2), 11)][..], &[][..]),
+            (&[(None, 11), (Some(1), 11), (Some(1), 11)], &[2]),
+            (&[(None, 11), (Some(1), 11), (Some(2), 11), (None, 11), (Some(4), 11)], &[3, 2, 1]),
+        ] {
+            let (mut catalog, mut manifest) = uploads("");
+            for (ordinal, &(base, bytes)) in (1..).zip(series) {
+                let volume = Subject::Volume("v".into(), Id::from_u128(1));
+                let mut snapshot = Snapshot::new(volume, ordinal, Time::ZERO);
+                (snapshot.owner, snapshot.base) = (Some("ann".into()), base);
+                let entry = ManifestEntry { bytes, ..Default::default() };
+                manifest.objects.insert(snapshot.name("s"), entry);
+                catalog.insert(snapshot);
+            }
+            let budgets = [("ann".to_owned(), 20)].into();
+            let plan =
+                Thinning::plan(&catalog, &mut manifest, &Policy::default(), &budgets, |_| false);
+            assert_eq!(ordinals(&plan.delete), delete, "{series:?}");
+        }
     }
 
     #[test]

@@ -27,6 +27,9 @@ pub struct SetLineage {
     pub marks: BTreeSet<String>,
     /// When a state was last restored as a check.
     pub state_proven: Option<Time>,
+    /// The volumes that get a last backup when their tasks have stopped, each with its node.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub in_use: BTreeSet<(String, Id<Node>)>,
 }
 
 /// The part of a manifest that is about one snapshot.
@@ -170,7 +173,7 @@ impl Policy {
                     backup.is_proven = entry.lineage.proven.is_some();
                     backup.is_sound = manifest.is_restorable(catalog, snapshot)
                         && entry.flaws == 0
-                        && !entry.is_undo
+                        && entry.undo.is_none()
                         && !entry.lineage.has_failed;
                 }
                 backup

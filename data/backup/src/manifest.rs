@@ -58,10 +58,10 @@ pub struct ManifestEntry {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "is_zero")]
     pub flaws: u64,
-    /// Whether a restore made it, of the files that it replaced.
+    /// Set if it has the files that a restore replaced: the time for the command that undoes that.
     #[doc(hidden)]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_undo: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo: Option<Time>,
     /// The ordinal of a tenant's next snapshot, which its budget may have deleted since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_by: Option<u64>,

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | a snapshot or an unneeded blob of a removed tenant | always |
 //! | the newest snapshot of a subject, or one that its lineage holds | never |
+//! | a base of a remaining snapshot | never |
 //! | a snapshot of a store or volume | its successor began before the horizon |
 //! | ... whose newest came from a node that was removed, and may be forged | the newest is before the horizon, and it is not the oldest |
 //! | a state | it is before the horizon, or its neighbours are within one interval |
@@ -78,6 +79,7 @@ impl Policy {
                 .filter(|two| is_expired(two[0].ordinal, two[1].ordinal, horizon, held));
             expired.extend(replaced.map(|two| two[0]));
         }
+        catalog.spare_bases(&mut expired);
         expired
     }
 

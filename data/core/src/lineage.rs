@@ -268,11 +268,17 @@ pub fn fault(
     is_damaged: bool,
     branches: &[Branch],
     has_failed_check: bool,
+    has_flaws: bool,
 ) -> Option<&'static str> {
     let is_branched = branches.iter().any(|it| it.is_open());
-    [(is_damaged, "Damaged"), (is_branched, "Branched"), (has_failed_check, "Unusable")]
-        .into_iter()
-        .find_map(|(applies, word)| applies.then_some(word))
+    [
+        (is_damaged, "Damaged"),
+        (is_branched, "Branched"),
+        (has_failed_check, "Unusable"),
+        (has_flaws, "Incomplete"),
+    ]
+    .into_iter()
+    .find_map(|(applies, word)| applies.then_some(word))
 }
 
 #[cfg(test)]
@@ -347,7 +353,8 @@ mod tests {
         assert_eq!(choose(4, &branches, false), Choice::Use);
         assert_eq!(choose(8, &branches, false), Choice::Refuse(branches[1]));
         assert_eq!(choose(8, &branches, true), Choice::Warn(branches[1]));
-        assert_eq!(fault(false, &branches, true), Some("Branched"));
-        assert_eq!(fault(false, &branches[2..], false), None);
+        assert_eq!(fault(false, &branches, true, true), Some("Branched"));
+        assert_eq!(fault(false, &branches[2..], false, true), Some("Incomplete"));
+        assert_eq!(fault(false, &branches[2..], false, false), None);
     }
 }

@@ -92,7 +92,7 @@ fn each_method_admits_exactly_its_callers() {
             ("LocalStores" | "StoreCatalog" | "StoreData" | "StoreReplication", _) => &[User],
             ("StoreGroupReports" | "StoreReports", _) => &[Manager, Worker],
             ("Backups" | "Rebuild", _) | ("BackupCoverage", "FollowBackup") => &[User],
-            ("BackupLineage", "DeclareOrigin") => &[Manager, Worker],
+            ("BackupLineage", "DeclareOrigin" | "ReportFlaws") => &[Manager, Worker],
             ("BackupCoverage", "TuneBackups") | ("BackupLineage", _) => &[User],
             ("BackupBroker" | "BackupCoverage", _) => &[Manager, Worker],
             ("BackupPeers", _) => &[Manager],

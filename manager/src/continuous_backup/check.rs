@@ -2,7 +2,7 @@
 //!
 //! | finding | repair |
 //! |---|---|
-//! | the newest snapshot of a subject, or one of its logs, is lost or altered | a new snapshot |
+//! | the newest snapshot of a subject, or one of its logs or bases, is lost or altered | a new snapshot |
 //! | they lack a checksum when a backup is requested | the same |
 //! | a log has several copies, and restores would read one that was not recorded | the same |
 //! | a blob is lost or altered | a new state, which uploads the blobs that it needs |
@@ -60,7 +60,7 @@ impl Session {
         let expected = known.manifest.catalog();
         known.last_ordinal = known.last_ordinal.max(expected.last_ordinal());
         for newest in expected.all().filter_map(<[Snapshot]>::last) {
-            if known.manifest.is_damaged(&newest.name(&self.set)) {
+            if !known.manifest.is_restorable(&expected, newest) {
                 known.invalidate(newest.subject.clone(), newest.ordinal);
             }
         }
@@ -109,14 +109,22 @@ impl Session {
         expired: &[&Snapshot],
     ) -> Result<()> {
         let expired = BTreeSet::from_iter(expired.iter().map(|it| it.ordinal));
-        let survivors = Vec::from_iter(catalog.all().filter_map(|series| {
-            let ((newest, older), known) = (series.split_last()?, self.known.lock());
+        let mut survivors = Vec::new();
+        for series in catalog.all() {
+            let Some(newest) = series.last() else { continue };
+            let (chain, known) = (Vec::from_iter(catalog.with_bases(newest)), self.known.lock());
+            let mut others = series.iter().filter(|it| !chain.contains(it));
             // A refused deletion is repeated at each sweep, and the download is not.
-            let is_due = !known.deleting.contains(&older.last()?.name(&self.set))
-                && older.iter().all(|it| expired.contains(&it.ordinal));
-            let entry = known.manifest.entry(newest).filter(|it| is_due && it.is_verifiable())?;
-            Some((newest.name(&self.set), entry.clone()))
-        }));
+            let is_due = others.next_back().is_some_and(|last| {
+                expired.contains(&last.ordinal) && !known.deleting.contains(&last.name(&self.set))
+            });
+            if is_due && others.all(|it| expired.contains(&it.ordinal)) {
+                survivors.extend(chain.into_iter().filter_map(|it| {
+                    let entry = known.manifest.entry(it).filter(|it| it.is_verifiable())?;
+                    Some((it.name(&self.set), entry.clone()))
+                }));
+            }
+        }
         self.compare_checksums(survivors).await
     }
 
@@ -143,18 +151,21 @@ impl Session {
     /// The objects of the newest restore point that have checksums. Its other snapshots become due.
     fn select_verifiable(&self) -> Vec<(String, ManifestEntry)> {
         let known = &mut *self.known.lock();
-        let mut selected = Vec::new();
+        let (mut selected, mut due) = (Vec::new(), Vec::new());
         for (name, entry) in known.manifest.objects.iter().filter(|(_, entry)| !entry.damaged) {
             let snapshot = Snapshot::parse(&self.set, name);
-            if snapshot.as_ref().is_some_and(|it| known.intact(&it.subject) != Some(it)) {
+            let newest = snapshot.as_ref().and_then(|it| known.intact(&it.subject));
+            let mut chain = newest.into_iter().flat_map(|it| known.catalog.with_bases(it));
+            if snapshot.as_ref().is_some_and(|snapshot| !chain.any(|it| it == snapshot)) {
                 continue;
             }
             if entry.is_verifiable() {
                 selected.push((name.clone(), entry.clone()));
             } else {
-                known.renewing.extend(snapshot.map(|it| (it.subject, it.ordinal)));
+                due.extend(newest.map(|it| (it.subject.clone(), it.ordinal)));
             }
         }
+        known.renewing.extend(due);
         selected
     }
 
@@ -200,6 +211,10 @@ impl Session {
             // A state that is being uploaded may rely on the blob too.
             None => (Subject::State, known.last_ordinal),
         };
+        // The newest snapshot may build on this one.
+        let newest = known.catalog.newest(&subject, None);
+        let broken = newest.filter(|it| !known.manifest.is_restorable(&known.catalog, it));
+        let ordinal = broken.map_or(ordinal, |it| it.ordinal.max(ordinal));
         known.invalidate(subject, ordinal);
         known.warn(format!(
             "backup {name} was incomplete or damaged in the target; current data is uploaded \

@@ -30,7 +30,7 @@ pub(super) struct Declared {
     /// For the next snapshot from each node.
     pub(super) pending: BTreeMap<(Subject, Option<Id<Node>>), Provenance>,
     /// Why stores cannot be uploaded.
-    damaged: BTreeMap<Id<StoreRecord>, String>,
+    pub(super) damaged: BTreeMap<Id<StoreRecord>, String>,
 }
 
 /// A store or volume as the swarm's state has it.
@@ -70,6 +70,8 @@ impl Backups {
             }
             let key = (data.subject.clone(), Some(node));
             known.declared.pending.insert(key, data.provenance.clone());
+            let bases = known.bases(&view, &data.subject, &data.owner);
+            verdict.bases = bases.into_iter().map(Snapshot::generation).collect();
             data.head(&view, &known, &session.set)
         };
         let Some((snapshot, head)) = found else { return Ok(verdict) };
@@ -173,7 +175,9 @@ impl Backups {
             }
             let own = open.iter().filter(|it| it.0.successor() == subject);
             let has_failed = noted.last().is_some_and(|it| it.lineage.has_failed);
-            let fault = lineage::fault(is_damaged, &Vec::from_iter(own.map(|it| it.2)), has_failed);
+            item.flaws = known.flaws(&subject).map_or(0, |flaws| flaws.count);
+            let branches = Vec::from_iter(own.map(|it| it.2));
+            let fault = lineage::fault(is_damaged, &branches, has_failed, item.flaws > 0);
             item.fault = fault.unwrap_or_default().to_owned();
             item.proven_ns = proven.map(|time| time.as_nanos());
             status.items.push(item);
@@ -304,7 +308,7 @@ impl Session {
     }
 }
 
-/// A warning for each damaged store and each open branch.
+/// A warning for each damaged store, open branch, flawed backup and missing last backup.
 pub(super) fn warnings(view: &View, known: &Known, set: &str) -> Vec<String> {
     let damaged = StoreName::all(view).filter_map(|(name, record)| {
         let (damage, name) = (known.declared.damaged.get(&record.id)?, name.display(view));
@@ -323,7 +327,37 @@ pub(super) fn warnings(view: &View, known: &Known, set: &str) -> Vec<String> {
             fork.restore_command(&known.catalog)
         )
     });
-    damaged.chain(open).collect()
+    let name = |subject: &Subject| names(view, subject).pop().unwrap_or_default();
+    let newest = known.catalog.all().filter_map(<[Snapshot]>::last);
+    let flawed = newest.filter_map(|Snapshot { subject, .. }| {
+        let (flaws, (_, volume, node)) = (known.flaws(subject)?, parts(subject));
+        view.volumes_on(node?).contains_key(volume).then(|| {
+            format!(
+                "in the backup of volume {}, {flaws}; remove such files or pause their writer, and \
+                 run `skep backup now`",
+                name(subject)
+            )
+        })
+    });
+    let unsaved = known.manifest.lineage.in_use.iter().filter(|key| {
+        let errors = known.volume_errors.get(&key.1);
+        (errors.is_some_and(|all| all.contains_key(&key.0))
+            || view.node(key.1).is_some_and(|node| node.status.state != NodeState::Ready))
+            && known.awaits_last_backup(view, key)
+    });
+    let unsaved = unsaved.map(|(volume, node)| {
+        let error = known.volume_errors.get(node).and_then(|all| all.get(volume));
+        format!(
+            "volume {} has had no backup since its tasks stopped: {}",
+            name(&Subject::Volume(volume.clone(), *node)),
+            error.map_or("its node is not available", String::as_str)
+        )
+    });
+    damaged
+        .chain(open)
+        .chain(flawed.take(DESCRIBED_MAX))
+        .chain(unsaved.take(DESCRIBED_MAX))
+        .collect()
 }
 
 fn open_branches(known: &Known, set: &str) -> Vec<(Fork, Cause, Branch)> {

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `session` | the open target, and what the leader knows about its content |
 //! | `uploads` | what nodes upload and report |
+//! | `volumes` | which volumes are due; their bases, flaws and last backups |
+//! | `save` | backups of single items, before a restore or after a stack's removal |
 //! | `state` | uploads of the swarm's state and images |
 //! | `check` | comparing the manifest with the target |
 //! | `lineage` | branches, and the results of restore checks |
@@ -27,6 +29,7 @@ mod lineage;
 mod objects;
 mod peers;
 mod rewrite;
+mod save;
 mod session;
 mod state;
 mod status;
@@ -34,6 +37,7 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 mod uploads;
+mod volumes;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -123,6 +127,7 @@ impl Backups {
             never = Box::pin(self.check_requests(&session)) => never,
             never = Box::pin(self.save_manifests(&session)) => never,
             never = Box::pin(self.enforce_budgets(&session)) => never,
+            never = Box::pin(self.track_volumes(&session)) => never,
             never = Box::pin(self.date_silent_stores(&session)) => never,
         }
     }
@@ -169,6 +174,10 @@ fn identity(view: &View) -> Option<Identity> {
 
 fn last_request(view: &View) -> Time {
     BackupSettings::of(view).map_or(Time::ZERO, |settings| settings.requested)
+}
+
+fn last_flush(view: &View) -> Time {
+    BackupSettings::of(view).map_or(Time::ZERO, BackupSettings::last_flush)
 }
 
 pub(crate) fn disabled() -> Error {

@@ -5,6 +5,7 @@
 //! | the swarm's set | it is intact and has not expired |
 //! | an earlier set that ended within that period | a restore to a time within the period needs it |
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
@@ -127,7 +128,8 @@ fn beginning(catalog: &Catalog) -> Option<Time> {
     catalog.series(&Subject::State).first().map(|state| state.time)
 }
 
-/// The names and dates of the snapshots that were the newest at some time in the retention period.
+/// The names and dates of the snapshots that were the newest at some time in the retention period,
+/// and of their bases.
 fn needed_snapshots(
     set: &str,
     catalog: &Catalog,
@@ -138,6 +140,7 @@ fn needed_snapshots(
         let first = series.iter().rposition(|it| date.since(it.time) > policy.retention);
         &series[first.unwrap_or(0)..]
     });
+    let needed = needed.flat_map(|it| catalog.with_bases(it));
     let owned = needed.filter(|it| it.owner.as_ref().is_none_or(|id| policy.tenants.contains(id)));
-    owned.map(|it| (it.name(set), it.time)).collect()
+    BTreeMap::from_iter(owned.map(|it| (it.name(set), it.time))).into_iter().collect()
 }

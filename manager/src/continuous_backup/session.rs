@@ -16,6 +16,7 @@ use super::coverage::Coverage;
 use super::lineage::Declared;
 use super::objects::load_manifest;
 use super::uploads::Slots;
+use super::volumes::VolumeUploads;
 use crate::storage::blocking;
 
 /// The warnings that the status shows. An emptied bucket causes one for each object.
@@ -61,6 +62,7 @@ pub(super) struct Known {
     pub(super) warnings: Vec<(Instant, String)>,
     pub(super) coverage: Coverage,
     pub(super) declared: Declared,
+    pub(super) volumes: VolumeUploads,
     /// The snapshots that were stored since the last listing began, which it may lack.
     pub(super) added: Vec<Snapshot>,
     pub(super) stores: BTreeMap<Id<StoreRecord>, StoreProgress>,
@@ -220,6 +222,7 @@ impl Session {
         if let Some(entry) = known.manifest.objects.get_mut(&snapshot.name(&self.set)) {
             entry.lineage = declared.unwrap_or_default();
         }
+        known.complete_volume(&self.set, &snapshot);
         // A check may have listed it before its checksum was known.
         known.renewing.retain(|_, ordinal| *ordinal != snapshot.ordinal);
         known.coverage.confirm(&snapshot, request);

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::session::{Activity, Session};
-use super::{Backups, RETRY_AFTER, coverage, disabled, last_request};
+use super::{Backups, RETRY_AFTER, coverage, disabled, last_flush, last_request};
 use crate::backup::{BackupKey, Writing};
 use crate::images::{self, Needed};
 use crate::storage::blocking;
@@ -103,7 +103,7 @@ impl Backups {
         let needed = BTreeSet::from_iter(blobs);
         stored.revive(session, &needed, snapshot.ordinal).await?;
 
-        let request = last_request(&view);
+        let request = last_flush(&view);
         let contents =
             coverage::contents(&view, |node| view.volumes_on(node.id).into_keys().collect());
         let began = Instant::now();

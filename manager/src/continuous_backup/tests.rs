@@ -109,6 +109,33 @@ async fn a_backup_is_read_before_it_becomes_the_only_one() {
 }
 
 #[tokio::test]
+async fn a_lost_or_altered_base_makes_its_volume_due() {
+    let volume = Subject::Volume("v".into(), Id::from_u128(1));
+    for is_lost in [true, false] {
+        let root = tempfile::tempdir().unwrap();
+        let (session, mut names) = (open(root.path(), "s").await, Vec::new());
+        for base in [None, Some(1), Some(2)] {
+            let mut snapshot = session.begin(volume.clone(), || day(0));
+            snapshot.base = base;
+            names.push(snapshot.name("s"));
+            session.target.put(&snapshot.name("s"), b"data").await.unwrap();
+            session.add(snapshot, (4, Digest::of(b"data")), Time::ZERO);
+        }
+        let is_current = async || {
+            session.compare().await.unwrap();
+            session.read_back().await.unwrap();
+            session.newest(&volume).is_some()
+        };
+        assert!(is_current().await);
+        match is_lost {
+            true => fs::remove_file(root.path().join(&names[1])).unwrap(),
+            false => fs::write(root.path().join(&names[1]), "date").unwrap(),
+        }
+        assert!(!is_current().await, "{is_lost}");
+    }
+}
+
+#[tokio::test]
 async fn a_damaged_marker_is_repaired_and_a_later_format_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let (session, marker) = (open(root.path(), "s").await, root.path().join(layout::marker("s")));

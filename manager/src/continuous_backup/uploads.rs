@@ -6,18 +6,19 @@
 //! |---|---|
 //! | a snapshot of a store | it holds the store, and has not uploaded too many in the last minute |
 //! | a log | it holds the store, and uploaded its newest snapshot for its current owner and every earlier log |
-//! | a volume | it holds the volume, a service that can run there chooses it, and it is due |
+//! | a volume | `volumes` allows it |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use skep_api::{Bytes, Digest, Error, ErrorKind, Id, Node, Result, StoreRecord, Time, excerpt};
+use skep_api::{Bytes, Error, ErrorKind, Id, Node, Result, StoreRecord, Time, excerpt};
 use skep_backup::Checksum;
 use skep_backup::layout::{self, Owner, Snapshot, Subject};
-use skep_manager_core::backup::{BackupSettings, ChosenVolume, chosen_volumes, unreported};
+use skep_backup::volume::SaveReplaced;
+use skep_manager_core::backup::{BackupSettings, unreported};
 use skep_manager_core::{StoreName, View, replication};
 use skep_wire::{from_status, pb, to_status};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -25,7 +26,7 @@ use tokio::time::Instant;
 use tonic::{Request, Streaming};
 
 use super::session::{Activity, Confirmation, Session};
-use super::{Backups, disabled, last_request};
+use super::{Backups, disabled};
 use crate::access;
 use crate::logs::node;
 use crate::response::{Messages, RpcResult, answer};
@@ -68,6 +69,8 @@ struct Accepted {
     date: Time,
     /// The last request for a backup. The node reads a snapshot's data only after it is accepted.
     request: Time,
+    /// Whether it has the files that a restore replaces.
+    is_undo: bool,
     /// Each upload of the node holds one reference.
     slots: Arc<LargeSlots>,
 }
@@ -104,9 +107,13 @@ impl pb::backup_broker_server::BackupBroker for Backups {
         request: Request<Streaming<pb::BackupUpload>>,
     ) -> RpcResult<Self::UploadBackupStream> {
         let node = node(&request).map_err(|error| to_status(&error))?;
+        let undo =
+            skep_wire::records_of(request.metadata()).and_then(|it| it.get::<SaveReplaced>());
+        let is_undo = undo.map_err(|error| to_status(&error))?.is_some();
         let mut messages = Box::new(request.into_inner());
         let header = next(&mut messages).await.map_err(|error| to_status(&error))?;
-        let accepted = self.accept(node, header).await.map_err(|error| to_status(&error))?;
+        let accepted =
+            self.accept(node, header, is_undo).await.map_err(|error| to_status(&error))?;
         let (generation, time_ns) = (accepted.snapshot.generation(), accepted.date.as_nanos());
         let response = pb::BackupUploaded { generation, time_ns };
         let (this, again) = (self.clone(), response.clone());
@@ -129,7 +136,12 @@ impl pb::backup_broker_server::BackupBroker for Backups {
 }
 
 impl Backups {
-    async fn accept(&self, node: Id<Node>, header: pb::BackupUpload) -> Result<Accepted> {
+    async fn accept(
+        &self,
+        node: Id<Node>,
+        header: pb::BackupUpload,
+        is_undo: bool,
+    ) -> Result<Accepted> {
         let session = self.session().await.map_err(|error| match error.kind {
             // To a node, that kind means that its generation is void.
             ErrorKind::NotFound => Error { kind: ErrorKind::Unavailable, ..error },
@@ -141,16 +153,9 @@ impl Backups {
         if header.set != session.set {
             return Err(Error::new(ErrorKind::Unavailable, "the backup settings have changed"));
         }
+        let is_undo = is_undo && !header.volume.is_empty();
         let snapshot = if !header.volume.is_empty() {
-            let volume = held_volume(&view, node, &header.volume)?;
-            if !is_due(&session, settings, node, &volume, date) {
-                return Err(Error::new(ErrorKind::AlreadyExists, "the volume is not due"));
-            }
-            let mut snapshot = session.begin(Subject::Volume(volume.name, node), || self.date());
-            snapshot.owner = volume.tenant;
-            let host = view.node(node).map(|node| node.description.hostname.clone());
-            snapshot.host = host.unwrap_or_default();
-            snapshot
+            self.begin_volume(&session, settings, (node, &header), is_undo)?
         } else if header.generation.is_empty() {
             let (id, name, owner) = held_store(&session, &view, node, &header.store)?;
             let subject = Subject::Store(name);
@@ -175,7 +180,9 @@ impl Backups {
             return Err(Error::not_found("the generation has later logs than this node knows"));
         }
         let date = if header.generation.is_empty() { snapshot.time } else { date };
-        Ok(Accepted { session, node, header, snapshot, date, request: settings.requested, slots })
+        // No restore uses the replaced files unasked, so they cover no request.
+        let request = if is_undo { Time::ZERO } else { settings.last_flush() };
+        Ok(Accepted { session, node, header, snapshot, date, request, is_undo, slots })
     }
 
     async fn receive(
@@ -183,7 +190,7 @@ impl Backups {
         upload: Accepted,
         messages: &mut Streaming<pb::BackupUpload>,
     ) -> Result<()> {
-        let Accepted { session, node, header, snapshot, date, request, slots } = upload;
+        let Accepted { session, node, header, snapshot, date, request, is_undo, slots } = upload;
         let is_log = header.volume.is_empty() && !header.generation.is_empty();
         let name = match is_log {
             true => layout::log(&session.set, &header.generation, header.sequence, date),
@@ -219,7 +226,7 @@ impl Backups {
             // A deposed leader's snapshot could hide one that its successor has confirmed.
             self.group.read().await?;
         }
-        self.check_again(&session, node, &header)?;
+        self.check_again(&session, node, &header, &snapshot)?;
         target_outcome(&session, writer.finish().await)?;
         let has_budget = snapshot.owner.is_some();
         match snapshot.store.filter(|_| is_log) {
@@ -235,6 +242,10 @@ impl Backups {
         if has_budget {
             session.budgets_due.notify_one();
         }
+        if is_undo {
+            // Only the manifest tells this snapshot from a regular one.
+            target_outcome(&session, Box::pin(session.save_manifest()).await)?;
+        }
         Ok(())
     }
 
@@ -244,45 +255,15 @@ impl Backups {
         session: &Session,
         node: Id<Node>,
         header: &pb::BackupUpload,
+        snapshot: &Snapshot,
     ) -> Result<()> {
         let view = self.view();
         let settings = BackupSettings::active(&view).filter(|settings| settings.set == session.set);
         settings.ok_or_else(disabled)?;
         match header.volume.as_str() {
             "" => held_store(session, &view, node, &header.store).map(drop),
-            volume => held_volume(&view, node, volume).map(drop),
+            _ => session.check_volume(&view, snapshot),
         }
-    }
-
-    /// Whether a volume's newest snapshot has this content. If so, it counts as a new backup.
-    pub(crate) async fn compare_volume(
-        &self,
-        node: Id<Node>,
-        content: pb::VolumeContent,
-    ) -> Result<bool> {
-        let session = self.session().await?;
-        let (view, date) = (self.view(), self.date());
-        let volume = held_volume(&view, node, &content.volume)?;
-        let digest =
-            content.digest.parse::<Digest>().map_err(|it| Error::invalid(it.to_string()))?;
-        let newest = session.newest(&Subject::Volume(volume.name, node));
-        let Some(newest) = newest.filter(|it| it.owner == volume.tenant) else { return Ok(false) };
-        let mut known = session.known.lock();
-        let Some(entry) = known.manifest.objects.get_mut(&newest.name(&session.set)) else {
-            return Ok(false);
-        };
-        if content.generation == newest.generation() {
-            entry.content = Some((digest, newest.time));
-            return Ok(true);
-        }
-        let request = Time::from_nanos(content.requested_ns);
-        let is_same =
-            entry.content.is_some_and(|it| it.0 == digest) && request <= last_request(&view);
-        if is_same {
-            entry.content = Some((digest, date));
-            known.coverage.confirm(&newest, request);
-        }
-        Ok(is_same)
     }
 
     pub(crate) async fn report(
@@ -298,7 +279,7 @@ impl Backups {
         let mut orders = pb::BackupOrders::default();
         // No node can confirm a request in advance.
         let request =
-            |nanos: u64| Some(Time::from_nanos(nanos)).filter(|it| *it <= settings.requested);
+            |nanos: u64| Some(Time::from_nanos(nanos)).filter(|it| *it <= settings.last_flush());
         let inventory = inventory.filter(|it| is_recorded(session, &view, node, &report, it));
         let listed = inventory.and_then(|inventory| request(inventory.requested_ns));
         session.known.lock().coverage.inventories.extend(listed.map(|listed| (node, listed)));
@@ -309,7 +290,7 @@ impl Backups {
             let newest =
                 continued(session, &view, node, &store.store, &store.generation, position).ok();
             let newest = newest
-                .filter(|it| covered.is_some() || !session.is_outdated(it, settings.requested));
+                .filter(|it| covered.is_some() || !session.is_outdated(it, settings.last_flush()));
             let mut known = session.known.lock();
             let progress = known.stores.entry(id).or_default();
             progress.error = printable(&store.error);
@@ -323,9 +304,7 @@ impl Backups {
                 orders.void_generations.push(store.generation);
             }
         }
-        let volumes = view.node(node).map(|node| chosen_volumes(&view, node)).unwrap_or_default();
-        let due = volumes.iter().filter(|volume| is_due(session, settings, node, volume, date));
-        let due = BTreeSet::from_iter(due.map(|volume| volume.name.clone()));
+        let due = session.due_volumes(&view, settings, node, date);
         let errors = report.volume_errors.into_iter().filter(|(name, _)| due.contains(name));
         let errors = errors.map(|(name, error)| (name, printable(&error))).collect();
         session.known.lock().volume_errors.insert(node, errors);
@@ -411,28 +390,6 @@ fn continued(
             && position <= session.known.lock().manifest.position(newest)
     });
     newest.ok_or_else(|| Error::not_found("the generation is void; the store needs a new snapshot"))
-}
-
-fn held_volume(view: &View, node: Id<Node>, name: &str) -> Result<ChosenVolume> {
-    let all = view.node(node).map(|node| chosen_volumes(view, node)).unwrap_or_default();
-    let found = all.into_iter().find(|volume| volume.name == name);
-    found.ok_or_else(|| {
-        access::denied(format!("node {node} does not back up volume {}", excerpt(name)))
-    })
-}
-
-fn is_due(
-    session: &Session,
-    settings: &BackupSettings,
-    node: Id<Node>,
-    volume: &ChosenVolume,
-    date: Time,
-) -> bool {
-    let newest = session.newest(&Subject::Volume(volume.name.clone(), node));
-    newest.filter(|it| it.owner == volume.tenant).is_none_or(|newest| {
-        let confirmed = session.known.lock().manifest.confirmed(&newest);
-        settings.is_due(Some(confirmed), date) || session.is_outdated(&newest, settings.requested)
-    })
 }
 
 async fn next(messages: &mut Streaming<pb::BackupUpload>) -> Result<pb::BackupUpload> {

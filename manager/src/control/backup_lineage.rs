@@ -1,11 +1,14 @@
-//! The service for the branches and restore checks of continuous backups.
+//! The service for the branches, flaws and restore checks of backups, and for saving single items.
 
-use skep_api::{Error, ErrorKind};
+use skep_api::{Error, ErrorKind, Result};
+use skep_backup::volume::LEVEL;
+use skep_manager_core::backup::BackupSettings;
 use skep_wire::{pb, to_status};
 use tonic::Request;
 use tonic::service::Routes;
 
 use super::continuous_backup::BackupService;
+use crate::continuous_backup::disabled;
 use crate::response::{RpcResult, answer};
 
 impl BackupService {
@@ -16,6 +19,27 @@ impl BackupService {
             .add_service(pb::backup_coverage_server::BackupCoverageServer::new(self.clone()))
             .add_service(pb::backup_broker_server::BackupBrokerServer::new(self.backups.clone()))
             .add_service(pb::backups_server::BackupsServer::new(self))
+    }
+
+    /// The first call flushes the stores, unless there is nothing to save.
+    async fn save(&self, request: pb::SaveDataRequest) -> Result<pb::SaveProgress> {
+        let view = self.control.view();
+        BackupSettings::active(&view).ok_or_else(disabled)?;
+        if view.level() < LEVEL {
+            let message = format!("a backup of single items needs feature level {LEVEL}");
+            return Err(Error::new(ErrorKind::FailedPrecondition, message));
+        }
+        let mut progress = self.backups.unsaved(&request).await?;
+        if request.requested_ns == 0 && !progress.pending.is_empty() {
+            let date = self.control.0.group.reader().date();
+            let flushed = self.control.0.write(|view, _| {
+                let mut settings = BackupSettings::of(view).ok_or_else(disabled)?.clone();
+                settings.flush(date);
+                Ok((vec![settings.admit_put(view)?], settings.last_flush()))
+            });
+            progress.requested_ns = flushed.await?.as_nanos();
+        }
+        Ok(progress)
     }
 }
 
@@ -29,6 +53,24 @@ impl pb::backup_lineage_server::BackupLineage for BackupService {
         let verdict = Box::pin(self.backups.declare(node, request.into_inner())).await;
         // To a node, a denial means a released manager, to which it uploads without a verdict.
         answer(verdict.map_err(|error| Error { kind: ErrorKind::Unavailable, ..error }))
+    }
+
+    async fn report_flaws(
+        &self,
+        request: Request<pb::VolumeFlaws>,
+    ) -> RpcResult<pb::ReportFlawsResponse> {
+        let node = crate::logs::node(&request).map_err(|error| to_status(&error))?;
+        let noted = self.backups.note_flaws(node, request.into_inner()).await;
+        let noted = noted.map_err(|error| Error { kind: ErrorKind::Unavailable, ..error });
+        answer(noted.map(|()| pb::ReportFlawsResponse::default()))
+    }
+
+    async fn save_data(
+        &self,
+        request: Request<pb::SaveDataRequest>,
+    ) -> RpcResult<pb::SaveProgress> {
+        let this = self.called(request.extensions(), "SaveData").await?;
+        answer(Box::pin(this.save(request.into_inner())).await)
     }
 
     async fn get_lineage(

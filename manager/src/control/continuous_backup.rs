@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result};
+use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Time};
+use skep_backup::volume::SaveReplaced;
 use skep_backup::{Location, PublicKey, Target, VolumeIntent};
 use skep_manager_core::View;
 use skep_manager_core::backup::{self, BackupSettings};
@@ -204,11 +205,13 @@ impl BackupService {
         })
     }
 
+    /// Returns the time for the command that undoes it, if the replaced files were saved.
     async fn fill_volume(
         &self,
         intent: VolumeIntent,
+        save: Option<SaveReplaced>,
         mut upload: Streaming<pb::RestoreVolumeRequest>,
-    ) -> Result<()> {
+    ) -> Result<Option<Time>> {
         let mut message = next(&mut upload).await?;
         let name = message.name.clone();
         let lost: Id<Node> =
@@ -218,7 +221,13 @@ impl BackupService {
             let is_free = |view: &View| !view.volumes_on(lost).contains_key(&name);
             self.wait_for(is_free, "the node now has a volume of that name").await?;
         }
-        let (node, grant) = destination(&self.control.view(), intent, lost, &name)?;
+        let (node, mut grant) = destination(&self.control.view(), intent, lost, &name)?;
+        let volume = (name.clone(), node);
+        let replacing = match save.filter(|_| intent == VolumeIntent::Replace) {
+            Some(save) => self.backups.replace_volume(volume.clone(), save.time).await?,
+            None => None,
+        };
+        grant.saves_files = replacing.is_some();
         let grant = serde_json::to_vec(&grant).map_err(|it| Error::internal(it.to_string()))?;
         let job = pb::RestoreVolumeJob { name: name.clone(), grant };
         let job = self.jobs.begin(node, Job::RestoreVolume(job)).await?;
@@ -233,11 +242,13 @@ impl BackupService {
             }
         };
         tokio::try_join!(relay, job.finish())?;
+        self.backups.renew_volume(&volume);
         // The scheduler must know where the volume is before its tasks are released.
         let is_reported = |view: &View| view.volumes_on(node).contains_key(&name);
         self.wait_for(is_reported, "the node has not reported the restored volume").await?;
         let done = |view: &View| backup::restored_volume(view, lost, &name).unwrap_or_default();
-        self.control.0.write(|view, _| Ok((done(view), ()))).await
+        self.control.0.write(|view, _| Ok((done(view), ()))).await?;
+        Ok(replacing.and_then(|it| it.saved()))
     }
 
     async fn wait_for(&self, holds: impl Fn(&View) -> bool, otherwise: &str) -> Result<()> {
@@ -352,8 +363,16 @@ impl pb::backups_server::Backups for BackupService {
         let intent =
             VolumeIntent::parse(headers.get(VolumeIntent::HEADER).and_then(|it| it.to_str().ok()));
         let this = self.called(&caller, "RestoreVolume").await?;
-        let filled = Box::pin(this.fill_volume(intent, upload)).await;
-        answer(filled.map(|()| pb::RestoreVolumeResponse {}))
+        let filled = async {
+            let save = skep_wire::records_of(&headers)?.get()?;
+            let saved = Box::pin(this.fill_volume(intent, save, upload)).await?;
+            let mut response = tonic::Response::new(pb::RestoreVolumeResponse {});
+            if saved.is_some() {
+                skep_wire::attach_records(response.metadata_mut(), &SaveReplaced::records(saved))?;
+            }
+            Ok::<_, Error>(response)
+        };
+        filled.await.map_err(|error| to_status(&error))
     }
 }
 

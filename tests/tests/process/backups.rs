@@ -4,6 +4,7 @@
 mod lineage;
 mod restore;
 mod stores;
+mod volumes;
 
 use std::fs;
 use std::path::{Path, PathBuf};

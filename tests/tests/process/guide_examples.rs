@@ -128,7 +128,7 @@ fn a_manager_is_named_by_dns_and_recovered_from_its_log_and_from_a_backup() -> R
     let (restored, _) = node("restored")?;
     let backup = restored.dir().join("first.backup");
     let key = skep(&lost, &format!("swarm backup --quiet {}", backup.display()))?;
-    fs::write(restored.dir().join("backup.key"), key)?;
+    fs::write(restored.dir().join("state.key"), key)?;
     lost.stop()?;
     run(&restored, "recovery.md", &["--restore"], &[("192.0.2.1", "127.0.0.1")])?;
     assert_eq!(skep(&restored, "network inspect -f {{.Name}} backend")?, "backend");

@@ -144,7 +144,29 @@ fn check_three_nodes(commit: &str, check: fn(&Daemon, &Path) -> Result<()>) -> R
     let copies =
         || manager.skep(&["store", "ls", "-f", "name=ledger", "--format={{.Copies}}"])?.ok();
     wait_for("all copies", copies, |copies| copies == "3/3\n")?;
-    check(&manager, files)
+    check(&manager, files)?;
+    check_history(&manager, files)
+}
+
+/// The upgraded nodes continue the release's backups in its set, without a branch.
+fn check_history(manager: &Daemon, files: &Path) -> Result<()> {
+    let [target, key] = ["target", "target.key"].map(|name| files.join(name).display().to_string());
+    let recipient = skep_backup::SecretKey::parse(&fs::read_to_string(&key)?)?.public().to_string();
+    let enable = ["backup", "enable", &target, "--recipient", &recipient, "--retention", "3650d"];
+    let enabled = manager.skep(&enable)?;
+    ensure!(enabled.code == 0 && !enabled.stderr.contains("new set"), "{enabled:?}");
+    fs::write(manager.data().join("worker/volumes/files/_data/later"), "a later file")?;
+    manager.skep(&["backup", "now"])?.ok()?;
+    manager.skep(&["backup", "verify", "--key-file", &key])?.ok()?;
+    manager.skep(&["backup", "status"])?.ok()?;
+    let times = manager.skep(&["backup", "ls", "files", "--format={{.From}}"])?.ok()?;
+    for (time, is_later) in [(times.lines().next(), true), (times.lines().last(), false)] {
+        let time = time.context("a backup")?;
+        let export = ["backup", "export-volume", "files", "--key-file", &key, "--to", time];
+        let archive = manager.skep(&export)?.ok()?;
+        assert!(archive.contains("the file") && archive.contains("a later file") == is_later);
+    }
+    Ok(())
 }
 
 fn check_third_release(daemon: &Daemon, files: &Path) -> Result<()> {

@@ -126,9 +126,10 @@ async fn unpack(
     }
     let (set, snapshot) =
         chosen.source.find_volume(&item.name, Some(&item.lost_node), chosen.at)?;
-    let (object, scratch) = (chosen.source.object(snapshot.name(set)), node.scratch()?);
+    let (archive, scratch) = (chosen.source.archive((set, snapshot)), node.scratch()?);
     let unpacked = blocking(move || {
-        node_api::extract_volume(&mut object.open()?, scratch.path()).map_err(std::io::Error::other)
+        node_api::extract_volume(&mut archive.open()?, scratch.path())
+            .map_err(std::io::Error::other)
     });
     chosen.source.or_older(&snapshot.name(set), unpacked.await).await?;
     Ok(chosen.volume_time(set, snapshot))

@@ -308,7 +308,7 @@ async fn restore_volume(
 ) -> CliResult<Time> {
     let (set, snapshot) =
         chosen.source.find_volume(&item.name, Some(&item.lost_node), chosen.at)?;
-    let object = chosen.source.object(snapshot.name(set));
+    let archive = chosen.source.archive((set, snapshot));
     let (name, lost_node) = (item.name.clone(), item.lost_node.clone());
     let message = move |data: Vec<u8>| {
         let (name, lost_node) = (name.clone(), lost_node.clone());
@@ -316,7 +316,7 @@ async fn restore_volume(
     };
     let mut backups = client.backups();
     let restored = upload(
-        move |output| io::copy(&mut object.open()?, output).map(drop),
+        move |output| io::copy(&mut archive.open()?, output).map(drop),
         |pieces| async move { backups.restore_volume(pieces.map(message)).await },
     );
     let restored = Box::pin(restored).await.map(|_| chosen.volume_time(set, snapshot));

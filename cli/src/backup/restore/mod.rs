@@ -1,5 +1,5 @@
-//! `skep restore`. Each command shows its plan, and has the whole backup at hand before it
-//! changes anything.
+//! `skep restore`. Each command shows its plan, has the whole backup at hand, and saves the present
+//! data before it changes anything.
 
 mod jobs;
 mod stack;
@@ -14,6 +14,7 @@ use skep_wire::pb;
 
 use self::volume::VolumePlan;
 use super::rebuild;
+use super::save::{Undo, warn_unsaved};
 use crate::args::{BackupOrigin, BackupTarget, Restore, RestoreData, RestoreFlags};
 use crate::backup_source::{Source, open_target, read_key, time, with_age};
 use crate::client::Client;
@@ -83,7 +84,7 @@ async fn restore_store(client: &Client, args: &RestoreData) -> CliResult<()> {
     let (source, at) = begin(client, &args.flags, args.output.as_deref()).await?;
     if let Some(output) = &args.output {
         let (scratch, time) = store::restore::rebuild(&source, &args.name, at).await?;
-        let file = store::pack(scratch.path()).await?;
+        let file = store::pack_unchecked(scratch.path()).await?;
         if approve(&[&file_step(output, time)], &args.flags)? {
             save(output.clone(), move || File::open(file)).await?;
         }
@@ -92,7 +93,8 @@ async fn restore_store(client: &Client, args: &RestoreData) -> CliResult<()> {
     let target = args.new_name.as_ref().unwrap_or(&args.name);
     let plan = StorePlan::new(client, &source, &args.name, at, target, args.node.clone()).await?;
     if approve(&[&plan.step], &args.flags)? {
-        out::line(&format!("Restored store {}.", plan.apply(client).await?))?;
+        let restored = Box::pin(plan.apply_with(client, &undo(&args.flags))).await?;
+        out::line(&format!("Restored store {restored}."))?;
     }
     Ok(())
 }
@@ -103,15 +105,13 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
         Some((name, host)) => (name, Some(host)),
         None => (args.name.as_str(), None),
     };
-    // `--node` also chooses among the backups of several nodes.
-    let own = args.node.as_deref().filter(|node| source.volume(name, Some(node), None).is_ok());
-    let backup = source.find_volume(name, host.or(own), at)?;
+    let backup = source.find_volume(name, host, at)?;
     let confirmed = source.confirmed(backup.0, backup.1);
     let time = at.map_or(confirmed, |at| at.min(confirmed));
     if let Some(output) = &args.output {
-        let object = source.object(backup.1.name(backup.0));
+        let archive = source.archive(backup);
         if approve(&[&file_step(output, time)], &args.flags)? {
-            let saved = save(output.clone(), move || object.open()).await;
+            let saved = save(output.clone(), move || archive.open()).await;
             source.or_older(&backup.1.name(backup.0), saved).await?;
         }
         return Ok(());
@@ -120,10 +120,19 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
     let mut plan = VolumePlan::new(client, backup, target, args.node.as_deref()).await?;
     plan.step.time = time;
     if approve(&[&plan.step], &args.flags)? {
-        let archive = plan.download(&source).await?;
-        Box::pin(plan.apply(client, archive)).await?;
+        let (archive, undo) = (plan.download(&source).await?, undo(&args.flags));
+        let save = undo.is_wanted.then_some(None);
+        match Box::pin(plan.apply(client, archive, save)).await? {
+            Some(time) => undo.print("volume", &plan.destination(), time),
+            None if undo.is_wanted && plan.step.exists => warn_unsaved(),
+            None => {}
+        }
     }
     Ok(())
+}
+
+fn undo(flags: &RestoreFlags) -> Undo {
+    Undo::new(flags.no_save, &flags.key_file, &flags.origin)
 }
 
 fn file_step(output: &Path, time: Time) -> Step {
@@ -164,7 +173,7 @@ fn approve(steps: &[&Step], flags: &RestoreFlags) -> CliResult<bool> {
     }
     if flags.force
         || steps.iter().all(|step| !step.exists)
-        || (io::stdin().is_terminal() && system::confirmed("Later changes will be lost.")?)
+        || (io::stdin().is_terminal() && system::confirmed("This replaces the present data.")?)
     {
         return Ok(true);
     }

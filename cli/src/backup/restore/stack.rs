@@ -15,7 +15,7 @@ use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 
 use super::volume::{VolumePlan, copies, mounted, ready_nodes};
-use super::{Step, approve, begin, jobs};
+use super::{Step, approve, begin, jobs, undo};
 use crate::args::RestoreStack;
 use crate::backup::rebuild::load_image;
 use crate::backup_source::Source;
@@ -46,7 +46,8 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
     let stores = Box::pin(saved.stores(client)).await?;
     let volumes = Box::pin(saved.volumes(client)).await?;
     let data = stores.iter().map(|it| &it.step).chain(volumes.iter().map(|it| &it.step));
-    if !approve(&Vec::from_iter(data.chain([&step])), &args.flags)? {
+    let steps = Vec::from_iter(data.chain([&step]));
+    if !approve(&steps, &args.flags)? {
         return Ok(());
     }
     let mut archives = Vec::new();
@@ -58,11 +59,24 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
     // No data is replaced for a stack that the managers would refuse.
     let trial = pb::DeployStackRequest { dry_run: true, ..saved.request.clone() };
     client.control().deploy_stack(trial).await?;
-    for store in stores {
+    let (undo, mut undo_time) = (undo(&args.flags), None);
+    if steps.iter().any(|step| step.exists) {
+        let replaced = stores.iter().filter_map(StorePlan::replaced).collect();
+        undo_time = undo.save(client, replaced, true).await?.map(|saved| saved.time);
+    }
+    // It is printed first, because it also undoes a restore that is interrupted.
+    undo_time.into_iter().for_each(|time| undo.print("stack", &args.name, time));
+    for store in &stores {
         out::line(&format!("Restored store {}.", store.apply(client).await?))?;
     }
     for (volume, archive) in archives {
-        Box::pin(volume.apply(client, archive)).await?;
+        let saved = Box::pin(volume.apply(client, archive, undo_time.map(Some))).await?;
+        if undo_time.is_some() && volume.step.exists && saved.is_none() {
+            let name = &volume.name;
+            out::note(&format!(
+                "warning: volume {name} was not saved, because its node needs an upgrade"
+            ));
+        }
     }
     let done = client.control().deploy_stack(saved.request).await?.into_inner();
     done.warnings.iter().for_each(|warning| out::note(warning));
@@ -107,6 +121,12 @@ async fn find<'a>(
         let existing = Vec::from_iter(existing.iter().map(|it| it.spec.name.as_str()));
         let (deployed, notes) = jobs::without_runs(&services, &existing);
         notes.iter().for_each(|note| out::note(note));
+        for spec in deployed.iter().filter(|it| !it.task.component.image.contains('@')) {
+            let (name, image) = (&spec.name, &spec.task.component.image);
+            out::note(&format!(
+                "warning: service {name} had no digest, so it runs today's {image}"
+            ));
+        }
         request.services = deployed.iter().map(Into::into).collect();
         let (time, keeps_data) = (state.time, args.keep_data || at.is_none());
         return Ok(SavedStack {
@@ -200,7 +220,10 @@ impl SavedStack<'_> {
                 {
                     out::note(&format!("Keep volume {name}"));
                 } else if let Some(backup) = found {
-                    let plan = VolumePlan::new(client, backup, name, None).await;
+                    let plan = match self.source.check_branch(backup, self.at) {
+                        Ok(()) => VolumePlan::new(client, backup, name, None).await,
+                        Err(error) => Err(error),
+                    };
                     let Some(plan) = self.or_abandon("volume", name, plan)? else { continue };
                     if plans.iter().any(|other| plan.has_destination_of(other)) {
                         return Err(CliError::new(format!(

@@ -1,4 +1,5 @@
-//! Replaces a volume's files. Its node pauses the tasks that use it, so the client may end at any time.
+//! Replaces a volume's files. Its node pauses the tasks that use it, and saves the present files, so
+//! the client may end at any time.
 //!
 //! | situation | node |
 //! |---|---|
@@ -13,13 +14,15 @@ use std::fs::File;
 use std::io::{self, Seek};
 
 use futures_util::StreamExt;
-use skep_api::{MountKind, Node, NodeState, Service, ServiceSpec};
+use skep_api::{MountKind, Node, NodeState, Service, ServiceSpec, Time};
 use skep_backup::VolumeIntent;
 use skep_backup::layout::{Snapshot, Subject};
+use skep_backup::volume::SaveReplaced;
 use skep_wire::pb;
-use tonic::metadata::MetadataValue;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::Step;
+use crate::backup::lineage;
 use crate::backup_source::Source;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -28,7 +31,8 @@ use crate::{all_nodes, out};
 
 pub(super) struct VolumePlan {
     pub(super) step: Step,
-    object: String,
+    /// The snapshot, and its set.
+    backup: (String, Snapshot),
     pub(super) name: String,
     node: String,
     intent: VolumeIntent,
@@ -70,25 +74,49 @@ impl VolumePlan {
             what = format!("{what} (restarts {})", Vec::from_iter(users).join(", "));
         }
         let step = Step { what, exists: copy.is_some(), time: snapshot.time };
-        Ok(Self { step, object: snapshot.name(set), name: name.to_owned(), node, intent })
+        Ok(Self {
+            step,
+            backup: (set.to_owned(), snapshot.clone()),
+            name: name.to_owned(),
+            node,
+            intent,
+        })
     }
 
     pub(super) fn has_destination_of(&self, other: &Self) -> bool {
         (&self.name, &self.node) == (&other.name, &other.node)
     }
 
-    /// Fetches and authenticates the whole archive, so that a damaged one changes nothing.
-    pub(super) async fn download(&self, source: &Source) -> CliResult<File> {
-        let object = source.object(self.object.clone());
-        let read = blocking(move || {
-            let mut file = tempfile::tempfile()?;
-            io::copy(&mut object.open()?, &mut file)?;
-            file.rewind().map(|()| file)
-        });
-        source.or_older(&self.object, read.await).await
+    /// The volume that gets the files, as `NAME@NODE`.
+    pub(super) fn destination(&self) -> String {
+        format!("{}@{}", self.name, self.node)
     }
 
-    pub(super) async fn apply(&self, client: &Client, mut archive: File) -> CliResult<()> {
+    /// Fetches and authenticates the whole archive, so that a damaged one changes nothing.
+    pub(super) async fn download(&self, source: &Source) -> CliResult<File> {
+        let (set, snapshot) = &self.backup;
+        let archive = source.archive((set, snapshot));
+        let read = blocking(move || {
+            let mut file = tempfile::tempfile()?;
+            io::copy(&mut archive.open()?, &mut file)?;
+            file.rewind().map(|()| file)
+        });
+        source.or_older(&snapshot.name(set), read.await).await
+    }
+
+    /// With `save`, the node first backs up the present files, for an undo to that time or else to
+    /// the time of that backup. Returns the time, if it did.
+    pub(super) async fn apply(
+        &self,
+        client: &Client,
+        mut archive: File,
+        save: Option<Option<Time>>,
+    ) -> CliResult<Option<Time>> {
+        let mut metadata = MetadataMap::new();
+        metadata.insert(VolumeIntent::HEADER, MetadataValue::from_static(self.intent.name()));
+        if let Some(time) = save {
+            skep_wire::attach_records(&mut metadata, &SaveReplaced::records(time))?;
+        }
         let (name, node) = (self.name.clone(), self.node.clone());
         let message = move |data: Vec<u8>| {
             let (name, lost_node) = (name.clone(), node.clone());
@@ -99,13 +127,15 @@ impl VolumePlan {
             move |output| io::copy(&mut archive, output).map(drop),
             |pieces| async move {
                 let mut request = tonic::Request::new(pieces.map(message));
-                let intent = MetadataValue::from_static(self.intent.name());
-                request.metadata_mut().insert(VolumeIntent::HEADER, intent);
-                backups.restore_volume(request).await
+                *request.metadata_mut() = metadata;
+                let response = backups.restore_volume(request).await?;
+                Ok(tonic::Response::new(response.into_parts().0))
             },
         );
-        restored.await?;
-        out::line(&format!("Restored volume {}.", self.name))
+        let saved = skep_wire::records_of(&restored.await?)?.get::<SaveReplaced>()?;
+        Box::pin(lineage::settle(client, self.destination())).await;
+        out::line(&format!("Restored volume {}.", self.name))?;
+        Ok(saved.and_then(|it| it.time))
     }
 }
 

@@ -127,7 +127,11 @@ impl Node {
     pub(super) async fn stop(&mut self) {
         if let Ok(client) = Client::new(&Connect::to(self.record.host())) {
             // If this fails, the next start removes them.
-            let removal = Box::pin(remove_services(&client, &self.record.stack));
+            let removal = Box::pin(async {
+                if remove_services(&client, &self.record.stack).await.is_ok() {
+                    crate::backup::save::last_backup(&client, &self.record.stack).await;
+                }
+            });
             let _ = tokio::time::timeout(STOP_MAX, removal).await;
         }
         terminate(|| self.pid()).await;

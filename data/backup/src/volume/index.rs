@@ -75,6 +75,13 @@ impl ChunkIndex {
         self
     }
 
+    /// Cuts the chain off at its first snapshot that is not among the leader's `bases`.
+    pub fn limit_to(mut self, bases: &[String]) -> Self {
+        let common = self.layers.iter().zip(bases).take_while(|it| it.0.generation == *it.1);
+        self.layers.truncate(common.count());
+        self
+    }
+
     /// The generation of the chain's last snapshot.
     pub fn base(&self) -> Option<&str> {
         self.layers.last().map(|layer| layer.generation.as_str())

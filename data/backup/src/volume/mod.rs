@@ -18,8 +18,9 @@ mod tests;
 mod trailer;
 
 use serde::{Deserialize, Serialize};
-use skep_api::Record;
+use skep_api::{Record, Records};
 
+pub(crate) use self::chain::Deletions;
 pub use self::delta::{Decoder, Encoder};
 pub use self::index::ChunkIndex;
 pub use self::trailer::{Flaws, Trailer, TrailerReader};
@@ -31,12 +32,13 @@ pub const CHAIN_MAX: usize = 64;
 #[doc(hidden)]
 pub const LEVEL: u32 = 8;
 
-/// Beside a volume's restore: the present files must be backed up first. The response has the date
-/// of that backup.
+/// Beside a volume's restore: the present files must be backed up first. The node sends it with that
+/// upload, and the leader with its response if the files were saved.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SaveReplaced {
+    /// The time for the command that undoes the restore. A stack's restore states its own.
     pub time: Option<skep_api::Time>,
 }
 
@@ -44,13 +46,11 @@ impl Record for SaveReplaced {
     const KIND: &'static str = "save-replaced";
 }
 
-/// Beside a request for a backup: volumes keep their schedule. Their newest backup may be the one
-/// that the user is about to restore.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct WithoutVolumes {}
-
-impl Record for WithoutVolumes {
-    const KIND: &'static str = "without-volumes";
+impl SaveReplaced {
+    /// The records of a call with this one alone.
+    pub fn records(time: Option<skep_api::Time>) -> Records {
+        let mut records = Records::default();
+        records.put(&Self { time });
+        records
+    }
 }

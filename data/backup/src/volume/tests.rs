@@ -1,11 +1,13 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::time::Duration;
 
-use skep_api::{Id, Records, Time};
+use skep_api::{Id, Time};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::*;
 use crate::layout::{Snapshot, Subject};
+use crate::retention::Policy;
 use crate::{Catalog, Manifest, ManifestEntry};
 
 fn noise(bytes: u64) -> Vec<u8> {
@@ -113,12 +115,55 @@ fn the_formats_are_pinned() {
     file[offset] ^= 1;
     assert_eq!(ChunkIndex::decode(&file), None);
 
-    let mut records = Records::default();
-    records.put(&trailer.flaws);
-    records.put(&SaveReplaced { time: Some(Time::from_nanos(5)) });
-    records.put(&WithoutVolumes {});
-    let json = r#"{"save-replaced":{"time":5},"volume-flaws":{"count":1,"examples":"x"},"without-volumes":{}}"#;
-    assert_eq!(records.encode(), json.as_bytes());
+    let records = SaveReplaced::records(Some(Time::from_nanos(5)));
+    assert_eq!(records.encode(), br#"{"save-replaced":{"time":5}}"#);
+}
+
+#[test]
+fn the_golden_manifest_keeps_bases_and_the_last_backup_without_flaws() {
+    let stored = include_bytes!("../../../../tests/golden/level-8.volume-manifest");
+    let mut manifest = Manifest::decode(stored).unwrap();
+    assert_eq!(manifest.encode().unwrap(), stored);
+    let (catalog, node) = (manifest.catalog(), Id::from_u128(1));
+    assert_eq!(manifest.lineage.in_use, [("v".to_owned(), node)].into());
+    let volume = Subject::Volume("v".into(), node);
+    let entries = catalog.series(&volume).iter().filter_map(|it| manifest.entry(it));
+    let noted = Vec::from_iter(entries.map(|it| (it.flaws, it.undo.map(Time::as_nanos))));
+    assert_eq!(noted, [(0, None), (0, None), (0, Some(9)), (0, None), (2, None), (1, None)]);
+
+    let (retention, cutoff) = (Duration::from_secs(1), Some(Time::from_secs(7)));
+    let mut policy = Policy { retention, interval: retention, cutoff, ..Policy::default() };
+    policy.hold("s", &catalog, &manifest);
+    let ordinals = |all: Vec<&Snapshot>| Vec::from_iter(all.iter().map(|it| it.ordinal));
+    assert_eq!(ordinals(policy.expired(&catalog)), [3, 2]);
+
+    let bases = |manifest: &Manifest, owner: &Option<String>| {
+        ordinals(manifest.usable_bases(&catalog, &volume, owner))
+    };
+    let ann = Some("ann".to_owned());
+    assert_eq!([bases(&manifest, &None), bases(&manifest, &ann)], [vec![1, 5, 6], vec![]]);
+    let series = catalog.series(&volume);
+    manifest.entry_mut(&series[5]).unwrap().checksum = None;
+    assert_eq!(bases(&manifest, &None), [1, 5]);
+    manifest.entry_mut(&series[4]).unwrap().damaged = true;
+    assert_eq!(bases(&manifest, &None), [1]);
+    manifest.entry_mut(&series[5]).unwrap().lineage.has_failed = true;
+    assert!(bases(&manifest, &None).is_empty());
+}
+
+#[test]
+fn a_node_builds_only_on_what_the_leader_offers() {
+    let (mut history, mut archive) = (History::default(), noise(1 << 20));
+    for round in 0..3 {
+        archive[round * 300_000] ^= 1;
+        history.back_up(&archive);
+    }
+    for (offered, base) in [("0 1 2 3", Some("2")), ("0 9 2", Some("0")), ("9", None), ("", None)] {
+        let bases = Vec::from_iter(offered.split_whitespace().map(str::to_owned));
+        assert_eq!(history.0.clone().limit_to(&bases).base(), base, "{offered}");
+    }
+    history.0 = history.0.limit_to(&["0".to_owned()]);
+    assert!((1000..archive.len() / 2 + 100_000).contains(&history.back_up(&archive)));
 }
 
 #[test]

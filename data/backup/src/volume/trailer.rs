@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use serde::{Deserialize, Serialize};
-use skep_api::Record;
 
 const MAGIC: &[u8] = b"\nskep volume 1\n";
 const BLOCK_BYTES: usize = 512;
 /// A reader keeps this much of the archive's end in memory.
 const BYTES_MAX: usize = 1 << 20;
-/// The text of the flaws. It must fit beside a call, even if each character is escaped.
+/// The text of the flaws. It fits into a warning.
 const EXAMPLES_BYTES_MAX: usize = 300;
 
 /// The files that a backup lacks, or has in a state that they may never have had.
@@ -25,10 +24,6 @@ pub struct Flaws {
     pub count: u64,
     /// The first ones.
     pub examples: String,
-}
-
-impl Record for Flaws {
-    const KIND: &'static str = "volume-flaws";
 }
 
 impl Flaws {

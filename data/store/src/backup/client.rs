@@ -1,12 +1,13 @@
 //! Uploads to the leader, which authorises each one, names its object and writes it to the target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use skep_api::{BackupPlan, Error, ErrorKind, Id, Result, StoreRecord, Time};
+use skep_api::{BackupPlan, Error, ErrorKind, Id, Records, Result, StoreRecord, Time};
+use skep_backup::volume::{Flaws, SaveReplaced};
 use skep_backup::{Encryptor, PublicKey};
 use skep_wire::pb::backup_broker_client::BackupBrokerClient;
 use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
@@ -15,8 +16,8 @@ use skep_wire::{from_status, pb};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 use tonic::transport::Channel;
+use tonic::{Code, Request, Streaming};
 
 /// The snapshots that a node uploads at once. Each reads a whole store or volume.
 const SNAPSHOTS_MAX: usize = 2;
@@ -48,6 +49,8 @@ pub(super) struct Shared {
     key: Mutex<Option<(String, PublicKey)>>,
     snapshots: Arc<Semaphore>,
     logs: Arc<Semaphore>,
+    /// See [`BackupClient::volume_lock`].
+    volumes: Mutex<BTreeMap<String, Weak<Semaphore>>>,
 }
 
 /// A snapshot and the logs that follow it, as the leader named them.
@@ -100,6 +103,7 @@ impl BackupClient {
             key: Mutex::default(),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
             logs: Arc::new(Semaphore::new(LOGS_MAX)),
+            volumes: Mutex::default(),
         }))
     }
 
@@ -121,7 +125,7 @@ impl BackupClient {
     /// Waits for a slot, and starts a new generation of a store.
     pub(crate) async fn snapshot(&self, store: Id<StoreRecord>) -> Result<Upload> {
         let header = pb::BackupUpload { store: store.to_string(), ..Default::default() };
-        self.start(&self.0.snapshots, header).await
+        self.start(&self.0.snapshots, header, Records::default()).await
     }
 
     /// Waits for a slot, and starts a log of a generation. Sequence numbers count from 1, and a
@@ -134,13 +138,53 @@ impl BackupClient {
     ) -> Result<Upload> {
         let (store, generation) = (store.to_string(), generation.0.clone());
         let header = pb::BackupUpload { store, generation, sequence, ..Default::default() };
-        self.start(&self.0.logs, header).await
+        self.start(&self.0.logs, header, Records::default()).await
     }
 
-    /// Waits for a slot, and starts a volume's archive.
-    pub(super) async fn volume(&self, name: &str) -> Result<Upload> {
-        let header = pb::BackupUpload { volume: name.to_owned(), ..Default::default() };
-        self.start(&self.0.snapshots, header).await
+    /// Waits for a slot, and starts a volume's snapshot. Its generation tells whether the leader
+    /// has accepted the `base`.
+    pub(super) async fn volume(
+        &self,
+        name: &str,
+        base: Option<&str>,
+        is_undo: bool,
+    ) -> Result<Upload> {
+        let (volume, generation) = (name.to_owned(), base.unwrap_or_default().to_owned());
+        let header = pb::BackupUpload { volume, generation, ..Default::default() };
+        let records = if is_undo { SaveReplaced::records(None) } else { Records::default() };
+        self.start(&self.0.snapshots, header, records).await
+    }
+
+    /// Keeps a volume's uploads in the order of its receipts.
+    pub(super) fn volume_lock(&self, name: &str) -> Arc<Semaphore> {
+        let mut locks = self.0.volumes.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(name).and_then(Weak::upgrade);
+        let lock = lock.unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+        locks.insert(name.to_owned(), Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Precedes the end of a volume's upload that has flaws.
+    pub(super) async fn report_flaws(
+        &self,
+        name: &str,
+        generation: &str,
+        flaws: Flaws,
+    ) -> Result<()> {
+        let (mut leader, mut report) = (self.0.lineage.clone(), pb::VolumeFlaws::default());
+        (report.volume, report.generation) = (name.to_owned(), generation.to_owned());
+        (report.count, report.examples) = (flaws.count, flaws.examples);
+        let call = tokio::time::timeout(ACCEPT_TIME_MAX, Box::pin(leader.report_flaws(report)));
+        match call.await.map_err(|_| stalled())? {
+            // A manager of release 0.4.0 or earlier records none.
+            Err(status)
+                if !matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+            {
+                Err(from_status(&status))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether the leader confirms that the volume's newest snapshot has this content. A leader of
@@ -184,15 +228,22 @@ impl BackupClient {
         self.0.progress.lock().remove(&store);
     }
 
-    async fn start(&self, slots: &Arc<Semaphore>, header: pb::BackupUpload) -> Result<Upload> {
+    async fn start(
+        &self,
+        slots: &Arc<Semaphore>,
+        header: pb::BackupUpload,
+        records: Records,
+    ) -> Result<Upload> {
         let slot = slots.clone().acquire_owned().await.map_err(unavailable)?;
         let (set, key) = self.destination()?;
         let encryptor = Box::new(key.encryptor()?);
         let (messages, queued) = mpsc::channel(1);
         messages.send(pb::BackupUpload { set, ..header }).await.map_err(unavailable)?;
         let mut leader = self.0.leader.clone();
+        let mut request = Request::new(ReceiverStream::new(queued));
+        skep_wire::attach_records(request.metadata_mut(), &records)?;
         let accept = async move {
-            let responses = leader.upload_backup(ReceiverStream::new(queued)).await;
+            let responses = leader.upload_backup(request).await;
             let responses = Mutex::new(responses.map_err(|it| from_status(&it))?.into_inner());
             let mut call = Box::new(Call { messages, responses, _slot: slot });
             let pb::BackupUploaded { generation, time_ns } = response(&mut call.responses).await?;
@@ -243,6 +294,11 @@ impl Upload {
             }
         }
         Ok(())
+    }
+
+    /// Tells the leader that the upload goes on.
+    pub(super) async fn keep_alive(&mut self) -> Result<()> {
+        self.call.send(pb::BackupUpload::default()).await
     }
 
     /// Returns once the object is on the target.

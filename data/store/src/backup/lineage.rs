@@ -18,7 +18,7 @@ use skep_backup::lineage::{Origin, Point, point};
 use skep_wire::{from_status, pb};
 use tonic::Code;
 
-use super::client::{BackupClient, Upload, unavailable};
+use super::client::{BackupClient, unavailable};
 use crate::call::failed;
 use crate::sqlite::checksums::{self, CREATED};
 use crate::sqlite::database::blocking;
@@ -34,7 +34,9 @@ pub(crate) struct StoreReceipt(Mutex<PathBuf>);
 
 /// A volume whose origin the leader knows.
 pub(super) struct DeclaredVolume {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
+    /// The generations on which its next snapshot may build.
+    pub(super) bases: Vec<String>,
     had_files: bool,
 }
 
@@ -118,7 +120,7 @@ pub(super) async fn declare_volume(
     let mut request = pb::OriginDeclaration::default();
     name.clone_into(&mut request.volume);
     let verdict = declare(client, request, origin).await?;
-    let volume = DeclaredVolume { directory, had_files: has_files };
+    let volume = DeclaredVolume { directory, bases: verdict.bases, had_files: has_files };
     // An unchanged volume uploads nothing, and needs a receipt all the same.
     if !verdict.branches && !matches!(origin, Origin::After(_)) {
         volume.record_generation(&verdict.generation).await?;
@@ -133,11 +135,7 @@ pub(super) fn mark_restored(directory: &Path) {
 
 impl DeclaredVolume {
     /// Precedes the end of the upload. Fails if the volume was emptied since its declaration.
-    pub(super) async fn record(&self, upload: &Upload) -> Result<()> {
-        self.record_generation(upload.generation()).await
-    }
-
-    async fn record_generation(&self, generation: &str) -> Result<()> {
+    pub(super) async fn record_generation(&self, generation: &str) -> Result<()> {
         let Some(origin) = point(generation, 0).map(Origin::After) else { return Ok(()) };
         let (directory, had_files) = (self.directory.clone(), self.had_files);
         on_disk(move || {
@@ -228,7 +226,8 @@ mod tests {
         assert_eq!(origin(), Origin::Empty);
         fs::write(&file, "").unwrap();
         assert_eq!([origin(), origin()], [Origin::New; 2]);
-        let volume = DeclaredVolume { directory: directory.to_owned(), had_files: true };
+        let volume =
+            DeclaredVolume { directory: directory.to_owned(), bases: vec![], had_files: true };
         volume.record_generation("000000000007.5.swarm").await.unwrap();
         assert_eq!(origin(), Origin::After(Point::new(7, Time::from_nanos(5), 0)));
         let golden = include_str!("../../../../tests/golden/level-8.volume-receipt.json");

@@ -17,8 +17,10 @@ use super::lineage::{StoreReceipt, declare_store, on_disk};
 use super::position::{Position, boot_id, commit_time};
 use super::snapshot::Snapshot;
 use super::{Shared, logs};
+use crate::call::failed;
 use crate::capture::Follower;
 use crate::sqlite::database::blocking;
+use crate::store::captured::CLOSED;
 
 /// The delay after a first failure. It doubles with each further one.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
@@ -232,6 +234,19 @@ impl Uploader {
         Ok(())
     }
 
+    /// Notes it as damage if a plain store's files cannot be opened.
+    async fn follow(&self) -> Result<Follower> {
+        let Shared { home, replicas, .. } = &*self.shared;
+        let followed = Box::pin(replicas.follow_or(home, self.id)).await;
+        if followed.as_ref().is_err_and(|error| *error != failed(CLOSED))
+            && !replicas.lists(self.id)
+        {
+            let damage = home.unreadable(self.id).await;
+            *self.damage.lock() = damage;
+        }
+        followed.map_err(internal)
+    }
+
     async fn upload_snapshot(&self) -> Result<Box<Chain>> {
         Box::pin(self.recheck()).await?;
         let resets = Box::pin(self.declare()).await?;
@@ -239,8 +254,7 @@ impl Uploader {
         let (clock, began) = (LeaderClock::of(&upload), Instant::now());
         let request = self.shared.client.last_request();
         self.report(|progress| progress.successor_covers = Some(request));
-        let Shared { home, replicas, .. } = &*self.shared;
-        let mut follower = Box::pin(replicas.follow_or(home, self.id)).await.map_err(internal)?;
+        let mut follower = Box::pin(self.follow()).await?;
         let header = ObjectHeader::snapshot(self.id, upload.time(), object_id()?);
         upload.write(&header.encode()).await?;
         let mut snapshot_bytes = 0;

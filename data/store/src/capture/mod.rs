@@ -12,17 +12,19 @@ mod follower;
 mod tap;
 
 use std::any::Any;
+use std::io::ErrorKind;
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use skep_api::{Id, StoreRecord};
 use skep_runtime::StoreResult;
-use skep_wal::{Mark, Segment, Start, StoreFile};
+use skep_wal::{Capture, Mark, Segment, Start, StoreFile};
 
 pub(crate) use self::follower::Follower;
 use self::tap::{Subscription, Tap};
 use crate::call::failed;
 use crate::home::Home;
+use crate::sqlite::database::blocking;
 use crate::store::Store;
 use crate::store::captured::CLOSED;
 
@@ -55,6 +57,14 @@ impl Home {
     pub(crate) async fn follow(&self, id: Id<StoreRecord>) -> StoreResult<Follower> {
         let subscription = subscribe(self.store(id)).await?;
         Source(Arc::downgrade(&subscription)).follow().await
+    }
+
+    /// Why a store cannot be followed at all, if a file is missing or is not a database.
+    pub(crate) async fn unreadable(&self, id: Id<StoreRecord>) -> Option<String> {
+        let context = self.store(id).context.clone();
+        let error = blocking(move || Ok(Capture::open(&context.files()).err())).await.ok()??;
+        let kinds = [ErrorKind::NotFound, ErrorKind::InvalidData, ErrorKind::UnexpectedEof];
+        kinds.contains(&error.kind()).then(|| error.to_string())
     }
 
     /// Streams the changes since `mark`. Returns `None` if they are no longer known.

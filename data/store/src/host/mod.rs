@@ -1,5 +1,6 @@
 //! What stores need from the worker that hosts them.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,4 +66,35 @@ pub trait Volumes: Send + Sync {
     /// Fills a volume from an archive, completely or not at all. Fails if a task uses it. Needs the
     /// context of a tokio runtime.
     fn restore(&self, name: &str, grant: &StorageGrant, archive: &mut dyn Read) -> Result<()>;
+
+    /// Like [`Self::restore`]. It calls `save` last before it replaces the files, and fails with it.
+    #[doc(hidden)]
+    fn restore_after(
+        &self,
+        name: &str,
+        grant: &StorageGrant,
+        archive: &mut dyn Read,
+        save: &mut dyn FnMut() -> Result<()>,
+    ) -> Result<()> {
+        save().and_then(|()| self.restore(name, grant, archive))
+    }
+
+    /// The directory that has a volume's `_data`, and room for the notes of its backups. Without
+    /// one, each backup is full and has no lineage.
+    #[doc(hidden)]
+    fn directory(&self, _name: &str) -> Option<PathBuf> {
+        None
+    }
+
+    /// A volume's labels.
+    #[doc(hidden)]
+    fn labels(&self, _name: &str) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
+    /// Gives a volume those of its backup's labels that it lacks. They never change its owner.
+    #[doc(hidden)]
+    fn restore_labels(&self, _name: &str, _labels: BTreeMap<String, String>) -> Result<()> {
+        Ok(())
+    }
 }

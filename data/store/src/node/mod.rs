@@ -41,6 +41,7 @@ pub struct NodeStores {
     replicas: Arc<Replicas>,
     reports: tokio::sync::Mutex<StoreReportsClient<Channel>>,
     volumes: Arc<dyn Volumes>,
+    backups: BackupClient,
     backup_reporter: Reporter,
     _uploaders: AbortOnDropHandle<Option<()>>,
     /// The table that was applied last.
@@ -65,7 +66,8 @@ impl NodeStores {
             managers: StoreBrokerClient::new(host.managers),
             volumes: host.volumes,
             _uploaders: backup::start(&home, &replicas, &client),
-            backup_reporter: Reporter::new(client),
+            backup_reporter: Reporter::new(client.clone()),
+            backups: client,
             assigned: Mutex::default(),
             home,
             replicas,

@@ -107,7 +107,9 @@ impl NodeStores {
             Job::FindCopy => Box::pin(replicas.find_copy(streams)).await,
             Job::Access(store, access) => Box::pin(self.access_store(store, access, streams)).await,
             Job::RestoreVolume(job) => {
-                Box::pin(restore_volume(&self.volumes, job, streams)).await.map_err(failed)
+                Box::pin(restore_volume(&self.backups, &self.volumes, job, streams))
+                    .await
+                    .map_err(failed)
             }
         }?;
         Ok(pb::StoreUsage::default())

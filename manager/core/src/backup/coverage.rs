@@ -33,13 +33,22 @@ pub struct ChosenVolume {
 /// The volumes that `node` backs up. A node says itself which volumes it holds, so only those
 /// count whose service runs there or could be placed there.
 pub fn chosen_volumes(view: &View, node: &Node) -> Vec<ChosenVolume> {
+    chosen_by(view, node, view.services())
+}
+
+/// Those of [`chosen_volumes`] that one of `services` chooses.
+pub(super) fn chosen_by<'a>(
+    view: &View,
+    node: &Node,
+    services: impl Iterator<Item = &'a Service>,
+) -> Vec<ChosenVolume> {
     let held = view.volumes_on(node.id);
     if held.is_empty() {
         return Vec::new();
     }
     let running = BTreeSet::from_iter(view.tasks_on(node.id).map(|task| task.service));
     let mut chosen = BTreeMap::new();
-    for service in view.services() {
+    for service in services {
         for name in live_choice(view, service) {
             let Some(volume) = held.get(&name) else { continue };
             let exists = |id: &String| view.tenants().any(|tenant| tenant.id == *id);
@@ -150,7 +159,7 @@ pub(super) fn live_volumes<'a>(view: &'a View, service: &'a Service) -> BTreeSet
     live_versions(view, service).into_iter().flat_map(|it| named_volumes(it.spec)).collect()
 }
 
-fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+pub(super) fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     spec.task.component.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => source.as_deref(),
         _ => None,

@@ -3,6 +3,7 @@
 mod coverage;
 mod credentials;
 mod global_jobs;
+mod last;
 mod original;
 mod pacing;
 mod rebuild;
@@ -14,6 +15,8 @@ mod unreported;
 pub(crate) use self::coverage::volumes_of;
 pub use self::coverage::{ChosenVolume, chosen_volumes, images, state_inputs};
 pub use self::credentials::{credentials, revoke_again};
+#[doc(hidden)]
+pub use self::last::{VolumeUse, volume_use, volumes_in_use};
 pub use self::original::{Original, OriginalWatch};
 pub use self::pacing::StatePacing;
 pub(crate) use self::rebuild::{Hold, LostNode, awaits_restore};

@@ -24,6 +24,8 @@ use crate::store::View;
 const LEVEL: u32 = 6;
 /// The feature level that introduced the upload period and the tenants' budget as settings.
 const TUNING_LEVEL: u32 = 7;
+/// The feature level that introduced flushes.
+const FLUSH_LEVEL: u32 = 8;
 /// Changes wait in memory for their upload, so a longer period would rarely be reached.
 const UPLOAD_PERIOD_SECS_MAX: u64 = 3600;
 const KEY: &str = "swarm";
@@ -77,6 +79,9 @@ pub struct BackupSettings {
     /// The interval of the swarm that this one was restored from. Needs feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) original_interval_secs: Option<u64>,
+    /// See [`Self::flush`]. Needs feature level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) flushed: Option<Time>,
 }
 
 impl Record for BackupSettings {
@@ -103,6 +108,7 @@ impl Default for BackupSettings {
             upload_period_secs: None,
             tenant_budget: None,
             original_interval_secs: None,
+            flushed: None,
         }
     }
 }
@@ -187,7 +193,23 @@ impl BackupSettings {
     /// Requests a backup of everything. The request is identified by its date, which is moved past
     /// that of the previous one if the clock was set back.
     pub fn request(&mut self, date: Time) {
-        self.requested = date.max(self.requested.after(Duration::from_nanos(1)));
+        self.requested = self.next_request(date);
+    }
+
+    /// Like [`Self::request`], for only the state and the stores' waiting writes.
+    #[doc(hidden)]
+    pub fn flush(&mut self, date: Time) {
+        self.flushed = Some(self.next_request(date));
+    }
+
+    /// Identifies the last request or flush. Nodes do not tell them apart.
+    #[doc(hidden)]
+    pub fn last_flush(&self) -> Time {
+        self.requested.max(self.flushed.unwrap_or_default())
+    }
+
+    fn next_request(&self, date: Time) -> Time {
+        date.max(self.last_flush().after(Duration::from_nanos(1)))
     }
 
     /// Admits these settings.
@@ -198,6 +220,9 @@ impl BackupSettings {
         let is_tuned = self.upload_period_secs.is_some() || self.tenant_budget.is_some();
         if is_tuned && view.level() < TUNING_LEVEL {
             return Err(needs_level("--upload-period or --tenant-budget", TUNING_LEVEL));
+        }
+        if self.flushed.is_some() && view.level() < FLUSH_LEVEL {
+            return Err(needs_level("a backup of single stores", FLUSH_LEVEL));
         }
         if !(1..=UPLOAD_PERIOD_SECS_MAX).contains(&self.upload_period().as_secs()) {
             let value = format_duration(self.upload_period());
@@ -294,7 +319,7 @@ pub(crate) fn plan(view: &View) -> Option<BackupPlan> {
     let mut plan = BackupPlan::default();
     plan.set.clone_from(&settings.set);
     plan.recipient.clone_from(&settings.recipient);
-    plan.requested = settings.requested;
+    plan.requested = settings.last_flush();
     plan.upload_period_secs = settings.upload_period_secs;
     Some(plan)
 }

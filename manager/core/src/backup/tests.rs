@@ -71,10 +71,47 @@ fn the_stored_forms_are_stable() {
     assert_eq!(again::<BackupSettings>(settings), ("backup", settings.to_owned()));
     let tuned = include_str!("../../../../tests/golden/level-7.backup-settings.json").trim_end();
     assert_eq!(again::<BackupSettings>(tuned).1, tuned);
+    let flushed = include_str!("../../../../tests/golden/level-8.backup-settings.json").trim_end();
+    assert_eq!(again::<BackupSettings>(flushed).1, flushed);
     assert_eq!(again::<Rebuild>(rebuild), ("rebuild", rebuild.to_owned()));
     assert_eq!(again::<LostNode>(lost), ("lost-node", lost.to_owned()));
     let replaced = lost.replace(r#""volumes""#, r#""replacement":"n3","volumes""#);
     assert_eq!(again::<LostNode>(&replaced).1, replaced);
+}
+
+#[test]
+fn a_flush_reaches_the_nodes_but_makes_no_volume_due() {
+    let mut settings = BackupSettings { enabled: true, ..BackupSettings::default() };
+    let [last, now] = [5, 9].map(Time::from_secs);
+    settings.flush(now);
+    assert!(!settings.is_due(Some(last), now));
+    let mut old = cluster("node n1");
+    old.apply(vec![Change::Level(7)]);
+    assert!(settings.admit_put(&old.view()).unwrap_err().message.contains("feature level 8"));
+    let mut swarm = swarm("node n1");
+    swarm.apply(vec![settings.admit_put(&swarm.view()).unwrap()]);
+    assert_eq!(plan(&swarm.view()).unwrap().requested, now);
+    settings.request(last);
+    assert!(settings.requested > now && settings.last_flush() == settings.requested);
+}
+
+#[test]
+fn a_volume_s_last_backup_waits_for_its_tasks() {
+    for stop in ["rm web", "update web replicas=0"] {
+        let mut swarm = swarm("");
+        let node = join(&mut swarm, "n1");
+        let changes = with_volume(&mut swarm, &["web"], "data", "data");
+        swarm.apply(changes);
+        swarm.run("run");
+        assert_eq!(volume_use(&swarm.view(), node, "data"), VolumeUse::Gone);
+        hold_volume(&mut swarm, "n1", "data");
+        let uses = ["run", stop, "decide", "run"].map(|step| {
+            swarm.run(step);
+            volume_use(&swarm.view(), node, "data")
+        });
+        let [stopping, stopped] = [VolumeUse::Stopping, VolumeUse::Stopped];
+        assert_eq!(uses, [VolumeUse::InUse, stopping, stopping, stopped], "{stop}");
+    }
 }
 
 #[test]

@@ -33,7 +33,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Archives", "Stat Export Import"),
     (Closed, "BackupBroker", "UploadBackup ReportBackups"),
     (Closed, "BackupCoverage", "FollowBackup ReportCoverage CompareVolume TuneBackups"),
-    (Closed, "BackupLineage", "DeclareOrigin GetLineage AcceptBranch RecordProofs"),
+    (Closed, "BackupLineage", "DeclareOrigin GetLineage AcceptBranch RecordProofs ReportFlaws SaveData"),
     (Closed, "BackupPeers", "CheckBackupDirectory"),
     (Closed, "Backups", "EnableBackups DisableBackups RequestBackup GetBackupStatus ListBackupObjects
         ReadBackupObject AdvanceRebuild RestoreVolume RetireOriginal"),

@@ -193,7 +193,29 @@ impl skep_store::Volumes for Volumes {
         grant: &StorageGrant,
         archive: &mut dyn Read,
     ) -> Result<(), Error> {
-        self.restore_files(name, grant, archive)
+        self.restore_files(name, grant, archive, &mut || Ok(()))
+    }
+
+    fn restore_after(
+        &self,
+        name: &str,
+        grant: &StorageGrant,
+        archive: &mut dyn Read,
+        save: &mut dyn FnMut() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.restore_files(name, grant, archive, save)
+    }
+
+    fn directory(&self, name: &str) -> Option<PathBuf> {
+        is_name(name).then(|| self.0.root.join(name))
+    }
+
+    fn labels(&self, name: &str) -> BTreeMap<String, String> {
+        self.inspect(name).map(|volume| volume.labels).unwrap_or_default()
+    }
+
+    fn restore_labels(&self, name: &str, labels: BTreeMap<String, String>) -> Result<(), Error> {
+        self.add_missing_labels(name, labels)
     }
 }
 

@@ -4,12 +4,13 @@
 //! | the volume | result |
 //! |---|---|
 //! | is missing or empty | gets the archive's files |
-//! | has files, and the grant says to replace them | the same; its tasks pause for the rename |
+//! | has files, and the grant says to replace them | the same; its tasks pause while the old files are saved, and for the rename |
 //! | has files otherwise | the archive is imported into them |
 //! | is used by a task that does not pause, or the disk has no room for the archive | refused, and unchanged |
 //!
 //! Only the disk's reserve limits the new files, so that a full volume can be restored too.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
@@ -20,7 +21,7 @@ use cap_std::ambient_authority;
 use cap_std::fs::Dir;
 use parking_lot::MutexGuard;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use skep_api::{Error, ErrorKind, StorageGrant};
+use skep_api::{Error, ErrorKind, STACK_LABEL, StorageGrant};
 use skep_runtime::{FileTree, Space};
 use skep_worker_core::PAUSE_GRACE_MAX;
 use tokio::runtime::Handle;
@@ -65,6 +66,7 @@ impl Volumes {
         name: &str,
         grant: &StorageGrant,
         archive: &mut dyn Read,
+        save: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<(), Error> {
         if !is_name(name) {
             return Err(VolumeError::Name(name.chars().take(100).collect()).into());
@@ -80,13 +82,25 @@ impl Volumes {
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let staged = self.0.root.join(format!("{MAKING}.{number}"));
         let restored =
-            self.stage(name, &staged, archive).and_then(|()| self.swap(name, &staged, grant));
+            self.stage(name, &staged, archive).and_then(|()| self.swap(name, &staged, grant, save));
         // Without the sync, a power loss could bring the old directory back with part of its files.
         let removed = skep_durable::sync_parent(&staged).and_then(|()| remove_all(&staged));
         if let Err(error) = removed {
             tracing::warn!(volume = name, %error, "a restore's leftover files stay until a restart");
         }
         restored
+    }
+
+    /// The label of a stack states an owner, so it returns only if that stack has the volume.
+    pub(super) fn add_missing_labels(
+        &self,
+        name: &str,
+        mut labels: BTreeMap<String, String>,
+    ) -> Result<(), Error> {
+        let Some(volume) = self.0.state.lock().volumes.get(name).cloned() else { return Ok(()) };
+        labels.retain(|key, value| key != STACK_LABEL || volume.stack.as_ref() == Some(value));
+        labels.extend(volume.labels);
+        Ok(self.label(name, labels)?)
     }
 
     fn stage(&self, name: &str, staged: &Path, archive: &mut dyn Read) -> Result<(), Error> {
@@ -106,10 +120,19 @@ impl Volumes {
         })
     }
 
-    fn swap(&self, name: &str, staged: &Path, grant: &StorageGrant) -> Result<(), Error> {
+    fn swap(
+        &self,
+        name: &str,
+        staged: &Path,
+        grant: &StorageGrant,
+        save: &mut dyn FnMut() -> Result<(), Error>,
+    ) -> Result<(), Error> {
         self.claim_one(name, None, grant)?;
         let pause = grant.replaces_files.then(|| Pause::begin(self, name));
         let patience = if pause.is_some() { RELEASE_TIME_MAX } else { Duration::ZERO };
+        // The upload must not hold the lock of all volumes.
+        drop(self.lock_unused(name, patience)?);
+        save()?;
         let mut state = self.lock_unused(name, patience)?;
         let data = self.0.root.join(name).join(DATA);
         // A plain rename replaces only an empty directory.
@@ -153,6 +176,7 @@ impl Volumes {
 mod tests {
     use skep_api::{Bytes, Id};
     use skep_runtime::DiskReserve;
+    use skep_store::Volumes as _;
 
     use super::*;
 
@@ -164,6 +188,19 @@ mod tests {
             self.0.0.users.lock().insert("v".into(), [Id::from_u128(1)].into());
             Ok(0)
         }
+    }
+
+    #[test]
+    fn restored_labels_replace_none_and_name_no_other_owner() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        let labels = |pairs: &[(&str, &str)]| {
+            BTreeMap::from_iter(pairs.iter().map(|it| (it.0.to_owned(), it.1.to_owned())))
+        };
+        volumes.create("v", labels(&[("team", "new")])).unwrap();
+        let saved = labels(&[("team", "old"), ("tier", "gold"), (STACK_LABEL, "other")]);
+        volumes.restore_labels("v", saved).unwrap();
+        assert_eq!(volumes.labels("v"), labels(&[("team", "new"), ("tier", "gold")]));
     }
 
     #[test]
@@ -182,24 +219,21 @@ mod tests {
         let (volumes, mut grant, mut tar) = (open(0), StorageGrant::default(), Vec::<u8>::new());
         FileTree::of_path(saved.path()).unwrap().export("/", &mut tar, &mut |_| ()).unwrap();
 
-        volumes.restore_files("v", &grant, &mut &tar[..1024]).unwrap_err();
-        volumes.restore_files("a b", &grant, &mut &tar[..]).unwrap_err();
+        volumes.restore("v", &grant, &mut &tar[..1024]).unwrap_err();
+        volumes.restore("a b", &grant, &mut &tar[..]).unwrap_err();
         assert_eq!(names(""), "");
-        volumes.restore_files("v", &grant, &mut &tar[..]).unwrap();
+        volumes.restore("v", &grant, &mut &tar[..]).unwrap();
         let data = root.path().join("v/_data");
         fs::rename(data.join("saved"), data.join("newer")).unwrap();
-        volumes.restore_files("v", &grant, &mut &tar[..]).unwrap();
+        volumes.restore("v", &grant, &mut &tar[..]).unwrap();
         fs::remove_file(data.join("saved")).unwrap();
 
         grant.replaces_files = true;
         let before = volumes.files("v").unwrap();
         for (outcome, reason) in [
-            (open(u64::MAX).restore_files("v", &grant, &mut &tar[..]), "does not fit"),
-            (volumes.restore_files("v", &grant, &mut &tar[..1024]), "truncated"),
-            (
-                volumes.restore_files("v", &grant, &mut tar.as_slice().chain(Wake(&volumes))),
-                "in use",
-            ),
+            (open(u64::MAX).restore("v", &grant, &mut &tar[..]), "does not fit"),
+            (volumes.restore("v", &grant, &mut &tar[..1024]), "truncated"),
+            (volumes.restore("v", &grant, &mut tar.as_slice().chain(Wake(&volumes))), "in use"),
         ] {
             assert!(outcome.unwrap_err().message.contains(reason), "{reason}");
         }
@@ -207,7 +241,10 @@ mod tests {
         assert!(volumes.pauses().borrow().is_empty());
         assert!(before.is_same_directory(&volumes.files("v").unwrap()));
         volumes.release(Id::from_u128(1));
-        volumes.restore_files("v", &grant, &mut &tar[..]).unwrap();
+        let mut fail = || Err(Error::internal(format!("paused: {:?}", *volumes.pauses().borrow())));
+        let unsaved = volumes.restore_after("v", &grant, &mut &tar[..], &mut fail).unwrap_err();
+        assert_eq!([unsaved.message, names("v/_data")], [r#"paused: ["v"]"#, "newer"]);
+        volumes.restore("v", &grant, &mut &tar[..]).unwrap();
         assert_eq!([names(""), names("v/_data")], ["v", "saved"]);
         assert!(!before.is_same_directory(&volumes.files("v").unwrap()));
     }
