@@ -75,9 +75,37 @@ async fn a_damaged_page_is_neither_served_nor_captured_except_for_an_export() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_is_not_a_database_counts_as_damage() {
+    for (bytes, reason) in [(0, "missing"), (10, "not a database")] {
+        let (home, _root, _) = filled();
+        assert_eq!(home.unreadable(STORE).await, None);
+        rot(&home.directory(STORE).join(SQL_FILE), |file| file.set_len(bytes));
+        let found = home.unreadable(STORE).await.unwrap();
+        assert!(found.contains(reason), "{found}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_date_of_a_partial_checkpoint_does_not_excuse_a_damaged_page() {
+    let (home, _root, receipt) = filled();
+    let file = fs::File::options().write(true).open(home.directory(STORE).join(SQL_FILE)).unwrap();
+    file.write_all_at(&[1], 4 * 4096 + 99).unwrap();
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(Client::new(&home, NODE).sql(COUNT).await.contains("malformed"));
+    assert_eq!(receipt.read().unwrap(), (Origin::After(point()), 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_lost_commits_serves_the_rest_and_declares_the_loss() {
     type Change = fn(&Path);
-    let changes: [(Change, u8); 4] = [
+    let changes: [(Change, u8); 5] = [
+        (
+            |log| {
+                run(log.parent().unwrap(), "PRAGMA wal_checkpoint");
+                rot(log, |file| file.write_all_at(&[1], 70_000));
+            },
+            3,
+        ),
         (|log| rot(log, |file| file.write_all_at(&[1], 70_000)), 2),
         (|log| rot(log, |file| file.set_len(70_000)), 2),
         (|log| rot(log, |file| file.write_all_at(&[0; 32], 0)), 1),

@@ -16,6 +16,7 @@
 //! | when a process opens the database | result |
 //! |---|---|
 //! | the log lacks sealed frames | a reset: SQLite uses the frames before them |
+//! | ... that the database has | a reset, which empties the log: its other frames would hide newer pages |
 //! | another program has written the file, and changed pages | a reset, which forgets the pages' checksums |
 //! | pages have changed otherwise | reading them fails |
 //!
@@ -146,11 +147,18 @@ impl PageSums {
             log.pages.clear();
         }
         let found = modified(&database.metadata()?);
-        let is_foreign = found != stamp && self.differs(database, &log.pages)?;
+        // A partial checkpoint changes the date too. Another program's would have ended the log.
+        let is_in_use = !is_lost && copied == 0 && sealed_pieces(end) > 0;
+        let is_foreign = found != stamp && !is_in_use && self.differs(database, &log.pages)?;
         if is_lost || is_foreign {
             // Counted first, so that no crash hides it.
             self.write_numbers(RESETS, &[resets.wrapping_add(1)])?;
             self.file.sync_data()?;
+            if is_lost && copied == 1 {
+                let file = options().open(beside(database, "-wal"))?;
+                file.set_len(0).and_then(|()| file.sync_data())?;
+                log.pieces.clear();
+            }
             self.write_seal(EMPTY_SEAL)?;
         }
         if is_foreign {

@@ -31,6 +31,8 @@ const DATABASE_TIME_MAX: Duration = Duration::from_secs(3);
 const FILE_TIME_MAX: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_millis(1);
 const PIECE_BYTES: u64 = 256 << 10;
+/// A journal ends in this if it names a super-journal.
+const JOURNAL_MAGIC: [u8; 8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7];
 
 /// An open entry of a directory.
 pub(super) struct Source<'a> {
@@ -113,6 +115,7 @@ impl Source<'_> {
             if !(part.make_copy(space, false)? && part.equals_copy(false)?) {
                 return Ok(None);
             }
+            part.forget_super_journal()?;
         }
         let is_equal = main.equals_copy(is_database)?;
         parts.insert(0, main);
@@ -177,6 +180,19 @@ impl Part {
             self.scan(must_rest, |piece, at| copy.write_all_at(piece, at).map(|()| true));
         self.copy = Some(copy);
         is_whole
+    }
+
+    /// A transaction on several databases counts as committed once its super-journal is gone, as it
+    /// may be from the backup. Without that name, SQLite rolls this database back.
+    fn forget_super_journal(&self) -> io::Result<()> {
+        let at = self.found.len().checked_sub(JOURNAL_MAGIC.len() as u64);
+        let Some((copy, at)) = self.copy.as_ref().zip(at).filter(|_| self.suffix == "-journal")
+        else {
+            return Ok(());
+        };
+        let mut end = [0; JOURNAL_MAGIC.len()];
+        copy.read_exact_at(&mut end, at)?;
+        if end == JOURNAL_MAGIC { copy.write_all_at(&[0], at) } else { Ok(()) }
     }
 
     fn equals_copy(&self, must_rest: bool) -> io::Result<bool> {

@@ -147,3 +147,18 @@ fn a_database_is_backed_up_as_of_one_transaction() {
         assert!(!found.concat().contains(','), "{mode}: {found:?}");
     }
 }
+
+#[test]
+fn a_transaction_whose_super_journal_is_not_in_the_backup_is_rolled_back() {
+    let volume = tempfile::tempdir().unwrap();
+    let database = bank(volume.path(), "DELETE");
+    database.execute_batch("BEGIN; UPDATE t SET v = 4").unwrap();
+    // As SQLite ends the journal just before it commits to several databases.
+    let name = b"/data/db-mj0123459AB";
+    let sum = name.iter().map(|byte| u32::from(*byte)).sum::<u32>();
+    let [page, length, sum] = [262_145, name.len() as u32, sum].map(u32::to_be_bytes);
+    let record = [&page[..], name, &length, &sum, b"\xd9\xd5\x05\xf9\x20\xa1\x63\xd7"].concat();
+    let journal = fs::File::options().append(true).open(volume.path().join("db-journal"));
+    journal.unwrap().write_all(&record).unwrap();
+    assert_eq!(balances(volume.path()), "2");
+}
