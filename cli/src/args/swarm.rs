@@ -41,7 +41,7 @@ pub(crate) enum Swarm {
     Backup(Backup),
     /// Update swarm settings
     #[command(arg_required_else_help = true)]
-    Update(SwarmUpdate),
+    Update(Box<SwarmUpdate>),
     /// Show or rotate the root CA certificate
     Ca(Ca),
     /// Confirm that the managers' clocks are right, after they were set

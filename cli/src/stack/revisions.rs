@@ -96,6 +96,8 @@ pub(super) fn provenance(directory: &str, message: Option<&str>) -> CliResult<Re
     let git = |args: &[&str]| {
         let mut git = Command::new("git");
         git.args(["--no-optional-locks", "-c", "core.fsmonitor=false", "-C", directory]);
+        // A hook's variables describe its own repository, from another directory.
+        git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
         let done = git.args(args).stdin(Stdio::null()).output().ok()?;
         done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned())
     };
@@ -104,8 +106,10 @@ pub(super) fn provenance(directory: &str, message: Option<&str>) -> CliResult<Re
         git(&["log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s"])
     });
     let (commit, subject) = head.as_deref().and_then(|it| it.split_once(' ')).unwrap_or_default();
-    let is_clean = commit.is_empty()
-        || git(&["status", "--porcelain", "--", "."]).is_some_and(|changes| changes.is_empty());
+    // The user's configuration may hide changes.
+    let status =
+        ["status", "--porcelain", "--untracked-files=normal", "--ignore-submodules=none", "."];
+    let is_clean = commit.is_empty() || git(&status).is_some_and(|changes| changes.is_empty());
     let commit = format!("{commit}{}", if is_clean { "" } else { "-dirty" });
     let subject = subject.trim().replace(char::is_control, " ");
     let subject = || subject.chars().take(Provenance::CHARS_MAX).collect();

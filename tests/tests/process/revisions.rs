@@ -64,9 +64,12 @@ fn a_revision_has_its_projects_commit_and_shows_its_text_as_text() -> Result<()>
     load(&daemon, 1)?;
     fs::write(&path, FILE)?;
     git(&["init"])?;
+    git(&["config", "status.showUntrackedFiles", "no"])?;
     git(&["add", "."])?;
     git(&["commit", "-m", "Add\x1b[2Jit"])?;
     deploy(&[])?.ok()?;
+    git(&["update-index", "--assume-unchanged", "compose.yaml"])?;
+    fs::write(project.path().join("untracked"), "")?;
     fs::write(&path, FILE.replace("image: app", "image: app, environment: {A: \"1\\n\\e[2J\"}"))?;
     ends(&deploy(&["-m", "two\nlines"])?, 1, "must be one line")?;
     deploy(&["-m", "Try"])?.ok()?;
