@@ -57,6 +57,11 @@ pub(crate) fn revives(view: &View, service: &Service, spec: &ServiceSpec) -> boo
     spec.task.component.secrets.iter().any(|it| successor(view, held, it, Return::Undo).is_some())
 }
 
+/// The current version of a secret, if a rotation has replaced `own`.
+pub(crate) fn replacement<'a>(view: &'a View, own: &SecretRef) -> Option<&'a Secret> {
+    view.secret(own.id).and_then(|_| successor(view, &[], own, Return::Undo))
+}
+
 /// The name of the secret's first version.
 pub(crate) fn original_name<'a>(view: &'a View, reference: &'a SecretRef) -> &'a str {
     if let Some(secret) = view.secret(reference.id) {

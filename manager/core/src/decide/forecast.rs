@@ -34,6 +34,12 @@ pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<String> {
         let mut steps = tasks.iter().map(|task| restart::shut(task)).chain([change.clone()]);
         // Otherwise the write itself is stale, and is refused.
         if steps.all(|step| trial.change(&step).is_ok()) {
+            // A slot with two tasks moves if either does.
+            let stays = |task: &Task| {
+                let node = task.node.and_then(|node| view.node(node));
+                node.is_some_and(|node| global::suits(view, service, node))
+            };
+            tasks.sort_by_key(|task| (task.slot, stays(task)));
             tasks.dedup_by_key(|task| task.slot);
             replaced.push((service, tasks));
         }

@@ -78,14 +78,30 @@ pub(super) fn retrial(
     in_flight: &InFlight<'_>,
     now: Time,
 ) -> Option<Next> {
-    let record = Rollout::of(view, service)
-        .filter(|_| in_flight.farthest().is_none() && is_owed(view, service))?;
+    if in_flight.farthest().is_some() || !is_required(view) {
+        return None;
+    }
+    let record = Rollout::of(view, service).filter(|_| is_owed(view, service));
     let outdated = Outdated::new(view, service);
-    let failed = view.tasks_of(service.id).filter(|task| {
+    let is_failed_attempt = |task: &Task| match record {
         // The failed task itself may have been reaped.
-        (task.origin == Origin::Restart || super::is_failure(view, task))
+        Some(record) => {
+            (task.origin == Origin::Restart || super::is_failure(view, task))
+                && record.is_new(&outdated, task)
+        }
+        // A write that interrupts a rollback leaves no record.
+        None => {
+            (task.origin, task.status.state) == (Origin::Update, TaskState::Failed)
+                && task.status.started_at.is_none()
+                && !outdated.is_outdated(task)
+                && view
+                    .tasks_in(service.id, task.slot)
+                    .all(|it| it.status.state != TaskState::Running)
+        }
+    };
+    let failed = view.tasks_of(service.id).filter(|task| {
+        is_failed_attempt(task)
             && task.desired < TaskState::Remove
-            && record.is_new(&outdated, task)
             && global::is_open(view, service, task.slot)
             && view.newest_in(service.id, task.slot).is_some_and(|it| !outdated.is_outdated(it))
     });

@@ -232,8 +232,8 @@ pub(crate) fn outdated_slots(view: &View, service: &Service) -> u64 {
             || is_work(view, service, &outdated, *slot, view.time())
     };
     let takes_part = |slot: &Slot| {
-        use target::HoldReason::{Excluded, Pinned};
-        !matches!(target::hold(view, service, *slot), Some(Excluded | Pinned))
+        use target::HoldReason::{Excluded, Pinned, RolledBack};
+        !matches!(target::hold(view, service, *slot), Some(Excluded | Pinned | RolledBack))
     };
     slots(view, service).filter(is_dirty).filter(takes_part).count() as u64
 }

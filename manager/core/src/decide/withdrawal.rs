@@ -10,8 +10,8 @@
 //! With `--compat=swarm`, they all stop at once.
 
 use skep_api::{
-    Compat, Mode, Node, NodeState, Service, Slot, Task, TaskState, Time, UpdateFailureAction,
-    UpdateState,
+    Compat, Mode, Node, NodeState, Service, Slot, SpecVersion, Task, TaskState, Time,
+    UpdateFailureAction, UpdateState, UpdateStatus,
 };
 
 use super::restart::{self, Fate, STOP_WAIT_MAX};
@@ -56,6 +56,55 @@ pub(crate) fn kept<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<
             && suits(task)
             && rollout::is_whole(view, previous)
     })
+}
+
+/// The `previous` version of a roll-out, for `slot`. If the roll-out has overtaken an update that only
+/// excluded the slot's node, that is the version which the node still has.
+pub(crate) fn placed_version(
+    view: &View,
+    service: &Service,
+    slot: Slot,
+    previous: SpecVersion,
+) -> SpecVersion {
+    let Some(node) = slot.node().and_then(|node| view.node(node)) else { return previous };
+    let suits = |version| global::suits_version(view, service.id, version, node);
+    if suits(previous) {
+        return previous;
+    }
+    let is_alike = |task: &&Task| {
+        let specs = view.spec_of(task).zip(view.spec(service.id, previous));
+        specs.is_some_and(|(own, previous)| !rollout::replaces_tasks(own, previous))
+    };
+    let alike = view.tasks_in(service.id, slot).filter(is_alike);
+    let last = alike.max_by_key(|task| (task.meta.created_at, task.id));
+    let last = last.filter(|task| task.is_wanted() || restart::fate(task) == Fate::Ended);
+    last.map(|task| task.spec_version).filter(|it| suits(*it)).unwrap_or(previous)
+}
+
+/// The update that begins with the write of `next`, if its constraints exclude the node of a task. A
+/// pass could not tell that from a lost label once the node is written too, as when it reconnects.
+pub(crate) fn begun_by_write(view: &View, next: &Service) -> Option<UpdateStatus> {
+    let is_excluded = |task: &Task| {
+        let Some(node) = task.node.and_then(|node| view.node(node)) else { return false };
+        task.is_wanted()
+            && !constraint::all_hold(&next.spec, node)
+            && view.spec_of(task).is_some_and(|own| constraint::all_hold(own, node))
+            && Pin::of(view, task.service, task.slot).is_none()
+    };
+    let has_constraints = next.job.is_none() && !next.spec.task.placement.constraints.is_empty();
+    if !has_constraints || !spares_tasks(view) || !view.tasks_of(next.id).any(is_excluded) {
+        return None;
+    }
+    let status = UpdateStatus {
+        state: UpdateState::Updating,
+        // Set by the store.
+        started_at: Time::ZERO,
+        completed_at: None,
+        message: "update in progress".to_owned(),
+        slots: 0,
+    };
+    let begun = Service { update_status: Some(status.clone()), ..next.clone() };
+    Some(UpdateStatus { slots: super::outdated_slots(view, &begun), ..status })
 }
 
 /// Whether a node was written after its service, which has no update. If it no longer suits the service,
@@ -154,15 +203,18 @@ fn withdraw(view: &View, service: &Service, policy: &UpdatePolicy, now: Time) ->
     due.peek()?;
     let started_at = service.update_status.as_ref()?.started_at;
     let excluded = view.nodes().filter(|node| !global::suits(view, service, node));
-    let stopped = excluded.filter_map(|node| view.newest_in(service.id, Slot::Node(node.id)));
-    let stopped = stopped.filter(|task| {
+    let is_stopped = |task: &&Task| {
         !task.is_wanted()
             && restart::fate(task) == Fate::Moved
             && task.meta.updated_at >= started_at
-    });
-    let ends = stopped.map(|task| match restart::may_run(view, task) {
+    };
+    let end = |task: &Task| match restart::may_run(view, task) {
         true => task.meta.updated_at.after(STOP_WAIT_MAX).after(policy.delay),
         false => task.meta.updated_at.after(policy.delay),
+    };
+    // The task that served need not be the slot's newest, which may have failed beside it.
+    let ends = excluded.filter_map(|node| {
+        view.tasks_in(service.id, Slot::Node(node.id)).filter(is_stopped).map(end).max()
     });
     let mut in_flight = Vec::from_iter(ends.filter(|end| *end > now));
     in_flight.sort_unstable();

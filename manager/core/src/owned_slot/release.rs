@@ -13,7 +13,7 @@
 //!
 //! A node that has missed the release gets it outside any update, as long as that stays completed.
 
-use skep_api::{Mode, Service, ServiceSpec, SpecVersion, Task, UpdateState, UpdateStatus};
+use skep_api::{Compat, Mode, Service, ServiceSpec, SpecVersion, Task, UpdateState, UpdateStatus};
 
 use crate::decide::Outdated;
 use crate::rollout::{previous_spec, replaces_tasks};
@@ -78,11 +78,14 @@ pub(crate) fn lasting_status(
         matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted)
     })?;
     let outdated = Outdated::new(view, service);
-    let lasts = crate::target::may_lag(view, service)
+    let lags = |task: &Task| {
+        (task.is_wanted() || crate::target::is_kept(view, task)) && outdated.is_outdated(task)
+    };
+    let lasts = view.compat() == Compat::Skep
         && spec.mode == Mode::Global
         && spec.task.placement == service.spec.task.placement
         && !replaces_tasks(&service.spec, spec)
-        && view.tasks_of(service.id).any(|task| task.is_wanted() && outdated.is_outdated(task));
+        && view.tasks_of(service.id).any(lags);
     let message = "update completed".to_owned();
     lasts.then(|| UpdateStatus { state: UpdateState::Completed, message, ..status.clone() })
 }

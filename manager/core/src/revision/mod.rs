@@ -219,8 +219,9 @@ pub fn record(
         let mut history = History::of(view, stack, pruned);
         if let Some(entry) = history.push_current(&after, now) {
             (entry.author, entry.provenance) = (author.to_owned(), provenance.clone());
+            // Only now, so that a write which changes nothing takes no revision away.
+            history.trim(&after);
         }
-        history.trim(&after);
         records.extend(history.changes());
     }
     records

@@ -21,7 +21,7 @@ use skep_api::{
 use super::{KeptWorkload, Rollout, previous_spec, restored_workload, state};
 use crate::change::{Change, Object};
 use crate::decide::constraint::Constraint;
-use crate::decide::{Outdated, gate, is_failure, stages, tasks_differ};
+use crate::decide::{Outdated, gate, is_failure, stages, tasks_differ, withdrawal};
 use crate::live::{connectivity, rotation};
 use crate::routes::retention::{self, Author};
 use crate::routes::rollback::with_edits;
@@ -49,12 +49,16 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
         let rotation = rotation::overtaken(view, stored, next);
         let exchanged = rotation::of_write(view, stored, next);
         let key = next.id.to_string();
+        let record = record(view, stored, next);
+        if record.is_none() && next.update_status.is_none() {
+            next.update_status = withdrawal::begun_by_write(view, next);
+        }
         let is_stored = |record: &Rollout| {
             view.get::<Rollout>(&key) == Some(record)
                 && view.record_meta::<Rollout>(&key).is_some_and(|it| it.stack == next.meta.stack)
         };
         // A large request spans several entries, and no cut may leave an update without its record.
-        let (at, change) = match record(view, stored, next) {
+        let (at, change) = match record {
             Some(record) if is_stored(&record) => (index, None),
             Some(record) => (index, Some(record.put(view, next))),
             None => (index + 1, view.remove_record::<Rollout>(&key)),

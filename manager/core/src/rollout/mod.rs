@@ -244,8 +244,11 @@ pub(crate) fn held_spec<'a>(view: &'a View, service: &Service) -> Option<&'a Arc
 /// Whether a node of a global service would get the previous version, which cannot run there.
 pub(crate) fn has_no_version(view: &View, service: &Service, node: &Node) -> bool {
     let slot = Slot::Node(node.id);
+    let is_unfit = |version| {
+        version != service.spec_version && !global::suits_version(view, service.id, version, node)
+    };
     Rollout::holding(view, service).is_some_and(|record| !record.suited(view, service, node))
-        && target(view, service, slot).version != service.spec_version
+        && is_unfit(target(view, service, slot).version)
         && Pin::of(view, service.id, slot).is_none()
         && crate::decide::withdrawal::kept(view, service, slot).is_none()
 }

@@ -88,7 +88,8 @@ pub fn target(view: &View, service: &Service, slot: Slot) -> Target {
 
 /// The target for the task that follows `last`.
 pub(crate) fn after(view: &View, service: &Service, slot: Slot, last: Option<&Task>) -> Target {
-    let planned = match rollout::held_version(view, service, slot, last) {
+    let held = rollout::held_version(view, service, slot, last);
+    let planned = match held.map(|it| withdrawal::placed_version(view, service, slot, it)) {
         None => Target { version: service.spec_version, hold: None },
         Some(version) if rollout::is_paused(service) => Target::held(version, HoldReason::Paused),
         Some(version) => Target::held(version, HoldReason::Stage),

@@ -194,7 +194,13 @@ fn task_to_pin<'a>(view: &'a View, service: &Service, node: &Node) -> Result<Opt
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("pin it once that version has run for the update's `monitor` period"));
     }
-    let task = running.or_else(|| last_established(view, service.id, slot));
+    // A pin must not hold a version that never ran, or bring back one that failed and was given up.
+    let is_usable = |task: &&Task| {
+        let next = view.spec(service.id, super::target(view, service, slot).version);
+        let is_next = view.spec_of(task).zip(next).is_some_and(|(a, b)| release::is_same(a, b));
+        task.status.state != TaskState::Failed || (task.status.started_at.is_some() && is_next)
+    };
+    let task = running.or_else(|| last_established(view, service.id, slot).filter(is_usable));
     Ok(task.filter(|task| view.spec_of(task).is_some_and(|spec| rollout::is_whole(view, spec))))
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Service, SpecVersion};
 
+use crate::admit::kept_secrets;
 use crate::admit::version::are_versions;
 use crate::change::{Change, Key};
 use crate::live::live_versions;
@@ -13,9 +14,10 @@ use crate::owned_slot::release;
 use crate::rollout;
 use crate::store::View;
 
-/// The rotation that brings those releases up to the service's last complete version.
+/// The rotation that brings those releases up to the service's last complete version, or else to the
+/// current version of a secret that a rotation has replaced.
 pub(crate) fn renew(view: &View, service: Id<Service>) -> Option<Change> {
-    let service = view.service(service).filter(|it| may_miss(view, it))?;
+    let service = view.service(service).filter(|it| super::may_lag(view, it))?;
     let (mut versions, mut replacements) = (BTreeSet::new(), Vec::new());
     for version in live_versions(view, service).iter().filter_map(|it| it.number) {
         let missed = missed_secrets(view, service, version);
@@ -25,23 +27,25 @@ pub(crate) fn renew(view: &View, service: Id<Service>) -> Option<Change> {
     rotation::record(view, service, versions, &replacements)
 }
 
-/// A rollback's record names the rejected version, whose secrets must not spread.
-fn may_miss(view: &View, service: &Service) -> bool {
-    !service.spec.task.component.secrets.is_empty()
-        && !rollout::is_rolling_back(service)
-        && super::may_lag(view, service)
-}
-
 fn missed_secrets(view: &View, service: &Service, version: SpecVersion) -> Vec<Replacement> {
     let kept = view.spec(service.id, version).filter(|it| !release::is_same(it, &service.spec));
-    let complete = rollout::previous_spec(view, service).unwrap_or(&service.spec);
+    let complete = &rollout::previous_spec(view, service).unwrap_or(&service.spec).task.component;
     let created = |id| view.secret(id).map(|secret| secret.meta.created_at);
     let missed = kept.into_iter().flat_map(|it| &it.task.component.secrets).filter_map(|old| {
-        let new = complete.task.component.secrets.iter().find(|new| {
-            created(new.id) > created(old.id)
+        let deployed = complete.secrets.iter().find(|new| {
+            // A rollback's record names the rejected version, whose secrets must not spread.
+            !rollout::is_rolling_back(service)
+                && created(new.id) > created(old.id)
                 && are_versions(view, Key::Secret(old.id), Key::Secret(new.id))
-        })?;
-        Replacement::new(Key::Secret(old.id), Key::Secret(new.id), &new.name)
+        });
+        // While that version has the old content too, the rotation has yet to complete.
+        let rotated = || {
+            let is_pending = complete.secrets.iter().any(|it| it.id == old.id);
+            let new = kept_secrets::replacement(view, old).filter(|_| !is_pending)?;
+            Some((new.id, &new.spec.name))
+        };
+        let (id, name) = deployed.map(|new| (new.id, &new.name)).or_else(rotated)?;
+        Replacement::new(Key::Secret(old.id), Key::Secret(id), name)
     });
     missed.collect()
 }

@@ -76,7 +76,8 @@ pub fn device_states<'a>(view: &'a View, service: &Service) -> Vec<DeviceState<'
         let is_pinned = Pin::of(view, service.id, slot).is_some();
         let gets_none = (node.spec.availability == Availability::Pause
             && view.newest_in(service.id, slot).is_none())
-            || rollout::has_no_version(view, service, node);
+            || (rollout::has_no_version(view, service, node)
+                && !view.tasks_in(service.id, slot).any(Task::is_wanted));
         if gets_none || (view.is_lost(node.id) && !stays && !is_pinned) {
             return None;
         }

@@ -171,6 +171,54 @@ fn a_rotation_reaches_a_pinned_device() {
 }
 
 #[test]
+fn a_missed_rotation_reaches_a_pinned_device_after_a_release_without_that_secret() {
+    let mut swarm = pinned("");
+    swarm.run("node n1 down\nrun");
+    rotate(&mut swarm, "key", 101);
+    swarm.run(LATER);
+    swarm.write(update(&swarm, &["mode=global", "image=web:2"]).unwrap());
+    assert_eq!(image_after(&mut swarm, &format!("{LATER}\nnode n1 ready")), "web:1");
+    let (view, task) = (swarm.view(), swarm.find("web.n1"));
+    assert_eq!(view.spec_of(&task).unwrap().task.component.secrets[0].name, "key-v2");
+}
+
+#[test]
+fn a_pin_holds_no_version_that_has_only_failed() {
+    let stopped = "update web image=web:2\ndecide\nstate web.n1 ready\ndecide
+                   state web.n1/a shutdown\ndecide";
+    for failure in
+        ["state web.n1 failed", "state web.n1 running\nstate web.n1 failed\nrollback web"]
+    {
+        let mut swarm = devices("node n2 drain\nsvc web mode=global");
+        swarm.run(&format!("{stopped}\n{failure}"));
+        assert!(admit_pin_node(&swarm.view(), n1(&swarm), None).is_err(), "{failure}");
+    }
+}
+
+#[test]
+fn a_device_that_rolls_back_outside_an_update_begins_none() {
+    let mut swarm =
+        devices(&format!("node n2 drain\nsvc web mode=global update.action=rollback {STAYS}"));
+    swarm.run(&format!("update web image=web:2\n{LATER}\nrollback web\ndecide"));
+    swarm.run("state web.n1 ready\ndecide\nstate web.n1/a shutdown\nupdate web label=a:b\ndecide");
+    report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
+    assert_eq!((image_after(&mut swarm, "run\nlead").as_str(), state(&swarm)), ("web:2", None));
+}
+
+#[test]
+fn a_write_during_a_failing_rollback_takes_no_further_slot() {
+    let mut swarm = devices(&format!("svc web mode=global\nrun\nupdate web image=web:2\n{LATER}"));
+    swarm.run("rollback web\ndecide");
+    let view = swarm.view();
+    let first = view.tasks().find(|it| it.desired == TaskState::Ready).unwrap().slot;
+    let slot = if first == swarm.slot("n1") { "web.n1" } else { "web.n2" };
+    swarm.run(&format!("state {slot} ready\ndecide\nstate {slot}/a shutdown\ndecide"));
+    swarm.run(&format!("state {slot} failed\nupdate web label=a:b\ndecide"));
+    let view = swarm.view();
+    assert_eq!(view.tasks().filter(|it| it.is_wanted() && it.slot != first).count(), 1);
+}
+
+#[test]
 fn a_pin_during_an_update_keeps_what_has_run() {
     for steps in ["", "state web.n1 ready\ndecide"] {
         let mut swarm = devices("svc web mode=global update.parallelism=2");
@@ -240,6 +288,34 @@ fn no_task_stops_for_one_that_cannot_be_placed() {
 }
 
 #[test]
+fn a_node_that_is_written_right_after_a_mistyped_constraint_keeps_its_task() {
+    for mode in ["mode=global", "replicas=2"] {
+        let mut swarm = devices(&format!("svc web {mode}"));
+        let before = serving(&swarm);
+        swarm.run(&format!("update web constraint=node.hostname==typo\nnode n1 cpu=3\n{LATER}"));
+        assert_eq!(serving(&swarm), before, "{mode}");
+    }
+}
+
+#[test]
+fn an_unchanged_write_begins_no_update_for_a_device_that_lags() {
+    for (is_pinned, leaves, returns) in
+        [(false, "node n1 pause", "node n1 active"), (true, "node n1 down", "node n1 ready")]
+    {
+        let mut swarm = devices("svc web mode=global update.action=rollback");
+        if is_pinned {
+            pin(&mut swarm);
+        }
+        swarm.run(&format!("{leaves}\nupdate web image=web:2\n{LATER}\nupdate web\n{returns}"));
+        swarm.run(if is_pinned { "run" } else { "" });
+        unpin(&mut swarm);
+        swarm.run("decide");
+        assert_eq!(state(&swarm), Some(UpdateState::Completed), "{leaves}");
+        assert_eq!(image_after(&mut swarm, ""), "web:2", "{leaves}");
+    }
+}
+
+#[test]
 fn an_excluded_device_recovers_while_the_update_is_paused() {
     for change in ["", "image=web:2"] {
         let mut swarm = devices(&format!(
@@ -278,6 +354,30 @@ fn excluded_devices_stop_at_the_pace_of_the_update() {
 }
 
 #[test]
+fn excluded_devices_with_a_rejected_task_stop_one_at_a_time() {
+    let mut swarm = devices("node n3\nsvc web mode=global update.parallelism=3 update.delay=10");
+    swarm.run("update web image=web:2\ndecide");
+    swarm.run("state web.n1 rejected\nstate web.n2 rejected\nstate web.n3 rejected");
+    let settings = ["mode=global", "update.delay=10", "update.action=continue"];
+    swarm.write(
+        update(&swarm, &[&settings[..], &["constraint=node.hostname==n9"]].concat()).unwrap(),
+    );
+    swarm.run("decide");
+    assert_eq!(serving(&swarm).len(), 2);
+}
+
+#[test]
+fn devices_count_and_restart_while_stages_overtake_a_mistyped_constraint() {
+    let stages = r#"label=skep.rollout:[{"count":1,"manual":true}]"#;
+    let mut swarm = devices("svc web mode=global\nrun\nupdate web constraint=node.hostname==typo");
+    swarm.write(update(&swarm, &["mode=global", "image=web:2", stages]).unwrap());
+    swarm.run(LATER);
+    assert!(shown(&swarm).starts_with("2/2"), "{}", shown(&swarm));
+    swarm.run(&format!("state web.n1 failed\nstate web.n2 failed\n{LATER}"));
+    assert_eq!(serving(&swarm).len(), 2);
+}
+
+#[test]
 fn a_device_that_loses_its_label_loses_its_task_without_an_update() {
     let swarm = devices(
         "svc web mode=global update.action=rollback\nrun\nupdate web constraint=node.labels.off!=yes
@@ -310,6 +410,19 @@ fn a_write_says_how_many_tasks_it_removes_or_cannot_place() {
         let changes = update(&swarm, &[mode, "reserve-memory=1g", change]).unwrap();
         let text = placement_warnings(&swarm.view(), &changes).concat();
         assert!(text.contains(words) && text.is_empty() == words.is_empty(), "{change}: {text}");
+    }
+}
+
+#[test]
+fn a_slot_with_tasks_on_two_nodes_moves_if_either_is_excluded() {
+    let mut swarm = devices("svc web constraint=node.hostname==n1");
+    swarm.run("update web constraint=node.hostname==n2 image=web:2\ndecide");
+    for node in ["n1", "n2"] {
+        let words = format!("moves 1 task away from {node}");
+        let constraint = format!("constraint=node.hostname!={node}");
+        let changes = update(&swarm, &["image=web:3", &constraint]).unwrap();
+        let text = placement_warnings(&swarm.view(), &changes).concat();
+        assert!(text.contains(&words), "{node}: {text}");
     }
 }
 
