@@ -77,6 +77,7 @@ fn no_prune_removes_the_image_that_a_rollback_needs() -> Result<()> {
         fs::write(daemon.dir().join("stack.yml"), file)?;
         run(&daemon, "stack deploy --prune -c stack.yml shop")
     };
+    run(&daemon, "swarm update --revision-history-limit 2")?;
     deploy(&[("web", "1")])?;
     deploy(&[("web", "2"), ("gone", "1")])?;
     deploy(&[("web", "3")])?;

@@ -59,11 +59,13 @@ impl History<'_> {
         let newest = self.entries().next();
         for (name, digest) in &revision.services {
             let mut current = members(view, stack).find(|it| it.spec.name == *name);
-            if current.zip(newest).is_some_and(|(service, newest)| newest.has(service, digest)) {
+            // Even an unchanged one has run again for each later revision.
+            if current.is_some_and(|service| service.spec.runs_before_update()) {
+                let has_run = newest.is_some_and(|newest| newest.id != revision.id);
+                notes.extend(has_run.then(|| format!("migration {name} is not rolled back")));
                 continue;
             }
-            if current.is_some_and(|service| service.spec.runs_before_update()) {
-                notes.push(format!("migration {name} is not rolled back"));
+            if current.zip(newest).is_some_and(|(service, newest)| newest.has(service, digest)) {
                 continue;
             }
             let content = self.content(digest).ok_or_else(|| {
