@@ -26,6 +26,7 @@ mod sources;
 pub(crate) mod stores;
 pub(crate) mod tenants;
 pub(crate) mod visitors;
+mod volume_backup;
 
 use crate::command::{cargo, run as run_command};
 use crate::{guests, install, release};

@@ -54,7 +54,8 @@ cargo xtask TASK
   bench mesh       one stream between two nodes, against plain TLS
   bench stores     cost of a key-value read, of replication and of backups; failover time.
                    `bench stores [--mb N] PART...` runs some of: reads, writes, etcd, failover,
-                   backup, loss, idle, and with a store of 1,000 (or N) MB, restore and catch-up
+                   backup, loss, idle; with a store of 1,000 (or N) MB, restore and catch-up;
+                   with a volume of that size, edit; and with both, memory
   bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants, then
                    200 visitors of an invitation, and 30 who edit each starter; alone, these are
                    `bench tenants visitors [N]` and `bench tenants editors [N [python|js|static]]`

@@ -1,12 +1,12 @@
 //! `cargo xtask bench stores`: what one key-value read on the home node adds to a request, and then
-//! the figures of [`protection`] and [`recovery`].
+//! the figures of [`protection`], [`recovery`] and [`volume_backup`].
 
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use skep_tests::{Daemon, Setup, free_port, guest, http, wait_for};
 
-use super::{protection, recovery};
+use super::{protection, recovery, volume_backup};
 use crate::{command, guests, install, release};
 
 /// The two paths are measured in turns, so that a drift of the machine affects both.
@@ -22,7 +22,8 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     };
     let megabytes = size.parse::<usize>().ok().filter(|size| (10..=1500).contains(size));
     let megabytes = megabytes.with_context(|| format!("--mb {size} must be from 10 to 1500"))?;
-    let all = [&["reads"][..], &protection::PARTS, &recovery::PARTS].concat();
+    let all =
+        [&["reads"][..], &protection::PARTS, &recovery::PARTS, &volume_backup::PARTS].concat();
     for part in parts {
         ensure!(all.contains(part), "unknown part `{part}`: choose from {}", all.join(", "));
     }
@@ -31,6 +32,9 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     let lacks_etcd = parts.contains(&"etcd") && !command::found("etcd");
     ensure!(!lacks_etcd, "etcd is not on PATH; conda-forge packages it");
     install::programs(&[("ip", "iproute2"), ("nft", "nftables"), ("wrk", "wrk")])?;
+    if parts.contains(&"edit") {
+        install::programs(&[("restic", "restic")])?;
+    }
     // An existing binary is measured with the existing guest, so that nothing is compiled.
     if std::env::var_os("SKEP_BIN").is_none() || guest("store-client").is_err() {
         guests::build()?;
@@ -44,6 +48,9 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     }
     if parts.iter().any(|part| recovery::PARTS.contains(part)) {
         recovery::run(&setup, parts, megabytes)?;
+    }
+    if parts.iter().any(|part| volume_backup::PARTS.contains(part)) {
+        volume_backup::run(&setup, parts, megabytes)?;
     }
     Ok(())
 }
