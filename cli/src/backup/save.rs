@@ -73,12 +73,13 @@ impl Undo {
         Ok(saved)
     }
 
-    /// Prints the command that restores a store, volume or stack as it was at `time`.
+    /// Prints the command that restores a store, a volume or a stack's specs as they were at `time`.
     pub(crate) fn print(&self, kind: &str, name: &str, time: Time) {
         let (name, key_file) = (quoted(name), &self.key_file);
+        let scope = if kind == "stack" { " --keep-data" } else { "" };
         out::note(&format!(
-            "To undo this restore, run `skep restore {kind} {name} --to {time} --key-file \
-             {key_file} --force`"
+            "To undo the restore of this {kind}, run `skep restore {kind} {name}{scope} --to {time} \
+             --key-file {key_file} --force`"
         ));
     }
 }

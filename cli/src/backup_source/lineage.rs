@@ -78,7 +78,8 @@ impl Source {
         let (kind, name, _) = parts(&snapshot.subject);
         // The command is in the message, because reports of several items print no hints.
         let message = format!(
-            "{kind} {name} {}, so its backups have branched; `{}` restores the earlier data",
+            "{kind} {name} {}, so its backups have branched; `{}` with your --key-file restores \
+             the earlier data",
             cause.describe(),
             fork.restore_command(catalog)
         );

@@ -321,8 +321,8 @@ pub(super) fn warnings(view: &View, known: &Known, set: &str) -> Vec<String> {
         let subject = fork.successor();
         let (kind, name) = (parts(&subject).0, names(view, &subject).pop().unwrap_or_default());
         format!(
-            "{kind} {name} {}, so its backups have branched; get the earlier data back with `{}`, \
-             or keep the present data with `skep backup accept {name}`",
+            "{kind} {name} {}, so its backups have branched; get the earlier data back with `{}` \
+             and your --key-file, or keep the present data with `skep backup accept {name}`",
             cause.describe(),
             fork.restore_command(&known.catalog)
         )

@@ -2,6 +2,7 @@
 //! data before it changes anything.
 
 mod jobs;
+mod secrets;
 mod stack;
 mod volume;
 

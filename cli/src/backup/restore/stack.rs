@@ -15,7 +15,7 @@ use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 
 use super::volume::{VolumePlan, copies, mounted, ready_nodes};
-use super::{Step, approve, begin, jobs, undo};
+use super::{Step, approve, begin, jobs, secrets, undo};
 use crate::args::RestoreStack;
 use crate::backup::rebuild::load_image;
 use crate::backup_source::Source;
@@ -64,19 +64,26 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
         let replaced = stores.iter().filter_map(StorePlan::replaced).collect();
         undo_time = undo.save(client, replaced, true).await?.map(|saved| saved.time);
     }
-    // It is printed first, because it also undoes a restore that is interrupted.
-    undo_time.into_iter().for_each(|time| undo.print("stack", &args.name, time));
+    // Each item has its own command, which touches nothing that was kept or not yet replaced.
     for store in &stores {
+        if let Some((name, time)) = store.replaced().zip(undo_time) {
+            undo.print("store", &name, time);
+        }
         out::line(&format!("Restored store {}.", store.apply(client).await?))?;
     }
     for (volume, archive) in archives {
         let saved = Box::pin(volume.apply(client, archive, undo_time.map(Some))).await?;
-        if undo_time.is_some() && volume.step.exists && saved.is_none() {
+        if let Some(time) = saved {
+            undo.print("volume", &volume.destination(), time);
+        } else if undo_time.is_some() && volume.step.exists {
             let name = &volume.name;
             out::note(&format!(
                 "warning: volume {name} was not saved, because its node needs an upgrade"
             ));
         }
+    }
+    if let Some(time) = undo_time.filter(|_| step.exists) {
+        undo.print("stack", &args.name, time);
     }
     let done = client.control().deploy_stack(saved.request).await?.into_inner();
     done.warnings.iter().for_each(|warning| out::note(warning));
@@ -116,8 +123,9 @@ async fn find<'a>(
                 .hint("a stack is restored only for its owner; deploy it from its compose file"));
         }
         let services = request.services.drain(..).map(ServiceSpec::try_from);
-        let services = services.collect::<Result<Vec<_>, _>>()?;
+        let mut services = services.collect::<Result<Vec<_>, _>>()?;
         let existing = crate::stack::list_services(client, name).await?;
+        secrets::keep_current(client, &existing, &mut request.secrets, &mut services).await?;
         let existing = Vec::from_iter(existing.iter().map(|it| it.spec.name.as_str()));
         let (deployed, notes) = jobs::without_runs(&services, &existing);
         notes.iter().for_each(|note| out::note(note));

@@ -151,7 +151,9 @@ impl Volume {
             copies_since = SystemTime::UNIX_EPOCH;
         };
         let generation = upload.generation().to_owned();
-        if scan.flaws.count > 0 {
+        if scan.flaws.count > 0 && is_undo {
+            return Err(unavailable(scan.flaws));
+        } else if scan.flaws.count > 0 {
             tracing::warn!(volume = name, "in its backup, {}", scan.flaws);
             client.report_flaws(name, &generation, scan.flaws).await?;
         }

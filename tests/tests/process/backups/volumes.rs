@@ -13,12 +13,17 @@ fn add_photo(daemon: &Daemon) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Runs a restore, and returns the command that undoes it.
-fn restore(daemon: &Daemon, line: &str) -> Result<String> {
+/// Runs a restore, and returns the commands that undo it.
+fn restore(daemon: &Daemon, line: &str) -> Result<Vec<String>> {
     let done = skep(daemon, line)?;
-    let undo = done.stderr.split('`').find_map(|it| it.strip_prefix("skep "));
-    ensure!(done.code == 0, "{done:?}");
-    Ok(undo.with_context(|| format!("{done:?}"))?.to_owned())
+    let undo = done.stderr.split('`').filter_map(|it| it.strip_prefix("skep "));
+    let undo = Vec::from_iter(undo.filter(|it| it.starts_with("restore")).map(str::to_owned));
+    ensure!(done.code == 0 && !undo.is_empty(), "{done:?}");
+    Ok(undo)
+}
+
+fn undo(daemon: &Daemon, commands: &[String]) -> Result<()> {
+    commands.iter().try_for_each(|command| restore(daemon, command).map(drop))
 }
 
 #[test]
@@ -96,8 +101,7 @@ fn a_restore_can_be_undone_and_a_stopped_stack_gets_a_last_backup() -> Result<()
     let volume = restore(&daemon, &format!("restore volume shop_data {flags}"))?;
     restore(&daemon, &format!("restore volume shop_data {flags}"))?;
     expect(["marmalade"; 2])?;
-    restore(&daemon, &store)?;
-    restore(&daemon, &volume)?;
+    undo(&daemon, &[store, volume].concat())?;
     expect(["plum"; 2])?;
 
     // The same component with a custom section is another image.
@@ -111,7 +115,7 @@ fn a_restore_can_be_undone_and_a_stopped_stack_gets_a_last_backup() -> Result<()
     let stack = restore(&daemon, &format!("restore stack shop -d {then} {flags}"))?;
     expect(["marmalade"; 2])?;
     assert_eq!(image()?, first);
-    restore(&daemon, &format!("{stack} -d"))?;
+    undo(&daemon, &stack)?;
     expect(["quince"; 2])?;
     assert_eq!(image()?, second);
 
@@ -130,4 +134,37 @@ fn a_restore_can_be_undone_and_a_stopped_stack_gets_a_last_backup() -> Result<()
     write("medlar")?;
     skep(&daemon, "service scale -d shop_web=0")?.ok()?;
     wait_for("the last backup", archive, |archive| archive.contains("medlar")).map(drop)
+}
+
+#[test]
+fn a_restore_and_its_undo_spare_kept_data_a_rotated_secret_and_files_that_cannot_be_saved()
+-> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let vault = Vault::new(&daemon)?;
+    let (_, flags) = (deploy_shop(&daemon)?, format!("--force {}", vault.key()));
+    let create = "secret create -l com.docker.stack.namespace=shop shop_token -";
+    let with_input = |line: &str, input: &str| {
+        daemon.skep_input(&Vec::from_iter(line.split(' ')), input.as_bytes())?.ok()
+    };
+    with_input(create, "leaked")?;
+    skep(&daemon, "service update --update-monitor 1ms --secret-add shop_token shop_web")?.ok()?;
+    skep(&daemon, &vault.enable())?.ok()?;
+    skep(&daemon, "backup now")?.ok()?;
+    let then = std::time::UNIX_EPOCH.elapsed()?;
+    let then = format!("--to {}.{:09}", then.as_secs(), then.subsec_nanos());
+    with_input("secret rotate shop_token -", "fresh")?;
+    fs::write(note(&daemon), "invoice")?;
+
+    let commands = restore(&daemon, &format!("restore stack shop --keep-data {then} {flags}"))?;
+    let spec = skep(&daemon, "service inspect -f {{.Spec.TaskTemplate}} shop_web")?.ok()?;
+    assert!(spec.contains("shop_token-v2"), "{spec}");
+    undo(&daemon, &commands)?;
+    assert_eq!(fs::read_to_string(note(&daemon))?, "invoice");
+
+    symlink("/etc", note(&daemon).with_file_name("link"))?;
+    refused(&daemon, &format!("restore volume shop_data {flags}"), "skipped \"/link\"")?;
+    assert_eq!(fs::read_to_string(note(&daemon))?, "invoice");
+    skep(&daemon, &format!("restore volume shop_data --no-save {flags}"))?.ok()?;
+    assert_eq!(fs::read_to_string(note(&daemon))?, "marmalade");
+    Ok(())
 }

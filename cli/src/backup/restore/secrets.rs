@@ -1,0 +1,42 @@
+//! A restored stack keeps the secrets that it uses now, because a replaced value may have leaked.
+
+use skep_api::{Service, ServiceSpec};
+use skep_wire::pb;
+
+use crate::client::Client;
+use crate::error::CliResult;
+use crate::out;
+
+/// Takes each secret of which the `existing` services use another version out of `saved`, and gives
+/// `services` that version.
+pub(super) async fn keep_current(
+    client: &Client,
+    existing: &[Service],
+    saved: &mut Vec<pb::SecretSpec>,
+    services: &mut [ServiceSpec],
+) -> CliResult<()> {
+    let listed = client.control().list_secrets(pb::ListRequest::default()).await?;
+    let all = Vec::from_iter(listed.into_inner().secrets.into_iter().filter_map(|it| it.spec));
+    let used = existing.iter().flat_map(|it| &it.spec.task.component.secrets);
+    let used = Vec::from_iter(used.filter_map(|own| all.iter().find(|it| it.name == own.name)));
+    let mut replaced = Vec::new();
+    for own in services.iter_mut().flat_map(|it| &mut it.task.component.secrets) {
+        let earlier = saved.iter().chain(&all).find(|it| it.name == own.name);
+        let Some(name) = earlier.map(original_name) else { continue };
+        let versions = Vec::from_iter(used.iter().filter(|it| original_name(it) == name));
+        if let Some(current) = versions.first()
+            && versions.iter().all(|it| it.name != own.name)
+        {
+            if !replaced.contains(&own.name) {
+                out::note(&format!("Keep secret {name}, which has been replaced since"));
+            }
+            replaced.push(std::mem::replace(&mut own.name, current.name.clone()));
+        }
+    }
+    saved.retain(|it| !replaced.contains(&it.name));
+    Ok(())
+}
+
+fn original_name(secret: &pb::SecretSpec) -> &str {
+    secret.labels.get("skep.version_of").unwrap_or(&secret.name)
+}
