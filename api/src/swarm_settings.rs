@@ -102,8 +102,8 @@ impl SwarmSettings {
             }
             "revision-history-limit" => {
                 let limit = value.parse().ok().filter(|it| (2..=REVISIONS_MAX).contains(it));
-                let limit = limit.ok_or_else(|| invalid("a number from 2 to 100"))?;
-                self.revision_history_limit = Some(limit).filter(|it| *it != REVISIONS_DEFAULT);
+                self.revision_history_limit =
+                    Some(limit.ok_or_else(|| invalid("a number from 2 to 100"))?);
             }
             "trusted-proxy" => self.trusted_proxies = value.to_owned().try_into()?,
             "wasi-0-3" => {

@@ -27,7 +27,7 @@ const TENANT_DOMAIN: &str = "tenant-domain";
 
 pub(crate) async fn run(client: &Client, verb: Swarm) -> CliResult<()> {
     match verb {
-        Swarm::Init(args) => init(client, args).await,
+        Swarm::Init(args) => init(client, *args).await,
         Swarm::Join(args) => join(client, args).await,
         Swarm::JoinToken { rotate, quiet, role } => {
             keys::join_token(client, &role, rotate, quiet).await

@@ -9,7 +9,7 @@ use super::{AddressFlags, ListArgs, Names, SwarmJoin};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Swarm {
     /// Create a swarm with this node as its first manager
-    Init(SwarmInit),
+    Init(Box<SwarmInit>),
     /// Join a swarm as a worker or manager, depending on the token
     Join(SwarmJoin),
     /// Show or rotate a join token

@@ -24,6 +24,7 @@ fn every_listed_revision_survives_a_prune_and_can_be_restored() -> Result<()> {
     let image =
         || output(&daemon, "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} s_web");
     ends(&run(&daemon, "swarm update --revision-history-limit 1")?, 1, "a number from 2 to 100")?;
+    output(&daemon, "swarm update --revision-history-limit 5")?;
     output(&daemon, "swarm update --revision-history-limit 4")?;
     let mut images = Vec::new();
     for mark in 1..=5 {

@@ -1,4 +1,4 @@
-//! Names the protections and secret values that a write removes.
+//! Names the protections, pins and secret values that a write removes.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +34,8 @@ pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
         let mut removed = protections(view, &after, stored, &declared);
         if let Some(next) = after.service(stored.id) {
             removed.extend(values(&stored.spec.task.component, &next.spec.task.component));
+        } else if crate::target::pin::all(view).any(|pin| pin.service == stored.id) {
+            removed.push("removes it from pinned nodes too, and ends those pins".to_owned());
         }
         let name = &stored.spec.name;
         warnings.extend(removed.iter().map(|what| format!("service {name}: this change {what}")));
