@@ -24,7 +24,7 @@ fn changed(line: &str) -> CliResult<ClusterSpec> {
 
 fn inited(line: &str) -> CliResult<pb::InitSwarmRequest> {
     let Swarm::Init(args) = parsed(&format!("init {line}")) else { panic!("not init") };
-    init_request(args)
+    init_request(*args)
 }
 
 #[test]
