@@ -198,12 +198,15 @@ fn a_rotation_reaches_a_secret_that_only_the_previous_version_uses() {
 }
 
 #[test]
-fn a_failed_release_keeps_a_rotation_and_a_failed_rotation_is_undone() {
-    for (before, later, expected) in [(RELEASE, "", "1a"), ("", RELEASE, "1a"), ("", "", "1hush")] {
+fn a_rotation_outlasts_a_failed_release_and_its_own_failure() {
+    for (before, later) in [(RELEASE, ""), ("", RELEASE), ("", "")] {
         let mut swarm = deployed("secret=key update.action=rollback");
         swarm.run(before);
         rotate(&mut swarm, "a");
-        assert_eq!(after(&mut swarm, &format!("run\n{later}\nstate web.1 failed")), expected);
+        assert_eq!(
+            after(&mut swarm, &format!("run\n{later}\nstate web.1 failed\nrun\nwait 6")),
+            "1a"
+        );
     }
 }
 

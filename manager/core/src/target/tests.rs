@@ -134,6 +134,14 @@ fn a_pinned_device_keeps_its_release_until_it_is_unpinned() {
 }
 
 #[test]
+fn the_removal_of_a_pinned_service_warns_of_its_pins() {
+    let view = pinned("").view();
+    let removal = [Change::Remove(crate::Key::Service(view.service_named("web").unwrap().id))];
+    let warning = "service web: this change removes it from pinned nodes too, and ends those pins";
+    assert_eq!(crate::removal_warnings(&view, &removal), [warning]);
+}
+
+#[test]
 fn a_pinned_version_is_live_until_its_node_or_service_is_gone() {
     for script in ["node n1 gone", "rm web"] {
         let mut swarm = pinned("");

@@ -57,19 +57,22 @@ fn all_services_that_use_a_secret_get_the_next_version_where_the_old_one_was() {
     assert_eq!(files(&cluster, "lone"), "other=other");
     assert_eq!(rotated(&mut cluster, "key", "two"), "0 changes\n", "once is enough");
 
-    // Whichever version is named and used, the next one takes its place.
+    rotated(&mut cluster, "key-v2", "hush");
+    assert_eq!(files(&cluster, "web"), "key=key-v3", "the first had that content, and is no newer");
+
+    // Whichever version is named and used, the newest takes its place.
     let view = cluster.view();
     let web = view.service_named("web").expect("web");
-    let back = admit_update_service(&view, web.id, web.meta.version, ServiceWrite::Rollback);
-    cluster.apply(back.expect("it can go back"));
-    assert_eq!(files(&cluster, "web"), "key=key");
+    let write = |write| admit_update_service(&view, web.id, web.meta.version, write);
+    assert!(write(ServiceWrite::Rollback).is_err(), "it would restore a replaced value");
+    let older = ServiceWrite::Spec(Box::new(service_spec("web", &["secret=key-v2:key"])));
+    cluster.apply(write(older).expect("it can name a version"));
+    assert_eq!(files(&cluster, "web"), "key=key-v2");
     expect![[r#"
         Updating service web secrets
         1 changes
     "#]]
-    .assert_eq(&rotated(&mut cluster, "key-v2", "two"));
-    rotated(&mut cluster, "key-v2", "hush");
-    assert_eq!(files(&cluster, "web"), "key=key-v3", "the first had that content, and is no newer");
+    .assert_eq(&rotated(&mut cluster, "key", "hush"));
 
     let view = cluster.view();
     let admitted = admit_rotate_config(&view, "key", Arc::new(b"two".to_vec()), &mut cluster.ids);
@@ -263,19 +266,18 @@ fn a_new_reference_to_the_original_name_gets_the_newest_version() {
     assert!(create(&mut cluster, "new", &["secret=key", "config=conf"]).is_empty());
     assert_eq!(files(&cluster, "new"), "key=key-v2 conf=conf-v2");
 
-    // Docker's client sends the ID. A service that was rolled back already has that reference.
+    // Docker's client sends the ID.
     let write = |cluster: &mut Cluster, name: &str, write| {
         let view = cluster.view();
         let service = view.service_named(name).unwrap();
         cluster
             .apply(admit_update_service(&view, service.id, service.meta.version, write).unwrap());
     };
-    write(&mut cluster, "old", ServiceWrite::Rollback);
-    for (name, expected) in [("bare", "key=key-v2"), ("old", "key=key")] {
+    for name in ["bare", "old"] {
         let mut spec = service_spec(name, &["secret=key", "replicas=2"]);
         spec.task.component.secrets[0].id = first;
         write(&mut cluster, name, ServiceWrite::Spec(Box::new(spec)));
-        assert_eq!(files(&cluster, name), expected);
+        assert_eq!(files(&cluster, name), "key=key-v2");
     }
 
     rotated(&mut cluster, "key", "three");
