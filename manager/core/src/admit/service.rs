@@ -226,16 +226,21 @@ pub(super) fn draft_rollback(
         && !next.spec.mode.is_job()
         && [&spec, &*next.spec].iter().any(|it| !rollout::needs_stages(view, service, it))
     {
-        next.update_status = Some(UpdateStatus {
-            state: UpdateState::RollbackStarted,
-            // Set by the store.
-            started_at: Time::ZERO,
-            completed_at: None,
-            message: "manually requested rollback".to_owned(),
-            slots: outdated_slots(view, next),
-        });
+        next.update_status = Some(requested_rollback(outdated_slots(view, next)));
     }
     Ok(changes)
+}
+
+/// The status with which a user's rollback of that many slots begins.
+pub(super) fn requested_rollback(slots: u64) -> UpdateStatus {
+    UpdateStatus {
+        state: UpdateState::RollbackStarted,
+        // Set by the store.
+        started_at: Time::ZERO,
+        completed_at: None,
+        message: "manually requested rollback".to_owned(),
+        slots,
+    }
 }
 
 /// The spec that the service had before its last change.

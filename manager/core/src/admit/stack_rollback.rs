@@ -6,7 +6,7 @@ use super::action::{Action, Actions, Verb};
 use super::kept_secrets::{self, Return};
 use super::stack::failed;
 use super::{port, service};
-use crate::change::{Change, Key};
+use crate::change::{Change, Key, Object};
 use crate::store::{View, not_found};
 
 /// What a rollback does to one service.
@@ -102,7 +102,15 @@ fn draft(
         return Ok((Verb::Update, current.id, changes));
     }
     // A service that the rollback has removed may be the only one with a secret's current version.
-    let created = service::draft_create(view, kept_secrets::apply(before, None, spec, why)?, ids)?;
+    let kept = kept_secrets::apply(before, None, spec, why)?;
+    let mut created = service::draft_create(view, kept, ids)?;
+    // Like any other that is rolled back, it must not wait for a migration, which may have failed.
+    if let [Change::Create(Object::Service(new))] = created.changes.as_mut_slice()
+        && new.job.is_none()
+        && view.service_settings(new).has_migrations()
+    {
+        new.update_status = Some(service::requested_rollback(0));
+    }
     Ok((Verb::Create, created.id, created.changes))
 }
 

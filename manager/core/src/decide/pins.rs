@@ -13,6 +13,13 @@ impl Pass<'_> {
     pub(super) fn mark_pinned_nodes(&mut self, view: &View) {
         let affected = pin::all(view).filter(|pin| self.dirty.services.contains(&pin.service));
         self.dirty.nodes.extend(affected.map(|pin| pin.node));
+        // An unpinned slot no longer needs the ended task of its pinned version.
+        for node in &self.dirty.nodes {
+            let slots = view.global_services().map(|service| (service.id, Slot::Node(*node)));
+            let has_history =
+                |(id, slot): &(_, _)| view.tasks_in(*id, *slot).any(|it| !it.is_wanted());
+            self.dirty.slots.extend(slots.filter(has_history));
+        }
     }
 
     pub(super) fn pins(&mut self) {

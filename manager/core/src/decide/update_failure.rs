@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use skep_api::{
-    Service, ServiceSpec, SpecVersion, TaskState, Time, UpdateFailureAction, UpdateState,
+    Origin, Service, ServiceSpec, SpecVersion, TaskState, Time, UpdateFailureAction, UpdateState,
     UpdateStatus,
 };
 
 use super::update::{outdated_slots, with_status};
-use super::{gate, is_up_to_date, replicated, restart};
+use super::{gate, is_up_to_date, prefetch, replicated, restart};
 use crate::admit::kept_secrets::{self, Return};
 use crate::change::{Change, Object};
 use crate::live::rotation;
@@ -39,7 +39,12 @@ pub(super) fn abandon(
         status.completed_at = Some(now);
     }
     let held = view.tasks_of(service.id).filter(|task| {
-        task.is_wanted() && task.spec_version == service.spec_version && !gate::was_let_in(task)
+        // A task of an overtaken update would start beside the one that stays.
+        let is_overtaken =
+            || task.origin == Origin::Update && prefetch::predecessor(view, task).is_some();
+        task.is_wanted()
+            && !gate::was_let_in(task)
+            && (task.spec_version == service.spec_version || is_overtaken())
     });
     // Before the rollback, which opens their gate.
     changes.splice(..0, held.filter_map(replicated::removed));

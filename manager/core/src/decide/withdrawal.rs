@@ -84,12 +84,13 @@ pub(crate) fn placed_version(
 /// The update that begins with the write of `next`, if its constraints exclude the node of a task. A
 /// pass could not tell that from a lost label once the node is written too, as when it reconnects.
 pub(crate) fn begun_by_write(view: &View, next: &Service) -> Option<UpdateStatus> {
+    let has_node = view.nodes().any(|node| constraint::all_hold(&next.spec, node));
     let is_excluded = |task: &Task| {
         let Some(node) = task.node.and_then(|node| view.node(node)) else { return false };
         task.is_wanted()
             && !constraint::all_hold(&next.spec, node)
             && view.spec_of(task).is_some_and(|own| constraint::all_hold(own, node))
-            && Pin::of(view, task.service, task.slot).is_none()
+            && (!has_node || Pin::of(view, task.service, task.slot).is_none())
     };
     let has_constraints = next.job.is_none() && !next.spec.task.placement.constraints.is_empty();
     if !has_constraints || !spares_tasks(view) || !view.tasks_of(next.id).any(is_excluded) {
@@ -151,9 +152,14 @@ pub(super) fn remaining<'a>(
     view: &'a View,
     service: &'a Service,
 ) -> impl Iterator<Item = &'a Task> {
+    excluded(view, service).filter(|task| Pin::of(view, task.service, task.slot).is_none())
+}
+
+/// The same with the pinned slots.
+fn excluded<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
     let nodes = may_exclude(view, service).then(|| view.nodes()).into_iter().flatten();
     let tasks = nodes.filter_map(|node| kept(view, service, Slot::Node(node.id)));
-    tasks.filter(|task| task.is_wanted() && Pin::of(view, task.service, task.slot).is_none())
+    tasks.filter(|task| task.is_wanted())
 }
 
 /// An update's next step. `next_at` gives its step without the excluded nodes.
@@ -174,7 +180,8 @@ pub(super) fn next(
             return withdraw(view, service, &policy, now)
                 .or_else(unowed)
                 .unwrap_or_else(|| next_at(now));
-        } else if remaining(view, service).next().is_some() {
+        } else if excluded(view, service).next().is_some() {
+            // Pinned nodes count, or they would lose their tasks when they are unpinned.
             return Next::Halt(format!("because {}", no_node(view, service)), policy.action);
         }
     }

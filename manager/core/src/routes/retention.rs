@@ -77,6 +77,12 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>, author: Author) {
         let after = &*after.get_or_insert_with(|| applied(view, changes));
         let (old, new) = (view.declared_routes(next.id), after.declared_routes(next.id));
         if author == Author::Leader || replaces_tasks(&stored.spec, &next.spec) {
+            // Tasks that a rollback found running have been served under its routes since.
+            for version in serving_versions(view, stored) {
+                if outdated_spec(view, stored, version).is_none() {
+                    record.set(version, old);
+                }
+            }
             record.push(stored.spec_version, old.to_vec());
         } else {
             record.versions.iter_mut().for_each(|version| version.edit(old, new));
@@ -210,6 +216,19 @@ impl RetainedRoutes {
 
     fn push(&mut self, until: SpecVersion, routes: Vec<RouteSpec>) {
         self.versions.push(RetainedVersion { until: until.0, is_previous: false, routes });
+    }
+
+    /// Gives one version other routes, if an entry covers it.
+    fn set(&mut self, SpecVersion(version): SpecVersion, routes: &[RouteSpec]) {
+        let at = self.versions.partition_point(|it| it.until < version);
+        let Some(entry) = self.versions.get(at).filter(|it| it.routes != routes) else { return };
+        let first = at.checked_sub(1).map_or(0, |before| self.versions[before].until + 1);
+        let parts = [
+            (first < version).then(|| RetainedVersion { until: version - 1, ..entry.clone() }),
+            Some(RetainedVersion { until: version, is_previous: false, routes: routes.to_vec() }),
+            (version < entry.until).then(|| entry.clone()),
+        ];
+        self.versions.splice(at..=at, parts.into_iter().flatten());
     }
 
     /// Without the entries that cover no live version.

@@ -110,8 +110,10 @@ pub(crate) fn own(
         let version = migration::kept(view, service, slot).map_or(planned, |it| it.spec_version);
         Some(Target::held(version, HoldReason::Migration(job.id)))
     } else {
-        withdrawal::kept(view, service, slot)
-            .map(|kept| Target::held(kept.spec_version, HoldReason::Excluded))
+        withdrawal::kept(view, service, slot).map(|kept| {
+            let kept = returned_to(view, service, slot, kept.spec_version).unwrap_or(kept);
+            Target::held(kept.spec_version, HoldReason::Excluded)
+        })
     };
     let pin = Pin::of(view, service.id, slot).filter(|pin| {
         !pin.allows(view, planned) || unpinned.is_some_and(|it| !pin.allows(view, it.version))

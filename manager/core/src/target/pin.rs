@@ -19,6 +19,7 @@ use skep_api::{
 use crate::change::{Change, Object};
 use crate::decide::{global, migration};
 use crate::explain::name_some;
+use crate::live::live_versions;
 use crate::owned_slot::{last_established, release};
 use crate::rollout::{self, KeptWorkload};
 use crate::store::{View, not_found};
@@ -201,7 +202,20 @@ fn task_to_pin<'a>(view: &'a View, service: &Service, node: &Node) -> Result<Opt
         task.status.state != TaskState::Failed || (task.status.started_at.is_some() && is_next)
     };
     let task = running.or_else(|| last_established(view, service.id, slot).filter(is_usable));
-    Ok(task.filter(|task| view.spec_of(task).is_some_and(|spec| rollout::is_whole(view, spec))))
+    let can_return = |task: &&Task| {
+        view.spec_of(task).is_some_and(|spec| rollout::is_whole(view, spec))
+            && keeps_its_routes(view, service, task)
+    };
+    Ok(task.filter(can_return))
+}
+
+/// Whether the protection under which `task` was served is still known. It is not for a release that
+/// stopped being live while its node was offline.
+fn keeps_its_routes(view: &View, service: &Service, task: &Task) -> bool {
+    let complete = rollout::previous_spec(view, service).unwrap_or(&service.spec);
+    view.routes_of(service.id).is_empty()
+        || live_versions(view, service).iter().any(|it| it.number == Some(task.spec_version))
+        || view.spec_of(task).is_some_and(|own| !rollout::replaces_tasks(own, complete))
 }
 
 /// Removes and moves pins, and removes the tasks that contradict them.

@@ -227,6 +227,88 @@ fn a_write_during_a_failing_rollback_takes_no_further_slot() {
 }
 
 #[test]
+fn a_mistyped_constraint_fails_although_all_devices_are_pinned() {
+    let mut swarm = devices("node n2 drain\nsvc web mode=global");
+    pin(&mut swarm);
+    let before = serving(&swarm);
+    swarm.run("update web constraint=node.hostname==typo\nrun");
+    unpin(&mut swarm);
+    swarm.run(LATER);
+    assert_eq!((serving(&swarm), state(&swarm)), (before, Some(UpdateState::Paused)));
+}
+
+#[test]
+fn an_unpinned_slot_drops_the_task_that_kept_its_version() {
+    let mut swarm = pinned("");
+    rotate(&mut swarm, "key", 101);
+    swarm.run("decide\nstate web.n1/a shutdown\nstate web.n2/a shutdown\ndecide");
+    unpin(&mut swarm);
+    swarm.run("decide");
+    let before = swarm.view().tasks().count();
+    swarm.run("lead\ndecide");
+    assert_eq!(swarm.view().tasks().count(), before);
+}
+
+#[test]
+fn an_excluded_device_does_not_retry_a_version_that_it_has_rolled_back() {
+    let mut swarm = catching_up("");
+    swarm.run("update web image=web:3 constraint=node.hostname==typo update.action=pause\ndecide");
+    report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
+    assert_eq!(image_after(&mut swarm, ""), "web:1");
+}
+
+const OPEN: &str = r#"label=skep.routes:[{"host":"a.test"}]"#;
+const CLOSED: &str = r#"label=skep.routes:[{"host":"a.test","allow_from":["10.0.0.0/8"]}]"#;
+
+#[test]
+fn a_pin_revives_no_release_whose_protection_is_forgotten() {
+    let mut swarm = devices(&format!("svc web mode=global {CLOSED}\nrun\nnode n1 down"));
+    swarm.run(&format!("update web image=web:2 {OPEN}\n{LATER}"));
+    assert!(admit_pin_node(&swarm.view(), n1(&swarm), None).is_err());
+}
+
+#[test]
+fn a_pinned_task_keeps_the_protection_that_its_release_had_last() {
+    let mut swarm = pinned(OPEN);
+    for (image, routes) in [(2, CLOSED), (3, OPEN), (1, CLOSED), (4, OPEN)] {
+        swarm.run(&format!("update web image=web:{image} {routes}\n{LATER}"));
+    }
+    let view = swarm.view();
+    assert!(view.routes_of(view.service_named("web").unwrap().id)[0].allow_from.is_some());
+}
+
+#[test]
+fn a_restored_service_does_not_wait_for_a_failed_migration() {
+    let mut swarm = devices(
+        "svc migrate mode=job:1/1 restart=none\nrun\nstate migrate.0 failed
+         svc web label=skep.depends_on:migrate:completed_successfully",
+    );
+    let removed = Box::new(swarm.view().service_named("web").unwrap().clone());
+    swarm.run("rm web\nrun");
+    let steps = [crate::RollbackStep::Restore(removed, None)];
+    let admitted = crate::admit_rollback_stack(&swarm.view(), "s", &steps, &mut swarm.ids);
+    swarm.write(admitted.unwrap().0);
+    swarm.run(LATER);
+    assert_eq!((serving(&swarm).len(), state(&swarm)), (1, Some(UpdateState::RollbackCompleted)));
+}
+
+#[test]
+fn a_failed_migration_also_removes_the_held_task_of_an_overtaken_update() {
+    let mut swarm = devices(
+        "svc migrate mode=job:1/1 restart=none\nrun\nstate migrate.0 complete
+         svc web label=skep.depends_on:migrate:completed_successfully",
+    );
+    let before = serving(&swarm);
+    swarm.run(
+        "update web image=web:2\ndecide\nupdate migrate image=migrate:3\nupdate web image=web:3",
+    );
+    swarm.run("decide\nstate migrate.0 failed\ndecide");
+    let view = swarm.view();
+    let wanted = view.tasks_of(view.service_named("web").unwrap().id).filter(|it| it.is_wanted());
+    assert_eq!(Vec::from_iter(wanted.map(|it| it.id)), before);
+}
+
+#[test]
 fn a_pin_during_an_update_keeps_what_has_run() {
     for steps in ["", "state web.n1 ready\ndecide"] {
         let mut swarm = devices("svc web mode=global update.parallelism=2");
