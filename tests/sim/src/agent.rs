@@ -3,9 +3,10 @@
 //! During a session it sends heartbeats, receives assignments and sends reports, one request at a
 //! time. Any failure ends the session; it reconnects with bounded backoff.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_api::{Id, Node, NodeDescription, TaskReport, Time};
+use skep_api::{Id, Node, NodeDescription, Task, TaskReport, Time};
 use skep_worker_core::{Contact, Kept};
 
 use crate::clients::Clients;
@@ -30,6 +31,7 @@ pub(crate) struct Agent {
     pub(crate) cached: Option<Kept>,
     /// The clients at this node.
     pub(crate) clients: Clients,
+    pub(crate) reports_resuming: bool,
     link: Link,
     tries: u32,
     /// The start of its uninterrupted session.
@@ -51,6 +53,8 @@ struct Open {
     /// The heartbeat response deadline.
     beat_until: Option<Time>,
     reporting: Option<(Time, Vec<TaskReport>)>,
+    /// The resuming tasks that it last sent.
+    resuming: Option<BTreeSet<Id<Task>>>,
     /// The deadline for the first assignments.
     first_until: Time,
 }
@@ -67,6 +71,7 @@ impl Agent {
             worker: Some(Worker::start(Time::ZERO, skew_ms, Default::default(), None)),
             cached: None,
             clients: Clients::default(),
+            reports_resuming: false,
             link: Link::None { retry_at: Time::ZERO },
             tries: 0,
             linked_since: None,
@@ -102,6 +107,7 @@ impl Agent {
                     beat_at: turn.now,
                     beat_until: None,
                     reporting: None,
+                    resuming: None,
                     first_until: turn.now.after(RESPONSE_TIMEOUT),
                 });
                 self.linked_since = Some(turn.now);
@@ -175,9 +181,12 @@ impl Agent {
                 if !used.is_empty() {
                     sent.push((open.manager, Message::Use(self.node, open.session, used)));
                 }
-                if open.reporting.is_none() && worker.has_reports() {
+                let resuming = self.reports_resuming.then(|| worker.resuming());
+                let news = resuming.clone().filter(|_| resuming != open.resuming);
+                if open.reporting.is_none() && (worker.has_reports() || news.is_some()) {
                     let reports = worker.reports(turn.now);
-                    let message = Message::Report(self.node, open.session, reports.clone());
+                    let message = Message::Report(self.node, open.session, reports.clone(), news);
+                    open.resuming = resuming;
                     open.reporting = Some((turn.now.after(RESPONSE_TIMEOUT), reports));
                     sent.push((open.manager, message));
                 }
@@ -185,6 +194,15 @@ impl Agent {
             Link::None { .. } | Link::Opening { .. } => {}
         }
         sent
+    }
+
+    /// Whether it has its assignments, and managers have stored all that it has to report.
+    pub(crate) fn has_reported_all(&self) -> bool {
+        let (Some(worker), Link::Open(open)) = (&self.worker, &self.link) else { return false };
+        open.taken > 0
+            && open.reporting.is_none()
+            && !worker.has_reports()
+            && open.resuming == Some(worker.resuming())
     }
 
     /// Skips unobserved time.

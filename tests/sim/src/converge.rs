@@ -243,8 +243,10 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
     let mut awaited =
         unmet_dependencies(view, service).into_iter().filter_map(|name| view.service_named(&name));
     paused
-        || (target(view, service, slot).hold == Some(HoldReason::Pinned)
-            && view.tasks_in(service.id, slot).any(|it| it.status.state == TaskState::Running))
+        || (matches!(
+            target(view, service, slot).hold,
+            Some(HoldReason::Pinned | HoldReason::RolledBack)
+        ) && view.tasks_in(service.id, slot).any(|it| it.status.state == TaskState::Running))
         || awaited.any(|other| view.tasks_of(other.id).any(waits))
         || blocked
         || (updating

@@ -7,13 +7,15 @@
 //! | three heartbeats missed | the node: DOWN, its session ends |
 //! | a manager becomes leader | nodes: UNKNOWN, DOWN unless they are back within six heartbeats |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Id, Node, NodeDescription,
-    NodeState, Service, TaskReport, Time,
+    NodeState, Service, Task, TaskReport, Time,
 };
-use skep_manager_core::{Change, Object, RETURN_PERIODS, View, assignments, diff};
+use skep_manager_core::{
+    Change, Object, RETURN_PERIODS, View, admit_resuming_report, assignments, diff,
+};
 
 use crate::agent::BEAT;
 use crate::group::Ticket;
@@ -193,8 +195,13 @@ impl Dispatcher {
 }
 
 /// The changes for a node's reports: only updates of its own tasks.
-pub(crate) fn report_changes(view: &View, node: Id<Node>, reports: &[TaskReport]) -> Vec<Change> {
-    let mut changes = Vec::new();
+pub(crate) fn report_changes(
+    view: &View,
+    node: Id<Node>,
+    reports: &[TaskReport],
+    resuming: Option<BTreeSet<Id<Task>>>,
+) -> Vec<Change> {
+    let mut changes = Vec::from_iter(resuming.and_then(|it| admit_resuming_report(view, node, it)));
     for report in reports {
         let Some(task) = view.task(report.task).filter(|task| task.node == Some(node)) else {
             continue;

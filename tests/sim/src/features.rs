@@ -22,6 +22,8 @@ pub(crate) struct Features {
     pub(crate) history_limit: i64,
     /// How many changes of a decision an entry holds.
     pub(crate) entry_changes: usize,
+    /// Whether nodes report the tasks that they are starting again, which those of 0.4.0 do not.
+    pub(crate) reports_resuming: bool,
     /// A mistake of the simulated shell, to show that an invariant notices it.
     pub(crate) bug: Option<ShellBug>,
 }
@@ -162,6 +164,7 @@ impl Features {
                 true => chance.between(1, 10) as usize,
                 false => ENTRY_CHANGES_MAX,
             },
+            reports_resuming: false,
             bug: None,
         }
     }

@@ -50,4 +50,4 @@ pub use invariants::Violation;
 #[cfg(feature = "planted-bugs")]
 pub use skep_manager_core::planted;
 pub use trace::Trace;
-pub use world::{Report, Setting, run, run_device, run_fleet, run_operator};
+pub use world::{Report, Setting, run, run_basic_operator, run_device, run_fleet, run_operator};

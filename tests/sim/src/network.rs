@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Assignments, Id, Node, NodeDescription, Service, TaskReport, Time};
+use skep_api::{Assignments, Id, Node, NodeDescription, Service, Task, TaskReport, Time};
 
 use crate::chance::Chance;
 use crate::features::Faults;
@@ -34,8 +34,8 @@ pub(crate) enum Message {
     Over(Session),
     /// Assignments, with their sequence number in the session.
     Assign(Session, u64, Box<Assignments>),
-    /// A node's task reports.
-    Report(Id<Node>, Session, Vec<TaskReport>),
+    /// A node's task reports, and its resuming tasks if they have changed.
+    Report(Id<Node>, Session, Vec<TaskReport>, Option<BTreeSet<Id<Task>>>),
     /// Open requests to scale-to-zero services.
     Use(Id<Node>, Session, Vec<(Id<Service>, u64)>),
     /// It is written.
@@ -66,7 +66,7 @@ impl Message {
             | Self::Heard(session)
             | Self::Over(session)
             | Self::Assign(session, ..)
-            | Self::Report(_, session, _)
+            | Self::Report(_, session, ..)
             | Self::Use(_, session, _)
             | Self::Reported(session) => Some(*session),
         }

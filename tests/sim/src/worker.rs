@@ -340,6 +340,11 @@ impl Worker {
         self.tasks.iter().filter(move |(_, entry)| runs(entry)).map(|(id, _)| *id)
     }
 
+    /// The tasks that are reported as running, but have yet to run again.
+    pub(crate) fn resuming(&self) -> BTreeSet<Id<Task>> {
+        self.tasks.iter().filter(|(_, it)| it.seen.is_resuming()).map(|(id, _)| *id).collect()
+    }
+
     pub(crate) fn take_progress(&mut self) -> BTreeMap<Id<Task>, Progress> {
         std::mem::take(&mut self.progress)
     }

@@ -19,7 +19,7 @@ use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, cpu_demand, d
 
 pub use self::device::run_device;
 pub use self::fleet::run_fleet;
-pub use self::operate::run_operator;
+pub use self::operate::{run_basic_operator, run_operator};
 use crate::agent::Agent;
 use crate::chance::Chance;
 use crate::clients::NANO_CPUS_PER_REQUEST;
@@ -172,7 +172,9 @@ impl World {
             node.description.advertise(&["wasip2"], &["command", "http"], &[]);
         }
         let skew = self.chance.below(self.features.faults.skew_max_ms + 1);
-        self.agents.insert(node.id, Agent::new(node.id, node.description, skew));
+        let mut agent = Agent::new(node.id, node.description, skew);
+        agent.reports_resuming = self.features.reports_resuming;
+        self.agents.insert(node.id, agent);
     }
 
     fn report(mut self, setting: &Setting) -> Report {
@@ -218,7 +220,7 @@ impl World {
         self.write()?;
         self.answer();
         self.nodes();
-        self.operator.iter_mut().for_each(|operator| operator.observe(&mut self.agents));
+        self.observe()?;
         let view = self.group.view();
         // A machine whose node was removed is not part of the cluster.
         self.agents.retain(|id, _| view.node(*id).is_some());
@@ -280,11 +282,11 @@ impl World {
                 };
                 self.send(node, Peer::Node(node), answer);
             }
-            Message::Report(node, session, reports) => {
+            Message::Report(node, session, reports, resuming) => {
                 if !dispatcher.knows(node, session) {
                     return self.send(node, Peer::Node(node), Message::Over(session));
                 }
-                let changes = report_changes(&seen, node, &reports);
+                let changes = report_changes(&seen, node, &reports, resuming);
                 if changes.is_empty() {
                     return self.send(node, Peer::Node(node), Message::Reported(session));
                 }

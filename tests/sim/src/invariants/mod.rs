@@ -51,6 +51,7 @@ use crate::manager::Look;
 use crate::network::Message;
 
 pub(crate) use awake::REPORT_LAG_MAX;
+pub(crate) use placing::holds;
 pub(crate) use routes::converged as routes_converged;
 pub(crate) use secrets::may_run;
 

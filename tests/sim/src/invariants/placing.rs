@@ -39,7 +39,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
 }
 
 /// The only kind of constraint that the simulator's users write.
-fn holds(constraint: &str, node: &Node) -> bool {
+pub(crate) fn holds(constraint: &str, node: &Node) -> bool {
     let words: Vec<&str> = constraint.split_whitespace().collect();
     let zone = node.spec.labels.get("zone").map_or("", String::as_str);
     match words.as_slice() {

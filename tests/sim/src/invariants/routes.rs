@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Id, Node, RouteCertificate, TaskState};
+use skep_api::{Id, Node, PortRoute, RouteBackend, RouteCertificate, TaskState};
 use skep_manager_core::View;
 use skep_worker_core::WantedSet;
 
@@ -32,7 +32,11 @@ fn on_node(view: &View, wanted: &WantedSet) -> Checked {
         }
         let serving = view.tasks_of(*id).filter(|task| task.status.state == TaskState::Running);
         let mut nodes: Vec<_> = serving.filter(|t| t.is_wanted()).filter_map(|t| t.node).collect();
-        let mut known: Vec<_> = wanted.backend(*id).iter().flat_map(|of| of.nodes()).collect();
+        let routed = wanted.backend(*id).map(|it| PortRoute::from(RouteBackend::clone(it)).tasks);
+        // Managers do not know a stand-in, which serves while its slot has no other task.
+        let routed =
+            routed.into_iter().flatten().filter(|it| wanted.original_of(it.task).is_none());
+        let mut known: Vec<_> = routed.map(|it| it.node).collect();
         nodes.sort_unstable();
         known.sort_unstable();
         if known != nodes {

@@ -4,21 +4,27 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_api::{
-    Dependency, FileTarget, Id, Mode, RestartCondition, RolloutStage, RouteSpec, Secret,
-    SecretBytes, SecretRef, ServiceSpec, UpdateConfig, UpdateFailureAction, UpdateOrder, Workload,
-    WorkloadKind,
+    Bytes, Dependency, FileTarget, Id, Mode, Node, NodeDescription, RestartCondition, RolloutStage,
+    RouteSpec, Secret, SecretBytes, SecretRef, Service, ServiceSpec, UpdateConfig,
+    UpdateFailureAction, UpdateOrder, Workload, WorkloadKind,
 };
+use skep_manager_core::View;
 
+use super::Scope;
 use crate::chance::Chance;
+use crate::invariants::holds;
 use crate::sandbox::Image;
 
 /// The only stack without a tenant.
 pub(crate) const STACK: &str = "shop";
-pub(super) const WEB: &str = "shop_web";
-const MIGRATION: &str = "shop_migrate";
+/// The service has one of these names at a time.
+pub(super) const NAMES: [&str; 2] = ["shop_web", "shop_site"];
+pub(super) const MIGRATION: &str = "shop_migrate";
 /// The routes' password file.
 const PASSWORDS: &str = "staff";
 pub(super) const SECRETS: [&str; 3] = [PASSWORDS, "database", "token"];
+/// The secret that a compose file may define.
+pub(super) const FILE_SECRET: &str = SECRETS[2];
 const REGISTRIES: [&str; 2] = ["one.test", "two.test"];
 /// The variable that holds a release's number.
 const RELEASE_PREFIX: &str = "RELEASE=";
@@ -31,14 +37,44 @@ pub(crate) struct Policy {
     /// Also used for rollbacks.
     pub(super) update: UpdateConfig,
     pub(super) stages: Option<&'static str>,
-    stays_on_disconnect: bool,
+    pub(super) stays_on_disconnect: bool,
     has_migrations: bool,
+    pub(super) fleet: FleetPolicy,
     /// The images that releases are drawn from.
     images: Vec<Image>,
 }
 
+/// The settings beyond [`Scope::Basic`].
+#[derive(Debug, Default)]
+pub(super) struct FleetPolicy {
+    /// Whether releases have constraints and reservations.
+    pub(super) places: bool,
+    /// Whether the compose file defines [`FILE_SECRET`], always with its first content.
+    pub(super) has_file_secret: bool,
+    /// Whether some releases fail on one node only.
+    has_odd_device: bool,
+    pub(super) revisions_kept: Option<usize>,
+}
+
 impl Policy {
-    pub(super) fn draw(chance: &mut Chance) -> Self {
+    pub(super) fn draw(chance: &mut Chance, scope: Scope) -> Self {
+        let mut policy = Self::draw_basic(chance);
+        if scope == Scope::Basic {
+            return policy;
+        }
+        if chance.toss() {
+            (policy.mode, policy.stays_on_disconnect) = (Mode::Global, chance.permille(700));
+        }
+        policy.fleet = FleetPolicy {
+            places: chance.permille(400),
+            has_file_secret: chance.permille(300),
+            has_odd_device: chance.permille(400),
+            revisions_kept: chance.pick(&[None, None, Some(2), Some(8)]),
+        };
+        policy
+    }
+
+    fn draw_basic(chance: &mut Chance) -> Self {
         use UpdateFailureAction::{Continue, Pause, Rollback};
         use UpdateOrder::{StartFirst, StopFirst};
         let update = UpdateConfig {
@@ -60,9 +96,57 @@ impl Policy {
             stages: has_stages.then(|| chance.pick(&stages)),
             stays_on_disconnect: chance.permille(300),
             has_migrations: chance.permille(250),
+            fleet: FleetPolicy::default(),
             images: bad.into_iter().filter(|_| chance.toss()).chain([Image::Good; 2]).collect(),
         }
     }
+}
+
+/// The constraints and the reservation of a spec.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Placement {
+    pub(super) constraints: Vec<String>,
+    pub(super) memory: Bytes,
+}
+
+impl Placement {
+    /// Changes one of the two. Some results fit no node, and some only without a second task.
+    pub(super) fn changed(mut self, view: &View, chance: &mut Chance) -> Self {
+        if chance.permille(350) {
+            self.memory = Bytes::mib(chance.pick(&[0, 0, 32, 200, 400, 100_000]));
+            return self;
+        }
+        let zones = view.nodes().filter_map(|node| node.spec.labels.get("zone"));
+        let zone = chance.pick(&Vec::from_iter(zones.map(String::as_str).chain(["typo"])));
+        let operator = chance.pick(&[None, Some("=="), Some("=="), Some("!=")]);
+        self.constraints =
+            Vec::from_iter(operator.map(|it| format!("node.labels.zone {it} {zone}")));
+        self
+    }
+
+    pub(super) fn of(spec: &ServiceSpec) -> Self {
+        let constraints = spec.task.placement.constraints.clone();
+        Self { constraints, memory: spec.task.reservations.memory }
+    }
+
+    pub(super) fn apply(&self, spec: &mut ServiceSpec) {
+        spec.task.placement.constraints.clone_from(&self.constraints);
+        spec.task.reservations.memory = self.memory;
+    }
+
+    pub(super) fn matches(&self, node: &Node) -> bool {
+        self.constraints.iter().all(|constraint| holds(constraint, node))
+    }
+
+    /// Whether the node could run a task if it had no other.
+    pub(super) fn fits(&self, node: &Node) -> bool {
+        self.matches(node) && self.memory <= node.description.memory
+    }
+}
+
+/// The service, under either name.
+pub(super) fn web(view: &View) -> Option<&Service> {
+    NAMES.into_iter().find_map(|name| view.service_named(name))
 }
 
 /// One version of the application.
@@ -76,6 +160,8 @@ pub(super) struct Release {
     pub(super) has_login: bool,
     pub(super) secret: Option<&'static str>,
     pub(super) migration: Option<Image>,
+    /// The only node on which its tasks fail.
+    odd_device: Option<&'static str>,
 }
 
 impl Release {
@@ -90,7 +176,13 @@ impl Release {
             has_login: registry.is_some() && chance.toss(),
             secret: chance.pick(&[None, Some(SECRETS[1]), Some(SECRETS[1]), Some(SECRETS[2])]),
             migration: (policy.has_migrations && number > 0).then(|| chance.pick(&migrations)),
+            odd_device: (policy.fleet.has_odd_device && number > 0 && chance.toss())
+                .then(|| chance.pick(&["n1", "n2"])),
         }
+    }
+
+    pub(super) fn fails_on(&self, machine: &NodeDescription) -> bool {
+        self.odd_device == Some(&machine.hostname)
     }
 
     /// The number of the release that a spec belongs to.
@@ -110,7 +202,7 @@ impl Release {
 
     /// The facts that a manager reads from the image of `spec`.
     pub(super) fn workload(spec: &ServiceSpec, policy: &Policy) -> Option<Workload> {
-        let kind = if spec.name == WEB { policy.kind } else { WorkloadKind::Command };
+        let kind = if spec.name == MIGRATION { WorkloadKind::Command } else { policy.kind };
         let is_resolved = spec.task.component.image.contains('@');
         is_resolved.then(|| Workload { kind, platform: "wasip2".to_owned(), needs: Vec::new() })
     }
@@ -120,16 +212,17 @@ impl Release {
         self.registry.map(|host| SecretBytes::new(format!("login for {host}").into_bytes()))
     }
 
-    /// The services of the release's compose file.
-    pub(super) fn specs(&self, policy: &Policy, mode: Mode, routes: String) -> Vec<ServiceSpec> {
-        let mut web = self.spec(WEB, mode, self.reference());
+    /// The services of a compose file with this release.
+    pub(super) fn specs(&self, policy: &Policy, file: &File) -> Vec<ServiceSpec> {
+        let mut web = self.spec(&file.name, file.mode, self.reference());
+        file.placement.apply(&mut web);
         web.task.component.registry_auth = self.login().filter(|_| self.has_login);
         web.task.component.secrets = self.secret.into_iter().map(secret_ref).collect();
         web.update = Some(policy.update.clone());
         let failure_action = UpdateFailureAction::Pause;
         web.rollback = Some(UpdateConfig { failure_action, ..policy.update.clone() });
         let labels = [
-            (RouteSpec::LABEL, Some(routes)),
+            (RouteSpec::LABEL, Some(file.routes.clone())),
             (RolloutStage::LABEL, policy.stages.map(str::to_owned)),
             ("skep.stay_on_disconnect", policy.stays_on_disconnect.then(|| "true".to_owned())),
             (
@@ -156,6 +249,29 @@ impl Release {
     }
 }
 
+/// What a compose file says about the service, and `service inspect` shows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct File {
+    pub(super) name: String,
+    pub(super) release: usize,
+    pub(super) mode: Mode,
+    pub(super) placement: Placement,
+    pub(super) routes: String,
+}
+
+impl File {
+    pub(super) fn of(view: &View) -> Option<Self> {
+        let spec = &web(view)?.spec;
+        Some(Self {
+            name: spec.name.clone(),
+            release: Release::number_of(spec)?,
+            mode: spec.mode,
+            placement: Placement::of(spec),
+            routes: spec.labels.get(RouteSpec::LABEL)?.clone(),
+        })
+    }
+}
+
 fn secret_ref(name: &str) -> SecretRef {
     let root = || "0".to_owned();
     let target = FileTarget { name: name.to_owned(), uid: root(), gid: root(), mode: 0o444 };
@@ -175,6 +291,12 @@ pub(super) fn secret_content(serial: u64) -> SecretBytes {
 /// The serial number in a secret's content.
 pub(super) fn serial_of(content: &SecretBytes) -> Option<u64> {
     std::str::from_utf8(content.expose()).ok()?.split(':').next()?.parse().ok()
+}
+
+/// The serial number of a secret's newest version.
+pub(super) fn newest_serial(view: &View, name: &str) -> Option<u64> {
+    let versions = view.secrets().filter(|secret| secret.spec.name.starts_with(name));
+    versions.filter_map(|secret| serial_of(&secret.spec.data)).max()
 }
 
 /// A label with random routes.

@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{IdGen, Mode, Result, RouteSpec, SecretSpec, Service, ServiceSpec};
 use skep_manager_core::{
-    Change, Content, Promotion, Prune, ServiceWrite, StackRequest, View, admit_abort_rollout,
-    admit_create_secret, admit_promote_rollout, admit_remove_secret, admit_rotate_secret,
-    admit_stack, admit_update_service, live_images,
+    Change, Promotion, ServiceWrite, View, admit_abort_rollout, admit_create_secret,
+    admit_pin_node, admit_promote_rollout, admit_remove_secret, admit_rotate_secret,
+    admit_unpin_node, admit_update_service, admit_update_settings, live_images,
 };
 
-use super::app::{self, Release, SECRETS, STACK, WEB};
-use super::model::{Intent, Model};
+use super::app::{self, FILE_SECRET, Placement, SECRETS, STACK};
+use super::model::{Intent, Loss, Model};
+use super::{Scope, stack};
 use crate::chance::Chance;
 use crate::users::{self, Command};
 
 /// A command and its meaning for the model, or `None` if it does not apply.
-type Drawn = Option<(Command, Intent)>;
+pub(super) type Drawn = Option<(Command, Intent)>;
 pub(super) type Action = fn(&mut Context<'_>) -> Drawn;
 
 /// The commands besides a deploy, and their weights.
@@ -27,16 +28,28 @@ const ACTIONS: [(Action, usize); 10] = [
     (edit_routes, 1),
     (rotate_secret, 3),
     (remove_secret, 1),
-    (prune, 2),
+    (remove_images, 2),
     (change_availability, 1),
     (remove_node, 1),
+];
+/// Those that [`Scope::Fleet`] adds.
+const FLEET_ACTIONS: [(Action, usize); 8] = [
+    (stack::deploy_unchanged, 3),
+    (stack::dry_run, 2),
+    (stack::restore, 3),
+    (stack::rename, 1),
+    (stack::deploy_placement, 1),
+    (place, 1),
+    (prune, 2),
+    (pin, 3),
 ];
 const DEPLOY_WEIGHT: usize = 4;
 
 /// The commands of one run. Leaving some out makes long sequences of the others likely.
-pub(super) fn draw(chance: &mut Chance) -> Vec<Action> {
-    let used = ACTIONS.into_iter().filter(|_| chance.permille(600));
-    let used = used.chain([(deploy as Action, DEPLOY_WEIGHT)]);
+pub(super) fn draw(chance: &mut Chance, scope: Scope) -> Vec<Action> {
+    let further = FLEET_ACTIONS.into_iter().filter(|_| scope == Scope::Fleet);
+    let used = ACTIONS.into_iter().chain(further).filter(|_| chance.permille(600));
+    let used = used.chain([(stack::deploy as Action, DEPLOY_WEIGHT)]);
     used.flat_map(|(action, weight)| std::iter::repeat_n(action, weight)).collect()
 }
 
@@ -51,19 +64,28 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     /// Runs `action`, once the application is set up and has served.
     pub(super) fn run(&mut self, action: Action) -> Drawn {
-        let exists = |name: &str| self.view.secrets().any(|it| it.spec.name.starts_with(name));
-        if let Some(name) = SECRETS.into_iter().find(|name| !exists(name)) {
+        let fleet = &self.model.policy.fleet;
+        let mut external =
+            SECRETS.into_iter().filter(|it| !fleet.has_file_secret || *it != FILE_SECRET);
+        if let Some(name) = external.find(|name| app::newest_serial(self.view, name).is_none()) {
             return create_secret(self, name);
+        }
+        let kept = self.view.swarm_settings().revisions_kept();
+        if let Some(count) = fleet.revisions_kept.filter(|count| *count != kept) {
+            return keep_revisions(self, count);
+        }
+        if let Some(preview) = self.model.preview.take() {
+            return stack::deploy_previewed(self, preview);
         }
         if self.web().is_none() {
             self.model.releases.clear();
-            return deploy(self);
+            return stack::deploy(self);
         }
         if self.model.has_served { action(self) } else { None }
     }
 
     fn web(&self) -> Option<&'a Service> {
-        self.view.service_named(WEB)
+        app::web(self.view)
     }
 
     fn update(&self, words: String, intent: Intent, write: ServiceWrite) -> Drawn {
@@ -80,31 +102,8 @@ impl<'a> Context<'a> {
     }
 }
 
-fn drawn(words: String, intent: Intent, changes: Result<Vec<Change>>) -> Drawn {
+pub(super) fn drawn(words: String, intent: Intent, changes: Result<Vec<Change>>) -> Drawn {
     Some((Command { words, changes }, intent))
-}
-
-fn deploy(cx: &mut Context<'_>) -> Drawn {
-    let policy = &cx.model.policy;
-    let release = Release::draw(cx.model.releases.len(), policy, cx.chance);
-    let stored = cx.web().map(|web| &web.spec);
-    let routes = stored.and_then(|spec| spec.labels.get(RouteSpec::LABEL).cloned());
-    let routes = routes.filter(|_| cx.chance.toss());
-    let routes = routes.unwrap_or_else(|| app::draw_routes(cx.chance));
-    let words = format!("deploy {release:?} with {routes}");
-    let request = StackRequest {
-        stack: STACK.to_owned(),
-        networks: Vec::new(),
-        secrets: Vec::new(),
-        configs: Vec::new(),
-        services: release.specs(policy, stored.map_or(policy.mode, |spec| spec.mode), routes),
-        external_networks: Vec::new(),
-        prune: Prune::Keep,
-        content: Content::Rotates,
-    };
-    cx.model.add(release);
-    let changes = admit_stack(cx.view, request, cx.ids).map(|(changes, _)| changes);
-    drawn(words, Intent::Other, changes)
 }
 
 fn promote(cx: &mut Context<'_>) -> Drawn {
@@ -159,16 +158,56 @@ fn rotate_secret(cx: &mut Context<'_>) -> Drawn {
 fn remove_secret(cx: &mut Context<'_>) -> Drawn {
     let secret = cx.chance.any(&Vec::from_iter(cx.view.secrets()))?;
     let words = format!("remove secret {}", secret.spec.name);
-    drawn(words, Intent::Other, admit_remove_secret(cx.view, secret.id))
+    drawn(words, Intent::RemoveSecret, admit_remove_secret(cx.view, secret.id))
 }
 
-/// Deletes the loaded images that the managers do not list as used.
+/// Removes each loaded image that `image rm` does not refuse.
+fn remove_images(cx: &mut Context<'_>) -> Drawn {
+    let kept = live_images(cx.view).map(str::to_owned).collect();
+    delete_images(cx, &kept, Loss::Removed)
+}
+
+/// `image prune --all`.
 fn prune(cx: &mut Context<'_>) -> Drawn {
-    let kept = BTreeSet::from_iter(live_images(cx.view));
+    let kept = live_images(cx.view).map(str::to_owned).chain(cx.view.rollback_images()).collect();
+    delete_images(cx, &kept, Loss::Pruned)
+}
+
+/// `kept` has names and digests.
+fn delete_images(cx: &mut Context<'_>, kept: &BTreeSet<String>, loss: Loss) -> Drawn {
+    let mut deleted = Vec::new();
     for known in cx.model.releases.iter_mut().filter(|it| it.release.registry.is_none()) {
-        known.is_pruned |= !kept.contains(known.release.reference().as_str());
+        let reference = known.release.reference();
+        if known.loss.is_none() && !kept.iter().any(|it| reference.ends_with(it)) {
+            known.loss = Some(loss);
+            deleted.push(known.release.number);
+        }
     }
-    drawn(format!("prune all images except {kept:?}"), Intent::Other, Ok(Vec::new()))
+    drawn(format!("{loss:?} the images of {deleted:?}"), Intent::Other, Ok(Vec::new()))
+}
+
+fn place(cx: &mut Context<'_>) -> Drawn {
+    let placement = Placement::of(&cx.web()?.spec).changed(cx.view, cx.chance);
+    let edit = cx.edit(format!("update to {placement:?}"), |spec| placement.apply(spec));
+    edit.filter(|_| cx.model.policy.fleet.places)
+}
+
+fn pin(cx: &mut Context<'_>) -> Drawn {
+    let node = cx.chance.any(&Vec::from_iter(cx.view.nodes()))?;
+    let stack = cx.chance.toss().then_some(STACK);
+    let name = &node.description.hostname;
+    if cx.model.shipped.pins.contains_key(&node.id) {
+        let changes = admit_unpin_node(cx.view, node.id, stack).map(|it| it.changes);
+        return drawn(format!("unpin {name}"), Intent::Unpin(node.id), changes);
+    }
+    let changes = admit_pin_node(cx.view, node.id, stack).map(|it| it.changes);
+    drawn(format!("pin {name}"), Intent::Pin(node.id), changes)
+}
+
+fn keep_revisions(cx: &Context<'_>, count: usize) -> Drawn {
+    let values = [("revision-history-limit".to_owned(), count.to_string())].into();
+    let changes = admit_update_settings(cx.view, &values).map(Vec::from_iter);
+    drawn(format!("keep {count} revisions"), Intent::Other, changes)
 }
 
 fn change_availability(cx: &mut Context<'_>) -> Drawn {

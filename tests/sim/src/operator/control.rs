@@ -1,12 +1,12 @@
 //! The steps between admission and proposal, in the order of `manager/src/control/write.rs`.
 
-use skep_api::Result;
+use skep_api::{Provenance, Result};
 use skep_manager_core::certificates::admit_route_secrets;
 use skep_manager_core::replication::admit_replication;
 use skep_manager_core::{
     Change, Object, View, admit_owner, admit_ports, admit_routes, admit_store_scopes,
     admit_tenant_limits, admit_volumes, admit_workload, backup, note_interfaces,
-    note_rollback_workloads, note_rollouts, note_triggers,
+    note_rollback_workloads, note_rollouts, note_triggers, revision,
 };
 
 use super::app::Release;
@@ -45,5 +45,7 @@ pub(super) fn admitted(
     admit_routes(view, view, &changes)?;
     backup::admit(view, &changes)?;
     admit_route_secrets(view, None, &changes, |_, _| Ok(()))?;
+    let origin = ("operator", &Provenance::default(), view.time());
+    changes.extend(revision::record(view, &changes, origin, &|_| Vec::new()));
     Ok(changes)
 }

@@ -11,13 +11,16 @@ use skep_api::{
 use skep_manager_core::View;
 use skep_worker_core::WantedSet;
 
-use super::app::{self, Exposure, Policy, Release, WEB};
+use super::app::{self, Exposure, File, MIGRATION, Placement, Policy, Release};
+use super::shipped::{Shipped, has_completed};
+use super::stack::Preview;
 use crate::group::Applied;
 use crate::network::Message;
+use crate::sandbox::Image;
 use crate::worker::Progress;
 
 /// A write's effect on the operator's expectations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Intent {
     Abort,
     /// The operator chooses an earlier version as it was, and loads its image again.
@@ -26,7 +29,25 @@ pub(super) enum Intent {
     Rotate(&'static str, u64),
     /// A forced promotion.
     AcceptFailures,
+    RemoveSecret,
+    /// A deploy of the file that the stack already has.
+    Unchanged(File),
+    DryRun,
+    /// The deploy after a dry run.
+    Previewed(Preview),
+    /// A rollback to the revision that had this file.
+    Restore(File),
+    Pin(Id<Node>),
+    Unpin(Id<Node>),
     Other,
+}
+
+/// How a loaded image was deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// By its name.
+    Removed,
+    Pruned,
 }
 
 /// The operator's knowledge.
@@ -38,12 +59,19 @@ pub(crate) struct Model {
     pub(super) tasks: BTreeMap<Id<Task>, KnownTask>,
     /// The tasks whose sandboxes run.
     pub(super) running: BTreeSet<Id<Task>>,
+    /// The nodes that are connected, and whose reports are all stored.
+    pub(super) reported: BTreeSet<Id<Node>>,
     /// Each node's assignments once it has received all that was sent to it.
     pub(super) assignments: BTreeMap<Id<Node>, WantedSet>,
-    /// Whether the operator has seen the first release run.
+    /// Whether the operator has seen the service run since it was created.
     pub(super) has_served: bool,
     /// The error of the last command.
     pub(super) refused: Option<(Intent, Error)>,
+    /// The intent of the last entry, if the operator wrote it.
+    pub(super) written: Option<Intent>,
+    /// The dry run whose deploy is next.
+    pub(super) preview: Option<Preview>,
+    pub(super) shipped: Shipped,
 }
 
 /// A release, and what the operator expects of it.
@@ -55,7 +83,7 @@ pub(super) struct KnownRelease {
     pub(super) serial_min: u64,
     /// The store's version at the rotation that raised `serial_min`.
     rotated_at: u64,
-    pub(super) is_pruned: bool,
+    pub(super) loss: Option<Loss>,
     /// Whether the policy or a forced promotion accepts its failures.
     pub(super) may_fail: bool,
     /// Whether the operator has rolled back to it, which runs no migration.
@@ -67,6 +95,9 @@ pub(super) struct KnownTask {
     pub(super) release: usize,
     /// `None` for a migration.
     pub(super) slot: Option<Slot>,
+    pub(super) placement: Placement,
+    /// The version of the store that its creator read.
+    created: u64,
     /// The oldest content of its secret that it may get.
     pub(super) serial_min: u64,
     pub(super) progress: Option<Progress>,
@@ -81,9 +112,13 @@ impl Model {
             releases: Vec::new(),
             tasks: BTreeMap::new(),
             running: BTreeSet::new(),
+            reported: BTreeSet::new(),
             assignments: BTreeMap::new(),
             has_served: false,
             refused: None,
+            written: None,
+            preview: None,
+            shipped: Shipped::default(),
         }
     }
 
@@ -98,7 +133,7 @@ impl Model {
             exposure: Exposure::new(),
             serial_min: 0,
             rotated_at: 0,
-            is_pruned: false,
+            loss: None,
             may_fail: self.policy.update.failure_action == UpdateFailureAction::Continue,
             was_chosen: false,
         });
@@ -106,7 +141,7 @@ impl Model {
 
     /// The service, and the release that its spec shows.
     pub(super) fn current<'a>(&self, view: &'a View) -> Option<(&'a Service, &KnownRelease)> {
-        let web = view.service_named(WEB)?;
+        let web = app::web(view)?;
         Some((web, self.releases.get(Release::number_of(&web.spec)?)?))
     }
 
@@ -115,9 +150,22 @@ impl Model {
         self.releases.get(self.tasks.get(&task).filter(|task| task.slot.is_some())?.release)
     }
 
+    /// Whether a task runs, as managers know, and nothing will make it fail on `node`.
+    pub(super) fn is_healthy(&self, task: &Task, node: &Node) -> bool {
+        let works = |it: &Release| it.image == Image::Good && !it.fails_on(&node.description);
+        task.status.state == TaskState::Running
+            && self.running.contains(&task.id)
+            && self.release_of(task.id).is_some_and(|known| works(&known.release))
+    }
+
     /// Whether the sandbox of a task has ever run.
     pub(super) fn has_run(&self, task: Id<Task>) -> bool {
         self.tasks.get(&task).is_some_and(|task| task.progress >= Some(Progress::Started))
+    }
+
+    /// Whether the secret of a task was rotated after the task was created.
+    pub(super) fn predates_rotation(&self, task: Id<Task>) -> bool {
+        self.release_of(task).is_some_and(|known| known.rotated_at > self.tasks[&task].created)
     }
 
     pub(super) fn was_left_behind(&self, task: Id<Task>) -> bool {
@@ -139,19 +187,40 @@ impl Model {
                 (known.serial_min, known.rotated_at) = (serial, view.version());
             }
         }
-        let before = applied.before.service_named(WEB);
-        if let Some(web) = view.service_named(WEB)
+        let secret = self.current(view).and_then(|(_, current)| current.release.secret);
+        self.shipped.applied(applied, intent.as_ref(), secret);
+        for known in self.releases.iter_mut().filter(|_| intent == Some(Intent::RemoveSecret)) {
+            let current = known.release.secret.and_then(|name| self.shipped.serials.get(name));
+            known.serial_min = known.serial_min.min(current.copied().unwrap_or(0));
+        }
+        let web = app::web(view);
+        let before = web.and_then(|web| applied.before.service(web.id));
+        self.has_served &= before.is_some();
+        if let Some(web) = web
             && before.is_none_or(|before| before.meta.version != web.meta.version)
         {
-            self.written(view, before.map(|before| &*before.spec), &web.spec, intent);
+            self.follow_write(before.map(|before| &*before.spec), &web.spec, intent.as_ref());
             if web.update_status.as_ref().is_some_and(|status| status.completed_at.is_some()) {
                 for task in view.tasks_of(web.id).filter(|it| it.spec_version != web.spec_version) {
                     self.tasks.entry(task.id).and_modify(|known| known.was_left_behind = true);
                 }
             }
         }
+        // A node has the image of the task that it is pinned at.
+        if let Some(Intent::Pin(node)) = intent
+            && let Some(pin) = self.shipped.pins.get(&node)
+        {
+            self.releases[pin.release].loss.take_if(|loss| *loss == Loss::Removed);
+        }
+        self.written = intent;
+        self.follow_tasks(applied);
+    }
+
+    fn follow_tasks(&mut self, applied: &Applied) {
+        let view = &applied.after;
         for task in applied.tasks().filter_map(|(_, after)| after) {
-            self.has_served |= task.status.state == TaskState::Running;
+            self.has_served |= task.status.state == TaskState::Running
+                && app::web(view).is_some_and(|web| web.id == task.service);
             let Some(spec) = view.spec_of(task) else { continue };
             let Some(release) = Release::number_of(spec) else { continue };
             if task.status.state == TaskState::Failed {
@@ -164,23 +233,28 @@ impl Model {
                 current.release.number == release && task.spec_version != web.spec_version
             });
             let is_bound = known.rotated_at <= applied.seen && !is_held_back;
-            self.tasks.entry(task.id).or_insert(KnownTask {
+            // Neither excuses content that a completed update has replaced.
+            let completed = known.release.secret.and_then(|name| self.shipped.completed.get(name));
+            let completed = completed.filter(|(_, at)| *at <= applied.seen).map_or(0, |it| it.0);
+            self.tasks.entry(task.id).or_insert_with(|| KnownTask {
                 release,
-                slot: (spec.name == WEB).then_some(task.slot),
-                serial_min: if is_bound { known.serial_min } else { 0 },
+                slot: (spec.name != MIGRATION).then_some(task.slot),
+                placement: Placement::of(spec),
+                created: applied.seen,
+                serial_min: completed.max(if is_bound { known.serial_min } else { 0 }),
                 progress: None,
-                was_left_behind: false,
+                was_left_behind: app::web(view)
+                    .is_some_and(|web| has_completed(web) && web.spec_version != task.spec_version),
             });
         }
     }
 
     /// Follows a write of the service.
-    fn written(
+    fn follow_write(
         &mut self,
-        view: &View,
         before: Option<&ServiceSpec>,
         spec: &ServiceSpec,
-        intent: Option<Intent>,
+        intent: Option<&Intent>,
     ) {
         let Some(number) = Release::number_of(spec) else { return };
         let routes = RouteSpec::declared(&spec.labels);
@@ -193,16 +267,9 @@ impl Model {
         }
         let known = &mut self.releases[number];
         known.exposure = exposure;
-        known.may_fail |= intent == Some(Intent::AcceptFailures);
-        let is_chosen = intent == Some(Intent::Rollback);
-        known.was_chosen |= is_chosen;
-        known.is_pruned &= !is_chosen;
-        // Undoing an update that changed only the secret restores its content.
-        let undoes_rotation =
-            same_release.is_some() && matches!(intent, None | Some(Intent::Abort));
-        if is_chosen || undoes_rotation {
-            known.serial_min = known.serial_min.min(serial_in(view, spec).unwrap_or(u64::MAX));
-        }
+        known.may_fail |= intent == Some(&Intent::AcceptFailures);
+        known.was_chosen |= matches!(intent, Some(Intent::Rollback | Intent::Restore(_)));
+        known.loss.take_if(|_| intent == Some(&Intent::Rollback));
     }
 }
 

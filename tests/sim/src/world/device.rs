@@ -133,6 +133,7 @@ fn run_plan(seed: u64, setting: &Setting, plan: Plan) -> Report {
     let adjust = |features: &mut Features| {
         (features.nodes, features.compat) = (plan.nodes, Compat::Skep);
         let routes = if plan.is_upgraded { Use::Often } else { Use::Never };
+        features.reports_resuming = plan.is_upgraded;
         features.habits = Habits { routes, ..Habits::default() };
         let skew_max_ms = features.faults.skew_max_ms;
         features.faults = Faults { delay_max_ms: 100, skew_max_ms, ..Faults::default() };

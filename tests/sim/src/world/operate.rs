@@ -1,18 +1,27 @@
 //! A world whose only user is the random [`Operator`].
 
 use super::{Report, START, Setting, World};
-use crate::invariants::Violation;
+use crate::invariants::{Rest, Violation};
 use crate::operator::promises::{self, Verdicts};
-use crate::operator::{Model, Operator};
+use crate::operator::{Model, Operator, Scope};
 use crate::trace::Trace;
 
 /// Like [`run`](super::run), with an operator who keeps changing one application.
 pub fn run_operator(seed: u64, setting: &Setting) -> Report {
-    let mut world = match World::new(seed, setting, Operator::adjust) {
+    run_with(seed, setting, Scope::Fleet)
+}
+
+/// The same without revisions, pins and placement, so that recorded seeds keep their sequences.
+pub fn run_basic_operator(seed: u64, setting: &Setting) -> Report {
+    run_with(seed, setting, Scope::Basic)
+}
+
+fn run_with(seed: u64, setting: &Setting, scope: Scope) -> Report {
+    let mut world = match World::new(seed, setting, |it| Operator::adjust(it, scope)) {
         Ok(world) => world,
         Err(violation) => return Report { violation: Some(violation), trace: Trace::new(START) },
     };
-    let operator = Operator::new(&mut world.chance);
+    let operator = Operator::new(&mut world.chance, scope);
     // The command that causes a failure may be long before it.
     world.trace.keep_all();
     world.note(format!("{:?}", operator.model.policy));
@@ -30,10 +39,21 @@ impl World {
             return Ok(());
         }
         let view = self.group.view();
-        if let Some(command) = operator.command(&view, &mut self.chance, &mut self.ids) {
-            self.submit(command, self.clock(at));
-        }
+        let Some(command) = operator.command(&view, &mut self.chance, &mut self.ids) else {
+            return Ok(());
+        };
+        self.submit(command, self.clock(at));
         self.check_promises(|model| promises::commanded(model, &view))
+    }
+
+    /// Shows the operator's model what the nodes do.
+    pub(super) fn observe(&mut self) -> Result<(), Violation> {
+        let Some(operator) = &mut self.operator else { return Ok(()) };
+        operator.observe(&mut self.agents, self.luck, self.now);
+        if self.rest() == Rest::No {
+            return Ok(());
+        }
+        self.check_promises(|model| promises::rested(model, &self.group.view()))
     }
 
     /// Does nothing in a world without an operator.

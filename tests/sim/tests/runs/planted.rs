@@ -3,7 +3,7 @@
 //! `cargo test --release -p sim --features planted-bugs`
 
 use sim::planted::{Bug, plant};
-use sim::{Setting, run, run_operator};
+use sim::{Setting, run, run_basic_operator, run_operator};
 use skep_data_core::planted::DataBug;
 
 /// How many seeds a bug may stay hidden in.
@@ -38,7 +38,7 @@ fn planted_bugs_are_found_within_200_seeds() {
 
 #[test]
 fn the_operator_finds_each_undone_fix_within_200_seeds() {
-    let violation = |seed| run_operator(seed, &Setting::default()).violation;
+    let violation = |seed| run_basic_operator(seed, &Setting::default()).violation;
     let hidden = [
         (Bug::NewestRoutesOnly, "protected"),
         (Bug::LoginFollowsImage, "protected"),
@@ -54,6 +54,29 @@ fn the_operator_finds_each_undone_fix_within_200_seeds() {
             let found = violation(seed);
             plant(None);
             // The same seed must pass with the fix.
+            found.is_some_and(|it| it.invariant == *promise) && violation(seed).is_none()
+        })
+    });
+    assert_eq!(Vec::from_iter(hidden), []);
+}
+
+#[test]
+fn the_operator_finds_the_logic_without_revisions_and_targets_within_200_seeds() {
+    let violation = |seed| run_operator(seed, &Setting::default()).violation;
+    // The search begins at the first seed that found each, to keep this test short.
+    let hidden = [
+        (Bug::FailingDeviceUncounted, "counted", 1),
+        (Bug::PlacementStopsTasks, "placed", 20),
+        (Bug::RollbackRevivesSecret, "rotated", 11),
+        (Bug::RevisionImagesPruned, "restorable", 12),
+        (Bug::UnchangedDeployUpdates, "unchanged", 96),
+    ]
+    .into_iter()
+    .filter(|(bug, promise, first)| {
+        !(*first..first + SEEDS).any(|seed| {
+            plant(Some(*bug));
+            let found = violation(seed);
+            plant(None);
             found.is_some_and(|it| it.invariant == *promise) && violation(seed).is_none()
         })
     });

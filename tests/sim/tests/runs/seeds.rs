@@ -1,6 +1,6 @@
 //! A few runs with every test, and that they repeat. Many more: `cargo run --release -p sim`.
 
-use sim::{Setting, run, run_fleet, run_operator};
+use sim::{Setting, run, run_basic_operator, run_fleet, run_operator};
 
 /// Few enough for a build without optimisation.
 const SEEDS: u64 = 20;
@@ -31,7 +31,7 @@ fn rare_sequences_of_the_operator_keep_every_promise() {
         (&[156, 2355, 3880], "other changes during an update"),
     ] {
         for seed in seeds {
-            let report = run_operator(*seed, &Setting::default());
+            let report = run_basic_operator(*seed, &Setting::default());
             if let Some(violation) = report.violation {
                 panic!("{}\n{sequence}, seed {seed}: {violation}", report.trace);
             }

@@ -68,20 +68,24 @@ fn run_round(cluster: &mut Cluster, plan: &Plan) -> Result<()> {
     for step in &plan.steps {
         let started = Instant::now();
         model.begin(step, &before);
-        let code = operator::perform(cluster, plan.shape, step, &before)?;
+        let outcome = operator::perform(cluster, &model, step, &before)?;
+        let code = outcome.code;
         let after = State::read(cluster)?;
-        model.end(step, code, &before, &after);
+        model.end(step, &outcome, &before, &after);
         let visits =
             if model.stable_since.is_some() { visitors.catch_up()? } else { visitors.finished() };
         println!(
-            "{:4} {:?}: exit {code}, {}, {} requests, {:.0?}",
+            "{:4} {:?}: exit {code}, {}, {:?} {:?}, {} requests, {:.0?}",
             step.number,
             step.operation,
             after.update,
+            after.counts,
+            after.target,
             visits.len(),
             started.elapsed()
         );
-        let evidence = Evidence { step, code, before: &before, after: &after, visits: &visits };
+        let dry_run = outcome.dry_run.as_ref();
+        let evidence = Evidence { step, code, dry_run, before: &before, after: &after, visits: &visits };
         before = promises::check(cluster, &model, &evidence)?;
         model.confirm(step, &before);
     }

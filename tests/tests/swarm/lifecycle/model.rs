@@ -6,13 +6,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use serde_json::Value;
+
 use super::observe::State;
-use super::plan::{Flaw, Operation, Order, Protection, Release, Shape, Step};
+use super::operator::Outcome;
+use super::plan::{Flaw, Operation, Order, Placement, Protection, Release, Shape, Step};
 
 #[derive(Default)]
 pub(super) struct Model {
-    shape: Shape,
-    releases: BTreeMap<u32, Release>,
+    pub(super) shape: Shape,
+    pub(super) releases: BTreeMap<u32, Release>,
+    /// What the service was while each revision was current, by ID.
+    pub(super) revisions: BTreeMap<String, Shipped>,
+    /// The files that have created revisions, by ID.
+    pub(super) files: BTreeMap<String, Value>,
+    was_renamed: bool,
+    pub(super) has_removed_secrets: bool,
     /// Loaded releases whose image no connected manager holds.
     unavailable: BTreeSet<u32>,
     pub(super) has_fault: bool,
@@ -27,8 +36,26 @@ pub(super) struct Model {
     pub(super) unmigrated: BTreeSet<u32>,
     /// The oldest value of the secret `key` that a converged service may have.
     pub(super) key: u32,
+    /// The last value of it that every task has had, and since when.
+    pub(super) key_everywhere: Option<(u32, Instant)>,
     /// The password files from which the former employee was removed.
     pub(super) revoked: BTreeSet<String>,
+}
+
+/// The service in one revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Shipped {
+    pub(super) release: u32,
+    service: Option<&'static str>,
+    replicas: Option<u64>,
+    pub(super) placement: Placement,
+}
+
+impl Shipped {
+    pub(super) const fn of(state: &State) -> Self {
+        let State { current, service, replicas, placement, .. } = *state;
+        Self { release: current, service, replicas, placement }
+    }
 }
 
 impl Model {
@@ -41,22 +68,24 @@ impl Model {
         // The releases that the step may roll out.
         let mut targets = Vec::new();
         match step.operation {
-            Operation::Deploy(release) => {
+            Operation::Deploy(release) | Operation::Rename(release) => {
                 targets.push(step.number);
                 self.releases.insert(step.number, release);
                 self.deployed_under.extend(release.routes.0.map(|it| (step.number, it)));
                 self.unmigrated
                     .extend((release.flaw == Flaw::FailedMigration).then_some(step.number));
             }
-            // A rollback restores any earlier spec, with its secrets and routes and no migration.
-            Operation::RollBackService | Operation::RollBackStack => {
-                targets.extend(self.releases.keys());
-                self.key = 0;
+            // A paused update resumes.
+            Operation::Redeploy | Operation::Place(_) => targets.push(state.current),
+            // A rollback restores any earlier spec, with its routes and no migration.
+            Operation::RollBackService | Operation::RollBackStack | Operation::Restore(_) => {
+                match self.restored(step, state) {
+                    Some(shipped) => targets.push(shipped.release),
+                    None => targets.extend(self.releases.keys()),
+                }
                 self.edited_to.clear();
                 self.unmigrated.clear();
             }
-            // The update is the rotation itself.
-            Operation::Abort if state.previous == Some(state.current) => self.key = 0,
             // An edit of routes alone applies at once, also to the tasks of other releases.
             Operation::EditRoutes(routes) => {
                 let live = state.live();
@@ -68,6 +97,7 @@ impl Model {
                 self.deployed_under.retain(|release, had| stays(release, *had));
                 self.edited_to.retain(|release, (had, _)| stays(release, *had));
             }
+            Operation::RemoveSecrets => self.has_removed_secrets = true,
             Operation::Inject(..) => self.has_fault = true,
             Operation::Repair => self.has_fault = false,
             _ => {}
@@ -77,7 +107,15 @@ impl Model {
             && state.tasks.len() < 2
             && !state.is_at_rest()
             && state.update != "paused";
+        // A service that is removed stops at once.
+        let is_replaced = match step.operation {
+            Operation::Rename(_) => true,
+            Operation::RollBackStack => self.was_renamed,
+            _ => self.restored(step, state).is_some_and(|it| it.service != state.service),
+        };
+        self.was_renamed |= is_replaced;
         if self.has_fault
+            || is_replaced
             || has_gap
             || targets.iter().any(|release| self.may_interrupt(*release, state))
         {
@@ -86,7 +124,12 @@ impl Model {
     }
 
     /// After a step's commands.
-    pub(super) fn end(&mut self, step: &Step, code: i32, before: &State, after: &State) {
+    pub(super) fn end(&mut self, step: &Step, outcome: &Outcome, before: &State, after: &State) {
+        let code = outcome.code;
+        self.revisions.entry(after.revision().to_owned()).or_insert(Shipped::of(after));
+        if let Some(file) = outcome.file.as_ref().filter(|_| after.current == step.number) {
+            self.files.insert(after.revision().to_owned(), file.clone());
+        }
         let loaded = self.releases.iter().filter(|(_, it)| it.is_loaded).map(|(number, _)| *number);
         self.unavailable = loaded.filter(|number| !after.images.contains(number)).collect();
         match step.operation {
@@ -100,18 +143,44 @@ impl Model {
 
     /// After the ports have confirmed `state`.
     pub(super) fn confirm(&mut self, step: &Step, state: &State) {
+        self.revisions.entry(state.revision().to_owned()).or_insert(Shipped::of(state));
         if self.has_fault || !state.is_at_rest() || !self.all_work(state) {
             return;
         }
         self.stable_since.get_or_insert_with(Instant::now);
+        if state.has_converged() && self.key_everywhere.is_none_or(|(key, _)| key < self.key) {
+            self.key_everywhere = Some((self.key, Instant::now()));
+        }
         if matches!(step.operation, Operation::EditRoutes(_)) && state.has_converged() {
             self.edited_to.extend(state.protection.map(|it| (state.current, (it, Instant::now()))));
         }
     }
 
+    /// The earlier revision that `choice` selects among those that the history offers. A tag that a
+    /// registry lacks is found only by the rollback, which it refuses.
+    pub(super) fn revision_to_restore<'a>(
+        &self,
+        state: &'a State,
+        choice: usize,
+    ) -> Option<(&'a str, Shipped)> {
+        let offered =
+            state.history.iter().filter(|it| it.refusal.is_empty() && it.id != state.revision());
+        let known = offered.filter_map(|it| Some((it.id.as_str(), *self.revisions.get(&it.id)?)));
+        let all = Vec::from_iter(
+            known.filter(|(_, it)| self.releases[&it.release].flaw != Flaw::MissingTag),
+        );
+        all.get(choice.checked_rem(all.len())?).copied()
+    }
+
+    /// What `step` returns to, if it names a revision.
+    pub(super) fn restored(&self, step: &Step, state: &State) -> Option<Shipped> {
+        let Operation::Restore(choice) = step.operation else { return None };
+        Some(self.revision_to_restore(state, choice)?.1)
+    }
+
     /// Whether every live release can start and serve.
     pub(super) fn all_work(&self, state: &State) -> bool {
-        state.live().into_iter().all(|release| self.works(release))
+        state.placement.fits() && state.live().into_iter().all(|release| self.works(release))
     }
 
     pub(super) fn never_starts(&self, release: u32) -> bool {
@@ -119,8 +188,10 @@ impl Model {
             || self.unmigrated.contains(&release)
     }
 
-    fn works(&self, release: u32) -> bool {
-        self.releases[&release].flaw == Flaw::None && !self.unavailable.contains(&release)
+    /// Whether it serves. Only a global service has a release that fails on one node.
+    pub(super) fn works(&self, release: u32) -> bool {
+        matches!(self.releases[&release].flaw, Flaw::None | Flaw::UnhealthyOnWorker)
+            && !self.unavailable.contains(&release)
     }
 
     /// Whether the service's own policy lets an update to this release fail requests.

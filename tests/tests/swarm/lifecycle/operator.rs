@@ -5,17 +5,23 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use skep_tests::{Finished, wait_for};
 
 use super::cluster::Cluster;
+use super::model::Model;
 use super::observe::State;
 use super::plan::{
-    Fault, Flaw, Operation, Order, Protection, Release, Routes, Shape, Stages, Step, Wait,
+    Fault, Flaw, Operation, Order, Placement, Protection, Release, Routes, Shape, Stages, Step,
+    WORKER, Wait,
 };
 use super::visitors::{FORMER_HASH, HOST, OFFICE, STAFF_HASH};
 
-pub(super) const SERVICE: &str = "shop_web";
+/// The service has one of these names at a time.
+pub(super) const NAMES: [&str; 2] = ["shop_web", "shop_site"];
 /// The page that visitors request.
 pub(super) const PATH: &str = "/admin/orders";
+/// A template that takes the place of the image's file `/app/flaw`.
+const WORKER_FLAW: &str = r#"{{if eq .Node.Hostname "w1"}}Unhealthy{{else}}None{{end}}"#;
 /// The client's exit code for an invalid flag.
 const USAGE_ERROR: i32 = 125;
 
@@ -24,25 +30,73 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
     create_secret(cluster, "key", "0")
 }
 
-/// Returns the exit code of the operation's main command.
+/// The result of a step's commands.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// The exit code of the main command.
+    pub(super) code: i32,
+    /// The file that was deployed.
+    pub(super) file: Option<Value>,
+    pub(super) dry_run: Option<Finished>,
+}
+
 pub(super) fn perform(
     cluster: &mut Cluster,
-    shape: Shape,
+    model: &Model,
     step: &Step,
     state: &State,
-) -> Result<i32> {
-    let number = step.number;
+) -> Result<Outcome> {
+    let name = state.service.unwrap_or(NAMES[0]);
+    let new = |name, release| {
+        stack(cluster, model.shape, (name, step.number), release, state.replicas.unwrap_or(2))
+    };
+    let (file, flags) = match (step.operation, model.files.get(state.revision())) {
+        (Operation::Deploy(release), _) => (new(name, release)?, "-c -"),
+        (Operation::Rename(release), _) => {
+            (new(NAMES[usize::from(name == NAMES[0])], release)?, "--prune -c -")
+        }
+        (Operation::Redeploy, Some(file)) => (file.clone(), "-c -"),
+        _ => {
+            return Ok(Outcome {
+                code: command(cluster, model, step, state)?,
+                ..Outcome::default()
+            });
+        }
+    };
+    let (line, input) = (format!("stack deploy {flags} shop"), file.to_string());
+    let dry_run = cluster.run(&cluster.manager(), &format!("{line} --dry-run"), &input)?;
+    let code = change(cluster, step.wait, &line, &input)?;
+    Ok(Outcome { code, file: Some(file), dry_run: Some(dry_run) })
+}
+
+/// Runs an operation that deploys no file, and returns the exit code of its main command.
+fn command(cluster: &mut Cluster, model: &Model, step: &Step, state: &State) -> Result<i32> {
+    let (number, service) = (step.number, state.service.unwrap_or(NAMES[0]));
     let change = |line: &str, input: &str| change(cluster, step.wait, line, input);
     match step.operation {
-        Operation::Deploy(release) => {
-            let file = stack(cluster, shape, number, release, state.replicas.unwrap_or(2))?;
-            change("stack deploy -c - shop", &file.to_string())
+        Operation::Deploy(_) | Operation::Rename(_) | Operation::Redeploy => Ok(0),
+        Operation::Restore(choice) => match model.revision_to_restore(state, choice) {
+            Some((id, _)) => restore(cluster, step.wait, id),
+            None => Ok(0),
+        },
+        Operation::Place(placement) => {
+            let old = state.placement.constraint().filter(|_| state.placement != placement);
+            let mut flags = Vec::from_iter(old.map(|it| format!("--constraint-rm {it}")));
+            flags.extend(placement.constraint().map(|it| format!("--constraint-add {it}")));
+            flags.push(format!("--reserve-memory {}", placement.memory()));
+            change(&format!("service update {} {service}", flags.join(" ")), "")
         }
-        Operation::Promote => change(&format!("service rollout promote {SERVICE}"), ""),
-        Operation::Abort => change(&format!("service rollout abort {SERVICE}"), ""),
-        Operation::RollBackService => change(&format!("service rollback {SERVICE}"), ""),
+        Operation::Pin => {
+            Ok(cluster.run(&cluster.manager(), &format!("node pin {WORKER}"), "")?.code)
+        }
+        Operation::Unpin => {
+            cluster.insist(&cluster.manager(), &format!("node unpin {WORKER} shop"), "").map(|()| 0)
+        }
+        Operation::Promote => change(&format!("service rollout promote {service}"), ""),
+        Operation::Abort => change(&format!("service rollout abort {service}"), ""),
+        Operation::RollBackService => change(&format!("service rollback {service}"), ""),
         Operation::RollBackStack => change("stack rollback shop", ""),
-        Operation::Scale(count) => change(&format!("service scale {SERVICE}={count}"), ""),
+        Operation::Scale(count) => change(&format!("service scale {service}={count}"), ""),
         Operation::RotateSecret => change("secret rotate key -", &number.to_string()),
         Operation::RevokePassword => {
             let file = state.password_file.as_deref().unwrap_or("staff-1");
@@ -50,7 +104,7 @@ pub(super) fn perform(
         }
         Operation::EditRoutes(edit) => {
             let label = format!("skep.routes={}", routes(cluster, number, edit)?);
-            change(&format!("service update --label-add {label} {SERVICE}"), "")
+            change(&format!("service update --label-add {label} {service}"), "")
         }
         Operation::RemoveSecrets => {
             let names = Vec::from_iter(state.secrets.iter().cloned()).join(" ");
@@ -66,41 +120,47 @@ pub(super) fn perform(
 }
 
 fn change(cluster: &Cluster, wait: Wait, line: &str, input: &str) -> Result<i32> {
-    let manager = cluster.manager();
-    let flag = match wait {
-        Wait::Detach => "--detach",
-        // Giving up is not a failure: the next step then interrupts this one.
-        Wait::Result => "--timeout 25s",
-        Wait::Success => return cluster.insist(&manager, &format!("{line} -q"), input).map(|()| 0),
-    };
-    let done = cluster.run(&manager, &format!("{line} -q {flag}"), input)?;
+    match wait {
+        Wait::Success => {
+            cluster.insist(&cluster.manager(), &format!("{line} -q"), input).map(|()| 0)
+        }
+        _ => Ok(attempt(cluster, wait, line, input)?.code),
+    }
+}
+
+fn attempt(cluster: &Cluster, wait: Wait, line: &str, input: &str) -> Result<Finished> {
+    // Giving up is not a failure: the next step then interrupts this one.
+    let flag = if wait == Wait::Detach { "--detach" } else { "--timeout 25s" };
+    let done = cluster.run(&cluster.manager(), &format!("{line} -q {flag}"), input)?;
     ensure!(done.code != USAGE_ERROR && !done.stderr.contains("panicked at cli/"), "{done:?}");
-    Ok(done.code)
+    Ok(done)
+}
+
+/// Repeats a rollback until it is accepted, because an election can interrupt it.
+fn restore(cluster: &Cluster, wait: Wait, id: &str) -> Result<i32> {
+    let line = format!("stack rollback --to {id} shop");
+    let has_begun = |done: &Finished| done.code == 0 || done.stdout.contains(" service shop_");
+    let done = wait_for("an offered rollback", || attempt(cluster, wait, &line, ""), has_begun);
+    Ok(done.context("broken: every offered rollback works")?.code)
 }
 
 /// Creates the image and secrets of a release, and returns its compose file.
 fn stack(
     cluster: &Cluster,
     shape: Shape,
-    number: u32,
+    (service, number): (&str, u32),
     release: Release,
     replicas: u64,
 ) -> Result<Value> {
-    let Release { flaw, stages, .. } = release;
-    let registry = &cluster.registry;
-    let name = format!("app:{number}");
-    let image = if release.is_loaded { name } else { format!("{registry}/{name}") };
-    if flaw != Flaw::MissingTag {
-        let guest = if flaw == Flaw::Crashes { "trap" } else { "versioned" };
-        let (number, flaw) = (number.to_string(), format!("{flaw:?}"));
-        cluster.publish(&image, guest, &[("/app/release", &number), ("/app/flaw", &flaw)])?;
-    }
+    let (Release { flaw, stages, placement, .. }, registry) = (release, &cluster.registry);
+    let (service, image) =
+        (service.trim_start_matches("shop_"), publish(cluster, number, release)?);
     let token = format!("token-{number}");
     create_secret(cluster, &token, "token")?;
 
     let action = if release.rolls_back { "rollback" } else { "pause" };
     let mut file = json!({
-        "services": {"web": {
+        "services": {service: {
             "image": image,
             "environment": {"TASK": "{{.Task.ID}}"},
             "secrets": ["key", token],
@@ -113,11 +173,8 @@ fn stack(
         }},
         "secrets": {"key": {"external": true}, token: {"external": true}},
     });
-    let web = &mut file["services"]["web"];
-    match shape.is_global {
-        true => web["deploy"]["mode"] = json!("global"),
-        false => web["deploy"]["replicas"] = json!(replicas),
-    }
+    let web = &mut file["services"][service];
+    place(web, shape, placement, replicas);
     if stages != Stages::None {
         let watch = if flaw == Flaw::Traps { "20s" } else { "1s" };
         web["x-skep"]["rollout"] =
@@ -134,9 +191,13 @@ fn stack(
             file["volumes"] = json!({"data": {}});
         }
     }
+    if flaw == Flaw::UnhealthyOnWorker {
+        file["services"][service]["configs"] = json!([{"source": "flaw", "target": "/app/flaw"}]);
+        file["configs"] = json!({"flaw": {"content": WORKER_FLAW, "template_driver": "golang"}});
+    }
     if shape.has_migration {
         let services = &mut file["services"];
-        services["web"]["depends_on"]["migrate"]["condition"] =
+        services[service]["depends_on"]["migrate"]["condition"] =
             json!("service_completed_successfully");
         let code = u8::from(flaw == Flaw::FailedMigration);
         services["migrate"] = json!({
@@ -146,6 +207,38 @@ fn stack(
         });
     }
     Ok(file)
+}
+
+/// Says where the service runs.
+fn place(web: &mut Value, shape: Shape, placement: Placement, replicas: u64) {
+    match shape.is_global {
+        true => web["deploy"]["mode"] = json!("global"),
+        false => web["deploy"]["replicas"] = json!(replicas),
+    }
+    if shape.stays {
+        web["x-skep"]["stay_on_disconnect"] = json!(true);
+    }
+    if let Some(constraint) = placement.constraint() {
+        web["deploy"]["placement"]["constraints"] = json!([constraint]);
+    } else if placement == Placement::Oversized {
+        web["deploy"]["resources"]["reservations"]["memory"] = json!(placement.memory());
+    }
+}
+
+/// Builds the image of a release, unless its tag is missing, and returns its name.
+fn publish(
+    cluster: &Cluster,
+    number: u32,
+    Release { flaw, is_loaded, .. }: Release,
+) -> Result<String> {
+    let name = format!("app:{number}");
+    let image = if is_loaded { name } else { format!("{}/{name}", cluster.registry) };
+    if flaw != Flaw::MissingTag {
+        let guest = if flaw == Flaw::Crashes { "trap" } else { "versioned" };
+        let (number, flaw) = (number.to_string(), format!("{flaw:?}"));
+        cluster.publish(&image, guest, &[("/app/release", &number), ("/app/flaw", &flaw)])?;
+    }
+    Ok(image)
 }
 
 /// A check that finds a trap quickly, and tolerates a slow response.

@@ -3,7 +3,9 @@
 use skep_api::IdGen;
 
 /// Enough for changes to interrupt each other, and few enough to read after a failure.
-const STEPS: u32 = 24;
+const STEPS: u32 = 30;
+/// The only node that is not a manager.
+pub(super) const WORKER: &str = "w1";
 
 pub(super) struct Plan {
     pub(super) shape: Shape,
@@ -14,6 +16,8 @@ pub(super) struct Plan {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Shape {
     pub(super) is_global: bool,
+    /// Whether a global service has `stay_on_disconnect`.
+    pub(super) stays: bool,
     pub(super) has_migration: bool,
     pub(super) order: Order,
 }
@@ -46,11 +50,22 @@ pub(super) enum Wait {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
+    /// A dry run, and then its deploy.
     Deploy(Release),
+    /// The same with `--prune`, under the service's other name.
+    Rename(Release),
+    /// The same for the file of the current revision, if a deploy has created that.
+    Redeploy,
     Promote,
     Abort,
     RollBackService,
     RollBackStack,
+    /// A rollback to the offered revision that this number selects.
+    Restore(usize),
+    Place(Placement),
+    /// Pins the worker.
+    Pin,
+    Unpin,
     Scale(u32),
     RotateSecret,
     /// Rotates the route's password file to one without the former employee.
@@ -69,6 +84,7 @@ pub(super) struct Release {
     pub(super) flaw: Flaw,
     pub(super) routes: Routes,
     pub(super) stages: Stages,
+    pub(super) placement: Placement,
     /// Whether a failed update rolls back instead of pausing.
     pub(super) rolls_back: bool,
     /// Whether only the swarm has the image, and not the registry.
@@ -85,6 +101,46 @@ pub(super) enum Flaw {
     /// Passes its health check, and traps on every other request.
     Traps,
     FailedMigration,
+    UnhealthyOnWorker,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Placement {
+    #[default]
+    Anywhere,
+    Managers,
+    /// A constraint that no node meets.
+    Mistyped,
+    /// A reservation that no node has.
+    Oversized,
+}
+
+impl Placement {
+    pub(super) const fn constraint(self) -> Option<&'static str> {
+        match self {
+            Self::Managers => Some("node.role==manager"),
+            Self::Mistyped => Some("node.labels.kind==metre"),
+            Self::Anywhere | Self::Oversized => None,
+        }
+    }
+
+    pub(super) const fn memory(self) -> &'static str {
+        if matches!(self, Self::Oversized) { "9000G" } else { "0" }
+    }
+
+    pub(super) const fn fits(self) -> bool {
+        matches!(self, Self::Anywhere | Self::Managers)
+    }
+}
+
+impl Operation {
+    /// The new release that it deploys.
+    pub(super) const fn release(self) -> Option<Release> {
+        match self {
+            Self::Deploy(release) | Self::Rename(release) => Some(release),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,32 +171,39 @@ impl Plan {
     /// Begins and ends with a good release on a healthy swarm, which must succeed.
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random(IdGen::from_u64(seed));
+        let is_global = random.one_in(2);
         let shape = Shape {
-            is_global: random.one_in(4),
+            is_global,
+            stays: is_global && !random.one_in(3),
             has_migration: random.one_in(3),
             order: random.pick(&[Order::Default, Order::Default, Order::StartFirst, Order::Volume]),
         };
         let (mut steps, mut has_fault, mut is_staged) = (Vec::new(), false, false);
+        let mut sequel = Vec::new();
         for number in 1..=STEPS {
             let mut wait = random.pick(&[Wait::Detach, Wait::Result, Wait::Result]);
             let operation = if number == 1 || number == STEPS {
                 wait = Wait::Success;
-                let release = random.release(shape);
-                Operation::Deploy(Release { flaw: Flaw::None, stages: Stages::None, ..release })
+                Operation::Deploy(random.good_release(shape))
             } else if has_fault && (number == STEPS - 1 || random.one_in(2)) {
                 has_fault = false;
                 Operation::Repair
+            } else if let Some(next) = sequel.pop() {
+                wait = Wait::Result;
+                next
             } else if !has_fault && number < STEPS - 1 && random.one_in(12) {
                 has_fault = true;
                 let fault = random.pick(&[Fault::Kill, Fault::Stop, Fault::Partition]);
-                Operation::Inject(fault, random.pick(&[None, None, Some("m2"), Some("w1")]))
+                Operation::Inject(fault, random.pick(&[None, None, Some("m2"), Some(WORKER)]))
             } else if is_staged && random.one_in(3) {
                 is_staged = false;
                 random.pick(&[Operation::Promote, Operation::Abort])
             } else {
-                random.change(shape)
+                let operation = random.change(shape);
+                sequel = random.sequel(shape, operation);
+                operation
             };
-            if let Operation::Deploy(release) = operation {
+            if let Some(release) = operation.release() {
                 is_staged = release.stages == Stages::Manual;
             }
             steps.push(Step { number, operation, wait });
@@ -153,7 +216,7 @@ pub(super) struct Random(pub(super) IdGen);
 
 impl Random {
     fn change(&mut self, shape: Shape) -> Operation {
-        match self.0.below(24) {
+        match self.0.below(36) {
             0 => Operation::Promote,
             1 | 2 => Operation::Abort,
             3 => Operation::RollBackService,
@@ -164,8 +227,46 @@ impl Random {
             10 | 11 => Operation::RemoveSecrets,
             12 | 13 => Operation::PruneImages,
             14 | 15 => Operation::EditRoutes(self.routes()),
+            16 => Operation::Redeploy,
+            17..=19 => Operation::Restore(self.0.below(60) as usize),
+            20 => Operation::Rename(self.good_release(shape)),
+            21 | 22 => Operation::Place(self.placement(shape)),
+            23..=25 if shape.is_global => Operation::Pin,
+            26 if shape.is_global => Operation::Unpin,
             _ => Operation::Deploy(self.release(shape)),
         }
+    }
+
+    /// The operations that follow `operation`, last first. Chance alone would seldom give them.
+    fn sequel(&mut self, shape: Shape, operation: Operation) -> Vec<Operation> {
+        match operation {
+            Operation::Place(it) if !it.fits() => vec![Operation::Place(Placement::Anywhere)],
+            Operation::Deploy(_) if self.one_in(5) => vec![Operation::Redeploy],
+            Operation::Rename(_) if self.one_in(2) => vec![Operation::Restore(0)],
+            Operation::RotateSecret if self.one_in(2) => vec![Operation::Restore(0)],
+            // The worker misses a release, and may roll it back once it gets it.
+            Operation::Pin if !self.one_in(4) => {
+                let flaw = if shape.stays { Flaw::UnhealthyOnWorker } else { Flaw::None };
+                let release = Release { flaw, rolls_back: true, ..self.good_release(shape) };
+                let mut sequel = vec![Operation::RotateSecret, Operation::Redeploy];
+                sequel.insert(self.0.below(3) as usize, Operation::Unpin);
+                sequel.push(Operation::Deploy(release));
+                sequel
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn good_release(&mut self, shape: Shape) -> Release {
+        let (flaw, stages, placement) = (Flaw::None, Stages::None, Placement::Anywhere);
+        Release { flaw, stages, placement, ..self.release(shape) }
+    }
+
+    fn placement(&mut self, shape: Shape) -> Placement {
+        // A replica stays with its volume.
+        let can_move = shape.is_global || shape.order != Order::Volume;
+        let fewer = if can_move { Placement::Managers } else { Placement::Anywhere };
+        self.pick(&[fewer, fewer, Placement::Mistyped, Placement::Oversized])
     }
 
     fn release(&mut self, shape: Shape) -> Release {
@@ -179,7 +280,8 @@ impl Random {
             _ => Flaw::None,
         };
         let (rolls_back, is_loaded) = (self.one_in(2), self.one_in(2));
-        Release { flaw, routes: self.routes(), stages, rolls_back, is_loaded }
+        let placement = if self.one_in(3) { self.placement(shape) } else { Placement::Anywhere };
+        Release { flaw, routes: self.routes(), stages, placement, rolls_back, is_loaded }
     }
 
     fn routes(&mut self) -> Routes {

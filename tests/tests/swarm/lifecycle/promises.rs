@@ -1,23 +1,44 @@
 //! The promises to users. None depends on speed: a check either judges something that has happened,
 //! or waits for the ports to agree with the CLI.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::{Context, Result, ensure};
-use skep_tests::wait_for;
+use skep_tests::{Finished, wait_for};
 
 use super::cluster::Cluster;
-use super::model::Model;
+use super::model::{Model, Shipped};
 use super::observe::{Page, State};
 use super::operator::PATH;
-use super::plan::{Flaw, Operation, Protection, Step, Wait};
+use super::plan::{Flaw, Operation, Placement, Protection, Step, WORKER, Wait};
 use super::visitors::{Exchange, Role};
 
 const SERVES: &str = "a service that was serving still serves, unless its policy says otherwise";
 const PROTECTS: &str = "no protected task is reachable without protection";
 const KEEPS: &str = "nothing that a live version needs is deleted";
 const IS_TRUE: &str = "a reported success is true";
+const IS_IDLE: &str = "an unchanged deploy changes nothing";
+const PREDICTS: &str = "a dry run predicts its deploy";
+const ROTATES: &str = "a replaced secret never returns";
+const RESTORES: &str = "every offered rollback works";
+const COUNTS: &str = "counts equal the tasks that really serve";
+const SPARES: &str = "no healthy task stops for one that cannot be placed";
+const HOLDS: &str = "a pinned device keeps its release";
 
 /// With this many failed requests, a canary has had enough traffic to be judged.
 const CANARY_FAILURES: usize = 40;
+/// The requests to each node in one search for the tasks that serve.
+const SEARCH_REQUESTS_MAX: usize = 6;
+/// The keys that a dry run names, and where `service inspect` shows them.
+const SETTINGS: [(&str, &str); 7] = [
+    ("image", "/TaskTemplate/ContainerSpec/Image"),
+    ("environment", "/TaskTemplate/ContainerSpec/Env"),
+    ("secrets", "/TaskTemplate/ContainerSpec/Secrets"),
+    ("deploy.replicas", "/Mode"),
+    ("deploy.placement", "/TaskTemplate/Placement/Constraints/0"),
+    ("deploy.resources.reservations", "/TaskTemplate/Resources/Reservations/MemoryBytes"),
+    ("deploy.update_config", "/UpdateConfig/FailureAction"),
+];
 
 type VisitCheck = fn(&Model, &Exchange) -> Result<()>;
 type StepCheck = fn(&Model, &Evidence<'_>) -> Result<()>;
@@ -25,14 +46,25 @@ type NodeCheck = fn(&Model, &State, &Request<'_>) -> Result<()>;
 type Request<'a> = dyn Fn(Role) -> Result<Exchange> + 'a;
 
 /// These hold for every request.
-const EACH_EXCHANGE: &[(&str, VisitCheck)] =
-    &[(SERVES, staff_is_served), (PROTECTS, others_are_refused), (IS_TRUE, migration_came_first)];
+const EACH_EXCHANGE: &[(&str, VisitCheck)] = &[
+    (SERVES, staff_is_served),
+    (PROTECTS, others_are_refused),
+    (IS_TRUE, migration_came_first),
+    (ROTATES, key_is_current),
+];
 /// These hold for every step.
 const EACH_STEP: &[(&str, StepCheck)] = &[
     (SERVES, failed_release_stops_no_task),
     (KEEPS, live_releases_stay_whole),
     (IS_TRUE, completed_update_has_run),
     (IS_TRUE, successful_command_took_effect),
+    (IS_IDLE, unchanged_deploy_changes_nothing),
+    (PREDICTS, dry_run_lists_the_changes),
+    (PREDICTS, dry_run_counts_the_removed_tasks),
+    (RESTORES, revisions_stay_offered),
+    (RESTORES, rollback_restores_its_revision),
+    (SPARES, unfit_placement_stops_no_task),
+    (HOLDS, pinned_worker_keeps_its_release),
 ];
 /// These come to hold on every healthy node, before the next step.
 const EACH_NODE: &[(&str, NodeCheck)] = &[
@@ -45,6 +77,7 @@ const EACH_NODE: &[(&str, NodeCheck)] = &[
 pub(super) struct Evidence<'a> {
     pub(super) step: &'a Step,
     pub(super) code: i32,
+    pub(super) dry_run: Option<&'a Finished>,
     pub(super) before: &'a State,
     pub(super) after: &'a State,
     pub(super) visits: &'a [Exchange],
@@ -76,6 +109,14 @@ pub(super) fn check(cluster: &Cluster, model: &Model, evidence: &Evidence<'_>) -
                     .with_context(|| format!("broken on {node}: {promise}; {state:?}"))?;
             }
         }
+        let pages = counted_tasks_serve(cluster, model, &state)
+            .with_context(|| format!("broken: {COUNTS}; {state:?}"))?;
+        let old = pages.iter().find(|page| page.key < model.key && state.has_converged());
+        ensure!(
+            old.is_none(),
+            "broken: {ROTATES}; {old:?} lacks the rotation of step {}",
+            model.key
+        );
         Ok(state)
     };
     wait_for("the ports to agree with the CLI", confirm, |_| true)
@@ -137,12 +178,13 @@ fn completed_update_has_run(model: &Model, Evidence { after, .. }: &Evidence<'_>
 }
 
 fn successful_command_took_effect(model: &Model, evidence: &Evidence<'_>) -> Result<()> {
-    let Evidence { step, code, before, after, visits } = *evidence;
+    let Evidence { step, code, before, after, visits, .. } = *evidence;
     if code != 0 || step.wait == Wait::Detach {
         return Ok(());
     }
     let expected = match step.operation {
-        Operation::Deploy(release) => {
+        Operation::Deploy(release) | Operation::Rename(release) => {
+            ensure!(release.placement.fits(), "a release that fits no node was deployed");
             ensure!(!model.never_starts(step.number), "a release that cannot start was deployed");
             let failed = visits.iter().filter(|visit| visit.status == 500).count();
             let is_known_bad =
@@ -159,6 +201,7 @@ fn successful_command_took_effect(model: &Model, evidence: &Evidence<'_>) -> Res
             before.current
         }
         Operation::RollBackService => after.current,
+        Operation::Restore(_) if model.restored(step, before).is_some() => after.current,
         _ => return Ok(()),
     };
     // After a fault, a task may fail just after the command has seen it run.
@@ -168,6 +211,169 @@ fn successful_command_took_effect(model: &Model, evidence: &Evidence<'_>) -> Res
         ensure!(after.updated >= wanted, "fewer than {wanted} tasks run release {expected}");
     }
     Ok(())
+}
+
+fn key_is_current(model: &Model, visit: &Exchange) -> Result<()> {
+    if let Some((page, (key, since))) = Page::of(visit).zip(model.key_everywhere) {
+        ensure!(page.key >= key || visit.started < since, "step {key} has replaced that value");
+    }
+    Ok(())
+}
+
+fn unchanged_deploy_changes_nothing(model: &Model, evidence: &Evidence<'_>) -> Result<()> {
+    let Evidence { step, dry_run, before, after, .. } = *evidence;
+    let Some(dry_run) = dry_run.filter(|_| step.operation == Operation::Redeploy) else {
+        return Ok(());
+    };
+    // It resumes a paused update, which may then roll back.
+    if !before.has_converged() {
+        return Ok(());
+    }
+    ensure!(!dry_run.stdout.contains(['+', '~']), "its dry run lists changes: {dry_run:?}");
+    let ids = |state: &State| Vec::from_iter(state.history.iter().map(|it| it.id.clone()));
+    ensure!(ids(before) == ids(after), "the history has changed");
+    ensure!(before.spec.0 == after.spec.0, "{} has become {}", before.spec.0, after.spec.0);
+    ensure!(matches!(after.update.as_str(), "none" | "completed"), "an update has begun");
+    ensure!(model.stable_since.is_none() || before.tasks == after.tasks, "tasks were replaced");
+    Ok(())
+}
+
+/// The dry run of a new release whose deploy the states before and after it show.
+fn comparable_dry_run<'a>(evidence: &Evidence<'a>) -> Option<&'a Finished> {
+    let Evidence { step, dry_run, before, after, .. } = *evidence;
+    dry_run.filter(|it| it.code == 0 && before.has_fixed_spec() && after.current == step.number)
+}
+
+fn dry_run_lists_the_changes(_: &Model, evidence: &Evidence<'_>) -> Result<()> {
+    let Evidence { before, after, .. } = *evidence;
+    let (Some(dry_run), Some((old, new))) =
+        (comparable_dry_run(evidence), before.service.zip(after.service))
+    else {
+        return Ok(());
+    };
+    let line = |start: String| dry_run.stdout.lines().find_map(|it| it.strip_prefix(&start));
+    if old != new {
+        let lines = line(format!("- service {old}")).and(line(format!("+ service {new}")));
+        return lines.map(drop).with_context(|| format!("no rename in {dry_run:?}"));
+    }
+    let listed = BTreeSet::from_iter(line(format!("~ service {new}: ")).unwrap_or("").split(", "));
+    for (key, path) in SETTINGS {
+        let [old, new] = [before, after].map(|it| it.spec.0.pointer(path).filter(|it| **it != 0));
+        ensure!(
+            listed.contains(key) == (old != new),
+            "{key}: from {old:?} to {new:?}; {dry_run:?}"
+        );
+    }
+    Ok(())
+}
+
+fn dry_run_counts_the_removed_tasks(model: &Model, evidence: &Evidence<'_>) -> Result<()> {
+    let Evidence { step, before, after, .. } = *evidence;
+    let is_plain = model.shape.is_global && model.stable_since.is_some() && before.has_converged();
+    let Some(dry_run) = comparable_dry_run(evidence).filter(|_| is_plain && after.has_converged())
+    else {
+        return Ok(());
+    };
+    if matches!(step.operation, Operation::Deploy(_)) {
+        let has_gone = !before.on_worker.is_empty() && after.on_worker.is_empty();
+        let is_announced = dry_run.stderr.contains(&format!("removes 1 task, from {WORKER}"));
+        ensure!(is_announced == has_gone, "the worker's task has gone: {has_gone}; {dry_run:?}");
+    }
+    Ok(())
+}
+
+/// A prune leaves their images, and only a missing image or a removed secret refuses one.
+fn revisions_stay_offered(model: &Model, evidence: &Evidence<'_>) -> Result<()> {
+    let Evidence { step, before, after, .. } = *evidence;
+    for revision in &after.history {
+        let Some(Shipped { release, .. }) = model.revisions.get(&revision.id) else { continue };
+        let is_pruned = before.images.contains(release) && !after.images.contains(release);
+        ensure!(!is_pruned || step.operation != Operation::PruneImages, "app:{release} was pruned");
+        let is_excused = model.has_fault
+            || model.releases[release].flaw == Flaw::MissingTag
+            || (model.has_removed_secrets && revision.refusal.contains("secret"));
+        ensure!(revision.refusal.is_empty() || is_excused, "{revision:?} is not offered");
+    }
+    Ok(())
+}
+
+fn rollback_restores_its_revision(model: &Model, evidence: &Evidence<'_>) -> Result<()> {
+    let Evidence { step, before, after, .. } = *evidence;
+    // A rollback that goes through stages is an update, and may be rolled back itself.
+    let cannot_fail = |it: &Shipped| {
+        model.releases[&it.release].flaw == Flaw::None && it.placement.fits() && !model.has_fault
+    };
+    if let Some(wanted) = model.restored(step, before).filter(cannot_fail) {
+        ensure!(Shipped::of(after) == wanted, "the service is not {wanted:?}");
+    }
+    Ok(())
+}
+
+fn unfit_placement_stops_no_task(model: &Model, evidence: &Evidence<'_>) -> Result<()> {
+    let Evidence { step, before, after, .. } = *evidence;
+    let placement = match step.operation {
+        Operation::Deploy(release) => Some(release.placement),
+        Operation::Place(placement) => Some(placement),
+        _ => model.restored(step, before).map(|it| it.placement),
+    };
+    if placement.is_some_and(|it| !it.fits())
+        && model.stable_since.is_some()
+        && before.has_converged()
+    {
+        let stopped = before.tasks.keys().find(|task| !after.tasks.contains_key(*task));
+        ensure!(stopped.is_none(), "task {stopped:?} was stopped");
+    }
+    Ok(())
+}
+
+fn pinned_worker_keeps_its_release(model: &Model, evidence: &Evidence<'_>) -> Result<()> {
+    let Evidence { step, code, before, after, .. } = *evidence;
+    let pinned = match (step.operation, &before.on_worker[..]) {
+        (Operation::Unpin, _) => {
+            ensure!(after.pin().is_none(), "the worker is still pinned");
+            None
+        }
+        (Operation::Pin, [release]) if code == 0 && before.is_at_rest() && !model.has_fault => {
+            Some(*release)
+        }
+        _ => before.pin().filter(|_| before.service == after.service),
+    };
+    if let Some(release) = pinned {
+        let is_kept = after.pin() == pinned && after.on_worker.iter().all(|it| *it == release);
+        ensure!(is_kept, "the worker has left release {release}");
+    }
+    Ok(())
+}
+
+/// Compares `service ls` with the tasks that respond, and returns a page of each.
+fn counted_tasks_serve(cluster: &Cluster, model: &Model, state: &State) -> Result<Vec<Page>> {
+    let (running, desired) = state.counts;
+    let nodes = cluster.healthy();
+    let traps = state.tasks.values().any(|release| model.releases[release].flaw == Flaw::Traps);
+    if model.shape.is_global
+        && matches!(state.placement, Placement::Anywhere | Placement::Oversized)
+    {
+        // An unfinished update may have no version for a node that its previous one excludes.
+        let least =
+            nodes.len() as u64 - u64::from(state.previous.is_some() && state.target.is_none());
+        ensure!(desired >= least, "{least} nodes should run it, however their tasks fare");
+    }
+    // A node with a fault counts until managers notice it.
+    if model.has_fault || traps || (running == 0 && state.tasks.is_empty()) {
+        return Ok(Vec::new());
+    }
+    let mut pages = BTreeMap::new();
+    for _ in 0..SEARCH_REQUESTS_MAX {
+        for node in &nodes {
+            let seen = page(&|role| role.visit(cluster, node, PATH), Role::Staff)?;
+            pages.insert(seen.task.clone(), seen);
+        }
+        if pages.len() as u64 >= running {
+            break;
+        }
+    }
+    ensure!(pages.len() as u64 == running, "these tasks serve: {:?}", pages.values());
+    Ok(pages.into_values().collect())
 }
 
 fn protection_tightens(model: &Model, state: &State, request: &Request<'_>) -> Result<()> {
@@ -194,8 +400,8 @@ fn responses_match_the_status(model: &Model, state: &State, request: &Request<'_
     if state.has_converged() {
         ensure!(seen.key >= model.key, "{seen:?} lacks the rotation of step {}", model.key);
     }
-    // A node with a fault may still run a task that has an earlier protection.
-    if state.has_converged() && !model.has_fault {
+    // A node with a fault, or one that is held, may still run a task that has an earlier protection.
+    if state.has_converged() && !model.has_fault && !state.has_held_task() {
         for other in [Protection::Password, Protection::Addresses] {
             if state.protection != Some(other) {
                 page(request, refusal(other).0).context("a removed protection still applies")?;

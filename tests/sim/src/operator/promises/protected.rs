@@ -1,6 +1,6 @@
 //! No protected task is reachable without its protection, and no login leaves its registry.
 
-use skep_api::{PortRoute, RouteBackend, Task, TaskState};
+use skep_api::{PortRoute, RouteBackend, TaskState};
 use skep_manager_core::View;
 use skep_worker_core::WantedSet;
 
@@ -17,7 +17,9 @@ pub(super) fn routes(model: &Model, view: &View, wanted: &WantedSet) -> Checked 
     let listed = PortRoute::from(RouteBackend::clone(backend)).tasks;
     // A node that restarts without managers also routes to its own tasks that were not listed.
     let own = wanted.tasks().filter(|task| task.desired == TaskState::Running);
-    let own = own.map(|task| task.task).filter(|id| view.task(*id).is_some_and(Task::is_active));
+    let own = own
+        .map(|task| task.task)
+        .filter(|id| view.task(*id).is_some_and(|it| it.service == web.id && it.is_active()));
     let tasks = listed.iter().map(|routed| routed.task).chain(own);
     for known in tasks.filter_map(|task| model.release_of(task)).chain([current]) {
         if let Some((page, protection)) = exposure.difference(&known.exposure).next() {

@@ -4,45 +4,61 @@
 //! |---|---|
 //! | its node is lost or drained | always |
 //! | the service is scaled down | and another task has run and stays |
+//! | a global service excludes its node, or a pin its release | see [`super::placed`] and [`super::pinned`] |
+//! | its secret was rotated | and its successor has no room beside it |
 //! | another task of its slot has run | always |
 //! | the order is stop-first, or not stated and its node is full or missed the update | and the next image exists, and has not taken `parallelism` slots down |
 
 use std::collections::BTreeSet;
 
-use skep_api::{Availability, Node, NodeState, Task, TaskState, UpdateOrder, WorkloadKind};
+use skep_api::{Availability, Bytes, Node, Task, TaskState, UpdateOrder, WorkloadKind};
 use skep_manager_core::View;
 
+use super::{pinned, stopped};
 use crate::group::Applied;
 use crate::invariants::{Checked, name, others};
 use crate::operator::Model;
+use crate::operator::app::Placement;
+use crate::operator::shipped::has_completed;
 use crate::sandbox::Image;
 
 /// Each healthy task that the entry stops has a reason from the table.
 pub(super) fn stops(model: &Model, applied: &Applied) -> Checked {
     let view = &applied.before;
     let Some((web, current)) = model.current(view) else { return Ok(()) };
-    for (before, after) in applied.tasks() {
-        let Some(task) = before.filter(|task| task.is_wanted()) else { continue };
-        let Some(node) = task.node.and_then(|node| view.node(node)) else { continue };
-        let is_healthy = task.status.state == TaskState::Running
-            && model.running.contains(&task.id)
-            && model.release_of(task.id).is_some_and(|it| it.release.image == Image::Good);
-        let was_known = [&task.meta, &node.meta].iter().all(|meta| meta.version <= applied.seen);
-        if after.is_some_and(Task::is_wanted) || !is_healthy || !was_known || is_left(node) {
+    for (task, node) in stopped(model, applied) {
+        let is_withdrawn = task.slot.node().is_some() && !Placement::of(&web.spec).matches(node);
+        let pin = model.shipped.pin(task.slot, applied.seen);
+        if is_withdrawn || pin.is_some_and(|pin| !pinned::allows(model, pin, task)) {
             continue;
         }
+        let after = applied.after.task(task.id);
         let took_over = |other: &Task| {
             model.has_run(other.id) && (other.is_wanted() || other.meta.version > applied.seen)
         };
         let is_allowed = if after.is_none_or(|task| task.desired == TaskState::Remove) {
-            applied.after.tasks_of(web.id).any(|it| it.is_wanted() && model.has_run(it.id))
+            // The same entry may begin to update the slot that stays.
+            let stays = |it: &Task| {
+                it.is_wanted()
+                    || (it.desired == TaskState::Shutdown
+                        && view.task(it.id).is_some_and(Task::is_wanted))
+            };
+            applied.after.tasks_of(web.id).any(|it| stays(it) && model.has_run(it.id))
         } else {
             let mut next = others(&applied.after, task).filter(|other| other.is_wanted());
             // A decision that spans entries may create the successor in the next one.
             let next = next.find_map(|other| model.release_of(other.id));
-            let next = next.or((web.meta.version <= applied.seen).then_some(current));
+            // After a rotation, that one has the release of the task.
+            let is_rotated = model.predates_rotation(task.id);
+            let next =
+                next.or((web.meta.version <= applied.seen && !is_rotated).then_some(current));
             let has_image = next.is_none_or(|next| next.release.image != Image::Missing);
+            // A rotation must reach a task even if its successor has no room beside it.
+            let makes_room = model.predates_rotation(task.id)
+                && others(view, task)
+                    .any(|it| it.is_wanted() && it.status.state == TaskState::Pending);
             others(view, task).any(took_over)
+                || makes_room
                 || (has_image
                     && may_stop_first(model, task, node)
                     && !spreads_failure(model, applied, task))
@@ -57,10 +73,14 @@ pub(super) fn stops(model: &Model, applied: &Applied) -> Checked {
 
 /// Without faults the service serves again, unless the operator insisted on a missing image.
 pub(super) fn recovered(model: &Model, view: &View) -> Checked {
-    let Some((_, current)) = model.current(view) else { return Ok(()) };
+    let Some((web, current)) = model.current(view) else { return Ok(()) };
     let is_wanted = |task| view.task(task).is_some_and(Task::is_wanted);
     let serves = model.running.iter().any(|it| model.release_of(*it).is_some() && is_wanted(*it));
-    let has_node = view.nodes().any(|node| node.spec.availability == Availability::Active);
+    let earlier = model.shipped.earlier_placements.iter().filter(|_| !has_completed(web));
+    let placements = Vec::from_iter(earlier.cloned().chain([Placement::of(&web.spec)]));
+    let has_node = view.nodes().any(|node| {
+        node.spec.availability == Availability::Active && placements.iter().all(|it| it.fits(node))
+    });
     let insisted =
         current.release.image == Image::Missing && (current.may_fail || current.was_chosen);
     match serves || !has_node || insisted {
@@ -90,16 +110,13 @@ fn spreads_failure(model: &Model, applied: &Applied, task: &Task) -> bool {
     (1..=down.len() as u64).contains(&model.policy.update.parallelism)
 }
 
-fn is_left(node: &Node) -> bool {
-    node.status.state == NodeState::Down || node.spec.availability == Availability::Drain
-}
-
 fn may_stop_first(model: &Model, task: &Task, node: &Node) -> bool {
     match model.policy.update.order {
         Some(order) => order == UpdateOrder::StopFirst,
         None => {
             // Each of at most four slots may have two tasks, beside one migration.
-            let may_be_full = node.description.tasks_max.is_some_and(|max| max < 9);
+            let may_be_full = node.description.tasks_max.is_some_and(|max| max < 9)
+                || model.tasks.values().any(|it| it.placement.memory > Bytes::mib(32));
             let catches_up = task.slot.node().is_some() && model.was_left_behind(task.id);
             catches_up || model.policy.kind == WorkloadKind::Command || may_be_full
         }

@@ -5,7 +5,7 @@ use skep_manager_core::View;
 use skep_worker_core::WantedSet;
 
 use crate::group::Applied;
-use crate::invariants::{Checked, name};
+use crate::invariants::{Checked, name, others};
 use crate::operator::Model;
 use crate::operator::app::{is_password_file, serial_of};
 use crate::worker::Progress;
@@ -29,7 +29,12 @@ pub(super) fn completion(model: &Model, applied: &Applied) -> Checked {
     // The nodes of a global service catch up as they return.
     let replicas = view.tasks_of(web.id).filter(|_| web.spec.mode != Mode::Global);
     for task in replicas.filter(|task| task.is_active() && model.running.contains(&task.id)) {
-        if model.tasks.get(&task.id).is_some_and(|it| it.release != release.number) {
+        let is_other =
+            |it: &Task| model.tasks.get(&it.id).is_some_and(|it| it.release != release.number);
+        // A decision that spans entries may stop a task beside its successor in the next one.
+        let is_replaced = others(view, task)
+            .any(|it| it.is_wanted() && it.status.state == TaskState::Running && !is_other(it));
+        if is_other(task) && !is_replaced {
             let task = name(view, task);
             return Err(format!("the state is {state:?}, but {task} does not run {release:?}"));
         }

@@ -25,8 +25,8 @@ pub(super) fn in_store(model: &Model, view: &View) -> Checked {
     }
     let active = view.tasks_of(web.id).filter(|task| task.is_active());
     let mut used = active.filter_map(|task| model.release_of(task.id)).chain([current]);
-    match used.find(|known| known.is_pruned) {
-        Some(known) => Err(format!("the image of {:?} was pruned", known.release)),
+    match used.find(|known| known.loss.is_some()) {
+        Some(known) => Err(format!("the image of {:?} was deleted", known.release)),
         None => Ok(()),
     }
 }

@@ -1,0 +1,50 @@
+//! The last revisions are offered, and every rollback to one works. [`super::serving`] and
+//! [`super::whole`] check that the service then runs.
+
+use std::collections::BTreeSet;
+
+use skep_manager_core::View;
+
+use crate::group::Applied;
+use crate::invariants::Checked;
+use crate::operator::app::{self, File, NAMES};
+use crate::operator::model::{Intent, Loss};
+use crate::operator::{Model, stack};
+
+/// The history has the operator's last revisions, with their images, and refuses none of them.
+pub(super) fn offers(model: &Model, view: &View) -> Checked {
+    if let Some((Intent::Restore(file), error)) = &model.refused {
+        let secret = model.releases[file.release].release.secret;
+        if secret.is_none_or(|name| app::newest_serial(view, name).is_some()) {
+            return Err(format!("a rollback to {file:?} is refused: {}", error.message));
+        }
+    }
+    let history = stack::history(view);
+    let listed = BTreeSet::from_iter(history.entries().map(|it| &it.id));
+    let last = model.shipped.ids.iter().rev().take(view.swarm_settings().revisions_kept());
+    if let Some((id, _)) = last.filter(|(_, is_own)| *is_own).find(|(id, _)| !listed.contains(id)) {
+        return Err(format!("revision {id} is missing from {listed:?}"));
+    }
+    let mut files = listed.iter().filter_map(|id| model.shipped.files.get(*id));
+    match files.find(|file| model.releases[file.release].loss == Some(Loss::Pruned)) {
+        Some(file) => Err(format!("the image of the revision with {file:?} was pruned")),
+        None => Ok(()),
+    }
+}
+
+/// After a rollback, the stack has the service as it was, and not under its other name too.
+pub(super) fn rollback(model: &Model, applied: &Applied) -> Checked {
+    let Some(Intent::Restore(file)) = &model.written else { return Ok(()) };
+    let (before, view) = (&applied.before, &applied.after);
+    // The service may have rolled back by itself while a write of only its migration was in flight.
+    if app::web(before).is_some_and(|it| it.meta.version > applied.seen) {
+        return Ok(());
+    }
+    // A protection that was added during an update stays.
+    let restored = File::of(view).map(|it| File { routes: file.routes.clone(), ..it });
+    let count = NAMES.into_iter().filter_map(|name| view.service_named(name)).count();
+    match restored.as_ref() == Some(file) && count == 1 {
+        true => Ok(()),
+        false => Err(format!("a rollback to {file:?} gives {restored:?}, and {count} services")),
+    }
+}
