@@ -96,7 +96,9 @@ await ann.getByText("Protect with a password").click();
 for (const [password, other] of [["first", "sécond"], ["sécond", "first"]]) {
   await ann.getByLabel("User name").fill("guest");
   await ann.getByLabel("Password", { exact: true }).fill(password);
-  await button(ann, "Set password").click();
+  // The end of the update above moves the button, and a click could miss it.
+  await button(ann, "Set password").press("Enter");
+  await until(() => ann.locator("#said, [role=alert]").allTextContents(), /The password is set/);
   await until(() => fetchText(home, `guest:${other}`), /^401/);
   await until(() => fetchText(home, `guest:${password}`), /^200/);
   await until(() => ann.getByLabel("User name").inputValue(), /^$/);

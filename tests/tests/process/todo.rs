@@ -110,11 +110,13 @@ fn the_database_waits_for_its_label(daemon: &Daemon, todo: &Todo<'_>) -> Result<
         || daemon.skep(&["stack", "ps", "--no-trunc", "--format", format, "todo"])?.ok(),
         |text| text.lines().any(|line| line.starts_with("todo_todo-db.1") && line.contains(why)),
     )?;
+    let shown = todo.wait_for_storage("todo-db 1.0")?;
+    assert_eq!(shown.items.len(), 1, "the previous task serves meanwhile: {shown:?}");
     let node = daemon.skep(&["node", "ls", "-q"])?.ok()?;
     daemon.skep(&["node", "update", "--label-add", "storage=raid", node.trim()])?.ok()?;
-    let shown = todo.wait_for_storage("todo-db 1.0")?;
-    assert!(shown.items.is_empty(), "the volume without a name is not handed on: {shown:?}");
-    Ok(())
+    // The volume without a name is not handed on.
+    let shown = || todo.wait_for_storage("todo-db 1.0");
+    wait_for("the new task's empty list", shown, |shown| shown.items.is_empty()).map(drop)
 }
 
 fn items_of_v5(todo: &Todo<'_>) -> Result<Shown> {
