@@ -85,13 +85,18 @@ fn the_previous_version_is_live_until_the_node_confirms_the_next() {
 }
 
 #[test]
-fn a_version_that_failed_to_start_beside_a_running_task_is_not_the_fallback() {
-    let mut swarm = devices(&format!(
-        "node n2 drain\nsvc web mode=global update.order=start-first {STAYS}\nrun
-         update web image=web:2\ndecide\nstate web.n1 failed\ndecide"
-    ));
-    swarm.run(&format!("rollback web\n{LATER}"));
-    assert_eq!(Vec::from_iter(live_images(&swarm.view())), ["web:1"]);
+fn a_version_that_never_started_beside_a_running_task_is_not_the_fallback() {
+    for state in [TaskState::Failed, TaskState::Shutdown] {
+        let mut swarm = devices(&format!(
+            "node n2 drain\nsvc web mode=global update.order=start-first {STAYS}"
+        ));
+        swarm.run("update web image=web:2\ndecide");
+        let exit = Some(skep_api::ExitInfo { code: 1 });
+        let status = TaskStatus { state, exit, ..TaskStatus::default() };
+        swarm.apply(vec![Change::TaskStatus { task: swarm.find("web.n1").id, status }]);
+        swarm.run(&format!("decide\nrollback web\n{LATER}"));
+        assert_eq!(Vec::from_iter(live_images(&swarm.view())), ["web:1"], "{state:?}");
+    }
 }
 
 #[test]
