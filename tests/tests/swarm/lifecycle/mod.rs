@@ -85,7 +85,8 @@ fn run_round(cluster: &mut Cluster, plan: &Plan) -> Result<()> {
             started.elapsed()
         );
         let dry_run = outcome.dry_run.as_ref();
-        let evidence = Evidence { step, code, dry_run, before: &before, after: &after, visits: &visits };
+        let evidence =
+            Evidence { step, code, dry_run, before: &before, after: &after, visits: &visits };
         before = promises::check(cluster, &model, &evidence)?;
         model.confirm(step, &before);
     }
