@@ -8,6 +8,7 @@
 //! | replaces no task: it changes nothing, or labels, the scale or the placement | keeps its version |
 //! | replaces secrets, or rotates a config | keeps it, with the new content: see [`crate::live::rotation`] |
 //! | ... and the node's version differs only in that content | tries the new content |
+//! | rolls back to it from a later release that the node never ran | keeps its version |
 //! | replaces the tasks in any other way, as `--force` does | tries the new version |
 //! | repeats a release that was rolled back everywhere, or resumes an unfinished one | tries it again |
 //!
@@ -16,7 +17,7 @@
 use skep_api::{Compat, Mode, Service, ServiceSpec, SpecVersion, Task, UpdateState, UpdateStatus};
 
 use crate::decide::Outdated;
-use crate::rollout::{previous_spec, replaces_tasks};
+use crate::rollout::{is_rolling_back, previous_spec, replaces_tasks};
 use crate::store::View;
 
 /// Whether the version `planned` is still the finished release of the task `failed`, whose node has
@@ -37,8 +38,10 @@ pub(crate) fn has_failed(
         false => is_same(&with_configs(old, new, kept), new),
     };
     let mut since = service.history.iter().filter(|it| it.version > failed.spec_version);
+    // A rollback's record names the version that it leaves.
+    let previous = previous_spec(view, service).filter(|_| !is_rolling_back(service));
     is_like(bad, planned)
-        && previous_spec(view, service).is_none_or(|previous| is_like(previous, planned))
+        && previous.is_none_or(|previous| is_like(previous, planned))
         && !since.any(|it| is_like(&it.spec, kept) && !is_like(&it.spec, planned))
 }
 

@@ -192,6 +192,19 @@ fn a_node_that_fails_after_such_a_write_rolls_back_alone() {
 }
 
 #[test]
+fn the_rollback_of_a_later_release_spares_a_node_that_rolled_back() {
+    let mut swarm = rolled_back("");
+    let running = swarm.find("web.n1").id;
+    swarm.run(&format!(
+        "history 5\nupdate web image=web:3 update.parallelism=0\ndecide
+         state web.n1 rejected\nstate web.n2 rejected\n{LATER}"
+    ));
+    assert_eq!(state(&swarm), Some(UpdateState::RollbackCompleted));
+    assert_eq!(fleet(&swarm), ["web:1 key file", "web:2 key file"]);
+    assert!(swarm.view().task(running).is_some_and(Task::is_wanted));
+}
+
+#[test]
 fn a_release_that_was_rolled_back_everywhere_is_tried_again() {
     let mut swarm = rolled_back("");
     swarm.run(&format!("history 5\nrollback web\n{LATER}"));
