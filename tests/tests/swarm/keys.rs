@@ -108,9 +108,8 @@ fn a_manager_that_was_not_taken_in_yet_is_locked_all_the_same() -> Result<()> {
     let output = swarm["m2"].skep_input(&["swarm", "unlock"], wrong.as_bytes())?.refused()?;
     ensure!(output.contains("swarm could not be unlocked: invalid key provided"), "{output}");
     swarm["m2"].skep_input(&["swarm", "unlock"], key.as_bytes())?.ok()?;
-    let info = swarm["m2"].skep(&["info"])?.ok()?;
-    ensure!(info.contains("Swarm: active"), "{info}");
-    Ok(())
+    let info = || swarm["m2"].skep(&["info"])?.ok();
+    wait_for("its session", info, |info| info.contains("Swarm: active")).map(drop)
 }
 
 /// A manager's directory reveals nothing on another machine, even with the swarm unreachable.

@@ -30,7 +30,6 @@ fn undo(daemon: &Daemon, commands: &[String]) -> Result<()> {
 fn an_edit_uploads_little_and_a_rebuild_has_the_files_and_labels() -> Result<()> {
     let mut old = Daemon::start_swarm()?;
     let vault = Vault::new(&old)?;
-    skep(&old, "volume create --label team=sales shop_data")?.ok()?;
     deploy_shop(&old)?;
     let photo = add_photo(&old)?;
     skep(&old, &vault.enable())?.ok()?;
@@ -61,6 +60,10 @@ fn an_edit_uploads_little_and_a_rebuild_has_the_files_and_labels() -> Result<()>
     let export = skep(&old, &format!("backup export-volume shop_data -o file {}", vault.key()))?;
     assert!(export.code == 0 && export.stderr.contains("skipped \"/link\""), "{export:?}");
     fs::remove_file(photo.with_file_name("link"))?;
+    // A stack would replace the labels of a volume that it declares.
+    skep(&old, "volume create --label team=sales notes")?.ok()?;
+    let create = "service create --mount src=notes,dst=/data -l skep.backup_volumes=notes app:1";
+    skep(&old, create)?.ok()?;
     assert!(edit(2 << 20)?.metadata()?.len() < full_bytes / 6);
     old.kill()?;
 
@@ -68,7 +71,7 @@ fn an_edit_uploads_little_and_a_rebuild_has_the_files_and_labels() -> Result<()>
     let flags = format!("{} {} {}", vault.path("target"), vault.key(), addresses()?);
     skep(&new, &format!("restore swarm {flags}"))?.ok()?;
     assert!(fs::read(note(&new).with_file_name("photo"))? == fs::read(&photo)?);
-    assert_eq!(skep(&new, "volume inspect -f {{.Labels.team}} shop_data")?.ok()?, "sales\n");
+    assert_eq!(skep(&new, "volume inspect -f {{.Labels.team}} notes")?.ok()?, "sales\n");
     Ok(())
 }
 
