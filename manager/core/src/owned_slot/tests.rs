@@ -205,6 +205,15 @@ fn the_rollback_of_a_later_release_spares_a_node_that_rolled_back() {
 }
 
 #[test]
+fn a_node_that_rolls_back_two_releases_gets_neither_again() {
+    let mut swarm = rolled_back("");
+    swarm.run("history 5\nnode n2 drain\nrun\nupdate web image=web:3\ndecide");
+    report(&mut swarm, "web.n1", TaskState::Rejected, Verdict::RolledBack);
+    swarm.run(LATER);
+    assert_eq!(fleet(&swarm), ["web:1 key file"]);
+}
+
+#[test]
 fn a_release_that_was_rolled_back_everywhere_is_tried_again() {
     let mut swarm = rolled_back("");
     swarm.run(&format!("history 5\nrollback web\n{LATER}"));

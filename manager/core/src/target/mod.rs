@@ -21,7 +21,7 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 
-use skep_api::{Id, Node, Service, Slot, SpecVersion, Task};
+use skep_api::{Id, Node, Service, Slot, SpecVersion, Task, Verdict};
 
 use self::pin::Pin;
 use crate::change::{Change, Object};
@@ -184,7 +184,15 @@ fn returned_to<'a>(
     let last = owned_slot::last_established(view, service.id, slot)?;
     let kept = view.spec_of(last).filter(|it| rollout::is_whole(view, it))?;
     // During a rotation, `planned` may be the same release with the content before.
-    let has_failed = |version| release::has_failed(view, service, version, failed, kept);
+    let has_failed = |version| {
+        // The node may have rolled back several releases since.
+        let mut all = view.tasks_in(service.id, slot).filter(|task| {
+            task.status.verdict() == Some(Verdict::RolledBack)
+                && task.spec_version > last.spec_version
+        });
+        let is_of = |task| release::has_failed(view, service, version, task, kept);
+        is_of(failed) || all.any(is_of)
+    };
     let applies = failed.spec_version == planned
         || gate::holds_update(view, service)
         || has_failed(service.spec_version)
