@@ -67,7 +67,8 @@ impl Transport {
         let request = reqwest::Request::try_from(request)?;
         // The directory may name other hosts, for which the client would skip an unusable proxy.
         Proxies::from_env().for_url(request.url())?;
-        let response = client.execute(request).await?;
+        // The path may identify the account, and tenants and webhooks get this error.
+        let response = client.execute(request).await.map_err(reqwest::Error::without_url)?;
         let (parts, body) = Response::<reqwest::Body>::from(response).into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
         let problem = serde_json::from_slice::<instant_acme::Problem>(&body).ok();
@@ -163,6 +164,19 @@ mod tests {
             assert_eq!(response.await.is_ok(), is_followed, "{method}");
         }
         assert!(received.recv().unwrap().starts_with("GET "));
+    }
+
+    #[tokio::test]
+    async fn a_failed_request_does_not_quote_its_url() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut settings = AcmeSettings::default();
+        settings.directory = format!("https://{}/acme/t0ken", listener.local_addr().unwrap());
+        settings.ca = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        std::thread::spawn(move || drop(listener.accept()));
+        let request = Request::get(&settings.directory).body(BodyWrapper::default()).unwrap();
+        let error = Transport::new(&settings).unwrap().send(request).await.err().unwrap();
+        assert!(error.is::<reqwest::Error>(), "{error:?}");
+        assert!(!format!("{error} {error:?}").contains("t0ken"), "{error:?}");
     }
 
     #[test]
