@@ -1,5 +1,8 @@
 //! Promoting, demoting, draining, leaving and removing nodes.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
 use anyhow::{Context, Result, ensure};
 use skep_tests::swarm::{RECOVERY, Seen, Swarm};
 use skep_tests::{Finished, wait_for, wait_for_within};
@@ -119,6 +122,44 @@ fn a_manager_that_is_demoted_and_promoted_while_it_is_down_votes_again() -> Resu
     // The majority now needs its vote.
     swarm[&leader].kill()?;
     swarm.wait_leader(&[gone, here])?;
+    write(&swarm, gone, "after")
+}
+
+#[test]
+fn a_locked_manager_that_is_killed_while_it_rejoins_votes_again() -> Result<()> {
+    let mut swarm = Swarm::form(3, 0)?;
+    let printed = on_m1(&swarm, &["swarm", "update", "--autolock=true"])?.ok()?;
+    let key = printed.split_whitespace().find(|word| word.starts_with("SWMKEY-1-"));
+    let key = key.context("an unlock key")?.as_bytes();
+    let leader = swarm.wait_leader(&["m1", "m2", "m3"])?;
+    let others = swarm.managers_but(&[&leader]);
+    let (gone, here) = (others[0].as_str(), others[1].as_str());
+    let restart = |swarm: &mut Swarm| {
+        swarm[gone].restart()?;
+        swarm[gone].skep_input(&["swarm", "unlock"], key)?.ok()
+    };
+    write(&swarm, gone, "before")?;
+    swarm[gone].kill()?;
+    swarm[&leader].skep(&["node", "demote", gone])?.ok()?;
+    swarm.wait_seen(here, gone, "out of the group", |seen| seen.reachability.is_empty())?;
+    swarm[here].skep(&["node", "promote", gone])?.ok()?;
+
+    // A second name keeps the old log's inode in use, and shows when the first is deleted.
+    let old_log = swarm[gone].data().with_file_name("old-log");
+    fs::hard_link(swarm[gone].data().join("manager/raft.redb"), &old_log)?;
+    restart(&mut swarm)?;
+    let names = || Ok(fs::metadata(&old_log)?.nlink());
+    wait_for_within(RECOVERY, "the old log to be deleted", names, |names| *names == 1)?;
+    swarm[gone].kill()?;
+    restart(&mut swarm)?;
+    swarm.wait_seen(here, gone, "a manager again", Seen::is_manager)?;
+    wait_for("it to answer as a manager", || swarm[gone].skep(&["node", "ls"]), |f| f.code == 0)?;
+
+    swarm[gone].kill()?;
+    restart(&mut swarm)?;
+    swarm[&leader].kill()?;
+    swarm.wait_leader(&[gone, here])?;
+    swarm[gone].skep(&["config", "inspect", "before"])?.ok()?;
     write(&swarm, gone, "after")
 }
 
