@@ -3,6 +3,7 @@
 //! A test names each command that it leaves out, with the reason. `pages.rs` and
 //! `guide_examples.rs` run the other guides.
 
+mod hosting;
 mod nodes;
 mod pushes;
 mod reader;

@@ -14,14 +14,19 @@ fn join_command(reader: &Reader, token: &str) -> Result<String> {
     Ok(format!("swarm join --token {} {}", token.trim(), address.trim()))
 }
 
-fn worker(reader: &Reader, name: &str) -> Result<Daemon> {
+/// Joins a daemon to the reader's swarm, as a worker.
+pub(super) fn join(reader: &Reader, daemon: &Daemon) -> Result<()> {
     let command = join_command(reader, &reader.sh("skep swarm join-token -q worker")?)?;
+    daemon.skep(&Vec::from_iter(command.split(' ')))?.ok().map(drop)
+}
+
+fn worker(reader: &Reader, name: &str) -> Result<Daemon> {
     let (daemon, _) = node(name)?;
-    daemon.skep(&Vec::from_iter(command.split(' ')))?.ok()?;
+    join(reader, &daemon)?;
     Ok(daemon)
 }
 
-fn wait_for_nodes(reader: &Reader, state: &str, count: usize) -> Result<()> {
+pub(super) fn wait_for_nodes(reader: &Reader, state: &str, count: usize) -> Result<()> {
     let nodes = || reader.sh("skep node ls");
     wait_for(state, nodes, |nodes| nodes.matches(state).count() == count).map(drop)
 }
