@@ -87,13 +87,18 @@ pub(super) struct Reader {
 impl Reader {
     /// A reader with a new swarm, in an empty directory.
     pub(super) fn start() -> Result<Self> {
+        Self::start_with(Setup::default())
+    }
+
+    /// The same, with further settings for the daemon.
+    pub(super) fn start_with(mut setup: Setup) -> Result<Self> {
         let (http_port, https_port) = (free_port()?, free_port()?);
-        let args = vec![
+        setup.args.extend([
             "--node-name=node1".to_owned(),
             format!("--http-port={http_port}"),
             format!("--https-port={https_port}"),
-        ];
-        let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+        ]);
+        let daemon = Daemon::start_with(setup)?;
         daemon.init_swarm()?;
         let curl = format!(
             "silent\nshow-error\nnoproxy = \"*\"\nconnect-to = \":80:127.0.0.1:{http_port}\"\n\
@@ -185,7 +190,7 @@ impl Reader {
     }
 
     /// Replaces in one pass, because a value may contain another placeholder, as port 28081 does.
-    fn filled(&self, text: &str) -> String {
+    pub(super) fn filled(&self, text: &str) -> String {
         let (mut filled, mut rest) = (String::new(), text);
         while let Some(first) = rest.chars().next() {
             let mut values = self.values.iter().rev();
