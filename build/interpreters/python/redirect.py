@@ -10,8 +10,8 @@ from stack import RETURN, first_instruction, names_of, sections, with_frame
 NO_LOCALS, LOCAL_GET, I32_CONST, CALL_INDIRECT, UNREACHABLE, END = (bytes([code]) for code in b"\0\x20\x41\x11\0\x0b")
 IF, I32 = b"\x04\x40", b"\x7f"
 REPLACED = re.compile(r"sqlite3[A-Z_]|PyExpat_")
-# It recurses as deeply as a document's DTD says, with no check (CVE-2026-4224).
-UNCHECKED = "conv_content_model"
+# These recurse as deeply as a document's DTD (CVE-2026-4224) or its elements are nested, with no check.
+UNCHECKED = {"conv_content_model", "_elementtree_Element___deepcopy___impl"}
 
 
 def redirect(module: bytes, targets: dict[str, int]) -> bytes:
@@ -23,7 +23,7 @@ def redirect(module: bytes, targets: dict[str, int]) -> bytes:
     names = names_of(named, FUNCTION_NAMES)[-len(bodies) :]
     assume({"sqlite3_open_v2", "sqlite3_step"} <= targets.keys() & names, "libpython must contain SQLite")
     expat = {name for name in names if re.match("(PyExpat_)?XML_", name)}
-    assume(UNCHECKED in names and bool(expat), "libpython must contain Expat")
+    assume(UNCHECKED <= set(names) and bool(expat), "libpython must contain Expat and ElementTree")
     assume(expat <= targets.keys(), f"our Expat must have {sorted(expat - targets.keys())}")
     types = [decode(index, 0)[0] for index in re.findall(NUMBER, content[FUNCTIONS])[1:]]
     counts = parameter_counts(content[TYPES])
@@ -33,7 +33,7 @@ def redirect(module: bytes, targets: dict[str, int]) -> bytes:
             bodies[at] = NO_LOCALS + arguments + call(targets[name], types[at]) + END
         elif REPLACED.match(name):
             bodies[at] = NO_LOCALS + UNREACHABLE + END
-        elif name == UNCHECKED:
+        elif name in UNCHECKED:
             # Both take nothing, and return an integer.
             is_too_deep = call(targets["is_too_deep"], types[names.index("Py_IsInitialized")])
             check, start = is_too_deep + IF + I32_CONST + b"\0" + RETURN + END, first_instruction(bodies[at])

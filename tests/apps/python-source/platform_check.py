@@ -1,6 +1,7 @@
 """Checks the patched library, Expat and SQLite. It prints a hash that must differ in each task."""
 
 import asyncio
+import copy
 import encodings
 import gc
 import hmac
@@ -65,6 +66,8 @@ def nested_model(depth):
 
 raises(RecursionError, nested_model, 100_000)
 assert nested_model(100).doctype.name == "a"
+raises(RecursionError, copy.deepcopy, ElementTree.fromstring("<a>" * 200_000 + "</a>" * 200_000))
+assert len(list(copy.deepcopy(ElementTree.fromstring("<a>" * 1000 + "</a>" * 1000)).iter())) == 1000
 
 
 def connect(name="db"):

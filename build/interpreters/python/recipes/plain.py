@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import downloads
-from compilers import c
+from compilers import c, recursion
 from compilers.builtins import BUILTINS
 from tools import run
 
@@ -39,10 +39,8 @@ def compile_brotlicffi(source: Path, version: str, out: Path) -> list[Path]:
 
 def compile_msgspec(source: Path, version: str, out: Path) -> list[Path]:
     downloads.keep_notices([source / f"src/msgspec/{name}.h" for name in ("atof", "itoa", "ryu")], "msgspec", out)
-    core, header = source / "src/msgspec/_core.c", '#include "Python.h"\n'
-    # CPython's check sees only the stack in linear memory, so each function that recurses needs a frame there.
-    framed = '({ char frame[192]; __asm__ volatile("" : : "r"(frame)); Py_EnterRecursiveCall(where); })'
-    c.edit(core, header, f"{header}#define Py_EnterRecursiveCall(where) {framed}\n")
+    core = source / "src/msgspec/_core.c"
+    recursion.add_frames(core, '"Python.h"')
     return c.objects([core], level="-O2")
 
 
@@ -92,7 +90,7 @@ MSGSPEC = Recipe(
     directory="src/msgspec",
     modules=["msgspec._core"],
     compile=compile_msgspec,
-    inputs=c.INPUTS,
+    inputs=[*recursion.INPUTS, *c.INPUTS],
     libraries=[BUILTINS],
 )
 REGEX = Recipe(

@@ -29,6 +29,7 @@ pub(super) const SOURCES: &[(&str, &str)] = embed![
     "compilers/ir.py",
     "compilers/linker.py",
     "compilers/new.cpp",
+    "compilers/recursion.py",
     "compilers/rust.py",
     "compilers/scripts.py",
     "compilers/setjmp.h",

@@ -123,6 +123,14 @@ def check_lxml():
     assert html.fromstring("<p>one<p>two").text_content() == "onetwo"
     assert objectify.fromstring("<a><b>2</b></a>").b + 1 == 3
     raises(etree.XMLSyntaxError, etree.fromstring, "<a>" * 100_000)
+    assert tree.xpath("1+" * 2000 + "1") == 2001
+    raises(etree.XPathEvalError, tree.xpath, "1+" * 10_000 + "1")
+    deep = etree.XML(text := b"<a>" * 2000 + b"</a>" * 2000, etree.XMLParser(huge_tree=True))
+    assert etree.tostring(deep, method="c14n") == text
+    elements = [deep]
+    for _ in range(20_000):
+        elements.append(etree.SubElement(elements[-1], "a"))
+    raises(etree.C14NError, etree.tostring, deep, method="c14n")
 
 
 def check_formats():
@@ -149,6 +157,12 @@ def check_numpy():
     assert np.random.RandomState(1).multinomial(100, [0.2, 0.3, 0.5]).tolist() == [19, 34, 47]
     assert str(np.datetime64("2040-02-28") + np.timedelta64(36, "h")) == "2040-02-29T12"
     assert str(np.longdouble("0.1") * 2) == "0.2"
+    fields, cycle = "i1", np.empty((), object)
+    for _ in range(100_000):
+        fields = {"names": ["a"], "formats": [fields]}
+    raises(RecursionError, np.dtype, fields)
+    cycle[()] = cycle
+    raises(RecursionError, bool, cycle)
     with tempfile.TemporaryFile() as file:
         np.save(file, matrix)
         np.save(file, np.arange(100_000.0))

@@ -6,7 +6,7 @@
 /* CPython's salt has four bytes and is part of the snapshot. Without one, Expat draws 16 for each parser. */
 static int ignore_salt(XML_Parser parser, unsigned long salt) { return 1; }
 
-static int is_too_deep(void) { return Py_EnterRecursiveCall(" while converting a content model"); }
+static int is_too_deep(void) { return Py_EnterRecursiveCall(" while processing XML"); }
 
 static int add_functions(PyObject *module) {
   int status = PyModule_AddStringConstant(module, "version", XML_ExpatVersion());

@@ -49,8 +49,17 @@ def configure(source: Path, prefix: str, version: str, *headers: str) -> None:
     (source / "config.h").write_text(f'{present}#define XML_SYSCONFDIR "/etc"\n')
 
 
+def limit_recursion(xml: Path) -> None:
+    """libxml2 expects a larger stack. This one grows down to address 0, and CPython leaves at least 64 KiB of it."""
+    is_full = "(size_t) __builtin_frame_address(0) < 32 << 10"
+    c.edit(xml / "xpath.c", "RECURSION_DEPTH 5000", f"RECURSION_DEPTH ({is_full} ? 0 : 5000)")
+    call = "xmlC14NProcessElementNode(ctx, cur, visible)"
+    c.edit(xml / "c14n.c", call, f"{is_full} ? -1 : {call}")
+
+
 def build_xml(out: Path) -> None:
     xml, xslt = downloads.debian(*XML), downloads.debian(*XSLT)
+    limit_recursion(xml)
     configure(xml, "LIBXML", XML_VERSION, "include/libxml/xmlversion.h")
     configure(xslt, "LIBXSLT", XSLT_VERSION, "libxslt/xsltconfig.h")
     configure(xslt, "LIBEXSLT", EXSLT_VERSION, "libexslt/exsltconfig.h")
@@ -65,8 +74,8 @@ def build_xml(out: Path) -> None:
     downloads.keep_licences(xslt, "libxslt", out)
 
 
-INPUTS = [build_xml, configure, XML, XSLT, EXSLT_VERSION, FEATURES, PRESENT, PROGRAMS, NO_DUP, ICONV, *c.INPUTS]
-LIBXML = Entry(f"libxml2-{XML_VERSION}", INPUTS, build_xml)
+INPUTS = [build_xml, configure, limit_recursion, XML, XSLT, EXSLT_VERSION, FEATURES, PRESENT, PROGRAMS, NO_DUP, ICONV]
+LIBXML = Entry(f"libxml2-{XML_VERSION}", [*INPUTS, *c.INPUTS], build_xml)
 
 
 def compile_lxml(source: Path, version: str, out: Path) -> list[Path]:

@@ -6,7 +6,7 @@ import re
 import shutil
 from pathlib import Path
 
-from compilers import c, cxx
+from compilers import c, cxx, recursion
 from compilers.builtins import BUILTINS
 from compilers.linker import link
 
@@ -74,6 +74,8 @@ def compile_numpy(source: Path, version: str, out: Path) -> list[Path]:
     borrow_descriptors(core / "include/numpy/npy_3kcompat.h")
     # CPython's headers are those of Linux, and claim this function.
     c.edit(core / "src/multiarray/temp_elide.c", "defined HAVE_BACKTRACE", "0")
+    for file in c.files(core / "src/multiarray", "descriptor number"):
+        recursion.add_frames(file, "<Python.h>")
     for name in ("_core/src/multiarray/unique.cpp", "fft/_pocketfft_umath.cpp", "fft/pocketfft/pocketfft_hdronly.h"):
         remove_exceptions(package / name)
     flags = [f"-I{path}" for path in (HERE, core, core / "include", core / "src/common", core / "src/npymath")]
@@ -94,6 +96,6 @@ NUMPY = Recipe(
     directory="",
     modules=[f"numpy.{name}" for name in MODULES],
     compile=compile_numpy,
-    inputs=[HERE, *cxx.INPUTS],
+    inputs=[HERE, *recursion.INPUTS, *cxx.INPUTS],
     libraries=LIBRARIES,
 )
