@@ -140,7 +140,11 @@ impl<'a> Run<'a> {
                 return Ok(Box::new((0..end).map(|n| (Value::from(n), Val::owned(n)))));
             }
             other => {
-                let reason = format!("range can't iterate over {}", display(value));
+                let reason = match self.root {
+                    // The value may be a variable that holds a password.
+                    Root::File(_) => format!("range can't iterate over a {}", type_name(other)),
+                    _ => format!("range can't iterate over {}", display(value)),
+                };
                 let shown =
                     if matches!(other, Value::Number(_)) { "too many".into() } else { reason };
                 return Err(self.fail(place, shown));

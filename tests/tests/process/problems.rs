@@ -97,6 +97,18 @@ fn each_kind_of_problem_arrives_once_and_is_resolved() -> Result<()> {
 }
 
 #[test]
+fn a_cause_does_not_quote_the_variable_on_which_a_template_fails() -> Result<()> {
+    let daemon = swarm()?;
+    let create = ["config", "create", "--template-driver", "golang", "brokers", "-"];
+    daemon.skep_input(&create, br#"{{range env "BROKERS"}}{{end}}"#)?.ok()?;
+    output(&daemon, "service create -d --name app --config brokers -e BROKERS=hunter2 web:1")?;
+    let causes = || output(&daemon, "problems --format {{.Cause}}");
+    let cause = wait_for("a problem", causes, |cause| !cause.trim().is_empty())?;
+    assert!(cause.contains("cannot render `/brokers`") && !cause.contains("hunter2"), "{cause}");
+    Ok(())
+}
+
+#[test]
 fn a_full_disk_is_reported_to_a_webhook() -> Result<()> {
     let disk = SmallDisk::new(64)?;
     let args = vec!["--disk-reserve=16m".to_owned()];

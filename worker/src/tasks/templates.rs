@@ -69,7 +69,7 @@ impl Scope<'_> {
     fn render(&self, source: &FileData, context: &serde_json::Value) -> Result<FileData, String> {
         let text = str::from_utf8(bytes(source)).map_err(|_| "a template must be UTF-8 text")?;
         let output = Template::parse_file(text, &FileTemplates::FUNCTIONS).and_then(|template| {
-            template.render_file(context, &|function, name| self.call(function, name))
+            template.render_file(context, &|function, name| self.call(text, function, name))
         });
         match (output, self.is_secret.get()) {
             (Ok(text), false) => Ok(FileData::Public(Arc::new(text.into_bytes()))),
@@ -84,7 +84,7 @@ impl Scope<'_> {
         }
     }
 
-    fn call(&self, function: &str, name: &str) -> Result<String, String> {
+    fn call(&self, template: &str, function: &str, name: &str) -> Result<String, String> {
         if function == "env" {
             let index = self.env.iter().position(|(key, _)| key == name);
             self.inputs.borrow_mut().env.extend(index);
@@ -104,8 +104,14 @@ impl Scope<'_> {
             Some(Err(_)) => "is not UTF-8 text",
             None => "not found",
         };
-        self.failure.replace(Some(format!("{function} target {problem}")));
-        Err(format!("{function} target {name} {problem}"))
+        let failure = format!("{function} target {problem}");
+        self.failure.replace(Some(failure.clone()));
+        // A computed name may be the value of a variable.
+        Err(if template.contains(name) {
+            format!("{function} target {name} {problem}")
+        } else {
+            failure
+        })
     }
 }
 
@@ -133,7 +139,8 @@ mod tests {
         ];
         let context = serde_json::json!({"Task": {"Slot": "2"}});
         let templates = FileTemplates { paths: vec!["/app.conf".to_owned()], context };
-        render(&files, &[("A".to_owned(), "b".to_owned())], &templates)
+        let env = [("A", "b"), ("PASSWORD", "hunter2")];
+        render(&files, &env.map(|(name, value)| (name.to_owned(), value.to_owned())), &templates)
     }
 
     #[test]
@@ -181,6 +188,8 @@ mod tests {
             (r#"{{config "/run/secrets/key"}}"#, "not found"),
             ("{{.Task.Nope}}", "Nope"),
             (r#"{{config (secret "key")}}"#, "config target not found"),
+            (r#"{{secret (env "PASSWORD")}}"#, "secret target not found"),
+            (r#"{{range env "PASSWORD"}}{{end}}"#, "can't iterate over a string"),
         ] {
             let message = rendered(template).unwrap_err().message;
             assert!(message.contains("/app.conf") && message.contains(reason), "{message}");
