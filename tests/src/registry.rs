@@ -83,6 +83,11 @@ impl Registry {
         self.port
     }
 
+    /// Deletes all its repositories.
+    pub fn clear(&self) -> Result<()> {
+        Ok(fs::remove_dir_all(self.dir.path().join("data/docker"))?)
+    }
+
     /// Where it keeps a blob of that digest, to damage it.
     pub fn blob(&self, digest: &str) -> std::path::PathBuf {
         let hex = digest.trim_start_matches("sha256:");

@@ -109,8 +109,17 @@ impl Blobs {
         if pulled.is_err() && Box::pin(fetch_unnamed(&self.group, &self.store, image)).await {
             return Ok(());
         }
-        pulled?;
-        Ok(())
+        match pulled.map_err(Error::from) {
+            // The node gives this error to all its tasks that wait for the image.
+            Err(error) if has_several_owners(&view, node, image) => {
+                tracing::warn!(%image, %error, "cannot pull an image for a node");
+                Err(Error::new(
+                    error.kind,
+                    format!("cannot pull {image}; a manager's log says why"),
+                ))
+            }
+            pulled => pulled.map(drop),
+        }
     }
 
     /// Replaces a damaged blob with another manager's copy. Returns whether it is intact now.
@@ -205,6 +214,16 @@ fn run_by(view: &View, node: Id<Node>, image: Digest) -> Option<&ComponentSpec> 
     let components =
         view.tasks_on(node).filter_map(|task| Some(&view.spec_of(task)?.task.component));
     components.into_iter().find(|component| component.image.ends_with(&pinned))
+}
+
+/// Whether a node runs the image for two tenants, or for a tenant and the administrators.
+fn has_several_owners(view: &View, node: Id<Node>, image: Digest) -> bool {
+    let pinned = format!("@{image}");
+    let mut owners = view.tasks_on(node).filter_map(|task| {
+        let is_user = view.spec_of(task)?.task.component.image.ends_with(&pinned);
+        is_user.then(|| view.tenant_of_stack(&task.meta.stack).map(|tenant| &tenant.name))
+    });
+    owners.next().is_some_and(|first| owners.any(|owner| owner != first))
 }
 
 fn digest(bytes: &[u8]) -> Result<Digest> {

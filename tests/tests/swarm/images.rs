@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use skep_tests::swarm::Swarm;
-use skep_tests::{Setup, guest, wait_for};
+use skep_tests::{Daemon, Registry, Setup, Tenant, guest, wait_for};
 
 use crate::compiled::without_compiler;
 
@@ -97,5 +97,40 @@ fn a_prune_on_a_worker_keeps_the_previous_image_of_its_tasks() -> Result<()> {
         Ok(skep("w1", "image ls -q")?.lines().count())
     };
     assert_eq!(wait_for("the oldest image's removal", prune, |count| *count < 3)?, 2);
+    Ok(())
+}
+
+#[test]
+fn a_failed_pull_does_not_name_the_same_image_of_another_tenant() -> Result<()> {
+    let mut swarm = Swarm::new()?;
+    let address = swarm.network().add("registry")?;
+    let registry = swarm.network().inside("registry", Registry::start_in_namespace)?;
+    let host = format!("{address}:{}", registry.port());
+    let setup = Setup { args: vec![format!("--insecure-registry={host}")], ..Setup::default() };
+    for node in ["m1", "w1", "laptop"] {
+        swarm.add_with(node, setup.clone())?;
+    }
+    let skep = |node: &Daemon, line: &str| node.skep(&Vec::from_iter(line.split(' ')))?.ok();
+    skep(&swarm["m1"], &format!("swarm init --advertise-addr {}", swarm["m1"].address()))?;
+    swarm.join("w1", "worker", "m1")?.ok()?;
+    skep(&swarm["m1"], "node update --availability drain w1")?;
+    for name in ["ann", "bob"] {
+        let image = format!("{host}/of-{name}:1");
+        swarm["laptop"].load("hello-http", &image)?;
+        skep(&swarm["laptop"], &format!("image push {image}"))?;
+        let tenant = Tenant::create(&swarm["m1"], name, "--nodes w1", &[])?;
+        tenant.run(&format!("service create -d --name {name}_web {image}"))?.ok()?;
+    }
+    registry.clear()?;
+    swarm["m1"].kill()?;
+    fs::remove_dir_all(swarm["m1"].data().join("images"))?;
+    swarm["m1"].restart()?;
+    let activate = || skep(&swarm["m1"], "node update --availability active w1");
+    wait_for("the manager", activate, |_| true)?;
+    for (name, other) in [("ann", "of-bob"), ("bob", "of-ann")] {
+        let tasks = || skep(&swarm["m1"], &format!("service ps --no-trunc {name}_web"));
+        let tasks = wait_for("a rejected task", tasks, |tasks| tasks.contains("Rejected"))?;
+        ensure!(!tasks.contains(other), "{tasks}");
+    }
     Ok(())
 }

@@ -17,7 +17,7 @@ use skep_api::Error;
 #[derive(Debug, Clone, Default)]
 pub struct Binds {
     allowed: Arc<Vec<PathBuf>>,
-    refuses_links: bool,
+    is_for_tenant: bool,
 }
 
 impl Binds {
@@ -27,7 +27,7 @@ impl Binds {
         let data_root = fs::canonicalize(data_root).unwrap_or_else(|_| data_root.to_owned());
         let checked: Result<_, Error> =
             allowed.iter().map(|path| check(path, &data_root)).collect();
-        checked.map(|allowed| Self { allowed: Arc::new(allowed), refuses_links: false })
+        checked.map(|allowed| Self { allowed: Arc::new(allowed), is_for_tenant: false })
     }
 
     /// Also allows directories that may appear later, such as those of a disk that is not mounted.
@@ -44,7 +44,7 @@ impl Binds {
     /// The same directories for a tenant. Managers check its policy against the path as written, so a
     /// symbolic link that one of its tasks created must not redirect the path.
     pub(crate) fn for_tenant(self) -> Self {
-        Self { refuses_links: true, ..self }
+        Self { is_for_tenant: true, ..self }
     }
 
     /// Opens a directory for a task, if it is in an allowed tree.
@@ -70,16 +70,20 @@ impl Binds {
                 }
             })?;
         let real = real_path(&dir).map_err(|error| refused(&format!("{source}: {error}")))?;
-        if self.refuses_links && real != Path::new(source) {
+        if self.is_for_tenant && real != Path::new(source) {
             return Err(refused(&format!("`{source}` contains a symbolic link"))
                 .hint("a tenant must name the directory by its real path"));
         }
         if self.allowed.iter().any(|allowed| real.starts_with(allowed)) {
             return Ok(dir);
         }
+        let error = refused(&format!("`{source}` is not in a directory that this node allows"));
+        if self.is_for_tenant {
+            // The list may have other tenants' directories.
+            return Err(error.hint("ask an administrator to add it to the node's --allow-bind"));
+        }
         let allowed: Vec<_> = self.allowed.iter().map(|path| path.display().to_string()).collect();
-        Err(refused(&format!("`{source}` is not in a directory that this node allows"))
-            .hint(format!("allowed directories: {}", allowed.join(", "))))
+        Err(error.hint(format!("allowed directories: {}", allowed.join(", "))))
     }
 }
 
@@ -180,6 +184,19 @@ mod tests {
         assert!(Binds::new(&[PathBuf::from("/")], &root).is_err());
         assert!(Binds::new(&[host.path().join("nothing")], &root).is_err());
         assert!(Binds::new(&[host.path().join("lib/skep-other")], &root).is_ok());
+    }
+
+    #[test]
+    fn a_tenant_is_not_told_the_allowed_directories() {
+        let host = tempfile::tempdir().unwrap();
+        let at = |path: &str| host.path().canonicalize().unwrap().join(path);
+        for directory in ["ann", "of-bob"] {
+            fs::create_dir(at(directory)).unwrap();
+        }
+        let binds = Binds::new(&[at("of-bob")], &at("data")).unwrap();
+        let error = |binds: Binds| binds.open(at("ann").to_str().unwrap(), "/x").unwrap_err();
+        assert!(format!("{:?}", error(binds.clone())).contains("of-bob"));
+        assert!(!format!("{:?}", error(binds.for_tenant())).contains("of-bob"));
     }
 
     #[test]
