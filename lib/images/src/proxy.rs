@@ -143,6 +143,14 @@ fn parse_proxy(variable: &str, value: &str) -> Result<Url, String> {
     let value = value.trim();
     let scheme = if value.contains("://") { "" } else { "http://" };
     let url = Url::parse(&format!("{scheme}{value}")).ok();
+    // Such a character in a password ends the authority, so a part of the login would be the host.
+    let rest = value.split_once("://").map_or(value, |(_, rest)| rest);
+    if rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(['/', '\\', '?', '#'])) {
+        return Err(format!(
+            "the login in `{variable}` has a character that ends a URL's host: write `/` as `%2F`, \
+             `\\` as `%5C`, `?` as `%3F` and `#` as `%23`"
+        ));
+    }
     url.filter(|url| matches!(url.scheme(), "http" | "https")).ok_or_else(|| {
         format!(
             "`{variable}` is not an HTTP or HTTPS proxy: set it to a URL such as \
@@ -238,10 +246,16 @@ mod tests {
 
     #[test]
     fn an_unusable_proxy_fails_the_requests_that_need_it_and_hides_its_password() {
-        for value in ["socks5://ann:secret@p.example", "http://ann:secret@p.example:port"] {
+        for value in [
+            "socks5://ann:secret@p.example",
+            "http://ann:secret@p.example:port",
+            "http://ann:p@secret#1@p.example:3128",
+            "ann:123/secret@p.example:3128",
+            "http://secret\\ann:x@p.example",
+        ] {
             let variables = [("https_proxy", value)];
             let error = proxy_for(&variables, "https://r.example/").expect_err(value).to_string();
-            assert!(error.starts_with("`https_proxy`") && !error.contains("secret"), "{error}");
+            assert!(error.contains("`https_proxy`") && !error.contains("secret"), "{error}");
             assert_eq!(proxy_for(&variables, "https://localhost/").expect("direct"), None);
         }
     }
