@@ -308,8 +308,9 @@ impl Session {
     }
 }
 
-/// A warning for each damaged store, open branch, flawed backup and missing last backup.
-pub(super) fn warnings(view: &View, known: &Known, set: &str) -> Vec<String> {
+/// A warning for each damaged store, open branch, flawed backup and missing last backup. File names
+/// are users' data, so they are only for those who ask.
+pub(super) fn warnings(view: &View, known: &Known, set: &str, names_files: bool) -> Vec<String> {
     let damaged = StoreName::all(view).filter_map(|(name, record)| {
         let (damage, name) = (known.declared.damaged.get(&record.id)?, name.display(view));
         Some(format!(
@@ -330,7 +331,10 @@ pub(super) fn warnings(view: &View, known: &Known, set: &str) -> Vec<String> {
     let name = |subject: &Subject| names(view, subject).pop().unwrap_or_default();
     let newest = known.catalog.all().filter_map(<[Snapshot]>::last);
     let flawed = newest.filter_map(|Snapshot { subject, .. }| {
-        let (flaws, (_, volume, node)) = (known.flaws(subject)?, parts(subject));
+        let (mut flaws, (_, volume, node)) = (known.flaws(subject)?, parts(subject));
+        if !names_files {
+            flaws.examples.clear();
+        }
         view.volumes_on(node?).contains_key(volume).then(|| {
             format!(
                 "in the backup of volume {}, {flaws}; remove such files or pause their writer, and \

@@ -113,7 +113,7 @@ impl Backups {
     pub(crate) fn target_faults(&self) -> Option<[(&'static str, Option<String>); 3]> {
         let session = self.opened.borrow().as_ref()?.1.as_ref().ok()?.clone();
         let (view, known) = (self.view(), session.known.lock());
-        let data = super::lineage::warnings(&view, &known, &session.set).into_iter().next();
+        let data = super::lineage::warnings(&view, &known, &session.set, false).into_iter().next();
         let images = image_warnings(&known).into_iter().next();
         let maintenance = maintenance_warnings(&known).into_iter().next();
         Some([("data", data), ("images", images), ("maintenance", maintenance)])
@@ -154,7 +154,7 @@ impl Backups {
             Some(Ok(session)) => {
                 let known = session.known.lock();
                 status.items = items(&view, settings, &known, now, dates);
-                status.warnings.extend(super::lineage::warnings(&view, &known, &session.set));
+                status.warnings.extend(super::lineage::warnings(&view, &known, &session.set, true));
                 status.warnings.extend(image_warnings(&known));
                 status.warnings.extend(known.sets_in_use.iter().map(|set| in_use(settings, set)));
                 status.warnings.extend(target_warnings(&known));

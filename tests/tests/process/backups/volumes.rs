@@ -55,6 +55,9 @@ fn an_edit_uploads_little_and_a_rebuild_has_the_files_and_labels() -> Result<()>
     refused(&old, "backup now", "skipped \"/link\"")?;
     let status = skep(&old, "backup status --format {{.Status}}")?;
     assert!(status.code == 1 && status.stdout.ends_with("Incomplete\n"), "{status:?}");
+    // Causes go to chat services.
+    let causes = skep(&old, "problems --format {{.Cause}}")?.stdout;
+    assert!(causes.contains("1 file is missing") && !causes.contains("/link"), "{causes}");
     let verified = skep(&old, &verify)?;
     assert!(verified.code == 1 && verified.stdout.contains("INCOMPLETE"), "{verified:?}");
     let export = skep(&old, &format!("backup export-volume shop_data -o file {}", vault.key()))?;
