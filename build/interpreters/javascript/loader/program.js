@@ -51,7 +51,7 @@ function expanded(words) {
   if (words[0] === "npm") {
     const [name, ...rest] = words.slice(1).filter((word, index) => word !== (index ? "--" : "run"));
     if (!Object.hasOwn(scripts, name))
-      throw `the script ${name} in package.json must have the form \`node FILE\``;
+      throw `the image has no script ${name} of the form \`node FILE\`: add one to package.json, and deploy again`;
     return [...scripts[name], ...rest];
   }
   if (RUNNERS.includes(words[0])) return words.slice(1);
