@@ -286,8 +286,8 @@ pub(crate) enum Objects {
     Rm(Names),
     /// Replace the content and update every service that uses it
     ///
-    /// Content is immutable, so this creates a new version, such as `NAME-v2`. Use `skep service
-    /// rollback` to return a service to the previous version.
+    /// Content is immutable, so this creates a new version, such as `NAME-v2`. `skep service
+    /// rollback` returns a service to a config's previous version, but never to a replaced secret.
     Rotate {
         #[command(flatten)]
         waiting: Waiting,

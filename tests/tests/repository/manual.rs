@@ -5,8 +5,8 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use skep_tests::repository;
 
-/// Generated pages whose examples are in their entries, or indented.
-const GENERATED: &[&str] = &["commands.md", "metrics.md"];
+/// Generated pages whose example is indented.
+const GENERATED: &[&str] = &["metrics.md"];
 
 /// An example below this line is not on a page's first screen.
 const EXAMPLE_LINE_MAX: usize = 20;

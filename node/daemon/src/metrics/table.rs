@@ -135,7 +135,7 @@ metrics! {
     BACKUP_AGE_LIMIT = Gauge "skep_backup_age_limit_seconds" ["kind"] "Age from which a backup is overdue.";
     QUOTA_USED = Gauge "skep_tenant_quota_used" ["tenant" "quota"] "Use of the quotas that are charged at admission, as a count or in bytes or nanocpus.";
     QUOTA_LIMIT = Gauge "skep_tenant_quota_limit" ["tenant" "quota"] "Limits of the quotas that have one, as a count or in bytes, nanocpus or seconds.";
-    PROBLEM = Gauge "skep_problem" ["kind" "object" "stack"] "1 for each problem that `skep problems` lists, for the oldest 500.";
+    PROBLEM = Gauge "skep_problem" ["kind" "object" "stack"] "1 for each problem that `skep problems` lists, up to 500. Those of tenants are omitted first, then the newest.";
     WANTED = Gauge "skep_service_replicas_wanted" ["service"] "Tasks of the service that should be running; a finished job or migration has none.";
     REPLICAS = Gauge "skep_service_replicas_running" ["service"] "Running tasks of the service.";
 }
