@@ -32,6 +32,8 @@ const NEEDED: &[(&str, &str)] = &[
     ("/usr/sbin/knotd", "knot"),
     ("curl", "curl"),
     ("openssl", "openssl"),
+    ("gpg", "gnupg"),
+    ("gpgv", "gpgv"),
     ("skopeo", "skopeo"),
     ("promtool", "prometheus"),
     // Multi-node swarms: namespaces, packet loss and clock skew.

@@ -29,6 +29,7 @@ const NEEDS: &[(&str, &[&str])] = &[
             "removing_objects_makes_room",
             "a_full_disk_and_recovers",
             "a_full_disk_is_reported",
+            "a_disk_that_is_too_full",
         ],
     ),
     // Part of a test: `runtime/tests/compiler/confinement.rs` looks for this name in its arguments.
@@ -62,6 +63,8 @@ const NEEDS: &[(&str, &[&str])] = &[
         ],
     ),
     ("openssl", &["with_openssl"]),
+    ("gpg", &["with_gpg"]),
+    ("dpkg-deb", &["with_gpg"]),
     ("skopeo", &["registry"]),
     ("promtool", &["metrics::"]),
     (POSTGRES, &["postgres_server"]),

@@ -4,6 +4,7 @@
 //! `guide_examples.rs` run the other guides.
 
 mod hosting;
+mod languages;
 mod nodes;
 mod pushes;
 mod reader;
