@@ -98,7 +98,8 @@ impl Blobs {
         if self.store.is_intact(&component.image).await {
             return Ok(());
         }
-        let store = match view.tenant_of_stack(&service.meta.stack) {
+        let owner = view.tenant_of_stack(&service.meta.stack);
+        let store = match owner {
             Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
             None => self.store.clone(),
         };
@@ -110,8 +111,8 @@ impl Blobs {
             return Ok(());
         }
         match pulled.map_err(Error::from) {
-            // The node gives this error to all its tasks that wait for the image.
-            Err(error) if has_several_owners(&view, node, image) => {
+            // This error goes to all the node's tasks that wait for the image by now.
+            Err(error) if has_other_user(&self.group.reader().view(), node, image, owner) => {
                 tracing::warn!(%image, %error, "cannot pull an image for a node");
                 Err(Error::new(
                     error.kind,
@@ -216,14 +217,13 @@ fn run_by(view: &View, node: Id<Node>, image: Digest) -> Option<&ComponentSpec> 
     components.into_iter().find(|component| component.image.ends_with(&pinned))
 }
 
-/// Whether a node runs the image for two tenants, or for a tenant and the administrators.
-fn has_several_owners(view: &View, node: Id<Node>, image: Digest) -> bool {
-    let pinned = format!("@{image}");
-    let mut owners = view.tasks_on(node).filter_map(|task| {
-        let is_user = view.spec_of(task)?.task.component.image.ends_with(&pinned);
-        is_user.then(|| view.tenant_of_stack(&task.meta.stack).map(|tenant| &tenant.name))
-    });
-    owners.next().is_some_and(|first| owners.any(|owner| owner != first))
+/// Whether a node runs the image for anyone but `owner`. `None` stands for the administrators.
+fn has_other_user(view: &View, node: Id<Node>, image: Digest, owner: Option<&Tenant>) -> bool {
+    let (pinned, owner) = (format!("@{image}"), owner.map(|tenant| &tenant.name));
+    view.tasks_on(node).any(|task| {
+        view.spec_of(task).is_some_and(|spec| spec.task.component.image.ends_with(&pinned))
+            && view.tenant_of_stack(&task.meta.stack).map(|tenant| &tenant.name) != owner
+    })
 }
 
 fn digest(bytes: &[u8]) -> Result<Digest> {

@@ -101,7 +101,7 @@ fn a_prune_on_a_worker_keeps_the_previous_image_of_its_tasks() -> Result<()> {
 }
 
 #[test]
-fn a_failed_pull_does_not_name_the_same_image_of_another_tenant() -> Result<()> {
+fn a_failed_pull_from_a_registry_does_not_name_another_tenants_image() -> Result<()> {
     let mut swarm = Swarm::new()?;
     let address = swarm.network().add("registry")?;
     let registry = swarm.network().inside("registry", Registry::start_in_namespace)?;
