@@ -33,6 +33,7 @@ const NEEDED: &[(&str, &str)] = &[
     ("curl", "curl"),
     ("openssl", "openssl"),
     ("gpg", "gnupg"),
+    ("gpg-agent", "gpg-agent"),
     ("gpgv", "gpgv"),
     ("skopeo", "skopeo"),
     ("promtool", "prometheus"),

@@ -64,6 +64,8 @@ const NEEDS: &[(&str, &[&str])] = &[
     ),
     ("openssl", &["with_openssl"]),
     ("gpg", &["with_gpg"]),
+    ("gpg-agent", &["with_gpg"]),
+    ("gpgv", &["with_gpg"]),
     ("dpkg-deb", &["with_gpg"]),
     ("skopeo", &["registry"]),
     ("promtool", &["metrics::"]),
