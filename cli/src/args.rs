@@ -287,7 +287,8 @@ pub(crate) enum Objects {
     /// Replace the content and update every service that uses it
     ///
     /// Content is immutable, so this creates a new version, such as `NAME-v2`. `skep service
-    /// rollback` returns a service to a config's previous version, but never to a replaced secret.
+    /// rollback` returns a service to a config's previous version. It restores a replaced secret
+    /// only with `--compat swarm`.
     Rotate {
         #[command(flatten)]
         waiting: Waiting,
