@@ -246,16 +246,17 @@ mod tests {
 
     #[test]
     fn an_unusable_proxy_fails_the_requests_that_need_it_and_hides_its_password() {
-        for value in [
-            "socks5://ann:secret@p.example",
-            "http://ann:secret@p.example:port",
-            "http://ann:p@secret#1@p.example:3128",
-            "ann:123/secret@p.example:3128",
-            "http://secret\\ann:x@p.example",
+        let (unusable, unescaped) = ("`https_proxy`", "the login in `https_proxy`");
+        for (value, start) in [
+            ("socks5://ann:secret@p.example", unusable),
+            ("http://ann:secret@p.example:port", unusable),
+            ("http://ann:p@secret#1@p.example:3128", unescaped),
+            ("ann:123/secret@p.example:3128", unescaped),
+            ("http://secret\\ann:x@p.example", unescaped),
         ] {
             let variables = [("https_proxy", value)];
             let error = proxy_for(&variables, "https://r.example/").expect_err(value).to_string();
-            assert!(error.contains("`https_proxy`") && !error.contains("secret"), "{error}");
+            assert!(error.starts_with(start) && !error.contains("secret"), "{error}");
             assert_eq!(proxy_for(&variables, "https://localhost/").expect("direct"), None);
         }
     }
