@@ -129,6 +129,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::testing::NO_RESERVE;
 
     fn task(files: Vec<FileGrant>, dirs: Vec<DirGrant>) -> Assignment {
         Assignment {
@@ -195,7 +196,7 @@ mod tests {
     #[test]
     fn directories_are_volumes_or_memory_and_never_the_hosts() {
         let root = tempfile::tempdir().expect("a directory");
-        let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
+        let volumes = Volumes::open(root.path(), NO_RESERVE).expect("opens");
         let granted = vec![
             dir("/data", DirSource::Volume("db".to_owned())),
             dir("/own", DirSource::Anonymous),

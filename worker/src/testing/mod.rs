@@ -13,8 +13,8 @@ use async_trait::async_trait;
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response};
 use parking_lot::Mutex;
-use skep_api::{Assignment, Digest, Error, Id, Node, PeerNode, Task, WorkloadKind};
-use skep_runtime::{HttpBody, NetworkError, Outcome, Plan};
+use skep_api::{Assignment, Bytes, Digest, Error, Id, Node, PeerNode, Task, WorkloadKind};
+use skep_runtime::{DiskReserve, HttpBody, NetworkError, Outcome, Plan};
 use skep_worker_core::Usage;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
@@ -24,6 +24,9 @@ use crate::mesh::{Call, Mesh, Packet};
 use crate::tasks::engine::{Engine, Ready, RequestPermit, Running, Stream};
 
 pub(crate) use managers::Managers;
+
+/// The default reserve is a share of the disk, which the machine that runs the tests may not have free.
+pub(crate) const NO_RESERVE: DiskReserve = DiskReserve::Bytes(Bytes(0));
 
 /// A run that ends when the test says so.
 pub(crate) struct FakeRun {

@@ -104,14 +104,13 @@ impl Volumes {
 mod tests {
     use std::collections::BTreeMap;
 
-    use skep_runtime::DiskReserve;
-
     use super::*;
+    use crate::testing::NO_RESERVE;
 
     #[tokio::test]
     async fn a_node_reports_its_named_volumes_and_the_ids_that_it_had() {
         let root = tempfile::tempdir().unwrap();
-        let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        let volumes = Volumes::open(root.path(), NO_RESERVE).unwrap();
         let [first, second] = [1, 2].map(Id::from_u128);
         let inventory = Inventory::new(volumes.clone(), first);
         volumes.open_anonymous(Id::from_u128(9), "/cache", None).unwrap();

@@ -280,9 +280,8 @@ fn is_named_after(volume: &str, stack: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use skep_runtime::DiskReserve;
-
     use super::*;
+    use crate::testing::NO_RESERVE;
 
     /// Mounts a volume as a task of `stack`, whose tenant is `NAME:GENERATION` or empty.
     fn mounts(volumes: &Volumes, name: &str, stack: &str, tenant: &str) -> bool {
@@ -296,7 +295,7 @@ mod tests {
     #[tokio::test]
     async fn a_volume_keeps_its_recorded_owner_and_is_deleted_with_it() {
         let root = tempfile::tempdir().unwrap();
-        let open = || Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        let open = || Volumes::open(root.path(), NO_RESERVE).unwrap();
         open().create("shop_ambiguous", BTreeMap::new()).unwrap();
         open().create("shop_labelled", [(STACK_LABEL.into(), "shop".into())].into()).unwrap();
         for (volume, stack, tenant, allowed) in [
@@ -337,7 +336,7 @@ mod tests {
     #[tokio::test]
     async fn a_scoped_task_opens_no_volume_of_a_stack_with_an_overlapping_name() {
         let root = tempfile::tempdir().unwrap();
-        let open = || Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        let open = || Volumes::open(root.path(), NO_RESERVE).unwrap();
         open().create("shop_eu_imported", BTreeMap::new()).unwrap();
         for (volume, owner, other) in [
             ("shop_eu_data", "shop_eu", "shop"),
@@ -357,7 +356,7 @@ mod tests {
     #[tokio::test]
     async fn a_tenant_keeps_a_bounded_number_of_volumes() {
         let root = tempfile::tempdir().unwrap();
-        let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        let volumes = Volumes::open(root.path(), NO_RESERVE).unwrap();
         let created = (0..200).take_while(|n| mounts(&volumes, &format!("v{n}"), "ann", "ann:1"));
         assert_eq!(created.count(), 100);
         assert!(mounts(&volumes, "v0", "ann", "ann:1") && mounts(&volumes, "b", "bob", "bob:1"));

@@ -179,6 +179,7 @@ mod tests {
     use skep_store::Volumes as _;
 
     use super::*;
+    use crate::testing::NO_RESERVE;
 
     /// Starts a task when the end of the archive is read.
     struct Wake<'a>(&'a Volumes);
@@ -193,7 +194,7 @@ mod tests {
     #[test]
     fn restored_labels_replace_none_and_name_no_other_owner() {
         let root = tempfile::tempdir().unwrap();
-        let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        let volumes = Volumes::open(root.path(), NO_RESERVE).unwrap();
         let labels = |pairs: &[(&str, &str)]| {
             BTreeMap::from_iter(pairs.iter().map(|it| (it.0.to_owned(), it.1.to_owned())))
         };

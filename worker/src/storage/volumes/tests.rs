@@ -1,10 +1,11 @@
 //! Keeping, refusing and removing real volumes.
 
 use super::*;
+use crate::testing::NO_RESERVE;
 
 fn volumes() -> (tempfile::TempDir, Volumes) {
     let root = tempfile::tempdir().expect("a directory");
-    let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
+    let volumes = Volumes::open(root.path(), NO_RESERVE).expect("opens");
     (root, volumes)
 }
 
@@ -34,7 +35,7 @@ fn a_named_volume_is_created_when_first_used_and_found_again() {
     assert_eq!((made.anonymous_of, &made.used_by[..]), (None, &[task(1)][..]));
     assert!(made.created_secs > 0);
 
-    let reopened = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
+    let reopened = Volumes::open(root.path(), NO_RESERVE).expect("opens");
     hold(&reopened, 2, "db");
     let (again, _) = reopened.open_named("db", None).expect("there");
     assert_eq!(again.read("items").expect("read"), b"milk");
@@ -79,7 +80,7 @@ async fn an_anonymous_volume_belongs_to_one_task_and_goes_with_it() {
     assert!(names.iter().filter(|name| name.len() == 64).count() == 3, "{names:?}");
 
     // The node restarts: the task finds its data, and managers list task 1 alone.
-    let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
+    let volumes = Volumes::open(root.path(), NO_RESERVE).expect("opens");
     volumes.retain(&only(&[1]));
     let (again, _) = volumes.open_anonymous(task(1), "/data", None).expect("there");
     assert_eq!(again.read("x").expect("read"), b"1");
@@ -111,7 +112,7 @@ fn crash_leftovers_are_cleared_and_damage_loses_no_data() {
     fs::write(root.path().join("db").join(METADATA), b"{ torn").expect("damaged");
     fs::create_dir_all(root.path().join(".new-a").join(DATA)).expect("made");
     fs::create_dir_all(root.path().join(".removed-b").join(DATA)).expect("made");
-    let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).expect("opens");
+    let volumes = Volumes::open(root.path(), NO_RESERVE).expect("opens");
     assert_eq!(volumes.list().len(), 1);
     let (dir, _) = volumes.open_named("db", None).expect("there");
     assert_eq!(dir.read("x").expect("read"), b"1");

@@ -13,7 +13,7 @@ use skep_api::{
     Grant, HealthGrant, Node, NodeDescription, PortConfig, PortRoute, Probe, Protocol,
     RestartPolicy, RoutedTask, SecretBytes, TaskState, Time,
 };
-use skep_runtime::{DiskReserve, FileData, OutputStream};
+use skep_runtime::{FileData, OutputStream};
 use skep_wire::pb;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::testing::{FakeEngine, FakeRun, Managers, Shared, free_port};
+use crate::testing::{FakeEngine, FakeRun, Managers, NO_RESERVE, Shared, free_port};
 use crate::{Parting, SealKey, Standing, Worker, WorkerConfig};
 
 const NODE: Id<Node> = Id::from_u128(1);
@@ -56,7 +56,7 @@ impl Swarm {
             ingress_addr: IpAddr::from([127, 0, 0, 1]),
             log_max: Bytes::mib(1),
             binds: Binds::default(),
-            disk_reserve: DiskReserve::DEFAULT,
+            disk_reserve: NO_RESERVE,
             seal_key: SealKey::new(Zeroizing::new([7; SealKey::LEN])),
             clock,
             mesh: None,

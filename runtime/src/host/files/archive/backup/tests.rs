@@ -132,7 +132,7 @@ fn a_database_is_backed_up_as_of_one_transaction() {
 
         // A task that never rests, except where the host makes it wait.
         let root = Dir::open_ambient_dir(volume.path(), cap_std::ambient_authority()).unwrap();
-        let space = Space::new(&root, None, DiskReserve::DEFAULT).unwrap();
+        let space = Space::new(&root, None, DiskReserve::Bytes(skep_api::Bytes(0))).unwrap();
         let is_done = std::sync::Arc::new(AtomicBool::new(false));
         let (stop, tokio) = (is_done.clone(), tokio::runtime::Runtime::new().unwrap());
         let task = std::thread::spawn(move || {
