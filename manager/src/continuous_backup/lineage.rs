@@ -351,11 +351,13 @@ pub(super) fn warnings(view: &View, known: &Known, set: &str, names_files: bool)
     });
     let unsaved = unsaved.map(|(volume, node)| {
         let error = known.volume_errors.get(node).and_then(|all| all.get(volume));
-        format!(
-            "volume {} has had no backup since its tasks stopped: {}",
-            name(&Subject::Volume(volume.clone(), *node)),
-            error.map_or("its node is not available", String::as_str)
-        )
+        let reason = match error {
+            Some(error) if names_files => error,
+            Some(_) => "the upload fails",
+            None => "its node is not available",
+        };
+        let volume = name(&Subject::Volume(volume.clone(), *node));
+        format!("volume {volume} has had no backup since its tasks stopped: {reason}")
     });
     damaged
         .chain(open)

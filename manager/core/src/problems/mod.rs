@@ -206,7 +206,10 @@ fn of_backups(view: &View, backups: &[BackupHealth], now: Time) -> Vec<Problem> 
         let cause = match backup.error.as_str() {
             "" => format!("the last backup is older than {}", format_duration(backup.age_limit)),
             // The stack's users see this cause, and an error may name the target.
-            _ if !stack.is_empty() => "the backup fails; an administrator can see why".to_owned(),
+            // A volume's error may also name one of its files.
+            _ if !stack.is_empty() || !backup.volume.is_empty() => {
+                "the backup fails; an administrator can see why".to_owned()
+            }
             error => error.to_owned(),
         };
         let problem = Problem::new(KIND, &backup.name, &backup.name, &cause, now);

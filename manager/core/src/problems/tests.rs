@@ -173,6 +173,15 @@ fn a_backup_is_a_problem_when_it_fails_or_is_overdue() {
 }
 
 #[test]
+fn the_error_of_a_volume_outside_any_stack_is_not_a_cause() {
+    let (volume, error) = ("notes".to_owned(), "cannot back up \"/dismissal.txt\"".to_owned());
+    let backup = BackupHealth { volume, error, ..BackupHealth::default() };
+    let problems = list(&cluster("node n1").view(), &[backup], Time::ZERO);
+    let causes = Vec::from_iter(problems.iter().map(|it| it.cause.as_str()));
+    assert_eq!(causes, ["the backup fails; an administrator can see why"]);
+}
+
+#[test]
 fn a_tenant_has_its_backup_problems_unless_it_is_suspended() {
     let mut swarm = cluster("node n1");
     swarm.apply(vec![Change::Level(8)]);
