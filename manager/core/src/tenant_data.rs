@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_api::{
-    Digest, Error, ErrorKind, IdGen, Image, ImageInfo, NodeState, Reference, Result, Service,
-    Tenant, Time, Tombstone, Tombstones, excerpt,
+    ComponentSpec, Digest, Error, ErrorKind, Id, IdGen, Image, ImageInfo, Node, NodeState,
+    Reference, Result, Service, Tenant, Time, Tombstone, Tombstones, excerpt,
 };
 
 use crate::admit::admit_put_image;
@@ -73,6 +73,33 @@ impl View {
     pub fn images_run_by(&self, stack: &str) -> BTreeSet<Digest> {
         let services = self.services().filter(|service| service.meta.stack == stack);
         services.flat_map(|of| [image_history(of), live_digests(self, of)].concat()).collect()
+    }
+
+    /// The component of a node's tasks that is of this image.
+    #[doc(hidden)]
+    pub fn component_on(&self, node: Id<Node>, image: Digest) -> Option<&ComponentSpec> {
+        self.users_on(node, image).next().map(|(_, component)| component)
+    }
+
+    /// Whether a node runs the image for anyone except `owner`. `None` stands for the administrators.
+    #[doc(hidden)]
+    pub fn has_other_user(&self, node: Id<Node>, image: Digest, owner: Option<&Tenant>) -> bool {
+        let owner = owner.map(|tenant| &tenant.name);
+        self.users_on(node, image)
+            .any(|(stack, _)| self.tenant_of_stack(stack).map(|tenant| &tenant.name) != owner)
+    }
+
+    /// The stack and the component of each task of a node that has this image.
+    fn users_on(
+        &self,
+        node: Id<Node>,
+        image: Digest,
+    ) -> impl Iterator<Item = (&str, &ComponentSpec)> {
+        let pinned = format!("@{image}");
+        self.tasks_on(node).filter_map(move |task| {
+            let component = &self.spec_of(task)?.task.component;
+            component.image.ends_with(&pinned).then_some((task.meta.stack.as_str(), component))
+        })
     }
 
     /// Whether `image` must be pinned, or served by a registry, for a credential of `stack`, because a

@@ -7,7 +7,7 @@ use skep_manager_core::View;
 use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{from_status, pb};
 
-use super::{Blobs, digest, pieces, run_by};
+use super::{Blobs, digest, pieces};
 use crate::control::CompiledImage;
 use crate::response::Messages;
 
@@ -40,7 +40,7 @@ impl Blobs {
         let image = digest(&request.image)?;
         let view = self.group.reader().view();
         let node = requester(caller, &request.node_id)?;
-        let component = run_by(&view, node, image);
+        let component = view.component_on(node, image);
         // Requests must not reveal which images exist.
         let component =
             component.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;

@@ -99,28 +99,39 @@ impl Blobs {
             return Ok(());
         }
         let owner = view.tenant_of_stack(&service.meta.stack);
-        let store = match owner {
-            Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
-            None => self.store.clone(),
-        };
-        let login =
-            credentials(store.bound_login(&component.image, component.registry_auth.as_ref()))?;
-        let pulled = store.pull(&component.image, &login, &Silent).await;
+        let pulled = Box::pin(self.pull_as(&view, owner, component)).await;
         // An image whose name was loaded again is only on the managers that had it before.
         if pulled.is_err() && Box::pin(fetch_unnamed(&self.group, &self.store, image)).await {
             return Ok(());
         }
-        match pulled.map_err(Error::from) {
+        match pulled {
             // This error goes to all the node's tasks that wait for the image by now.
-            Err(error) if has_other_user(&self.group.reader().view(), node, image, owner) => {
+            Err(error) if self.group.reader().view().has_other_user(node, image, owner) => {
                 tracing::warn!(%image, %error, "cannot pull an image for a node");
                 Err(Error::new(
                     error.kind,
                     format!("cannot pull {image}; a manager's log says why"),
                 ))
             }
-            pulled => pulled.map(drop),
+            pulled => pulled,
         }
+    }
+
+    /// Pulls into a tenant's quota, or for the administrators.
+    async fn pull_as(
+        &self,
+        view: &View,
+        owner: Option<&Tenant>,
+        component: &ComponentSpec,
+    ) -> Result<()> {
+        let store = match owner {
+            Some(tenant) => tenant_store(view, &self.store, tenant).await?,
+            None => self.store.clone(),
+        };
+        let login =
+            credentials(store.bound_login(&component.image, component.registry_auth.as_ref()))?;
+        store.pull(&component.image, &login, &Silent).await?;
+        Ok(())
     }
 
     /// Replaces a damaged blob with another manager's copy. Returns whether it is intact now.
@@ -206,24 +217,7 @@ fn pieces(file: tokio::fs::File) -> Messages<pb::BlobPiece> {
 /// Whether a node may have an image: managers may have all, a worker what its tasks run.
 fn may_have(view: &View, caller: Option<Caller>, image: Digest) -> bool {
     let Some(Caller::Node(peer)) = caller else { return false };
-    peer.role == NodeRole::Manager || run_by(view, peer.node, image).is_some()
-}
-
-/// The component of a node's tasks that is of this image.
-fn run_by(view: &View, node: Id<Node>, image: Digest) -> Option<&ComponentSpec> {
-    let pinned = format!("@{image}");
-    let components =
-        view.tasks_on(node).filter_map(|task| Some(&view.spec_of(task)?.task.component));
-    components.into_iter().find(|component| component.image.ends_with(&pinned))
-}
-
-/// Whether a node runs the image for anyone but `owner`. `None` stands for the administrators.
-fn has_other_user(view: &View, node: Id<Node>, image: Digest, owner: Option<&Tenant>) -> bool {
-    let (pinned, owner) = (format!("@{image}"), owner.map(|tenant| &tenant.name));
-    view.tasks_on(node).any(|task| {
-        view.spec_of(task).is_some_and(|spec| spec.task.component.image.ends_with(&pinned))
-            && view.tenant_of_stack(&task.meta.stack).map(|tenant| &tenant.name) != owner
-    })
+    peer.role == NodeRole::Manager || view.component_on(peer.node, image).is_some()
 }
 
 fn digest(bytes: &[u8]) -> Result<Digest> {
