@@ -1,6 +1,6 @@
 //! Image errors and their hints.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use skep_api::{Bytes, CodedError, Detail, Digest, Error, ErrorCode, ErrorKind};
 
@@ -345,7 +345,9 @@ impl ImageError {
             ),
             Self::SeveralNames { .. } => "remove the names one by one, or use `--force`".to_owned(),
             Self::StoreFull(_) => REMOVE_IMAGES.to_owned(),
-            Self::Damaged { reason, .. } if Detail::of(reason) == Some(Detail::WrongDigest) => {
+            Self::Damaged { path, reason }
+                if Detail::of(reason) == Some(Detail::WrongDigest) || is_remote_blob(path) =>
+            {
                 "load or pull the image again".to_owned()
             }
             Self::Damaged { .. } => {
@@ -379,9 +381,23 @@ impl From<ImageError> for CodedError {
     }
 }
 
+/// A blob that is damaged on the managers has its digest in place of a path.
+fn is_remote_blob(path: &Path) -> bool {
+    path.to_str().is_some_and(|path| path.parse::<Digest>().is_ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_damaged_index_calls_for_moving_the_directory() {
+        let (remote, reason) = (Digest([7; 32]).to_string(), "no intact copy".to_owned());
+        for (path, moves) in [(remote.as_str(), false), ("images/index.json", true)] {
+            let error = ImageError::Damaged { path: path.into(), reason: reason.clone() };
+            assert_eq!(error.hint().unwrap().contains("move the directory"), moves, "{path}");
+        }
+    }
 
     #[test]
     fn an_image_with_several_names_has_a_code() {
