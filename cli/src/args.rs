@@ -288,7 +288,7 @@ pub(crate) enum Objects {
     ///
     /// Content is immutable, so this creates a new version, such as `NAME-v2`. `skep service
     /// rollback` returns a service to a config's previous version. It restores a replaced secret
-    /// only with `--compat swarm`.
+    /// only after `skep swarm update --compat swarm`.
     Rotate {
         #[command(flatten)]
         waiting: Waiting,
