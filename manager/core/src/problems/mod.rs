@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use skep_api::{
-    Availability, CertificateSource, Node, NodeCondition, NodeState, RouteCertificate, Time,
-    format_duration,
+    Availability, CertificateSource, Node, NodeCondition, NodeState, RouteCertificate, Tenant,
+    Time, format_duration,
 };
 
 pub use self::cron::admit_cron_outcomes;
@@ -192,7 +192,8 @@ fn of_backups(view: &View, backups: &[BackupHealth], now: Time) -> Vec<Problem> 
         let told = Webhook::all(view).flat_map(|(_, it)| it.delivery.announced.values());
         for problem in told.filter(|problem| problem.kind == KIND) {
             let cause = "it cannot be checked until the backup target is open".to_owned();
-            problems.insert(problem.id.clone(), Problem { cause, ..problem.clone() });
+            let stack = if has_same_owner(view, problem) { &problem.stack } else { "" }.to_owned();
+            problems.insert(problem.id.clone(), Problem { cause, stack, ..problem.clone() });
         }
     }
     let mut owners = None;
@@ -216,6 +217,15 @@ fn of_backups(view: &View, backups: &[BackupHealth], now: Time) -> Vec<Problem> 
         problems.insert(problem.id.clone(), Problem { stack: stack.to_owned(), ..problem });
     }
     problems.into_values().map(|problem| problem.with_command("skep backup status")).collect()
+}
+
+/// Whether the problem's stack cannot have passed to another tenant since its start. A suspended
+/// tenant sees no problem anyway.
+fn has_same_owner(view: &View, problem: &Problem) -> bool {
+    view.tenant_of_stack(&problem.stack).is_none_or(|tenant| {
+        let meta = view.record_meta::<Tenant>(&tenant.name);
+        tenant.suspended || meta.is_some_and(|meta| meta.updated_at < problem.since)
+    })
 }
 
 /// The stack that has each volume backed up; empty if several do.

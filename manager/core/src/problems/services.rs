@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use skep_api::{
     Id, Mode, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun, Service, Task,
-    TaskState, Time, UpdateState,
+    TaskCause, TaskState, TaskStatus, Time, UpdateState,
 };
 
 use super::{Problem, undone};
@@ -235,12 +235,22 @@ pub(crate) fn deploy_fault(view: &View, services: impl Iterator<Item = Id<Servic
 /// How a task ended. The error of one that has run may quote the guest, and so a secret.
 fn ending(task: &Task) -> Fault {
     let cause = match (task.status.state, &task.status.exit) {
-        (TaskState::Rejected, _) => format!("a task was rejected: {}", task.status.err),
+        (TaskState::Rejected, _) => format!("a task was rejected: {}", rejection(&task.status)),
         (_, Some(exit)) => format!("a task exited with code {}", exit.code),
         (TaskState::Complete, None) => "a task exited".to_owned(),
         _ => "a task failed".to_owned(),
     };
     (cause, task.status.at)
+}
+
+/// The first clause of a node's error. Its details and its hint may quote a login, a registry's
+/// response, a credential helper's output or a template.
+fn rejection(status: &TaskStatus) -> &str {
+    let (error, _) = status.error_and_hint().unwrap_or_default();
+    match status.cause() {
+        Some(TaskCause::NoSuchImage) => error,
+        _ => error.split(": ").next().unwrap_or_default(),
+    }
 }
 
 /// The tasks that are not being removed, by slot. For a job, those of its current iteration.

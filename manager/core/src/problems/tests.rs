@@ -211,6 +211,45 @@ fn a_closed_target_resolves_no_backup_problem() {
 }
 
 #[test]
+fn a_backup_problem_does_not_pass_to_a_later_tenant_of_the_same_name() {
+    let (mut swarm, mut hook) = (cluster("node n1"), webhook(WebhookType::Json));
+    swarm.apply(vec![Change::Level(8)]);
+    let create =
+        |view: View, id: &str| view.put_record("ann", "ann", &Tenant::new(id.into(), "ann"));
+    swarm.apply(vec![create(swarm.view(), "1")]);
+    swarm.run("wait 60");
+    let failed = Problem::new("backup-failing", "ann_notes", "ann_notes", "", swarm.now);
+    hook.delivery.announced.insert(failed.id.clone(), Problem { stack: "ann".into(), ..failed });
+    swarm.apply(vec![hook.admit_create(&swarm.view(), "ops").unwrap()]);
+    let closed = [BackupHealth { is_closed: true, ..BackupHealth::default() }];
+    let visible = |view: View, now| {
+        Vec::from_iter(list(&view, &closed, now).iter().map(|it| it.is_visible(&view, Some("ann"))))
+    };
+    assert_eq!(visible(swarm.view(), swarm.now), [true]);
+    swarm.run("wait 60");
+    swarm.apply(vec![create(swarm.view(), "2")]);
+    assert_eq!(visible(swarm.view(), swarm.now), [false]);
+}
+
+#[test]
+fn a_cause_has_only_the_first_clause_of_a_rejection() {
+    for (error, cause) in [
+        (
+            "registry `r:5000` denies access to `app`: wrong password for `hunter2`",
+            "registry `r:5000` denies access to `app`",
+        ),
+        ("cannot render `/url`: at <join hunter2>: wrong number of args", "cannot render `/url`"),
+        ("it is refused; hint: credential helper `x` failed with hunter2", "it is refused"),
+        ("No such image: web:1; hint: hunter2", "No such image: web:1"),
+    ] {
+        let swarm =
+            cluster(&format!("node n1\nsvc web\ndecide\nstate web.1 rejected \"{error}\"\ndecide"));
+        let problems = list(&swarm.view(), &[], swarm.now);
+        assert!(problems[0].cause.ends_with(&format!("rejected: {cause}")), "{problems:?}");
+    }
+}
+
+#[test]
 fn nodes_come_first_and_tenants_last_in_places_of_their_own() {
     let job = |n: u64| {
         let problem = Problem::new("job-failed", &n.to_string(), "job", "", Time::ZERO);
