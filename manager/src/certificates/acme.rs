@@ -226,6 +226,7 @@ fn classify(error: &BoxError) -> Failure {
     if let Some(cause) = std::iter::successors(error.source(), |error| error.source()).last() {
         failure.message += &format!(": {cause}");
     }
+    failure.message = without_paths(&failure.message);
     if is_unknown_issuer(error.as_ref()) {
         failure.message += "; trust the server's CA with `skep swarm update --acme-ca FILE`";
     }
@@ -251,6 +252,21 @@ fn classify(error: &BoxError) -> Failure {
     failure
 }
 
+/// Shortens each URL to its origin, and omits each path. Tenants and webhooks see the message, and
+/// a server may repeat a request's URL, whose path can hold a token.
+fn without_paths(message: &str) -> String {
+    let shorten = |word: &str| {
+        let path = match word.find("://") {
+            Some(at) => word[at + 3..].find(['/', '?']).map(|length| at + 3 + length),
+            None => word.find('/').filter(|at| !word[..*at].ends_with(char::is_alphanumeric)),
+        };
+        let Some(path) = path else { return word.to_owned() };
+        let end = word.trim_end_matches(['"', '\'', '`', ')', ':', ';', ',', '.']).len();
+        format!("{}/...{}", &word[..path], &word[end..])
+    };
+    Vec::from_iter(message.split_whitespace().map(shorten)).join(" ")
+}
+
 fn is_unknown_issuer(error: &(dyn std::error::Error + 'static)) -> bool {
     // The source of an I/O error skips the error that it wraps.
     if let Some(inner) = error.downcast_ref().and_then(std::io::Error::get_ref) {
@@ -270,6 +286,17 @@ mod tests {
     use std::io;
 
     use super::*;
+
+    #[test]
+    fn a_failure_quotes_no_path() {
+        for (said, shown) in [
+            ("expected https://ca:8443/T0KEN/new-order", "expected https://ca:8443/..."),
+            ("\"https://ca?T0KEN\": 404, at (/T0KEN/x)", "\"https://ca/...\": 404, at (/...)"),
+            ("HTTP/1.1 and/or https://ca", "HTTP/1.1 and/or https://ca"),
+        ] {
+            assert_eq!(classify(&said.into()).message, format!("ACME: {shown}"));
+        }
+    }
 
     #[test]
     fn only_an_untrusted_certificate_suggests_a_ca() {

@@ -45,7 +45,7 @@ pub(super) async fn send(webhook: &Webhook, payload: Payload) -> std::result::Re
         let others = Vec::from_iter(url.query_pairs().into_owned().filter(|it| it.0 != "wait"));
         url.query_pairs_mut().clear().extend_pairs(others).append_pair("wait", "true");
     }
-    let host = url.host_str().unwrap_or_default().to_owned();
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let not_sent = |cause: String| {
         failure(format!("cannot reach the receiver: {}", cause.replace(&host, "HOST")))
     };
