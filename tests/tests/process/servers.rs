@@ -204,6 +204,9 @@ fn an_asgi_app_is_one_program_with_websockets_and_a_shutdown() -> Result<()> {
 fn a_server_is_one_program_with_websockets_and_sigterm_in_javascript() -> Result<()> {
     let (daemon, port) = check_server("JavaScript", "node", "node worker.js")?;
     assert_eq!(shell(&daemon, "skep service run app node client.js")?, "other.example: one two\n");
+    let missing = daemon.skep(&["service", "run", "app", "npm", "run", "seed"])?;
+    let said = format!("{}{}", missing.stdout, missing.stderr);
+    assert!(missing.code != 0 && said.contains("the image has no script seed"), "{missing:?}");
     // One refused allocation fails alone, but a full memory ends the task.
     let server = Server { daemon: &daemon, name: "app", port };
     assert_eq!((http::get(port, "/huge")?.status, server.get("/count")?.as_str()), (500, "1"));
