@@ -1,4 +1,4 @@
-# Three cache tasks, replaced one at a time when the release changes.
+# Three cache tasks, replaced one at a time when the version changes.
 services:
   cache:
     image: cache:${CACHE_RELEASE:-1.0}

@@ -1,4 +1,4 @@
-# The same release with a health check: a task with no numbers left is unhealthy and is replaced.
+# The same version with a health check: a task with no numbers left is unhealthy and is replaced.
 services:
   numbers-api:
     image: numbers-api:1.0

@@ -1,4 +1,4 @@
-# Release 2.0 fixes the bug. The update runs in two batches of three tasks, and rolls back if a
+# Version 2.0 fixes the bug. The update runs in two batches of three tasks, and rolls back if a
 # task fails.
 services:
   numbers-api:

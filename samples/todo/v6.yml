@@ -1,4 +1,4 @@
-# A new release of the database, with the same volume: the items are still there.
+# A new version of the database, with the same volume: the items are still there.
 services:
   web:
     image: todo-web:1.0

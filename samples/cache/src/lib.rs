@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `set NAME VALUE` | `ok` |
 //! | `get NAME` | `ok VALUE`, or `error missing` |
-//! | `expire NAME SECONDS` (from release 2.0 on) | `ok`, or `error missing` |
+//! | `expire NAME SECONDS` (from version 2.0 on) | `ok`, or `error missing` |
 //! | `version` | `ok cache 2.0`, and the task's name |
 
 use std::collections::HashMap;
@@ -20,9 +20,9 @@ const PORT: u16 = 7070;
 /// Beyond this, the oldest entry is evicted. With 1 KiB lines, the cache uses about 10 MB.
 const ENTRIES_MAX: usize = 10_000;
 
-/// A release of the cache.
+/// A version of the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Release {
+pub enum Version {
     /// Keeps entries until they are evicted.
     One,
     /// Lets entries expire, too.
@@ -30,19 +30,19 @@ pub enum Release {
 }
 
 /// Serves until the task is told to stop.
-pub fn run(release: Release) -> ExitCode {
-    println!("{} listens on port {PORT}", release.name());
-    let cache = Cache { release, entries: HashMap::new() };
+pub fn run(version: Version) -> ExitCode {
+    println!("{} listens on port {PORT}", version.name());
+    let cache = Cache { version, entries: HashMap::new() };
     match Server::listen(PORT, cache).and_then(Server::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{}: {error}", release.name());
+            eprintln!("{}: {error}", version.name());
             ExitCode::FAILURE
         }
     }
 }
 
-impl Release {
+impl Version {
     const fn name(self) -> &'static str {
         match self {
             Self::One => "cache 1.0",
@@ -52,7 +52,7 @@ impl Release {
 }
 
 struct Cache {
-    release: Release,
+    version: Version,
     entries: HashMap<String, Entry>,
 }
 
@@ -89,7 +89,7 @@ impl Cache {
                 Ok(String::new())
             }
             "get" => self.entries.get(name).map(|entry| entry.value.clone()).ok_or("missing"),
-            "expire" if self.release >= Release::Two => {
+            "expire" if self.version >= Version::Two => {
                 let seconds = value.parse().map_err(|_| "bad request, use: expire NAME SECONDS")?;
                 let until = now.checked_add(Duration::from_secs(seconds));
                 self.entries.get_mut(name).ok_or("missing")?.until = until;
@@ -97,7 +97,7 @@ impl Cache {
             }
             "version" => {
                 let task = std::env::var("TASK").unwrap_or_default();
-                Ok(format!("{} {task}", self.release.name()))
+                Ok(format!("{} {task}", self.version.name()))
             }
             _ => Err("bad the commands are set, get, version and (since 2.0) expire"),
         }
@@ -122,7 +122,7 @@ mod tests {
     fn entries_are_kept_until_they_expire_or_are_the_oldest() {
         let start = Instant::now();
         let after = |secs| start + Duration::from_secs(secs);
-        let mut cache = Cache { release: Release::Two, entries: HashMap::new() };
+        let mut cache = Cache { version: Version::Two, entries: HashMap::new() };
         for (secs, line, expected) in [
             (0, "get bee", Err("missing")),
             (0, "set bee a b  c", Ok("")),
@@ -141,7 +141,7 @@ mod tests {
         let end = after(8 + ENTRIES_MAX as u64);
         assert_eq!(cache.obey("get 0", end).as_deref(), Err(&"missing"));
         assert_eq!(cache.obey("get 1", end).as_deref(), Ok("x"));
-        cache.release = Release::One;
+        cache.version = Version::One;
         assert!(cache.obey("expire 1 5", end).is_err_and(|why| why.starts_with("bad")));
     }
 }

@@ -17,7 +17,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 pub struct Database {
     client: Client,
     at: String,
-    release: String,
+    version: String,
 }
 
 /// A failed operation.
@@ -48,15 +48,15 @@ impl Database {
             Client::connect((to.host.as_str(), to.port), RESPONSE_MAX).map_err(|error| {
                 DatabaseError::Away(format!("the database {at} can't be reached: {error}"))
             })?;
-        let mut database = Self { client, at, release: String::new() };
+        let mut database = Self { client, at, version: String::new() };
         database.ask(&Command::Auth(to.password.clone()))?;
-        database.release = database.ask(&Command::Version)?;
+        database.version = database.ask(&Command::Version)?;
         Ok(database)
     }
 
-    /// Its address and release: `the database at todo-db:4040 (todo-db 2.0)`.
+    /// Its address and version: `the database at todo-db:4040 (todo-db 2.0)`.
     pub fn name(&self) -> String {
-        format!("the database at {} ({})", self.at, self.release)
+        format!("the database at {} ({})", self.at, self.version)
     }
 
     /// All items, in the order they were added.

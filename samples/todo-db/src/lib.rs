@@ -27,22 +27,22 @@ const PORT_DEFAULT: u16 = 4040;
 /// The log's directory: the default for `TODO_DATA`.
 const DATA_DEFAULT: &str = "/data";
 
-/// A release of the database.
+/// A version of the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Release {
+pub struct Version {
     /// Its name.
     pub name: &'static str,
     /// The format that it writes; it also reads all earlier ones.
     pub format: Format,
 }
 
-impl Release {
-    /// The first release.
+impl Version {
+    /// The first version.
     pub const ONE: Self = Self { name: "1.0", format: Format::One };
     /// Keeps the time an item was added.
     pub const TWO: Self = Self { name: "2.0", format: Format::Two };
 
-    /// The time that a new item gets; the first release has no place for it.
+    /// The time that a new item gets; the first version has no place for it.
     fn now_secs(self) -> Option<u64> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
         (self.format >= Format::Two).then_some(now.as_secs())
@@ -50,28 +50,28 @@ impl Release {
 }
 
 /// Serves until the task is told to stop.
-pub fn run(release: Release) -> ExitCode {
-    match serve(release) {
+pub fn run(version: Version) -> ExitCode {
+    match serve(version) {
         Ok(()) => {
-            println!("todo-db {} was told to stop", release.name);
+            println!("todo-db {} was told to stop", version.name);
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("todo-db {}: {error}", release.name);
+            eprintln!("todo-db {}: {error}", version.name);
             ExitCode::FAILURE
         }
     }
 }
 
-fn serve(release: Release) -> Result<(), String> {
+fn serve(version: Version) -> Result<(), String> {
     let dir =
         std::env::var_os("TODO_DATA").map_or_else(|| PathBuf::from(DATA_DEFAULT), PathBuf::from);
     let port = match std::env::var("TODO_PORT") {
         Ok(text) => text.parse().map_err(|_| format!("TODO_PORT: `{text}` is not a port"))?,
         Err(_) => PORT_DEFAULT,
     };
-    let log = Log::open(&dir, release.format).map_err(|error| error.to_string())?;
-    println!("todo-db {}: {} items in {}", release.name, log.list().items().len(), dir.display());
+    let log = Log::open(&dir, version.format).map_err(|error| error.to_string())?;
+    println!("todo-db {}: {} items in {}", version.name, log.list().items().len(), dir.display());
     let password = match read_connection(Path::new(SECRETS_FILE)) {
         Ok(connection) => Some(connection.password),
         Err(error) => {
@@ -79,8 +79,8 @@ fn serve(release: Release) -> Result<(), String> {
             None
         }
     };
-    let server = Server::listen(port, Database::new(log, release, password))
+    let server = Server::listen(port, Database::new(log, version, password))
         .map_err(|error| format!("can't listen on port {port}: {error}"))?;
-    println!("todo-db {} listens on port {port}", release.name);
+    println!("todo-db {} listens on port {port}", version.name);
     server.run().map_err(|error| error.to_string())
 }

@@ -45,7 +45,7 @@ pub enum LogError {
     NotWritten(io::Error),
     /// The file system failed, and the state on disk is unknown.
     Failed(&'static str, io::Error),
-    /// The file is from a newer release, or is not a log.
+    /// The file is from a newer version, or is not a log.
     Foreign(PathBuf),
     /// A record in the middle is corrupt.
     Damaged(PathBuf, usize),
@@ -59,7 +59,7 @@ impl fmt::Display for LogError {
             Self::Failed(act, error) => write!(f, "{act} failed: {error}"),
             Self::Foreign(path) => write!(
                 f,
-                "{} is not a log that this release reads: deploy the newer release again",
+                "{} is not a log that this version reads: deploy the newer version again",
                 path.display()
             ),
             Self::Damaged(path, line) => {
@@ -298,15 +298,15 @@ mod tests {
     }
 
     #[test]
-    fn release_2_takes_over_what_release_1_stored_and_not_the_other_way_round() {
+    fn version_2_takes_over_what_version_1_stored_and_not_the_other_way_round() {
         let dir = TempDirectory::new("formats");
         add(&mut Log::open(&dir.0, Format::One).expect("a new log"), "milk");
-        let mut two = Log::open(&dir.0, Format::Two).expect("release 2 reads it");
+        let mut two = Log::open(&dir.0, Format::Two).expect("version 2 reads it");
         assert_eq!(titles(&two), ["milk"]);
         add(&mut two, "bread");
-        let error = Log::open(&dir.0, Format::One).expect_err("release 1 does not");
+        let error = Log::open(&dir.0, Format::One).expect_err("version 1 does not");
         assert!(matches!(error, LogError::Foreign(_)), "{error}");
-        let two = Log::open(&dir.0, Format::Two).expect("release 2 still does");
+        let two = Log::open(&dir.0, Format::Two).expect("version 2 still does");
         assert_eq!(titles(&two), ["milk", "bread"]);
     }
 

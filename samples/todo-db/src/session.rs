@@ -5,13 +5,13 @@ use std::io;
 use lines::Service;
 use todo_items::{Command, Item, Record, Refusal, State, item_line};
 
-use crate::{Log, LogError, Release};
+use crate::{Log, LogError, Version};
 
 /// The log and its access control.
 #[derive(Debug)]
 pub struct Database {
     log: Log,
-    release: Release,
+    version: Version,
     password: Option<String>,
 }
 
@@ -40,8 +40,8 @@ impl Service for Database {
 
 impl Database {
     /// A database on that log. Without a password it refuses every client.
-    pub fn new(log: Log, release: Release, password: Option<String>) -> Self {
-        Self { log, release, password }
+    pub fn new(log: Log, version: Version, password: Option<String>) -> Self {
+        Self { log, version, password }
     }
 
     fn hear(&mut self, line: &str, client: &mut Client) -> Result<String, LogError> {
@@ -69,7 +69,7 @@ impl Database {
     fn obey(&mut self, command: Command) -> Result<String, LogError> {
         match command {
             Command::Auth(_) => Ok("ok\n".to_owned()),
-            Command::Version => Ok(format!("ok todo-db {}\n", self.release.name)),
+            Command::Version => Ok(format!("ok todo-db {}\n", self.version.name)),
             Command::List => {
                 let items = self.log.list().items();
                 let mut answer = format!("ok {}\n", items.len());
@@ -78,7 +78,7 @@ impl Database {
             }
             Command::Add(title) => {
                 let id = self.log.list().next_id();
-                let added_secs = self.release.now_secs();
+                let added_secs = self.version.now_secs();
                 let item = Item { id, state: State::Open, added_secs, title };
                 self.change(Record::Add(item), &format!("ok {id}\n"))
             }

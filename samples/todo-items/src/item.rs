@@ -109,7 +109,7 @@ pub struct Item {
     pub id: ItemId,
     /// Whether it is done.
     pub state: State,
-    /// When it was added, in seconds since 1970; unknown for items that release 1 stored.
+    /// When it was added, in seconds since 1970; unknown for items that version 1 stored.
     pub added_secs: Option<u64>,
     /// Its title.
     pub title: Title,

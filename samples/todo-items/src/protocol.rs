@@ -9,7 +9,7 @@ use crate::{Format, Item, ItemId, Record, State, Title};
 pub enum Command {
     /// The password; must come first.
     Auth(String),
-    /// Which release the database is.
+    /// Which version the database is.
     Version,
     /// All items.
     List,

@@ -5,7 +5,7 @@
 
 use crate::{Item, ItemId, State, Title};
 
-/// How records are written. Each release writes one, and reads that and all before it.
+/// How records are written. Each version writes one, and reads that and all before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     /// Without times.

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use cache::Release;
+use cache::Version;
 
 fn main() -> ExitCode {
-    cache::run(Release::Two)
+    cache::run(Version::Two)
 }

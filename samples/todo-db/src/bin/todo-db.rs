@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use todo_db::Release;
+use todo_db::Version;
 
 fn main() -> ExitCode {
-    todo_db::run(Release::ONE)
+    todo_db::run(Version::ONE)
 }
