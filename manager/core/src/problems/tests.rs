@@ -319,6 +319,14 @@ fn brief_problems_and_brief_recoveries_are_not_sent() {
 }
 
 #[test]
+fn a_short_absence_does_not_undo_the_restart_of_a_short_delay() {
+    let mut hook = webhook(WebhookType::Json);
+    hook.period = Duration::from_secs(30);
+    let blips = |at: u64| lost(0..u64::from(at < 3 || (43..46).contains(&at) || at >= 49));
+    assert_eq!(messages(&mut hook, 0..100, blips), [(73, 1, 0)]);
+}
+
+#[test]
 fn a_hundred_lost_devices_make_one_message() {
     let outage = |at: u64| lost(0..if at < 200 { (5 * at).min(100) } else { 0 });
     let sent = messages(&mut webhook(WebhookType::Slack), 0..500, outage);

@@ -44,18 +44,35 @@ pub struct Watch {
     began: Time,
     /// The current problems by ID.
     open: BTreeMap<String, (Problem, Seen)>,
-    /// When the problems that ended recently did so, and when this leader first saw each.
-    ended: BTreeMap<String, (Time, Time)>,
+    /// When the problems that ended recently did so, and since when this leader had seen each.
+    ended: BTreeMap<String, (Time, Seen)>,
 }
 
 /// Since when this leader has seen a problem.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Seen {
     /// Including absences that were shorter than [`ABSENCE_MAX`].
     first: Time,
-    /// The end and the length of its last absence.
-    returned: Time,
-    absence: Duration,
+    /// The end and the length of each such absence that is longer than all later ones.
+    absences: Vec<(Time, Duration)>,
+}
+
+impl Seen {
+    /// For a problem that appears at `now`, and may have ended before.
+    fn after(ended: Option<(Time, Self)>, now: Time) -> Self {
+        let Some((at, mut seen)) = ended.filter(|it| now.since(it.0) < ABSENCE_MAX) else {
+            return Self { first: now, absences: Vec::new() };
+        };
+        seen.absences.retain(|(_, length)| *length > now.since(at));
+        seen.absences.push((now, now.since(at)));
+        seen
+    }
+
+    /// Since when it has had no absence of this length.
+    fn start(&self, absence_max: Duration) -> Time {
+        let last = self.absences.iter().rfind(|(_, length)| *length >= absence_max);
+        last.map_or(self.first, |(end, _)| *end)
+    }
 }
 
 /// The places that a webhook's problems take.
@@ -102,14 +119,11 @@ impl Watch {
             let since = starts.fold(problem.since.min(now), Time::min);
             problem.since = since;
             let ended = self.ended.remove(&problem.id);
-            let (at, first) =
-                ended.filter(|it| now.since(it.0) < ABSENCE_MAX).unwrap_or((now, now));
-            let fresh = Seen { first, returned: now, absence: now.since(at) };
-            let seen = known.map_or(fresh, |(_, seen)| seen);
+            let seen = known.map_or_else(|| Seen::after(ended, now), |(_, seen)| seen);
             self.open.entry(problem.id.clone()).or_insert((problem, seen));
         }
         self.ended.retain(|_, (at, _)| now.since(*at) <= ABSENCE_MAX + GATHER_MAX);
-        self.ended.extend(before.into_iter().map(|(id, (_, seen))| (id, (now, seen.first))));
+        self.ended.extend(before.into_iter().map(|(id, (_, seen))| (id, (now, seen))));
     }
 
     /// The current problems, oldest first.
@@ -144,8 +158,7 @@ impl Watch {
             {
                 continue;
             }
-            let start = if seen.absence < absence_max { seen.first } else { seen.returned };
-            let due = start.after(delay);
+            let due = seen.start(absence_max).after(delay);
             due_times.push(due);
             if due <= now {
                 places.add(problem);
