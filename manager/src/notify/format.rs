@@ -123,10 +123,18 @@ fn sign(key_base64: &str, content: &str) -> String {
 
 fn title(name: &str, message: &Message) -> String {
     let open = message.open;
-    match (message.started.len(), message.resolved.len()) {
+    match (message.started.len(), resolved(message).count()) {
         (0, 0) => format!("Skep ({name}): test"),
         (new, ended) => format!("Skep problems ({name}): {new} new, {ended} resolved, {open} open"),
     }
+}
+
+/// The ends that a chat shows. It shows no IDs, so the end of a removed object's problem would pass
+/// for that of its successor's.
+fn resolved(message: &Message) -> impl Iterator<Item = &Problem> {
+    message.resolved.iter().filter(|old| {
+        !message.started.iter().any(|new| new.kind == old.kind && new.object == old.object)
+    })
 }
 
 /// A line for each change that fits into `bytes_max`, and the number of the others by kind.
@@ -140,8 +148,8 @@ fn lines(
         let (since, Problem { kind, object, cause, command, .. }) = (date_of(view, it.since), it);
         (kind.as_str(), format!("NEW {kind} {object}: {cause} (since {since})\n  $ {command}"))
     });
-    let resolved = message.resolved.iter();
-    let resolved = resolved.map(|it| ("resolved", format!("RESOLVED {} {}", it.kind, it.object)));
+    let resolved =
+        resolved(message).map(|it| ("resolved", format!("RESOLVED {} {}", it.kind, it.object)));
     let (mut shown, mut bytes) = (Vec::new(), 0);
     let mut omitted: BTreeMap<&str, usize> = BTreeMap::new();
     for (kind, line) in started.chain(resolved) {
@@ -195,6 +203,23 @@ mod tests {
             sign("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", content),
             "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
         );
+    }
+
+    #[test]
+    fn a_chat_does_not_call_a_service_resolved_that_was_created_again_and_still_fails() {
+        let problem = |id: &str, object: &str| {
+            let mut problem = Problem::default();
+            (problem.id, problem.object) = (id.to_owned(), object.to_owned());
+            problem.kind = "job-failed".to_owned();
+            problem
+        };
+        let mut message = Message::default();
+        message.started = vec![problem("3", "web")];
+        message.resolved = vec![problem("1", "web"), problem("2", "db")];
+        let text = lines(&Store::new().view(), &message, 1000, str::to_owned);
+        let ends = Vec::from_iter(text.lines().filter(|line| line.starts_with("RESOLVED")));
+        assert_eq!(ends, ["RESOLVED job-failed db"]);
+        assert!(title("chat", &message).contains("1 new, 1 resolved"));
     }
 
     #[test]
