@@ -82,6 +82,8 @@ impl<'a> Attempts<'a> {
         let is_new =
             |best: &&Target| matches!(self.reach(best), Reach::Unknown | Reach::Connecting);
         if let Some(best) = best.filter(is_new) {
+            // Without this load, every client that arrives meanwhile would choose the same task.
+            let _waiting = fabric.loads().begin(best.load());
             fabric.mesh().seek(best.node);
             loop {
                 let changed = doubts.changed();
@@ -146,5 +148,32 @@ impl<'a> Attempts<'a> {
             Locality::Here => Reach::Connected,
             Locality::Elsewhere => self.fabric.mesh().reach(target.node),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+    use crate::testing::FakeMesh;
+
+    #[tokio::test]
+    async fn clients_that_wait_for_links_are_spread_over_the_tasks() {
+        let mesh = Arc::new(FakeMesh::default());
+        mesh.is_connecting.store(true, Ordering::Relaxed);
+        let fabric = Fabric::new(Id::from_u128(9), mesh.clone());
+        let remote = |id| fabric.loads().target(Id::from_u128(id), Id::from_u128(id), None);
+        let targets = Targets { all: [1, 2, 3].map(remote).into(), ..Targets::default() };
+        let client = async |_| Some(Attempts::new(&fabric, &targets).next().await?.task.as_u128());
+        let mut clients = Box::pin(join_all((0..6).map(client)));
+        assert!(futures_util::FutureExt::now_or_never(&mut clients).is_none());
+
+        mesh.is_connecting.store(false, Ordering::Relaxed);
+        fabric.loads().doubts().set(Id::from_u128(1), Reach::Connected);
+        assert_eq!(clients.await, [1, 2, 3, 1, 2, 3].map(Some));
     }
 }

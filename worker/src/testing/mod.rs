@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 
 use crate::ingress::request::{NoResponse, is_repeatable};
-use crate::mesh::{Call, Mesh, Packet};
+use crate::mesh::{Call, Mesh, Packet, Reach};
 use crate::tasks::engine::{Engine, Ready, RequestPermit, Running, Stream};
 
 pub(crate) use managers::Managers;
@@ -169,6 +169,8 @@ pub(crate) struct FakeMesh {
     pub(crate) tasks: Mutex<BTreeMap<Id<Task>, Far>>,
     /// Accepted and refused calls.
     pub(crate) calls: Mutex<Vec<Call>>,
+    /// Whether no link is open yet.
+    pub(crate) is_connecting: AtomicBool,
 }
 
 #[async_trait]
@@ -199,6 +201,14 @@ impl Mesh for FakeMesh {
     }
 
     fn set_peers(&self, _: Vec<PeerNode>) {}
+
+    fn reach(&self, _: Id<Node>) -> Reach {
+        if self.is_connecting.load(Ordering::Relaxed) {
+            Reach::Connecting
+        } else {
+            Reach::Connected
+        }
+    }
 }
 
 /// An engine with scripted images.
