@@ -70,6 +70,7 @@ cargo xtask TASK
                    the share of Node.js's tests and the Web Platform Tests that passes
   soak python-compat DIRECTORY [MODULE...]
                    the share of CPython's and Django's tests that passes
+  soak originals   the same calls on Skep and on workerd, SQLite, OpenSSL, libpq, pip and npm
   soak lifecycle   random deploys, rollbacks, rotations and faults on four nodes; [MINUTES [SEED]],
                    by default 30 minutes from a new seed; 0 minutes runs one seed
   soak upgrade     a rolling upgrade of three nodes from each release, under load
@@ -119,6 +120,7 @@ fn main() -> ExitCode {
         ["soak", "python-compat", directory, modules @ ..] => {
             soak::python_compat::run(directory, modules)
         }
+        ["soak", "originals", names @ ..] => soak::originals::run(names),
         ["soak", "upgrade"] => soak::upgrade::run(),
         ["soak", "release"] => soak::installation::run(),
         ["soak", "api"] => soak::api::run(),

@@ -9,6 +9,7 @@ pub(crate) mod installation;
 pub(crate) mod lifecycle;
 pub(crate) mod node;
 pub(crate) mod node_compat;
+pub(crate) mod originals;
 pub(crate) mod python_compat;
 pub(crate) mod signatures;
 mod suites;

@@ -41,6 +41,7 @@ mod metrics;
 mod node_loading;
 mod notes_app;
 mod options;
+mod originals;
 mod otlp;
 mod page;
 mod pages;
