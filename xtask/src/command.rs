@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use cargo_metadata::{Metadata, MetadataCommand};
 
+use crate::cpu_time;
+
 /// The root of the repository.
 pub(crate) fn repository() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -65,7 +67,8 @@ pub(crate) fn found(program: &str) -> bool {
 /// Runs a command; its failure is an error.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let name = shown(command);
-    let status = command.status().with_context(|| format!("`{name}` can't be started"))?;
+    let mut child = command.spawn().with_context(|| format!("`{name}` can't be started"))?;
+    let status = cpu_time::wait(&mut child)?;
     if !status.success() {
         bail!("`{name}` failed ({status})");
     }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use cargo_metadata::{Message, TargetKind};
 
 use crate::command::repository;
+use crate::cpu_time;
 use crate::toolchain::{TARGET, Toolchain};
 
 /// The workspaces of guests.
@@ -64,7 +65,7 @@ fn build_workspace(
             built.push((artifact.target.name.replace('_', "-"), wasm.clone().into()));
         }
     }
-    if !child.wait()?.success() {
+    if !cpu_time::wait(&mut child)?.success() {
         bail!("the guests in {workspace}/ failed to build");
     }
     Ok(built)

@@ -7,6 +7,7 @@
 mod audit;
 mod bench;
 mod command;
+mod cpu_time;
 mod demo;
 mod dist;
 mod guests;
@@ -61,6 +62,7 @@ cargo xtask TASK
                    `bench tenants visitors [N]` and `bench tenants editors [N [python|js|static]]`
   bench page       cost of the web UI with 1,000 constantly changing tasks on 50 nodes
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
+  soak slow        the tests of tests/slow.txt, which `test` leaves out
   soak signatures  images signed by cosign, which must be on PATH
   soak backup      a swarm rebuilt from a bucket of SeaweedFS, whose weed must be on PATH
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
@@ -107,6 +109,7 @@ fn main() -> ExitCode {
         }
         ["demo"] => demo::run(demo::Then::Stay),
         ["demo", "--check"] => demo::run(demo::Then::Check),
+        ["soak", "slow"] => test::run_slow(),
         ["soak", "signatures"] => soak::signatures::run(),
         ["soak", "backup"] => soak::backup::run(),
         ["soak", "apps"] => soak::apps::run(),

@@ -2,18 +2,20 @@
 
 mod binaries;
 mod changed;
+mod costs;
 mod counts;
 mod durations;
 mod queue;
+mod slow;
 
 use std::io::IsTerminal;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::{Metadata, Package};
 
 use self::binaries::{Build, SWARM, Test};
+use self::costs::part;
 use self::counts::Counts;
 use self::durations::Durations;
 use self::queue::Queue;
@@ -108,16 +110,33 @@ struct Prepared {
     build: Build,
 }
 
-/// Runs everything. Only a failure to format, install or build ends the run early.
+/// Runs everything except the slow tests. Only a failure to format, install or build ends the run early.
 pub(crate) fn run() -> Result<()> {
+    costs::record_start();
     part("formatting", format_check)?;
     let prepared = prepare()?;
     let tests = prepared.build.tests()?;
     let durations = Durations::load(&tests);
+    let (tests, slow) = slow::split(tests)?;
     if std::env::var_os(CORPUS).is_none() {
         println!("\nthe compose corpus is optional, and is not run: {CORPUS} is not set");
     }
-    let (counts, result) = prepared.check(tests, durations, &Check::ALL);
+    let (mut counts, result) = prepared.check(tests, durations, &Check::ALL);
+    costs::report();
+    println!("\n{} slow tests are left to `cargo xtask soak slow`", slow.len());
+    counts.skipped += slow.len() as u64;
+    println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
+    result
+}
+
+/// Runs the tests that [`run`] leaves out for their cost.
+pub(crate) fn run_slow() -> Result<()> {
+    costs::record_start();
+    let prepared = prepare()?;
+    let tests = prepared.build.tests()?;
+    let durations = Durations::load(&tests);
+    let (counts, result) = prepared.check(slow::split(tests)?.1, durations, &[]);
+    costs::report();
     println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
     result
 }
@@ -364,14 +383,4 @@ fn guest_cargo(workspace: &str) -> Command {
         .current_dir(repository().join(workspace))
         .env("CARGO_TARGET_DIR", repository().join("target/guests/host"));
     command
-}
-
-/// Runs one part and prints how long it took.
-fn part<T>(name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    println!("\n== {name}");
-    let start = Instant::now();
-    let done = work().with_context(|| format!("{name} failed"));
-    let end = if done.is_ok() { "done" } else { "FAILED" };
-    println!("== {name}: {end} in {:.1} s", start.elapsed().as_secs_f32());
-    done
 }

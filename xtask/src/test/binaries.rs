@@ -11,6 +11,7 @@ use cargo_metadata::{Artifact, CompilerMessage, Message, Metadata};
 
 use super::{with_test_settings, workspace_cargo};
 use crate::command::{output, repository};
+use crate::cpu_time;
 
 /// How long the gateway is fuzzed; `soak gateway` runs for ten minutes.
 const FUZZ_SECS: &str = "10";
@@ -52,6 +53,15 @@ impl TestBinary {
     /// Whether its tests start the `skep` binary.
     pub(super) fn is_end_to_end(&self) -> bool {
         [PROCESS, SWARM].contains(&self.name.as_str())
+    }
+
+    /// The heading under which the report sums its tests.
+    pub(super) fn group(&self) -> &'static str {
+        match self.name.as_str() {
+            PROCESS => "with one node",
+            SWARM => "with several nodes",
+            _ => "of single crates",
+        }
     }
 
     pub(super) fn command(&self) -> Command {
@@ -114,7 +124,7 @@ pub(super) fn build(workspace: &Metadata) -> Result<Build> {
             _ => {}
         }
     }
-    ensure!(child.wait()?.success(), "the tests do not compile");
+    ensure!(cpu_time::wait(&mut child)?.success(), "the tests do not compile");
     for target in workspace.packages.iter().flat_map(|package| &package.targets) {
         ensure!(
             !target.test || tested.contains(&target.src_path),

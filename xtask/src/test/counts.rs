@@ -5,6 +5,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::cpu_time;
+
 /// How much of a failed test's output is repeated, from its start and from its error.
 const REPEATED_LINES: usize = 12;
 
@@ -34,7 +36,7 @@ impl Counts {
             failures.read(&text);
             writeln!(std::io::stdout(), "{text}")?;
         }
-        let status = child.wait()?;
+        let status = cpu_time::wait(&mut child)?;
         ensure!(status.success(), "not all passed ({status}){}", failures.text);
         Ok(())
     }

@@ -11,8 +11,10 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::binaries::Test;
+use super::costs::{self, Cost};
 use super::counts::{Counts, excerpt};
 use super::durations::Durations;
+use crate::cpu_time;
 
 /// Longer than any wait within a test, whose own error says more. The slowest tests build and
 /// compile an interpreter.
@@ -31,6 +33,7 @@ pub(super) struct Queue<'a> {
 
 struct Outcome {
     took: Duration,
+    cpu: Duration,
     output: String,
     verdict: Result<()>,
 }
@@ -68,14 +71,16 @@ impl<'a> Queue<'a> {
                     taken.for_each(|test| drop(sender.send((test, self.run_one(test)))));
                 });
             }
-            for (test, Outcome { took, output, verdict }) in outcomes {
+            for (test, Outcome { took, cpu, output, verdict }) in outcomes {
                 let (id, seconds) = (test.id(), took.as_secs_f32());
+                costs::record_test(test.binary.group(), Cost { name: id.clone(), wall: took, cpu });
                 if let Err(error) = verdict {
                     println!("test {id} ... FAILED in {seconds:.1} s: {error:#}\n{output}");
                     failures.push(format!("---- {id}: {error:#}{}", excerpt(&output)));
                     counts.failed += 1;
                 } else {
-                    println!("test {id} ... ok in {seconds:.1} s");
+                    let cpu = cpu.as_secs_f32();
+                    println!("test {id} ... ok in {seconds:.1} s ({cpu:.1} s of CPU time)");
                     durations.record(test, took);
                     counts.passed += 1;
                 }
@@ -87,8 +92,9 @@ impl<'a> Queue<'a> {
 
     fn run_one(&self, test: &Test<'_>) -> Outcome {
         let (start, mut output) = (Instant::now(), String::new());
+        let before = cpu_time::of_this_thread();
         let verdict = self.execute(test, &mut output);
-        Outcome { took: start.elapsed(), output, verdict }
+        Outcome { took: start.elapsed(), cpu: cpu_time::of_this_thread() - before, output, verdict }
     }
 
     fn execute(&self, test: &Test<'_>, output: &mut String) -> Result<()> {
@@ -113,8 +119,11 @@ impl<'a> Queue<'a> {
 /// so that Ctrl-C reaches them.
 fn wait_within(mut child: Child, limit: Duration) -> Result<ExitStatus> {
     let (pid, (sender, ended)) = (Pid::from_child(&child), mpsc::channel());
-    std::thread::spawn(move || sender.send(child.wait()));
-    if let Ok(status) = ended.recv_timeout(limit) {
+    std::thread::spawn(move || {
+        sender.send((cpu_time::wait(&mut child), cpu_time::of_this_thread()))
+    });
+    if let Ok((status, cpu)) = ended.recv_timeout(limit) {
+        cpu_time::add(cpu);
         return Ok(status?);
     }
     kill_tree(pid);
