@@ -13,7 +13,10 @@ use crate::cpu_time;
 use crate::toolchain::{TARGET, Toolchain};
 
 /// The workspaces of guests.
-const WORKSPACES: [&str; 2] = ["samples", "tests/guests"];
+pub(crate) const WORKSPACES: [&str; 2] = ["samples", "tests/guests"];
+
+/// Cargo's target directory for them, relative to the repository.
+pub(crate) const BUILD_DIRECTORY: &str = "target/guests/build";
 
 /// Builds all guests and returns their paths by name.
 pub(crate) fn build() -> Result<BTreeMap<String, PathBuf>> {
@@ -25,7 +28,7 @@ pub(crate) fn build() -> Result<BTreeMap<String, PathBuf>> {
     fs::write(out.join("compiler"), compiler.to_string_lossy().as_bytes())?;
     let mut guests = BTreeMap::new();
     for workspace in WORKSPACES {
-        for (name, built) in build_workspace(&toolchain, workspace, &out.join("build"))? {
+        for (name, built) in build_workspace(&toolchain, workspace)? {
             let path = out.join(format!("{name}.wasm"));
             copy_if_changed(&built, &path)?;
             if guests.insert(name.clone(), path).is_some() {
@@ -38,17 +41,13 @@ pub(crate) fn build() -> Result<BTreeMap<String, PathBuf>> {
     Ok(guests)
 }
 
-fn build_workspace(
-    toolchain: &Toolchain,
-    workspace: &str,
-    target: &Path,
-) -> Result<Vec<(String, PathBuf)>> {
+fn build_workspace(toolchain: &Toolchain, workspace: &str) -> Result<Vec<(String, PathBuf)>> {
     let mut command = toolchain.cargo()?;
     command
         .current_dir(repository().join(workspace))
         .args(["build", "--quiet", "--release", "--target", TARGET, "--ignore-rust-version"])
         .args(["--message-format", "json-render-diagnostics", "--target-dir"])
-        .arg(target)
+        .arg(repository().join(BUILD_DIRECTORY))
         .stdout(Stdio::piped());
     let mut child = command.spawn().context("cargo can't be started")?;
     let stdout = child.stdout.take().context("cargo's output is not captured")?;

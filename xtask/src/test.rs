@@ -8,11 +8,13 @@ mod durations;
 mod queue;
 mod slow;
 
+use std::fs;
 use std::io::IsTerminal;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use cargo_metadata::{Metadata, Package};
+use cargo_metadata::{Metadata, MetadataCommand, Package};
 
 use self::binaries::{Build, SWARM, Test};
 use self::costs::part;
@@ -21,10 +23,8 @@ use self::durations::Durations;
 use self::queue::Queue;
 use crate::command::{self, cargo, repository};
 use crate::skips::Skips;
+use crate::toolchain::{TARGET, Toolchain};
 use crate::{guests, install, scripts, third_party};
-
-/// Workspaces beside the main one; their code is tested on the host as well.
-const GUEST_WORKSPACES: [&str; 2] = ["samples", "tests/guests"];
 
 /// How many seeds the simulator runs. Unoptimised, one takes seconds, so `soak sim` runs the rest.
 const SEEDS: u32 = 50;
@@ -91,7 +91,7 @@ impl Check {
             Self::OtherBuilds => lint_other_builds(),
             Self::Guests => {
                 let linted = lint_guests();
-                counts.run(guest_cargo("samples").args(["test", "--quiet"])).and(linted)
+                test_samples(counts).and(linted)
             }
             Self::DocTests => doc_tests(workspace, counts),
             Self::Scripts => scripts::check(),
@@ -326,8 +326,36 @@ fn format_check() -> Result<()> {
 }
 
 fn lint_guests() -> Result<()> {
-    let clippy = ["clippy", "--quiet", "--workspace", "--all-targets"];
-    GUEST_WORKSPACES.iter().try_for_each(|name| run_in(&mut guest_cargo(name), &clippy, &DENY))
+    let has_target = matches!(Toolchain::find()?, Toolchain::Host);
+    guests::WORKSPACES.iter().try_for_each(|name| {
+        let mut cargo = guest_cargo(name);
+        cargo.args(["clippy", "--quiet", "--workspace", "--all-targets"]);
+        // The guests' own build has compiled their macros already, which takes minutes.
+        if has_target {
+            cargo.args(["--release", "--target", TARGET]);
+            cargo.env("CARGO_TARGET_DIR", repository().join(guests::BUILD_DIRECTORY));
+        }
+        command::run(cargo.args(DENY))
+    })
+}
+
+/// Runs the samples' unit tests on the host. Samples without any are not compiled for it.
+fn test_samples(counts: &mut Counts) -> Result<()> {
+    let samples =
+        MetadataCommand::new().current_dir(repository().join("samples")).no_deps().exec()?;
+    let mut cargo = guest_cargo("samples");
+    cargo.args(["test", "--quiet"]);
+    for package in samples.packages {
+        let directory = package.manifest_path.with_file_name("");
+        let has_tests = |file: &PathBuf| {
+            let is_rust = file.extension().is_some_and(|it| it == "rs");
+            is_rust && fs::read_to_string(file).is_ok_and(|text| text.contains("#[test]"))
+        };
+        if skep_tests::files_below(directory.as_std_path())?.iter().any(has_tests) {
+            cargo.args(["--package", &package.name]);
+        }
+    }
+    counts.run(&mut cargo)
 }
 
 /// `soak client` and `soak worker` run these builds.
@@ -339,7 +367,7 @@ fn lint_other_builds() -> Result<()> {
 /// Runs cargo with those arguments in every workspace.
 fn run_all(args: &[&str], last: &[&str]) -> Result<()> {
     run_in(&mut tool(), args, last)?;
-    GUEST_WORKSPACES
+    guests::WORKSPACES
         .iter()
         .try_for_each(|workspace| run_in(&mut guest_cargo(workspace), args, last))
 }
