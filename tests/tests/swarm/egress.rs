@@ -53,6 +53,7 @@ fn certified(file: &Path) -> Result<Arc<ServerConfig>> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
     fs::write(file, params.self_signed(&key)?.pem())?;
     let issuer = Issuer::new(params, key);
     let key = KeyPair::generate()?;

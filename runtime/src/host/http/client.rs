@@ -308,7 +308,7 @@ async fn connect(
         };
         match server {
             Ok(Server::Connection(Connection { pipe, .. })) if is_encrypted => {
-                let encrypted = tls::encrypt(pipe, host, port, &task.destinations).await?;
+                let encrypted = tls::encrypt(pipe, host, port, task).await?;
                 return Ok(Recipient::Stream(Box::new(encrypted)));
             }
             Ok(Server::Connection(Connection { pipe, .. })) => {

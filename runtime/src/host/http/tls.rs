@@ -1,41 +1,47 @@
 //! TLS for requests to `https://`, with the errors of `wasi:http`.
 
-use std::io;
-
 use tokio_rustls::client::TlsStream;
 use wasmtime_wasi_http::Error;
 
-use crate::Pipe;
-use crate::host::outbound::{Destinations, tls};
+use crate::host::outbound::tls;
+use crate::host::stdio::LineWriter;
+use crate::host::task::Task;
+use crate::host::tls::{Failure, Kind};
+use crate::{OutputStream, Pipe};
 
 /// Encrypts a connection, and verifies the server's certificate for `host`.
 pub(super) async fn encrypt(
     pipe: Pipe,
     host: &str,
     port: u16,
-    destinations: &Destinations,
+    task: &Task,
 ) -> Result<TlsStream<Pipe>, Error> {
-    let roots = destinations.roots(host, port).map_err(|_| Error::ConfigurationError)?;
+    let roots = task.destinations.roots(host, port).map_err(|why| {
+        log(task, host, port, &why);
+        Error::ConfigurationError
+    })?;
     let options = tls::Options { protocol: Some("http/1.1"), roots: &roots, ..Default::default() };
-    tls::encrypt(pipe, host, options).await.map_err(|error| match error {
-        tls::Error::Name => Error::HttpRequestUriInvalid,
-        tls::Error::NoRoots | tls::Error::NoPrivateRoots => Error::ConfigurationError,
-        tls::Error::Handshake(error) => handshake_error(&error),
+    tls::encrypt(pipe, host, options).await.map_err(|error| {
+        log(task, host, port, &error.with_hint());
+        match error {
+            tls::Error::Name => Error::HttpRequestUriInvalid,
+            tls::Error::NoRoots | tls::Error::NoPrivateRoots => Error::ConfigurationError,
+            tls::Error::Connection(_) => Error::ConnectionTerminated,
+            tls::Error::Handshake(Failure { kind, message, alert }) => match kind {
+                Kind::Alert => {
+                    Error::TlsAlertReceived { alert_id: alert, alert_message: Some(message) }
+                }
+                Kind::Protocol => Error::TlsProtocolError,
+                _ => Error::TlsCertificateError,
+            },
+        }
     })
 }
 
-/// The guest's error for a failed handshake.
-fn handshake_error(error: &io::Error) -> Error {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match inner {
-        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => {
-            Error::TlsCertificateError
-        }
-        Some(rustls::Error::AlertReceived(alert)) => Error::TlsAlertReceived {
-            alert_id: Some(u8::from(*alert)),
-            alert_message: Some(format!("{alert:?}")),
-        },
-        Some(_) => Error::TlsProtocolError,
-        None => Error::ConnectionTerminated,
+/// The errors of `wasi:http` have no place for a reason, so the task's log gets it.
+fn log(task: &Task, host: &str, port: u16, why: &str) {
+    let writer = LineWriter::new(OutputStream::Stderr, task.output.clone(), task.throttle.clone());
+    if writer.wait().is_none() {
+        writer.feed(format!("skep: TLS with {host}:{port} failed: {why}\n").as_bytes());
     }
 }

@@ -8,7 +8,7 @@
 //! | module | job |
 //! |---|---|
 //! | `stream` | reads and writes the messages of one connection |
-//! | `tls`, `any_name` | encrypt a connection |
+//! | `tls` | encrypts a connection |
 //! | `allowance` | limits and charges the memory of a result |
 //! | `destinations` | looks up a service's settings for a server |
 //! | `pool`, `session` | limit and reuse a task's connections |
@@ -29,7 +29,6 @@
 )]
 
 mod allowance;
-mod any_name;
 mod destinations;
 mod pool;
 mod session;

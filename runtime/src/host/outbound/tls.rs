@@ -9,15 +9,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::any_name::AnyName;
 use crate::Pipe;
+use crate::host::tls::{
+    Authorities, CertificateSet, Failure, NameCheck, Verification, Verifier, parse_certificate,
+    provider,
+};
 
 /// How often the machine's certificates are read again, because system updates change them.
 pub(crate) const ROOTS_AGE_MAX: Duration = Duration::from_secs(3600);
@@ -33,7 +36,7 @@ const SYSTEM_ROOTS: &[&str] = &[
 const CA_HINT: &str = "set the server's `ca` in the service option `connections`";
 
 /// The machine's certificate authorities, and when they were read.
-static ROOTS: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
+static ROOTS: Mutex<Option<(Instant, Arc<CertificateSet>)>> = Mutex::new(None);
 
 /// Returns the machine's root certificates. May block.
 type RootSource = fn() -> Option<Vec<CertificateDer<'static>>>;
@@ -79,18 +82,17 @@ pub(crate) enum Error {
     #[error("the node has no certificate authorities")]
     NoRoots,
     #[error("{0}")]
-    Handshake(io::Error),
+    Handshake(Failure),
+    #[error("{0}")]
+    Connection(io::Error),
     #[error("the address names a file of certificate authorities; {}", CA_HINT)]
     NoPrivateRoots,
 }
 
 impl Error {
-    pub(super) fn with_hint(&self) -> String {
-        let Self::Handshake(error) = self else { return self.to_string() };
-        match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-            Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
-                format!("{self}; {CA_HINT}")
-            }
+    pub(crate) fn with_hint(&self) -> String {
+        match self {
+            Self::Handshake(failure) if failure.lacks_authority() => format!("{self}; {CA_HINT}"),
             _ => self.to_string(),
         }
     }
@@ -100,10 +102,10 @@ impl Error {
 pub(crate) fn parse_roots(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, &'static str> {
     let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let roots = roots.unwrap_or_default();
-    match RootCertStore::empty().add_parsable_certificates(roots.iter().cloned()) {
-        (1.., 0) => Ok(roots),
-        _ => Err("expected one or more certificates in PEM format"),
+    if roots.is_empty() || roots.iter().any(|der| parse_certificate(der).is_err()) {
+        return Err("expected one or more certificates in PEM format");
     }
+    Ok(roots)
 }
 
 /// Sets where a process that cannot read the machine's root certificates gets them.
@@ -118,31 +120,36 @@ pub(crate) async fn encrypt(
     options: Options<'_>,
 ) -> Result<TlsStream<Pipe>, Error> {
     let name = ServerName::try_from(host.to_owned()).map_err(|_| Error::Name)?;
-    let mut roots = tokio::task::spawn_blocking(machine_roots).await.map_err(|_| Error::NoRoots)?;
-    if !options.roots.is_empty() {
-        Arc::make_mut(&mut roots).add_parsable_certificates(options.roots.to_vec());
-    } else if options.trust.needs_roots {
+    if options.roots.is_empty() && options.trust.needs_roots {
         return Err(Error::NoPrivateRoots);
     }
-    if roots.is_empty() {
+    // The machine's authorities issue certificates to anyone, so they count only with the name.
+    let (public, name_check) = match options.trust.allows_any_name {
+        true => (None, NameCheck::Off),
+        false => (tokio::task::spawn_blocking(machine_roots).await.ok(), NameCheck::CommonName),
+    };
+    if options.roots.is_empty() && public.as_ref().is_none_or(|it| it.is_empty()) {
         return Err(Error::NoRoots);
     }
-    let mut settings = ClientConfig::builder_with_provider(Arc::new(skep_tls::provider()))
+    let private = CertificateSet::new(options.roots.to_vec());
+    let authorities = Authorities { public, private, intermediates: Vec::new() };
+    let verifier = Arc::new(Verifier::new(authorities, name_check, Verification::Required));
+    let mut settings = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|error| Error::Handshake(io::Error::other(error)))?
-        .with_root_certificates(roots)
+        .map_err(|error| Error::Handshake(Failure::of(&error)))?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier.clone())
         .with_no_client_auth();
-    if options.trust.allows_any_name {
-        settings.dangerous().set_certificate_verifier(Arc::new(AnyName::new(options.roots)));
-    }
     settings.alpn_protocols.extend(options.protocol.map(Vec::from));
     // The settings serve one connection, so there is no session to resume.
     settings.resumption = Resumption::disabled();
-    TlsConnector::from(Arc::new(settings)).connect(name, pipe).await.map_err(Error::Handshake)
+    TlsConnector::from(Arc::new(settings)).connect(name, pipe).await.map_err(|error| {
+        verifier.explain_io(&error).map_or(Error::Connection(error), Error::Handshake)
+    })
 }
 
 /// Blocks if the machine's certificates must be read.
-pub(crate) fn machine_roots() -> Arc<RootCertStore> {
+pub(crate) fn machine_roots() -> Arc<CertificateSet> {
     let mut known = ROOTS.lock();
     if let Some((since, roots)) = &*known
         && since.elapsed() < ROOTS_AGE_MAX
@@ -154,9 +161,7 @@ pub(crate) fn machine_roots() -> Arc<RootCertStore> {
         Some(certificates) => found.certs = certificates,
         None => found = rustls_native_certs::load_native_certs(),
     }
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(found.certs);
-    let roots = Arc::new(roots);
+    let roots = Arc::new(CertificateSet::new(found.certs));
     if roots.is_empty() {
         tracing::warn!(errors = ?found.errors, "this machine has no certificate authorities, which tasks need for TLS");
     } else {

@@ -9,14 +9,21 @@
 //! | `standard` | provides the handshake to wasmtime's implementation of `wasi:tls` |
 //! | `session` | encrypts and decrypts for `skep:tls`, without I/O |
 //! | `settings`, `ciphers` | turn a guest's settings into those of rustls |
-//! | `verifier`, `certificate` | judge and read a server's certificate |
+//! | `verifier`, `certificate` | judge and read a server's certificate, also for the host's own clients |
+//! | `chain`, `rules`, `constraints` | find and check its chain |
+//! | `signatures`, `curves` | verify signatures |
 //! | `failure` | classifies errors |
 
 mod certificate;
+mod chain;
 mod ciphers;
+mod constraints;
+mod curves;
 mod failure;
+mod rules;
 mod session;
 mod settings;
+mod signatures;
 mod standard;
 #[cfg(test)]
 mod tests;
@@ -25,9 +32,15 @@ mod verifier;
 use wasmtime::component::Resource;
 use wasmtime::{Result, StoreContextMut};
 
+pub(crate) use self::certificate::parse as parse_certificate;
+pub(crate) use self::chain::CertificateSet;
+pub(crate) use self::failure::{Failure, Kind};
 use self::session::Session;
+pub(crate) use self::settings::{NameCheck, Verification};
 use self::settings::{Settings, Surroundings};
+pub(crate) use self::signatures::provider;
 pub(crate) use self::standard::{add_to_linker, context};
+pub(crate) use self::verifier::{Authorities, Verifier};
 use super::define::{Blocking, Convention, call, resource};
 use super::{Definitions, Interface};
 use crate::host::state::State;
@@ -77,9 +90,9 @@ fn define(to: &mut Definitions<'_>) -> Result<()> {
     to.func_wrap("describe", |_, (der,): (Vec<u8>,)| Ok((certificate::describe(&der),)))?;
     to.func_wrap("has-name", |_, (der, name): (Vec<u8>, String)| {
         let name = rustls::pki_types::ServerName::try_from(name);
-        Ok((name.is_ok_and(|name| {
-            certificate::has_alternative_name(&der, &name)
-                || certificate::has_only_common_name(&der, &name)
+        Ok((certificate::parse(&der).ok().zip(name.ok()).is_some_and(|(server, name)| {
+            certificate::has_alternative_name(&server, &name)
+                || certificate::has_only_common_name(&server, &name)
         }),))
     })
 }

@@ -12,9 +12,10 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use wasmtime::component::{ComponentType, Lift, Lower};
 
+use super::chain::{CertificateSet, is_self_signed};
 use super::failure::{Failure, Kind, check_size};
-use super::verifier::Verifier;
-use super::{certificate, ciphers};
+use super::verifier::{Authorities, Verifier};
+use super::{certificate, ciphers, signatures};
 use crate::host::outbound::Destinations;
 use crate::host::outbound::tls::{machine_roots, parse_roots};
 use crate::host::task::Task;
@@ -28,6 +29,11 @@ const IDENTITY_BYTES_MAX: usize = 64 << 10;
 const PROTOCOLS_BYTES_MAX: usize = 4 << 10;
 /// The longest name in DNS.
 pub(super) const NAME_BYTES_MAX: usize = 254;
+/// The first line of `authorities` if only self-signed ones end a chain. A field would change a
+/// released record, whereas older nodes skip this line as PEM's explanatory text.
+pub(super) const ROOTS_ONLY: &str = "Trust: self-signed\n";
+
+type Certificates = Vec<CertificateDer<'static>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ComponentType, Lift, Lower)]
 #[component(enum)]
@@ -42,7 +48,7 @@ pub(super) enum Version {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift)]
 #[component(enum)]
 #[repr(u8)]
-pub(super) enum Verification {
+pub(crate) enum Verification {
     #[component(name = "required")]
     Required,
     #[component(name = "reported")]
@@ -53,10 +59,11 @@ pub(super) enum Verification {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift)]
 #[component(enum)]
 #[repr(u8)]
-pub(super) enum NameCheck {
+pub(crate) enum NameCheck {
     #[component(name = "off")]
     Off,
     #[component(name = "alternative-names")]
+    #[cfg_attr(not(test), expect(dead_code, reason = "wasmtime creates it from its discriminant"))]
     AlternativeNames,
     #[component(name = "common-name")]
     CommonName,
@@ -128,7 +135,7 @@ impl Settings {
             node_authorities: true,
             authorities: None,
             verification: Verification::Required,
-            name_check: NameCheck::AlternativeNames,
+            name_check: NameCheck::CommonName,
             identity: None,
             protocols: Vec::new(),
             minimum_version: Version::Tls12,
@@ -145,12 +152,7 @@ impl Settings {
     ) -> Result<Prepared, Failure> {
         let name = self.name()?;
         let own_bytes = self.check_sizes()?;
-        let mut private = match &self.authorities {
-            Some(pem) => parse_roots(pem).map_err(|why| {
-                Failure::invalid(format!("invalid certificate authorities: {why}"))
-            })?,
-            None => Vec::new(),
-        };
+        let (mut private, intermediates) = self.own_authorities()?;
         let mut public = None;
         if self.node_authorities {
             // The port is unknown, and only the settings for all ports apply to port 0.
@@ -158,10 +160,24 @@ impl Settings {
             public = tokio::task::spawn_blocking(machine_roots).await.ok();
         }
         // The verifier keeps each certificate, and a part of it again.
-        let root_bytes = private.iter().map(|der| 2 * der.len()).sum::<usize>();
+        let root_bytes =
+            private.iter().chain(&intermediates).map(|der| 2 * der.len()).sum::<usize>();
         let charge = task.charge(buffer_bytes + own_bytes + root_bytes)?;
-        let verifier = Arc::new(Verifier::new(public, private, self.name_check, self.verification));
+        let authorities =
+            Authorities { public, private: CertificateSet::new(private), intermediates };
+        let verifier = Arc::new(Verifier::new(authorities, self.name_check, self.verification));
         Ok(Prepared { config: Arc::new(self.config(verifier.clone())?), name, verifier, charge })
+    }
+
+    /// Those that can end a chain, and the others.
+    fn own_authorities(&self) -> Result<(Certificates, Certificates), Failure> {
+        let Some(pem) = &self.authorities else { return Ok(Default::default()) };
+        let all = parse_roots(pem)
+            .map_err(|why| Failure::invalid(format!("invalid certificate authorities: {why}")))?;
+        let trusts_any = !pem.starts_with(ROOTS_ONLY.as_bytes());
+        Ok(all.into_iter().partition(|der| {
+            trusts_any || certificate::parse(der).is_ok_and(|it| is_self_signed(&it))
+        }))
     }
 
     fn name(&self) -> Result<ServerName<'static>, Failure> {
@@ -197,7 +213,7 @@ impl Settings {
     }
 
     fn config(self, verifier: Arc<Verifier>) -> Result<ClientConfig, Failure> {
-        let mut provider = skep_tls::provider();
+        let mut provider = signatures::provider();
         if let Some(list) = &self.ciphers {
             let allowed = ciphers::select(list)?;
             provider.cipher_suites.retain(|suite| allowed.contains(&suite.suite()));

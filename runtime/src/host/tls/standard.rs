@@ -58,7 +58,7 @@ impl TlsProvider for Surroundings {
                 prepared.await.map_err(|failure| Error::msg(failure.message))?;
             match TlsConnector::from(config).connect(name, transport).await {
                 Ok(stream) => Ok(Box::new(Charged { stream, _charge: charge }) as _),
-                Err(error) => match verifier.distrust() {
+                Err(error) => match verifier.explain_io(&error) {
                     Some(failure) => Err(Error::msg(failure.message)),
                     None => Err(error.into()),
                 },

@@ -1,16 +1,26 @@
+mod chains;
+mod originals;
+
 use std::io::{Read, Write};
 use std::sync::Arc;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, GeneralSubtree, IsCa, Issuer, KeyPair,
-    NameConstraints,
+    NameConstraints, SigningKey,
 };
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::{SignatureVerificationAlgorithm, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, ServerConnection};
 use skep_api::Bytes;
 
+use super::certificate::parse;
+use super::chain::{self, CertificateSet};
+use super::curves::{Curve, Ecdsa, Hash};
 use super::failure::{Failure, Kind};
 use super::session::{INPUT_BYTES_MAX, Phase, SESSION_BYTES, Session};
 use super::settings::{Identity, NameCheck, Settings, Surroundings, Verification, Version};
+use super::verifier::{Authorities, Verifier};
 use crate::host::outbound::Destinations;
 use crate::limits::memory::MemoryBudget;
 
@@ -68,12 +78,13 @@ fn deliver(server: &mut ServerConnection, mut ciphertext: &[u8]) -> Vec<u8> {
 
 async fn connect(settings: Settings, to: &Issued) -> Result<(Session, ServerConnection), Failure> {
     let key = to.key.serialize_der().try_into().unwrap();
+    let key = skep_tls::provider().key_provider.load_private_key(key).unwrap();
+    let key = CertifiedKey::new(vec![to.certificate.der().clone()], key);
     let mut config = ServerConfig::builder_with_provider(Arc::new(skep_tls::provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![to.certificate.der().clone()], key)
-        .unwrap();
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     config.alpn_protocols = vec![b"mqtt".to_vec()];
     let mut server = ServerConnection::new(Arc::new(config)).unwrap();
     server.set_buffer_limit(None);
@@ -124,20 +135,7 @@ async fn a_certificate_needs_a_trusted_issuer_its_dates_and_the_name() {
 }
 
 #[tokio::test]
-async fn only_a_current_authority_vouches_for_other_certificates() {
-    let server = issue("other.test", None, |it| it.is_ca = IsCa::ExplicitNoCa);
-    let expired = issue("authority", None, |params| {
-        as_authority(params);
-        params.not_after = rcgen::date_time_ymd(2001, 1, 1);
-    });
-    for trusted in [server, expired] {
-        let signed = issue(NAME, Some(&trusted), |_| ());
-        assert_eq!(verdict(trusting(&trusted), &signed).await, Some(Kind::UnknownAuthority));
-    }
-}
-
-#[tokio::test]
-async fn a_common_name_counts_only_on_request_and_without_alternatives_or_constraints() {
+async fn a_common_name_counts_only_on_request_without_alternatives_and_within_constraints() {
     let free = issue("authority", None, as_authority);
     let constrained = issue("authority", None, |params| {
         as_authority(params);
@@ -148,16 +146,96 @@ async fn a_common_name_counts_only_on_request_and_without_alternatives_or_constr
     let bare = |name, by| issue(name, Some(by), |it| it.subject_alt_names.clear());
     let overridden =
         issue("other.test", Some(&free), |it| it.distinguished_name.push(DnType::CommonName, NAME));
-    for (authority, server, name_check, is_accepted) in [
-        (&free, bare(NAME, &free), NameCheck::CommonName, true),
-        (&free, bare("*.example.test", &free), NameCheck::CommonName, true),
-        (&free, bare("other.test", &free), NameCheck::CommonName, false),
-        (&free, bare(NAME, &free), NameCheck::AlternativeNames, false),
-        (&free, overridden, NameCheck::CommonName, false),
-        (&constrained, bare(NAME, &constrained), NameCheck::CommonName, false),
+    let wrong = Some(Kind::WrongName);
+    for (authority, server, name_check, expected) in [
+        (&free, bare(NAME, &free), NameCheck::CommonName, None),
+        (&free, bare("*.example.test", &free), NameCheck::CommonName, None),
+        (&free, bare("other.test", &free), NameCheck::CommonName, wrong),
+        (&free, bare(NAME, &free), NameCheck::AlternativeNames, wrong),
+        (&free, overridden, NameCheck::CommonName, wrong),
+        (&constrained, bare(NAME, &constrained), NameCheck::CommonName, Some(Kind::BadCertificate)),
     ] {
-        let verdict = verdict(Settings { name_check, ..trusting(authority) }, &server).await;
-        assert_eq!(verdict, (!is_accepted).then_some(Kind::WrongName));
+        assert_eq!(
+            verdict(Settings { name_check, ..trusting(authority) }, &server).await,
+            expected
+        );
+    }
+}
+
+#[test]
+fn the_machines_authorities_follow_the_rules_of_both_openssl_and_the_web() {
+    let root = issue("authority", None, as_authority);
+    let no_authority = issue("authority", None, |it| it.is_ca = IsCa::ExplicitNoCa);
+    let expired = issue("authority", None, |params| {
+        as_authority(params);
+        params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    });
+    let pinned = issue(NAME, None, as_authority);
+    let judge = |trusted: &Issued, server: &Issued, private: &[&Issued]| {
+        let set = |all: &[&Issued]| {
+            CertificateSet::new(all.iter().map(|it| it.certificate.der().clone()))
+        };
+        let public = Some(Arc::new(set(&[trusted])));
+        let authorities = Authorities { public, private: set(private), intermediates: Vec::new() };
+        let verifier = Verifier::new(authorities, NameCheck::CommonName, Verification::Required);
+        let (der, name) = (server.certificate.der(), NAME.try_into().unwrap());
+        let verified = verifier.verify_server_cert(der, &[], &name, &[], UnixTime::now());
+        verified.map_or_else(|error| verifier.explain(&error).message, |_| "ok".to_owned())
+    };
+    for (trusted, server, expected) in [
+        (&root, &issue(NAME, Some(&root), |_| ()), "ok"),
+        (&pinned, &pinned, "ok"),
+        (&no_authority, &issue(NAME, Some(&no_authority), |_| ()), "need CA:TRUE"),
+        (&expired, &issue(NAME, Some(&expired), |_| ()), "expired on"),
+        (&root, &issue(NAME, Some(&root), as_authority), "the web's rules"),
+        (&root, &issue(NAME, Some(&root), |it| it.subject_alt_names.clear()), "not valid for"),
+    ] {
+        for private in [&[][..], &[&issue("stranger", None, as_authority)]] {
+            let found = judge(trusted, server, private);
+            assert!(found == expected || (expected != "ok" && found.contains(expected)), "{found}");
+        }
+    }
+}
+
+#[test]
+fn a_search_ends_within_its_limit() {
+    let mut issuers = vec![issue("root", None, as_authority)];
+    for depth in 0..20 {
+        issuers.push(issue(&format!("ca{depth}"), issuers.last(), as_authority));
+    }
+    let server = issue(NAME, issuers.last(), |_| ());
+    let set =
+        |all: &[Issued]| CertificateSet::new(all.iter().map(|it| it.certificate.der().clone()));
+    let (sent, server) = (set(&issuers), parse(server.certificate.der()).unwrap());
+    let find = |from| chain::find(&server, &sent, &set(from), UnixTime::now()).map(|it| it.len());
+    assert_eq!(find(&issuers[5..6]).unwrap(), 17);
+    assert!(find(&issuers[4..5]).unwrap_err().message.contains("within 16 signatures"));
+}
+
+#[tokio::test]
+async fn a_server_must_have_the_key_of_its_certificate() {
+    let impostor = Issued { key: KeyPair::generate().unwrap(), ..issue(NAME, None, |_| ()) };
+    for maximum_version in [Version::Tls12, Version::Tls13] {
+        for verification in [Verification::Required, Verification::Reported] {
+            let settings = Settings { maximum_version, verification, ..trusting(&impostor) };
+            assert_eq!(verdict(settings, &impostor).await, Some(Kind::BadCertificate));
+        }
+    }
+}
+
+#[test]
+fn ecdsa_refuses_what_the_key_did_not_sign() {
+    let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let verifies = |key: &KeyPair, message: &[u8], signature: &[u8]| {
+        let algorithm = Ecdsa(Curve::P256, Hash::Sha256);
+        algorithm.verify_signature(key.public_key_raw(), message, signature).is_ok()
+    };
+    let signature = key.sign(b"text").unwrap();
+    assert!(verifies(&key, b"text", &signature));
+    assert!(!verifies(&other, b"text", &signature) && !verifies(&key, b"next", &signature));
+    assert!(!verifies(&key, b"text", &[&signature[..], &[0]].concat()));
+    for (r, s) in [(0, 0), (0, 1), (1, 0), (1, 1), (0xff, 1)] {
+        assert!(!verifies(&key, b"text", &[0x30, 6, 2, 1, r, 2, 1, s]));
     }
 }
 
@@ -192,7 +270,9 @@ async fn a_session_carries_data_both_ways_until_each_side_closes() {
 async fn an_alert_or_garbage_ends_a_session() {
     let identity = issue(NAME, None, |_| ());
     let settings = Settings { protocols: vec![b"h2".to_vec()], ..trusting(&identity) };
-    assert_eq!(connect(settings, &identity).await.err().unwrap().alert, Some(120));
+    let failure = connect(settings, &identity).await.err().unwrap();
+    assert_eq!(failure.alert, Some(120));
+    assert_eq!(failure.message, "the server sent alert 120 (no application protocol)");
 
     let (mut session, _) = connect(trusting(&identity), &identity).await.unwrap();
     assert_eq!(session.receive(b"220 ready\r\n").failure.unwrap().kind, Kind::Protocol);

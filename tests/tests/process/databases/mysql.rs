@@ -120,7 +120,7 @@ fn results_of_a_mariadb_server_are_limited() -> Result<()> {
     let rows = |count: u32| format!("SELECT repeat('x', 10000) FROM seq_1_to_{count}");
     let (few, many) = (rows(500), rows(5000));
     bench.serve("--limit-memory 32m client:1")?.check(&format!(
-        "open my2 {url}?ssl-mode=REQUIRED => invalid peer certificate
+        "open my2 {url}?ssl-mode=REQUIRED => not a trusted authority
         open my2 {url} => ok
         query {many} => memory limit
         query SELECT repeat('x', 40000000) => memory limit

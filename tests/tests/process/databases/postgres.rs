@@ -234,7 +234,7 @@ fn a_postgres_server_is_verified_and_chosen_as_the_address_says() -> Result<()> 
         trust {pem} => ok
         open pg4-async {url}?sslmode=verify-full => ok
         trust {pem} => ok
-        open pg4 {} => not valid for name
+        open pg4 {} => not valid for alias
         open pg4 host={HOST} user=md5 {plain} => ok
         open pg4 host={HOST} user=cleartext {plain} => ok
         open pg4 host={HOST} user=md5 {plain} channel_binding=require => channel binding
@@ -273,14 +273,14 @@ fn a_tenant_trusts_the_private_authority_of_a_postgres_server() -> Result<()> {
     let other = rcgen::generate_simple_self_signed([HOST.to_owned()])?.cert.pem();
     let alias = url.replace(HOST, "alias");
     for (name, pem, outcome) in
-        [("own", &bench.certificate, "ok"), ("other", &other, "invalid peer")]
+        [("own", &bench.certificate, "ok"), ("other", &other, "not a trusted authority")]
     {
         bench.daemon.skep_input(&["config", "create", name, "-"], pem.as_bytes())?.ok()?;
         let settings = bench.settings(&format!(r#""ca":"{name}""#));
         let flags =
             format!("--config {name} {settings} --label skep.extra_hosts=alias:host-gateway");
         bench.serve(&format!("{flags} client:1"))?.check(&format!(
-            "open pg4 {alias}?sslmode=verify-full => invalid peer
+            "open pg4 {alias}?sslmode=verify-full => the server's certificate is
             open pg4 {alias}?sslmode=verify-ca => {outcome}"
         ))?;
     }

@@ -96,7 +96,7 @@ fn a_redis_address_can_name_a_service() -> Result<()> {
     daemon.skep(&["service", "create", "--name", "cache", "--network", "back", "echo:1"])?.ok()?;
     // A command that comes back is a valid reply.
     bench.serve("--network back client:1")?.check(&format!(
-        "open redis2 {} => invalid peer certificate
+        "open redis2 {} => not a trusted authority
         open redis2 redis://cache:7 => ok
         command GET a => 'GET' 'a'",
         bench.url
