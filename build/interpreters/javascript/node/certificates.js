@@ -8,6 +8,8 @@ import { asBuffer, refuseOptions } from "./net.js";
 /** The only entry of `tls.rootCertificates`. Within `ca`, it stands for the node's authorities. */
 export const NODE_AUTHORITIES = "# The certificate authorities of the Skep node\n";
 
+/** Before the authorities, it lets only a self-signed one end a chain. */
+const ROOTS_ONLY = "Trust: self-signed\n";
 const UNSUPPORTED = ["clientCertEngine", "crl", "pfx", "privateKeyEngine", "sigalgs"];
 const VERSIONS = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
 /** The bits of `secureOptions` that turn off each version. */
@@ -78,14 +80,15 @@ function versionsOf({ minVersion, maxVersion, secureProtocol, secureOptions }) {
   return { minimumVersion: allowed[0], maximumVersion: allowed.at(-1) };
 }
 
-/** @param {any} ca */
-function authoritiesOf(ca) {
+/** @param {Record<string, any>} options */
+function authoritiesOf({ ca, allowPartialTrustChain }) {
   const extra = process.env.NODE_EXTRA_CA_CERTS;
   const pem = pemOf(
     ca || [NODE_AUTHORITIES, extra ? process.getBuiltinModule("fs").readFileSync(extra) : ""],
   );
   const own = pem.replaceAll(NODE_AUTHORITIES, "");
-  return { nodeAuthorities: own !== pem, authorities: own.trim() ? Buffer.from(own) : null };
+  const authorities = Buffer.from(allowPartialTrustChain ? own : ROOTS_ONLY + own);
+  return { nodeAuthorities: own !== pem, authorities: own.trim() ? authorities : null };
 }
 
 export class SecureContext {
@@ -94,11 +97,11 @@ export class SecureContext {
   /** @param {Record<string, any>} options */
   constructor(options) {
     refuseOptions("node:tls", options, UNSUPPORTED);
-    const { ca, cert, key, ciphers, ecdhCurve } = options;
+    const { cert, key, ciphers, ecdhCurve } = options;
     if (ecdhCurve && ecdhCurve !== "auto") refuseOptions("node:tls", options, ["ecdhCurve"]);
     if (!cert !== !key) throw new TypeError("a client certificate needs both `cert` and `key`");
     this.#settings = {
-      ...authoritiesOf(ca),
+      ...authoritiesOf(options),
       ...versionsOf(options),
       identity: cert ? { chain: Buffer.from(pemOf(cert)), key: Buffer.from(pemOf(key)) } : null,
       ciphers: ciphers || null,

@@ -67,6 +67,9 @@ async function checkVerification() {
   await assert.rejects(connect({ ...other, checkServerIdentity: check }), { host: "other.test" });
   await close(await connect({ ...other, checkServerIdentity: (name, it) => check(host, it) }));
   await close(await connect({ ca: [...tls.rootCertificates, ca] }));
+  const pinned = { ca: fs.readFileSync("server.pem") };
+  await assert.rejects(connect(pinned), { code: "SELF_SIGNED_CERT_IN_CHAIN" });
+  await close(await connect({ ...pinned, allowPartialTrustChain: true }));
   const lenient = await connect({ rejectUnauthorized: false });
   assert.equal(lenient.authorized, false);
   assert.equal(lenient.authorizationError, "SELF_SIGNED_CERT_IN_CHAIN");

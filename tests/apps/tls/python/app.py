@@ -72,6 +72,10 @@ def check_verification() -> None:
         pem = file.read()
     for data in (pem, ssl.PEM_cert_to_DER_cert(pem)):
         connect(ssl.create_default_context(cadata=data)).close()
+    pinned = ssl.create_default_context(cafile="server.pem")
+    connect(pinned).close()
+    pinned.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
+    assert fails(ssl.SSLCertVerificationError, "CERTIFICATE_VERIFY_FAILED", connect, pinned).verify_code == 19
     fails(ssl.SSLError, "", ssl.create_default_context, cadata="text")
     fails(FileNotFoundError, "", ssl.create_default_context, cafile="missing.pem")
     fails(ssl.SSLError, "", trusting().load_cert_chain, "client.pem", "server.key")

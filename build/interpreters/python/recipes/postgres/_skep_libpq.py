@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import _socket
 import hashlib
+import ipaddress
 import os
 from collections.abc import Iterator
 from typing import Any
@@ -19,6 +20,7 @@ from skep import tls, tls_session
 READING, WRITING, OK = 1, 2, 3
 CHUNK_BYTES = 64 * 1024
 ALPN = b"postgresql"
+COMMON_NAME = "2.5.4.3"
 # The hash of each signature algorithm, by its object identifier. RFC 5929 replaces MD5 and SHA-1.
 RSA, ECDSA, SHA2 = "2a864886f70d0101", "2a8648ce3d04", "6086480165030402"
 HASHES = {
@@ -63,8 +65,7 @@ class Session:
         if self.options["sslmode"] == "verify-full":
             if not self.server:
                 raise Error("host name must be specified for a verified SSL connection")
-            if not host.has_name(details.certificates[0], self.server):
-                raise Error(f'server certificate does not match host name "{self.server}"')
+            check_name(tls_session.call(host.describe, details.certificates[0]), self.server)
         self.attributes = {
             "library": "Skep",
             "key_bits": "128" if "AES_128" in details.standard_cipher else "256",
@@ -149,6 +150,29 @@ class Session:
         return True
 
 
+def check_name(certificate: Any, server: str) -> None:
+    """libpq's rules, which differ from the web's: any kind of name can hold an address, and `*.internal` is valid."""
+    try:
+        address, server_kind = ipaddress.ip_address(server), "IP Address"
+    except ValueError:
+        address, server_kind = None, "DNS"
+    names = [(kind, name) for kind, name in certificate.alternative_names if kind in ("DNS", "IP Address")]
+    if all(kind != server_kind for kind, _ in names):
+        names += [("DNS", name) for attribute, name in certificate.subject if attribute == COMMON_NAME][:1]
+    # Only ASCII letters match in either case.
+    label, _, domain = server.encode().lower().partition(b".")
+    patterns = [server.encode().lower()] + [b"*." + domain] * bool(label and domain)
+    for kind, name in names:
+        if "\0" in name:
+            raise Error("SSL certificate's name contains embedded null")
+        if name.encode().lower() in patterns if kind == "DNS" else ipaddress.ip_address(name) == address:
+            return
+    if not names:
+        raise Error("could not get server's host name from server certificate")
+    others = f" (and {len(names) - 1} other name{'s' * (len(names) > 2)})" * (len(names) > 1)
+    raise Error(f'server certificate for "{names[0][1]}"{others} does not match host name "{server}"')
+
+
 def refuse_unsupported(options: dict[str, str]) -> None:
     used = [name for name in ("sslcrl", "sslcrldir", "sslkeylogfile") if options[name]]
     used += ["sslcertmode=require"] * (options["sslcertmode"] == "require")
@@ -162,7 +186,7 @@ def trust(options: dict[str, str]) -> dict[str, Any]:
     if path == "system" or tls.names_node_authorities(path):
         return {"node_authorities": True}
     if os.path.exists(path):
-        return {"authorities": read(path)}
+        return {"authorities": tls_session.ROOTS_ONLY + read(path)}
     if options["sslmode"].startswith("verify"):
         fix = "mount it as a secret, or trust the node's authorities with sslrootcert=system"
         raise Error(f'root certificate file "{path}" does not exist; {fix}')

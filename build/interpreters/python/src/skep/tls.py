@@ -11,7 +11,7 @@ from typing import Any, NoReturn
 from skep_wit.imports import skep_tls_client_0_1_0 as host
 
 from .tls_session import (  # noqa: F401 (`ssl` imports these names)
-    MemoryBIO, Session, SSLCertVerificationError, SSLEOFError, SSLError, SSLSyscallError, SSLWantReadError,
+    ROOTS_ONLY, MemoryBIO, Session, SSLCertVerificationError, SSLEOFError, SSLError, SSLSyscallError, SSLWantReadError,
     SSLWantWriteError, SSLZeroReturnError, start, unsupported,
 )  # fmt: skip
 
@@ -227,10 +227,11 @@ class _SSLContext:
         if self.check_hostname:
             is_strict = self._host_flags & HOSTFLAG_NEVER_CHECK_SUBJECT
             name_check = host.NameCheck.ALTERNATIVE_NAMES if is_strict else host.NameCheck.COMMON_NAME
+        heading = b"" if self.verify_flags & VERIFY_X509_PARTIAL_CHAIN else ROOTS_ONLY
         return start(
             server_name=server_hostname,
             node_authorities=verifies and self._trusts_node,
-            authorities=self._authorities,
+            authorities=self._authorities and heading + self._authorities,
             verification=host.Verification.REQUIRED if verifies else host.Verification.REPORTED,
             name_check=name_check,
             identity=self._identity,

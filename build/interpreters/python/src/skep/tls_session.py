@@ -12,6 +12,8 @@ from skep_wit.imports import skep_tls_client_0_1_0 as host
 HEADER_BYTES = 5
 # Within the host's limit for one call.
 WRITE_BYTES_MAX = 64 * 1024
+# Before the authorities, it lets only a self-signed one end a chain.
+ROOTS_ONLY = b"Trust: self-signed\n"
 DEFAULTS = {
     "server_name": None,
     "node_authorities": False,
