@@ -37,10 +37,6 @@ use crate::formats::digest_of;
 use crate::plan::files::Selection;
 use crate::plan::{JavaScriptApp, PythonApp, Request};
 
-/// A source of both interpreters, where their tools look for the packages that they import.
-const TLS_WIT: (&str, &str) =
-    ("wit/deps/skep-tls/client.wit", include_str!("../../../../wit/tls/client.wit"));
-
 const SHARE: &str = "share";
 /// Follows the component's name in that of the archive of [`SHARE`].
 const SHARE_EXTENSION: &str = "wasm.tar";
@@ -340,6 +336,20 @@ mod tests {
         assert_eq!(fs::read(cache.path().join("work/share/data/en")).unwrap(), b"names");
         let newer = Interpreter { sources: &[("main", "other code")], ..interpreter };
         assert_eq!(newer.installed_with(&binary), None);
+    }
+
+    #[test]
+    fn an_interpreter_has_its_sources_but_no_settings_of_linters() {
+        let has = |it: Interpreter, name| it.sources.iter().any(|source| source.0 == name);
+        for name in ["build.py", "src/skep/posix/pwd.py", "wit/deps/skep-tls/client.wit"] {
+            assert!(has(PYTHON, name), "{name}");
+        }
+        for name in ["engine/quickjs.patch", "engine/vfs.c", "wit/deps/skep-tls/client.wit"] {
+            assert!(has(JAVASCRIPT, name), "{name}");
+        }
+        for name in ["engine/.clang-format", "tsconfig.json", "types.d.ts"] {
+            assert!(!has(JAVASCRIPT, name), "{name}");
+        }
     }
 
     #[test]
