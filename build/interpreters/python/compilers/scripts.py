@@ -20,7 +20,7 @@ def environment() -> dict[str, str]:
     directory = Path(tempfile.mkdtemp(dir="drafts")).resolve()
     # The first call downloads it.
     zig("ar", "rc", directory / "empty.a")
-    flags = [*c.TARGET, "-fwrapv", "-fno-strict-aliasing", "-nostdinc", f"-I{CPYTHON.get()}/include"]
+    flags = [*c.TARGET, "-w", "-fwrapv", "-fno-strict-aliasing", "-nostdinc", f"-I{CPYTHON.get()}/include"]
     flags += [f"-D{name}" for name in c.DEFINES] + [f"-isystem{os.path.abspath(str(path))}" for path in c.HEADERS]
     flags.append(f"-ffile-prefix-map={os.getcwd()}/=")
     variables = {"PATH": f"{directory}:{os.environ['PATH']}"}

@@ -7,6 +7,8 @@
 static int number(PyObject *value, void *result) { return PyLong_AsUInt32(value, result) == 0; }
 #define NUMBER(name) number, &name
 
+static int exceeds(size_t size, Py_ssize_t length) { return size > (size_t)length; }
+
 static PyObject *too_long(void) {
   return PyErr_Format(PyExc_ValueError, "a length exceeds its array");
 }
@@ -19,7 +21,8 @@ static PyObject *hash(PyObject *module, PyObject *args) {
                         NUMBER(text_size), NUMBER(type), NUMBER(version)))
     return NULL;
   PyObject *result;
-  if (secret_size > secret.len || salt_size > salt.len || (raw.len && raw_size > raw.len) || text_size > text.len)
+  if (exceeds(secret_size, secret.len) || exceeds(salt_size, salt.len) || (raw.len && exceeds(raw_size, raw.len)) ||
+      exceeds(text_size, text.len))
     result = too_long();
   else
     result = PyLong_FromLong(argon2_hash(time, memory, lanes, secret.buf, secret_size, salt.buf, salt_size,
@@ -33,7 +36,7 @@ static PyObject *verify(PyObject *module, PyObject *args) {
   PyObject *text, *secret;
   uint32_t size, type;
   if (!PyArg_ParseTuple(args, "YYO&O&", &text, &secret, NUMBER(size), NUMBER(type))) return NULL;
-  if (size > PyByteArray_Size(secret)) return too_long();
+  if (exceeds(size, PyByteArray_Size(secret))) return too_long();
   return PyLong_FromLong(argon2_verify(PyByteArray_AsString(text), PyByteArray_AsString(secret), size, type));
 }
 
