@@ -28,9 +28,12 @@ jobs:
           path: target/dist/skep*
           if-no-files-found: error
 
+  interpreters:
+    uses: ./.github/workflows/interpreters.yml
+
   # This job runs third-party build code, so it signs with a temporary key.
   assemble:
-    needs: packages
+    needs: [packages, interpreters]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v5

@@ -3,8 +3,10 @@
 //   node run.mjs SUITES OUTPUT [MODULE...]
 //
 // SKEP_BIN is the client, and SKEP_HOST a node that may bind SUITES. `cargo xtask soak node-compat` sets both.
+// It writes OUTPUT/node.run and OUTPUT/wpt.run, which scripts/lists.py compares with the lists.
 
 import { execFileSync, spawn } from "node:child_process";
+import { createHash } from "node:crypto";
 import fs from "node:fs";
 import os from "node:os";
 import path from "node:path";
@@ -37,10 +39,15 @@ const PLANTED = [
 ];
 
 const TIME_LIMIT_MS = 20_000;
+/** On a busy machine, a test may instead take this many times as long as an empty program. */
+const EMPTY_RUNS_MAX = 20;
 const AT_ONCE = 8;
+/** A listed test that fails runs again this often, alone. */
+const RETRIES_MAX = 2;
 /** Node itself runs one in this many tests. */
 const CONTROL_EVERY = 10;
 const IMAGE = "node-compat:1";
+const EMPTY_TASK = ["run", "--rm", IMAGE, "node", "-e", "0"];
 
 const here = path.dirname(fileURLToPath(import.meta.url));
 const [suites, output, ...wanted] = process.argv.slice(2);
@@ -77,14 +84,24 @@ function argumentsOf(test, root, own) {
   return ["-r", `${own}/preload.cjs`, ...file];
 }
 
-function execute(program, args, options) {
+function execute(program, args, options, runEmpty) {
   const child = spawn(program, args, { ...options, stdio: ["ignore", "pipe", "pipe"] });
-  let [text, isLate] = ["", false];
-  const timer = setTimeout(() => (isLate = child.kill("SIGKILL")), TIME_LIMIT_MS);
+  const start = performance.now();
+  let [text, isLate, hasEnded] = ["", false, false];
+  const stopIfLate = async () => {
+    const before = performance.now();
+    await runEmpty();
+    const left = start + EMPTY_RUNS_MAX * (performance.now() - before) - performance.now();
+    if (hasEnded) return;
+    if (left > 0) timer = setTimeout(stopIfLate, Math.min(left, TIME_LIMIT_MS));
+    else isLate = child.kill("SIGKILL");
+  };
+  let timer = runEmpty && setTimeout(stopIfLate, TIME_LIMIT_MS);
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (chunk) => (text += chunk));
   return new Promise((resolve, reject) =>
     child.on("error", reject).on("close", (code) => {
       clearTimeout(timer);
+      hasEnded = true;
       const hasSkipped = /^1\.\.0 # Skipped/m.test(text);
       resolve({
         text,
@@ -99,7 +116,8 @@ async function onSkep(test) {
   const options = ["--name", name, "--stop-grace-period", "0s", "-e", "NODE_TEST_DIR=/tmp"];
   options.push("--mount", `type=bind,source=${suites},target=/suites,readonly`);
   const command = ["node", ...argumentsOf(test, "/suites", "/app")];
-  const result = await execute(skep, ["run", "--rm", ...options, IMAGE, ...command]);
+  const runEmpty = () => execute(skep, EMPTY_TASK);
+  const result = await execute(skep, ["run", "--rm", ...options, IMAGE, ...command], {}, runEmpty);
   if (result.verdict === "timed out") await execute(skep, ["service", "rm", name]);
   return result;
 }
@@ -113,6 +131,7 @@ async function onNode(test) {
     "unshare",
     [...isolated, ...argumentsOf(test, suites, here)],
     options,
+    () => execute(process.execPath, ["-e", "0"]),
   );
   fs.rmSync(directory, { recursive: true, force: true });
   return result;
@@ -143,16 +162,50 @@ async function checkPlanted() {
 
 const passed = (results) => results.filter(({ verdict }) => verdict === "passed").length;
 
-function rowOf(module, results, control) {
+/** The suite of a module, its name there, and the directory of its tests. */
+function placeOf(module) {
+  return module.startsWith("wpt/")
+    ? { suite: "wpt", name: module.slice(4), directory: `${module}/` }
+    : { suite: "node", name: module, directory: "node/test/parallel/" };
+}
+
+/** The names in a list of all that has passed in a test. */
+function namesOf({ test, verdict, text }, directory) {
+  const file = test.slice(directory.length);
+  if (verdict === "passed") return [file];
+  return [...text.matchAll(/^passed: (".*")$/gm)].map(([, subtest]) => `${file} > ${subtest}`);
+}
+
+/** The results that lack a name of the module's list. */
+function lostAmong(module, results) {
+  const { suite, name, directory } = placeOf(module);
+  const parts = fs.readFileSync(`${here}/passing/${suite}.txt`, "utf8").split("\n[");
+  const listed = parts.find((part) => part.startsWith(`${name}] `))?.split("\n") ?? [];
+  return results.filter((result) => {
+    const [file, names] = [result.test.slice(directory.length), namesOf(result, directory)];
+    const own = listed.filter((line) => line === file || line.startsWith(`${file} > `));
+    return result.verdict !== "passed" && own.some((line) => !names.includes(line));
+  });
+}
+
+/** Adds a module to its suite's results, and writes the output of its failures. */
+function record(module, results, control) {
+  const { suite, name, directory } = placeOf(module);
+  const digest = createHash("sha256");
+  for (const { test } of results) digest.update(test).update(fs.readFileSync(`${suites}/${test}`));
+  const facts = [`digest=${digest.digest("hex").slice(0, 16)}`, `tests=${results.length}`];
   const counts = results.map(({ text }) => /^subtests: (\d+) of (\d+)$/m.exec(text) ?? [0, 0, 0]);
   const [good, all] = [1, 2].map((at) => counts.reduce((sum, it) => sum + Number(it[at]), 0));
-  const share = `${Math.floor((100 * passed(results)) / results.length)} %`;
-  const cells = [`\`${module}\``, `${passed(results)} of ${results.length}`, share];
-  cells.push(
-    all ? `${good} of ${all}` : "",
-    control.length ? `${passed(control)} of ${control.length}` : "",
-  );
-  return `| ${cells.join(" | ")} |`;
+  if (suite === "wpt") facts.push(`subtests=${good}/${all}`);
+  if (control.length > 0) facts.push(`control=${passed(control)}/${control.length}`);
+  const names = results.flatMap((result) => namesOf(result, directory));
+  const lines = [`[${name}] ${facts.join(" ")}`, ...names];
+  fs.appendFileSync(`${output}/${suite}.run`, `${lines.join("\n")}\n`);
+  const failures = [...results, ...control.map((it) => ({ ...it, test: `${it.test} on Node.js` }))]
+    .filter(({ verdict }) => verdict !== "passed")
+    .map(({ test, verdict, text }) => `## ${test} ${verdict}\n${text.slice(0, 4000)}\n`);
+  fs.writeFileSync(`${output}/${module.replaceAll("/", "-")}.txt`, failures.join(""));
+  console.log(`${module}: ${passed(results)} of ${results.length}`);
 }
 
 const known = [...WEB_DIRECTORIES.map((it) => `wpt/${it}`), ...NODE_MODULES];
@@ -160,25 +213,24 @@ const unknown = wanted.find((it) => !known.includes(it));
 if (unknown) throw new Error(`${unknown} is not one of ${known.join(", ")}`);
 execFileSync(skep, ["build", "-t", IMAGE, "--target", "wpt.cjs", here], { stdio: "inherit" });
 // The first task waits for the compiler.
-execFileSync(skep, ["run", "--rm", IMAGE, "node", "-e", "0"]);
+execFileSync(skep, EMPTY_TASK);
 // A run of chosen modules is for work on them, and needs no controls.
 const hasControls = wanted.length === 0;
 if (hasControls) await checkPlanted();
-console.log(
-  `\n| Module | Files that pass | Share | Subtests | Sample on Node.js ${process.versions.node} |`,
-);
-console.log("|---|---|---|---|---|");
 const runs = (wanted.length > 0 ? wanted : known).map((module) => {
   const tests = (module.startsWith("wpt/") ? webTests(module.slice(4)) : nodeTests(module)).sort();
   const sample = tests.filter((_, at) => hasControls && at % CONTROL_EVERY === 0);
   return Promise.all([module, runAll(tests, onSkep), runAll(sample, onNode)]);
 });
+const doubtful = [];
 for (const run of runs) {
   const [module, results, control] = await run;
-  console.log(rowOf(module, results, control));
-  const failures = [...results, ...control.map((it) => ({ ...it, test: `${it.test} on Node.js` }))]
-    .filter(({ verdict }) => verdict !== "passed")
-    .map(({ test, verdict, text }) => `## ${test} ${verdict}\n${text.slice(0, 4000)}\n`);
-  fs.writeFileSync(`${output}/${module.replaceAll("/", "-")}.txt`, failures.join(""));
+  if (lostAmong(module, results).length > 0) doubtful.push([module, results, control]);
+  else record(module, results, control);
 }
-console.log(`\nThe failures are in ${output}`);
+// Load can fail a test.
+for (const [module, results, control] of doubtful) {
+  for (let retries = 0; retries < RETRIES_MAX; retries++)
+    for (const lost of lostAmong(module, results)) Object.assign(lost, await onSkep(lost.test));
+  record(module, results, control);
+}

@@ -35,6 +35,10 @@ process.on("exit", () => {
   console.log(`subtests: ${tests.size - failed.length} of ${tests.size}`);
   for (const { name, message } of failed.slice(0, 20)) console.log(`${name}: ${message}`);
   process.exitCode = isComplete && tests.size > 0 && failed.length === 0 ? 0 : 1;
+  if (process.exitCode === 0) return;
+  const escape = (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  for (const { name } of [...tests].filter((test) => test.status === test.PASS))
+    console.log(`passed: ${JSON.stringify(name).replace(/[^ -~]/g, escape)}`);
 });
 
 for (const [, name] of fs.readFileSync(file, "utf8").matchAll(/^\/\/ META: script=(.+)$/gm))

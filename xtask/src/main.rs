@@ -68,10 +68,12 @@ cargo xtask TASK
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
   soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
-  soak node-compat DIRECTORY [MODULE...]
-                   the share of Node.js's tests and the Web Platform Tests that passes
-  soak python-compat DIRECTORY [MODULE...]
-                   the share of CPython's and Django's tests that passes
+  soak node-compat DIRECTORY [--renew] [MODULE...]
+                   Node.js's tests and the Web Platform Tests, against the lists of those that pass
+  soak python-compat DIRECTORY [--renew] [MODULE...]
+                   the same for CPython's and Django's tests
+  soak recipes [NAME...]
+                   native Python packages, each in its shipped, oldest and newest version
   soak originals   the same calls on Skep and on workerd, SQLite, OpenSSL, libpq, pip and npm
   soak lifecycle   random deploys, rollbacks, rotations and faults on four nodes; [MINUTES [SEED]],
                    by default 30 minutes from a new seed; 0 minutes runs one seed
@@ -124,6 +126,7 @@ fn main() -> ExitCode {
             soak::python_compat::run(directory, modules)
         }
         ["soak", "originals", names @ ..] => soak::originals::run(names),
+        ["soak", "recipes", names @ ..] => soak::recipes::run(names),
         ["soak", "upgrade"] => soak::upgrade::run(),
         ["soak", "release"] => soak::installation::run(),
         ["soak", "api"] => soak::api::run(),

@@ -11,8 +11,9 @@ pub(crate) mod node;
 pub(crate) mod node_compat;
 pub(crate) mod originals;
 pub(crate) mod python_compat;
+pub(crate) mod recipes;
 pub(crate) mod signatures;
-mod suites;
+pub(crate) mod suites;
 pub(crate) mod upgrade;
 pub(crate) mod worker;
 

@@ -158,6 +158,7 @@ pub(crate) fn run_changed(base: &str) -> Result<()> {
     let crates = changed::crates(&prepared.workspace);
     let selection = changed::select(&files, &crates, tests, &durations);
     let (counts, result) = prepared.check(selection.run.clone(), durations, &selection.checks);
+    let result = result.and(crate::soak::recipes::run_changed(base, &files));
     print!("\nFiles that differ from {base}: {}\n{selection}", files.len());
     println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
     result.and(formatted)
@@ -316,6 +317,7 @@ pub(crate) fn fix() -> Result<()> {
     let swarm = ["clippy", "--fix", "--allow-dirty", "--allow-staged", "--workspace"];
     command::run(tool().args(swarm).args(["--test", "swarm"]))?;
     run_all(&["fmt", "--all"], &[])?;
+    crate::soak::suites::write_tables()?;
     // Snapshot expectations are only in unit tests, not in process tests.
     let renew = ["test", "--workspace", "--exclude", "skep-tests", "--no-fail-fast"];
     command::run(tool().args(renew).env("UPDATE_EXPECT", "1"))

@@ -6,6 +6,7 @@ mod client_only;
 mod layers;
 mod manual;
 mod structure;
+mod suites;
 mod targets;
 mod tidy;
 mod typed_codec;

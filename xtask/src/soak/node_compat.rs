@@ -10,7 +10,7 @@ use crate::command::repository;
 
 const PARTS: [&str; 2] = ["node/test/parallel", "wpt/resources/testharness.js"];
 
-pub(crate) fn run(directory: &str, modules: &[&str]) -> Result<()> {
+pub(crate) fn run(directory: &str, args: &[&str]) -> Result<()> {
     let suites = Path::new(directory).canonicalize().with_context(|| directory.to_owned())?;
     for part in PARTS {
         ensure!(
@@ -20,5 +20,5 @@ pub(crate) fn run(directory: &str, modules: &[&str]) -> Result<()> {
         );
     }
     let script = repository().join("tests/suites/run.mjs");
-    super::suites::run("node-compat", Command::new("node").arg(script), &suites, modules)
+    super::suites::run("node-compat", Command::new("node").arg(script), &suites, args)
 }

@@ -10,7 +10,7 @@ use crate::command::repository;
 
 const PARTS: [&str; 2] = ["Lib/test/support", "tests/runtests.py"];
 
-pub(crate) fn run(directory: &str, modules: &[&str]) -> Result<()> {
+pub(crate) fn run(directory: &str, args: &[&str]) -> Result<()> {
     let suites = Path::new(directory).canonicalize().with_context(|| directory.to_owned())?;
     for part in PARTS {
         ensure!(
@@ -19,5 +19,5 @@ pub(crate) fn run(directory: &str, modules: &[&str]) -> Result<()> {
         );
     }
     let script = repository().join("tests/suites/python/run.py");
-    super::suites::run("python-compat", Command::new("python3").arg(script), &suites, modules)
+    super::suites::run("python-compat", Command::new("python3").arg(script), &suites, args)
 }

@@ -13,6 +13,7 @@
 //! | any other | in the full run |
 //!
 //! A crate is affected if it depends on a changed one, or may read a changed file ([`READERS`]).
+//! [`crate::soak::recipes`] selects the recipes, by their own inputs.
 
 #[cfg(test)]
 mod tests;
@@ -57,13 +58,14 @@ const GUESTS: [&str; 3] = ["samples/", "tests/guests/", "wit/"];
 const HOSTS: &[&str] = &["runtime", "worker", "cli"];
 
 /// Paths outside the crates' code, and the crates that read them. Any crate may read any other path.
-const READERS: [(&str, &[&str]); 11] = [
+const READERS: [(&str, &[&str]); 12] = [
     ("docs/", &["api", "cli", "lib/compose", "node/daemon", "node/gateway", "runtime", "xtask"]),
     ("samples/", HOSTS),
     ("tests/guests/", HOSTS),
     ("tests/apps/", &["cli"]),
     ("tests/browser/", &["cli"]),
     ("tests/lint/", &["xtask"]),
+    ("tests/suites/", &[]),
     (".ci/", &[]),
     (".github/", &[]),
     ("ARCHITECTURE.md", &["cli", "xtask"]),

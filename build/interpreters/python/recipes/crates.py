@@ -44,6 +44,7 @@ JITER = Recipe(
     compile=compile_jiter,
     inputs=rust.INPUTS,
     needs=[RUST],
+    note="The SDKs of OpenAI and Anthropic need it.",
 )
 PYDANTIC_CORE = Recipe(
     source="pydantic-core",
@@ -69,4 +70,5 @@ RPDS = Recipe(
     compile=compile_crate,
     inputs=rust.INPUTS,
     needs=[RUST],
+    note="jsonschema needs it.",
 )

@@ -78,4 +78,6 @@ CRYPTOGRAPHY = Recipe(
     compile=compile_cryptography,
     inputs=[openssl(CRATE), openssl(OLDER_CRATE), OPENSSL_4_FROM, generator, GENERATORS, *rust.INPUTS],
     needs=[RUST, Tool("Perl and make", can_configure, "install both, with Perl's standard modules")],
+    note=f"It has OpenSSL {OPENSSL_VERSION}, or {OLDER_CRATE[1].partition('+')[2]} before version {OPENSSL_4_FROM}. "
+    "AES does not run in constant time.",
 )

@@ -82,4 +82,5 @@ PILLOW = Recipe(
     compile=compile_pillow,
     inputs=c.INPUTS,
     libraries=LIBRARIES,
+    note="With JPEG, PNG, WebP and GIF. It has no TrueType fonts, colour profiles, AVIF, JPEG 2000 or libtiff.",
 )

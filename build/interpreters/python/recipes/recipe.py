@@ -59,6 +59,8 @@ class Recipe:
     needs: Sequence[Tool] = ()
     # Whether the licence asks for the source to accompany the compiled code.
     ships_source: bool = False
+    # For the manual's table, in Markdown.
+    note: str = ""
 
     def version_among(self, packages: dict[str, str]) -> str | None:
         """The version that a project with these packages needs, if any."""
@@ -74,7 +76,7 @@ class Recipe:
         return next((tool for tool in self.needs if not tool.is_installed()), None)
 
     def entry(self, version: str) -> Entry:
-        inputs = [Recipe.build, self.package, self.directory, self.modules, self.compile, *self.inputs]
+        inputs = [Recipe.build, self.sha256, self.package, self.directory, self.modules, self.compile, *self.inputs]
         return Entry(f"{self.source}-{version}", [*inputs, *self.libraries], lambda out: self.build(version, out))
 
     def build(self, version: str, out: Path) -> None:

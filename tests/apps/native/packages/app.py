@@ -1,31 +1,20 @@
-"""Uses each package that has a recipe, and prints "ok". The expected hashes are those of the packages' own wheels."""
+"""Uses the recipes that the arguments name, or those of requirements.txt, and prints "ok".
 
+Each recipe has a function `check_SOURCE`. The expected hashes are those of the packages' own wheels.
+"""
+
+import asyncio
 import contextlib
 import io
 import random
+import sys
 import tempfile
 import unittest
+import uuid
 from importlib import metadata
 
-import argon2
-import bcrypt
-import brotli
-import brotlicffi
-import jiter
-import jsonschema
-import jwt
-import msgspec
-import numpy as np
-import pydantic
-import regex
-from cryptography import x509
-from cryptography.exceptions import InvalidTag
-from cryptography.fernet import Fernet
-from cryptography.hazmat.bindings.openssl.binding import Binding
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from lxml import etree, html, objectify
-from PIL import Image, ImageDraw, ImageFilter, ImageOps
+# These are not in requirements.txt.
+DRIVERS = ("asyncpg", "psycopg2", "psycopg_c")
 
 raises = unittest.TestCase().assertRaises
 
@@ -34,16 +23,17 @@ def app(environ, start_response):
     raise NotImplementedError("this image only runs commands")
 
 
-def encoded(image, kind, **options):
-    image.save(file := io.BytesIO(), kind, **options)
-    return file.getvalue()
-
-
-def decoded(data):
-    return Image.open(io.BytesIO(data)).convert("RGB")
-
-
 def check_pillow():
+    from PIL import Image, ImageDraw, ImageFilter, ImageOps
+
+    def encoded(image, kind, **options):
+        image.save(file := io.BytesIO(), kind, **options)
+        return file.getvalue()
+
+    def decoded(data):
+        return Image.open(io.BytesIO(data)).convert("RGB")
+
+    assert metadata.version("pillow") == Image.__version__
     image = Image.new("RGB", (200, 100), (200, 40, 40))
     ImageDraw.Draw(image).ellipse((80, 30, 120, 70), "blue")
     ImageDraw.Draw(image).text((100, 80), "bees")
@@ -64,12 +54,19 @@ def check_pillow():
     assert decoded(jpeg).size == (64, 64)
 
 
-def check_passwords():
+def check_bcrypt():
+    import bcrypt
+
     assert (
         bcrypt.hashpw(b"key", b"$2b$04$" + b"a" * 21 + b"e")
         == b"$2b$04$aaaaaaaaaaaaaaaaaaaaaemZQJgw6Hf9sByxAzxZF6voWXrlW8q4K"
     )
     assert bcrypt.gensalt() != bcrypt.gensalt()
+
+
+def check_argon2_cffi_bindings():
+    import argon2
+
     assert (
         argon2.low_level.hash_secret_raw(b"key", b"saltsalt", 2, 64, 4, 8, argon2.Type.ID).hex() == "aac5b73faf041945"
     )
@@ -79,17 +76,36 @@ def check_passwords():
     raises(argon2.exceptions.HashingError, hasher.hash, "key", salt=b"short")
 
 
-def check_validation():
+def check_pydantic_core():
+    import pydantic
+
     order = pydantic.create_model("Order", count=(int, ...), link=(pydantic.HttpUrl, ...))
     assert order.model_validate_json('{"count": "2", "link": "http://a.test"}').count == 2
     raises(pydantic.ValidationError, order, count="many", link="")
+
+
+def check_rpds_py():
+    import jsonschema
+    import rpds
+
+    assert rpds.HashTrieMap({"a": 1}).insert("b", 2)["b"] == 2
     schema = {"items": {"$ref": "#/$defs/count"}, "$defs": {"count": {"type": "integer"}}}
     jsonschema.validate([1], schema)
     raises(jsonschema.ValidationError, jsonschema.validate, ["1"], schema)
-    assert metadata.version("pillow") == Image.__version__
 
 
 def check_cryptography():
+    import jwt
+    from cryptography import x509
+    from cryptography.exceptions import InvalidTag
+    from cryptography.fernet import Fernet
+    from cryptography.hazmat.bindings.openssl.binding import Binding
+    from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    def new_key():
+        return ec.generate_private_key(ec.SECP256R1())
+
     # RFC 8032's first test, and the first of GCM's specification.
     seed = bytes.fromhex("9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60")
     assert ed25519.Ed25519PrivateKey.from_private_bytes(seed).sign(b"").hex().startswith("e5564300c360ac729086e2cc")
@@ -102,17 +118,23 @@ def check_cryptography():
         assert jwt.decode(token, key.public_key(), [algorithm]) == {"sub": "ann"}
     raises(jwt.InvalidSignatureError, jwt.decode, token, new_key().public_key(), ["ES256"])
     raises(ValueError, x509.load_der_x509_certificate, b"\x30\x00")
-    ffi = Binding().ffi
-    assert ffi.string(Binding().lib.OpenSSL_version(0)).startswith(b"OpenSSL ")
+    assert Binding().ffi.string(Binding().lib.OpenSSL_version(0)).startswith(b"OpenSSL ")
+
+
+def check_cffi():
+    import _cffi_backend
+
+    ffi = _cffi_backend.FFI()
+    assert list(ffi.new("long long[]", [1, 2**40])) == [1, 2**40]
+    assert ffi.string(ffi.new("char[]", b"bees")) == b"bees"
+    raises(OverflowError, ffi.new, "short *", 2**20)
     raises(NotImplementedError, ffi.callback, "int(int)", abs)
     raises(OSError, ffi.dlopen, "c")
 
 
-def new_key():
-    return ec.generate_private_key(ec.SECP256R1())
-
-
 def check_lxml():
+    from lxml import etree, html, objectify
+
     tree = etree.fromstring('<?xml version="1.0" encoding="cp1252"?><a><b>€</b><b>2</b></a>'.encode("cp1252"))
     assert tree.xpath("//b/text()") == ["€", "2"]
     assert etree.tostring(etree.XML("<a>Ω€</a>"), encoding="iso-8859-15").endswith(b"<a>&#937;\xa4</a>")
@@ -133,19 +155,48 @@ def check_lxml():
     raises(etree.C14NError, etree.tostring, deep, method="c14n")
 
 
-def check_formats():
+def check_brotli():
+    import brotli
+
+    compresses(brotli)
+
+
+def check_brotlicffi():
+    import brotlicffi
+
+    compresses(brotlicffi)
+
+
+def compresses(brotli):
     text = b"bees " * 1000
-    assert brotli.decompress(brotlicffi.compress(text)) == brotlicffi.decompress(brotli.compress(text)) == text
+    assert brotli.decompress(bytes.fromhex("1b8713f8a541c4cae6c46b5140cf028035")) == brotli.decompress(brotli.compress(text)) == text
     raises(brotli.error, brotli.decompress, b"bees")
+
+
+def check_msgspec():
+    import msgspec
+
     order = msgspec.defstruct("Order", [("count", int)])
     assert msgspec.json.decode(b'{"count": 9007199254740993}', type=order).count == 2**53 + 1
     raises(msgspec.ValidationError, msgspec.json.decode, b'{"count": ""}', type=order)
     raises(RecursionError, msgspec.json.decode, b"[" * 1_000_000)
+
+
+def check_jiter():
+    import jiter
+
     assert jiter.from_json(b'{"a": [1, "b', partial_mode="trailing-strings") == {"a": [1, "b"]}
+
+
+def check_regex():
+    import regex
+
     assert regex.findall(r"\p{Greek}+", "a βγ") == ["βγ"]
 
 
 def check_numpy():
+    import numpy as np
+
     matrix = np.array([[4.0, 1], [2, 3]])
     assert str(np.sqrt(matrix).round(2)) == "[[2.   1.  ]\n [1.41 1.73]]"
     assert np.sort([3, 1, 2]).tolist() == np.unique([3, 1, 3, 2]).tolist() == [1, 2, 3]
@@ -170,12 +221,69 @@ def check_numpy():
         assert (np.load(file) == matrix).all() and np.load(file).sum() == 4_999_950_000
 
 
+def check_psycopg2():
+    """../postgres uses both versions of psycopg with a server."""
+    import psycopg2.extensions
+
+    assert psycopg2.extensions.parse_dsn("postgresql://ann@db/shop") == {"user": "ann", "host": "db", "dbname": "shop"}
+    assert psycopg2.extensions.adapt([2**62, "it's"]).getquoted() == b"ARRAY[4611686018427387904,'it''s']"
+    raises(psycopg2.OperationalError, psycopg2.connect, user="ann", host="/missing")
+
+
+def check_psycopg_c():
+    import psycopg
+    from psycopg import adapt, conninfo, pq
+
+    assert pq.__impl__ != "python"
+    assert conninfo.conninfo_to_dict("postgresql://ann@db/shop") == {"user": "ann", "host": "db", "dbname": "shop"}
+    assert bytes(adapt.Transformer().get_dumper(2**62, adapt.PyFormat.BINARY).dump(2**62)) == b"\x40" + bytes(7)
+    raises(psycopg.OperationalError, psycopg.connect, user="ann", host="/missing")
+
+
+def check_asyncpg():
+    """Its peer speaks enough of PostgreSQL's protocol for one query."""
+    import asyncpg
+
+    def message(kind, body=b""):
+        return kind + (len(body) + 4).to_bytes(4) + body
+
+    key, ready = uuid.uuid4(), message(b"Z", b"I")
+    columns = b"".join(
+        name + bytes(7) + oid.to_bytes(4) + bytes(8) for name, oid in [(b"count", 20), (b"key", 2950)]
+    )
+    row = (8).to_bytes(4) + (2**62).to_bytes(8) + (16).to_bytes(4) + key.bytes
+    responses = {
+        b"P": message(b"1"),
+        b"D": message(b"t", bytes(2)) + message(b"T", b"\0\2" + columns),
+        b"B": message(b"2"),
+        b"E": message(b"D", b"\0\2" + row) + message(b"C", b"SELECT 1\0"),
+        b"S": ready,
+    }
+
+    async def serve(reader, writer):
+        async def body():
+            await reader.readexactly(int.from_bytes(await reader.readexactly(4)) - 4)
+
+        await body()
+        settings = [b"server_version\x0018.0\0", b"client_encoding\0UTF8\0"]
+        writer.write(message(b"R", bytes(4)) + b"".join(message(b"S", it) for it in settings) + ready)
+        while (kind := await reader.read(1)) not in (b"", b"X"):
+            await body()
+            writer.write(responses.get(kind, b""))
+        writer.close()
+
+    async def query():
+        server = await asyncio.start_server(serve, "127.0.0.1", 5439)
+        connection = await asyncpg.connect("postgresql://ann:key@127.0.0.1:5439/shop", ssl=False)
+        assert [dict(row) for row in await connection.fetch("SELECT")] == [{"count": 2**62, "key": key}]
+        await connection.close()
+        server.close()
+
+    asyncio.run(query())
+
+
 if __name__ == "__main__":
-    check_pillow()
-    check_passwords()
-    check_validation()
-    check_cryptography()
-    check_lxml()
-    check_formats()
-    check_numpy()
+    known = [name.removeprefix("check_") for name in dir() if name.startswith("check_")]
+    for name in sys.argv[1:] or [name for name in known if name not in DRIVERS]:
+        globals()[f"check_{name.replace('-', '_')}"]()
     print("ok")

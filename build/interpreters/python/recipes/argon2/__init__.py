@@ -30,4 +30,5 @@ ARGON2 = Recipe(
     compile=compile_argon2,
     inputs=[HERE / "module.c", *c.INPUTS],
     files={"_argon2_cffi_bindings/__init__.py": HERE / "bindings.py"},
+    note="Without `argon2.low_level.core`.",
 )

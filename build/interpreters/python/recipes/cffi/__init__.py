@@ -53,4 +53,6 @@ CFFI = Recipe(
     compile=compile_cffi,
     inputs=[refusal, HERE / "ffi.h", *c.INPUTS],
     libraries=[BUILTINS],
+    note="Only for compiled modules: `dlopen`, `callback` and variadic calls raise an error, "
+    "so pyOpenSSL makes no connections.",
 )

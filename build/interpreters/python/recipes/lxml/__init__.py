@@ -97,4 +97,5 @@ LXML = Recipe(
     compile=compile_lxml,
     inputs=c.INPUTS,
     libraries=[LIBXML],
+    note="It reads no compressed files.",
 )

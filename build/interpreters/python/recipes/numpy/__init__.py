@@ -98,4 +98,5 @@ NUMPY = Recipe(
     compile=compile_numpy,
     inputs=[HERE, *recursion.INPUTS, *cxx.INPUTS],
     libraries=LIBRARIES,
+    note="Its default integer has 32 bits. See [NumPy](#numpy).",
 )

@@ -94,6 +94,7 @@ PSYCOPG2 = Recipe(
     libraries=[LIBPQ],
     aliases=["psycopg2-binary"],
     ships_source=True,
+    note="See [PostgreSQL](#postgresql).",
 )
 PSYCOPG = Recipe(
     source="psycopg-c",
@@ -117,4 +118,5 @@ PSYCOPG = Recipe(
     implied_by=["psycopg"],
     parent=("psycopg", ">=3.2.2,<3.4", "3.3.11"),
     ships_source=True,
+    note="With or without `[binary]` or `[c]`, it gets its C implementation.",
 )
