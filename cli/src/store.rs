@@ -22,6 +22,7 @@ pub(crate) use self::export::{pack, pack_unchecked, temporary_directory};
 use self::import_file::ImportFile;
 use self::replication::Group;
 use crate::args::{self, Inspect, ListArgs};
+use crate::backup::save::last_writes;
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::out::{self, Column, List, row};
@@ -52,6 +53,9 @@ pub(crate) async fn run(client: &Client, verb: args::Store) -> CliResult<()> {
             export::run(client, name, output.filter(|path| path != Path::new("-")), check).await
         }
         args::Store::Import { force, node, name, file } => {
+            if force {
+                Box::pin(last_writes(client, std::slice::from_ref(&name))).await;
+            }
             let node = node.unwrap_or_default();
             let header = pb::ImportStoreRequest { name, node, force, chunk: None };
             let store = match file.is_dir() && file != Path::new("-") {
@@ -66,15 +70,19 @@ pub(crate) async fn run(client: &Client, verb: args::Store) -> CliResult<()> {
             let request = pb::PlaceStoreRequest { name, node: node.unwrap_or_default() };
             print_name(client.store_catalog().create_empty_store(request).await)
         }
-        args::Store::Move { name, node } => print_name(
-            client.store_catalog().move_store(pb::PlaceStoreRequest { name, node }).await,
-        ),
+        args::Store::Move { name, node } => {
+            Box::pin(last_writes(client, std::slice::from_ref(&name))).await;
+            print_name(
+                client.store_catalog().move_store(pb::PlaceStoreRequest { name, node }).await,
+            )
+        }
         args::Store::Adopt { from, force, name } => {
             let request = pb::AdoptStoreRequest { name, copy: from.unwrap_or_default(), force };
             print_name(client.store_catalog().adopt_store(request).await)
         }
         args::Store::Recover { from, force } => replication::recover(client, from, force).await,
         args::Store::Rm { force, names } => {
+            Box::pin(last_writes(client, &names)).await;
             let mut errors = Errors::default();
             for name in names {
                 match client.stores().remove_store(pb::RemoveStoreRequest { name, force }).await {

@@ -83,7 +83,8 @@ pub(crate) struct RestoreStack {
     /// With `--to`: keep the stores and volumes that still exist as they are
     #[arg(long)]
     pub(crate) keep_data: bool,
-    /// Continue without this store, volume or image if it cannot be restored (repeatable)
+    /// Continue without this offline node, or this store, volume or image if it cannot be restored
+    /// (repeatable)
     #[arg(long, value_name = "NAME")]
     pub(crate) abandon: Vec<String>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Backs up single items: what a restore is about to replace, and the data of a removed stack.
+//! Backs up single items: what a restore reads or replaces, and the data of a removed stack.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use crate::args::BackupOrigin;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::store::restore::is_named;
 
 /// The time between two looks at the progress.
 const POLL: Duration = Duration::from_millis(100);
 /// How long to wait for data that seems lost. A damaged store may still upload its last writes.
 const LOST_MAX: Duration = Duration::from_secs(3);
-/// How long a restore waits for the present data, and a removal for the last backup.
+/// How long a restore waits for the present data, and any command for the last writes.
 const UNDO_TIME_MAX: Duration = Duration::from_secs(600);
 const LAST_TIME_MAX: Duration = Duration::from_secs(120);
 
@@ -89,6 +90,48 @@ pub(crate) fn warn_unsaved() {
         "warning: this restore cannot be undone: saving the present data needs continuous backups, \
          and Skep 0.5.0 on the managers and on its node",
     );
+}
+
+/// Uploads the waiting writes of the stores that `selects`. Returns a warning for each store whose
+/// backup may lack writes all the same.
+pub(crate) async fn flush(
+    client: &Client,
+    selects: &dyn Fn(&pb::StoreInfo) -> bool,
+) -> CliResult<Vec<String>> {
+    let stores = client.stores().list_stores(pb::ListStoresRequest {}).await?.into_inner().stores;
+    let (online, offline): (Vec<_>, Vec<_>) =
+        stores.into_iter().filter(|store| selects(store)).partition(|store| store.available);
+    let gap = |store: &pb::StoreInfo, why: &str| {
+        format!("the backup of store {} may lack its last writes, because {why}", store.name)
+    };
+    let mut gaps = Vec::from_iter(offline.iter().map(|it| gap(it, "its node is not available")));
+    if online.is_empty() {
+        return Ok(gaps);
+    }
+    let mut request = pb::SaveDataRequest::default();
+    request.stores = online.iter().map(|store| store.name.clone()).collect();
+    let saved = Box::pin(wait(client, request, LAST_TIME_MAX)).await.map_err(|error| {
+        CliError::new(format!("cannot upload the last writes: {}", error.message))
+    })?;
+    if saved.is_none() {
+        let why = "backups are disabled, or a manager runs Skep 0.4.0 or earlier";
+        gaps.extend(online.iter().map(|store| gap(store, why)));
+    }
+    Ok(gaps)
+}
+
+/// Precedes the removal, replacement or move of stores, which drops their waiting writes from the
+/// history.
+pub(crate) async fn last_writes(client: &Client, names: &[String]) {
+    let selects =
+        |store: &pb::StoreInfo| names.iter().any(|it| is_named(store, it) || store.id == *it);
+    // Without backups or the right to see them, there is nothing to do.
+    let status = client.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await;
+    if status.is_ok_and(|status| status.get_ref().enabled)
+        && let Err(error) = Box::pin(flush(client, &selects)).await
+    {
+        out::note(&format!("warning: {error}"));
+    }
 }
 
 /// Waits for the last backup of a stack whose tasks have ended. The leader also takes it if this

@@ -34,7 +34,8 @@ pub(super) async fn run(client: &Client, args: RestoreStore) -> CliResult<()> {
     let RestoreStore { to, key_file, force, no_save, node, new_name, origin, name } = args;
     let at = backup_source::time(to.as_deref())?;
     let target = new_name.unwrap_or_else(|| name.clone());
-    let source = open_for_swarm(client, &origin, &key_file).await?;
+    let reads = |store: &pb::StoreInfo| is_named(store, &name);
+    let source = Box::pin(open_for_swarm(client, (&origin, &key_file), &reads, no_save)).await?;
     source.check_time(at)?;
     if !force {
         refuse_existing(client, &target).await?;

@@ -3,6 +3,7 @@
 
 mod lineage;
 mod restore;
+mod stacks;
 mod stores;
 mod volumes;
 
@@ -78,6 +79,12 @@ fn deploy_shop(daemon: &Daemon) -> Result<u16> {
     Ok(port)
 }
 
+/// The flag that restores the present moment.
+fn to_now() -> Result<String> {
+    let now = std::time::UNIX_EPOCH.elapsed()?;
+    Ok(format!("--to {}.{:09}", now.as_secs(), now.subsec_nanos()))
+}
+
 fn note(daemon: &Daemon) -> PathBuf {
     daemon.data().join("worker/volumes/shop_data/_data/note")
 }
@@ -106,6 +113,7 @@ fn a_swarm_is_rebuilt_from_a_directory_and_no_service_starts_before_its_data() -
             object.to_string_lossy().contains("/incomplete/") && content.starts_with(b"sha256:");
         let is_public = content.is_empty()
             || is_partial_manifest
+            || content.starts_with(br#"{"writer":"#)
             || skep_backup::Manifest::decode(&content).is_ok();
         assert!(is_public || content.starts_with(b"age-encryption.org/"), "{object:?}");
     }

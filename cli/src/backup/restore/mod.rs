@@ -4,6 +4,7 @@
 mod jobs;
 mod secrets;
 mod stack;
+mod stop;
 mod volume;
 
 use std::fs::File;
@@ -15,13 +16,13 @@ use skep_wire::pb;
 
 use self::volume::VolumePlan;
 use super::rebuild;
-use super::save::{Undo, warn_unsaved};
+use super::save::{Undo, flush, warn_unsaved};
 use crate::args::{BackupOrigin, BackupTarget, Restore, RestoreData, RestoreFlags};
 use crate::backup_source::{Source, open_target, read_key, time, with_age};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::output_file::OutputFile;
-use crate::store::restore::StorePlan;
+use crate::store::restore::{StorePlan, is_named};
 use crate::transfer::blocking;
 use crate::{out, store, system};
 
@@ -52,18 +53,30 @@ pub(super) async fn open(client: &Client, origin: &BackupOrigin, key: &Path) -> 
     Box::pin(rebuild::choose_source(&target, &read_key(key)?, origin.set.as_deref())).await
 }
 
-/// Like [`open`], without the data of tenants that this swarm lacks.
+/// Like [`open`], without the data of tenants that this swarm lacks. The stores that the restore
+/// `reads` first upload their waiting writes, which the time to restore may need.
 pub(crate) async fn open_for_swarm(
     client: &Client,
-    origin: &BackupOrigin,
-    key: &Path,
+    (origin, key): (&BackupOrigin, &Path),
+    reads: &dyn Fn(&pb::StoreInfo) -> bool,
+    no_save: bool,
 ) -> CliResult<Source> {
+    let flushed = Box::pin(flush(client, reads)).await;
     let mut source = open(client, origin, key).await?;
-    if origin.from.is_some() {
-        let status =
-            client.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await?;
-        source.tenants = status.into_inner().tenants.into_iter().collect();
+    let status = client.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await?;
+    let status = status.into_inner();
+    match flushed {
+        _ if status.set != source.own().0 => {}
+        Ok(gaps) => gaps.iter().for_each(|gap| out::note(&format!("warning: {gap}"))),
+        Err(error) if no_save => out::note(&format!("warning: {error}")),
+        Err(error) => {
+            return Err(error.hint(
+                "nothing was changed; see `skep backup status`, or add `--no-save` to restore \
+                 without them",
+            ));
+        }
     }
+    source.tenants = status.tenants.into_iter().collect();
     Ok(source)
 }
 
@@ -71,18 +84,20 @@ async fn begin(
     client: &Client,
     flags: &RestoreFlags,
     output: Option<&Path>,
+    reads: &dyn Fn(&pb::StoreInfo) -> bool,
 ) -> CliResult<(Source, Option<Time>)> {
-    let at = time(flags.to.as_deref())?;
-    let source = match output {
-        Some(_) => open(client, &flags.origin, &flags.key_file).await?,
-        None => open_for_swarm(client, &flags.origin, &flags.key_file).await?,
+    let (at, origin) = (time(flags.to.as_deref())?, &flags.origin);
+    let source = match output.is_some() && origin.from.is_some() {
+        true => open(client, origin, &flags.key_file).await?,
+        false => open_for_swarm(client, (origin, &flags.key_file), reads, flags.no_save).await?,
     };
     source.check_time(at)?;
     Ok((source, at))
 }
 
 async fn restore_store(client: &Client, args: &RestoreData) -> CliResult<()> {
-    let (source, at) = begin(client, &args.flags, args.output.as_deref()).await?;
+    let reads = |store: &pb::StoreInfo| is_named(store, &args.name);
+    let (source, at) = Box::pin(begin(client, &args.flags, args.output.as_deref(), &reads)).await?;
     if let Some(output) = &args.output {
         let (scratch, time) = store::restore::rebuild(&source, &args.name, at).await?;
         let file = store::pack_unchecked(scratch.path()).await?;
@@ -101,7 +116,8 @@ async fn restore_store(client: &Client, args: &RestoreData) -> CliResult<()> {
 }
 
 async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
-    let (source, at) = begin(client, &args.flags, args.output.as_deref()).await?;
+    let (source, at) =
+        Box::pin(begin(client, &args.flags, args.output.as_deref(), &|_| false)).await?;
     let (name, host) = match args.name.split_once('@') {
         Some((name, host)) => (name, Some(host)),
         None => (args.name.as_str(), None),

@@ -6,18 +6,23 @@
 //! | is gone | is restored | is restored |
 //! | has no backup from that time | a warning | a warning |
 //! | cannot be restored | an error, or with `--abandon` a warning | the same |
+//!
+//! Data goes back to an earlier time only while the stack is stopped: see [`stop`].
 
 use std::collections::BTreeSet;
+use std::fs::File;
 
 use skep_api::{ServiceSpec, Time};
 use skep_backup::layout::Subject;
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 
+use super::stop::{self, StopPlan};
 use super::volume::{VolumePlan, copies, mounted, ready_nodes};
 use super::{Step, approve, begin, jobs, secrets, undo};
 use crate::args::RestoreStack;
 use crate::backup::rebuild::load_image;
+use crate::backup::save::Undo;
 use crate::backup_source::Source;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -40,11 +45,16 @@ struct SavedStack<'a> {
 }
 
 pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
-    let (source, at) = begin(client, &args.flags, None).await?;
+    let (prefix, replaces) =
+        (format!("{}/", args.name), args.flags.to.is_some() && !args.keep_data);
+    let is_replaced = |store: &pb::StoreInfo| replaces && store.name.starts_with(&prefix);
+    let (source, at) = Box::pin(begin(client, &args.flags, None, &is_replaced)).await?;
     let saved = find(client, &source, args, at).await?;
     let step = saved.step(client).await?;
     let stores = Box::pin(saved.stores(client)).await?;
     let volumes = Box::pin(saved.volumes(client)).await?;
+    let stop = Box::pin(saved.stop(client, stores.len() + volumes.len())).await?;
+    stop.iter().for_each(StopPlan::print);
     let data = stores.iter().map(|it| &it.step).chain(volumes.iter().map(|it| &it.step));
     let steps = Vec::from_iter(data.chain([&step]));
     if !approve(&steps, &args.flags)? {
@@ -60,18 +70,51 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
     let trial = pb::DeployStackRequest { dry_run: true, ..saved.request.clone() };
     client.control().deploy_stack(trial).await?;
     let (undo, mut undo_time) = (undo(&args.flags), None);
+    let replaced = Vec::from_iter(stores.iter().filter_map(StorePlan::replaced));
     if steps.iter().any(|step| step.exists) {
-        let replaced = stores.iter().filter_map(StorePlan::replaced).collect();
-        undo_time = undo.save(client, replaced, true).await?.map(|saved| saved.time);
+        undo_time = undo.save(client, replaced.clone(), true).await?.map(|saved| saved.time);
     }
-    // Each item has its own command, which touches nothing that was kept or not yet replaced.
-    for store in &stores {
+    let restored = Box::pin(async {
+        let mut data_time = undo_time;
+        if let Some(stop) = &stop {
+            stop.apply(client).await?;
+            if undo_time.is_some() {
+                // The tasks wrote until they stopped.
+                let again = undo.save(client, replaced, false).await;
+                data_time = again.map_err(|it| CliError::new(it.message))?.map(|it| it.time);
+            }
+        }
+        replace_data(client, (&stores, archives), &undo, data_time).await?;
+        if let Some(stop) = &stop {
+            stop.finish(client).await?;
+        }
+        CliResult::Ok(client.control().deploy_stack(saved.request.clone()).await?.into_inner())
+    })
+    .await;
+    if let Some(time) = undo_time.filter(|_| step.exists) {
+        undo.print("stack", &args.name, time);
+    }
+    let done = restored.map_err(|error| if stop.is_some() { unfinished(error) } else { error })?;
+    done.warnings.iter().for_each(|warning| out::note(warning));
+    print_actions(&done.actions)?;
+    let started = progress::wait_for_actions(client, &done.actions, After::Change, args.waiting);
+    Box::pin(started).await
+}
+
+/// Each item gets its own undo command, which touches nothing that was kept or not yet replaced.
+async fn replace_data(
+    client: &Client,
+    (stores, volumes): (&[StorePlan], Vec<(&VolumePlan, File)>),
+    undo: &Undo,
+    undo_time: Option<Time>,
+) -> CliResult<()> {
+    for store in stores {
         if let Some((name, time)) = store.replaced().zip(undo_time) {
             undo.print("store", &name, time);
         }
         out::line(&format!("Restored store {}.", store.apply(client).await?))?;
     }
-    for (volume, archive) in archives {
+    for (volume, archive) in volumes {
         let saved = Box::pin(volume.apply(client, archive, undo_time.map(Some))).await?;
         if let Some(time) = saved {
             undo.print("volume", &volume.destination(), time);
@@ -82,17 +125,15 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
             ));
         }
     }
-    if let Some(time) = undo_time.filter(|_| step.exists) {
-        undo.print("stack", &args.name, time);
-    }
-    let done = client.control().deploy_stack(saved.request).await?.into_inner();
-    done.warnings.iter().for_each(|warning| out::note(warning));
-    print_actions(&done.actions)?;
-    let started = progress::wait_for_actions(client, &done.actions, After::Change, args.waiting);
-    Box::pin(started).await
+    Ok(())
 }
 
-/// The last readable state up to `at` that has the stack.
+fn unfinished(error: CliError) -> CliError {
+    let fix = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+    error.hint(format!("{fix}stopped services stay so until you repeat or undo this restore"))
+}
+
+/// The last readable state up to `at` that has the stack, and not in the middle of a restore.
 async fn find<'a>(
     client: &Client,
     source: &'a Source,
@@ -124,6 +165,9 @@ async fn find<'a>(
         }
         let services = request.services.drain(..).map(ServiceSpec::try_from);
         let mut services = services.collect::<Result<Vec<_>, _>>()?;
+        if services.iter().any(stop::is_interrupted) {
+            continue;
+        }
         let existing = crate::stack::list_services(client, name).await?;
         secrets::keep_current(client, &existing, &mut request.secrets, &mut services).await?;
         let existing = Vec::from_iter(existing.iter().map(|it| it.spec.name.as_str()));
@@ -182,6 +226,19 @@ impl SavedStack<'_> {
             format!("stack {stack} (services: {services}, secrets: {secrets}, configs: {configs})");
         let exists = !crate::stack::list_services(client, stack).await?.is_empty();
         Ok(Step { what, exists, time: self.time })
+    }
+
+    /// Plans the stop, if any of these `items` goes back in time or a restore was interrupted.
+    async fn stop(&self, client: &Client, items: usize) -> CliResult<Option<StopPlan>> {
+        let stack = &self.request.stack;
+        let present = crate::stack::list_services(client, stack).await?;
+        let is_interrupted = present.iter().any(|it| stop::is_interrupted(&it.spec));
+        let goes_back = items > 0 && self.at.is_some() && !present.is_empty();
+        if !goes_back && !is_interrupted {
+            return Ok(None);
+        }
+        let deployed = Vec::from_iter(self.request.services.iter().map(|it| it.name.as_str()));
+        StopPlan::new(client, stack, (&self.services, &deployed), self.abandon).await.map(Some)
     }
 
     async fn stores(&self, client: &Client) -> CliResult<Vec<StorePlan>> {

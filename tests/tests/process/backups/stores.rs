@@ -104,6 +104,36 @@ fn backup_now_repairs_the_target_and_skips_an_unchanged_volume() -> Result<()> {
 }
 
 #[test]
+fn a_restore_has_the_writes_that_waited_for_their_upload() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let vault = Vault::new(&daemon)?;
+    skep(&daemon, &format!("{} --upload-period 1h", vault.enable()))?.ok()?;
+    skep(&daemon, "store create a/default")?.ok()?;
+    let set = |value: &str| skep(&daemon, &format!("store set a/default n {value}"))?.ok();
+    // A log starts the period, for which the next write waits.
+    let write = |value: &str| {
+        skep(&daemon, "backup now")?.ok()?;
+        let logs = vault.objects("/logs/")?;
+        set("uploaded")?;
+        skep(&daemon, "backup now")?.ok()?;
+        ensure!(vault.objects("/logs/")? != logs, "no log was uploaded");
+        set(value)
+    };
+    let flags = format!("a/default --force {}", vault.key());
+    for (value, before, restore) in [
+        ("plum", None, "restore store"),
+        ("quince", None, "store restore --no-save"),
+        ("damson", Some("store rm --force a/default"), "restore store"),
+    ] {
+        write(value)?;
+        before.map(|line| skep(&daemon, line)?.ok()).transpose()?;
+        skep(&daemon, &format!("{restore} {flags}"))?.ok()?;
+        assert_eq!(skep(&daemon, "store get a/default n")?.ok()?.trim(), value);
+    }
+    Ok(())
+}
+
+#[test]
 fn backup_now_waits_for_the_writes_that_were_made_during_an_upload() -> Result<()> {
     let mut old = Daemon::start_swarm()?;
     let vault = Vault::new(&old)?;

@@ -85,8 +85,7 @@ fn a_restore_can_be_undone_and_a_stopped_stack_gets_a_last_backup() -> Result<()
     let (port, flags) = (deploy_shop(&daemon)?, format!("--force {}", vault.key()));
     skep(&daemon, &format!("{} --upload-period 1h", vault.enable()))?.ok()?;
     skep(&daemon, "backup now")?.ok()?;
-    let then = std::time::UNIX_EPOCH.elapsed()?;
-    let then = format!("--to {}.{:09}", then.as_secs(), then.subsec_nanos());
+    let then = to_now()?;
     // The second of two writes waits for the upload period.
     let write = |value: &str| -> Result<()> {
         get(port, "/default/set/n/first")?;
@@ -156,8 +155,7 @@ fn a_restore_and_its_undo_spare_kept_data_a_rotated_secret_and_files_that_cannot
     skep(&daemon, "service update --update-monitor 1ms --secret-add shop_token shop_web")?.ok()?;
     skep(&daemon, &vault.enable())?.ok()?;
     skep(&daemon, "backup now")?.ok()?;
-    let then = std::time::UNIX_EPOCH.elapsed()?;
-    let then = format!("--to {}.{:09}", then.as_secs(), then.subsec_nanos());
+    let then = to_now()?;
     with_input("secret rotate shop_token -", "fresh")?;
     fs::write(note(&daemon), "invoice")?;
 
