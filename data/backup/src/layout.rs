@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! SET/skep-backup                                        marks the set, and names its format
+//! SET/writer                                             the leader that writes to the set
 //! SET/manifests/NUMBER                                   what the set should contain
 //! SET/snapshots/state/ORDINAL.TIME                       the swarm's state
 //! SET/snapshots/store/NAME/ORDINAL.TIME.OWNER.NODE.ID    the start of a store's generation

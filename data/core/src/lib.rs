@@ -11,6 +11,7 @@
 //! | [`copies`] | the leader, and the group's members | which copies could take over, and which nodes are needed |
 //! | [`member`] | each node | what becomes of its copy of the group |
 //! | `lineage` | the leader, and clients | whether a backup continues its predecessor, is kept, and may be restored |
+//! | `writer` | the leader | whether it may write to its backup set, or is a copy of the swarm that does |
 //!
 //! Nodes link this crate too, so it does not know the managers' state. `skep-manager-core` supplies
 //! the observations and turns decisions into changes. It also keeps the rules that read much of that
@@ -31,6 +32,8 @@ pub mod placement;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 pub mod recovery;
+#[doc(hidden)]
+pub mod writer;
 
 pub use self::inventory::{IdentityFile, Inventory};
 

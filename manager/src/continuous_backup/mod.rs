@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `session` | the open target, and what the leader knows about its content |
+//! | `claim` | keeping a copy of the swarm from writing to its set |
 //! | `uploads` | what nodes upload and report |
 //! | `volumes` | which volumes are due; their bases, flaws and last backups |
 //! | `save` | backups of single items, before a restore or after a stack's removal |
@@ -24,6 +25,7 @@
 //! the original, and its sets have fallen silent.
 
 mod check;
+mod claim;
 mod coverage;
 mod lineage;
 mod objects;
@@ -51,6 +53,7 @@ use skep_manager_core::backup::BackupSettings;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::claim::Claimant;
 pub(crate) use self::peers::{Peers, check_managers};
 use self::session::Session;
 pub(crate) use self::session::open_target;
@@ -94,7 +97,7 @@ impl Backups {
                     break;
                 },
                 _ = moved.wait_for(|now| identity(&now.view) != current), if term.is_some() => {}
-                never = Box::pin(self.serve()), if term.is_some() => match never {},
+                never = Box::pin(self.serve(term.unwrap_or_default())), if term.is_some() => match never {},
             }
             self.opened.send_replace(None);
         }
@@ -102,18 +105,19 @@ impl Backups {
     }
 
     /// Opens the target and uses it. The caller cancels this when the settings change.
-    async fn serve(&self) -> Infallible {
+    async fn serve(&self, term: u64) -> Infallible {
         let view = self.view();
         let (Some(settings), Some(identity)) = (BackupSettings::of(&view), identity(&view)) else {
             drop(view);
             return std::future::pending().await;
         };
         let mut is_reported = false;
-        let session = loop {
-            let opened = Box::pin(Session::open(&view, settings)).await.map(Arc::new);
-            self.opened.send_replace(Some((identity.clone(), opened.clone())));
+        let (session, claimant) = loop {
+            let opened = Box::pin(self.open(&view, settings, term)).await;
+            let session = opened.as_ref().map(|it| it.0.clone()).map_err(Error::clone);
+            self.opened.send_replace(Some((identity.clone(), session)));
             match opened {
-                Ok(session) => break session,
+                Ok(opened) => break opened,
                 Err(error) if !is_reported => tracing::error!(%error, "nothing is being backed up"),
                 Err(_) => {}
             }
@@ -121,15 +125,30 @@ impl Backups {
             tokio::time::sleep(RETRY_AFTER).await;
         };
         drop(view);
-        tokio::select! {
-            never = Box::pin(self.upload_states(&session)) => never,
-            never = Box::pin(self.sweep_regularly(&session)) => never,
-            never = Box::pin(self.check_requests(&session)) => never,
-            never = Box::pin(self.save_manifests(&session)) => never,
-            never = Box::pin(self.enforce_budgets(&session)) => never,
-            never = Box::pin(self.track_volumes(&session)) => never,
-            never = Box::pin(self.date_silent_stores(&session)) => never,
-        }
+        let error = tokio::select! {
+            error = Box::pin(self.watch_claim(&session, claimant)) => error,
+            never = Box::pin(self.upload_states(&session)) => match never {},
+            never = Box::pin(self.sweep_regularly(&session)) => match never {},
+            never = Box::pin(self.check_requests(&session)) => match never {},
+            never = Box::pin(self.save_manifests(&session)) => match never {},
+            never = Box::pin(self.enforce_budgets(&session)) => match never {},
+            never = Box::pin(self.track_volumes(&session)) => match never {},
+            never = Box::pin(self.date_silent_stores(&session)) => match never {},
+        };
+        tracing::error!(%error, "nothing is being backed up");
+        self.opened.send_replace(Some((identity, Err(error))));
+        std::future::pending().await
+    }
+
+    async fn open(
+        &self,
+        view: &View,
+        settings: &BackupSettings,
+        term: u64,
+    ) -> Result<(Arc<Session>, Claimant)> {
+        let target = open_target(view, settings).await?;
+        let claimant = Box::pin(self.claim(&target, &settings.set, term)).await?;
+        Ok((Arc::new(Box::pin(Session::with_target(target, settings)).await?), claimant))
     }
 
     /// The session of the current settings.

@@ -165,10 +165,6 @@ pub(crate) async fn open_target(view: &View, settings: &BackupSettings) -> Resul
 }
 
 impl Session {
-    pub(super) async fn open(view: &View, settings: &BackupSettings) -> Result<Self> {
-        Self::with_target(open_target(view, settings).await?, settings).await
-    }
-
     pub(super) async fn with_target(target: Target, settings: &BackupSettings) -> Result<Self> {
         let set = settings.set.clone();
         let is_bucket = settings.secret.is_some();

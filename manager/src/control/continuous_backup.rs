@@ -55,13 +55,15 @@ impl BackupService {
                 _ => true,
             };
         let mut warnings = Vec::new();
+        let is_refused = self.backups.is_refused(&old.set).await;
         // Another key needs another set: the blobs in this one are encrypted to the old key.
-        if !has_old_set || settings.recipient != old.recipient {
+        if !has_old_set || is_refused || settings.recipient != old.recipient {
             let set = self.control.0.ids.lock().next::<BackupSettings>().to_string();
             target.create_set(&set).await?;
             let fate = if has_old_set {
                 settings.start_set(&view, set);
-                "keep the old key to restore from"
+                settings.original_retired &= !is_refused;
+                if is_refused { "another swarm keeps" } else { "keep the old key to restore from" }
             } else {
                 settings.set = set;
                 settings.earlier_sets.retain(|_| settings.target == old.target);

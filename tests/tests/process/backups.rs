@@ -1,6 +1,7 @@
 //! Backups of one node. The target of continuous backups is a directory; `swarm/backups.rs` has
 //! several nodes, and a bucket.
 
+mod copies;
 mod lineage;
 mod restore;
 mod stacks;
