@@ -16,7 +16,7 @@ hostname released
 mount -t tmpfs tmpfs /mnt
 mkdir $dir
 cd $dir
-home=$HOME
+home=$HOME cache=${XDG_CACHE_HOME:-$HOME/.cache}
 export XDG_CACHE_HOME=/mnt/cache SKEP_HOST="unix://$dir/data.sock" HOME=$dir
 daemons=
 
@@ -40,16 +40,26 @@ for language in python javascript; do
     # Its panic messages name the home directory. A mask of the same length keeps it valid.
     LC_ALL=C sed "s,$home,$(echo "$home" | tr -c '/\n' x),g" "$guests/rt-http-3.wasm" \
         >"/mnt/share/skep-interpreters/$name.wasm"
+    if [ $language = javascript ]; then
+        # Only the real interpreter comes with the compiler of its bytecode. The client with the
+        # stand-in must not touch the machine's cache.
+        HOME=$home XDG_CACHE_HOME=$cache nsenter --net=/proc/self/fd/3 "$skep" ${build#* }
+        tar -cf "/mnt/share/skep-interpreters/$name.wasm.tar" -C "$cache/skep/interpreters/$name/work" share
+    fi
     # This fills the cache, for which pip and npm need the machine's network and their settings.
     HOME=$home nsenter --net=/proc/self/fd/3 $build
 done
-rm -r /mnt/cache/skep/interpreters/python-*/cache/*/deps/tzdata*
+(
+    # The libraries in the images are third-party code too.
+    cd /mnt/cache/skep/interpreters
+    rm -r python-*/cache/*/installed/deps/tzdata* javascript-*/cache/dependencies/*/.skep/runtime/* ./*/digests
+)
 
 start data released 127.0.0.1
 
 # The short interval leaves both a snapshot and later log entries.
 # The test opens this port, so give each release its own.
-"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19476 \
+"$skep" swarm init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:19576 \
     --cert-expiry 170000h --snapshot-interval 10
 "$skep" image load "$guests/hello-http.wasm" -t web:1
 "$skep" network create --driver overlay back
@@ -95,6 +105,39 @@ for language in python javascript; do
     until "$skep" service inspect $language | jq -e '.[0].UpdateStatus.State == "completed"'; do sleep 1; done
 done
 
+# Two revisions of a stack, a pin and a webhook.
+for revision in first second; do
+    "$skep" stack deploy -q -m $revision -c - shop <<END
+services:
+  web:
+    image: web:1
+    environment: {TASK: $revision}
+    volumes: ["photos:/photos"]
+    x-skep: {backup_volumes: [photos]}
+  device: {image: "web:1", deploy: {mode: global, placement: {constraints: [node.role==manager]}}}
+volumes: {photos: {}}
+END
+done
+"$skep" node pin released shop
+echo http://127.19.0.9:19576/hook | "$skep" webhook create --type json --delay 24h pager - >webhook.key
+
+# A visitor with two saves.
+mkdir site
+printf starter >site/index.html
+echo 'services: {web: {build: site}}' >starter.yaml
+link=$("$skep" invite create --set require= --set expires=never --starter starter.yaml class)
+ask invite/preview -d "{\"token\": \"${link#*#}\"}" | jq -r .credential >visitor.token
+ask invite/accept -d "{\"token\": \"${link#*#}\", \"name\": \"cyril\", \"credential\": \"$(cat visitor.token)\"}"
+rm cookies
+ask session -d "{\"code\": \"$(cat visitor.token)\"}"
+# With a route, each test would open the ports 80 and 443.
+"$skep" service update --label-rm skep.routes cyril_web
+for text in one two; do
+    ask "sources?service=cyril_web" |
+        jq --arg text $text '{service: "cyril_web", base: .image, files: {"index.html": $text}}' | ask sources -d @-
+    until "$skep" service inspect cyril_web | jq -e '.[0].UpdateStatus.State == "completed"'; do sleep 1; done
+done
+
 "$skep" swarm update --snapshot-interval 10000
 "$skep" access create --role viewer ann >token
 "$skep" swarm backup --quiet backup >backup.key
@@ -106,7 +149,7 @@ done
 for n in 2 3; do
     start data$n member$n 127.19.0.$n
     "$skep" -H "unix://$dir/data$n.sock" swarm join --token "$("$skep" swarm join-token -q worker)" \
-        --advertise-addr 127.19.0.$n --listen-addr 127.19.0.$n:19476 127.0.0.1:19476
+        --advertise-addr 127.19.0.$n --listen-addr 127.19.0.$n:19576 127.0.0.1:19576
     until "$skep" node update --label-add skep.stores=true --availability pause member$n; do sleep 1; done
 done
 "$skep" node update --label-add skep.stores=true released
@@ -115,16 +158,29 @@ until "$skep" store create ledger/default; do sleep 1; done
 "$skep" store sql ledger/default 'CREATE TABLE t (n); INSERT INTO t VALUES (1)'
 until "$skep" store ls | grep -q 3/3; do sleep 1; done
 
-# A backup target, in which that store has a snapshot and logs.
+# A backup target, in which that store has a snapshot and logs, and a volume an incremental snapshot.
+album=data/worker/volumes/shop_photos/_data/album
+head -c 270000 /dev/urandom >$album
 "$skep" backup enable $dir/target --recipient "$("$skep" backup keygen -o target.key)"
 "$skep" backup now
 "$skep" store sql ledger/default 'INSERT INTO t VALUES (2)'
 "$skep" store set ledger/default key replicated
+echo edited >>$album
+sha256sum <$album >album.sha256
 "$skep" backup now
 while "$skep" backup status | grep -q Behind; do sleep 1; done
 "$skep" backup verify --key-file target.key
 
+# That volume is emptied, which starts a branch. A restore takes its later data only by a time.
+rm $album
+"$skep" backup now
+echo later >$album
+"$skep" backup now
+date +%s.%N >target.time
+"$skep" backup now
+
 for daemon in $daemons; do kill -9 "$daemon"; done
 wait
 tar -czf "$archive" --owner 0 --group 0 --exclude 'data*/cache' \
-    data data2 data3 target target.key backup backup.key token tenant.token export.db ./*.json
+    data data2 data3 target target.key target.time album.sha256 \
+    backup backup.key webhook.key token ./*.token export.db ./*.json

@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 
 use crate::command::{self, cargo, repository, target_dir};
 
-/// The latest release, 0.4.0.
-pub(crate) const LATEST: &str = "89de8261";
+/// The latest release, 0.5.0.
+pub(crate) const LATEST: &str = "d984dade";
 /// All releases, oldest first.
-pub(crate) const ALL: [&str; 4] = ["9f6a239", "a78b6a10", "609ef7a0", LATEST];
+pub(crate) const ALL: [&str; 5] = ["9f6a239", "a78b6a10", "609ef7a0", "89de8261", LATEST];
 
 /// Extracts a fresh copy of a commit's files, and returns its directory.
 pub(crate) fn source(commit: &str) -> Result<PathBuf> {

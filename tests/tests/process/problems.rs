@@ -31,7 +31,7 @@ fn notified(daemon: &Daemon, delay: &str) -> Result<(Receiver, String)> {
     Ok((receiver, address))
 }
 
-fn hmac(key: &[u8], content: &str) -> String {
+pub(crate) fn hmac(key: &[u8], content: &str) -> String {
     let pad = |with: u8| Vec::from_iter((0..64_usize).map(|at| key.get(at).unwrap_or(&0) ^ with));
     let inner = Sha256::new().chain_update(pad(0x36)).chain_update(content).finalize();
     STANDARD.encode(Sha256::new().chain_update(pad(0x5c)).chain_update(inner).finalize())

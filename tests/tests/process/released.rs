@@ -1,16 +1,18 @@
 //! The data directories and backups that released binaries wrote (`tests/golden/write-release.sh`).
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use skep_tests::{Daemon, Setup, Visitor, binary, free_port, http, repository, wait_for};
+use skep_tests::{Daemon, Receiver, Setup, Visitor, binary, free_port, http, repository, wait_for};
 use tempfile::TempDir;
 
 use crate::pages::write_files;
+use crate::problems::hmac;
 use crate::source_apps::shell;
 
 /// Release 0.1.0.
@@ -21,6 +23,11 @@ const SECOND: &str = "a78b6a10";
 const THIRD: &str = "609ef7a0";
 /// Release 0.4.0, which added interpreted apps and their editor.
 const FOURTH: &str = "89de8261";
+/// Release 0.5.0, which added revisions, pins, webhooks, saves, and incremental backups with branches.
+const FIFTH: &str = "d984dade";
+
+/// Checks a daemon against the unpacked files of a release.
+type Check = fn(&Daemon, &Path) -> Result<()>;
 
 /// Each interpreted service with its file, and a source that responds with `built`.
 const APPS: [(&str, &str, &str); 2] = [
@@ -57,25 +64,26 @@ fn the_second_releases_backup_and_store_export_are_restored_whole() -> Result<()
 
 #[test]
 fn the_third_releases_backups_target_and_three_data_directories_open_whole() -> Result<()> {
-    check_three_nodes(THIRD, check_third_release)
+    check_three_nodes(THIRD, check_third_release, |_, _| Ok(()))
 }
 
-/// A stand-in for the interpreters serves the files of their images.
 #[test]
 fn the_fourth_releases_data_opens_whole_with_its_interpreted_apps_and_edits() -> Result<()> {
-    check_three_nodes(FOURTH, |daemon, files| {
-        check_third_release(daemon, files)?;
-        APPS.iter().try_for_each(|(service, file, _)| {
-            let port = publish(daemon, service)?;
-            let path = format!("/file/app/{file}");
-            wait_for("the saved edit", || http::get(port, &path), |it| it.body.contains("saved"))?;
-            assert_eq!(sources(daemon, service)?.1["kind"], *service);
-            save(daemon, service, file, "again")?;
-            wait_for("a new edit", || http::get(port, &path), |it| it.body == "again")?;
-            daemon.skep(&["service", "rollback", service])?.ok()?;
-            wait_for("the rollback", || http::get(port, &path), |it| it.body.contains("saved"))
-                .map(drop)
-        })
+    check_three_nodes(FOURTH, check_fourth_release, |_, _| Ok(()))
+}
+
+#[test]
+fn the_fifth_releases_revisions_saves_pin_webhook_and_branch_open_whole() -> Result<()> {
+    let check = |daemon: &Daemon, files: &Path| {
+        check_fourth_release(daemon, files)?;
+        assert_eq!(album(daemon)?, b"later\n");
+        check_revisions(daemon)?;
+        check_saves(daemon, files)
+    };
+    check_three_nodes(FIFTH, check, |manager, files| {
+        check_pin(manager)?;
+        check_webhook(manager, files)?;
+        check_branch(manager, files)
     })
 }
 
@@ -127,8 +135,8 @@ fn save(daemon: &Daemon, service: &str, file: &str, text: &str) -> Result<()> {
 }
 
 /// One test for all, because the three nodes keep their addresses, and a restore is refused while
-/// they run.
-fn check_three_nodes(commit: &str, check: fn(&Daemon, &Path) -> Result<()>) -> Result<()> {
+/// they run. `check` also applies to a rebuilt swarm.
+fn check_three_nodes(commit: &str, check: Check, check_manager: Check) -> Result<()> {
     let files = unpack(commit)?;
     check_backup_and_export(&files)?;
     let files = files.path();
@@ -145,16 +153,23 @@ fn check_three_nodes(commit: &str, check: fn(&Daemon, &Path) -> Result<()>) -> R
         || manager.skep(&["store", "ls", "-f", "name=ledger", "--format={{.Copies}}"])?.ok();
     wait_for("all copies", copies, |copies| copies == "3/3\n")?;
     check(&manager, files)?;
+    continue_backups(&manager, files)?;
+    check_manager(&manager, files)?;
     check_history(&manager, files)
 }
 
-/// The upgraded nodes continue the release's backups in its set, without a branch.
-fn check_history(manager: &Daemon, files: &Path) -> Result<()> {
+fn continue_backups(manager: &Daemon, files: &Path) -> Result<()> {
     let [target, key] = ["target", "target.key"].map(|name| files.join(name).display().to_string());
     let recipient = skep_backup::SecretKey::parse(&fs::read_to_string(&key)?)?.public().to_string();
     let enable = ["backup", "enable", &target, "--recipient", &recipient, "--retention", "3650d"];
     let enabled = manager.skep(&enable)?;
     ensure!(enabled.code == 0 && !enabled.stderr.contains("new set"), "{enabled:?}");
+    Ok(())
+}
+
+/// The upgraded nodes continue the release's backups in its set, without a new branch.
+fn check_history(manager: &Daemon, files: &Path) -> Result<()> {
+    let key = files.join("target.key").display().to_string();
     fs::write(manager.data().join("worker/volumes/files/_data/later"), "a later file")?;
     manager.skep(&["backup", "now"])?.ok()?;
     manager.skep(&["backup", "verify", "--key-file", &key])?.ok()?;
@@ -182,6 +197,94 @@ fn check_third_release(daemon: &Daemon, files: &Path) -> Result<()> {
     let sum = daemon.skep(&["store", "sql", "ledger/default", sql])?.ok()?;
     assert_eq!(sum.lines().last(), Some("7"));
     Ok(())
+}
+
+/// A stand-in for the interpreters serves the files of their images.
+fn check_fourth_release(daemon: &Daemon, files: &Path) -> Result<()> {
+    check_third_release(daemon, files)?;
+    APPS.iter().try_for_each(|(service, file, _)| {
+        let port = publish(daemon, service)?;
+        let path = format!("/file/app/{file}");
+        wait_for("the saved edit", || http::get(port, &path), |it| it.body.contains("saved"))?;
+        assert_eq!(sources(daemon, service)?.1["kind"], *service);
+        save(daemon, service, file, "again")?;
+        wait_for("a new edit", || http::get(port, &path), |it| it.body == "again")?;
+        daemon.skep(&["service", "rollback", "-d", service])?.ok()?;
+        wait_for("the rollback", || http::get(port, &path), |it| it.body.contains("saved"))
+            .map(drop)
+    })
+}
+
+fn check_revisions(daemon: &Daemon) -> Result<()> {
+    let messages = daemon.skep(&["stack", "history", "shop", "--format={{.Message}}"])?.ok()?;
+    assert_eq!(messages, "second\nfirst\n");
+    daemon.skep(&["stack", "rollback", "-d", "shop"])?.ok()?;
+    let format = "--format={{.Spec.TaskTemplate.ContainerSpec.Env}}";
+    assert_eq!(daemon.skep(&["service", "inspect", format, "shop_web"])?.ok()?, "[TASK=first]\n");
+    Ok(())
+}
+
+/// The visitor signs in, and reads the file of each version.
+fn check_saves(daemon: &Daemon, files: &Path) -> Result<()> {
+    let token = fs::read_to_string(files.join("visitor.token"))?;
+    let url = daemon.skep(&["ui"])?.ok()?;
+    let address = url.split_once('#').context("an address")?.0;
+    let visitor = Visitor::enter(&format!("{address}#{token}"))?;
+    let listed = visitor.ask("GET", "/api/sources/versions?service=cyril_web", "")?.json()?;
+    let mut texts = Vec::new();
+    for version in listed["versions"].as_array().with_context(|| listed.to_string())? {
+        let image = version["image"].as_str().context("an image")?;
+        let path = format!("/api/sources?service=cyril_web&image={image}");
+        texts.push(visitor.ask("GET", &path, "")?.json()?["files"][0]["text"].take());
+    }
+    assert_eq!(texts, ["two", "one", "starter"]);
+    Ok(())
+}
+
+/// An update passes the pinned node by.
+fn check_pin(manager: &Daemon) -> Result<()> {
+    let format = "--format={{.Service}} {{.Target}} {{.Held}}";
+    let target = || manager.skep(&["node", "targets", format, "released"])?.ok();
+    manager.skep(&["service", "update", "-d", "--env-add=TASK=third", "shop_device"])?.ok()?;
+    let (pinned, newest) =
+        (target()?, manager.skep(&["stack", "history", "--format={{.ID}}", "shop"])?.ok()?);
+    let newest = newest.lines().next().context("a revision")?;
+    ensure!(pinned.ends_with(" pinned\n") && !pinned.contains(newest), "{pinned}");
+    manager.skep(&["node", "unpin", "released"])?.ok()?;
+    wait_for("the update", target, |target| target.contains(newest)).map(drop)
+}
+
+/// The webhook keeps its address and its signing key.
+fn check_webhook(manager: &Daemon, files: &Path) -> Result<()> {
+    let receiver = Receiver::default();
+    receiver.listen(TcpListener::bind("127.19.0.9:19576")?);
+    manager.skep(&["webhook", "test", "pager"])?.ok()?;
+    let signed = receiver.requests("/hook").pop().context("a request")?;
+    let key = fs::read_to_string(files.join("webhook.key"))?;
+    let key = BASE64_STANDARD.decode(key.trim().trim_start_matches("whsec_"))?;
+    let (id, timestamp) = (&signed.headers["webhook-id"], &signed.headers["webhook-timestamp"]);
+    let signature = hmac(&key, &format!("{id}.{timestamp}.{}", signed.body));
+    assert_eq!(signed.headers["webhook-signature"], format!("v1,{signature}"));
+    Ok(())
+}
+
+/// The branch is still open, and the command that it names restores the incremental snapshot.
+fn check_branch(manager: &Daemon, files: &Path) -> Result<()> {
+    let status = manager.skep(&["backup", "status"])?;
+    ensure!(status.code == 1 && status.stdout.contains("Branched"), "{status:?}");
+    let command = status.stderr.split('`').find_map(|it| it.strip_prefix("skep restore "));
+    let key = files.join("target.key").display().to_string();
+    let mut restore = vec!["restore"];
+    restore.extend(command.context("a command")?.split(' '));
+    restore.extend(["--force", "--key-file", &key]);
+    manager.skep(&restore)?.ok()?;
+    let digest = skep_api::Digest::of(&album(manager)?).hex();
+    assert_eq!(fs::read_to_string(files.join("album.sha256"))?, format!("{digest}  -\n"));
+    Ok(())
+}
+
+fn album(daemon: &Daemon) -> Result<Vec<u8>> {
+    Ok(fs::read(daemon.data().join("worker/volumes/shop_photos/_data/album"))?)
 }
 
 fn check_backup_and_export(files: &TempDir) -> Result<()> {
@@ -228,9 +331,12 @@ fn rebuild(files: &Path) -> Result<Daemon> {
     let [target, key] = ["target", "target.key"].map(|name| files.join(name).display().to_string());
     let own = format!("127.0.0.1:{}", free_port()?);
     let addresses = ["--advertise-addr", &own, "--listen-addr", &own];
-    daemon
-        .skep(&[&["backup", "restore", &target, "--key-file", &key][..], &addresses].concat())?
-        .ok()?;
+    let mut restore =
+        [&["backup", "restore", &target, "--key-file", &key][..], &addresses].concat();
+    // Only a time selects the later side of a branch.
+    let time = fs::read_to_string(files.join("target.time")).ok();
+    restore.extend(time.iter().flat_map(|time| ["--to", time.trim()]));
+    daemon.skep(&restore)?.ok()?;
     Ok(daemon)
 }
 

@@ -99,7 +99,8 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
         replace_binary(&mut swarm, node)?;
         is_protected(&swarm)?;
     }
-    wait_for("a later feature level", || feature_level(&swarm), |now| *now > level)?;
+    let latest = u64::from(skep_api::membership::FEATURE_LEVEL);
+    wait_for("the latest feature level", || feature_level(&swarm), |now| *now == latest)?;
     is_protected(&swarm)?;
     ensure!(state(&swarm)?.trim() == "paused");
     ensure!(skep(&swarm, "m1", "stack history -q site")? == "1\n2\n");

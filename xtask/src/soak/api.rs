@@ -140,7 +140,7 @@ fn json(directory: &Path, name: &str) -> PathBuf {
 
 fn compare(tool: &Path, name: &str, baseline: &Path, current: &Path) -> Command {
     let mut command = Command::new(tool);
-    // From 0.4 to 0.5 is a major release to cargo, which the tool would let break anything.
+    // From 0.5 to 0.6 is a major release to cargo, which the tool would let break anything.
     command.args(["semver-checks", "--release-type", "minor"]);
     command.arg("--baseline-rustdoc").arg(json(baseline, name));
     command.arg("--current-rustdoc").arg(json(current, name));
