@@ -277,12 +277,23 @@ fn a_long_json_message_is_split() {
 
 #[test]
 fn a_status_can_halve_a_message_or_pause_a_webhook() {
-    use WebhookType::{Discord, Json};
+    use WebhookType::{Discord, Json, Ntfy, Slack};
     for (kind, status, expected) in [
         (Json, 413, (2, false)),
         (Json, 404, (4, false)),
         (Json, 410, (4, true)),
+        (Json, 401, (4, false)),
+        (Discord, 401, (4, true)),
+        (Discord, 403, (4, true)),
         (Discord, 404, (4, true)),
+        (Discord, 429, (4, false)),
+        (Slack, 400, (4, true)),
+        (Slack, 403, (4, true)),
+        (Slack, 404, (4, true)),
+        (Slack, 410, (4, true)),
+        (Slack, 500, (4, false)),
+        (Ntfy, 403, (4, true)),
+        (Ntfy, 404, (4, false)),
     ] {
         let mut hook = webhook(kind);
         hook.delivery.pending = Some(Message { started: lost(0..4), ..Message::default() });

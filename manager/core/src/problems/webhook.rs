@@ -61,7 +61,7 @@ pub struct Webhook {
     #[serde(default)]
     pub has_tenants: bool,
     /// Set by a restore, because the swarm may be a copy that runs beside its original, and when
-    /// the receiver responds that the address is gone.
+    /// the receiver refuses further requests.
     #[serde(default)]
     pub is_paused: bool,
     /// Written by the leader.
@@ -145,6 +145,19 @@ impl WebhookType {
             Error::invalid(format!("`{}` is not a type of webhook", excerpt(name)))
                 .hint("use json, slack, discord, ntfy or heartbeat")
         })
+    }
+
+    /// Whether a request with this outcome must not be repeated until a person has acted.
+    ///
+    /// Slack and Discord say so of a malformed message, and of an address that is revoked, restricted
+    /// or unknown. Standard Webhooks asks for retries after any status except 410, because the
+    /// receiver may not have its signing key yet.
+    const fn is_final(self, status: u16) -> bool {
+        match self {
+            Self::Slack | Self::Discord => matches!(status, 400 | 401 | 403 | 404 | 410),
+            Self::Ntfy => matches!(status, 401 | 403 | 410),
+            Self::Json | Self::Heartbeat => status == 410,
+        }
     }
 
     /// The [period](Webhook::period) that a user's flags ask for.
@@ -280,11 +293,7 @@ impl Webhook {
             delivery.failing_since = now;
         }
         delivery.error = one_line(&failure.reason, CAUSE_BYTES_MAX);
-        // Discord and Standard Webhooks forbid further requests after these.
-        self.is_paused |= matches!(
-            (self.kind, failure.status),
-            (WebhookType::Discord, 404) | (WebhookType::Json, 410)
-        );
+        self.is_paused |= self.kind.is_final(failure.status);
         if let Some(message) = delivery.pending.as_mut().filter(|_| failure.status == 413) {
             // The receiver accepts less than others do. The rest stays due.
             let count = message.started.len() + message.resolved.len();
