@@ -3,7 +3,7 @@
 //! Three odd cases are written in quotes instead, because yaml.v3 writes them so that they are read
 //! back as something else or can't be read: a text that starts with a line break, a key `<<`, and
 //! Unicode's own line breaks. So is a key with a non-breaking space, which the loader would take for
-//! mistyped indentation.
+//! mistyped indentation, and a text that overrides the direction in which a terminal shows it.
 
 use serde_json::{Map, Value};
 
@@ -258,11 +258,12 @@ fn has_indicators(text: &str) -> bool {
 }
 
 /// What yaml.v3 writes as it is: nothing above the basic plane, no byte order mark. Unicode's line
-/// breaks are left out here, see the module's text.
+/// breaks are left out here, see the module's text, and so are the overrides of text direction.
 fn is_printable(c: char) -> bool {
     match c {
         '\n' | ' '..='~' => true,
-        '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => false,
+        '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => false,
+        '\u{feff}' | '\u{fffe}' | '\u{ffff}' => false,
         '\u{a0}'..='\u{ffff}' => true,
         _ => false,
     }
@@ -356,6 +357,7 @@ mod tests {
             ("\u{1b}", "\"\\e\""),
             ("😀", "\"\\U0001F600\""),
             ("日本", "日本"),
+            ("a\u{202e}b\n\u{2066}", "\"a\\u202Eb\\n\\u2066\""),
             ("\r\n", "\"\\r\\n\""),
             ("a \nb", "\"a \\nb\""),
             ("a\nb", "|-\n  a\n  b"),
