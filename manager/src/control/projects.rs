@@ -1,8 +1,12 @@
 //! The `Projects` service.
+//!
+//! A visitor's services also have a row for each save that no service uses, such as the last one of a
+//! removed service. Its ID is `STACK/SERVICE`, which `GetProject` accepts.
 
 use skep_api::capability::{INTERPRETERS, STATIC_SITES};
 use skep_api::{
-    Error, Provenance, Result, RevisionOrigin, STACK_LABEL, Service, Tenant, Time, excerpt,
+    Error, Provenance, Result, RevisionOrigin, STACK_LABEL, Service, ServiceSpec, Tenant, Time,
+    excerpt,
 };
 use skep_manager_core::hosting::{Visitor, last_error};
 use skep_manager_core::revision::{self, History, Version};
@@ -106,15 +110,24 @@ impl Inner {
 
     async fn get_project(&self, name: &pb::ProjectVersionName) -> Result<pb::Project> {
         let view = self.view();
-        let service = view.find_service(&name.service)?;
-        let (code, _) = self.find_version(service, &name.image)?;
-        let mut spec = (*service.spec).clone();
+        let (mut spec, sources) = match name.service.split_once('/') {
+            Some((stack, service)) => {
+                let (owner, spec) = unused_save(&view, (stack, service), &name.image)?;
+                let code = (spec.task.component.image.clone(), None);
+                (spec, self.read_sources(Some(owner), &code).await?)
+            }
+            None => {
+                let service = view.find_service(&name.service)?;
+                let (code, _) = self.find_version(service, &name.image)?;
+                ((*service.spec).clone(), self.get_sources(service, &code).await?)
+            }
+        };
         spec.task.component.registry_auth = None;
         let configs = spec.task.component.configs.iter().filter_map(|it| view.config(it.id));
         let mut project = pb::Project::default();
         project.configs = configs.map(|config| (&config.spec).into()).collect();
         project.spec = Some((&spec).into());
-        project.sources = Some(self.get_sources(service, &code).await?);
+        project.sources = Some(sources);
         Ok(project)
     }
 
@@ -193,6 +206,44 @@ fn history_of<'a>(view: &'a View, service: &'a Service) -> Option<History<'a>> {
     Some(History::of(view, service.spec.labels.get(STACK_LABEL)?, &pruned_in(view)))
 }
 
+/// The owner and the spec of a service's unused save, or of its failed save with that `image`. `view`
+/// has only the caller's tenants.
+fn unused_save<'a>(
+    view: &'a View,
+    (stack, service): (&str, &str),
+    image: &str,
+) -> Result<(&'a Tenant, ServiceSpec)> {
+    let find = || {
+        let owner = view.tenant_of_stack(stack)?;
+        let history = History::of(view, stack, &pruned_in(view));
+        let version = match image {
+            "" => history.unused_saves().remove(service),
+            _ => history.failed_save(service).filter(|it| it.image == image),
+        };
+        Some((owner, history.spec(version?.entry, service)?.clone()))
+    };
+    find().ok_or_else(|| {
+        Error::not_found(format!("service {} has no such save", excerpt(service)))
+            .hint("list the visitor's services again")
+    })
+}
+
+/// The rows of a stack's unused saves.
+fn unused_rows(view: &View, stack: &str) -> Vec<pb::VisitorService> {
+    let history = History::of(view, stack, &pruned_in(view));
+    let rows = history.unused_saves().into_iter().map(|(name, version)| {
+        let mut row = pb::VisitorService::default();
+        (row.id, row.name) = (format!("{stack}/{name}"), name.to_owned());
+        row.saved_at_ns = Some(view.date_of_past(version.entry.at).as_nanos());
+        // The row of an existing service has its failed save.
+        let failed = history.failed_save(name).filter(|_| view.service_named(name).is_none());
+        let failed = failed.filter(|it| it.image != version.image);
+        row.failed_image = failed.map(|it| it.image.to_owned()).unwrap_or_default();
+        row
+    });
+    rows.collect()
+}
+
 /// The versions whose images the swarm keeps for the service's owner.
 fn kept_versions<'a>(view: &View, history: &'a History<'_>, service: &Service) -> Vec<Version<'a>> {
     let needed = view.images_needed(view.tenant_of_service(service.id));
@@ -230,5 +281,6 @@ fn visitor_row(view: &View, tenant: &Tenant, date: Time) -> pb::Visitor {
         error.unwrap_or_default().clone_into(&mut shown.error);
         row.services.push(shown);
     }
+    row.services.extend(tenant.stacks.iter().flat_map(|stack| unused_rows(view, stack)));
     row
 }

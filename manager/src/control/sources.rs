@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Digest, Error, ErrorKind, IdGen, ImageInfo, Provenance, Result, RevisionOrigin, Save,
-    SecretBytes, Service,
+    SecretBytes, Service, Tenant,
 };
 use skep_images::{ImageSources, ImageStore, Silent};
 use skep_manager_core::hosting::Visitor;
@@ -74,19 +74,30 @@ impl Inner {
         service: &Service,
         code: &Code,
     ) -> Result<pb::ServiceSources> {
-        let (store, sources) = self.open_sources(service, code).await?;
+        let view = self.group.reader().view();
+        let mut sources = self.read_sources(view.tenant_of_service(service.id), code).await?;
+        sources.read_only = editing::read_only(&view, service).unwrap_or_default();
+        Ok(sources)
+    }
+
+    /// The files of an image that `owner` has.
+    pub(super) async fn read_sources(
+        &self,
+        owner: Option<&Tenant>,
+        code: &Code,
+    ) -> Result<pb::ServiceSources> {
+        let (store, sources) = self.open_sources_of(owner, code).await?;
         let (kind, entry) = store.entry_of(&sources).await?;
         let files = Vec::from_iter(sources.files.iter().map(|(path, content)| pb::SourceFile {
             path: path.to_owned(),
             text: content.ok().map(str::to_owned),
             data: content.err().unwrap_or_default().to_vec(),
         }));
-        let read_only = editing::read_only(&self.group.reader().view(), service);
         Ok(pb::ServiceSources {
             image: code.0.clone(),
             kind: kind.to_owned(),
             files,
-            read_only: read_only.unwrap_or_default(),
+            read_only: String::new(),
             entry,
         })
     }
@@ -95,6 +106,15 @@ impl Inner {
     pub(super) async fn open_sources(
         &self,
         service: &Service,
+        code: &Code,
+    ) -> Result<(ImageStore, ImageSources)> {
+        let view = self.group.reader().view();
+        self.open_sources_of(view.tenant_of_service(service.id), code).await
+    }
+
+    async fn open_sources_of(
+        &self,
+        owner: Option<&Tenant>,
         (image, login): &Code,
     ) -> Result<(ImageStore, ImageSources)> {
         let view = self.group.reader().view();
@@ -103,7 +123,7 @@ impl Inner {
             Error::new(ErrorKind::FailedPrecondition, format!("image {image} has no digest"))
                 .hint("deploy the service again, with image resolution on")
         })?;
-        let store = match view.tenant_of_service(service.id) {
+        let store = match owner {
             Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
             None => self.store.clone(),
         };

@@ -11,7 +11,8 @@
 //! | a service rolls back by itself, or a request is cut short | shows the result, which the next write stores |
 //! | the stack is older than feature level 8 | is [derived](released) from its services, until the next write stores it |
 //! | it has more entries than the swarm's limit | loses the oldest, except the last that has each live version, and [saves](saves) |
-//! | the stack's last service is removed | is removed, except that entry and the starter of a tenant that remains |
+//! | the stack's last service is removed | is removed, except that entry, the starter and the saves of a tenant that remains |
+//! | a tenant gives up the stack | is removed |
 
 mod built;
 mod content;
@@ -159,11 +160,11 @@ impl<'a> History<'a> {
     fn trim(&mut self, after: &View) {
         let limit = after.swarm_settings().revisions_kept();
         if members(after, self.stack).next().is_none() {
-            let has_starter =
-                self.starter().is_some() && after.tenant_of_stack(self.stack).is_some();
+            let is_work = |entry: &StackRevision| entry.is_starter() || entry.save().is_some();
+            let stays =
+                self.entries.values().any(is_work) && after.tenant_of_stack(self.stack).is_some();
             let newest = self.entries.keys().next_back().copied();
-            self.entries
-                .retain(|number, it| has_starter && (it.is_starter() || Some(*number) == newest));
+            self.entries.retain(|number, it| stays && (is_work(it) || Some(*number) == newest));
         }
         if self.entries.len() <= limit && self.saves().next().is_none() {
             return;
@@ -245,6 +246,11 @@ pub fn record(
         records.extend(history.changes());
     }
     records
+}
+
+/// The changes that remove the stored history of `stack`.
+pub(crate) fn forget(view: &View, stack: &str) -> Vec<Change> {
+    History { view, stack, entries: BTreeMap::new(), specs: BTreeMap::new() }.changes()
 }
 
 /// Whether `change` writes a part of a history. Two such requests for one stack would conflict.

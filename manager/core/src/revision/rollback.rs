@@ -8,17 +8,21 @@
 //! | was removed since | is created, unless it is such a migration |
 //! | was added since | stays, unless the request prunes |
 //! | ... in place of another, or has a port or a route of the revision | is removed |
+//!
+//! A tenant's history outlasts `stack rm`, which removes the default network. A rollback creates it again.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use skep_api::{
-    Error, ErrorKind, IdGen, Reference, RestartCondition, Result, RouteSpec, ServiceSpec, excerpt,
+    Error, ErrorKind, IdGen, NetworkSpec, Reference, RestartCondition, Result, RouteSpec,
+    STACK_LABEL, ServiceSpec, excerpt,
 };
 
 use super::{History, StackRevision, members};
 use crate::admit::stack_rollback::{Step, admit_steps};
-use crate::{Action, Change, Prune, pinned_digest};
+use crate::routes::retention::applied;
+use crate::{Action, Change, Prune, admit_create_network, pinned_digest};
 
 /// A shorter number is a position in the history.
 const PREFIX_DIGITS_MIN: usize = 4;
@@ -102,8 +106,32 @@ impl History<'_> {
             }
         }
         steps.extend(restored.iter().map(Step::Return));
-        let (changes, actions) = admit_steps(view, stack, &steps, ids)?;
+        let mut changes = self.admit_default_network(&restored, ids, &mut notes)?;
+        let with_network = (!changes.is_empty()).then(|| applied(view, &changes));
+        let (rest, actions) =
+            admit_steps(with_network.as_ref().unwrap_or(view), stack, &steps, ids)?;
+        changes.extend(rest);
         Ok((changes, actions, notes))
+    }
+
+    /// Creates the default network of a tenant's removed stack, if one of `specs` is attached to it.
+    fn admit_default_network(
+        &self,
+        specs: &[ServiceSpec],
+        ids: &mut IdGen,
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<Change>> {
+        let (view, stack) = (self.view, self.stack);
+        let name = format!("{stack}_default");
+        let is_used = specs.iter().flat_map(|it| &it.task.networks).any(|it| it.target == name);
+        if !is_used || view.tenant_of_stack(stack).is_none() || view.network_named(&name).is_some()
+        {
+            return Ok(Vec::new());
+        }
+        notes.push(format!("network {name} was removed, and is created with default settings"));
+        let labels = [(STACK_LABEL.to_owned(), stack.to_owned())].into();
+        let spec = NetworkSpec { name, labels, ..NetworkSpec::default() };
+        Ok(admit_create_network(view, spec, ids)?.changes)
     }
 
     /// The services that took the place of one that `revision` has, directly or through other names.

@@ -7,10 +7,13 @@
 //! | earlier saves that ran | the last [`SAVES_MAX`] that fit into the stack's share; [`SAVES_MIN`] may exceed that, but not the quota |
 //! | earlier saves that failed | the last [`FAILED_MAX`] that fit into what those leave |
 //!
+//! Among those that ran, the last save of each service comes before all but the newest [`SAVES_MIN`], so
+//! that work on one service does not displace all that is left of a removed one.
+//!
 //! The share is half of what a tenant's other images, with the interpreter and the libraries, leave of
 //! its disk quota. A new save needs no room beside the earlier ones, because they give way to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Bytes, Digest, Provenance, Quota, RevisionOrigin, Save, SecretBytes, Service, TaskState, Time,
@@ -72,7 +75,7 @@ impl Allowance {
 }
 
 impl StackRevision {
-    fn save(&self) -> Option<&Save> {
+    pub(super) fn save(&self) -> Option<&Save> {
         match &self.provenance.origin {
             Some(RevisionOrigin::Save(save)) => Some(save),
             _ => None,
@@ -121,6 +124,25 @@ impl History<'_> {
         let mut later = self.entries().take_while(|it| !std::ptr::eq(*it, failed.entry));
         let was_reset = later.any(|it| !it.is_automatic_rollback && Some(&it.id) == starter);
         (!was_reset).then_some(failed)
+    }
+
+    /// The last save of each service that ran, or else its last one, unless the service has that code
+    /// or it is its [failed save](Self::failed_save). The service may be removed, reset or replaced.
+    #[doc(hidden)]
+    pub fn unused_saves(&self) -> BTreeMap<&str, Version<'_>> {
+        let mut unused = BTreeMap::new();
+        for name in BTreeSet::from_iter(self.saves().map(|(_, _, save)| save.service.as_str())) {
+            let saves = self.versions(name).into_iter().filter(|it| it.save.is_some());
+            let Some(last) = saves.min_by_key(|it| it.has_failed) else { continue };
+            let is_last = |image: &str| pinned_digest(image) == pinned_digest(last.image);
+            let service = members(self.view, self.stack).find(|it| it.spec.name == name);
+            let is_used = service.is_some_and(|service| {
+                is_last(&service.spec.task.component.image)
+                    || self.failed_save(name).is_some_and(|failed| is_last(failed.image))
+            });
+            unused.extend((!is_used).then_some((name, last)));
+        }
+        unused
     }
 
     /// The records for a rollback to the revision `id` that changes no service. There are none
@@ -179,13 +201,22 @@ impl History<'_> {
         let mut left = Allowance::of(after, self.stack, save);
         let mut paid = BTreeSet::from([save.image]);
         for (has_failed, least, most) in [(false, SAVES_MIN, SAVES_MAX), (true, 0, FAILED_MAX)] {
-            let mut seen = BTreeSet::new();
+            let (mut seen, mut services) = (BTreeSet::new(), BTreeSet::new());
             let earlier = self.saves().skip(1).filter(|it| it.1.has_failed == has_failed);
             let distinct = earlier.filter(|it| seen.insert(it.2.image));
-            for (index, (number, _, save)) in distinct.take(most).enumerate() {
+            let mut ranked =
+                Vec::from_iter(distinct.enumerate().map(|(index, (number, _, it))| {
+                    let is_last = services.insert(it.service.as_str()) && !has_failed;
+                    (index < least || is_last, number, it)
+                }));
+            ranked.sort_by_key(|(is_preferred, ..)| !is_preferred);
+            for (index, (is_preferred, number, save)) in ranked.into_iter().take(most).enumerate() {
                 let bytes = if paid.contains(&save.image) { 0 } else { save.bytes };
                 let is_in_share = left.count > 0 && bytes <= left.bytes;
                 if !is_in_share && (index >= least || bytes > left.room) {
+                    if is_preferred && index >= least {
+                        continue;
+                    }
                     break;
                 }
                 left.count = left.count.saturating_sub(1);

@@ -207,8 +207,16 @@ fn assign_names(
         |stack: &str| if adopted.contains(stack) { Existing::Adopt } else { Existing::Refuse };
     let old = view.tenant(&tenant.name);
     let had = old.map(|old| old.stacks.clone()).unwrap_or_default();
-    had.difference(&tenant.stacks).try_for_each(|stack| check_empty(view, stack))?;
     let mut changes = Vec::new();
+    for stack in had.difference(&tenant.stacks) {
+        // No command removes the saves of a removed stack, and its next owner must not get them.
+        let history = crate::revision::forget(view, stack);
+        check_empty(&crate::routes::retention::applied(view, &history), stack)?;
+        if !view.saves_of(stack).is_empty() {
+            warnings.push(format!("the editor's saves of stack {stack} are deleted"));
+        }
+        changes.extend(history);
+    }
     let mut fresh = tenant.fresh_stacks.clone();
     for stack in tenant.stacks.difference(&had) {
         changes.extend(claim_stack(view, tenant, stack, existing(stack), warnings)?);

@@ -1,16 +1,21 @@
 use skep_api::{RevisionOrigin, Save};
 
 use super::*;
-use crate::{TenantRequest, admit_put_tenants};
+use crate::{TenantRequest, admit_put_tenants, admit_remove_tenant};
 
 const MIB: u64 = 1 << 20;
 
-/// A swarm whose stack belongs to a tenant with that disk quota, and runs the starter 0.
-fn workshop(disk: &str) -> Cluster {
+fn swarm_for_tenants() -> Cluster {
     let mut swarm = swarm();
     let mut node = swarm.view().find_node("n1").unwrap().clone();
     node.description.level = crate::RECORDS_LEVEL;
     swarm.apply(vec![Change::Update(Object::Node(node))]);
+    swarm
+}
+
+/// A swarm whose stack belongs to a tenant with that disk quota, and runs the starter 0.
+fn workshop(disk: &str) -> Cluster {
+    let mut swarm = swarm_for_tenants();
     let settings = [("disk".to_owned(), disk.to_owned())].into();
     let tenant = TenantRequest { name: STACK.to_owned(), settings, proof: None, suspended: None };
     let admitted = admit_put_tenants(&swarm.view(), &[tenant], swarm.now, &mut swarm.ids);
@@ -21,9 +26,14 @@ fn workshop(disk: &str) -> Cluster {
 }
 
 fn submit(swarm: &mut Cluster, number: u8, more: &str, origin: Option<RevisionOrigin>) {
-    let (view, image) = (swarm.view(), Digest([number; 32]));
+    let image = Digest([number; 32]);
     let web = format!("web image=s/web:edited@{image} update.action=rollback{more}");
-    let (mut changes, _) = admit_stack(&view, request(&[&web]), &mut swarm.ids).unwrap();
+    submit_stack(swarm, request(&[&web]), origin);
+}
+
+fn submit_stack(swarm: &mut Cluster, request: StackRequest, origin: Option<RevisionOrigin>) {
+    let view = swarm.view();
+    let (mut changes, _) = admit_stack(&view, request, &mut swarm.ids).unwrap();
     crate::admit_owner(&view, None, &mut changes).unwrap();
     note_rollouts(&view, &mut changes);
     let provenance = Provenance::of_manager("Saved app.js", origin);
@@ -93,16 +103,112 @@ fn a_version_that_fails_when_it_is_restored_keeps_its_earlier_entry() {
     assert_eq!(versions(&swarm), "1! 2 1 0");
 }
 
-#[test]
-fn the_starter_outlasts_the_last_service() {
-    let mut swarm = workshop("256m");
-    save(&mut swarm, 1, WORKS);
+fn remove_service(swarm: &mut Cluster) {
     let service = swarm.view().find_service("s_web").unwrap().id;
-    write(&mut swarm, vec![Change::Remove(Key::Service(service))]);
-    assert_eq!(versions(&swarm), "0");
-    let starter = history(&swarm.view()).starter().unwrap().id.clone();
-    roll_back(&mut swarm, &starter).unwrap();
-    assert_eq!(services(&swarm), set(&[&format!("s_web s/web:edited@{}", Digest([0; 32]))]));
+    write(swarm, vec![Change::Remove(Key::Service(service))]);
+}
+
+fn remove_stack(swarm: &mut Cluster) {
+    let (changes, _) = admit_remove_stack(&swarm.view(), STACK).unwrap();
+    write(swarm, changes);
+}
+
+/// The services whose last save is unused, each with its number.
+fn unused(swarm: &Cluster) -> String {
+    let view = swarm.view();
+    let history = history(&view);
+    let unused = history.unused_saves().into_iter();
+    let shown = unused.map(|(name, it)| format!("{name} {}", it.save.unwrap().image.0[0]));
+    Vec::from_iter(shown).join(", ")
+}
+
+fn records(swarm: &Cluster) -> usize {
+    swarm.view().all::<StackRevision>().count() + swarm.view().all::<RevisionSpec>().count()
+}
+
+#[test]
+fn saves_outlast_their_service_however_it_goes() {
+    let prune: fn(&mut Cluster) = |swarm| deploy(swarm, &["other image=other:1"]);
+    for remove in [remove_service, remove_stack, prune] {
+        let mut swarm = workshop("256m");
+        (1..=2).for_each(|number| save(&mut swarm, number, WORKS));
+        save(&mut swarm, 3, FAILS);
+        assert_eq!(unused(&swarm), "");
+        remove(&mut swarm);
+        assert_eq!([versions(&swarm), unused(&swarm)], ["3! 2 1 0", "s_web 2"]);
+        let starter = history(&swarm.view()).starter().unwrap().id.clone();
+        roll_back(&mut swarm, &starter).unwrap();
+        assert_eq!(services(&swarm), set(&[&format!("s_web s/web:edited@{}", Digest([0; 32]))]));
+        assert_eq!([versions(&swarm), unused(&swarm)], ["0 3! 2 1 0", "s_web 2"]);
+    }
+}
+
+#[test]
+fn a_tenants_removed_stack_returns_with_its_default_network() {
+    let mut swarm = workshop("256m");
+    let mut stack = request(&["web image=web:1 net=s_default"]);
+    "s_default".clone_into(&mut stack.networks[0].name);
+    let (service, image) = ("s_web".to_owned(), Digest([1; 32]));
+    let save = Save { service, image, bytes: MIB, base_bytes: MIB };
+    submit_stack(&mut swarm, stack, Some(RevisionOrigin::Save(save)));
+    remove_stack(&mut swarm);
+    let notes = roll_back(&mut swarm, "").unwrap();
+    assert_eq!(notes, ["network s_default was removed, and is created with default settings"]);
+    assert_eq!(services(&swarm), set(&["s_web web:1"]));
+}
+
+#[test]
+fn repeated_removals_keep_the_history_within_its_share() {
+    let mut swarm = workshop("18m");
+    for number in 1..=12 {
+        save(&mut swarm, number, WORKS);
+        remove_service(&mut swarm);
+    }
+    assert_eq!(versions(&swarm), "12 11 10 9 8 0");
+}
+
+#[test]
+fn saves_of_another_service_do_not_displace_the_last_of_a_removed_one() {
+    let mut swarm = workshop("18m");
+    (1..=2).for_each(|number| save(&mut swarm, number, WORKS));
+    for image in (10..20).map(|number| Digest([number; 32])) {
+        let save = Save { service: "s_api".to_owned(), image, bytes: MIB, base_bytes: 10 * MIB };
+        let stack = request(&[&format!("api image=s/api:edited@{image}")]);
+        submit_stack(&mut swarm, stack, Some(RevisionOrigin::Save(save)));
+        swarm.run(WORKS);
+    }
+    assert_eq!([versions(&swarm), unused(&swarm)], ["2 0", "s_web 2"]);
+}
+
+#[test]
+fn a_deleted_tenant_leaves_no_history_for_the_next_of_its_name() {
+    for remove in [remove_service, remove_stack, |_: &mut Cluster| ()] {
+        let mut swarm = workshop("256m");
+        save(&mut swarm, 1, WORKS);
+        remove(&mut swarm);
+        let view = swarm.view();
+        swarm.apply(admit_remove_tenant(&view, view.tenant(STACK).unwrap()).unwrap());
+        assert_eq!((records(&swarm), swarm.view().images_needed(None).len()), (0, 0));
+    }
+}
+
+#[test]
+fn a_stack_that_its_tenant_gives_up_loses_its_saves_with_a_warning() {
+    let mut swarm = swarm_for_tenants();
+    let put = |swarm: &mut Cluster, stacks: &str| {
+        let settings = [("stacks".to_owned(), stacks.to_owned())].into();
+        let tenant = TenantRequest { name: "ann".to_owned(), settings, ..Default::default() };
+        let admitted = admit_put_tenants(&swarm.view(), &[tenant], swarm.now, &mut swarm.ids);
+        let (changes, _, warnings) = admitted.unwrap();
+        swarm.apply(changes);
+        format!("{warnings:?}")
+    };
+    put(&mut swarm, "ann,s");
+    save(&mut swarm, 1, WORKS);
+    remove_stack(&mut swarm);
+    assert_eq!(versions(&swarm), "1");
+    assert!(put(&mut swarm, "ann").contains("saves of stack s are deleted"));
+    assert_eq!(records(&swarm), 0);
 }
 
 #[test]
