@@ -39,12 +39,12 @@ async function join(page, name) {
   await page.keyboard.press("Enter");
 }
 
-/** Downloads an archive, and returns a function that reads one of its files. */
+/** Downloads an archive, and returns a function that reads the named files, or all. */
 async function archive(page, name) {
   const [download] = await Promise.all([page.waitForEvent("download"), button(page, name).click()]);
   const file = `${DIRECTORY}/${download.suggestedFilename()}`;
   await download.saveAs(file);
-  return (path) => execFileSync("tar", ["-xzOf", file, path]);
+  return (...paths) => execFileSync("tar", ["-xzOf", file, ...paths]);
 }
 
 console.log("the host creates an invitation");
@@ -194,4 +194,28 @@ assert.match(String(collected("bob_web/app/app.js")), /Leave a note/);
 console.log("more time brings the visitor back");
 await button(host, "Extend ann").click();
 await ann.getByRole("timer").filter({ hasText: /Ends in 5\d min/ }).waitFor();
+
+console.log("later visitors on the same computer neither get nor delete the draft");
+const { token } = await ann.evaluate(() => JSON.parse(globalThis.localStorage.getItem("visit")));
+await join(ann, "cem");
+await ann.getByRole("heading", { name: "Welcome, cem" }).waitFor();
+skep("tenant update --expires 1s cem");
+await ann.getByText("Your code is still there").waitFor();
+const later = String((await archive(ann, "Download your code"))());
+assert.ok(later.includes("Leave a note") && !later.includes("never saved"));
+skep("tenant rm --force cem");
+await ann.getByText("It has expired or was deleted").waitFor();
+assert.equal(await button(ann, "Download your unsaved changes").count(), 0);
+await join(ann, "dan");
+await confirm(ann, "Sign out");
+await ann.getByLabel("Code or token").fill(token);
+await ann.keyboard.press("Enter");
+await ann.getByRole("link", { name: "Edit the code" }).click();
+await select(ann, "app.js");
+assert.match(await text(ann).inputValue(), /never saved/);
+
+console.log("after the removal of its service, the visitor still gets the last save and the draft");
+skep("service rm ann_web");
+await ann.getByRole("link", { name: "Back", exact: true }).click();
+assert.match(String((await archive(ann, "Download your code"))()), /(?=.*Precious)(?=.*never saved)/s);
 await browser.close();

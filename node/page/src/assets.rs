@@ -39,6 +39,7 @@ const ASSETS: &[Asset] = &[
     ("/class/view.js", SCRIPT, include_str!("../web/class/view.js")),
     ("/class/style.css", "text/css; charset=utf-8", include_str!("../web/class/style.css")),
     ("/main.js", SCRIPT, include_str!("../web/main.js")),
+    ("/drafts.js", SCRIPT, include_str!("../web/drafts.js")),
     ("/dom.js", SCRIPT, include_str!("../web/dom.js")),
     ("/swarm.js", SCRIPT, include_str!("../web/swarm.js")),
     ("/words.js", SCRIPT, include_str!("../web/words.js")),

@@ -24,6 +24,7 @@ mod invitations;
 mod invite;
 mod live;
 mod logs;
+mod omitted;
 mod password;
 mod problems;
 mod project;

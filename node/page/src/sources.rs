@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use skep_api::{Config, Digest, Error, excerpt};
 use skep_wire::pb;
 
-use crate::actions;
 use crate::api::Api;
 use crate::failure::{Failure, refused};
 use crate::project::{self, Archive, Changes, Project};
+use crate::{actions, visitors};
 
 #[derive(Deserialize)]
 pub(crate) struct Wanted {
@@ -109,7 +109,9 @@ pub(crate) async fn download(
     Json(draft): Json<Draft>,
 ) -> Result<Response, Failure> {
     let sources = read(&api, draft.service.clone()).await?;
-    let spec = (*actions::find(&api, draft.service).await?.spec).clone();
+    let service = actions::find(&api, draft.service).await?;
+    let author = visitors::author_of(&api, &service.id.to_string()).await?;
+    let spec = (*service.spec).clone();
     let mut configs = Vec::new();
     for config in &spec.task.component.configs {
         let found = api.control().get_config(pb::ByName { name: config.id.to_string() }).await;
@@ -117,7 +119,7 @@ pub(crate) async fn download(
     }
     let packed = project::blocking(move || {
         let (mut archive, name) = (Archive::new(), spec.name.clone());
-        archive.add_project(&name, Project { spec, configs, sources }, draft.files)?;
+        archive.add_project(&name, Project { spec, configs, sources, author }, draft.files)?;
         archive.finish()
     });
     Ok(project::attachment(packed.await?))

@@ -13,20 +13,22 @@ use axum::response::Response;
 use futures_util::stream;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skep_api::{ConfigSpec, Error, ErrorKind, Result, ServiceSpec};
+use skep_api::{ConfigSpec, Error, ErrorKind, Result, ServiceSpec, excerpt};
 use skep_wire::{from_status, pb};
 
 use crate::api::Api;
 use crate::auth::Door;
 use crate::failure::{Failure, refused};
 use crate::guard::Transport;
-use crate::project::{self, Archive, Changes, Project};
+use crate::project::{self, Archive, Author, Changes, Project};
 use crate::rows::nanos_to_millis;
 
 /// Names the services of an archive that have no directory in it, each with the reason.
 const MISSING: &str = "MISSING.txt";
 /// Added to the directory of a last save that did not start. No service's name has a dot.
 const FAILED_SUFFIX: &str = ".failed-save";
+/// Added to the directory of a last save whose service now has other code.
+const UNUSED_SUFFIX: &str = ".last-save";
 /// Added to the directory of a draft whose project is missing.
 const UNSAVED_SUFFIX: &str = ".unsaved";
 
@@ -51,7 +53,7 @@ struct Collection {
     api: Api,
     archive: Archive,
     /// Directories, each with its version and its draft.
-    waiting: VecDeque<(String, pb::ProjectVersionName, Changes)>,
+    waiting: VecDeque<(String, pb::ProjectVersionName, Author, Changes)>,
     missing: String,
 }
 
@@ -85,6 +87,26 @@ pub(crate) async fn own_download(
     collect(connect(&door, &own.token)?, String::new(), own.drafts).await
 }
 
+/// The author of the service with that ID.
+pub(crate) async fn author_of(api: &Api, service: &str) -> std::result::Result<Author, Failure> {
+    let listed = match api.projects().list_visitors(pb::ListVisitorsRequest::default()).await {
+        // A leader of Skep 0.4.0 does not know its visitors.
+        Err(status) if skep_wire::is_unknown_call(&status) => return Ok(Author::User),
+        listed => listed.map_err(refused)?.into_inner().visitors,
+    };
+    let owner = listed.iter().find(|visitor| visitor.services.iter().any(|it| it.id == service));
+    Ok(owner.map_or(Author::User, author))
+}
+
+fn author(tenant: &pb::Visitor) -> Author {
+    if tenant.invitation.is_empty() { Author::User } else { Author::Visitor }
+}
+
+/// Whether the row is a save that no service uses, such as the last one of a removed service.
+fn is_unused_save(row: &pb::VisitorService) -> bool {
+    row.id.contains('/')
+}
+
 fn connect(door: &Door, token: &str) -> Result<Api> {
     let refusal = || Error::new(ErrorKind::PermissionDenied, "this is not an access token");
     door.with_token(token).ok_or_else(refusal)
@@ -113,22 +135,29 @@ async fn collect(
         if visitor.services.is_empty() {
             missing += &format!("{}: the tenant has no services\n", visitor.name);
         }
-        for pb::VisitorService { id, name, failed_image, .. } in visitor.services {
+        for row in &visitor.services {
+            let pb::VisitorService { id, name, failed_image, .. } = row;
             let mut version = pb::ProjectVersionName::default();
-            version.service.clone_from(&id);
-            waiting.push_back((
-                name.clone(),
-                version.clone(),
-                drafts.remove(&id).unwrap_or_default(),
-            ));
+            version.service.clone_from(id);
+            let has_service = |it: &pb::VisitorService| it.name == *name && !is_unused_save(it);
+            let is_second = is_unused_save(row) && visitor.services.iter().any(has_service);
+            let directory = if is_second { format!("{name}{UNUSED_SUFFIX}") } else { name.clone() };
+            let draft = drafts.remove(id).unwrap_or_default();
+            waiting.push_back((directory, version.clone(), author(&visitor), draft));
             if !failed_image.is_empty() {
-                version.image = failed_image;
-                waiting.push_back((format!("{name}{FAILED_SUFFIX}"), version, Changes::new()));
+                version.image.clone_from(failed_image);
+                let directory = format!("{name}{FAILED_SUFFIX}");
+                waiting.push_back((directory, version, author(&visitor), Changes::new()));
             }
         }
     }
     let mut collection = Collection { api, archive: Archive::new(), waiting, missing };
     for (removed, draft) in drafts {
+        if !removed.chars().all(|it| it.is_ascii_alphanumeric()) {
+            return Err(
+                Error::invalid(format!("{:?} is not a service's ID", excerpt(&removed))).into()
+            );
+        }
         collection.add_draft(&removed, draft)?;
     }
     let parts = stream::try_unfold(Some(collection), |collection| async move {
@@ -143,13 +172,13 @@ async fn collect(
 impl Collection {
     /// The next bytes, and the rest if there is any. An error cuts the response short.
     async fn next_part(mut self) -> Result<(Vec<u8>, Option<Self>)> {
-        let Some((directory, version, draft)) = self.waiting.pop_front() else {
+        let Some((directory, version, author, draft)) = self.waiting.pop_front() else {
             if !self.missing.is_empty() {
                 self.archive.add_file(MISSING, self.missing.as_bytes())?;
             }
             return Ok((self.archive.finish()?, None));
         };
-        let project = match self.read(version).await {
+        let project = match self.read(version, author).await {
             Ok(project) => project,
             Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
             Err(error) => {
@@ -167,13 +196,10 @@ impl Collection {
 
     /// Keeps the changes to a project that cannot be read.
     fn add_draft(&mut self, directory: &str, draft: Changes) -> Result<()> {
-        let mut texts = draft.into_iter().filter_map(|(path, text)| Some((path, text?)));
-        texts.try_for_each(|(path, text)| {
-            self.archive.add_file(&format!("{directory}{UNSAVED_SUFFIX}/{path}"), text.as_bytes())
-        })
+        self.archive.add_draft(&format!("{directory}{UNSAVED_SUFFIX}"), draft)
     }
 
-    async fn read(&self, version: pb::ProjectVersionName) -> Result<Project> {
+    async fn read(&self, version: pb::ProjectVersionName, author: Author) -> Result<Project> {
         let found = self.api.projects().get_project(version).await;
         let found = found.map_err(|status| from_status(&status))?.into_inner();
         let configs = found.configs.into_iter().map(ConfigSpec::try_from);
@@ -181,12 +207,18 @@ impl Collection {
             spec: ServiceSpec::try_from(found.spec.unwrap_or_default())?,
             configs: configs.collect::<std::result::Result<_, _>>()?,
             sources: found.sources.unwrap_or_default(),
+            author,
         })
     }
 }
 
 fn shown(visitor: &pb::Visitor) -> Value {
-    let services = Vec::from_iter(visitor.services.iter().map(|service| {
+    let (unused, services): (Vec<_>, Vec<_>) =
+        visitor.services.iter().partition(|row| is_unused_save(row));
+    let unused = Vec::from_iter(unused.into_iter().map(
+        |save| json!({ "service": save.name, "saved": save.saved_at_ns.map(nanos_to_millis) }),
+    ));
+    let services = Vec::from_iter(services.into_iter().map(|service| {
         json!({
             "id": service.id,
             "name": service.name,
@@ -205,5 +237,6 @@ fn shown(visitor: &pb::Visitor) -> Value {
         "deleted": visitor.deleted_at_ns.map(nanos_to_millis),
         "starter": visitor.starter_revision,
         "services": services,
+        "unusedSaves": unused,
     })
 }

@@ -4,8 +4,9 @@ import { when } from "./account.js";
 import { say } from "./ask.js";
 import { download } from "./download.js";
 import { h } from "./dom.js";
+import { claimDrafts, draftsOf } from "./drafts.js";
 import { poll } from "./poll.js";
-import { api, attempt, DRAFT_PREFIX, draftKeys } from "./session.js";
+import { api } from "./session.js";
 import { link, may } from "./swarm.js";
 
 /**
@@ -18,6 +19,7 @@ import { link, may } from "./swarm.js";
  * @property {number | null} deleted
  * @property {string} starter
  * @property {VisitorService[]} services
+ * @property {{service: string, saved: number}[]} unusedSaves The last saves of services that were removed or have other code.
  * @typedef {{visitors: Visitor[], now: number}} Visitors
  */
 
@@ -83,37 +85,30 @@ export function endedCard({ tenant, token }, changed, signIn) {
     setTimeout(changed, REFRESH_MS / 3 + 1);
     visitorOf(token).then(async (visitor) => {
       if (visitor?.state === "active" && (await signIn())) location.reload();
+      if (visitor) claimDrafts(tenant, { tenant, token }, visitor.services.map(({ id }) => id));
       if (visitor !== undefined) Object.assign(ended, { visitor, isGone: visitor === null });
       changed();
     });
   }
   const { visitor, isGone } = ended;
   const until = visitor?.deleted ? `It is deleted ${when(visitor.deleted)}, so download it before then.` : "You can still download it.";
-  const drafts = Object.keys(storedDrafts()).length > 0;
+  const drafts = Object.keys(draftsOf({ tenant, token })).length > 0;
   return h("section", { class: "card ended", "aria-labelledby": "ended" },
     h("h2", { id: "ended" }, `The demo ${tenant} has ended.`),
     h("p", null, isGone ? "It has expired or was deleted, or its host has closed it." : visitor ? `Your code is still there. ${until}` : "Looking for your code …"),
     !isGone && h("button", { type: "button", onclick: () => saveWork(tenant, token) }, "Download your code"),
-    isGone && drafts && h("button", { type: "button", onclick: () => saveDrafts(tenant) }, "Download your unsaved changes"),
+    isGone && drafts && h("button", { type: "button", onclick: () => saveDrafts(tenant, token) }, "Download your unsaved changes"),
     !isGone && h("p", { class: "soft" }, "If the host gives you more time, this page returns to your app."));
 }
 
-/** @returns {Record<string, Record<string, string | null>>} The changed files of each service. */
-function storedDrafts() {
-  return Object.fromEntries(draftKeys().map((key) => {
-    /** @type {[string, {text: string | null}][]} */
-    const edits = attempt(() => JSON.parse(localStorage.getItem(key) ?? "").edits) ?? [];
-    return [key.slice(DRAFT_PREFIX.length), Object.fromEntries(edits.map(([path, { text }]) => [path, text]))];
-  }));
-}
-
-/** @param {string} tenant @param {string} token */
-async function saveWork(tenant, token) {
+/** Downloads all of a tenant's projects. @param {string} tenant @param {string} token Empty to use the session, without the drafts. */
+export async function saveWork(tenant, token) {
   try {
-    await download(tenant, "/api/invite/download", { token, drafts: storedDrafts() }).catch(async (error) => {
+    if (!token) await download(tenant, "/api/visitors/download");
+    else await download(tenant, "/api/invite/download", { token, drafts: draftsOf({ tenant, token }) }).catch(async (error) => {
       if (error.status !== 413) throw error;
       await download(tenant, "/api/invite/download", { token });
-      saveDrafts(tenant);
+      saveDrafts(tenant, token);
     });
     say("Unpack the archive, and run `skep up` in the project's directory. If there is a MISSING.txt, it names what could not be read.");
   } catch (/** @type {any} */ error) {
@@ -121,9 +116,9 @@ async function saveWork(tenant, token) {
   }
 }
 
-/** Saves the drafts as one text file, which needs no manager. @param {string} tenant */
-function saveDrafts(tenant) {
-  const files = Object.values(storedDrafts()).flatMap(Object.entries).filter(([, text]) => text !== null);
+/** Saves the drafts as one text file, which needs no manager. @param {string} tenant @param {string} token */
+function saveDrafts(tenant, token) {
+  const files = Object.values(draftsOf({ tenant, token })).flatMap(Object.entries).filter(([, text]) => text !== null);
   const href = URL.createObjectURL(new Blob(files.map(([path, text]) => `==> ${path} <==\n${text}\n`)));
   Object.assign(document.createElement("a"), { href, download: `${tenant}-unsaved.txt` }).click();
 }

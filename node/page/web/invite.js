@@ -91,7 +91,7 @@ export function invitation(changed, accepted) {
       preview?.expires && h("p", { class: "soft note" }, `It stops ${when(preview.expires)}`,
         preview.deleted ? `, and its data is deleted ${preview.deleted - preview.expires < 60000 ? "then" : when(preview.deleted)}.` : "."),
       earlier && h("p", { class: "links note" }, "This browser already has a demo: ", h("a", { href: "/" }, `continue as ${earlier.tenant}`), ".",
-        preview && " A new one replaces its sign-in.")));
+        preview && " A new one replaces its sign-in. Its unsaved changes stay in this browser, and its token opens them.")));
 }
 
 /**

@@ -2,8 +2,9 @@
 
 import { post } from "./ask.js";
 import { h } from "./dom.js";
+import { draftKey, removeDrafts } from "./drafts.js";
 import { get, poll } from "./poll.js";
-import { attempt, DRAFT_PREFIX } from "./session.js";
+import { attempt } from "./session.js";
 import { link, sorted, swarm } from "./swarm.js";
 
 const PENDING = "remix";
@@ -58,8 +59,8 @@ async function copy(remix, service, changed) {
   try {
     const base = (await get(`/api/sources?service=${service}`)).image;
     Object.assign(state, await post("/api/sources", { service, base, files: {}, remix }));
-    const key = DRAFT_PREFIX + service;
-    attempt(() => localStorage.removeItem(key));
+    const key = draftKey(link.stack, service);
+    removeDrafts([key]);
     window.dispatchEvent(new StorageEvent("storage", { key }));
   } catch (/** @type {any} */ error) {
     state.error = error.message;

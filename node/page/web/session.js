@@ -70,15 +70,9 @@ export function restart() {
   else location.replace("/");
 }
 
-/** The start of the storage keys of the editor's drafts. They outlive a session, but not a sign-out. */
-export const DRAFT_PREFIX = "draft/";
-
-export const draftKeys = () => attempt(() => Object.keys(localStorage).filter((name) => name.startsWith(DRAFT_PREFIX))) ?? [];
-
 /** Ends the session. The new key also signs this browser out if the manager cannot be reached. */
 export async function signOut() {
   clear();
-  draftKeys().forEach((name) => localStorage.removeItem(name));
   renewKey();
   await api("/api/session", { method: "DELETE", keepalive: true, signal: AbortSignal.timeout(5000) }).catch(() => null);
   location.replace("/");

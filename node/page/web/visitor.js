@@ -6,7 +6,8 @@
 import { copyable } from "./account.js";
 import { post } from "./ask.js";
 import { h } from "./dom.js";
-import { endedCard, ownVisitor, timeLeft, visitorOf } from "./expiry.js";
+import { removeAbandonedDrafts } from "./drafts.js";
+import { endedCard, ownVisitor, saveWork, timeLeft, visitorOf } from "./expiry.js";
 import { poll } from "./poll.js";
 import { portUrls } from "./routes.js";
 import { attempt } from "./session.js";
@@ -31,6 +32,7 @@ export const visit = () => kept;
 /** @param {Visit | null} next `null` forgets the visit. */
 export function keepVisit(next) {
   kept = next;
+  if (next) removeAbandonedDrafts(next);
   attempt(() => (next ? localStorage.setItem("visit", JSON.stringify(next)) : localStorage.removeItem("visit")));
 }
 
@@ -85,6 +87,7 @@ export function visitorWelcome(services, changed) {
   isSettled = services.every(isListed) && apps.every(({ isLive, service }) => isLive || service?.health.is === "bad");
   // A leader of Skep 0.4.0 lists only the tenant.
   const left = ownVisitor(changed)?.left ?? Math.max(0, (ownTenant(changed)?.expires ?? Infinity) - Date.now());
+  const unused = ownVisitor(changed)?.unusedSaves.map(({ service }) => service) ?? [];
   const first = apps[0]?.service ?? services[0];
   const editable = [first, ...services].find((service) => service?.sources);
   return h("section", { key: "visitor", class: "card visitor", "aria-labelledby": "welcome" },
@@ -95,6 +98,8 @@ export function visitorWelcome(services, changed) {
         h("span", { class: "state", role: "status", "data-is": isLive ? "good" : service?.health.is === "bad" ? "bad" : "busy" },
           isLive ? "live" : service && service.done === 0 ? service.health.word : "starting")))),
     editable && h("p", { key: "edit", class: "actions" }, h("a", { class: "button", href: `#/code/${editable.id}` }, "Edit the code")),
+    unused.length > 0 && h("p", { key: "unused", class: "soft" }, `Your last save of ${unused.join(", ")} does not run, but is kept. `,
+      h("button", { type: "button", class: "link", onclick: () => saveWork(tenant ?? "", token) }, "Download your code")),
     left < Infinity && h("p", { key: "expires", class: "soft" }, `This demo stops in ${timeLeft(left)}.`),
     h("div", { class: "steps" },
       first && step(`#/edit/${first.id}`, "Change a variable", "Edit the environment, and see the app restart with it."),

@@ -179,23 +179,38 @@ fn earlier_saves_give_way_to_a_larger_project_within_the_quota() -> Result<()> {
 }
 
 #[test]
-fn a_removed_service_loses_its_saves_to_a_prune_and_returns_with_a_reset() -> Result<()> {
+fn saves_outlast_a_removed_stack_and_go_with_their_tenant() -> Result<()> {
     let daemon = start()?;
-    let ann = Guest::join(&invite(&daemon, "demo", "")?, "ann")?;
+    let link = invite(&daemon, "demo", "")?;
+    let (ann, bob) = (Guest::join(&link, "ann")?, Guest::join(&link, "bob")?);
     ann.save("1")?;
-    // A tenant sees the swarm's list, and not the node's files.
-    let list = format!("SKEP_TOKEN={} skep image ls", ann.token);
-    assert!(shell(&daemon, &list)?.contains("ann/web"));
-    shell(&daemon, "skep service rm ann_web")?;
-    let prune = || shell(&daemon, &format!("skep image prune -af >&2; {list}"));
-    wait_for("the removal", prune, |images| !images.contains("ann/web"))?;
+    let files = json!({ "files": { "index.html": "2", ".vscode/tasks.json": "{}" } });
+    assert_eq!(ann.post("/api/sources", files)?.0, 200);
+    ann.serves("2")?;
+    let remove = "skep stack rm ann; skep image rm ann/web:edited";
+    shell(&daemon, &format!("(export SKEP_TOKEN={}; {remove}); skep image prune -af", ann.token))?;
 
     let host = Visitor::enter(&shell(&daemon, "skep ui")?)?;
-    let class = host.ask("GET", "/api/visitors", "")?.json()?;
-    let reset = json!({ "stack": "ann", "revision": class["visitors"][0]["starter"] });
+    let class = || host.unpacked("GET", "/api/visitors/download?invitation=demo", "");
+    let own = json!({ "token": ann.token }).to_string();
+    for files in [ann.session.unpacked("POST", "/api/invite/download", &own)?, class()?] {
+        let has = |file: &str| files.iter().any(|it| it == file);
+        assert!(has("ann_web/app/index.html 2") && has("ann_web/omitted/1.txt {}"), "{files:?}");
+    }
+    let others = bob.session.unpacked("GET", "/api/visitors/download", "")?;
+    assert!(others.iter().all(|file| file.starts_with("bob_web/")), "{others:?}");
+
+    let visitors = host.ask("GET", "/api/visitors", "")?.json()?;
+    let reset = json!({ "stack": "ann", "revision": visitors["visitors"][0]["starter"] });
     let response = host.ask("POST", "/api/revisions", &reset.to_string())?;
     assert_eq!(response.status, 200, "{}", response.body);
-    assert_eq!(ann.get("/api/sources")?["files"][0]["text"], "starter\n");
+    let texts = Vec::from_iter(ann.versions()?.into_iter().map(|(_, text)| text));
+    // The first file of the second save is the hidden one.
+    assert_eq!(texts, ["starter\n", "{}", "1", "starter\n"]);
+    assert!(class()?.contains(&"ann_web.last-save/app/index.html 2".to_owned()));
+
+    shell(&daemon, "skep stack rm ann; skep tenant rm --force ann")?;
+    assert_eq!(Guest::join(&link, "ann")?.versions()?.len(), 1);
     Ok(())
 }
 

@@ -57,7 +57,7 @@ function classroom(name, changed) {
   const failedRequest = (visitor) => visitor.services.map(({ id }) => requests.get(id)).find((line) => line && now - line.at < RECENT_MS);
   const troubled = visitors.filter((visitor) => failedRequest(visitor) || visitor.services.some((service) => needsHelp(service, now))).length;
   const collect = () => download(name, `/api/visitors/download${query}`).then(
-    () => say("Downloaded. If a project could not be read, MISSING.txt in the archive says why."),
+    () => say("Downloaded. Running a project trusts its author; see its README.txt. If a project could not be read, MISSING.txt in the archive says why."),
     (error) => say(`Not downloaded: ${error.message}`, "bad"));
   /** @param {{target: HTMLSelectElement}} event */
   const onchange = ({ target }) => {
@@ -85,7 +85,7 @@ function classroom(name, changed) {
  * @param {string} [requestError] Why a recent request failed.
  */
 function card(visitor, now, routes, tasks, requestError) {
-  const { name, state, expires, starter, services } = visitor;
+  const { name, state, expires, starter, services, unusedSaves } = visitor;
   const troubled = services.find(({ failed, error }) => failed || error);
   const app = troubled ?? services.find((service) => service.editable) ?? services[0];
   const row = app && swarm.service.get(app.id);
@@ -94,7 +94,7 @@ function card(visitor, now, routes, tasks, requestError) {
   const error = showsRequest ? requestError : troubled?.error;
   const { is, word } = troubled?.failed && needsHelp(troubled, now) ? { is: "bad", word: "save failed" } : state !== "active" ? { is: "busy", word: state }
     : showsRequest ? { is: "bad", word: "request failed" } : row ? health(row, tasks.get(row.id)) : { is: "busy", word: "no app" };
-  const saved = Math.max(0, ...services.map((service) => service.saved ?? 0));
+  const saved = Math.max(0, ...[...services, ...unusedSaves].map(({ saved }) => saved ?? 0));
   const time = state !== "active" ? word !== state && state : expires && `${timeLeft(Math.max(0, expires - now))} left`;
   /** @type {(text: string, onclick: () => unknown) => unknown} */
   const action = (text, onclick) => h("button", { key: text, type: "button", class: "link", "aria-label": `${text} ${name}`, onclick }, text);

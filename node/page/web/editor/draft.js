@@ -1,10 +1,13 @@
 // The edits of one service. They stay in local storage until a version with them has run, because a
-// failed update takes the service back to its earlier sources. A browser's tabs share them.
+// failed update takes the service back to its earlier sources. The tabs of one user share them.
 //
 // Each edit lists the contents that it descends from. If the service has any other content in that
 // file, another user changed it, and the edit is a conflict.
 
-import { attempt, DRAFT_PREFIX } from "../session.js";
+import { checksum, claimDrafts, draftKey, stamp } from "../drafts.js";
+import { attempt } from "../session.js";
+import { link } from "../swarm.js";
+import { visit } from "../visitor.js";
 
 /**
  * @typedef {{path: string, text: string | null, size: number, digest: string | null}} SourceFile A binary or large one has a digest and no text.
@@ -16,12 +19,7 @@ const BASES_MAX = 50;
 const [ABSENT, BINARY] = [-1, -2];
 
 /** @param {string | null} text */
-function hash(text) {
-  if (text === null) return ABSENT;
-  let sum = text.length;
-  for (let at = 0; at < text.length; at++) sum = (sum * 65599 + text.charCodeAt(at)) % 68719476731;
-  return sum;
-}
+const hash = (text) => (text === null ? ABSENT : checksum(text));
 
 export class Draft {
   /** @type {Map<string, SourceFile>} The files of the service's image. */
@@ -35,7 +33,8 @@ export class Draft {
 
   /** @param {string} service @param {() => void} changed */
   constructor(service, changed) {
-    this.key = DRAFT_PREFIX + service;
+    this.key = draftKey(link.stack, service);
+    claimDrafts(link.stack, visit(), [service]);
     this.#read();
     window.addEventListener("storage", ({ key }) => {
       if (key !== this.key) return;
@@ -125,7 +124,7 @@ export class Draft {
     this.#read();
     apply();
     if (this.#edits.size === 0) this.earlierTasks = null;
-    const stored = JSON.stringify({ edits: [...this.#edits], earlierTasks: this.earlierTasks });
+    const stored = JSON.stringify({ edits: [...this.#edits], earlierTasks: this.earlierTasks, ...stamp(link.stack, visit()) });
     this.isStored = attempt(() => (this.#edits.size > 0 ? localStorage.setItem(this.key, stored) : localStorage.removeItem(this.key))) !== null;
   }
 }
