@@ -56,8 +56,8 @@ export const isForMachine = (manifest) =>
 export function addonWarning({ name, dependencies }) {
   if (name === "bcrypt" || (name === "argon2" && dependencies?.["node-gyp-build"]))
     return undefined;
-  // The interpreter has addons of its own for these two.
-  if (OPTIONAL_ADDONS.has(name) || /^(better-)?sqlite3$/.test(name)) return undefined;
+  // The interpreter has addons of its own for these two, and for forks of sqlite3 under a scope.
+  if (OPTIONAL_ADDONS.has(name) || /^(better-|@[^/]+\/)?sqlite3$/.test(name)) return undefined;
   const alternative = ALTERNATIVES.get(name) ?? "a package that is written in JavaScript";
   return `the package ${name} has a native addon, which cannot run on Skep; if the app needs it, use ${alternative}`;
 }
