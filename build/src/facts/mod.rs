@@ -146,6 +146,11 @@ impl Facts {
         server::is_server_source(path.as_ref(), self.bytes(&path))
     }
 
+    /// Why a file that exists could not be read.
+    pub(crate) fn failure(&self, path: impl AsRef<Path>) -> Option<&Error> {
+        self.content(path)?.err()
+    }
+
     fn content(&self, path: impl AsRef<Path>) -> Option<Result<&[u8], &Error>> {
         let Kind::File { content, .. } = self.kind(path)? else { return None };
         content.as_ref().map(Result::as_deref)

@@ -1,13 +1,14 @@
 //! The npm packages that are installed for a project, and the workspace that it belongs to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use ignore::gitignore::GitignoreBuilder;
 
 use super::Facts;
-use super::read::read_file;
+use super::read::{read_file, read_within};
+use crate::diagnostics::Error;
 use crate::formats::package::{PACKAGE, Package};
 use crate::formats::{decode, digest_of, npm_lock};
 
@@ -17,6 +18,8 @@ pub(crate) const INCOMPLETE: &str = "node_modules/.skep-incomplete";
 pub(crate) const RECORD: &str = "node_modules/.skep-installed";
 /// pnpm's and Yarn's own accounts of what is installed.
 const STATE_FILES: [&str; 3] = [".pnpm/lock.yaml", ".yarn-integrity", ".yarn-state.yml"];
+/// The directory in which patch-package keeps its files.
+const PATCHES: &str = "patches";
 const PNPM_WORKSPACE: &str = "pnpm-workspace.yaml";
 /// Those of a workspace's root that decide what is installed.
 const WORKSPACE_FILES: [&str; 7] = [
@@ -37,7 +40,7 @@ pub(crate) struct Installed {
     pub(crate) all: BTreeMap<PathBuf, String>,
     /// The commits of those that npm installed from git.
     pub(crate) commits: BTreeMap<PathBuf, String>,
-    /// The digests of the [`STATE_FILES`].
+    /// The digests of the [`STATE_FILES`], and of the project's patches.
     pub(crate) state: String,
     pub(crate) record: Option<String>,
 }
@@ -45,14 +48,16 @@ pub(crate) struct Installed {
 /// A directory above the project that lists it as a member.
 pub(crate) struct Workspace {
     pub(crate) root: PathBuf,
-    pub(crate) files: BTreeMap<&'static str, Vec<u8>>,
+    pub(crate) files: BTreeMap<&'static str, Result<Vec<u8>, Error>>,
 }
 
 impl Installed {
     pub(super) fn read(facts: &Facts) -> Self {
         let mut found = Self::default();
         let is_complete = |directory: &&Path| !directory.join(INCOMPLETE).exists();
-        for (name, _) in facts.package.build_dependencies() {
+        for (name, _) in
+            facts.package.build_dependencies().chain(facts.package.optional_dependencies())
+        {
             let path = |directory: &Path| directory.join("node_modules").join(name);
             let nearest = facts.root.ancestors().find(|it| path(it).exists()).filter(is_complete);
             found.direct.extend(nearest.map(|it| (name.to_owned(), version(&path(it)))));
@@ -69,6 +74,9 @@ impl Installed {
                 .state
                 .extend(STATE_FILES.into_iter().filter_map(read).map(|it| digest_of(&it).hex()));
         }
+        let patches = facts.root.join(PATCHES).read_dir().into_iter().flatten().flatten();
+        let patches = patches.filter(|it| it.path().is_file()).map(|it| fs::read(it.path()));
+        found.state.extend(BTreeSet::from_iter(patches.flatten().map(|it| digest_of(&it).hex())));
         found.record = fs::read_to_string(facts.root.join(RECORD)).ok();
         found
     }
@@ -117,7 +125,8 @@ impl Workspace {
             let patterns: Option<Vec<String>> = of_pnpm.or_else(|| Some(of_npm()?.workspaces()));
             project.strip_prefix(root).is_ok_and(|it| is_member(&patterns.unwrap_or_default(), it))
         })?;
-        let files = WORKSPACE_FILES.into_iter().filter_map(|name| Some((name, read(root, name)?)));
+        let names = WORKSPACE_FILES.into_iter().filter(|name| root.join(name).is_file());
+        let files = names.map(|name| (name, read_within(&root.join(name), bytes_max)));
         Some(Self { root: root.to_owned(), files: files.collect() })
     }
 }

@@ -6,6 +6,8 @@ use std::fs::{self, FileType};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use skep_api::Bytes;
+
 use super::git::Git;
 use super::{Entry, Facts, Installed, Kind, Workspace};
 use crate::diagnostics::{Error, Origin, Result};
@@ -204,11 +206,23 @@ impl Reader<'_> {
     fn open(&mut self, path: &Path, full: &Path) -> Kind {
         let size = full.metadata().map_or(0, |found| found.len());
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let bytes_max = if name.contains("lock") { LOCK_BYTES_MAX } else { TEXT_BYTES_MAX };
+        let bytes_max = if name.contains("lock") || name.contains("shrinkwrap") {
+            LOCK_BYTES_MAX
+        } else {
+            TEXT_BYTES_MAX
+        };
         let is_text = is_text(path, &name);
         let fits = size <= bytes_max && self.kept_bytes + size <= KEPT_BYTES_MAX;
         let read = || fs::read(full).map_err(|error| Error::io("open", full, &error));
-        let too_large = || Error::new(format!("{} is too large to read", full.display()));
+        let too_large = || match size > bytes_max {
+            true => over_limit(full, size, bytes_max),
+            false => Error::new(format!(
+                "{} is not read, because the project's sources and settings have more than {}",
+                full.display(),
+                Bytes(KEPT_BYTES_MAX)
+            ))
+            .hint("list the unused ones in .dockerignore"),
+        };
         let content = match size <= KEY_BYTES_MAX || (is_text && fits) {
             true => read(),
             false => Err(too_large()),
@@ -248,8 +262,22 @@ pub(crate) fn is_environment(directory: &Path) -> bool {
 
 /// `None` unless it is a readable, regular file within the limit.
 pub(super) fn read_file(path: &Path, bytes_max: u64) -> Option<Vec<u8>> {
-    path.metadata().ok().filter(|found| found.is_file() && found.len() <= bytes_max)?;
-    fs::read(path).ok()
+    path.is_file().then(|| read_within(path, bytes_max).ok())?
+}
+
+pub(super) fn read_within(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
+    match path.metadata().map_or(0, |found| found.len()) {
+        size if size > bytes_max => Err(over_limit(path, size, bytes_max)),
+        _ => fs::read(path).map_err(|error| Error::io("open", path, &error)),
+    }
+}
+
+fn over_limit(path: &Path, size: u64, bytes_max: u64) -> Error {
+    let (path, limit) = (path.display(), Bytes(bytes_max));
+    Error::new(format!(
+        "{path} is too large to read: it has {size} bytes, and the limit is {limit}"
+    ))
+    .hint("make the file smaller")
 }
 
 /// A directory's compose files under any name, with their secrets and env files.

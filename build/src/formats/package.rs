@@ -78,6 +78,23 @@ impl Package {
         self.dependencies().chain(self.table("devDependencies"))
     }
 
+    /// Those that a manager installs for the app, but whose absence is not an error.
+    pub(crate) fn optional_dependencies(&self) -> impl Iterator<Item = (&str, &str)> {
+        let is_installed =
+            move |name: &str| self.get("peerDependenciesMeta")[name]["optional"] != true;
+        let peers = self.table("peerDependencies").filter(move |(name, _)| is_installed(name));
+        self.table("optionalDependencies").chain(peers)
+    }
+
+    /// The name of the package manager that it declares, and a version or a range. Both may be empty.
+    pub(crate) fn manager(&self) -> (&str, &str) {
+        let engines = &self.get("devEngines")["packageManager"];
+        let engine = if engines.is_array() { &engines[0] } else { engines };
+        let text = |key: &str| engine[key].as_str().unwrap_or_default();
+        let pinned = self.get("packageManager").as_str().and_then(|it| it.split_once('@'));
+        pinned.unwrap_or((text("name"), text("version")))
+    }
+
     /// The patterns of a workspace's members.
     pub(crate) fn workspaces(&self) -> Vec<String> {
         let all = self.get("workspaces");

@@ -1,5 +1,7 @@
 //! A `Procfile`: lines of `NAME: COMMAND`, and comments that start with `#`.
 
+use super::shell::is_unusual_space;
+
 pub(crate) const PROCFILE: &str = "Procfile";
 /// A stack's name is added to it, and the result is a label in DNS.
 const NAME_CHARS_MAX: usize = 40;
@@ -11,6 +13,8 @@ pub(crate) struct Line {
     pub(crate) number: usize,
     /// The process, or why the line does not define one.
     pub(crate) process: Result<Process, String>,
+    /// The first character that was [replaced](with_usual_spaces).
+    pub(crate) unusual_space: Option<char>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -23,20 +27,43 @@ pub(crate) struct Process {
 /// Of two lines with the same name, the later one counts, as on Heroku.
 pub(crate) fn parse(text: &str) -> Vec<Line> {
     let mut later = std::collections::BTreeMap::new();
-    let texts = Vec::from_iter((1..).zip(text.lines().map(str::trim)));
-    let texts = texts.into_iter().rev().filter(|(_, it)| !it.is_empty() && !it.starts_with('#'));
-    let lines = texts.map(|(number, text)| {
-        let process = process(text).and_then(|process| {
+    let texts = Vec::from_iter((1..).zip(text.lines().map(with_usual_spaces)));
+    let is_used = |text: &str| !text.is_empty() && !text.starts_with('#');
+    let texts = texts.into_iter().rev().filter(|(_, (text, _))| is_used(text));
+    let lines = texts.map(|(number, (text, unusual_space))| {
+        let process = process(&text).and_then(|process| {
             match *later.entry(process.name.clone()).or_insert(number) {
                 last if last == number => Ok(process),
                 last => Err(format!("line {last} defines `{}` again", process.name)),
             }
         });
-        Line { number, process }
+        Line { number, process, unusual_space }
     });
     let mut lines = Vec::from_iter(lines);
     lines.reverse();
     lines
+}
+
+/// Trims a line, and corrects the spaces that come with text from a web page or a word processor.
+/// Outside quotes, each becomes an ordinary one, or is removed if it has no width. Returns the first.
+fn with_usual_spaces(line: &str) -> (String, Option<char>) {
+    let (mut text, mut first, mut quote, mut is_escaped) = (String::new(), None, None, false);
+    for next in line.trim().chars() {
+        if quote.is_none() && !is_escaped && is_unusual_space(next) {
+            first.get_or_insert(next);
+            text.extend(next.is_whitespace().then_some(' '));
+            continue;
+        }
+        match (next, quote) {
+            _ if is_escaped => {}
+            ('\'' | '"', None) => quote = Some(next),
+            (_, Some(open)) if next == open => quote = None,
+            _ => {}
+        }
+        is_escaped = !is_escaped && next == '\\' && quote != Some('\'');
+        text.push(next);
+    }
+    (text.trim().to_owned(), first)
 }
 
 fn process(line: &str) -> Result<Process, String> {
@@ -80,5 +107,20 @@ mod tests {
             "7 job=c",
         ];
         assert_eq!(Vec::from_iter(parse(text).into_iter().map(shown)), expected);
+    }
+
+    #[test]
+    fn an_unusual_space_separates_words_unless_it_is_quoted() {
+        for (text, command, space) in [
+            ("web:\u{a0}node\u{202f}a.js", "node a.js", Some('\u{a0}')),
+            ("\u{200b}web: node a\u{200b}.js", "node a.js", Some('\u{200b}')),
+            ("web: a '\u{a0}' \"\\\"\u{a0}\"", "a '\u{a0}' \"\\\"\u{a0}\"", None),
+        ] {
+            let line = parse(text).remove(0);
+            assert_eq!(
+                (line.process.unwrap().command.as_str(), line.unusual_space),
+                (command, space)
+            );
+        }
     }
 }

@@ -37,6 +37,12 @@ pub(crate) fn parse(line: &str) -> Result<Vec<Vec<Word>>, String> {
     Ok(commands)
 }
 
+/// Whether it looks like a space or like nothing, although a shell takes it for part of a word.
+pub(super) fn is_unusual_space(character: char) -> bool {
+    (character.is_whitespace() && !character.is_ascii())
+        || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}')
+}
+
 fn is_operator(character: char) -> bool {
     "&;|<>()\n".contains(character)
 }
@@ -52,6 +58,9 @@ fn word(chars: &mut Peekable<Chars<'_>>) -> Result<Word, String> {
             ('\\', None) => word.text.push(chars.next().ok_or("a command must be on one line")?),
             ('\\', Some(_)) => {
                 word.text.push(chars.next_if(|it| "\"\\$`".contains(*it)).unwrap_or(next));
+            }
+            (_, None) if is_unusual_space(next) => {
+                return Err(format!("U+{:04X} is not an ordinary space", u32::from(next)));
             }
             ('`', _) => return Err("a backquote needs a shell".to_owned()),
             ('$', _) => {
@@ -99,6 +108,7 @@ mod tests {
             ("a || b", "`||` needs a shell"),
             ("a & b", "`&` needs a shell"),
             ("a > b", "`>` needs a shell"),
+            ("a\u{a0}b", "U+00A0 is not an ordinary space"),
             ("a 'b", "a `'` is not closed"),
             ("a \\", "a command must be on one line"),
         ] {

@@ -1,6 +1,7 @@
 //! Runs the build script of `package.json`, with the packages that the project has locked.
 
 mod app;
+mod download;
 mod install;
 mod manager;
 
@@ -41,7 +42,10 @@ pub(super) async fn component(
         None if job.unchanged == Unchanged::Rebuild && facts.has("node_modules") => {
             install::for_build(job, packages).await?
         }
-        None => Runner::npm(),
+        None => {
+            let found = Runner::find(job, &packages.manager, job.context).await;
+            found.unwrap_or_else(Runner::npm)
+        }
     };
     let component = job.context.join(&file);
     let step = Step::new(job, "npm run build", job.context, &component);

@@ -3,10 +3,12 @@
 //!
 //! Each setting of another tool is either followed, and is then a choice in the [`Report`], or is
 //! named in a warning. One that cannot be followed never fails a build that works without it.
+//! A lock file or Wrangler's settings that cannot be read do, because it is unknown what they require.
 
 pub(crate) mod build_script;
 pub(crate) mod files;
 mod framework;
+mod install_scripts;
 mod instance;
 mod javascript;
 mod kind;
@@ -113,7 +115,9 @@ pub(crate) fn decide(
     report: &mut Report,
 ) -> Result<(Plan, String)> {
     let project = Project::new(facts, request);
-    let Some((kind, origin)) = kind::decide(&project, report)? else {
+    let found = kind::decide(&project, report)?;
+    project.check_wrangler(found.as_ref().map(|(kind, _)| kind))?;
+    let Some((kind, origin)) = found else {
         project.procfile.warn_of_all(&project.web, report);
         let (name, root) = (request.name, facts.root.display());
         return Err(Error::new(format!("cannot build {name}: no project in {root}"))
@@ -123,19 +127,20 @@ pub(crate) fn decide(
     report.choose("project", &description, &origin);
     let processes = Processes::of(&project, &kind, report);
     processes.compare(request.services, report);
-    settings::check(&project, &kind, report);
+    settings::check(&project, &kind, processes.worker.as_ref(), report);
     let plan = match kind {
         Kind::Spin(app) => Plan::Spin(app),
         Kind::Rust => Plan::Rust,
         Kind::Go => Plan::Go,
         Kind::PythonComponent => Plan::PythonComponent,
-        Kind::NpmComponent => Plan::NpmComponent(Packages::of(facts, Needs::Build, report)),
+        Kind::NpmComponent => Plan::NpmComponent(Packages::checked(facts, Needs::Build, report)?),
         Kind::Site(site) => {
             let script = facts.package.script(facts.package.build_name());
             if let Some(script) = script {
                 report.choose("build script", script, &facts.package.build_origin());
             }
-            Plan::Site(site, script.map(|_| Packages::of(facts, Needs::Build, report)))
+            let packages = script.map(|_| Packages::checked(facts, Needs::Build, report));
+            Plan::Site(site, packages.transpose()?)
         }
         Kind::App(App::Python(entry)) => {
             let requirements = Requirements::of(facts, &entry.root, report)?;
@@ -155,8 +160,9 @@ pub(crate) fn decide(
         Kind::App(App::JavaScript(entry)) => {
             let mut scripts = javascript::scripts(facts);
             scripts.extend(processes.scripts());
-            let dependencies = facts.package.dependencies().map(|it| it.0.to_owned()).collect();
-            let packages = Packages::of(facts, Needs::App, report);
+            let listed = facts.package.dependencies().chain(facts.package.optional_dependencies());
+            let dependencies = listed.map(|it| it.0.to_owned()).collect();
+            let packages = Packages::checked(facts, Needs::App, report)?;
             let (options, build) = (processes.options, BuildScript::of(&project, &entry, report));
             let files =
                 build.is_none().then(|| sources(facts, request, &[], report)).transpose()?;

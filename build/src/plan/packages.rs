@@ -2,7 +2,7 @@
 //!
 //! | the project has | manager |
 //! |---|---|
-//! | `packageManager` in package.json, and that manager's lock file or none | that one |
+//! | `packageManager` or `devEngines.packageManager` in package.json, and that manager's lock file or none | that one |
 //! | one of the [`LOCKS`], or else a workspace above it with one | that file's, in a version that reads it |
 //! | neither | npm |
 
@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use crate::diagnostics::{Origin, Report};
-use crate::facts::Facts;
+use super::install_scripts;
+use crate::diagnostics::{Origin, Report, Result};
+use crate::facts::{Facts, Workspace};
 use crate::formats::npm_lock::{self, Locked, excludes};
 use crate::formats::package::{PACKAGE, Package};
 use crate::formats::{decode, digest_of};
@@ -34,7 +35,7 @@ const LOCAL_WORDS: [&str; 4] = ["patchedDependencies", "\"patch:", "\npackages:"
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needs {
-    /// `dependencies`.
+    /// `dependencies`, and the optional ones.
     App,
     /// Also `devDependencies`.
     Build,
@@ -56,7 +57,7 @@ pub(crate) struct Manager {
     pub(crate) tool: Tool,
     /// The major versions that read the lock file.
     pub(crate) versions: RangeInclusive<u32>,
-    /// The npm package with one of them.
+    /// The npm package with one of them. It has only a major version unless the project names one.
     pub(crate) package: String,
 }
 
@@ -64,7 +65,8 @@ pub(crate) struct Manager {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Current,
-    /// They fit package.json, but only their manager can compare them with its lock file.
+    /// They fit package.json, but only their manager can compare them with its lock file, tell whether
+    /// an optional one is due, or apply the project's patches.
     Unchecked,
     /// They fit package.json, but not npm's lock file.
     Different,
@@ -85,6 +87,8 @@ pub(crate) struct Packages {
     pub(crate) portable: Option<BTreeMap<&'static str, Vec<u8>>>,
     /// What [`crate::facts::RECORD`] holds if the manager has installed exactly these packages.
     pub(crate) record: String,
+    /// An install script that the app may need, and that does not run for the `portable` files.
+    pub(crate) unknown_script: Option<&'static str>,
 }
 
 impl Manager {
@@ -101,12 +105,17 @@ impl Manager {
         }
     }
 
-    /// `pinned` is the version in `packageManager`.
-    fn new(name: &str, pinned: Option<semver::Version>, lock: &str) -> Self {
-        let pinned = pinned.and_then(|it| Some((u32::try_from(it.major).ok()?, it)));
+    /// `declared` is the project's version or range, if it has one.
+    pub(crate) fn new(name: &str, declared: &str, lock: &str) -> Self {
+        let declared = declared.split('+').next().unwrap_or_default();
+        // Anything else could be a URL or a path.
+        let is_range = |it: char| it.is_ascii_alphanumeric() || " .-^~<>=|*".contains(it);
+        let number = declared.trim_start_matches(['^', '~', '>', '=', ' ', 'v']);
+        let major = number.split(['.', ' ']).next().and_then(|it| it.parse::<u32>().ok());
+        let major = major.filter(|_| declared.chars().all(is_range));
         let format = lock.lines().find_map(|line| line.strip_prefix("lockfileVersion:"));
         let format = format.unwrap_or_default().trim_matches([' ', '\'', '"']);
-        let is_classic = pinned.as_ref().map_or(!lock.contains("\n__metadata:"), |it| it.0 < 2);
+        let is_classic = major.map_or(!lock.contains("\n__metadata:"), |it| it < 2);
         let (tool, package, usual, versions) = match name {
             "pnpm" if format.starts_with('6') => (Tool::Pnpm, "pnpm", 8, 8..=8),
             "pnpm" if format.starts_with('5') => (Tool::Pnpm, "pnpm", 7, 6..=7),
@@ -119,10 +128,11 @@ impl Manager {
             "bun" => (Tool::Bun, "bun", 1, 1..=u32::MAX),
             _ => return Self::npm(),
         };
-        match pinned {
-            Some((major, mut version)) => {
-                version.build = semver::BuildMetadata::EMPTY;
-                Self { tool, versions: major..=major, package: format!("{package}@{version}") }
+        match major {
+            Some(major) => {
+                let is_open = declared.contains(['>', '|']);
+                let versions = major..=if is_open { u32::MAX } else { major };
+                Self { tool, versions, package: format!("{package}@{declared}") }
             }
             None => Self { tool, versions, package: format!("{package}@{usual}") },
         }
@@ -131,24 +141,24 @@ impl Manager {
 
 impl Packages {
     pub(crate) fn of(facts: &Facts, needs: Needs, report: &mut Report) -> Self {
-        let has_own = LOCKS.iter().any(|(name, _)| facts.has_file(name));
-        let workspace = facts.workspace.as_ref().filter(|_| !has_own);
+        let workspace = workspace(facts);
         let directory = workspace.map_or(&facts.root, |workspace| &workspace.root).clone();
         let member = facts.root.strip_prefix(&directory).unwrap_or(Path::new(""));
         let origin = |name: &str| Origin::file("../".repeat(member.components().count()) + name);
         let bytes = |name: &str| match workspace {
-            Some(workspace) => workspace.files.get(name).map(Vec::as_slice),
+            Some(workspace) => {
+                workspace.files.get(name).map(|it| it.as_deref().unwrap_or_default())
+            }
             None => facts.has_file(name).then(|| facts.bytes(name).unwrap_or_default()),
         };
         let top = workspace.and_then(|_| Package::parse(&PACKAGE, &decode(bytes(PACKAGE)?)).ok());
-        let declared = top.as_ref().unwrap_or(&facts.package).get("packageManager").as_str();
-        let (declared, version) = declared.and_then(|it| it.split_once('@')).unwrap_or_default();
+        let (declared, version) = top.as_ref().unwrap_or(&facts.package).manager();
         let mut locks = Vec::from_iter(LOCKS.into_iter().filter(|(name, _)| bytes(name).is_some()));
         locks.sort_by_key(|(_, manager)| *manager != declared);
         let lock = locks.first().map(|(name, _)| *name);
         let name = locks.first().map_or(declared, |(_, manager)| manager);
         let text = lock.and_then(bytes).map(decode).unwrap_or_default();
-        let manager = Manager::new(name, version.parse().ok().filter(|_| name == declared), &text);
+        let manager = Manager::new(name, if name == declared { version } else { "" }, &text);
         if facts.has_file(PACKAGE) {
             let value = format!("{}, from {}", manager.program(), lock.unwrap_or(PACKAGE));
             report.choose("packages", value, &origin(lock.unwrap_or(PACKAGE)));
@@ -166,11 +176,13 @@ impl Packages {
         let locked = lock
             .filter(|_| manager.tool == Tool::Npm)
             .and_then(|name| usable_npm_lock(facts, &text, member, &origin(name), report));
-        let is_empty = wanted(facts, needs).is_empty();
+        let optional = Vec::from_iter(facts.package.optional_dependencies());
+        let is_empty = wanted(facts, needs).is_empty() && optional.is_empty();
+        let is_in_doubt = !has_all(facts, &optional) || install_scripts::write_packages(facts);
         let state = match locked {
-            _ if !has_direct(facts, needs) => State::Missing,
+            _ if !has_all(facts, &wanted(facts, needs)) => State::Missing,
             Some(locked) if !has_locked(facts, needs, &directory, &locked) => State::Different,
-            _ if lock.is_none() || manager.tool == Tool::Npm => State::Current,
+            _ if !is_in_doubt && (lock.is_none() || manager.tool == Tool::Npm) => State::Current,
             _ if is_empty => State::Current,
             _ if installed.record.as_ref() == Some(&record) => State::Current,
             _ => State::Unchecked,
@@ -182,20 +194,38 @@ impl Packages {
         if let (Tool::YarnClassic, Some(lock), Some(_)) = (manager.tool, lock, workspace) {
             check_yarn_member(facts, &text, &origin(lock), report);
         }
-        Self { needs, is_empty, manager, lock, directory, state, portable, record }
+        let unknown_script = install_scripts::unknown(facts);
+        Self { needs, is_empty, manager, lock, directory, state, portable, record, unknown_script }
     }
+
+    /// Like [`Self::of`], but fails if a lock file cannot be read, since nothing would be locked.
+    pub(super) fn checked(facts: &Facts, needs: Needs, report: &mut Report) -> Result<Self> {
+        let failure = LOCKS.into_iter().find_map(|(lock, _)| match workspace(facts) {
+            Some(workspace) => workspace.files.get(lock)?.as_ref().err(),
+            None => facts.failure(lock),
+        });
+        failure.cloned().map_or_else(|| Ok(Self::of(facts, needs, report)), Err)
+    }
+}
+
+/// The workspace whose lock file the project follows.
+fn workspace(facts: &Facts) -> Option<&Workspace> {
+    facts.workspace.as_ref().filter(|_| !LOCKS.iter().any(|(name, _)| facts.has_file(name)))
 }
 
 fn wanted(facts: &Facts, needs: Needs) -> Vec<(&str, &str)> {
-    match needs {
+    let mut all: Vec<_> = match needs {
         Needs::App => facts.package.dependencies().collect(),
         Needs::Build | Needs::BuiltApp => facts.package.build_dependencies().collect(),
-    }
+    };
+    // An optional entry replaces another of its name.
+    all.retain(|(name, _)| facts.package.get("optionalDependencies")[*name].is_null());
+    all
 }
 
-fn has_direct(facts: &Facts, needs: Needs) -> bool {
-    wanted(facts, needs).into_iter().all(|(name, range)| {
-        facts.installed.direct.get(name).is_some_and(|version| !excludes(range, version))
+fn has_all(facts: &Facts, packages: &[(&str, &str)]) -> bool {
+    packages.iter().all(|(name, range)| {
+        facts.installed.direct.get(*name).is_some_and(|version| !excludes(range, version))
     })
 }
 
@@ -267,11 +297,14 @@ fn has_locked(
 
 fn portable(facts: &Facts, lock: Option<&'static str>) -> Option<BTreeMap<&'static str, Vec<u8>>> {
     let is_local = |(_, range): (&str, &str)| LOCAL_RANGES.iter().any(|it| range.starts_with(it));
-    let writes_packages = |it: &str| it.contains("patch-package") || it.contains("prisma generate");
     let text = |name| "\n".to_owned() + &facts.text(name).unwrap_or_default();
-    let has_local = facts.package.build_dependencies().any(is_local)
+    let has_local = facts
+        .package
+        .build_dependencies()
+        .chain(facts.package.optional_dependencies())
+        .any(is_local)
         || !facts.package.workspaces().is_empty()
-        || facts.package.script("postinstall").is_some_and(writes_packages)
+        || install_scripts::write_packages(facts)
         || SETTINGS
             .into_iter()
             .chain([PACKAGE])

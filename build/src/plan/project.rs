@@ -1,9 +1,10 @@
 //! The files that say how a project starts, parsed once for all rules.
 
+use super::kind::{App, Kind};
 use super::launch::{self, Server};
 use super::wrangler::Wrangler;
 use super::{Request, python};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Error, Origin, Report};
 use crate::facts::Facts;
 use crate::formats::procfile::{self, Line, PROCFILE, Process};
 
@@ -38,6 +39,16 @@ impl<'a> Project<'a> {
         Self { facts, request, procfile, web, wrangler: Wrangler::find(facts) }
     }
 
+    /// Fails if Wrangler's settings are invalid, and could matter to a project of this kind.
+    pub(super) fn check_wrangler(&self, kind: Option<&Kind>) -> Result<(), Error> {
+        let matters = match kind {
+            None | Some(Kind::App(App::JavaScript(_))) => true,
+            Some(Kind::Site(_)) => self.target().is_none(),
+            Some(_) => false,
+        };
+        self.wrangler.as_ref().filter(|_| matters).map_or(Ok(()), Wrangler::check_syntax)
+    }
+
     pub(super) fn target(&self) -> Option<&'a str> {
         Some(self.request.target).filter(|target| !target.is_empty())
     }
@@ -60,12 +71,20 @@ impl Procfile {
         self.lines.iter().filter_map(|line| Some((line.process.as_ref().ok()?, self.origin(line))))
     }
 
-    /// Names the lines that define no process.
+    /// Names the lines that define no process, or that have an unusual space.
     pub(super) fn warn_of_invalid_lines(&self, consequence: &str, report: &mut Report) {
         if let Some(failure) = &self.failure {
             report.warn(&Origin::file(PROCFILE), format!("{failure}{consequence}"));
         }
         for line in &self.lines {
+            if let Some(space) = line.unusual_space {
+                let code = u32::from(space);
+                let text = format!(
+                    "U+{code:04X} is read as an ordinary space or left out, which a shell would \
+                     not do; type the line again"
+                );
+                report.warn(&self.origin(line), text);
+            }
             if let Err(reason) = &line.process {
                 report.warn(
                     &self.origin(line),

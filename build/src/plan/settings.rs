@@ -1,11 +1,15 @@
 //! Names the settings of other hosts and version managers that a build does not follow.
 
+use std::path::Path;
+
 use skep_api::site_rules;
 
 use super::kind::{App, Kind};
 use super::project::Project;
+use super::worker::Worker;
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
+use crate::formats::normalized;
 use crate::formats::procfile::PROCFILE;
 
 /// The interpreter's, from componentize-py.
@@ -16,7 +20,12 @@ const NODE_FILES: [&str; 2] = [".nvmrc", ".node-version"];
 pub(super) const OTHER_HOSTS: [&str; 4] =
     ["netlify.toml", "vercel.json", "staticwebapp.config.json", ".htaccess"];
 
-pub(super) fn check(project: &Project<'_>, kind: &Kind, report: &mut Report) {
+pub(super) fn check(
+    project: &Project<'_>,
+    kind: &Kind,
+    worker: Option<&Worker>,
+    report: &mut Report,
+) {
     let facts = project.facts;
     if let Some(wrangler) = &project.wrangler {
         wrangler.check(facts, kind, report);
@@ -41,11 +50,15 @@ pub(super) fn check(project: &Project<'_>, kind: &Kind, report: &mut Report) {
         }
         _ => return,
     };
-    let is_near = |path: &&std::path::Path| path.components().count() <= 2 && facts.has_file(path);
-    for path in facts.paths().filter(is_near).map(|path| path.display().to_string()) {
+    let is_near = |path: &&Path| path.components().count() <= 2 && facts.has_file(path);
+    let assets = worker.and_then(|it| it.settings.get("assets")?["directory"].as_str());
+    let applied = [site_rules::HEADERS, site_rules::REDIRECTS]
+        .map(|name| assets.map(|assets| normalized(&Path::new(assets).join(name))));
+    let others = facts.paths().filter(|path| !applied.iter().flatten().any(|it| it == path));
+    for path in others.filter(is_near).map(|path| path.display().to_string()) {
         if site_rules::is_rule_file(&path) {
-            let text =
-                "its rules apply only to a static site, and the app may serve the file itself";
+            let text = "its rules apply only to a static site or a Worker's assets, and the app \
+                        may serve the file itself";
             report.warn(&Origin::file(path), text);
         }
     }

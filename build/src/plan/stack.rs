@@ -20,6 +20,7 @@ pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String
         // The build reports it, unless it gets a target. Other commands need only the stack's name.
         found => found.ok().flatten().map(|(kind, _)| kind),
     };
+    project.check_wrangler(kind.as_ref())?;
     let processes = match &kind {
         Some(kind) => Processes::of(&project, kind, report),
         None => Processes::only_web(),

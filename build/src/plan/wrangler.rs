@@ -16,7 +16,7 @@ use super::kind::{App, Kind};
 use super::processes::Variable;
 use super::site::{Fallback, Site};
 use super::worker::{self, NOT_FOUND_HANDLINGS, Worker};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Error, Origin, Report};
 use crate::facts::Facts;
 use crate::formats::document::{Document, Invalid};
 use crate::formats::normalized;
@@ -63,10 +63,17 @@ impl Wrangler {
         Some(Self { name, text: read.unwrap_or_default(), document })
     }
 
+    /// Fails if the file is invalid, because a Worker would run without its stores and triggers.
+    pub(super) fn check_syntax(&self) -> Result<(), Error> {
+        let Err(Invalid { origin, reason }) = &self.document else { return Ok(()) };
+        Err(Error::new(format!("{origin}: the file is invalid: {reason}"))
+            .hint("correct it, or remove it if the project is not for Cloudflare"))
+    }
+
     /// The existing file that `main` names.
     pub(super) fn main(&self, facts: &Facts) -> Option<(String, Origin)> {
         let Ok(document) = &self.document else {
-            // A mistake elsewhere in the file does not hide the entry point.
+            // A mistake elsewhere in the file does not hide that the project is a Worker.
             return (1..).zip(self.text.lines()).find_map(|(number, line)| {
                 let (key, value) = line.split_once([':', '='])?;
                 let value = value.split(['"', '\'']).nth(1)?;

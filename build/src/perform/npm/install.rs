@@ -68,7 +68,7 @@ fn unavailable(packages: &Packages) -> Error {
     let lock = packages.lock.unwrap_or("`packageManager`");
     Error::new(format!(
         "cannot follow {lock}: {program} is not installed in a version that reads it, \
-         and `npx {package}` failed"
+         and {package} from npm's registry is not available"
     ))
     .hint(format!("run `npm install --global {package}`"))
 }
@@ -79,7 +79,7 @@ fn keep_installed(job: &Job<'_>, packages: &Packages, error: Error) -> Result<()
     if !is_intact || reread(job.context, packages)?.state == State::Missing {
         return Err(error);
     }
-    let lock = packages.lock.unwrap_or_default();
+    let lock = packages.lock.unwrap_or("package.json");
     let doubt = if packages.state == State::Different { "differs" } else { "may differ" };
     (job.note)(&format!(
         "Warning: using node_modules as it is, which {doubt} from {lock}: {error}"
@@ -121,7 +121,7 @@ async fn in_project(job: &Job<'_>, runner: &Runner, packages: &Packages) -> Resu
             let after = reread(job.context, packages)?;
             mismatch(&after).into_iter().for_each(|warning| (job.note)(&warning));
             // Without the record, the next build only runs the manager again.
-            let _ = (after.state == State::Unchecked)
+            let _ = matches!(after.state, State::Unchecked | State::Current)
                 .then(|| fs::write(job.context.join(RECORD), after.record));
         }
     }
@@ -159,6 +159,13 @@ async fn in_cache(
     }
     let warning = fs::read_to_string(installed.join(WARNING)).unwrap_or_default();
     warning.lines().for_each(job.note);
+    if let Some(script) = packages.unknown_script {
+        (job.note)(&format!(
+            "Warning: package.json: the script `{script}` does not run; if the app needs it, run \
+             `{} install` before the build",
+            packages.manager.program()
+        ));
+    }
     Ok(installed)
 }
 
@@ -169,7 +176,8 @@ fn reread(directory: &Path, packages: &Packages) -> Result<Packages> {
 
 /// npm can succeed without following the lock file, such as with `package-lock=false`.
 fn mismatch(installed: &Packages) -> Option<String> {
-    let differs = installed.manager.tool == Tool::Npm && installed.state != State::Current;
+    let differs = installed.manager.tool == Tool::Npm
+        && matches!(installed.state, State::Different | State::Missing);
     let lock = installed.lock.filter(|_| differs)?;
     Some(format!("Warning: {lock}: npm has installed other versions than it lists; check .npmrc"))
 }

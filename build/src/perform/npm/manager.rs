@@ -1,10 +1,12 @@
 //! Runs npm, pnpm, Yarn or Bun. One that is not installed in a fitting version comes from npm's registry.
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::Stdio;
 
 use tokio::process::Command;
 
+use super::download;
 use crate::diagnostics::{Error, Result};
 use crate::perform::Job;
 use crate::perform::tools::{execute, read, write};
@@ -23,7 +25,8 @@ const OUTDATED: [&str; 5] = [
 
 pub(super) struct Runner {
     pub(super) manager: Manager,
-    is_fetched: bool,
+    /// A `PATH` that starts with the downloaded manager, so that scripts find it too.
+    path: Option<OsString>,
 }
 
 /// Where packages are installed.
@@ -48,7 +51,7 @@ impl From<Error> for Failure {
 
 impl Runner {
     pub(super) fn npm() -> Self {
-        Self { manager: Manager::npm(), is_fetched: false }
+        Self { manager: Manager::npm(), path: None }
     }
 
     /// `None` if the manager is neither installed nor available.
@@ -56,35 +59,35 @@ impl Runner {
         if manager.tool == Tool::Npm {
             return Some(Self::npm());
         }
-        for is_fetched in [false, true] {
-            let runner = Self { manager: manager.clone(), is_fetched };
-            let mut command = runner.command(job);
-            // Without a network, npm would wait a minute.
-            command.env("npm_config_fetch_retries", "0").current_dir(directory).arg("--version");
-            let Ok(output) = command.output().await else { continue };
-            let version = String::from_utf8_lossy(&output.stdout);
-            let major = version.trim().split('.').next().and_then(|major| major.parse().ok());
-            if major.is_some_and(|major| manager.versions.contains(&major)) {
-                return Some(runner);
-            }
+        let installed = Self { manager: manager.clone(), path: None };
+        if installed.fits(job, directory).await {
+            return Some(installed);
         }
-        None
+        let warn = |error: &Error| (job.note)(&format!("Cannot get {}: {error}", manager.package));
+        let programs = download::programs(job, &manager.package, directory).await;
+        let stated = job.variables.get("PATH").cloned().flatten().map(OsString::from);
+        let rest = stated.or_else(|| std::env::var_os("PATH")).unwrap_or_default();
+        let all = programs.inspect_err(warn).ok()?.into_iter().chain(std::env::split_paths(&rest));
+        let downloaded = Self { path: Some(std::env::join_paths(all).ok()?), ..installed };
+        downloaded.fits(job, directory).await.then_some(downloaded)
+    }
+
+    /// Whether it runs in `directory`, in a version that reads the lock file.
+    async fn fits(&self, job: &Job<'_>, directory: &Path) -> bool {
+        let mut command = self.command(job);
+        // Without a network, a manager that downloads another version would wait a minute.
+        command.env("npm_config_fetch_retries", "0").current_dir(directory).arg("--version");
+        let Ok(output) = command.output().await else { return false };
+        let version = String::from_utf8_lossy(&output.stdout);
+        let major = version.trim().split('.').next().and_then(|major| major.parse().ok());
+        major.is_some_and(|major| self.manager.versions.contains(&major))
     }
 
     pub(super) fn command(&self, job: &Job<'_>) -> Command {
-        let program = self.manager.program();
-        let mut command = job.command(if self.is_fetched { "npx" } else { program });
-        if self.is_fetched {
-            command.args([
-                "--yes",
-                "--prefer-offline",
-                "--package",
-                &self.manager.package,
-                "--",
-                program,
-            ]);
+        let mut command = job.command(self.manager.program());
+        if let Some(path) = &self.path {
             // The project's own copy of Yarn is not in the cache.
-            command.env("YARN_IGNORE_PATH", "1");
+            command.env("PATH", path).env("YARN_IGNORE_PATH", "1");
         }
         command
     }

@@ -19,6 +19,7 @@ fn packages(directory: &Path, needs: Needs) -> (Packages, String) {
 #[test]
 fn the_lock_file_selects_the_manager_and_its_version() {
     let pinned = r#"package.json>{"packageManager": "pnpm@9.1.0+sha512.ab"}"#;
+    let engine = |it: &str| format!(r#"package.json>{{"devEngines": {{"packageManager": {it}}}}}"#);
     for (files, expected, warning) in [
         ("", "npm", ""),
         ("pnpm-lock.yaml>lockfileVersion: '9.0'", "pnpm@10", ""),
@@ -33,6 +34,10 @@ fn the_lock_file_selects_the_manager_and_its_version() {
             "Warning: package-lock.json",
         ),
         (pinned, "pnpm@9.1.0", ""),
+        (&engine(r#"{"name": "pnpm", "version": "12.0.0"}"#), "pnpm@12.0.0", ""),
+        (&engine(r#"[{"name": "pnpm", "version": "^12.1"}]"#), "pnpm@^12.1", ""),
+        (&engine(r#"{"name": "pnpm", "version": "1.0/../x"}"#), "pnpm@10", ""),
+        (&engine(r#"{"name": "yarn"}"#), "yarn@1", ""),
     ] {
         let (packages, messages) =
             packages(project(&format!("package.json>{{}}|{files}")).path(), Needs::App);
@@ -136,6 +141,68 @@ fn only_an_app_without_its_own_installation_or_patches_uses_the_cache() {
     for (files, is_cached) in [("", true), (&*installed("a", "1.0.0"), false), (patched, false)] {
         let project = project(&format!("{MANIFEST}|yarn.lock>|{files}"));
         assert_eq!(packages(project.path(), Needs::App).0.portable.is_some(), is_cached, "{files}");
+    }
+}
+
+#[test]
+fn an_install_script_runs_if_it_may_change_packages_and_is_named_if_that_is_unknown() {
+    for (scripts, files, expected) in [
+        (r#""prepare": "husky && patch-package""#, "", "runs"),
+        (
+            r#""install": "npm run a", "a": "yarn b", "b": "npm run a; npx patch-package""#,
+            "",
+            "runs",
+        ),
+        (r#""prepare": "pnpm a", "a": "true", "posta": "prisma generate""#, "", "runs"),
+        (r#""prepare": "run-s 'fix:*'", "fix:a": "sed -i s/a/b/ node_modules/a/a.js""#, "", "runs"),
+        (r#""postinstall": "node fix.js""#, "fix.js>edit('node_modules/a/a.js')", "runs"),
+        (r#""postinstall": "sh fix.sh""#, "patches/a.diff>", "runs"),
+        (r#""postinstall": "sh fix.sh""#, "", "postinstall"),
+        (r#""prepare": "node_modules/.bin/husky ¦¦ true", "fix": "patch-package""#, "", "skipped"),
+    ] {
+        let manifest = format!(r#"{{"dependencies": {{"a": "1"}}, "scripts": {{{scripts}}}}}"#);
+        let project = project(&format!("package.json>{manifest}|{files}"));
+        let (packages, _) = packages(project.path(), Needs::App);
+        let outcome = packages.portable.map(|_| packages.unknown_script.unwrap_or("skipped"));
+        assert_eq!(outcome.unwrap_or("runs"), expected, "{scripts}");
+    }
+}
+
+#[test]
+fn a_changed_patch_or_a_missing_optional_package_has_the_manager_run_once() {
+    for (manifest, change) in [
+        (r#""scripts": {"prepare": "patch-package"}"#, "patches/a+1.0.0.patch>new"),
+        (r#""optionalDependencies": {"b": "2"}"#, &*installed("b", "1.0.0")),
+        (r#""peerDependencies": {"b": "2"}"#, &*installed("b", "1.0.0")),
+    ] {
+        let manifest = format!(r#"package.json>{{"dependencies": {{"a": "1"}}, {manifest}}}"#);
+        let project = project(&format!("{manifest}|{}", installed("a", "1.0.0")));
+        let current = || packages(project.path(), Needs::App).0;
+        for change in ["", change] {
+            add(project.path(), change);
+            assert_eq!(current().state, State::Unchecked, "{manifest} {change}");
+            fs::write(project.path().join(RECORD), current().record).unwrap();
+            assert_eq!(current().state, State::Current, "{manifest} {change}");
+        }
+    }
+}
+
+#[test]
+fn an_app_with_only_optional_dependencies_gets_them() {
+    let project = project(r#"index.js>|package.json>{"optionalDependencies": {"a": "1"}}"#);
+    let Ok(Plan::JavaScript(app, _)) = plan_in(project.path(), "").0 else { panic!("no app") };
+    assert_eq!(app.dependencies, ["a"]);
+    assert!(!app.packages.is_empty && app.packages.state == State::Unchecked);
+}
+
+#[test]
+fn an_oversized_lock_file_stops_the_build() {
+    let parent =
+        project(&format!(r#"package.json>{{"workspaces": ["a"]}}|a/{MANIFEST}|a/index.js>"#));
+    for lock in ["package-lock.json", "a/pnpm-lock.yaml"] {
+        fs::File::create(parent.path().join(lock)).unwrap().set_len(65 << 20).unwrap();
+        let error = plan_in(&parent.path().join("a"), "").0.err().unwrap().message;
+        assert!(error.contains(lock) && error.contains("the limit is 64MiB"), "{error}");
     }
 }
 

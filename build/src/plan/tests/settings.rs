@@ -21,7 +21,6 @@ fn each_setting_of_wrangler_applies_or_is_named() {
         "main = 'w.ts'\ntriggers.crons = ['0 3 * * 1,2-6/2', '0 0 L * *']\n[assets]\ndirectory = './public/'\nhtml_handling = 'x'\n[[d1_databases]]\nbinding = 'MY_DB'\n[[r2_buckets]]\nbinding = 'FILES'",
         "[env.test]\nmain = 'other.js'",
         "main = 'gone.ts'",
-        "main = 'w.ts'\nname = a",
     ];
     let json = [
         "/* \"main\": \"other.js\" */ {\n\"main\":\n\"w.ts\", \"assets\": {\"directory\": \"public\"},}",
@@ -35,6 +34,43 @@ fn each_setting_of_wrangler_applies_or_is_named() {
         table("index.html>|www/index.html>", "wrangler.toml", &assets),
     ];
     expect_file!["wrangler.txt"].assert_eq(&tables.join("\n"));
+}
+
+#[test]
+fn invalid_settings_of_wrangler_stop_a_project_that_may_need_them() {
+    for (files, target, stops) in [
+        ("w.ts>", "", true),
+        ("index.html>", "", true),
+        ("index.html>", "static:.", false),
+        ("Cargo.toml>", "", false),
+    ] {
+        let project = project(&format!("{files}|wrangler.toml>main = 'w.ts'\nname = a"));
+        let (facts, mut report) = (read(project.path(), target), Report::default());
+        let failure = decide(&facts, Request { target, ..Request::default() }, &mut report).err();
+        assert_eq!(failure.is_some(), stops, "{files}");
+        let said = failure.map_or_else(|| report.messages().concat(), |error| error.message);
+        assert!(said.contains("wrangler.toml:2: the file is invalid"), "{said}");
+        assert!(!stops || stack::compose_file(&facts, None).is_err(), "{files}");
+    }
+}
+
+#[test]
+fn only_rules_outside_a_workers_assets_are_said_not_to_apply() {
+    let settings = "wrangler.toml>main = 'w.js'\nassets.directory = './public/'";
+    let files = format!("w.js>|public/_headers>|public/_redirects>|docs/_headers>|{settings}");
+    let (_, report) = plan_in(project(&files).path(), "");
+    assert_eq!(report.messages().len(), 1, "{:?}", report.messages());
+    assert!(report.messages()[0].starts_with("Warning: docs/_headers: "));
+}
+
+#[test]
+fn a_no_break_space_and_an_oversized_procfile_are_named() {
+    let project = project("index.js>|api.js>|Procfile>web: node\u{a0}api.js");
+    let said = summary(project.path());
+    assert!(said.contains("api.js (Procfile:1)") && said.contains("Procfile:1: U+00A0"), "{said}");
+    fs::File::create(project.path().join("Procfile")).unwrap().set_len(5 << 20).unwrap();
+    let said = summary(project.path());
+    assert!(said.contains("it has 5242880 bytes, and the limit is 4MiB"), "{said}");
 }
 
 #[test]
