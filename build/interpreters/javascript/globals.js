@@ -1,8 +1,7 @@
 // The global names. Libraries read some as they load, so the order matters.
 
-import { getRandomBytes } from "wasi:random/random@0.2.12";
-
 import { script } from "./host/lazy.js";
+import { fillRandom, RANDOM_BYTES_MAX } from "./host/random.js";
 import { functions as timers } from "./host/timers.js";
 import { Blob, Buffer, File } from "./node/buffer.js";
 import { view } from "./web/bytes.js";
@@ -58,12 +57,18 @@ define({
   Crypto,
   crypto: {
     __proto__: Crypto.prototype,
-    ...require("std:crypto/random").createRandomCrypto(getRandomBytes),
+    ...require("std:crypto/random").createRandomCrypto((/** @type {bigint} */ length) =>
+      fillRandom(new Uint8Array(Number(length))),
+    ),
     /** @param {ArrayBufferView} array */
     getRandomValues(array) {
       if (array instanceof Float32Array || array instanceof Float64Array)
         throw new DOMException("the array must have integers", "TypeMismatchError");
-      view(array).set(getRandomBytes(BigInt(array.byteLength)));
+      if (array.byteLength > RANDOM_BYTES_MAX) {
+        const rule = `the array must have at most ${RANDOM_BYTES_MAX} bytes, got ${array.byteLength}`;
+        throw new DOMException(`${rule}; use randomFill of node:crypto`, "QuotaExceededError");
+      }
+      fillRandom(view(array));
       return array;
     },
     get subtle() {

@@ -1,5 +1,6 @@
 // The arguments, results and errors of `node:crypto`.
 
+import { fillRandom } from "../host/random.js";
 import { view } from "../web/bytes.js";
 
 export const EMPTY = new Uint8Array(0);
@@ -42,7 +43,7 @@ export function encoded(bytes, encoding) {
 }
 
 /** @param {number} length */
-export const randomBytes = (length) => crypto.getRandomValues(Buffer.alloc(length));
+export const randomBytes = (length) => fillRandom(Buffer.alloc(length));
 
 /**
  * Gives a library's error Node's code.

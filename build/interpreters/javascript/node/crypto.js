@@ -17,6 +17,7 @@ import {
   requireOneOf,
   wrongType,
 } from "../crypto/values.js";
+import { fillRandom } from "../host/random.js";
 import { refusals } from "../host/unsupported.js";
 import { view } from "../web/bytes.js";
 
@@ -81,7 +82,7 @@ const blocking = {
       const message = `bytes ${offset * unit} to ${end} are outside a buffer of ${data.byteLength}`;
       throw coded("ERR_OUT_OF_RANGE", message, RangeError);
     }
-    crypto.getRandomValues(view(data).subarray(offset * unit, end));
+    fillRandom(view(data).subarray(offset * unit, end));
     return data;
   },
 };

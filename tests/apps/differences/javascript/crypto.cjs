@@ -186,6 +186,23 @@ module.exports = {
       () => subtle.importKey("jwk", jwk, { ...algorithm, namedCurve: "P-384" }, true, ["verify"]),
     );
   },
+  async "many random bytes"() {
+    const size = 2 ** 21 + 100;
+    const all = [
+      crypto.randomBytes(size),
+      await util.promisify(crypto.randomBytes)(size),
+      crypto.randomFillSync(Buffer.alloc(size + 64), 0, size),
+      await util.promisify(crypto.randomFill)(Buffer.alloc(size), 64),
+      crypto.generateKeySync("hmac", { length: size * 8 }).export(),
+    ];
+    const isRandom = (part) => part.some(Boolean);
+    return all.map((it) => [it.length, isRandom(it.subarray(0, 64)), isRandom(it.subarray(-64))]);
+  },
+  "the limit of getRandomValues": () =>
+    outcomes(
+      () => crypto.getRandomValues(new Uint32Array(16384)).length,
+      () => crypto.getRandomValues(new Uint32Array(16385)).length,
+    ),
   "crypto.getDiffieHellman": () => crypto.getDiffieHellman("modp14").getGenerator("hex"),
   ed448: () => crypto.generateKeyPairSync("ed448").publicKey.type,
   "rsa-pss": () => crypto.generateKeyPairSync("rsa-pss", { modulusLength: 512 }).publicKey.type,

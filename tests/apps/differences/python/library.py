@@ -162,6 +162,7 @@ PROBES = {
     "mimetypes": lambda: [mimetypes.guess_type(f"a.{name}")[0] for name in ("css", "svg", "json", "png")],
     "logging": logged,
     "SQLite's JSON": with_file(lambda file: database(file, "SELECT json_extract('[5]', '$[0]')")),
+    "many random bytes": lambda: [(len(it), any(it[-64:])) for it in (os.urandom(3 << 20), secrets.token_bytes(2**21))],
     "bad SQL": with_file(lambda file: database(file, "SELECT * FROM missing")),
     "journal_mode=WAL": with_file(lambda file: database(file, "PRAGMA journal_mode=WAL")),
     "fts5": with_file(lambda file: database(file, "CREATE VIRTUAL TABLE a USING fts5(b)")),
