@@ -3,6 +3,15 @@
 //! WASI has no file locks, so SQLite creates the directory `NAME.lock`, which a trap or a crash leaves
 //! behind. The host therefore holds a `flock` on the database for as long as the instance has the
 //! directory. An instance that gets the `flock` takes over a directory that already exists.
+//!
+//! A reader on a read-only mount can create nothing. It asks for the directory `NAME.skep-read`, and
+//! gets a shared `flock` on `NAME` instead, until it removes that directory:
+//!
+//! | `NAME` | result |
+//! |---|---|
+//! | is in the image, or is a config or a secret | `Unsupported`, because it never changes |
+//! | is locked by a writer | `Exist` |
+//! | is missing | `NoEntry` |
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -15,12 +24,53 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 
 use super::FilesView;
 use super::descriptor::Fd;
-use super::resolve::HostTarget;
+use super::resolve::{HostTarget, Target};
 
 /// How a database begins, unless it is still empty.
 pub(super) const MAGIC: &[u8] = b"SQLite format 3\0";
+const READ_LOCK: &str = ".skep-read";
 
 impl FilesView<'_> {
+    /// The file whose shared lock the directory `path` stands for.
+    pub(super) fn read_locked_file<'a>(&self, path: &'a str) -> Option<&'a str> {
+        path.strip_suffix(READ_LOCK).filter(|_| self.files.guards_databases)
+    }
+
+    pub(super) async fn take_read_lock(&mut self, fd: &Fd, path: &str) -> FsResult<()> {
+        let tree = self.files.tree.clone();
+        let target = match self.resolve(fd, path)? {
+            Target::Host(it) if !it.mount.is_some_and(|at| tree.mounts()[at].is_image) => it,
+            Target::Host(_) | Target::File(_) => return Err(ErrorCode::Unsupported.into()),
+            _ => return Err(ErrorCode::NoEntry.into()),
+        };
+        let key = (target.base.rep(), target.path.clone());
+        let (follow, read) = (PathFlags::SYMLINK_FOLLOW, DescriptorFlags::READ);
+        let file = self.open_host(target, follow, OpenFlags::empty(), read).await?;
+        let locked = match self.wasi.table.get(&file)? {
+            HostEntry::File(it) => flock(&*it.file, FlockOperation::NonBlockingLockShared),
+            HostEntry::Dir(_) => Err(Errno::ISDIR),
+        };
+        let Err(error) = locked else {
+            self.files.read_locks.entry(key).or_default().push(file);
+            return Ok(());
+        };
+        self.close_host(file).map_err(FsError::trap)?;
+        Err(if error == Errno::WOULDBLOCK { ErrorCode::Exist } else { ErrorCode::NoLock }.into())
+    }
+
+    pub(super) fn release_read_lock(&mut self, fd: &Fd, path: &str) -> FsResult<()> {
+        let Target::Host(target) = self.resolve(fd, path)? else {
+            return Err(ErrorCode::NoEntry.into());
+        };
+        let key = (target.base.rep(), target.path);
+        let mut held = self.files.read_locks.remove(&key).unwrap_or_default();
+        let file = held.pop().ok_or(ErrorCode::NoEntry)?;
+        if !held.is_empty() {
+            self.files.read_locks.insert(key, held);
+        }
+        self.close_host(file).map_err(FsError::trap)
+    }
+
     pub(super) async fn create_host_directory(&mut self, target: HostTarget) -> FsResult<()> {
         let key = (target.base.rep(), target.path.clone());
         if target.path.ends_with(".lock") {

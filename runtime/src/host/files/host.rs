@@ -162,6 +162,9 @@ impl HostDescriptor for FilesView<'_> {
     }
 
     async fn create_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
+        if let Some(file) = self.read_locked_file(&path) {
+            return self.take_read_lock(&fd, file).await;
+        }
         match self.resolve_new(&fd, &path)? {
             Change::Memory(target) => Ok(target.base.create_directory(&target.path)?),
             Change::Host(target) => {
@@ -256,6 +259,9 @@ impl HostDescriptor for FilesView<'_> {
     }
 
     async fn remove_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
+        if let Some(file) = self.read_locked_file(&path) {
+            return self.release_read_lock(&fd, file);
+        }
         match self.resolve_entry(&fd, &path, ErrorCode::Invalid)? {
             Change::Memory(target) => Ok(target.base.remove_directory(&target.path)?),
             Change::Host(target) => {

@@ -31,6 +31,6 @@ impl ImageFiles {
         let space = Space::new(&directory, None, DiskReserve::Bytes(skep_api::Bytes(0)))?;
         let source = PlanDirSource::HostDir(directory, space);
         let mount = Mount::new(PlanDir { path: "/".to_owned(), source, read_only: true });
-        Ok(Self { mount, _owner: owner })
+        Ok(Self { mount: Mount { is_image: true, ..mount }, _owner: owner })
     }
 }

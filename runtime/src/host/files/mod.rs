@@ -64,6 +64,8 @@ pub(crate) struct Files {
     guards_databases: bool,
     /// The databases that it has locked, by the base and the path of their lock directories.
     database_locks: BTreeMap<(u32, String), Fd>,
+    /// The shared locks, by the base and the path of the file. Each connection has its own.
+    read_locks: BTreeMap<(u32, String), Vec<Fd>>,
     #[cfg(feature = "wasi-0-3")]
     call_permits: p3::CallPermits,
 }
@@ -75,6 +77,7 @@ impl Files {
             opened: BTreeMap::new(),
             guards_databases: false,
             database_locks: BTreeMap::new(),
+            read_locks: BTreeMap::new(),
             #[cfg(feature = "wasi-0-3")]
             call_permits: p3::CallPermits::default(),
             tree,

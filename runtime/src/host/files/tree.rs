@@ -50,6 +50,8 @@ impl VirtualFile {
 pub(crate) struct Mount {
     pub(crate) source: MountSource,
     pub(crate) read_only: bool,
+    /// Unlike a read-only volume, an image has no writer elsewhere.
+    pub(super) is_image: bool,
 }
 
 /// The source of a mount.
@@ -314,7 +316,7 @@ impl Mount {
                 MountSource::Memory(MemoryFs::new(size))
             }
         };
-        Self { source, read_only: dir.read_only }
+        Self { source, read_only: dir.read_only, is_image: false }
     }
 
     /// Creates a directory whose parent exists. Failure is not an error: the name is taken or the
