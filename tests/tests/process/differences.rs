@@ -9,6 +9,20 @@ use skep_tests::{Daemon, free_port, http, repository};
 
 use crate::source_apps::{add_interpreter, shell};
 
+/// Mounts one volume for the scripts `volumes`, which get the two paths.
+pub(crate) const TWO_MOUNTS: &str = "--mount type=volume,src=shop,dst=/data \
+                                     --mount type=volume,src=shop,dst=/app/data,readonly";
+/// What those print with the original SQLite, apart from the differences that the manual lists.
+const ON_VOLUMES: [&str; 7] = [
+    r#"commits [1000,"ok",1001,"ok",1001,"ok",1002,"error 8"]"#,
+    r#"a transaction beyond the cache ["error 5","ok",0]"#,
+    r#"readers before a commit [1000,1000,"ok","ok","error 5","error 5","ok","ok",1001]"#,
+    r#"a hot journal ["error 8",0,0]"#,
+    r#"a log "error 14""#,
+    r#"a writer that asks for a log [1000,"ok",1001]"#,
+    r#"the image [0,"error 8"]"#,
+];
+
 /// What a probe returned or threw. Engines word their messages differently, so those are not compared.
 #[derive(Debug)]
 struct Outcome<'a> {
@@ -27,33 +41,57 @@ fn outcomes(output: &str) -> Result<BTreeMap<&str, Outcome<'_>>> {
     Ok(outcomes)
 }
 
-/// The names in the first column of a language's two tables: refused APIs, and other differences.
-fn listed<'a>(page: &'a str, language: &str) -> Result<[BTreeSet<&'a str>; 2]> {
-    let section = page.split("\n## ").find(|it| it.starts_with(language)).context("no section")?;
+/// The names in the first column of a section's tables: refused APIs, if any, and other differences.
+fn listed<'a>(page: &'a str, heading: &str) -> Result<[BTreeSet<&'a str>; 2]> {
+    let section = page.split("\n## ").find(|it| it.starts_with(heading)).context("no section")?;
     let names = |table: &'a str| {
         let cells = table.lines().filter_map(|row| row.split('|').nth(1));
         cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
     };
-    let tables: Vec<_> =
+    let mut tables: Vec<_> =
         section.split("\n\n").filter(|it| it.starts_with('|')).map(names).collect();
-    tables.try_into().ok().context("a language must have two tables")
+    if tables.len() == 1 {
+        tables.insert(0, BTreeSet::new());
+    }
+    tables.try_into().ok().context("a section must have one or two tables")
+}
+
+/// Builds a language's probes in the directory `probes`, as the image `probes:1`.
+pub(crate) fn build_probes(daemon: &Daemon, language: &str, file: &str) -> Result<()> {
+    add_interpreter(daemon, language)?;
+    let project = language.to_lowercase();
+    let script = format!(
+        "cp -R \"$APPS/differences/{project}\" probes; python3 \"$APPS/differences/ship.py\" probes
+         skep build -t probes:1 --target {file} probes"
+    );
+    shell(daemon, &script).map(drop)
 }
 
 /// Leaves the image `probes:1` on the daemon.
 fn compare(daemon: &Daemon, language: &str, program: &str, file: &str) -> Result<()> {
-    add_interpreter(daemon, language)?;
-    let project = language.to_lowercase();
-    let build = format!("cp -R \"$APPS/differences/{project}\" probes");
-    shell(daemon, &format!("{build}; skep build -t probes:1 --target {file} probes"))?;
+    build_probes(daemon, language, file)?;
     let expected =
         shell(daemon, &format!("TZ=UTC LC_ALL=C.UTF-8 HOSTNAME=probed {program} probes/{file}"))?;
     let run = format!("skep run --rm -e TZ=UTC -e HOSTNAME=probed probes:1 {program} {file}");
-    let actual = shell(daemon, &run)?;
-    let (expected, actual) = (outcomes(&expected)?, outcomes(&actual)?);
+    check_against_manual(language, &expected, &shell(daemon, &run)?)
+}
+
+fn check_read_only_volume(daemon: &Daemon, script: &str) -> Result<()> {
+    let run = format!("skep run --rm {TWO_MOUNTS} probes:1 {script} /data /app/data");
+    let output = shell(daemon, &run)?.replace('\t', " ");
+    for line in ON_VOLUMES {
+        ensure!(output.lines().any(|it| it == line), "`{line}` is not in:\n{output}");
+    }
+    Ok(())
+}
+
+/// Fails unless the probes differ on the original and on Skep exactly where a section says so.
+pub(crate) fn check_against_manual(heading: &str, expected: &str, actual: &str) -> Result<()> {
+    let (expected, actual) = (outcomes(expected)?, outcomes(actual)?);
     ensure!(expected.keys().eq(actual.keys()), "not all probes ran: {actual:#?}");
 
     let page = fs::read_to_string(repository().join("docs/differences.md"))?;
-    let [refused, different] = listed(&page, language)?;
+    let [refused, different] = listed(&page, heading)?;
     let unknown = refused.union(&different).filter(|name| !actual.contains_key(*name));
     let mut faults: Vec<_> =
         unknown.map(|name| format!("{name} is listed, but has no probe")).collect();
@@ -84,12 +122,14 @@ fn the_manual_lists_every_difference_in_javascript() -> Result<()> {
         let run = format!("skep run --rm {place} probes:1 node sqlite.cjs /data/notes.db");
         assert_eq!(shell(&daemon, &format!("{run} crash; {run}"))?, "ok\n");
     }
-    Ok(())
+    check_read_only_volume(&daemon, "node volumes.cjs")
 }
 
 #[test]
 fn the_manual_lists_every_difference_in_python() -> Result<()> {
-    compare(&Daemon::start_swarm()?, "Python", "python3", "probes.py")
+    let daemon = Daemon::start_swarm()?;
+    compare(&daemon, "Python", "python3", "probes.py")?;
+    check_read_only_volume(&daemon, "python volumes.py")
 }
 
 #[test]

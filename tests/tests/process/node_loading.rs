@@ -31,6 +31,10 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
     assert_eq!(shell(&daemon, "skep run --rm app:1 npm start")?, expected);
 
     assert_eq!(shell(&daemon, "skep run --rm app:1 node passwords.cjs")?, "true\ntrue false\n");
+    assert_eq!(
+        shell(&daemon, "skep run --rm app:1 node writers.cjs")?,
+        "impatient SQLITE_BUSY\ndeadlock SQLITE_BUSY\nfirst ok\nsecond ok\nclose ok\n"
+    );
     // Node.js 20 has none to compare with.
     assert_eq!(shell(&daemon, "skep run --rm app:1 node zstd.cjs")?, "true\nhello\n");
 

@@ -39,6 +39,7 @@ struct tm *sqlite_local_time(const time_t *utc, struct tm *parts) {
 
 // vfs.c
 int skep_register_vfs(const char *unused);
+double skep_defer_waits(int defers);
 
 // Its statements remain allocated until they are collected, but hold no lock.
 static void close_database(Database *database) {
@@ -406,6 +407,13 @@ FUNCTION(explain) {
   return JS_NewString(ctx, sqlite3_errstr(code));
 }
 
+// deferWaits(whether to) -> the seconds that were skipped since the previous call
+FUNCTION(defer_waits) {
+  int defers;
+  ARGUMENTS("i", &defers);
+  return JS_NewFloat64(ctx, skep_defer_waits(defers));
+}
+
 static const JSCFunctionListEntry FUNCTIONS[] = {
     JS_CFUNC_DEF("open", 5, open_database),  JS_CFUNC_DEF("close", 1, close_now),
     JS_CFUNC_DEF("prepare", 2, prepare),     JS_CFUNC_DEF("describe", 1, describe),
@@ -414,6 +422,6 @@ static const JSCFunctionListEntry FUNCTIONS[] = {
     JS_CFUNC_DEF("status", 1, status),       JS_CFUNC_DEF("define", 6, define),
     JS_CFUNC_DEF("serialize", 2, serialize), JS_CFUNC_DEF("deserialize", 3, deserialize),
     JS_CFUNC_DEF("copy", 4, copy),           JS_CFUNC_DEF("isComplete", 1, is_complete),
-    JS_CFUNC_DEF("explain", 1, explain),
+    JS_CFUNC_DEF("explain", 1, explain),     JS_CFUNC_DEF("deferWaits", 1, defer_waits),
 };
 NATIVE_MODULE("skep:sqlite", FUNCTIONS)

@@ -1,7 +1,10 @@
 // The native addon of the package sqlite3. The package's own JavaScript runs on it.
 //
 // Each call runs in a later turn of the event loop, in the order of the calls. That is the mode
-// `serialize`, and one of the orders that `parallelize` allows.
+// `serialize`, and one of the orders that `parallelize` allows. A call that waits for a lock holds
+// up only the later calls of its own database.
+
+import native from "skep:sqlite";
 
 import { refuse } from "../host/unsupported.js";
 import { view } from "../web/bytes.js";
@@ -11,7 +14,18 @@ import { open, TIMEOUT_MS } from "./open.js";
 
 /** @import { Value } from "./local.js" */
 /** @import { Connection, Statement as Prepared } from "./open.js" */
-/** @typedef {{connection?: Connection, pending: number, waiting: number, isTraced?: boolean}} State */
+/**
+ * @typedef {object} State
+ * @property {Connection} [connection]
+ * @property {number} made how many calls there have been
+ * @property {number} ended how many of those have ended
+ * @property {number} waiting how many wait until the others have ended
+ * @property {Map<number, (value?: unknown) => void>} held resumes the calls behind one that waits for a lock
+ * @property {boolean} [isTraced]
+ */
+
+/** The longest pause between two attempts to get a lock. */
+const RETRY_MS_MAX = 50;
 
 const MODES = {
   OPEN_READONLY: 1,
@@ -42,6 +56,19 @@ function takeCallback(args) {
   return typeof args.at(-1) === "function" ? args.pop() : undefined;
 }
 
+/** @param {() => unknown[] | void} work @returns {{results?: unknown[] | void, error?: any, timeoutMs?: number}} */
+function attempt(work) {
+  native.deferWaits(true);
+  try {
+    return { results: work() };
+  } catch (/** @type {any} */ error) {
+    const isBusy = nameOf(error?.errcode & 255) === "SQLITE_BUSY";
+    return { error, timeoutMs: isBusy ? native.deferWaits(false) * 1000 : 0 };
+  } finally {
+    native.deferWaits(false);
+  }
+}
+
 /**
  * @param {Database} database
  * @param {any} owner the callback's `this`, which emits the error if there is no callback
@@ -49,14 +76,21 @@ function takeCallback(args) {
  * @param {() => unknown[] | void} work returns the callback's results
  */
 function schedule(database, owner, done, work) {
-  stateOf(database).pending++;
-  setImmediate(() => {
-    stateOf(database).pending--;
-    let results;
-    try {
-      results = work();
-    } catch (/** @type {any} */ error) {
-      if (!error?.errcode && error?.code !== "ERR_NOT_IMPLEMENTED") throw error;
+  const state = stateOf(database);
+  const number = state.made++;
+  /** @param {number} [start] the time of the first attempt */
+  function run(start) {
+    if (number > state.ended)
+      return void new Promise((go) => state.held.set(number, go)).then(() => setImmediate(run));
+    start ??= performance.now();
+    const { results, error, timeoutMs } = attempt(work);
+    const waitedMs = performance.now() - start;
+    if (timeoutMs && waitedMs < timeoutMs)
+      return void setTimeout(run, Math.min(waitedMs, RETRY_MS_MAX), start);
+    state.held.delete(number);
+    state.held.get(++state.ended)?.();
+    if (error) {
+      if (!error.errcode && error.code !== "ERR_NOT_IMPLEMENTED") throw error;
       const errno = error.errcode & 255;
       if (errno)
         Object.assign(error, {
@@ -67,7 +101,8 @@ function schedule(database, owner, done, work) {
       return void (done ? done.call(owner, error) : owner.emit("error", error));
     }
     if (results) done?.call(owner, null, ...results);
-  });
+  }
+  setImmediate(run);
   return owner;
 }
 
@@ -190,8 +225,9 @@ class Statement {
       const values = prepared.next(false);
       const row = rowOf(prepared, values);
       // A write commits only at its end, which must come before its success is reported.
-      this.#phase = row && prepared.isReadOnly ? "reading" : "read";
-      if (this.#phase === "read") prepared.stop();
+      const isReading = row && prepared.isReadOnly;
+      if (!isReading) prepared.stop();
+      this.#phase = isReading ? "reading" : "read";
       return row ? [row] : [];
     });
   }
@@ -246,7 +282,7 @@ class Database {
     };
     this.filename = filename;
     this.mode = mode;
-    states.set(this, { pending: 0, waiting: 0 });
+    states.set(this, { made: 0, ended: 0, waiting: 0, held: new Map() });
     schedule(this, this, done, () => {
       const connection = open(filename, { ...options, timeout: TIMEOUT_MS, allowsQuotes: true });
       // The package keeps SQLite's default.
@@ -264,8 +300,9 @@ class Database {
   /** @param {string} script @param {Function} [done] */
   exec(script, done) {
     const trace = (/** @type {string} */ sql) => /** @type {any} */ (this).emit("trace", sql);
+    const progress = { bytes: 0 };
     return schedule(this, this, done, () => {
-      connectionOf(this).exec(script, stateOf(this).isTraced ? trace : undefined);
+      connectionOf(this).exec(script, stateOf(this).isTraced ? trace : undefined, progress);
       return [];
     });
   }
@@ -275,7 +312,7 @@ class Database {
     const state = stateOf(this);
     state.waiting++;
     return schedule(this, this, done, () => {
-      if (state.pending > --state.waiting) return void this.#whenIdle(done, work);
+      if (state.made - state.ended > state.waiting--) return void this.#whenIdle(done, work);
       work();
       return [];
     });

@@ -110,15 +110,19 @@ export class LocalConnection {
     return { statement, rest: toUtf8(bytes.subarray(used)) };
   }
 
-  /** @param {string} script @param {(sql: string) => void} [observe] */
-  exec(script, observe) {
+  /**
+   * @param {string} script
+   * @param {(sql: string) => void} [observe]
+   * @param {{bytes: number}} [progress] how much has run, from which a later call continues
+   */
+  exec(script, observe, progress = { bytes: 0 }) {
     // With a zero byte at its end, SQLite does not copy the rest of the script for each statement.
-    for (let rest = fromUtf8(`${script}\0`); ;) {
-      const [handle, used] = native.prepare(this.handle, rest);
+    for (const bytes = fromUtf8(`${script}\0`); ;) {
+      const [handle, used] = native.prepare(this.handle, bytes.subarray(progress.bytes));
       if (!handle) return;
       observe?.(native.expand(handle).trim());
       while (native.step(handle, false, this.dispatch));
-      rest = rest.subarray(used);
+      progress.bytes += used;
     }
   }
 

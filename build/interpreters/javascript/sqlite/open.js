@@ -4,7 +4,6 @@
 // provides the locks. `journal_mode = WAL` leaves the rollback journal in use.
 
 import path from "../node/path.js";
-import { refuse } from "../host/unsupported.js";
 import { failure } from "./codes.js";
 import { LocalConnection } from "./local.js";
 import { StoreConnection } from "./store.js";
@@ -64,7 +63,7 @@ function isProtected(file, flags) {
 /** @param {string} file */
 const hasLog = (file) => Boolean(fs().statSync(`${file}-wal`, { throwIfNoEntry: false })?.size);
 
-/** No lock can be created beside it. @param {string} file @param {string} name @param {Options} options */
+/** It is in the image, or on a read-only volume. @param {string} file @param {string} name @param {Options} options */
 function openProtected(file, name, options) {
   if (!options.readOnly) {
     const ways = `mount a volume at its directory, set ${SETTING}=default to use the stack's store, or open it read-only`;
@@ -73,17 +72,11 @@ function openProtected(file, name, options) {
       `cannot write to the database ${file}, because its directory is read-only; ${ways}`,
     );
   }
-  if (!file.startsWith("/app/") && !/[?&]immutable=1/.test(name))
-    refuse(`reading ${file} without a lock`, "mount its volume for writing too");
-  if (hasLog(file))
-    refuse(
-      `reading ${file} with a read-only log`,
-      "run `PRAGMA wal_checkpoint(TRUNCATE)` before you deploy it",
-    );
-  return new LocalConnection(
-    `file:${file.replace(/[%?#]/g, encodeURIComponent)}?immutable=1`,
-    options,
-  );
+  if (hasLog(file)) {
+    const fix = "run `PRAGMA wal_checkpoint(TRUNCATE)` where it is writable";
+    throw failure("CANTOPEN", `cannot apply the log of ${file} in a read-only directory; ${fix}`);
+  }
+  return new LocalConnection(name, options);
 }
 
 /** @param {string} name @param {Options} options */

@@ -3,6 +3,7 @@
 tests/tests/process/differences.rs compares the outcomes on CPython and on Skep.
 """
 
+import databases
 import depth
 import library
 import threads
@@ -10,7 +11,8 @@ import unix
 import waits
 
 if __name__ == "__main__":
-    for name, probe in (depth.PROBES | waits.PROBES | threads.PROBES | unix.PROBES | library.PROBES).items():
+    probes = depth.PROBES | waits.PROBES | threads.PROBES | databases.PROBES | unix.PROBES | library.PROBES
+    for name, probe in probes.items():
         try:
             outcome = ascii(probe())
         except Exception as error:

@@ -1,4 +1,4 @@
-/* `_skep_sqlite`: tells redirect.py where this SQLite's functions are. */
+/* `_skep_sqlite`: tells redirect.py where this SQLite's functions are, and lets a thread wait outside it. */
 
 #include <Python.h>
 #include <sqlite3.h>
@@ -19,6 +19,14 @@ struct tm *skep_localtime(const time_t *time, struct tm *out) {
   return is_known ? out : NULL;
 }
 
+/* vfs.c */
+double skep_defer_waits(int defers);
+
+static PyObject *defer_waits(PyObject *module, PyObject *defers) {
+  (void)module;
+  return PyFloat_FromDouble(skep_defer_waits(defers == Py_True));
+}
+
 static int add_functions(PyObject *module) {
   int status = PyModule_AddStringConstant(module, "version", SQLITE_VERSION);
 #define F(name) status |= PyModule_AddIntConstant(module, #name, (long)name);
@@ -27,6 +35,7 @@ static int add_functions(PyObject *module) {
 }
 
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, add_functions}, {0}};
-static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "_skep_sqlite", .m_slots = slots};
+static PyMethodDef methods[] = {{"defer_waits", defer_waits, METH_O, NULL}, {0}};
+static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "_skep_sqlite", .m_methods = methods, .m_slots = slots};
 
 PyMODINIT_FUNC PyInit__skep_sqlite(void) { return PyModuleDef_Init(&definition); }

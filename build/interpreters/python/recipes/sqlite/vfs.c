@@ -12,6 +12,10 @@
  * A writer gives up NAME-locks/reserved before it changes the database. So that lock never hides a hot journal,
  * in whatever order the node frees the locks of a writer that has died.
  * WAL mode needs shared memory, so a database is taken out of it.
+ *
+ * A reader on a read-only mount cannot create a directory, but the node shares the lock on FILE among all that ask for
+ * FILE.skep-read. Such a reader shares that of NAME-locks/pending, or of NAME if no writer has created that file yet.
+ * A writer that finds it shared takes NAME-locks/waiting, which keeps out further such readers.
  */
 
 #include <dirent.h>
@@ -37,11 +41,14 @@
 typedef struct {
   const char *path;
   ino_t inode;
-  /* Whether it is in the image, where nothing can write. */
-  int is_constant;
-  /* `is_reserved` stands for NAME, and `is_announced` for NAME-locks/reserved. */
-  int level, is_reserved, is_announced;
-  /* Whether an older interpreter wrote during the last read, so that SQLite's cache may mix two versions. */
+  /* Whether its directory is read-only, and the suffix of the lock that it then shares. */
+  int is_protected;
+  const char *shared;
+  /* Whether it is in the image, where nothing can write, and whether it also has no journal. */
+  int is_constant, is_immutable;
+  /* `is_reserved` stands for NAME, `is_announced` for NAME-locks/reserved and `is_waiting` for NAME-locks/waiting. */
+  int level, is_reserved, is_announced, is_waiting;
+  /* Whether SQLite's cache may be out of date although the database's change counter is the same. */
   int is_stale;
   /* The reader's file, and how many of those files are known to exist. */
   int slot, slots;
@@ -51,7 +58,8 @@ typedef struct {
 static sqlite3_vfs *base, vfs;
 static const sqlite3_io_methods *plain;
 static sqlite3_io_methods locking;
-static int is_converting;
+static int is_converting, defers_waits;
+static sqlite3_int64 deferred_microseconds;
 
 static Locks *locks_of(sqlite3_file *file) { return (Locks *)((char *)file + base->szOsFile); }
 
@@ -80,7 +88,58 @@ static int create(const char *path) {
 
 static void read_changes(sqlite3_file *file, char *changes) { plain->xRead(file, changes, 4, CHANGE_COUNTER); }
 
+static int is_denied(int error) { return error == EROFS || error == EACCES || error == EPERM; }
+
+static int is_protected(Locks *locks) {
+  if (mkdir(name(locks, "-locks", 0), 0777) && is_denied(errno)) return 1;
+  return create(name(locks, "-locks/0", 0)) && is_denied(errno);
+}
+
+/* Returns the error's number. */
+static int share(Locks *locks, const char *suffix) { return mkdir(name(locks, suffix, 0), 0777) ? errno : 0; }
+
+/* `check_free` for a read-only directory. */
+static int check_shareable(Locks *locks, const char *lock, const char *shared) {
+  if (access(name(locks, lock, 0), F_OK) && errno == ENOENT) return SQLITE_OK;
+  int error = share(locks, shared);
+  if (!error) rmdir(name(locks, shared, 0));
+  return !error || error == ENOENT || error == ENOTSUP ? SQLITE_OK : error == EEXIST ? SQLITE_BUSY : SQLITE_IOERR_LOCK;
+}
+
+/* A node of Skep 0.5.0 shares no locks, and does not say what is in the image. But every writer leaves NAME-locks. */
+static int lock_on_older_node(Locks *locks) {
+  int may_be_in_image = !strncmp(locks->path, "/app/", 5) || !strncmp(locks->path, "/deps/", 6);
+  if (may_be_in_image && access(name(locks, "-locks", 0), F_OK) && errno == ENOENT) return SQLITE_OK;
+  fprintf(stderr, "This node cannot lock %s on a read-only volume; upgrade it, or mount the volume for writing\n",
+          locks->path);
+  return SQLITE_IOERR_RDLOCK;
+}
+
+static int lock_protected(sqlite3_file *file, Locks *locks) {
+  int status = check_shareable(locks, "-locks/waiting.lock", "-locks/waiting.skep-read");
+  if (status) return status;
+  const char *suffix = "-locks/pending.skep-read";
+  int error = share(locks, suffix);
+  if (error == ENOENT) error = share(locks, suffix = ".skep-read");
+  locks->shared = error ? NULL : suffix;
+  if ((locks->is_constant = error == ENOTSUP)) return SQLITE_OK;
+  if (error == EEXIST) return SQLITE_BUSY;
+  if (error && (status = is_denied(error) ? lock_on_older_node(locks) : SQLITE_IOERR_RDLOCK)) return status;
+  read_changes(file, locks->changes);
+  /* A program outside Skep may have written in WAL mode, which does not count its changes. */
+  char version = 0;
+  plain->xRead(file, &version, 1, FORMAT_VERSIONS);
+  locks->is_stale |= version == WAL_FORMAT;
+  return SQLITE_OK;
+}
+
+static int release_reader(Locks *locks) {
+  if (!locks->is_protected) return rmdir(name(locks, "-locks/%d.lock", locks->slot));
+  return locks->shared && rmdir(name(locks, locks->shared, 0));
+}
+
 static int lock_shared(sqlite3_file *file, Locks *locks) {
+  if (locks->is_protected) return lock_protected(file, locks);
   int status = SQLITE_BUSY;
   if (!locks->slots) mkdir(name(locks, "-locks", 0), 0777);
   for (int slot = 0; status == SQLITE_BUSY && slot < READERS_MAX; slot++) {
@@ -152,8 +211,10 @@ static int check_no_readers(Locks *locks) {
 static int lock_exclusive(sqlite3_file *file, Locks *locks) {
   int status;
   if (locks->level < SQLITE_LOCK_PENDING) {
-    if ((status = create(name(locks, "-locks/pending", 0))) || (status = take(name(locks, "-locks/pending.lock", 0))))
-      return status;
+    if (!(status = create(name(locks, "-locks/pending", 0)))) status = take(name(locks, "-locks/pending.lock", 0));
+    if (status == SQLITE_BUSY && !locks->is_waiting)
+      locks->is_waiting = !create(name(locks, "-locks/waiting", 0)) && !take(name(locks, "-locks/waiting.lock", 0));
+    if (status) return status;
     locks->level = SQLITE_LOCK_PENDING;
   }
   if ((status = check_no_readers(locks))) return status;
@@ -179,12 +240,14 @@ static int control(sqlite3_file *file, int operation, void *argument) {
 static int lock(sqlite3_file *file, int level) {
   Locks *locks = locks_of(file);
   if (level <= locks->level || locks->is_constant) return SQLITE_OK;
+  /* No time has passed since the last attempt. */
+  if (deferred_microseconds) return SQLITE_BUSY;
   /* SQLite asks only when it creates a journal file. It may have none, or be about to roll back the new database's. */
   if (locks->level == SQLITE_LOCK_SHARED && is_replaced(locks)) return SQLITE_READONLY_DBMOVED;
   int status = level == SQLITE_LOCK_SHARED     ? lock_shared(file, locks)
                : level == SQLITE_LOCK_RESERVED ? announce_writer(file, locks)
                                                : lock_exclusive(file, locks);
-  if (!status) locks->level = level;
+  if (!status && !locks->is_constant) locks->level = level;
   return status;
 }
 
@@ -194,22 +257,28 @@ static int unlock(sqlite3_file *file, int level) {
   int failed = withdraw(locks);
   char changes[4];
   read_changes(file, changes);
+  /* An older interpreter may have written during the read. */
   locks->is_stale |= !locks->is_reserved && memcmp(changes, locks->changes, 4);
   memcpy(locks->changes, changes, 4);
   if (locks->is_reserved) failed |= rmdir(name(locks, ".lock", 0));
   if (locks->level >= SQLITE_LOCK_PENDING) failed |= rmdir(name(locks, "-locks/pending.lock", 0));
-  if (level == SQLITE_LOCK_NONE) failed |= rmdir(name(locks, "-locks/%d.lock", locks->slot));
-  locks->level = level, locks->is_reserved = 0;
+  if (locks->is_waiting) failed |= rmdir(name(locks, "-locks/waiting.lock", 0));
+  if (level == SQLITE_LOCK_NONE) failed |= release_reader(locks);
+  locks->level = level, locks->is_reserved = locks->is_waiting = 0;
   return failed ? SQLITE_IOERR_UNLOCK : SQLITE_OK;
 }
 
 static int check_reserved(sqlite3_file *file, int *is_reserved) {
   Locks *locks = locks_of(file);
-  int status = locks->is_constant    ? SQLITE_OK
+  int status = locks->is_protected  ? check_shareable(locks, "-locks/reserved.lock", "-locks/reserved.skep-read")
                : locks->is_reserved ? SQLITE_BUSY
                                     : check_free(name(locks, "-locks/reserved.lock", 0));
   *is_reserved = status == SQLITE_BUSY;
   return *is_reserved ? SQLITE_OK : status;
+}
+
+static int characteristics(sqlite3_file *file) {
+  return plain->xDeviceCharacteristics(file) | (locks_of(file)->is_immutable ? SQLITE_IOCAP_IMMUTABLE : 0);
 }
 
 static int close_file(sqlite3_file *file) {
@@ -234,6 +303,12 @@ static int leave_wal_mode(Locks *locks) {
   enum { WAIT_MILLISECONDS = 5000 };
   struct stat log;
   if (is_converting || stat(name(locks, "-wal", 0), &log) || !log.st_size) return SQLITE_OK;
+  if (is_protected(locks)) {
+    /* SQLite has only fixed messages. */
+    const char *fix = "run `PRAGMA wal_checkpoint(TRUNCATE)` where it is writable";
+    fprintf(stderr, "Cannot apply the log of %s in a read-only directory; %s\n", locks->path, fix);
+    return SQLITE_CANTOPEN;
+  }
   int status = SQLITE_BUSY;
   is_converting = 1;
   /* In this locking mode, a connection that waited would keep its read lock, and so hold up the other. */
@@ -264,14 +339,34 @@ static int open_file(sqlite3_vfs *self, const char *path, sqlite3_file *file, in
   if (status || (status = base->xOpen(base, path, file, flags, &mode))) return status;
   if (exists || !stat(path, &found)) locks->inode = found.st_ino;
   if (opened) *opened = mode;
-  int is_in_image = !strncmp(path, "/app/", 5) || !strncmp(path, "/deps/", 6);
-  locks->is_constant = is_in_image && mkdir(name(locks, "-locks", 0), 0777) && errno != EEXIST && errno != ENOSPC;
   plain = file->pMethods, locking = *plain;
   /* The first version has no shared memory, so SQLite declines WAL mode. */
   locking.iVersion = 1, locking.xClose = close_file, locking.xRead = read_file, locking.xFileControl = control;
   locking.xLock = lock, locking.xUnlock = unlock, locking.xCheckReservedLock = check_reserved;
+  locking.xDeviceCharacteristics = characteristics;
   file->pMethods = &locking;
+  if (mode & SQLITE_OPEN_READONLY && !sqlite3_uri_boolean(path, "immutable", 0))
+    locks->is_protected = is_protected(locks);
+  /* Only the node's response to a lock tells the image from a volume. */
+  if (locks->is_protected && !lock(file, SQLITE_LOCK_SHARED)) unlock(file, SQLITE_LOCK_NONE);
+  locks->is_immutable = locks->is_constant && !has_journal(locks);
   return SQLITE_OK;
+}
+
+static int sleep_unless_deferred(sqlite3_vfs *self, int microseconds) {
+  (void)self;
+  if (!defers_waits) return base->xSleep(base, microseconds);
+  deferred_microseconds += microseconds;
+  return microseconds;
+}
+
+/* A lock's holder may be in this instance, and can run only once SQLite has returned. While waits are deferred, a call
+ * that would wait fails at once with SQLITE_BUSY, and its caller repeats it later. Returns the seconds skipped since
+ * the previous call. They are the connection's timeout, or 0 if SQLite knew that waiting would not help. */
+double skep_defer_waits(int defers) {
+  double seconds = deferred_microseconds / 1e6;
+  defers_waits = defers, deferred_microseconds = 0;
+  return seconds;
 }
 
 static int randomness(sqlite3_vfs *self, int size, char *buffer) {
@@ -285,5 +380,6 @@ int skep_register_vfs(const char *unused) {
   base = sqlite3_vfs_find("unix-none");
   vfs = *base;
   vfs.zName = "skep", vfs.szOsFile += sizeof(Locks), vfs.xOpen = open_file, vfs.xRandomness = randomness;
+  vfs.xSleep = sleep_unless_deferred;
   return sqlite3_vfs_register(&vfs, 1);
 }

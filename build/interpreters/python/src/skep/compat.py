@@ -19,7 +19,7 @@ import warnings
 from typing import Any
 
 from . import db, deferred, greenlets  # noqa: F401 (for the snapshot)
-from . import handles, hashes, imports, relocations, system, terminal, wsgi
+from . import handles, hashes, imports, relocations, sqlite_waits, system, terminal, wsgi
 from .loop import Loop
 
 
@@ -33,6 +33,7 @@ def install() -> None:
     warnings.filterwarnings("ignore", "urllib3 v2 only supports OpenSSL")
     for module in (asyncio, asyncio.events):
         vars(module).update(new_event_loop=Loop)
+    sqlite_waits.install()
     system.install()
     vars(_threading_local).update(current_thread=wsgi.owner_of_locals)
     vars(threading).update(local=_threading_local.local)
