@@ -35,6 +35,13 @@ async function checkD1({ DB }) {
   assert.equal(await all.first("title"), "first");
   assert.deepEqual((await all.all()).results[1], { title: "second", body: [7] });
   assert.equal((await all.raw({ columnNames: true })).join(";"), "title,body;first,;second,7");
+  const price = DB.prepare("SELECT 1999 / ? AS price").bind(100);
+  assert.equal(await price.first("price"), 19.99);
+  const add = "INSERT INTO notes (title) VALUES ('half');";
+  await assert.rejects(DB.prepare(`${add} ${add}`).run(), /UNIQUE.*SQLITE_CONSTRAINT/);
+  await assert.rejects(DB.batch([DB.prepare(add), DB.prepare("COMMIT")]), /D1_ERROR/);
+  const count = DB.prepare(`${add} SELECT count(*) AS n FROM notes WHERE title = ?`);
+  assert.equal(await count.bind("half").first("n"), 1);
   assert.equal((await DB.exec("DELETE FROM notes\nSELECT 1")).count, 2);
 }
 

@@ -17,7 +17,7 @@ const ENDINGS = /** @type {Record<string, string[]>} */ ({
   "drop-trailing-slash": ["", ""],
 });
 
-/** @typedef {{file?: string, status: number, location?: string}} Found */
+/** @typedef {{file?: string, status: number, location?: string}} Found A `location` with a file is that file's address. */
 
 /** @param {string} path @param {(segment: string) => string} convert */
 function bySegment(path, convert) {
@@ -53,6 +53,8 @@ function streamOf(file) {
 export class Assets {
   #settings;
   #root;
+  /** @type {string[] | undefined} */
+  #endings;
   /** Only these paths are ever opened. @type {Map<string, {size: number, tag: string} | undefined>} */
   #files = new Map();
   #headers;
@@ -64,6 +66,7 @@ export class Assets {
   constructor(settings) {
     this.#settings = settings;
     this.#root = `/app/${settings.directory}`;
+    this.#endings = ENDINGS[settings.html_handling ?? "auto-trailing-slash"];
     const [ignored, headers, redirects] = SETTINGS_FILES.map((name) =>
       fs.existsSync(this.#root + name) ? fs.readFileSync(this.#root + name, "utf8") : "",
     );
@@ -71,7 +74,7 @@ export class Assets {
       this.#list("", ignore().add(SETTINGS_FILES).add(ignored).add("/_worker.js"));
     else console.warn(`Warning: the Worker has no assets, because the image has no ${this.#root}`);
     this.#headers = headerRules(headers);
-    this.#redirect = redirectRules(redirects);
+    this.#redirect = redirectRules(redirects, settings.html_handling === "none");
     /** @type {string[]} */
     const rules = Array.isArray(settings.run_worker_first) ? settings.run_worker_first : [];
     this.#routes = [true, false].map((excludes) =>
@@ -91,18 +94,32 @@ export class Assets {
     }
   }
 
+  /** The file that is served at exactly this address. @param {string} path */
+  #fileAt(path) {
+    const stem = path.replace(/\/$/, "");
+    const pages = [`${stem}.html`, `${stem}/index.html`].filter(
+      (_, at) => this.#endings && (stem + this.#endings[at] || "/") === path,
+    );
+    if (stem !== path) pages.reverse();
+    return [path, ...pages].find((file) => this.#files.has(file));
+  }
+
   /** The file that a path names, and that file's own address. @param {string} path */
   #page(path) {
-    const endings = ENDINGS[this.#settings.html_handling ?? "auto-trailing-slash"];
-    const isExact = this.#files.has(path);
-    if (!endings || (isExact && !path.endsWith(".html"))) return isExact ? [path, path] : [];
+    const [endings, own] = [this.#endings, this.#fileAt(path)];
+    const mayMove = path.endsWith(own === path ? ".html" : "/index");
+    if (!endings || (own && !mayMove)) return own ? [own, path] : [];
+    /** @param {string} stem */
+    const pagesOf = (stem) =>
+      [`${stem}.html`, `${stem}/index.html`].map((file, at) => [file, stem + endings[at] || "/"]);
     const stem = path.replace(/\/(index(\.html)?)?$|\.html$/, "");
-    const both = [`${stem}.html`, `${stem}/index.html`].map((file, at) => [
-      file,
-      stem + endings[at] || "/",
-    ]);
-    if (path !== stem && path !== `${stem}.html`) both.reverse();
-    return both.find(([file]) => this.#files.has(file)) ?? [];
+    const pages = pagesOf(stem);
+    if (path !== stem && path !== `${stem}.html`) pages.reverse();
+    if (!own) pages.push(...pagesOf(path));
+    const moved = pages.find(([file, address]) => this.#fileAt(address) === file);
+    // Of two files with one address, the second keeps its name.
+    const stays = own && (!moved || (own === path && moved[0] !== own));
+    return stays ? [own, path] : (moved ?? []);
   }
 
   /** @param {string} path @returns {Found | undefined} */
@@ -116,17 +133,22 @@ export class Assets {
     }
   }
 
-  /** @param {URL} url @returns {Found | undefined} */
-  #find({ pathname, search }) {
-    const { to, status } = this.#redirect(pathname) ?? { to: pathname, status: 200 };
-    if (status !== 200)
-      return { status, location: to.includes("?") ? to : to.replace(/#|$/, (it) => search + it) };
-    const [file, address] = this.#page(bySegment(to, decodeURIComponent));
-    if (!file) return undefined;
+  /** @param {URL} url @param {boolean} fallsBack @returns {Found | undefined} */
+  #find(url, fallsBack) {
+    const rule = this.#redirect(url);
+    const { to, status } = rule ?? { to: url, status: 200 };
+    if (status !== 200) {
+      const base = to.origin === url.origin ? to.pathname : to.href.replace(/[?#].*/, "");
+      return { status, location: base + (to.search || url.search) + to.hash };
+    }
+    const path = bySegment(to.pathname, decodeURIComponent);
+    const [file, address = path] = this.#page(path);
+    const found = file ? { file, status } : fallsBack ? this.#fallback(path) : undefined;
+    // A path that is rewritten never reaches the Worker.
+    if (!found) return rule && { status: 404 };
     const location = bySegment(address, encodeURIComponent);
-    // Of two files with one address, the second keeps its name.
-    const isOwn = location === to || this.#page(address)[0] !== file;
-    return isOwn ? { file, status } : { status: 307, location: location + search };
+    if (location === to.pathname) return found;
+    return { file: found.file, status: 307, location: location + url.search };
   }
 
   /** Whether a request goes to the assets instead of the Worker. @param {Request} request */
@@ -140,7 +162,7 @@ export class Assets {
     if (isExcluded || isIncluded) return isExcluded;
     const isNavigation = request.headers.get("sec-fetch-mode") === "navigate";
     const fallsBack = Array.isArray(first) || (isNavigation && this.#settings.takes_navigation);
-    return Boolean(this.#find(url) ?? (fallsBack && this.#fallback(url.pathname)));
+    return Boolean(this.#find(url, fallsBack));
   }
 
   /** The method of the binding. @param {any} input @param {any} [init] */
@@ -151,14 +173,16 @@ export class Assets {
   /** @param {Request} request */
   serve(request) {
     const url = new URL(request.url);
-    const { file, status = 404, location } = this.#find(url) ?? this.#fallback(url.pathname) ?? {};
-    if (file && !/^(GET|HEAD)$/.test(request.method)) return new Response(null, { status: 405 });
+    const found = this.#find(url, true) ?? { status: 404 };
+    const isRefused = found.file && !/^(GET|HEAD)$/.test(request.method);
+    const { file, status, location } = isRefused ? /** @type {Found} */ ({ status: 405 }) : found;
     const headers = new Headers(location ? { location } : {});
-    const facts = file && this.#factsOf(file);
+    const facts = file && !location && this.#factsOf(file);
     if (facts) {
-      const type = mime.getType(file) ?? "application/octet-stream";
-      headers.set("content-type", type.startsWith("text/") ? `${type}; charset=utf-8` : type);
-      headers.set("cache-control", "public, max-age=0, must-revalidate");
+      const type = mime.getType(file);
+      if (type) headers.set("content-type", type.replace(/^text\/.*/, "$&; charset=utf-8"));
+      if (!request.headers.has("authorization") && !request.headers.has("range"))
+        headers.set("cache-control", "public, max-age=0, must-revalidate");
       headers.set("etag", facts.tag);
     }
     this.#headers(url, headers);

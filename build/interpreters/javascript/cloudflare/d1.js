@@ -1,46 +1,65 @@
 // Cloudflare's D1, on the SQLite database of a store.
+//
+// As on Cloudflare, each call is one transaction, and values pass as they would through JSON: every
+// number is bound as a REAL.
 
 import { connected } from "../host/skep.js";
 import { refuse } from "../host/unsupported.js";
-import { isBinary, view } from "../web/bytes.js";
+import { codeOfMessage } from "../sqlite/codes.js";
+import { COMMENTS, CONTROLS, statementsOf } from "../sqlite/script.js";
 
 /** @import { Query } from "../host/skep.js" */
 
 const SOURCE = Symbol("source");
 const COUNTERS = "SELECT total_changes(), last_insert_rowid()";
+/** Without a transaction, such a statement keeps the rows before the one that fails. */
+const KEEPS_ROWS = /\bor\s+fail\b/i;
 
 /** @param {any} value */
 function parameterOf(value) {
   if (value === null || typeof value === "string" || typeof value === "number") return value;
   if (typeof value === "boolean") return Number(value);
-  if (isBinary(value)) return view(value);
-  if (Array.isArray(value) && value.every((it) => it >= 0 && it < 256))
+  if (ArrayBuffer.isView(value)) return Uint8Array.from(/** @type {any} */ (value));
+  if (value instanceof ArrayBuffer) return new Uint8Array(value).slice();
+  if (Array.isArray(value) && value.every((it) => typeof it === "number" && it >= 0 && it < 256))
     return Uint8Array.from(value);
   throw new Error(`D1_TYPE_ERROR: Type '${typeof value}' not supported for value '${value}'`);
 }
 
+/** JSON has no infinity, NaN or negative zero. @param {any} value */
+const asInJson = (value) =>
+  typeof value !== "number" ? value : Number.isFinite(value) ? value || 0 : null;
+
 /** @param {unknown} value */
 const resultOf = (value) =>
-  value instanceof Uint8Array ? [...value] : typeof value === "bigint" ? Number(value) : value;
+  value instanceof Uint8Array
+    ? [...value]
+    : asInJson(typeof value === "bigint" ? Number(value) : value);
 
 /** @template T @param {string} store @param {(query: Query) => T} work */
-function using(store, work) {
+function using(store, work, kind = "D1_ERROR") {
   try {
-    return connected(store, work);
+    return connected(store, work, { bindsReals: true });
   } catch (/** @type {any} */ cause) {
     const isUnlisted = cause.cause === "no-such-database" || cause.cause === "access-denied";
     const reason = isUnlisted
       ? `the service has no store \`${store}\`; add \`stores: {${store}: {}}\` to its \`x-skep\``
       : cause.message.replace(/^io: /, "");
-    throw Object.assign(new Error(`D1_ERROR: ${reason}`, { cause }), { isUnlisted });
+    const code = codeOfMessage(reason)?.split("_")[0];
+    const message = `${kind}: ${reason}${code ? `: SQLITE_${code}` : ""}`;
+    throw Object.assign(new Error(message, { cause }), { isUnlisted });
   }
 }
 
-/** @param {Query} query @param {Statement} statement */
-function table(query, { [SOURCE]: { text, parameters } }) {
-  if (/^\s*(begin|savepoint)\b/i.test(text))
-    throw new Error(`\`${text}\` would end with this call; use batch()`);
-  const { columns, rows } = query(text, parameters);
+/** The rows of the last statement, which alone gets the parameters. @param {Query} query @param {Statement} statement */
+function table(query, { [SOURCE]: { texts }, params }) {
+  const control = texts.find((it) => CONTROLS.test(it.replace(COMMENTS, "")));
+  if (control)
+    throw new Error(
+      `each call is one transaction, so it cannot have \`${control.trim()}\`; use batch()`,
+    );
+  if (texts.length > 1) query(texts.slice(0, -1).join(""), []);
+  const { columns, rows } = query(texts[texts.length - 1], params.map(asInJson));
   return { columns, rows: rows.map((row) => row.map(resultOf)) };
 }
 
@@ -67,27 +86,59 @@ function results(query, statements) {
   });
 }
 
+/**
+ * Runs `work` with the statements that are not empty. Closing the connection undoes them all after an error.
+ * @template T
+ * @param {string} store
+ * @param {Statement[]} given
+ * @param {(query: Query, statements: Statement[]) => T} work
+ * @param {string} [kind] of its errors
+ */
+function atomically(store, given, work, kind) {
+  const statements = given.filter((it) => it[SOURCE].texts.length > 0);
+  const texts = statements.flatMap((it) => it[SOURCE].texts);
+  /** @param {Query} query */
+  function run(query) {
+    if (texts.length === 0) throw new Error("No SQL statements detected.");
+    // The store commits single statements together, which is much faster.
+    const isAtomic = texts.length === 1 && !KEEPS_ROWS.test(texts[0]);
+    return isAtomic ? work(query, statements) : transaction(query, () => work(query, statements));
+  }
+  return using(store, run, kind);
+}
+
+/** @template T @param {Query} query @param {() => T} work */
+function transaction(query, work) {
+  query("BEGIN IMMEDIATE", []);
+  const result = work();
+  query("COMMIT", []);
+  return result;
+}
+
 class Statement {
   /** @param {string} store @param {string} text @param {any[]} parameters */
-  constructor(store, text, parameters) {
-    this[SOURCE] = { store, text, parameters };
+  constructor(store, text, parameters = [], texts = statementsOf(text)) {
+    this[SOURCE] = { store, texts };
+    this.statement = text;
+    this.params = parameters;
   }
 
   /** @param {unknown[]} values */
   bind(...values) {
-    return new Statement(this[SOURCE].store, this[SOURCE].text, values.map(parameterOf));
+    const { store, texts } = this[SOURCE];
+    return new Statement(store, this.statement, values.map(parameterOf), texts);
   }
 
   /** @param {string} [column] */
   async first(column) {
-    const [row] = objectsOf(using(this[SOURCE].store, (query) => table(query, this)));
+    const [row] = objectsOf(tableOf(this));
     if (!row || column === undefined) return row ?? null;
     if (Object.hasOwn(row, column)) return row[column];
     throw new Error(`D1_COLUMN_NOTFOUND: Column not found (${column})`);
   }
 
   async all() {
-    return using(this[SOURCE].store, (query) => results(query, [this])[0]);
+    return atomically(this[SOURCE].store, [this], results)[0];
   }
 
   run() {
@@ -96,18 +147,14 @@ class Statement {
 
   /** @param {{columnNames?: boolean}} [options] */
   async raw(options) {
-    const { columns, rows } = using(this[SOURCE].store, (query) => table(query, this));
+    const { columns, rows } = tableOf(this);
     return options?.columnNames ? [columns, ...rows] : rows;
   }
 }
 
-/** Closing the connection rolls back after an error. @template T @param {Query} query @param {() => T} work */
-function transaction(query, work) {
-  query("BEGIN IMMEDIATE", []);
-  const result = work();
-  query("COMMIT", []);
-  return result;
-}
+/** @param {Statement} statement */
+const tableOf = (statement) =>
+  atomically(statement[SOURCE].store, [statement], (query) => table(query, statement));
 
 class D1Database {
   #store;
@@ -119,19 +166,21 @@ class D1Database {
 
   /** @param {string} text */
   prepare(text) {
-    return new Statement(this.#store, text, []);
+    return new Statement(this.#store, text);
   }
 
   /** @param {Statement[]} statements */
   async batch(statements) {
-    return using(this.#store, (query) => transaction(query, () => results(query, statements)));
+    return atomically(this.#store, statements, results);
   }
 
-  /** @param {string} text with one statement on each line */
+  /** @param {string} text in which no statement spans lines */
   async exec(text) {
-    const [lines, start] = [text.trim().split("\n"), performance.now()];
-    using(this.#store, (query) => transaction(query, () => lines.map((line) => query(line, []))));
-    return { count: lines.length, duration: performance.now() - start };
+    const [lines, start] = [text.split("\n").map((it) => this.prepare(it)), performance.now()];
+    /** @param {Query} query @param {Statement[]} statements */
+    const run = (query, statements) => statements.map((it) => table(query, it)).length;
+    const count = atomically(this.#store, lines, run, "D1_EXEC_ERROR");
+    return { count, duration: performance.now() - start };
   }
 
   /** Every read of a store sees all earlier writes, so a session needs no bookmark. */
@@ -144,6 +193,17 @@ class D1Database {
   }
 }
 
+/** A migration is one transaction, so it needs none of its own, such as that of a dump. @param {string} script */
+function withoutTransactions(script) {
+  const statements = statementsOf(script).map((it) => it.replace(COMMENTS, ""));
+  if (statements.some((it) => /^rollback\b(?![^]*\bto\b)/i.test(it)))
+    throw new Error("a migration is one transaction, and cannot have `ROLLBACK`; remove it");
+  return statements.filter((it) => !/^(begin|commit|end)\b/i.test(it)).join("\n");
+}
+
+/** Names without a number come last. @param {string} name */
+const numberOf = (name) => (Number.isNaN(parseInt(name, 10)) ? Infinity : parseInt(name, 10));
+
 /**
  * Applies each new file in its own transaction, and records it as Wrangler does.
  * @param {Query} query @param {string} directory @param {string} log the table of applied files
@@ -151,8 +211,8 @@ class D1Database {
 function migrate(query, directory, log) {
   const fs = require("node:fs");
   const names = (fs.existsSync(directory) ? fs.readdirSync(directory) : [])
-    .filter((name) => name.endsWith(".sql"))
-    .sort((a, b) => parseInt(a) - parseInt(b) || (a < b ? -1 : 1));
+    .filter((name) => name.endsWith(".sql") && !name.startsWith("."))
+    .sort((a, b) => numberOf(a) - numberOf(b) || (a < b ? -1 : 1));
   if (names.length === 0) return;
   const quoted = `"${log.replaceAll('"', '""')}"`;
   const columns =
@@ -166,7 +226,7 @@ function migrate(query, directory, log) {
         const claim = `INSERT OR IGNORE INTO ${quoted} (name) VALUES (?) RETURNING id`;
         if (query(claim, [name]).rows.length === 0) return;
         console.log(`Applying the migration ${name}`);
-        query(fs.readFileSync(`${directory}/${name}`, "utf8"), []);
+        query(withoutTransactions(fs.readFileSync(`${directory}/${name}`, "utf8")), []);
       });
     } catch (/** @type {any} */ cause) {
       throw new Error(`the migration ${name} failed: ${cause.message}`, { cause });

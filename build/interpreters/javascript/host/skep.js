@@ -115,14 +115,17 @@ const withObjects =
  * @template T
  * @param {string} name
  * @param {(query: Query) => T} work
+ * @param {{bindsReals?: boolean}} [options] whether a whole number is a REAL too
  */
-export function connected(name, work) {
+export function connected(name, work, { bindsReals = false } = {}) {
+  /** @type {typeof tagged} */
+  const tag = (val) => (bindsReals && typeof val === "number" ? { tag: "real", val } : tagged(val));
   const connection = call(() => sqlite.Connection.open(text(name)));
   try {
     return work((statement, parameters) => {
       /** @type {{columns: string[], rows: {values: TaggedValue[]}[]}} */
       const { columns, rows } = call(() =>
-        connection.execute(text(statement), parameters.map(tagged)),
+        connection.execute(text(statement), parameters.map(tag)),
       );
       return { columns, rows: rows.map(({ values }) => values.map(untagged)) };
     });

@@ -31,3 +31,22 @@ export function failure(name, message) {
   const extended = detail ? EXTENDED[primary].split(" ").indexOf(detail) + 1 : 0;
   return Object.assign(new Error(message), { errcode: PRIMARY.indexOf(primary) | (extended << 8) });
 }
+
+/** @type {[RegExp, string][]} A store passes on only SQLite's message. */
+const CODES = [
+  [/UNIQUE constraint failed/, "CONSTRAINT_UNIQUE"],
+  [/NOT NULL constraint failed/, "CONSTRAINT_NOTNULL"],
+  [/FOREIGN KEY constraint failed/, "CONSTRAINT_FOREIGNKEY"],
+  [/CHECK constraint failed/, "CONSTRAINT_CHECK"],
+  [/cannot store \w+ value in/, "CONSTRAINT_DATATYPE"],
+  [/constraint failed/, "CONSTRAINT"],
+  [/datatype mismatch/, "MISMATCH"],
+  [/database is locked/, "BUSY"],
+  [/too big/, "TOOBIG"],
+  [/database-full/, "FULL"],
+  [/not authorized/, "AUTH"],
+  [/readonly database/, "READONLY"],
+];
+
+/** @param {string} message @returns {string | undefined} a name for `failure` */
+export const codeOfMessage = (message) => CODES.find(([pattern]) => pattern.test(message))?.[1];

@@ -4,33 +4,16 @@
 // describes statements, and an empty database follows the transactions. A call is never repeated.
 
 import host from "fermyon:spin/sqlite@2.0.0";
-import native from "skep:sqlite";
 
 import { refuse } from "../host/unsupported.js";
-import { failure } from "./codes.js";
+import { codeOfMessage, failure } from "./codes.js";
 import { LocalConnection } from "./local.js";
+import { COMMENTS, CONTROLS, statementsOf } from "./script.js";
 
 /** @import { Definition, LocalStatement, Options, Value } from "./local.js" */
 /** @typedef {{columns: string[], rows: {values: {val?: Value}[]}[]}} Table */
 
-const COMMENTS = /^(?:[\s;]|--[^\n]*|\/\*[^]*?\*\/)*/;
-const CONTROLS = /^(begin|commit|end|rollback|savepoint|release)\b/i;
 const WRITES = /^(insert|update|delete|replace|with)\b/i;
-/** @type {[RegExp, string][]} The host passes on only SQLite's message. */
-const CODES = [
-  [/UNIQUE constraint failed/, "CONSTRAINT_UNIQUE"],
-  [/NOT NULL constraint failed/, "CONSTRAINT_NOTNULL"],
-  [/FOREIGN KEY constraint failed/, "CONSTRAINT_FOREIGNKEY"],
-  [/CHECK constraint failed/, "CONSTRAINT_CHECK"],
-  [/cannot store \w+ value in/, "CONSTRAINT_DATATYPE"],
-  [/constraint failed/, "CONSTRAINT"],
-  [/datatype mismatch/, "MISMATCH"],
-  [/database is locked/, "BUSY"],
-  [/too big/, "TOOBIG"],
-  [/database-full/, "FULL"],
-  [/not authorized/, "AUTH"],
-  [/readonly database/, "READONLY"],
-];
 
 /** @param {Value} val */
 function tagged(val) {
@@ -140,7 +123,7 @@ export class StoreConnection {
     } catch (/** @type {any} */ error) {
       if (!error.payload) throw error;
       const message = error.payload.val ?? error.payload.tag;
-      const code = CODES.find(([pattern]) => pattern.test(message))?.[1] ?? "ERROR";
+      const code = codeOfMessage(message) ?? "ERROR";
       throw failure(this.#isOfPrimaryKey(message) ? "CONSTRAINT_PRIMARYKEY" : code, message);
     }
   }
@@ -259,16 +242,9 @@ export class StoreConnection {
 
   /** @param {string} script @param {(sql: string) => void} [observe] */
   exec(script, observe) {
-    let sql = "";
-    const parts = script.split(/(?<=;)/);
-    for (const [at, part] of parts.entries()) {
-      sql += part;
-      if (at < parts.length - 1 && !native.isComplete(sql)) continue;
-      if (sql.replace(COMMENTS, "")) {
-        observe?.(sql.trim());
-        this.execute(sql);
-      }
-      sql = "";
+    for (const sql of statementsOf(script)) {
+      observe?.(sql.trim());
+      this.execute(sql);
     }
   }
 

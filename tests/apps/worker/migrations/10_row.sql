@@ -1,1 +1,3 @@
+BEGIN TRANSACTION;
 INSERT INTO notes (title) VALUES ('first');
+COMMIT;
