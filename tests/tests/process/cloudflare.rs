@@ -29,7 +29,8 @@ fn a_worker_has_its_bindings_and_a_command_streams_a_serial_port_in_javascript()
         ("/api/docs", 200, "docs\n", Some(("content-type", "text/html; charset=utf-8"))),
         ("/api/page", 200, "home\n", None),
         ("/private.txt", 200, "home\n", None),
-        ("/..%2Fwrangler.json", 200, "home\n", None),
+        ("/..%2Fwrangler.json", 307, "", Some(("location", "/../wrangler.json"))),
+        ("/../wrangler.json", 200, "home\n", None),
     ] {
         let answer = http::get(port, path)?;
         let found = header.and_then(|(name, _)| Some((name, answer.header(name)?)));

@@ -2,3 +2,5 @@
 //! tests, and each fails on a difference that the manual does not list.
 
 mod npm;
+mod sqlite;
+mod workerd;

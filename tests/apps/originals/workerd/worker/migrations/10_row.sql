@@ -1,0 +1,1 @@
+INSERT INTO log VALUES ('ten; END;'); -- After 2.

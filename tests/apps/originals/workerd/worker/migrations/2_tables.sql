@@ -1,0 +1,12 @@
+PRAGMA foreign_keys=OFF;
+BEGIN TRANSACTION;
+CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT UNIQUE, cents INTEGER);
+CREATE TABLE orders (item REFERENCES items (id));
+CREATE TABLE kinds (i INTEGER, t TEXT, r REAL, n NUMERIC, b);
+CREATE TABLE log (note);
+CREATE TABLE guarded (number);
+CREATE TRIGGER guard BEFORE INSERT ON guarded WHEN new.number > 1 BEGIN
+  SELECT RAISE(FAIL, 'too large');
+END;
+INSERT INTO items VALUES (1, 'tea', 1999);
+COMMIT;
