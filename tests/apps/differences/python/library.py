@@ -104,6 +104,18 @@ def summer():
     return late.astimezone(zoneinfo.ZoneInfo("Europe/Berlin")).strftime("%a %d %b %Y %H:%M %Z %z, %x %X %-d %j")
 
 
+def date_formats():
+    """The years, letters and zones are those on which all versions of Python and glibc agree."""
+    chance, letters = random.Random(1), "aAbBcCdDeFgGhHIjklmMnpPrRsStTuUVwWxXyY%qJ+"
+    texts = [datetime.date(2026, 3, 5).strftime("%^b %e, 80%"), datetime.time(7, 4).strftime("%l:%M%P"), time.strftime("é%")]
+    for _ in range(500):
+        flags, width = "".join(chance.choices("-_0^#", k=chance.randrange(3))), chance.choice(["", "", "1", "4", "12"])
+        pattern = f"%{flags}{width}{chance.choice(['', '', 'E', 'O'])}{chance.choice(letters)}"
+        moment = datetime.datetime(1970, 1, 1) + datetime.timedelta(seconds=chance.randrange(2**32))
+        texts += [pattern, moment.strftime(pattern), time.strftime(pattern + "|%_z", moment.utctimetuple())]
+    return texts
+
+
 PROBES = {
     **{name: lambda name=name: bool(importlib.import_module(name)) for name in MODULES},
     "a missing file": lambda: open("/missing/a"),
@@ -141,6 +153,7 @@ PROBES = {
     "time.thread_time": lambda: time.thread_time() > 0,
     "the clocks": lambda: (time.time() > 1e9, time.perf_counter() <= time.perf_counter()),
     "zoneinfo": summer,
+    "formatting a date": date_formats,
     "parsing a date": lambda: datetime.datetime.strptime("1 Jul 2026 +0200", "%d %b %Y %z").timestamp(),
     "distant dates": lambda: (time.gmtime(2**33)[:3], datetime.datetime.fromtimestamp(-1e9).year),
     "the C locale": lambda: (locale.setlocale(locale.LC_NUMERIC, "C"), f"{1234567:n}"),

@@ -14,6 +14,7 @@ from typing import Any
 
 import _skep_fibers as fibers
 
+from . import date_formats
 from .scheduler import Builtin
 
 UTC = re.compile(r"((Etc/)?UTC0?)?")
@@ -80,20 +81,16 @@ def mktime(fields: Any, /) -> float:
     return as_utc - offset(chosen)
 
 
-def strftime(format: str, fields: Any = None, /) -> str:
-    fields = localtime() if fields is None else fields
-    if not zone and getattr(fields, "tm_zone", None) in (None, "UTC"):
-        return native_time["strftime"](format, fields)
+def gmtime(seconds: float | None = None, /) -> time.struct_time:
+    return time.struct_time((*native_time["gmtime"](seconds), "GMT", 0))
 
-    def expand(found: re.Match[str]) -> str:
-        if found[1] == "s":
-            return str(int(mktime(fields)))
-        if found[1] == "Z":
-            return getattr(fields, "tm_zone", None) or ("" if fields[8] < 0 else time.tzname[fields[8] > 0])
-        minutes = (getattr(fields, "tm_gmtoff", None) or 0) // 60
-        return found[0] if found[1] == "%" else f"{'+-'[minutes < 0]}{abs(minutes) // 60:02}{abs(minutes) % 60:02}"
 
-    return native_time["strftime"](re.sub("%([%sZz])", expand, format), tuple(fields))
+def strftime(format: str, fields: Any = ..., /) -> str:
+    fields = localtime() if fields is ... else fields
+    is_usual = isinstance(format, str) and isinstance(fields, tuple) and date_formats.USUAL.fullmatch(format)
+    # This also checks the arguments.
+    text = native_time["strftime"](format if is_usual or not isinstance(format, str) else "", fields)
+    return text if is_usual and 1000 <= fields[0] <= 9999 else date_formats.expand(format, fields, mktime)
 
 
 def asctime(fields: Any = None, /) -> str:
@@ -139,7 +136,7 @@ def astimezone(self: DateTime, tz: Any = None) -> DateTime:
 
 
 def install() -> None:
-    functions: Any = (localtime, mktime, strftime, asctime, ctime)
+    functions: Any = (gmtime, localtime, mktime, strftime, asctime, ctime)
     vars(time).update({it.__name__: Builtin(it, native_time[it.__name__]) for it in functions}, tzset=tzset)
     methods: list[tuple[type, str, Any]] = [
         (DateTime, "now", now), (DateTime, "fromtimestamp", fromtimestamp), (DateTime, "timestamp", timestamp),
