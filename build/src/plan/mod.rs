@@ -19,6 +19,7 @@ mod processes;
 mod project;
 pub(crate) mod python;
 mod python_command;
+mod python_program;
 pub(crate) mod requirements;
 pub(crate) mod scope;
 mod settings;
@@ -143,6 +144,7 @@ pub(crate) fn decide(
             Plan::Site(site, packages.transpose()?)
         }
         Kind::App(App::Python(entry)) => {
+            python_program::warn(facts, (&entry, &origin), request.target, report);
             let requirements = Requirements::of(facts, &entry.root, report)?;
             let mut files = sources(facts, request, &[], report)?;
             sqlite::omit_local(facts, &entry, request, &mut files, report);

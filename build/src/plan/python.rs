@@ -9,13 +9,15 @@
 //! | a usual file or a script of its own that starts a server | the one that it serves |
 //! | other Python files, and nothing of another language | none: the image runs commands |
 //!
+//! [`python_program`] decides whether an app that was found needs the program around it.
+//!
 //! If one subdirectory has Django's `manage.py`, and no app is outside it, the rows apply there.
 
 use std::fmt;
 use std::path::Path;
 
 use super::kind::App;
-use super::{launch, requirements};
+use super::{launch, python_program, requirements};
 use crate::diagnostics::{Error, Origin, Result};
 use crate::facts::Facts;
 use crate::formats::python::binds;
@@ -29,17 +31,20 @@ const EXTRAS: [&str; 4] = ["docs", "examples", "test", "tests"];
 const REMOVED: [&str; 7] =
     ["asynchat", "asyncore", "cgi", "distutils", "imghdr", "pipes", "pkg_resources"];
 /// With these, a program starts a server that `skep/launch.py` replaces.
-const SERVER_CALLS: [&str; 6] = [
+const SERVER_CALLS: [&str; 9] = [
+    "app().run(",
     "app.run(",
     "application.run(",
     "make_server(",
+    "run_simple(",
     "serve(app",
     "uvicorn.Server(",
     "uvicorn.run(",
+    "waitress.serve(",
 ];
 /// It may be a bot, whose `app.run()` serves nothing.
-const SERVER_PACKAGES: [&str; 6] =
-    ["bottle", "flask", "hypercorn", "uvicorn", "waitress", "wsgiref"];
+const SERVER_PACKAGES: [&str; 7] =
+    ["bottle", "flask", "hypercorn", "uvicorn", "waitress", "werkzeug", "wsgiref"];
 const OTHER_LANGUAGES: [&str; 4] = ["package.json", "Cargo.toml", "go.mod", "index.html"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +52,8 @@ pub(crate) struct Entry {
     pub(crate) app: Option<String>,
     /// A command that creates the app and starts a server. `app` is served only if that fails.
     pub(crate) launcher: Vec<String>,
+    /// Whether `app` is incomplete without the launcher, and so is never served in its place.
+    pub(crate) needs_launcher: bool,
     /// The working directory within the project: empty, or a path and a slash.
     pub(crate) root: String,
     pub(crate) server: ServerOptions,
@@ -61,7 +68,8 @@ pub(crate) struct ServerOptions {
 
 impl Entry {
     pub(super) fn new(app: Option<String>, root: String) -> Self {
-        Self { app, launcher: Vec::new(), root, server: ServerOptions::default() }
+        let server = ServerOptions::default();
+        Self { app, launcher: Vec::new(), needs_launcher: false, root, server }
     }
 
     /// The app's file, relative to the project.
@@ -72,7 +80,7 @@ impl Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.app {
+        match self.app.as_ref().filter(|_| !self.needs_launcher) {
             Some(app) if !self.root.is_empty() => write!(f, "Python app `{app}` in {}", self.root),
             Some(app) => write!(f, "Python app `{app}`"),
             None if !self.launcher.is_empty() => {
@@ -89,6 +97,11 @@ pub(super) fn detect(facts: &Facts, entry: Option<&str>) -> Result<Option<(Entry
     if let Some(launched) = entry.and_then(|line| command_line(facts, line)) {
         return Ok(Some((launched, Origin::Target)));
     }
+    let found = in_any_directory(facts, entry)?;
+    Ok(found.map(|(found, origin)| (python_program::complete(facts, found, entry), origin)))
+}
+
+fn in_any_directory(facts: &Facts, entry: Option<&str>) -> Result<Option<(Entry, Origin)>> {
     let outer = detect_in(facts, String::new(), entry);
     let Some(root) = django_directory(facts) else { return outer };
     let file = outer.as_ref().ok().and_then(|found| found.as_ref()?.0.file(facts));
@@ -148,7 +161,7 @@ pub(super) fn sources(facts: &Facts) -> impl Iterator<Item = String> {
     source_paths(facts).filter_map(|path| facts.text(path))
 }
 
-fn source_paths(facts: &Facts) -> impl Iterator<Item = &Path> {
+pub(super) fn source_paths(facts: &Facts) -> impl Iterator<Item = &Path> {
     let is_extra = |path: &Path| {
         let mut names = path.iter().filter_map(|name| name.to_str());
         names.any(|it| EXTRAS.contains(&it.trim_end_matches(".py")) || it.starts_with("test_"))
@@ -159,8 +172,11 @@ fn source_paths(facts: &Facts) -> impl Iterator<Item = &Path> {
 
 pub(super) fn starts_server(facts: &Facts, file: &str) -> bool {
     let text = facts.text(file).unwrap_or_default();
+    has_server_call(&text) && SERVER_PACKAGES.iter().any(|name| text.contains(name))
+}
+
+pub(super) fn has_server_call(text: &str) -> bool {
     SERVER_CALLS.iter().any(|call| text.contains(call))
-        && SERVER_PACKAGES.iter().any(|name| text.contains(name))
 }
 
 /// The command of a usual file, or of the project's only script, that starts a server.

@@ -4,7 +4,7 @@
 use super::kind::App;
 use super::launch::{self, Server, Step};
 use super::python::{self, Entry};
-use super::requirements;
+use super::{python_program, requirements};
 use crate::facts::Facts;
 
 /// Skep takes their place. Their first plain argument is the app.
@@ -190,7 +190,8 @@ fn launched(facts: &Facts, step: &Step, app: Option<String>) -> Result<Server, S
         }
     }
     let (launcher, unused) = command(facts, &step.directory, &step)?;
-    let entry = Entry { launcher, ..Entry::new(app, step.directory) };
+    let mut entry = Entry { launcher, ..Entry::new(app, step.directory) };
+    entry.needs_launcher = python_program::builds_app(facts, &entry);
     Ok(Server::new(App::Python(entry), unused))
 }
 

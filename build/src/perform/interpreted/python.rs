@@ -38,7 +38,8 @@ pub(super) fn prepare(
 ) -> Result<(PathBuf, cache::Lock)> {
     let Requirements { directory, manifest, fallback } = &app.requirements;
     let project: PathBuf = project.join(directory).components().collect();
-    let Entry { app: name, launcher, root, server } = &app.entry;
+    let Entry { app: name, launcher, needs_launcher, root, server } = &app.entry;
+    let name = name.as_ref().filter(|_| !needs_launcher);
     let settings = serde_json::json!({
         "app": name, "launcher": launcher, "root": root,
         "workers": server.workers, "timeout": server.timeout_seconds,

@@ -101,6 +101,72 @@ fn a_program_that_starts_a_server_is_launched() {
 }
 
 #[test]
+fn a_program_that_completes_its_app_is_launched_or_named() {
+    let factory = "shop/__init__.py>def create_app(): pass";
+    let main = "shop/main.py>from wsgiref.simple_server import make_server
+from . import create_app, pages
+
+def main():
+    \"\"\"Serves:
+the pages.\"\"\"
+    app = create_app()
+    pages['/'] = b'#'
+    make_server(
+        '', 80, app).serve_forever()\n";
+    let (library, plain) =
+        (format!("{factory}|{main}"), format!("{factory}|{}", main.replace("pages['/']", "port")));
+    let script = "pyproject.toml>project.scripts.shop = 'shop.main:main'";
+    let flask = |work: &str| {
+        let start = "app.py>import flask\napp = flask.Flask('a')\n";
+        format!(
+            "{start}def more():\n  app.route('/')(print)\nif __name__ == '__main__':\n  {work}\n  app.run()"
+        )
+    };
+    let run = |work: &str| {
+        format!("shop/__init__.py>app = 1|run.py>from shop import app\n{work}\napp.run()")
+    };
+    // The launcher, or else the place of the warning.
+    for (files, target, expected) in [
+        (format!("{library}|{script}"), "", "shop"),
+        (format!("{library}|start.py>from shop.main import main\nmain()"), "", "python start.py"),
+        (format!("{library}if __name__ == '__main__': main()"), "", "python -m shop.main"),
+        (format!("{library}main()|Procfile>web: python -m shop.main"), "", "python -m shop.main"),
+        (library.clone(), "", "shop/main.py:8"),
+        (format!("{library}import click|{script}"), "", "shop/main.py:8"),
+        (format!("{library}|{script}"), "shop:create_app()", ""),
+        (format!("{library}|Procfile>web: gunicorn 'shop:create_app()'"), "", ""),
+        (format!("{library}|wsgi.py>application = 1"), "", ""),
+        (format!("{plain}|{script}"), "", ""),
+        (flask("app.register_blueprint(pages)"), "", "python app.py"),
+        (flask("more()"), "app.py", "python app.py"),
+        (flask("db.drop_all()"), "", "app.py:6"),
+        (flask("app = Toolbar(app)"), "", "app.py:6"),
+        (flask("port = int(os.environ['PORT']) # app.route("), "", ""),
+        (run("from shop import routes"), "", "python run.py"),
+        (run("register_all(app)"), "", "python run.py"),
+        (run("app.config['A'] = 1"), "", "run.py:2"),
+        (run("print('a')"), "", ""),
+        (run("app.mount(a)").replace("run.py", "demo.py"), "", "demo.py:2"),
+        (
+            run("app.mount(a)")
+                .replace("from shop import app", "app = 2")
+                .replace("run.py", "z.py"),
+            "",
+            "",
+        ),
+    ] {
+        let (Ok(Plan::Python(app, _)), report) = plan_in(project(&files).path(), target) else {
+            panic!("{files}");
+        };
+        let warnings = report.messages().iter().filter(|it| it.contains("this line does not run"));
+        let places = warnings.filter_map(|it| it.split(": ").nth(1)).map(str::to_owned);
+        let found = Vec::from_iter(app.entry.launcher.iter().cloned().chain(places));
+        assert_eq!(found.join(" "), expected, "{files}");
+        assert_eq!(app.entry.needs_launcher, !app.entry.launcher.is_empty(), "{files}");
+    }
+}
+
+#[test]
 fn the_removed_modules_that_a_project_imports_are_found() {
     for (files, expected) in [
         ("a/b.py>import cgi, os\nfrom distutils.util import strtobool", "cgi distutils"),
