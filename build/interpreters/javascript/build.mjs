@@ -49,14 +49,22 @@ const MODULES = {
   util: `${STD}/24.x.x/util/index.js`,
 };
 
+/** The libraries' files that the bundle must replace. An upgrade can rename one. */
+const unreplaced = new Set(["text-encoding.js", "inspect.js", "core.js"]);
+
+/** @template T @param {string} file @param {T} replacement */
+function replaced(file, replacement) {
+  unreplaced.delete(path.basename(file));
+  return replacement;
+}
+
 /** @param {{path: string, importer: string}} wanted */
 function fileOf({ path: specifier, importer }) {
   const name = specifier.replace(/^node:/, "");
   if (name in MODULES) return MODULES[name];
   if (name === "./text-encoding.js" || name === "../text-encoding.js") {
-    return importer.includes("node_modules") ? "./web/text.js" : undefined;
+    return importer.includes("node_modules") ? replaced(name, "./web/text.js") : undefined;
   }
-  if (name.endsWith("async-hooks/context.js")) return "./host/context.js";
   if (name.startsWith("std:")) return `${STD}/24.x.x/${name.slice(4)}.js`;
   if (isBuiltin(specifier)) return `./node_modules/unenv/dist/runtime/node/${name}.mjs`;
 }
@@ -70,7 +78,8 @@ function inspectExactly({ path }) {
   const parts = fs.readFileSync(path, "utf8").split(guesses);
   if (parts.length !== 2) throw new Error(`${path} must match ${guesses} once`);
   // `g` and `h` are its constants for pending and rejected.
-  return { contents: parts.join('...require("../../../node/details.js").details(g, h)') };
+  const contents = parts.join('...require("../../../node/details.js").details(g, h)');
+  return replaced(path, { contents });
 }
 
 /** @param {any} bundler */
@@ -86,9 +95,9 @@ function setup(bundler) {
   }));
   bundler.onLoad({ filter: /node-inspect-extracted.dist.inspect\.js$/ }, inspectExactly);
   // Without `node:vfs` around it, this library's WASI backend fits its `node:fs`.
-  bundler.onLoad({ filter: /vfs.core\.js$/ }, () => ({
-    contents: "export const createVfs = (backend) => backend('/')",
-  }));
+  bundler.onLoad({ filter: /vfs.core\.js$/ }, (/** @type {any} */ { path }) =>
+    replaced(path, { contents: "export const createVfs = (backend) => backend('/')" }),
+  );
 }
 
 /** @param {{name: string, directory: string | string[], integrity: string}} pinned */
@@ -128,6 +137,8 @@ const { outputFiles } = await build({
   plugins: [{ name: "modules", setup }],
   write: false,
 });
+if (unreplaced.size)
+  throw new Error(`no library has ${[...unreplaced].join(" or ")}, which build.mjs replaces`);
 const wasm = await import(`./${unpack(TOOLS)}/wasm-tools.js`);
 await wasm.$init;
 const { component } = await componentize({

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import sys
 from pathlib import Path
 
 import downloads
@@ -21,8 +22,8 @@ SHA256 = "32a39d6b85fd55d9949ea48d63887bef0dc61dca46d9844d4b409eb993460617"
 # The snapshot leaves these out, or they describe another build.
 OMITTED = re.compile(r"(_sysconfigdata|config-|(ensurepip|idlelib|pydoc_data|site-packages|test|tkinter|turtledemo)/)")
 # The settings of pyconfig.h that differ in componentize-py's build and that the headers or extensions read.
-FOUR_BYTES = "ALIGNOF_LONG|ALIGNOF_SIZE_T|SIZEOF_LONG|SIZEOF_PTHREAD_T|SIZEOF_SIZE_T|SIZEOF_UINTPTR_T|SIZEOF_VOID_P"
-ABSENT = "HAVE_FORK|HAVE_GCC_ASM_FOR_X64|HAVE_GCC_ASM_FOR_X87|PY_HAVE_PERF_TRAMPOLINE|WITH_PYMALLOC"
+FOUR_BYTES = "ALIGNOF_LONG ALIGNOF_SIZE_T SIZEOF_LONG SIZEOF_PTHREAD_T SIZEOF_SIZE_T SIZEOF_UINTPTR_T SIZEOF_VOID_P"
+ABSENT = "HAVE_FORK HAVE_GCC_ASM_FOR_X64 HAVE_GCC_ASM_FOR_X87 PY_HAVE_PERF_TRAMPOLINE WITH_PYMALLOC"
 
 
 def build(out: Path) -> None:
@@ -35,12 +36,21 @@ def build(out: Path) -> None:
     downloads.keep_licences(library, "cpython", out)
     shutil.copytree(package / f"include/python{PYTHON_VERSION}", out / "include")
     config, levels = out / "include/pyconfig.h", out / "include/patchlevel.h"
-    text = re.sub(rf"(#define ({FOUR_BYTES})) 8", r"\1 4", config.read_text())
-    config.write_text(re.sub(rf"#define ({ABSENT}) 1", "", text) + "#define HAVE_ALIGNED_REQUIRED 1\n")
+    for name in FOUR_BYTES.split():
+        edit(config, rf"(#define {name}) 8", r"\1 4")
+    for name in ABSENT.split():
+        edit(config, f"#define {name} 1", "")
+    config.write_text(config.read_text() + "#define HAVE_ALIGNED_REQUIRED 1\n")
     # An extension must not rely on what a later patch release added.
-    micro = COMPILED_VERSION.rpartition(".")[2]
-    text = re.sub(r"(#define PY_MICRO_VERSION +)\d+", rf"\g<1>{micro}", levels.read_text())
-    levels.write_text(text.replace(LIBRARY_VERSION, COMPILED_VERSION))
+    edit(levels, r"(#define PY_MICRO_VERSION +)\d+", rf"\g<1>{COMPILED_VERSION.rpartition('.')[2]}")
+    edit(levels, re.escape(LIBRARY_VERSION), COMPILED_VERSION)
+
+
+def edit(file: Path, pattern: str, new: str) -> None:
+    text, count = re.subn(pattern, new, file.read_text())
+    if not count:
+        sys.exit(f"{file.name} of CPython {LIBRARY_VERSION} does not match `{pattern}`; adapt cpython.py to it")
+    file.write_text(text)
 
 
 CPYTHON = Entry(f"cpython-{LIBRARY_VERSION}", [Path(__file__)], build)

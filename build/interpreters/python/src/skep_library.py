@@ -72,7 +72,8 @@ def avoid_faults() -> None:
     setattr(hmac.HMAC, "_init_builtin_hmac", vars(hmac.HMAC)["_init_old"])
     # Collecting one traps (gh-156762).
     portable: dict[str, object] = {"__name__": "operator"}
-    exec(compile(read(f"{OLD}/operator.py").partition(b"try:\n    from _operator")[0], "operator.py", "exec"), portable)
+    source = read(f"{OLD}/operator.py")
+    exec(compile(source[: source.index(b"try:\n    from _operator")], "operator.py", "exec"), portable)
     for module in (_operator, operator):
         vars(module).update(methodcaller=portable["methodcaller"])
 
