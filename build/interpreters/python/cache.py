@@ -14,7 +14,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from tools import progress
+from tools import install, pinned, progress
 
 # The directory of this version of the interpreter. Every step runs below it.
 HOME = next(path for path in Path.cwd().parents if (path / "lock").is_file() and (path / "cache").is_dir())
@@ -68,6 +68,16 @@ class Entry:
             SHARE.mkdir(exist_ok=True)
             os.sync()
             draft.rename(SHARE / self.name)
+
+
+def download(name: str, *requirements: str, python: str = "") -> Entry:
+    """Pinned packages. With `python`, each version of Python has its own."""
+
+    def build(out: Path) -> None:
+        progress(f"Downloading {', '.join(requirements)}")
+        install(out, *requirements)
+
+    return Entry(name, [python, *map(pinned, requirements)], build)
 
 
 def content(value: object) -> bytes:

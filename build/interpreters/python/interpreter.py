@@ -7,23 +7,18 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from cache import HOME, Entry
+from cache import HOME, Entry, download
 from compilers import linker
 from cpython import COMPILED_VERSION, CPYTHON, LIBRARY_VERSION
 from recipes.expat import EXPAT
 from recipes.sqlite import SQLITE
 from redirect import redirect
 from stack import CUSTOM, edit_libpython, encode, limit_stack
-from tools import COMPONENTIZE, PACKAGING, PYTHON_VERSION, UV, WIT, componentize, install, progress, zig
+from tools import COMPONENTIZE, PACKAGING, PYTHON_VERSION, UV, WIT, componentize, progress, zig
 
 EXTENSION = ".cpython-314-wasm32-wasi.so"
 # Where the interpreter finds the directory `native`: componentize-py numbers the directories that it is given.
 NATIVE = "/1"
-
-
-def install_tools(out: Path) -> None:
-    progress(f"Downloading {COMPONENTIZE}, {UV} and {WIT}")
-    install(out, COMPONENTIZE, PACKAGING, UV, WIT)
 
 
 def zig_module(name: str, *more: str) -> Entry:
@@ -37,7 +32,7 @@ def zig_module(name: str, *more: str) -> Entry:
     return Entry(name, [*map(Path, (f"{name}.zig", *more)), build, *linker.INPUTS], build)
 
 
-TOOLS = Entry("tools", [COMPONENTIZE, PACKAGING, UV, WIT], install_tools)
+TOOLS = download("tools", COMPONENTIZE, PACKAGING, UV, WIT)
 BUILT_IN = {
     "_skep_expat": EXPAT,
     "_skep_fibers": zig_module("fibers"),

@@ -14,8 +14,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from cache import HOME, Entry
-from tools import WASMTIME, install, progress
+from cache import HOME, Entry, download
+from tools import WASMTIME
 
 # Far beyond the largest site's static files, for settings that retry a connection for ever.
 SECONDS_MAX = 900
@@ -23,14 +23,7 @@ SECONDS_MAX = 900
 WINCH, CRANELIFT = 2, 1
 WASI_0_2 = re.compile(r"wasi:(cli|clocks|filesystem|io|random|sockets)/.*@0\.2\.")
 STACK_BYTES = 16 << 20
-
-
-def install_runtime(out: Path) -> None:
-    progress(f"Downloading {WASMTIME}")
-    install(out, WASMTIME)
-
-
-RUNTIME = Entry("wasmtime", [WASMTIME], install_runtime)
+RUNTIME = download("wasmtime", WASMTIME)
 
 
 def run(component: Path, script: str, directories: Mapping[str, Path], variables: Mapping[str, str]) -> str:

@@ -1,9 +1,11 @@
-"""The pinned tools, which all come from PyPI, and how to run them."""
+"""The tools, which all come from PyPI, and how to run them. `pins` has their hashes, and `pins/renew.py` writes those."""
 
 from __future__ import annotations
 
 import functools
 import os
+import platform
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -16,25 +18,64 @@ UV = "uv==0.13.15"
 WASMTIME = "wasmtime==51.0.0"
 PACKAGING = "packaging==25.0"
 ZSTANDARD = "zstandard==0.25.0"
+TOMLI = "tomli==2.0.2"  # Later releases have a wheel for each version of Python, and all versions share the cache.
+# The programs that read their own lock files. They are pinned with their dependencies.
+EXPORTERS = {"poetry": "poetry>=2,<3 poetry-plugin-export", "pdm": "pdm[locked]>=2.20,<3", "pipenv": "pipenv>=2024"}
+PINS = Path(__file__).resolve().with_name("pins")
+# componentize-py has wheels for these, on macOS and on Linux with this glibc or a later one.
+PROCESSORS, GLIBC_MIN = ("aarch64", "arm64", "x86_64"), (2, 28)
 
 
-def install(target: Path, *packages: str) -> None:
-    pip("install", "--no-compile", "--target", str(target), *packages)
+def install(target: Path, *requirements: str) -> None:
+    """Only wheels, because building a source would download and run tools that are not pinned."""
+    if COMPONENTIZE in requirements and (machine := without_wheel(platform.machine(), sys.maxsize, libc())):
+        needs = f"64-bit macOS, or 64-bit Linux with glibc {GLIBC_MIN[0]}.{GLIBC_MIN[1]} or later, on x86 or ARM"
+        sys.exit(f"{COMPONENTIZE} has no wheel for {machine}; build Python apps on {needs}. Any node can run the image")
+    files = [f"--requirement={pinned(requirement)}" for requirement in requirements]
+    pip("install", "--no-compile", "--require-hashes", "--only-binary=:all:", "--target", str(target), *files)
+
+
+def pinned(requirement: str) -> Path:
+    file = pin_file(requirement)
+    if not file.is_file() or not file.read_text().startswith(f"# {requirement}\n"):
+        sys.exit(f"{requirement} has no hashes; run `python3 build/interpreters/python/pins/renew.py '{requirement}'`")
+    return file
+
+
+def pin_file(requirement: str) -> Path:
+    return PINS / (re.split(r"[^\w-]", requirement)[0] + ".txt")
+
+
+def libc() -> str:
+    """Such as `glibc 2.36`. It is empty for musl."""
+    try:
+        return "macOS" if sys.platform == "darwin" else os.confstr("CS_GNU_LIBC_VERSION") or ""
+    except (OSError, ValueError):
+        return ""
+
+
+def without_wheel(processor: str, size_max: int, library: str) -> str | None:
+    """Describes a machine for which componentize-py has no wheel."""
+    if size_max < 2**32:
+        return f"a 32-bit system ({processor})"
+    if processor not in PROCESSORS:
+        return f"the processor {processor}"
+    if library != "macOS" and tuple(map(int, re.findall(r"\d+", library))) < GLIBC_MIN:
+        return library or "a system without glibc, such as Alpine"
+    return None
 
 
 def pip(*arguments: str) -> None:
-    python = sys.executable
-    if not output(python, "-m", "pip", "--version"):
-        run(python, "-m", "venv", "venv")
-        python = "venv/bin/python"
     options = ["--quiet", "--disable-pip-version-check", "--no-deps", "--ignore-requires-python"]
-    run(python, "-m", "pip", *arguments, *options, PIP_ROOT_USER_ACTION="ignore")
+    run(python_with_pip(), "-m", "pip", *arguments, *options, PIP_ROOT_USER_ACTION="ignore")
 
 
 @functools.cache
-def pip_setting(name: str) -> str:
-    variable = os.environ.get(f"PIP_{name.upper().replace('-', '_')}")
-    return variable or output(sys.executable, "-m", "pip", "config", "get", f"global.{name}")
+def python_with_pip() -> str:
+    if output(sys.executable, "-c", "import pip; print(pip.__version__)"):
+        return sys.executable
+    run(sys.executable, "-m", "venv", "venv")
+    return os.path.abspath("venv/bin/python")
 
 
 def zig(*arguments: str | Path) -> None:

@@ -6,6 +6,7 @@ import { createHash } from "node:crypto";
 import fs from "node:fs";
 import path from "node:path";
 
+/** `python/pins/renew.py` writes it. */
 const REQUIREMENTS = "engine/zig.txt";
 const ZIG = /^ziglang\S*/m.exec(fs.readFileSync(REQUIREMENTS, "utf8"))?.[0] ?? "";
 const TARGET = ["-target", "wasm32-wasi", "-mcpu=generic+bulk_memory+nontrapping_fptoint"];
@@ -50,6 +51,7 @@ function installZig(target) {
     python = `${cached("venv", (draft) => run("python3", ["-m", "venv", draft]))}/bin/python`;
   }
   const options = ["--quiet", "--disable-pip-version-check", "--no-deps", "--no-compile"];
+  options.push("--require-hashes", "--only-binary=:all:");
   run(python, ["-m", "pip", "install", ...options, "--target", target, "-r", REQUIREMENTS], {
     PIP_ROOT_USER_ACTION: "ignore",
   });

@@ -14,7 +14,7 @@ from ..recipe import Recipe
 
 HERE = Path(__file__).parent
 # They generate C on the build machine, so pip chooses the release that has a wheel for its Python.
-GENERATORS = ["cffi>=2,<2.2", "pycparser==2.23", "setuptools==80.9.0", "--only-binary=:all:"]
+GENERATORS = ["cffi>=2,<2.2", "pycparser==2.23", "setuptools==80.9.0"]
 
 
 def generator() -> Path:
