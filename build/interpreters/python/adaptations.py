@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from importlib import metadata
 from pathlib import Path
+from typing import NamedTuple
 
 from tools import PYTHON_VERSION
 
 # The packages that continue modules which Python 3.12 and 3.13 removed. The last two came with every virtual environment.
 # `build/src/plan/python.rs` has the same names.
 REMOVED = {
-    "asynchat": "standard-asynchat==3.13.0",
+    "asynchat": "standard-asynchat==3.13.0 standard-asyncore==3.13.0",
     "asyncore": "pyasyncore==1.0.4",
     "cgi": "legacy-cgi==2.6.4",
     "imghdr": "standard-imghdr==3.13.0",
@@ -29,46 +30,98 @@ TYPING_MIN, TYPING = (4, 12), "typing-extensions==4.15.0"
 DJANGO_MIN = (5, 2, 8)
 
 
+class Edit(NamedTuple):
+    """A replacement in an installed file. It is tried in every version, and must match in those of `needed_by`."""
+
+    # A package and its versions. Only a release that corrects the fault ends the range.
+    needed_by: str
+    path: str
+    pattern: str
+    text: str
+
+
 def unavailable(feature: str) -> tuple[str, str]:
     return r"(?s).+", f'raise ImportError("{feature} is not supported on Skep")\n'
 
 
 CONSTRUCT = '__import__("skep.greenlets").greenlets.construct'
-# A path, a pattern, and its new text.
 EDITS = [
     # Since Python 3.14, `copy` returns a `super` object itself.
-    (
+    Edit(
+        "django>=2.2,<5.2",
         "django/template/context.py",
         r"duplicate = copy\(super\(\)\)",
         "duplicate = object.__new__(type(self)); vars(duplicate).update(vars(self))",
     ),
     # Since Python 3.13, every class has these attributes, and since 3.14, `Union` is a class.
-    (
+    Edit(
+        "sqlalchemy>=2,<2.0.30",
         "sqlalchemy/util/langhelpers.py",
         r"remaining = set\(cls\.__dict__\)",
         r'\g<0>.difference({"__firstlineno__", "__static_attributes__"})',
     ),
-    ("sqlalchemy/util/langhelpers.py", r"in dict_\.items\(\):\s+if isinstance\(v, int\)", r'\g<0> and k[:2] != "__"'),
-    ("sqlalchemy/util/typing.py", r"cast\(Any, Union\)\.__getitem__\(types\)", "Union[types]"),
-    ("greenlet/__init__.py", r"(?s).*?\n(__version__ = .*?\n).*", r"from skep.greenlets import *\n\1"),
-    ("eventlet/__init__.py", *unavailable("eventlet")),
+    Edit(
+        "sqlalchemy>=2,<2.0.31",
+        "sqlalchemy/util/langhelpers.py",
+        r"in dict_\.items\(\):\s+if isinstance\(v, int\)",
+        r'\g<0> and k[:2] != "__"',
+    ),
+    Edit("sqlalchemy>=2,<2.0.37", "sqlalchemy/util/typing.py", r"cast\(Any, Union\)\.__getitem__\(types\)", "Union[types]"),
+    Edit("greenlet>=1", "greenlet/__init__.py", r"(?s).*?\n(__version__ = .*?\n).*", r"from skep.greenlets import *\n\1"),
+    Edit("eventlet>=0.25", "eventlet/__init__.py", *unavailable("eventlet")),
     # These clients use `ssl` instead. pyOpenSSL can be imported, but its connections need callbacks.
-    ("pymongo/pyopenssl_context.py", *unavailable("TLS with pyOpenSSL")),
-    ("urllib3/contrib/pyopenssl.py", *unavailable("TLS with pyOpenSSL")),
+    Edit("pymongo>=3.11", "pymongo/pyopenssl_context.py", *unavailable("TLS with pyOpenSSL")),
+    Edit("urllib3>=1.21", "urllib3/contrib/pyopenssl.py", *unavailable("TLS with pyOpenSSL")),
     # These wait for a free connection, which would pin a greenlet inside `__init__`.
-    ("sqlalchemy/engine/base.py", r"return self\._connection_cls\(self", rf"return {CONSTRUCT}(self._connection_cls, self"),
-    ("sqlalchemy/pool/base.py", r"return _ConnectionRecord\(self", rf"return {CONSTRUCT}(_ConnectionRecord, self"),
+    Edit(
+        "sqlalchemy>=1.4",
+        "sqlalchemy/engine/base.py",
+        r"return self\._connection_cls\(self",
+        rf"return {CONSTRUCT}(self._connection_cls, self",
+    ),
+    Edit(
+        "sqlalchemy>=1.4",
+        "sqlalchemy/pool/base.py",
+        r"return _ConnectionRecord\(self",
+        rf"return {CONSTRUCT}(_ConnectionRecord, self",
+    ),
+    # Only its implementation in Python needs ctypes, to find libpq.
+    Edit(
+        "psycopg>=3.2.2",
+        "psycopg/pq/misc.py",
+        r"(?s)import ctypes.util(.*def find_libpq\w+.*?:\n)",
+        r"\1    import ctypes.util\n",
+    ),
+    # Its wait in Python lets other threads and SIGTERM's handler run, and that in C does not.
+    Edit("psycopg>=3.2.2", "psycopg/waiting.py", r"\nelif _psycopg and ", r"\nelif False and "),
 ]
 
 
 def apply(deps: Path) -> list[str]:
     """Returns the warnings."""
-    for path, pattern, text in EDITS:
-        edit(deps / path, pattern, text)
+    warnings = [warning for edit in EDITS for warning in apply_edit(edit, deps)]
     defer_imports(deps)
     warning = "Django {} does not support Python {}; Skep corrects its templates, but other parts can fail; require `{}`"
     wanted = f"django>={'.'.join(map(str, DJANGO_MIN))}"
-    return [warning.format(it, PYTHON_VERSION, wanted) for it in versions_before(DJANGO_MIN, "django", deps)]
+    return warnings + [warning.format(it, PYTHON_VERSION, wanted) for it in versions_before(DJANGO_MIN, "django", deps)]
+
+
+def apply_edit(edit: Edit, deps: Path) -> list[str]:
+    """Returns a warning if the installed version needs the edit, and it does not match."""
+    from packaging.requirements import Requirement
+
+    file = deps / edit.path
+    text, count = re.subn(edit.pattern, edit.text, file.read_text("utf-8") if file.is_file() else "")
+    if count:
+        file.write_text(text, "utf-8")
+        return []
+    package = Requirement(edit.needed_by)
+    return [
+        f"{package.name} {found.version} may fail on Skep, because Skep's correction of {edit.path} does not fit "
+        "that version; require another one, or upgrade Skep"
+        for found in metadata.distributions(name=package.name, path=[str(deps)])
+        if package.specifier.contains(found.version, prereleases=True)
+    ]
 
 
 def versions_before(minimum: tuple[int, ...], name: str, deps: Path) -> list[str]:
@@ -88,12 +141,6 @@ def defer_imports(deps: Path) -> None:
         new = whole.sub(rb"\n\1from skep.deferred import \2", members.sub(rb"\nfrom skep.deferred.\1 import", old))
         if new != old and file.relative_to(deps).parts[0] not in DEFERRED:
             file.write_bytes(new[1:])
-
-
-def edit(file: Path, pattern: str, text: str) -> None:
-    """Only some versions of a package have the file and the pattern."""
-    if file.is_file():
-        file.write_text(re.sub(pattern, text, file.read_text("utf-8")), "utf-8")
 
 
 def removed_modules(deps: Path, of_project: list[str]) -> dict[str, str]:

@@ -11,7 +11,6 @@ from importlib import metadata
 from pathlib import Path
 
 import interpreter
-from adaptations import edit
 from recipes import NUMPY, PYDANTIC_CORE, RECIPES
 from recipes.recipe import Recipe
 from wheels import UNBUILDABLE, Omitted
@@ -36,8 +35,6 @@ def install(deps: Path, omitted: Omitted) -> list[str]:
     for recipe in RECIPES:
         if (version := recipe.version_among({**installed, **omitted.versions})) is None:
             continue
-        for path, pattern, text in recipe.edits:
-            edit(deps / path, pattern, text)
         reason = direct_reference(recipe, omitted) or obstacle(recipe, version) or compile_failure(recipe, version)
         if reason := reason or unlisted_hash(recipe, version, omitted):
             missing[recipe.package] = reason

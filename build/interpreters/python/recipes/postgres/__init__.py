@@ -109,12 +109,6 @@ PSYCOPG = Recipe(
     files={"_skep_libpq.py": HERE / "_skep_libpq.py"},
     libraries=[LIBPQ],
     aliases=["psycopg-binary"],
-    edits=[
-        # Only its implementation in Python needs ctypes, to find libpq.
-        ("psycopg/pq/misc.py", r"(?s)import ctypes.util(.*def find_libpq\w+.*?:\n)", r"\1    import ctypes.util\n"),
-        # Its wait in Python lets other threads and SIGTERM's handler run, and that in C does not.
-        ("psycopg/waiting.py", r"\nelif _psycopg and ", r"\nelif False and "),
-    ],
     implied_by=["psycopg"],
     parent=("psycopg", ">=3.2.2,<3.4", "3.3.11"),
     ships_source=True,
