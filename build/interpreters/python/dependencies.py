@@ -8,29 +8,37 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
+import venv
+from importlib import metadata
 from pathlib import Path
 
 import adaptations
 import bytecode
+import indexes
 import native
+import network
 import older
+import sources
+import uv_settings
 import wheels
+from cache import download
+from indexes import Indexes
 from interpreter import TOOLS
-from tools import PYTHON_VERSION, pip_setting, progress, run
+from recipes import RECIPES
+from tools import EXPORTERS, PYTHON_VERSION, progress, run
 
-# For each lock file, the arguments of `uv tool run` that print it as a requirements file.
+# For each lock file, the module and arguments that print it as a requirements file.
 EXPORTS = {
-    "poetry.lock": ["--from", "poetry>=2,<3", "--with", "poetry-plugin-export", "poetry", "export", "--with-credentials"],
-    "pdm.lock": ["--from", "pdm[locked]>=2.20,<3", "pdm", "export", "--prod"],
-    "Pipfile.lock": ["--from", "pipenv>=2024", "pipenv", "requirements", "--hash"],
+    "poetry.lock": ["poetry", "export", "--with-credentials"],
+    "pdm.lock": ["pdm", "export", "--prod"],
+    "Pipfile.lock": ["pipenv", "requirements", "--hash"],
 }
+TZDATA = "tzdata==2026.6"
 # The markers of `older.PLATFORM` that a lock file may have.
 LINUX = {"os_name": "posix", "platform_machine": "x86_64", "platform_system": "Linux", "sys_platform": "linux"}
 # uv gives only a text. After these, other versions would hide a changed file or a passing fault.
 NO_FALLBACK = re.compile("Hash mismatch|Failed to fetch|Request failed")
-# Poetry, PDM and Pipenv declare an index in such a table. uv does not read it, and would ask PyPI for its packages.
-SOURCE = re.compile(r"""\bsource["']?\s*(]]|=\s*\[(\s|#.*\n)*{)""")
-OTHER_URL = re.compile(r"""(?<![\w-])url["']?\s*=\s*["']+(?!["']|https://pypi\.(python\.)?org/)""")
 # PDM's text for a dependency from git or a directory.
 NO_HASH = "Hash is not available"
 
@@ -42,8 +50,7 @@ def build_dependencies(project: Path, manifest: str, fallback: str, imports: lis
     try:
         warnings = install(project, manifest, deps, imports)
     except SystemExit as failure:
-        has_index = any(has_own_index(text_of(project / name)) for name in ("pyproject.toml", "Pipfile"))
-        if not fallback or has_index or NO_FALLBACK.search(str(failure)):
+        if not fallback or NO_FALLBACK.search(str(failure)) or indexes.has_declared_source(project):
             raise
         progress(f"{failure}\n  Installing the Python dependencies in {fallback} instead")
         shutil.rmtree("out", ignore_errors=True)
@@ -56,18 +63,10 @@ def build_dependencies(project: Path, manifest: str, fallback: str, imports: lis
     bytecode.compile_all(deps)
 
 
-def has_own_index(toml: str) -> bool:
-    """Python 3.9 cannot parse TOML, so any address in a file that declares a source counts."""
-    toml = re.sub(r"^\s*#.*", "", toml, flags=re.M)
-    return bool(SOURCE.search(toml) and OTHER_URL.search(toml))
-
-
 def install(project: Path, manifest: str, deps: Path, imports: list[str]) -> list[str]:
     """Returns the warnings."""
-    base: list[str | Path] = [TOOLS.get() / "bin/uv", "--quiet", "--directory", project]
-    installer = [*base, "pip", "install", "--python", sys.executable, "--link-mode=copy", "--target", deps]
-    omitted, warnings = resolve(base, installer, manifest)
-    warnings += supplement(installer, deps, imports) + native.install(deps, omitted)
+    omitted, warnings = resolve(project, manifest, deps) if manifest else (wheels.Omitted(), [])
+    warnings += supplement(deps, imports) + native.install(deps, omitted)
     return warnings + adaptations.apply(deps) + ignored_settings(project, manifest)
 
 
@@ -75,55 +74,102 @@ def text_of(file: Path) -> str:
     return file.read_text("utf-8", "replace") if file.exists() else ""
 
 
-def resolve(base: list[str | Path], installer: list[str | Path], manifest: str) -> tuple[wheels.Omitted, list[str]]:
+def resolve(project: Path, manifest: str, deps: Path) -> tuple[wheels.Omitted, list[str]]:
     """Also returns the warnings."""
-    os.environ.setdefault("UV_SYSTEM_CERTS", "1")
-    if index := pip_setting("index-url"):
-        os.environ.setdefault("UV_DEFAULT_INDEX", index)
-    locked = Path("locked.txt").resolve()
-    omitted, warnings = wheels.Omitted(), []
+    base: list[str | Path] = [TOOLS.get() / "bin/uv", "--quiet", "--directory", project]
+    installer = [*base, "pip", "install", "--python", sys.executable, "--link-mode=copy", "--target", deps, "--no-editable"]
+    locked, warnings = Path("drafts/locked.txt").resolve(), []
     if manifest == "uv.lock":
         run(*base, "export", "--frozen", "--no-dev", "--no-emit-project", "--no-editable", "-o", locked)
-        omitted = install_manifest([*installer, "-r", locked])
     elif manifest in EXPORTS:
-        exporter = [*base, "tool", "run", "--python", sys.executable, *EXPORTS[manifest]]
         try:
-            exported = export(exporter)
+            exported = export(project, EXPORTS[manifest])
         except SystemExit as failure:
             if manifest != "pdm.lock" or NO_HASH not in str(failure):
                 raise
-            exported = export([*exporter, "--no-hashes"])
+            exported = export(project, [*EXPORTS[manifest], "--no-hashes"])
             warnings.append(f"the hashes in {manifest} are not checked, because a dependency from git or a directory has none")
         locked.write_text(for_node(exported), "utf-8")
-        # A lock for an older Python lacks what replaces a removed module. One with overrides does not resolve.
-        installer = [*installer, "--no-editable"]
-        omitted = install_manifest([*installer, "-r", locked], [*installer, "--no-deps", "-r", locked])
-    elif manifest:
-        omitted = install_manifest([*installer, "--no-editable", "-r", manifest])
-    return omitted, warnings
+    is_locked = manifest.endswith(".lock")
+    own = indexes.of_project(project, manifest, locked if is_locked else None)
+    own.bound = {requirement: url for requirement, url in own.bound.items() if applies(requirement)}
+    uv_settings.configure(own, wheels.WITHOUT_DEPENDENCIES)
+    announce(own)
+    # pylock.toml has the address of each file.
+    files = ["-r", locked if is_locked else manifest, *([] if manifest == "pylock.toml" else uv_settings.bindings(own))]
+    # A lock for an older Python lacks what replaces a removed module. One with overrides does not resolve.
+    omitted = install_manifest([*installer, *files], *([[*installer, "--no-deps", *files]] if manifest in EXPORTS else []))
+    return omitted, warnings + choose_sources(own, deps, omitted)
 
 
-def supplement(installer: list[str | Path], deps: Path, imports: list[str]) -> list[str]:
-    """Installs what the packages need only on this interpreter. Returns the warnings."""
-    # The manifest may pin it, or require hashes.
+def applies(requirement: str) -> bool:
+    """A package may have another index on each platform."""
+    from packaging.markers import Marker
+
+    marker = requirement.partition(";")[2]
+    node = {**LINUX, "python_version": PYTHON_VERSION, "python_full_version": f"{PYTHON_VERSION}.0"}
+    return not marker or Marker(marker).evaluate(node)
+
+
+def announce(own: Indexes) -> None:
+    if order := indexes.search_order(own) if own.main or own.extra else []:
+        shown = dict.fromkeys(network.without_credentials(it["url"]) for it in order)
+        progress(f"Taking packages from {', then '.join(shown)}")
+
+
+def choose_sources(own: Indexes, deps: Path, omitted: wheels.Omitted) -> list[str]:
+    """Of the packages whose native code is built. Returns the warnings."""
+    installed = {it.name.lower(): it.version for it in metadata.distributions(path=[str(deps)]) if it.name}
+    warnings = []
+    for recipe in RECIPES:
+        if (version := recipe.version_among({**installed, **omitted.versions})) and recipe.builds(version):
+            names = [recipe.source, *(name for name in recipe.aliases if name in omitted.versions)]
+            warnings.append(sources.choose_own(own, names, version))
+    return list(filter(None, warnings))
+
+
+def supplement(deps: Path, imports: list[str]) -> list[str]:
+    """Adds what the packages need only on this interpreter. Returns the warnings."""
+    # The project may choose its own version.
     if not (deps / "tzdata").exists():
-        run(*installer, "tzdata")
+        add(TZDATA, deps)
     for module, package in adaptations.removed_modules(deps, imports).items():
         importer = "the project" if module in imports else "a dependency"
-        progress(f"Adding {package}, because {importer} imports `{module}`, which Python no longer has")
-        # The project's settings may exclude it, and the app may never reach that import.
-        if subprocess.run([*installer, "--python-version", PYTHON_VERSION, package]).returncode:
-            progress(f"{package} could not be added, so importing `{module}` will fail")
+        progress(f"Adding {package.split()[0]}, because {importer} imports `{module}`, which Python no longer has")
+        # The app may never reach that import.
+        if not try_to_add(package, deps):
+            progress(f"{package.split()[0]} could not be added, so importing `{module}` will fail")
     for old in adaptations.versions_before(adaptations.TYPING_MIN, "typing_extensions", deps):
-        advice = "require" if subprocess.run([*installer, adaptations.TYPING]).returncode else "it is replaced with"
+        if is_added := try_to_add(adaptations.TYPING, deps):
+            shutil.rmtree(deps / f"typing_extensions-{old}.dist-info")
+        advice = "it is replaced with" if is_added else "require"
         return [f"typing-extensions {old} does not work on Python {PYTHON_VERSION}; {advice} `{adaptations.TYPING}`"]
     return []
 
 
-def export(command: list[str | Path]) -> str:
+def add(requirement: str, deps: Path) -> None:
+    """Like a tool, it comes from the machine's index, because the project's may lack it."""
+    shutil.copytree(download(indexes.name_of(requirement), requirement).get(), deps, dirs_exist_ok=True)
+
+
+def try_to_add(requirement: str, deps: Path) -> bool:
+    with contextlib.suppress(SystemExit):
+        add(requirement, deps)
+        return True
+    return False
+
+
+def export(project: Path, arguments: list[str]) -> str:
+    name, python = arguments[0], Path("drafts/exporter/bin/python").absolute()
+    exporter = download(name, EXPORTERS[name], python=sysconfig.get_config_var("EXT_SUFFIX")).get()
+    # An empty environment keeps the machine's own packages and plugins out.
+    venv.create(python.parents[1], symlinks=True)
     # Otherwise Poetry and PDM would create an environment for the project, or note one in it.
     variables = {"POETRY_VIRTUALENVS_CREATE": "false", "PDM_PYTHON": sys.executable, "PDM_CHECK_UPDATE": "false"}
-    exported = subprocess.run(command, env={**os.environ, **variables}, capture_output=True, encoding="utf-8")
+    # With `-m`, a module of the project could take the place of the exporter's.
+    start = f"import runpy, sys; sys.path[0] = {str(exporter)!r}; runpy.run_module({name!r}, {{}}, '__main__', True)"
+    command = [str(python), "-c", start, *arguments[1:]]
+    exported = subprocess.run(command, cwd=project, env={**os.environ, **variables}, capture_output=True, encoding="utf-8")
     if exported.returncode:
         sys.exit(exported.stderr + exported.stdout)
     return exported.stdout

@@ -2,42 +2,32 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
-import html
+import importlib
 import io
 import os
 import re
 import shutil
-import ssl
 import subprocess
 import sys
 import tarfile
 import tempfile
-import urllib.request
 import zipfile
 from pathlib import Path
-from urllib.parse import unquote, urljoin, urlsplit
+from typing import IO
 
-from tools import ZSTANDARD, install, pip_setting
+import sources
+from network import fetch
+from tools import ZSTANDARD, install
 
-TIMEOUT_SECONDS = 120
 LICENCE = re.compile(r"(licen[cs]es?|copying|copyright|notice)([._-].*)?", re.I)
 
 
 def sdist(name: str, version: str, sha256: str | None) -> bytes:
-    """From the index that pip uses. Without `sha256`, it is compared with the index's hash."""
-    index = pip_setting("index-url") or "https://pypi.org/simple"
-    page = f"{index.rstrip('/')}/{name}/"
-    file = f"{name.replace('-', '[-_]')}-{re.escape(version)}"
-    found = re.search(rf'href="((?:[^"]*/)?{file}\.tar\.gz)(?:#sha256=(\w+))?', fetch(page).decode(), re.I)
-    if not found:
-        sys.exit(f"{urlsplit(page).hostname} does not have the source of {name} {version}")
-    url = urljoin(page, html.unescape(found[1]))
-    # An index's files need its credentials too.
-    if urlsplit(url).netloc == urlsplit(page).netloc.rpartition("@")[2]:
-        url = urlsplit(url)._replace(netloc=urlsplit(page).netloc).geturl()
-    return verified(fetch(url), sha256 or found[2], f"{name} {version}")
+    """The project's own, or else the public one. Without `sha256`, that is compared with the index's hash."""
+    own = sources.OWN.get((name, version))
+    file = own or sources.published(name, version)
+    return verified(fetch(file.url), own.sha256 if own else sha256 or file.sha256, f"{name} {version}")
 
 
 def crate(name: str, version: str, sha256: str) -> Path:
@@ -54,17 +44,24 @@ def conda(package: str, sha256: str) -> Path:
     """A package of conda-forge, of which only the files for all platforms are of use."""
     channels = os.environ.get("CONDA_CHANNEL_ALIAS", "https://conda.anaconda.org").rstrip("/")
     archive = verified(fetch(f"{channels}/conda-forge/linux-64/{package}.conda"), sha256, package)
-    if not os.path.isdir("zstd"):
-        install(Path("zstd"), ZSTANDARD)
-    sys.path.append(os.path.abspath("zstd"))
-    import zstandard
-
     directory = Path(tempfile.mkdtemp(dir="drafts")).resolve()
     with zipfile.ZipFile(io.BytesIO(archive)) as parts:
         for part in ("info", "pkg"):
-            with zstandard.open(parts.open(f"{part}-{package}.tar.zst")) as stream:
+            with decompressed(parts.open(f"{part}-{package}.tar.zst")) as stream:
                 extract(tarfile.open(fileobj=stream, mode="r|"), directory)
     return directory
+
+
+def decompressed(file: IO[bytes]) -> IO[bytes]:
+    """zstandard has no wheels for the versions of Python that were released after it."""
+    try:
+        module = importlib.import_module("compression.zstd")
+    except ImportError:
+        if not os.path.isdir("zstd"):
+            install(Path("zstd"), ZSTANDARD)
+        sys.path.append(os.path.abspath("zstd"))
+        module = importlib.import_module("zstandard")
+    return module.open(file)
 
 
 def debian(path: str, sha1: str, sha256: str) -> Path:
@@ -115,21 +112,6 @@ def keep_notices(files: list[Path], name: str, out: Path) -> None:
     (directory := out / "licences" / name).mkdir(parents=True, exist_ok=True)
     for file in filter(Path.exists, files):
         (directory / f"{file.name}.txt").write_bytes(re.split(rb"\n#(?:include|define)", file.read_bytes())[0])
-
-
-def fetch(url: str) -> bytes:
-    parts = urlsplit(url)
-    credentials, _, host = parts.netloc.rpartition("@")
-    request = urllib.request.Request(parts._replace(netloc=host).geturl(), headers={"User-Agent": "skep"})
-    if credentials:
-        encoded = base64.b64encode(unquote(credentials).encode()).decode()
-        request.add_unredirected_header("Authorization", f"Basic {encoded}")
-    context = ssl.create_default_context(cafile=pip_setting("cert") or None)
-    try:
-        with urllib.request.urlopen(request, timeout=TIMEOUT_SECONDS, context=context) as response:
-            return response.read()
-    except OSError as error:
-        sys.exit(f"cannot download {request.full_url}: {error}")
 
 
 def verified(data: bytes, sha256: str | None, name: str) -> bytes:

@@ -10,6 +10,7 @@ import re
 import sys
 from pathlib import Path
 
+import uv_settings
 import wheels
 from tools import PYTHON_VERSION
 
@@ -23,21 +24,21 @@ def install_each(command: list[str | Path], omitted: Path) -> None:
     start, manifest = command.index("pip"), command.index("-r")
     installer = [*command[: command.index("--target") + 2], "--no-deps", "--no-editable", *PLATFORM]
     options: list[str | Path] = ["--python", sys.executable, "--excludes", omitted, "--no-annotate", "--no-header"]
-    options += ["--emit-find-links", "--emit-index-url"]
     options += [word for word in command[start:manifest] if word == "--no-deps"]
     project = Path(command[command.index("--directory") + 1], "pyproject.toml")
     # Such an index counts only for the packages that name it.
-    if project.is_file() and re.search(r"^explicit\s*=\s*true", project.read_text("utf-8", "replace"), re.M):
+    has_explicit = project.is_file() and re.search(r"\bexplicit\s*=\s*true", project.read_text("utf-8", "replace"))
+    if has_explicit or uv_settings.BOUND in command:
         options.append("--emit-index-annotation")
-    text = wheels.uv([*command[: start + 1], "compile", *options, *command[manifest + 1 :]], **wheels.without_compilers())
+    inputs = [word for word in command[manifest:] if word != "-r"]
+    text = wheels.uv([*command[: start + 1], "compile", *options, *inputs], **wheels.without_compilers())
     lines = [line.replace("# from ", "--index-url ").strip() for line in text.splitlines()]
-    shared = [line for line in text.splitlines() if line.startswith("--")]
     hashes = wheels.allowed_hashes(command)
     for line, following in zip(lines, [*lines[1:], ""]):
         if line and not line.startswith("--"):
             allowed = [f" --hash=sha256:{value}" for value in hashes.get(re.split(r"[^\w-]", line)[0], [])]
             index = ["--index", following.split()[1]] if following.startswith("--index-url ") else []
-            requirements = wheels.write("one.txt", "\n".join([*shared, line + "".join(allowed)]))
+            requirements = wheels.write("one.txt", line + "".join(allowed))
             install_one([*installer, *index, "-r", requirements])
 
 

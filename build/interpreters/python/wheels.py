@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import subprocess
 from collections.abc import Callable
@@ -11,6 +10,8 @@ from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
 
+import indexes
+import uv_settings
 from cache import RECIPES as CACHE
 from recipes import RECIPES
 from recipes.recipe import Recipe
@@ -110,22 +111,10 @@ def allowed_hashes(command: list[str | Path]) -> dict[str, list[str]]:
     manifest = Path(command[command.index("--directory") + 1], command[command.index("-r") + 1])
     hashes: dict[str, list[str]] = {}
     # A package may have an entry for each of several markers.
-    for name, rest in re.findall(r"^([\w.-]+)(.*--hash.*)", with_included(manifest), re.M):
-        hashes.setdefault(re.sub(r"[_.]", "-", name.lower()), []).extend(re.findall(r"sha256:(\w+)", rest))
+    for _, line in indexes.lines_of(str(manifest)):
+        if re.match(r"\w.*--hash", line):
+            hashes.setdefault(indexes.name_of(line), []).extend(re.findall(r"sha256:(\w+)", line))
     return hashes
-
-
-def with_included(manifest: Path) -> str:
-    texts, pending = {}, [manifest]
-    while pending:
-        if (file := pending.pop().resolve()) in texts or not file.is_file():
-            continue
-        data = file.read_bytes()
-        text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig", "replace")
-        texts[file] = re.sub(r"\\\r?\n", "", text)
-        names = re.findall(r"^(?:-[rc]|--requirement|--constraint)[ =]*(\S+)", texts[file], re.M)
-        pending += [file.parent / name for name in names]
-    return "\n".join(texts.values())
 
 
 def without_compilers() -> dict[str, str]:
@@ -139,16 +128,12 @@ def uv(command: list[str | Path], **variables: str) -> str:
 
 
 def run_uv(command: list[str | Path], **variables: str) -> subprocess.CompletedProcess[str]:
-    # Only uv's settings for the whole system can be added to without replacing the project's and the user's.
-    system = [*os.environ.get("XDG_CONFIG_DIRS", "/etc/xdg").split(":"), "/etc"]
-    own = next((path.read_text() for path in (Path(base, "uv/uv.toml") for base in system) if path.is_file()), "")
-    tables = "".join(f'\n[[dependency-metadata]]\nname = "{name}"' for name in WITHOUT_DEPENDENCIES)
-    variables["XDG_CONFIG_DIRS"] = str(write("uv/uv.toml", own + tables).parents[1])
     # A wheel that was built without a compiler must not reach the user's other projects.
     variables["UV_CACHE_DIR"] = str(CACHE / "uv")
-    result = subprocess.run(command, env={**os.environ, **variables}, capture_output=True, encoding="utf-8")
+    result = subprocess.run(command, env={**uv_settings.ENVIRONMENT, **variables}, capture_output=True, encoding="utf-8")
     if result.returncode:
-        raise Failure(result.stderr)
+        # uv quotes a setting that it cannot read.
+        raise Failure(re.sub(r"://[^/\s]*@", "://****@", result.stderr))
     return result
 
 

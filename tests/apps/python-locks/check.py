@@ -23,17 +23,6 @@ for marker in ('>= "3.14.2" and python_full_version < "4.0.0"', '== "3.14.3"', '
     line = dependencies.for_node(f"six==1.15.0 ; python_full_version {marker} \\\n  --hash=sha256:aa\n")
     assert line.split() == ["six==1.15.0", "--hash=sha256:aa"], line
 
-URL = 'url = "https://index.example/simple"'
-for toml, expected in [
-    (f'[[tool.poetry.source]]\n  name = "a"\n  {URL}', True),
-    (f'[[tool.pdm.source]]\ninclude_packages = ["a-*"]\n{URL}', True),
-    (f'[tool.pdm]\nsource = [\n  # Ours\n  {{name = "a", {URL}}}]', True),
-    (f'[[source]]\nurl = "https://pypi.org/simple"\n[[ source ]]\n{URL}', True),
-    (f'[[source]]\nurl = "https://pypi.org/simple"\n# {URL}', False),
-    (f'[tool.coverage.run]\nsource = ["a"]\n[[tool.uv.index]]\n{URL}', False),
-]:
-    assert dependencies.has_own_index(toml) == expected, toml
-
 project = ROOT / "project"
 project.mkdir()
 requirements = project / "requirements.txt"

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import downloads
+import sources
 from cache import Entry
 from compilers import rust
 from compilers.linker import link
@@ -54,8 +55,6 @@ class Recipe:
     parent: tuple[str, str, str] | None = None
     # Skep's own files that accompany it, by their installed paths.
     files: Mapping[str, Path] = field(default_factory=dict)
-    # Replacements in the installed files: a path, a pattern, and its new text.
-    edits: Sequence[tuple[str, str, str]] = ()
     needs: Sequence[Tool] = ()
     # Whether the licence asks for the source to accompany the compiled code.
     ships_source: bool = False
@@ -77,6 +76,7 @@ class Recipe:
 
     def entry(self, version: str) -> Entry:
         inputs = [Recipe.build, self.sha256, self.package, self.directory, self.modules, self.compile, *self.inputs]
+        inputs += sources.own_hashes(self.source, version, self.sha256)
         return Entry(f"{self.source}-{version}", [*inputs, *self.libraries], lambda out: self.build(version, out))
 
     def build(self, version: str, out: Path) -> None:

@@ -1,8 +1,9 @@
 //! Notices when a Python project's dependencies change.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 use sha2::{Digest as _, Sha256};
 
@@ -10,10 +11,31 @@ use crate::diagnostics::{Error, Result};
 use crate::formats::{decode, normalized};
 use crate::plan::requirements::LOCKS;
 
-/// Hashes the manifests, and the files and local packages that they refer to.
+/// With these, pip and uv name an index, or a file that may.
+const INDEX_VARIABLES: [&str; 12] = [
+    "PIP_CONFIG_FILE",
+    "PIP_EXTRA_INDEX_URL",
+    "PIP_FIND_LINKS",
+    "PIP_INDEX_URL",
+    "PIP_NO_INDEX",
+    "UV_CONFIG_FILE",
+    "UV_DEFAULT_INDEX",
+    "UV_EXTRA_INDEX_URL",
+    "UV_FIND_LINKS",
+    "UV_INDEX",
+    "UV_INDEX_STRATEGY",
+    "UV_INDEX_URL",
+];
+/// Below the directories of the user's and the system's settings.
+const INDEX_FILES: [&str; 4] = ["pip.conf", ".pip/pip.conf", "pip/pip.conf", "uv/uv.toml"];
+
+/// Hashes the manifests, the files and local packages that they refer to, and the machine's indexes.
 pub(super) fn cache_key(project: &Path, manifest: Option<&str>, settings: &str) -> Result<String> {
     let mut hash = Sha256::new();
     hash.update(settings);
+    if manifest.is_some() {
+        hash.update(index_settings(project, |name| env::var_os(name)));
+    }
     let shared =
         ["Pipfile", "pyproject.toml", "setup.cfg", "setup.py", "uv.toml"].into_iter().chain(LOCKS);
     let mut pending: Vec<PathBuf> =
@@ -34,16 +56,19 @@ pub(super) fn cache_key(project: &Path, manifest: Option<&str>, settings: &str) 
         hash.update(Sha256::digest(&bytes));
         let directory = path.parent().unwrap_or(project);
         let text = decode(&bytes).replace("\\\n", "");
-        let named: Vec<&str> = match path.extension().and_then(|extension| extension.to_str()) {
-            Some("txt" | "in" | "pip") => {
-                for (name, _) in text.split("${").skip(1).filter_map(|rest| rest.split_once('}')) {
-                    hash.update(Sha256::digest(std::env::var(name).unwrap_or_default()));
-                }
-                text.lines().filter_map(local_path).collect()
+        let extension = path.extension().and_then(|extension| extension.to_str());
+        if matches!(extension, Some("txt" | "in" | "pip" | "lock" | "toml")) {
+            for (name, _) in text.split("${").skip(1).filter_map(|rest| rest.split_once('}')) {
+                hash.update(Sha256::digest(env::var(name).unwrap_or_default()));
             }
+        }
+        let named: Vec<&str> = match extension {
+            Some("txt" | "in" | "pip") => text.lines().filter_map(local_path).collect(),
             Some("lock") => text.lines().filter_map(locked_path).collect(),
             Some("toml" | "cfg") => declared_paths(&text),
             _ if path.ends_with("setup.py") || path.ends_with("Pipfile") => declared_paths(&text),
+            // It may be an included file, or any file of a local package.
+            None => text.lines().filter(|it| it.starts_with('-')).filter_map(local_path).collect(),
             _ => Vec::new(),
         };
         // An included file is relative to this one, and a package to the project.
@@ -53,9 +78,29 @@ pub(super) fn cache_key(project: &Path, manifest: Option<&str>, settings: &str) 
     Ok(hash.finalize()[..16].iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}")))
 }
 
+/// The settings outside the project that decide where a package comes from.
+fn index_settings(project: &Path, variable: impl Fn(&str) -> Option<OsString>) -> Vec<u8> {
+    let path = |name: &str| PathBuf::from(variable(name).unwrap_or_default());
+    let (home, own) = (path("HOME"), path("XDG_CONFIG_HOME"));
+    let user = if own.is_absolute() { own } else { home.join(".config") };
+    let bases =
+        [home.join("Library/Application Support"), home, user, "/etc".into(), "/etc/xdg".into()];
+    let files = bases.iter().flat_map(|base| INDEX_FILES.map(|name| base.join(name)));
+    let outer = project.ancestors().skip(1).map(|directory| directory.join("uv.toml"));
+    let files = files.chain(outer).chain(["PIP_CONFIG_FILE", "UV_CONFIG_FILE"].map(path));
+    let values = INDEX_VARIABLES.map(|name| path(name).into_os_string().into_encoded_bytes());
+    Vec::from_iter(values.into_iter().chain(files.filter_map(|file| fs::read(file).ok()))).join(&0)
+}
+
 /// The path in a line of a requirements file.
 fn local_path(line: &str) -> Option<&str> {
     let line = line.split('#').next()?.trim();
+    let indexes = ["--index-url", "--extra-index-url", "-i"];
+    if let Some(index) = indexes.into_iter().find_map(|option| line.strip_prefix(option)) {
+        // One outside the project can be huge.
+        let path = index.trim_start_matches([' ', '\t', '=']).trim_start_matches("file:");
+        return Some(path).filter(|it| !it.starts_with('/'));
+    }
     let options =
         ["--requirement", "--constraint", "--editable", "--find-links", "-r", "-c", "-e", "-f"];
     let value = options.into_iter().find_map(|option| line.strip_prefix(option));
@@ -98,6 +143,23 @@ mod tests {
     use crate::perform::tools::write;
 
     #[test]
+    fn the_machines_indexes_are_settings() {
+        let home = tempfile::tempdir().unwrap();
+        let settings = |set: &str| {
+            let variable = |name: &str| ["HOME", set].contains(&name).then(|| home.path().into());
+            index_settings(&home.path().join("projects/shop"), variable)
+        };
+        assert_eq!(settings("EDITOR"), settings(""));
+        assert_ne!(settings("PIP_EXTRA_INDEX_URL"), settings(""));
+        assert_ne!(settings("PIP_EXTRA_INDEX_URL"), settings("PIP_INDEX_URL"));
+        for file in [".config/pip/pip.conf", ".config/uv/uv.toml", "projects/uv.toml"] {
+            let before = settings("");
+            write(&home.path().join(file), b"index").unwrap();
+            assert_ne!(settings(""), before, "{file}");
+        }
+    }
+
+    #[test]
     fn only_a_change_of_dependencies_changes_the_key() {
         let project = tempfile::tempdir().unwrap();
         let key = || cache_key(project.path(), Some("requirements.txt"), "").unwrap();
@@ -111,6 +173,9 @@ mod tests {
             ("shop/views.py", "edited", true),
             ("more/base.txt", "-f \\\n wheels", true),
             ("wheels/a.whl", "", true),
+            ("more/base.txt", "-r indexes", true),
+            ("more/indexes", "-i file:own", true),
+            ("own/shop/index.html", "", true),
             ("pyproject.toml", "a = { file = ['deps.txt'] }\nb = { path = 'b' }", true),
             ("deps.txt", "flask", true),
             ("b/code.py", "", true),
