@@ -47,6 +47,7 @@ mod page;
 mod pages;
 mod problems;
 mod projects;
+mod python_build;
 mod python_meter;
 mod registry;
 mod released;

@@ -2,5 +2,6 @@
 //! tests, and each fails on a difference that the manual does not list.
 
 mod npm;
+mod pip;
 mod sqlite;
 mod workerd;
