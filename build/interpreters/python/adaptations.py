@@ -7,6 +7,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import NamedTuple
 
+import wheels
 from tools import PYTHON_VERSION
 
 # The packages that continue modules which Python 3.12 and 3.13 removed. The last two came with every virtual environment.
@@ -150,6 +151,6 @@ def removed_modules(deps: Path, of_project: list[str]) -> dict[str, str]:
         if NOT_IMPORTED.isdisjoint(file.relative_to(deps).parts):
             imported.update(name.decode() for name in IMPORT.findall(b"\n" + file.read_bytes()))
     # A project's own version of a package stays.
-    installed = {found.name.lower().replace("_", "-") for found in metadata.distributions(path=[str(deps)]) if found.name}
+    installed = wheels.installed(deps)
     missing = [name for name in sorted(imported) if not (deps / f"{name}.py").exists() and not (deps / name).exists()]
     return {name: REMOVED[name] for name in missing if REMOVED[name].partition("=")[0] not in installed}

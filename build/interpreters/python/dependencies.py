@@ -10,7 +10,6 @@ import subprocess
 import sys
 import sysconfig
 import venv
-from importlib import metadata
 from pathlib import Path
 
 import adaptations
@@ -119,8 +118,7 @@ def announce(own: Indexes) -> None:
 
 def choose_sources(own: Indexes, deps: Path, omitted: wheels.Omitted) -> list[str]:
     """Of the packages whose native code is built. Returns the warnings."""
-    installed = {it.name.lower(): it.version for it in metadata.distributions(path=[str(deps)]) if it.name}
-    warnings = []
+    installed, warnings = wheels.installed(deps), []
     for recipe in RECIPES:
         if (version := recipe.version_among({**installed, **omitted.versions})) and recipe.builds(version):
             names = [recipe.source, *(name for name in recipe.aliases if name in omitted.versions)]

@@ -7,10 +7,10 @@ import os
 import re
 import shutil
 import sys
-from importlib import metadata
 from pathlib import Path
 
 import interpreter
+import wheels
 from recipes import NUMPY, PYDANTIC_CORE, RECIPES
 from recipes.recipe import Recipe
 from wheels import UNBUILDABLE, Omitted
@@ -30,7 +30,7 @@ def install(deps: Path, omitted: Omitted) -> list[str]:
     for name, module in UNBUILDABLE.items():
         if name in omitted.versions and name not in NATIVE_IS_OPTIONAL:
             missing[module] = NO_RECIPE.format(name, omitted.versions[name])
-    installed = {found.name.lower(): found.version for found in metadata.distributions(path=[str(deps)]) if found.name}
+    installed = wheels.installed(deps)
     linked, entries = {}, []
     for recipe in RECIPES:
         if (version := recipe.version_among({**installed, **omitted.versions})) is None:

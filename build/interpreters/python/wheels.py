@@ -66,11 +66,16 @@ def install(command: list[str | Path], install_each: Callable[[list[str | Path],
 def install_rest(command: list[str | Path], versions: dict[str, str]) -> None:
     """With a package, uv also leaves out those that only it requires."""
     target = command.index("--target") + 1
-    found = metadata.distributions(path=[str(command[target])])
-    installed = {re.sub(r"[_.]", "-", package.name.lower()) for package in found if package.name}
-    if rest := [f"{name}=={version}" for name, version in versions.items() if version and name not in installed]:
+    present = installed(Path(command[target]))
+    if rest := [f"{name}=={version}" for name, version in versions.items() if version and name not in present]:
         platform = command[command.index("--python-version") :]
         uv([*command[: target + 1], "--no-deps", *platform, *rest], **without_compilers())
+
+
+def installed(deps: Path) -> dict[str, str]:
+    """The version of each package. A distribution has no `name` in Python 3.9."""
+    found = [(it.metadata["Name"], it.version) for it in metadata.distributions(path=[str(deps)])]
+    return {indexes.normalized(name): version for name, version in found if name}
 
 
 def resolve(command: list[str | Path]) -> dict[str, str]:

@@ -23,3 +23,6 @@ os.chdir(WORK)
 sys.path.insert(0, str(WORK))
 TOOLS = __import__("interpreter").TOOLS.get()
 sys.path.insert(0, str(TOOLS))
+# Before Python 3.11, this downloads a parser, which the tests' own indexes lack.
+(ROOT / "empty.toml").touch()
+__import__("indexes").read_toml(ROOT / "empty.toml")
