@@ -8,6 +8,8 @@ import os
 import shutil
 import sqlite3
 import sys
+import threading
+import time
 
 WRITABLE, PROTECTED, *ROLE = sys.argv[1:]
 ROWS = """CREATE TABLE orders (note); WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1000)
@@ -103,15 +105,23 @@ def image():
 
 
 def write():
-    one = writer("shared", timeout=60)
-    return sorted({outcome(one, f"{SPILL}; ROLLBACK; {ADD}") for _ in range(50)})
+    """Beside another thread. Every second row is committed only as its cursor begins the next statement."""
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
+    one, seen = writer("shared", timeout=60), set()
+    for _ in range(25):
+        seen.add(outcome(one, f"{SPILL}; ROLLBACK; {ADD}"))
+        one.execute(f"{ADD} RETURNING note").execute("SELECT 1").fetchall()
+    return sorted(seen)
 
 
 def read():
     """Until two writers have ended."""
     two, seen = reader("shared", timeout=60), set()
     while outcome(two, COUNT) in range(1000, 1100):
-        seen.add(outcome(two, UNFINISHED))
+        seen.add(outcome(two, f"BEGIN; {UNFINISHED}"))
+        # So that the readers' transactions overlap.
+        time.sleep(0.02)
+        two.rollback()
     return [sorted(seen | {0}, key=str), outcome(two, COUNT)]
 
 

@@ -38,7 +38,9 @@
 #define WAL_FORMAT 2
 #define ENTROPY_BYTES_MAX 256
 
-typedef struct {
+typedef struct Locks {
+  /* The next database that this instance has open. */
+  struct Locks *next;
   const char *path;
   ino_t inode;
   /* Whether its directory is read-only, and the suffix of the lock that it then shares. */
@@ -58,7 +60,10 @@ typedef struct {
 static sqlite3_vfs *base, vfs;
 static const sqlite3_io_methods *plain;
 static sqlite3_io_methods locking;
+static Locks *all_open;
 static int is_converting, defers_waits;
+/* Whether the last attempt was a commit that only other instances' readers hold up. */
+static int waits_for_others;
 static sqlite3_int64 deferred_microseconds;
 
 static Locks *locks_of(sqlite3_file *file) { return (Locks *)((char *)file + base->szOsFile); }
@@ -237,6 +242,12 @@ static int control(sqlite3_file *file, int operation, void *argument) {
   return SQLITE_OK;
 }
 
+static int has_other_holder(Locks *locks) {
+  for (Locks *other = all_open; other; other = other->next)
+    if (other != locks && other->inode == locks->inode && other->level) return 1;
+  return 0;
+}
+
 static int lock(sqlite3_file *file, int level) {
   Locks *locks = locks_of(file);
   if (level <= locks->level || locks->is_constant) return SQLITE_OK;
@@ -248,6 +259,7 @@ static int lock(sqlite3_file *file, int level) {
                : level == SQLITE_LOCK_RESERVED ? announce_writer(file, locks)
                                                : lock_exclusive(file, locks);
   if (!status && !locks->is_constant) locks->level = level;
+  waits_for_others = status == SQLITE_BUSY && level == SQLITE_LOCK_EXCLUSIVE && !has_other_holder(locks);
   return status;
 }
 
@@ -283,6 +295,9 @@ static int characteristics(sqlite3_file *file) {
 
 static int close_file(sqlite3_file *file) {
   unlock(file, SQLITE_LOCK_NONE);
+  Locks **link = &all_open;
+  while (*link != locks_of(file)) link = &(*link)->next;
+  *link = (*link)->next;
   return plain->xClose(file);
 }
 
@@ -345,6 +360,7 @@ static int open_file(sqlite3_vfs *self, const char *path, sqlite3_file *file, in
   locking.xLock = lock, locking.xUnlock = unlock, locking.xCheckReservedLock = check_reserved;
   locking.xDeviceCharacteristics = characteristics;
   file->pMethods = &locking;
+  locks->next = all_open, all_open = locks;
   if (mode & SQLITE_OPEN_READONLY && !sqlite3_uri_boolean(path, "immutable", 0))
     locks->is_protected = is_protected(locks);
   /* Only the node's response to a lock tells the image from a volume. */
@@ -355,7 +371,8 @@ static int open_file(sqlite3_vfs *self, const char *path, sqlite3_file *file, in
 
 static int sleep_unless_deferred(sqlite3_vfs *self, int microseconds) {
   (void)self;
-  if (!defers_waits) return base->xSleep(base, microseconds);
+  /* A commit that fails can give up its place, and new readers would then keep it out for ever. */
+  if (!defers_waits || waits_for_others) return base->xSleep(base, microseconds);
   deferred_microseconds += microseconds;
   return microseconds;
 }
@@ -365,7 +382,7 @@ static int sleep_unless_deferred(sqlite3_vfs *self, int microseconds) {
  * the previous call. They are the connection's timeout, or 0 if SQLite knew that waiting would not help. */
 double skep_defer_waits(int defers) {
   double seconds = deferred_microseconds / 1e6;
-  defers_waits = defers, deferred_microseconds = 0;
+  defers_waits = defers, deferred_microseconds = waits_for_others = 0;
   return seconds;
 }
 

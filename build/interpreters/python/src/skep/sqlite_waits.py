@@ -59,10 +59,24 @@ def on_new_cursor(name: str) -> Callable[..., Any]:
     return lambda connection, /, *args: getattr(create(connection), name)(*args)
 
 
+def finish(cursor: Cursor) -> None:
+    """A cursor ends its previous statement and ignores the outcome. That may be a commit, so it must wait."""
+    if getattr(cursor, "description", None):
+        native_execute(cursor, "")
+
+
+def execute(cursor: Cursor, /, *args: Any) -> Cursor:
+    if not scheduler.count:
+        return native_execute(cursor, *args)
+    finish(cursor)
+    return patiently(native_execute, cursor, *args)
+
+
 def executemany(cursor: Cursor, sql: str, rows: Iterable[Any], /) -> Cursor:
     """Only the first row can meet a lock of this instance, because no other thread runs between the rows."""
     if not scheduler.count:
         return native_many(cursor, sql, rows)
+    finish(cursor)
     rest = iter(rows)
     first: list[Any] = []
 
@@ -135,7 +149,7 @@ def backup(connection: Connection, /, target: Connection, *, progress: Any = Non
 def install() -> None:
     """Not only with the first thread, which is often given a method that was looked up before."""
     methods: dict[type, dict[str, Callable[..., Any]]] = {
-        Cursor: {"execute": repeating(native_execute), "executemany": executemany, "executescript": executescript},
+        Cursor: {"execute": execute, "executemany": executemany, "executescript": executescript},
         Connection: {
             **{name: on_new_cursor(name) for name in ("execute", "executemany", "executescript")},
             **{name: repeating(getattr(Connection, name)) for name in ("blobopen", "commit")},
