@@ -76,12 +76,14 @@ impl Undo {
 
     /// Prints the command that restores a store, a volume or a stack's specs as they were at `time`.
     pub(crate) fn print(&self, kind: &str, name: &str, time: Time) {
+        let command = self.command(kind, name, time);
+        out::note(&format!("To undo the restore of this {kind}, run `{command}`"));
+    }
+
+    pub(crate) fn command(&self, kind: &str, name: &str, time: Time) -> String {
         let (name, key_file) = (quoted(name), &self.key_file);
         let scope = if kind == "stack" { " --keep-data" } else { "" };
-        out::note(&format!(
-            "To undo the restore of this {kind}, run `skep restore {kind} {name}{scope} --to {time} \
-             --key-file {key_file} --force`"
-        ));
+        format!("skep restore {kind} {name}{scope} --to {time} --key-file {key_file} --force")
     }
 }
 

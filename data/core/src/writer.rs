@@ -13,7 +13,7 @@
 //!
 //! | a writer that still leads finds the claim | it |
 //! |---|---|
-//! | with a question | renews it |
+//! | with a question | renews it, and refuses the asker, which may have given up waiting |
 //! | taken by a rival, which did not ask or was not answered in time | takes it back, and refuses the rival |
 //! | taken back from it | is refused |
 
@@ -36,9 +36,9 @@ pub struct Claim {
     pub writer: Writer,
     /// Rises with each renewal.
     pub serial: u64,
-    /// Whether another leader waits for a renewal.
-    pub is_asked: bool,
-    /// The place of the rival that it was taken back from.
+    /// The place of another leader that waits for a renewal.
+    pub asked_by: Option<String>,
+    /// The place of the last rival that has asked for it or taken it.
     pub refuses: Option<String>,
 }
 
@@ -73,7 +73,7 @@ impl Writer {
     /// Applies the module's second table.
     pub fn watch(&self, managers: &[Id<Node>], found: Option<&Claim>) -> Step {
         match found {
-            Some(claim) if claim.writer == *self && claim.is_asked => Step::Answer,
+            Some(claim) if claim.writer == *self && claim.asked_by.is_some() => Step::Answer,
             Some(claim) if claim.writer == *self => Step::Keep,
             Some(claim) if claim.refuses.as_ref() == Some(&self.place) => Step::Yield,
             Some(claim) if !self.succeeds(&claim.writer, managers) => Step::Reclaim,
@@ -84,12 +84,12 @@ impl Writer {
     /// The claim that replaces `found` in this `step`. `last` is the serial number of this node's last.
     pub fn claim(&self, step: Step, found: Option<&Claim>, last: u64) -> Claim {
         let refuses = match step {
-            Step::Answer => found.and_then(|claim| claim.refuses.clone()),
+            Step::Answer => found.and_then(|claim| claim.asked_by.clone()),
             Step::Reclaim => found.map(|claim| claim.writer.place.clone()),
             _ => None,
         };
         let serial = found.map_or(0, |claim| claim.serial).max(last).saturating_add(1);
-        Claim { writer: self.clone(), serial, is_asked: false, refuses }
+        Claim { writer: self.clone(), serial, asked_by: None, refuses }
     }
 
     /// Whether this node has written to the set without this disk, whose last claim is `last`.
@@ -137,16 +137,17 @@ mod tests {
         let (original, copy) = (writer(1, 5, "here"), writer(1, 6, "there"));
         let watch = |writer: &Writer, claim: &Claim| writer.watch(&managers(), Some(claim));
         let first = original.claim(Take, None, 0);
-        let asked = Claim { is_asked: true, ..first.clone() };
+        let asked = Claim { asked_by: Some(copy.place.clone()), ..first.clone() };
         assert_eq!([watch(&original, &first), watch(&original, &asked)], [Keep, Answer]);
         let answer = original.claim(Answer, Some(&asked), 1);
         assert_eq!(copy.begin(&managers(), Some(&answer), Some(asked.serial)), Yield);
+        // The answer can also reach the target after the copy has taken the claim.
+        assert_eq!([watch(&original, &answer), watch(&copy, &answer)], [Keep, Yield]);
 
         let taken = copy.claim(Take, Some(&asked), 1);
         assert_eq!(watch(&original, &taken), Reclaim);
         let back = original.claim(Reclaim, Some(&taken), 1);
         assert_eq!([watch(&original, &back), watch(&copy, &back)], [Keep, Yield]);
-        assert_eq!(watch(&copy, &original.claim(Answer, Some(&back), 3)), Yield);
         assert_eq!(original.watch(&managers(), None), Take);
     }
 

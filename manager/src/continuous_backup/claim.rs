@@ -13,6 +13,7 @@ use skep_api::{Digest, Error, ErrorKind, Id, Node, Result};
 use skep_backup::Target;
 use skep_backup::layout::Snapshot;
 use skep_data_core::writer::{Claim, Step, Writer};
+use tokio::time::Instant;
 
 use super::Backups;
 use super::session::Session;
@@ -80,7 +81,8 @@ impl Backups {
                 (Step::Yield, _) => return Err(claimant.give_up().await),
                 (Step::Ask, Some(claim)) => {
                     asked = Some(claim.serial);
-                    if claimant.write(&Claim { is_asked: true, ..claim }).await.is_ok() {
+                    let asked_by = Some(claimant.own.place.clone());
+                    if claimant.write(&Claim { asked_by, ..claim }).await.is_ok() {
                         tokio::time::sleep(ANSWER_TIME_MAX).await;
                     }
                 }
@@ -103,12 +105,17 @@ impl Backups {
                  recent ones may have other data; check `skep backup ls` before you restore",
             );
         }
+        let mut unasked_at = Instant::now();
         loop {
             tokio::time::sleep(WATCH_PAUSE).await;
+            let read_at = Instant::now();
             // Uploads and sweeps report a failing target.
             let Ok(found) = claimant.read().await else { continue };
             let step = match claimant.own.watch(&self.managers(), found.as_ref()) {
-                Step::Keep => continue,
+                Step::Keep => {
+                    unasked_at = read_at;
+                    continue;
+                }
                 _ if found == claimant.superseded => Step::Take,
                 step => step,
             };
@@ -120,15 +127,17 @@ impl Backups {
                 return claimant.give_up().await;
             }
             claimant.store(step, found).await;
-            if step == Step::Answer {
+            // A rival that got no answer in time has begun to write.
+            let is_late = unasked_at.elapsed() >= ANSWER_TIME_MAX;
+            if step == Step::Answer && !is_late {
                 warn(
                     "a copy of this swarm was refused as a second writer of these backups; it may \
                      run the same services, so stop it, and rehearse with `skep backup drill`",
                 );
-            } else if step == Step::Reclaim {
+            } else if matches!(step, Step::Answer | Step::Reclaim) {
                 warn(
-                    "a copy of this swarm has written to these backups, so recent ones may have its \
-                     data; stop it, and run `skep backup now`",
+                    "a copy of this swarm may have written its data to the most recent \
+                     backups; stop it, and run `skep backup now`",
                 );
                 // The rival may write until it has noticed.
                 tokio::time::sleep(ANSWER_TIME_MAX).await;
@@ -232,7 +241,7 @@ mod tests {
     fn the_stored_claim_is_pinned() {
         let json = concat!(
             r#"{"writer":{"node":"0000000000000000000000001","term":2,"place":"a"},"#,
-            r#""serial":3,"is_asked":true,"refuses":"b"}"#,
+            r#""serial":3,"asked_by":"c","refuses":"b"}"#,
         );
         let claim: Claim = serde_json::from_str(json).unwrap();
         assert_eq!(serde_json::to_string(&claim).unwrap(), json);

@@ -77,6 +77,12 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
     let restored = Box::pin(async {
         let mut data_time = undo_time;
         if let Some(stop) = &stop {
+            if let Some(command) = undo_time.map(|time| undo.command("stack", &args.name, time)) {
+                out::note(&format!(
+                    "If this restore is interrupted, repeat it, or start the present services \
+                     again with `{command}`"
+                ));
+            }
             stop.apply(client).await?;
             if undo_time.is_some() {
                 // The tasks wrote until they stopped.

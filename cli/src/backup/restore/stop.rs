@@ -2,7 +2,8 @@
 //!
 //! | a present service | result |
 //! |---|---|
-//! | is a job without a schedule, or a finished migration | is left as it is; a running job is an error |
+//! | is a global job or migration with later code | stays stopped, or a node that joins would run it |
+//! | is another job without a schedule, or a finished migration | is left as it is; a running job is an error |
 //! | has run to completion, and has the restored code | is left as it is, so it does not run again |
 //! | is deployed by the restore | stops until then |
 //! | otherwise, such as one that was added later | stops, and stays stopped |
@@ -201,10 +202,12 @@ fn choose(
     is_deployed: bool,
 ) -> CliResult<Option<&'static str>> {
     let is_idle = !tasks.iter().any(may_run);
+    let is_unchanged = earlier.is_some_and(|earlier| code(earlier) == code(present));
+    let can_run_later = matches!(present.mode, Mode::Global | Mode::GlobalJob) && !is_unchanged;
     if present.mode.is_job() && !present.is_scheduled() {
         let error = CliError::new(format!("job {} is running", present.name))
             .hint("nothing was changed; wait for its end, or remove it");
-        return if is_idle { Ok(None) } else { Err(error) };
+        return if is_idle { Ok(can_run_later.then_some(FOR_GOOD)) } else { Err(error) };
     }
     let is_finished = is_idle
         && !present.mode.is_job()
@@ -212,7 +215,7 @@ fn choose(
         && present.task.restart.condition != RestartCondition::Any
         && tasks.iter().any(|task| task.status.state == TaskState::Complete);
     Ok(match earlier {
-        Some(earlier) if is_finished && (!is_deployed || code(earlier) == code(present)) => None,
+        Some(_) if is_finished && (is_unchanged || !(is_deployed || can_run_later)) => None,
         _ if is_deployed => Some(UNTIL_RESTORED),
         _ => Some(FOR_GOOD),
     })
@@ -304,6 +307,7 @@ mod tests {
         use TaskState::{Complete, Running};
         let job = Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         let (one, job) = (spec(Mode::default(), "later"), spec(job, "later"));
+        let (each, each_job) = (spec(Mode::Global, "later"), spec(Mode::GlobalJob, "later"));
         let mut nightly = job.clone();
         nightly.labels.insert("skep.schedule".to_owned(), "@daily".to_owned());
         for (why, present, state, earlier, is_deployed, expected) in [
@@ -315,6 +319,10 @@ mod tests {
             ("a finished migration", &one, Complete, Some("earlier"), false, "left"),
             ("a running migration", &one, Running, Some("earlier"), false, FOR_GOOD),
             ("a finished job", &job, Complete, None, false, "left"),
+            ("an added global job", &each_job, Complete, None, false, FOR_GOOD),
+            ("a changed global job", &each_job, Complete, Some("earlier"), false, FOR_GOOD),
+            ("an unchanged global job", &each_job, Complete, Some("later"), false, "left"),
+            ("a changed global migration", &each, Complete, Some("earlier"), false, FOR_GOOD),
             ("a running job", &job, Running, Some("later"), false, "refused"),
             ("a scheduled job", &nightly, Complete, Some("later"), true, UNTIL_RESTORED),
             ("an added schedule", &nightly, Complete, None, false, FOR_GOOD),

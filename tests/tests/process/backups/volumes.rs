@@ -16,7 +16,8 @@ fn add_photo(daemon: &Daemon) -> Result<PathBuf> {
 /// Runs a restore, and returns the commands that undo it.
 fn restore(daemon: &Daemon, line: &str) -> Result<Vec<String>> {
     let done = skep(daemon, line)?;
-    let undo = done.stderr.split('`').filter_map(|it| it.strip_prefix("skep "));
+    let notes = done.stderr.lines().filter(|line| line.starts_with("To undo"));
+    let undo = notes.flat_map(|note| note.split('`')).filter_map(|it| it.strip_prefix("skep "));
     let undo = Vec::from_iter(undo.filter(|it| it.starts_with("restore")).map(str::to_owned));
     ensure!(done.code == 0 && !undo.is_empty(), "{done:?}");
     Ok(undo)
