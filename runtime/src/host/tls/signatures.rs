@@ -74,7 +74,8 @@ pub(super) fn check_certificate(
 
 pub(super) fn check_key(owner: &X509Certificate<'_>) -> Result<(), Failure> {
     let is_usable = match owner.public_key().parsed() {
-        Ok(PublicKey::RSA(key)) => (2048..=8192).contains(&key.key_size()),
+        // Some programs generate 2047 bits for 2048, and this size counts whole bytes.
+        Ok(PublicKey::RSA(key)) => (2040..=8192).contains(&key.key_size()),
         Ok(PublicKey::EC(point)) => point.data().first() == Some(&UNCOMPRESSED),
         _ => true,
     };
