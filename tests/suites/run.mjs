@@ -197,7 +197,7 @@ function record(module, results, control) {
   const counts = results.map(({ text }) => /^subtests: (\d+) of (\d+)$/m.exec(text) ?? [0, 0, 0]);
   const [good, all] = [1, 2].map((at) => counts.reduce((sum, it) => sum + Number(it[at]), 0));
   if (suite === "wpt") facts.push(`subtests=${good}/${all}`);
-  if (control.length > 0) facts.push(`control=${passed(control)}/${control.length}`);
+  facts.push(`control=${passed(control)}/${control.length}`);
   const names = results.flatMap((result) => namesOf(result, directory));
   const lines = [`[${name}] ${facts.join(" ")}`, ...names];
   fs.appendFileSync(`${output}/${suite}.run`, `${lines.join("\n")}\n`);
@@ -214,12 +214,11 @@ if (unknown) throw new Error(`${unknown} is not one of ${known.join(", ")}`);
 execFileSync(skep, ["build", "-t", IMAGE, "--target", "wpt.cjs", here], { stdio: "inherit" });
 // The first task waits for the compiler.
 execFileSync(skep, EMPTY_TASK);
-// A run of chosen modules is for work on them, and needs no controls.
-const hasControls = wanted.length === 0;
-if (hasControls) await checkPlanted();
+// A run of chosen modules is for work on them, and need not wait for the test that hangs.
+if (wanted.length === 0) await checkPlanted();
 const runs = (wanted.length > 0 ? wanted : known).map((module) => {
   const tests = (module.startsWith("wpt/") ? webTests(module.slice(4)) : nodeTests(module)).sort();
-  const sample = tests.filter((_, at) => hasControls && at % CONTROL_EVERY === 0);
+  const sample = tests.filter((_, at) => at % CONTROL_EVERY === 0);
   return Promise.all([module, runAll(tests, onSkep), runAll(sample, onNode)]);
 });
 const doubtful = [];

@@ -90,9 +90,7 @@ def main(command: str, directory: str, lists: str = str(PASSING)) -> None:
             sys.exit(f"Nothing is renewed. To change the version, leave only the new `source:` lines in {file}.")
     for file, run in runs.items():
         listed = read(file)
-        for name, module in run.modules.items():
-            # A run of single modules has no control.
-            listed.modules[name] = Module({**listed.modules.get(name, module).facts, **module.facts}, module.names)
+        listed.modules.update(run.modules)
         file.write_text(str(listed), "utf-8")
 
 
