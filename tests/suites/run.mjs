@@ -42,8 +42,10 @@ const TIME_LIMIT_MS = 20_000;
 /** On a busy machine, a test may instead take this many times as long as an empty program. */
 const EMPTY_RUNS_MAX = 20;
 const AT_ONCE = 8;
-/** A listed test that fails runs again this often, alone. */
+/** A test runs again this often if its task did not run, or if it is listed and has failed. */
 const RETRIES_MAX = 2;
+/** The exit code of `skep run` if the node has not run the task. */
+const NOT_RUN = 125;
 /** Node itself runs one in this many tests. */
 const CONTROL_EVERY = 10;
 const IMAGE = "node-compat:1";
@@ -104,6 +106,7 @@ function execute(program, args, options, runEmpty) {
       hasEnded = true;
       const hasSkipped = /^1\.\.0 # Skipped/m.test(text);
       resolve({
+        code,
         text,
         verdict: isLate ? "timed out" : code !== 0 ? "failed" : hasSkipped ? "skipped" : "passed",
       });
@@ -111,7 +114,7 @@ function execute(program, args, options, runEmpty) {
   );
 }
 
-async function onSkep(test) {
+async function onSkep(test, retries = RETRIES_MAX) {
   const name = `test-${process.pid}-${serial++}`;
   const options = ["--name", name, "--stop-grace-period", "0s", "-e", "NODE_TEST_DIR=/tmp"];
   options.push("--mount", `type=bind,source=${suites},target=/suites,readonly`);
@@ -119,7 +122,7 @@ async function onSkep(test) {
   const runEmpty = () => execute(skep, EMPTY_TASK);
   const result = await execute(skep, ["run", "--rm", ...options, IMAGE, ...command], {}, runEmpty);
   if (result.verdict === "timed out") await execute(skep, ["service", "rm", name]);
-  return result;
+  return result.code === NOT_RUN && retries > 0 ? onSkep(test, retries - 1) : result;
 }
 
 /** As on Skep, the test has a loopback of its own and no other network. */
@@ -211,6 +214,8 @@ function record(module, results, control) {
 const known = [...WEB_DIRECTORIES.map((it) => `wpt/${it}`), ...NODE_MODULES];
 const unknown = wanted.find((it) => !known.includes(it));
 if (unknown) throw new Error(`${unknown} is not one of ${known.join(", ")}`);
+// A busy node can miss heartbeats, and would then lose its tasks.
+execFileSync(skep, ["swarm", "update", "--dispatcher-heartbeat", "5m"]);
 execFileSync(skep, ["build", "-t", IMAGE, "--target", "wpt.cjs", here], { stdio: "inherit" });
 // The first task waits for the compiler.
 execFileSync(skep, EMPTY_TASK);

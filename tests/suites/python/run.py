@@ -28,9 +28,11 @@ EMPTY_RUNS_MAX = 30
 AT_ONCE = 4
 # After a test has stopped the interpreter, a new task continues with the next one.
 TASKS_MAX = 4
-# The listed tests that fail run again this often, alone.
+# Tests run again this often if their task did not run, or if they are listed and have failed.
 RETRIES_MAX = 2
 DJANGO_APPS_EVERY = 10
+# The exit code of `skep run` if the node has not run the task.
+NOT_RUN = 125
 PLANTED = {"passed": 1, "skipped": 1, "failed": 4}
 
 skep = os.environ["SKEP_BIN"]
@@ -43,7 +45,7 @@ def time_empty_task() -> float:
     return time.monotonic() - start
 
 
-def on_node(*arguments: str) -> str:
+def on_node(*arguments: str, retries: int = RETRIES_MAX) -> str:
     name = f"python-compat-{uuid4().hex}"
     mount = f"type=bind,source={suites},target=/suites,readonly"
     command = [skep, "run", "--rm", "--name", name, "--stop-grace-period", "0s", "--mount", mount, IMAGE]
@@ -62,6 +64,8 @@ def on_node(*arguments: str) -> str:
                 subprocess.run([skep, "service", "rm", name], capture_output=True)
                 text += b"\ntimed out"
                 break
+    if task.returncode == NOT_RUN and retries:
+        return on_node(*arguments, retries=retries - 1)
     return text.decode(errors="replace")
 
 
@@ -122,6 +126,8 @@ def main() -> None:
     for module in wanted:
         if not re.fullmatch(r"(cpython|django)/\w+", module) or not files_of(module):
             sys.exit(f"{module} is not a module in {suites}; name one such as cpython/json or django/basic")
+    # A busy node can miss heartbeats, and would then lose its tasks.
+    subprocess.run([skep, "swarm", "update", "--dispatcher-heartbeat", "5m"], check=True)
     subprocess.run([skep, "build", "-t", IMAGE, "--target", "driver.py", str(HERE)], check=True)
     # The first task waits for the compiler.
     time_empty_task()
