@@ -81,6 +81,8 @@ def main(command: str, directory: str, lists: str = str(PASSING)) -> None:
         sys.exit(f"{directory} has no results")
     differences = {file: compare(file.stem, read(file), run) for file, run in runs.items()}
     if command == "check":
+        if empty := [str(file) for file in runs if not read(file).modules]:
+            sys.exit(f"{empty[0]} lists no tests, so nothing was compared; fill it with `--renew`")
         if lost := sum(lost for lost, _ in differences.values()):
             sys.exit(f"Listed tests that no longer pass: {lost}. Their output is in {directory}.")
         print("Every listed test of these modules passes. `--renew` adds any new ones to the lists.")
