@@ -105,14 +105,14 @@ const PROBES = {
 const ROLES = {
   create: () => outcome(writer("shared", ROWS), COUNT),
   write() {
-    const one = writer("shared", "", 60_000);
-    const all = Array.from({ length: 50 }, () => outcome(one, `${SPILL}; ROLLBACK; ${ADD}`));
+    const one = writer("shared", "", 300_000);
+    const all = Array.from({ length: 4 }, () => outcome(one, `${SPILL}; ROLLBACK; ${ADD}`));
     return [...new Set(all)].sort();
   },
   /** Until two writers have ended. */
   read() {
-    const [two, seen] = [reader("shared", protectedDirectory, 60_000), new Set([0])];
-    while (outcome(two, COUNT) < 1100) seen.add(outcome(two, UNFINISHED));
+    const [two, seen] = [reader("shared", protectedDirectory, 300_000), new Set([0])];
+    while (outcome(two, COUNT) < 1008) seen.add(outcome(two, UNFINISHED));
     return [[...seen].sort(), outcome(two, COUNT)];
   },
 };

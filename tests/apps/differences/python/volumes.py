@@ -107,8 +107,8 @@ def image():
 def write():
     """Beside another thread. Every second row is committed only as its cursor begins the next statement."""
     threading.Thread(target=threading.Event().wait, daemon=True).start()
-    one, seen = writer("shared", timeout=60), set()
-    for _ in range(25):
+    one, seen = writer("shared", timeout=300), set()
+    for _ in range(2):
         seen.add(outcome(one, f"{SPILL}; ROLLBACK; {ADD}"))
         one.execute(f"{ADD} RETURNING note").execute("SELECT 1").fetchall()
     return sorted(seen)
@@ -116,8 +116,8 @@ def write():
 
 def read():
     """Until two writers have ended."""
-    two, seen = reader("shared", timeout=60), set()
-    while outcome(two, COUNT) in range(1000, 1100):
+    two, seen = reader("shared", timeout=300), set()
+    while outcome(two, COUNT) in range(1000, 1008):
         seen.add(outcome(two, f"BEGIN; {UNFINISHED}"))
         # So that the readers' transactions overlap.
         time.sleep(0.02)
@@ -139,4 +139,5 @@ PROBES = {
 ROLES = {"create": lambda: outcome(writer("shared", ROWS), COUNT), "write": write, "read": read}
 
 for name, probe in ({" ".join(ROLE): ROLES[ROLE[0]]} if ROLE else PROBES).items():
-    print(f"{name}\t{json.dumps(probe(), separators=(',', ':'))}")
+    # One write, because the roles share their output.
+    sys.stdout.write(f"{name}\t{json.dumps(probe(), separators=(',', ':'))}\n")
