@@ -50,8 +50,6 @@ class Indexes:
     # pip's `--find-links` and `--no-index`.
     links: list[str] = field(default_factory=list)
     is_off: bool = False
-    # As in uv, an index that has any version of a package hides the later ones.
-    is_strict: bool = False
     # For a requirement, the address of the only index that may supply it.
     bound: dict[str, str] = field(default_factory=dict)
     # The same for a name, where uv reads that itself.
@@ -69,7 +67,6 @@ def of_machine() -> Indexes:
     found.extra = tables(map(named, f"{os.environ.get('UV_INDEX', '')} {os.environ.get('UV_EXTRA_INDEX_URL', '')}".split()))
     for directory, settings in machines_uv_settings():
         add_uv_settings(found, settings, directory)
-    found.is_strict = bool(found.extra)
     found.extra += tables(pip["extra_index_urls"])
     found.links += existing(pip["find_links"], Path.cwd())
     found.is_off |= bool(pip["no_index"])
@@ -99,13 +96,11 @@ def of_project(project: Path, manifest: str, exported: Path | None = None) -> In
     # These tools name PyPI unasked.
     if exported or manifest == "pyproject.toml":
         found.main, found.extra = ([it for it in each if not is_pypi(it["url"])] for each in (found.main, found.extra))
-    count = len(found.extra)
     for directory in (project, *project.parents):
         has_file = (directory / "uv.toml").is_file()
         settings = read_toml(directory / "uv.toml") if has_file else uv_table(directory)
         if settings is not None:
             add_uv_settings(found, settings, directory)
-            found.is_strict |= len(found.extra) > count
             break
     if manifest == "pyproject.toml":
         found.chosen = dict(uv_sources(pyproject, found))
@@ -122,7 +117,7 @@ def search_order(own: Indexes) -> list[Table]:
     if own.is_off or machine.is_off:
         return []
     order = sorted([*own.extra, *own.main[:1]], key=is_public) + ([] if own.main else [*machine.extra, public()])
-    return [completed(it["url"], own) for it in order]
+    return [completed(url, own) for url in sorted((it["url"] for it in order), key=is_pypi)]
 
 
 def public() -> Table:
@@ -204,7 +199,8 @@ def add_uv_settings(found: Indexes, settings: Table, directory: Path) -> None:
         older = [{"url": url} for url in table.get("extra-index-url", [])]
         older += [{"url": table["index-url"], "default": True}] if "index-url" in table else []
         for index in (*table.get("index", []), *older):
-            kind = found.explicit if index.get("explicit") else found.main if index.get("default") else found.extra
+            # A default index replaces PyPI even if it is explicit.
+            kind = found.main if index.get("default") else found.explicit if index.get("explicit") else found.extra
             kind.append({**index, "url": absolute(index.get("url", ""), directory)})
         found.links += existing(table.get("find-links", []), directory)
         found.is_off |= table.get("no-index", False)
@@ -219,7 +215,7 @@ def uv_sources(pyproject: Table, found: Indexes) -> Iterator[tuple[str, str]]:
 
 def add_declared_sources(found: Indexes, pyproject: Table, project: Path) -> None:
     """Those of Poetry and PDM. uv does not read them, and would ask PyPI for their packages."""
-    poetry, pdm = (pyproject.get("tool", {}).get(name, {}) for name in ("poetry", "pdm"))
+    poetry = pyproject.get("tool", {}).get("poetry", {})
     urls = {it.get("name", "").lower(): it.get("url", PYPI) for it in poetry.get("source", [])}
     kinds = [(it.get("priority", "secondary" if it.get("secondary") else "primary"), it) for it in poetry.get("source", [])]
     primary = [it.get("url", PYPI) for kind, it in kinds if kind in ("primary", "default")]
@@ -234,13 +230,26 @@ def add_declared_sources(found: Indexes, pyproject: Table, project: Path) -> Non
                 markers = [it.get("markers"), "platform" in it and f"sys_platform == '{it['platform']}'"]
                 marker = " and ".join(f"({marker})" for marker in markers if marker)
                 found.bound[f"{name} ; {marker}" if marker else name] = mirrored(urls[it["source"].lower()])
-    for source in sorted(pdm.get("source", []), key=lambda it: not it.get("include_packages")):
+    add_pdm_sources(found, pyproject, project)
+
+
+def add_pdm_sources(found: Indexes, pyproject: Table, project: Path) -> None:
+    configured = read_toml(project / "pdm.toml").get("pypi", {})
+    sources = [*pyproject.get("tool", {}).get("pdm", {}).get("source", [])]
+    for name, table in [("pypi", configured), *configured.items()]:
+        if isinstance(table, dict) and "url" in table:
+            sources.append({**table, "name": name})
+    for source in sorted(sources, key=lambda it: not it.get("include_packages")):
+        if source.get("exclude_packages"):
+            sys.exit(f"`exclude_packages` of PDM's source {source.get('name')} applies only through a lock file; run `pdm lock`")
         url = os.path.expandvars(source.get("url", PYPI).replace("/${PROJECT_ROOT}", str(project)))
         if source.get("type") == "find_links":
             found.links.append(url)
         else:
             (found.main if source.get("name") == "pypi" else found.extra).append({"url": url})
-        found.is_strict |= bool(source.get("include_packages"))
+        for requirement in pyproject.get("project", {}).get("dependencies", []):
+            if any(fnmatch.fnmatch(name_of(requirement), normalized(it)) for it in source.get("include_packages", [])):
+                found.bound.setdefault(requirement, mirrored(url))
 
 
 def has_declared_source(project: Path) -> bool:

@@ -34,8 +34,8 @@ def configure(own: Indexes, without_dependencies: list[str]) -> None:
     added: Table = {"index": listed, "find-links": [*own.links, *machine.links], "no-index": not order}
     added["allow-insecure-host"] = network.trusted_hosts()
     added["dependency-metadata"] = [{"name": name} for name in without_dependencies]
-    # Like pip, it then looks further for a version that the first index lacks.
-    added["index-strategy"] = "first-index" if own.is_strict or machine.is_strict else "unsafe-first-match"
+    # With any other strategy, uv asks the next index after one has refused its login.
+    added["index-strategy"] = "first-index"
     user, system = (without_indexes(settings) for _, settings in indexes.machines_uv_settings())
     for key, value in added.items():
         system[key] = [*system.get(key, []), *value] if isinstance(value, list) else system.get(key) or value

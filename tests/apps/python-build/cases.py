@@ -54,7 +54,8 @@ CASES = [
     Case("no credentials", "", requirements("-i LOCKED\nshoplib")),
     Case("an old wheel", "old:own shoplib:own", requirements("-i OWN\nold\nshoplib"), pip=None),
     Case("--extra-index-url", "private:own public:mirror", requirements("--extra-index-url OWN\nprivate\npublic")),
-    Case("a version that only the mirror has", "newer:mirror", requirements("--extra-index-url OWN\nnewer==2")),
+    Case("a version that only the mirror has", "", requirements("--extra-index-url OWN\nnewer==2"), pip=("newer:mirror", FIRST)),
+    Case("an extra that refuses the login", "", requirements("--extra-index-url LOCKED\nshoplib"), pip=("shoplib:mirror", "refuses")),
     Case("a higher version in the mirror", "newer:own", requirements("--extra-index-url OWN\nnewer"), pip=("newer:mirror", FIRST)),
     Case("the mirror as an extra", "newer:own", requirements("-i OWN\n--extra-index-url MIRROR\nnewer"), pip=("newer:mirror", FIRST)),
     Case("an extra before the index", "newer:own", requirements("--extra-index-url MIRROR\n-i OWN\nnewer")),
@@ -99,6 +100,10 @@ CASES = [
     Case("Poetry's explicit source", "shoplib:own", {"pyproject.toml": POETRY_BOUND}, pip=None),
     Case("Poetry's unused source", "shoplib:mirror", poetry("explicit"), pip=None),
     Case("PDM's source", "shoplib:own", pyproject(PDM), pip=None),
+    Case("PDM's included package", "", pyproject(f"{PDM}include_packages = ['pub*']", "public"), pip=None),
+    Case("PDM's excluded package", "", pyproject(f"{PDM}exclude_packages = ['shop*']"), pip=None),
+    Case("PDM's own file", "shoplib:own", {**pyproject(""), "pdm.toml": "[pypi]\nurl = 'OWN'"}, pip=None),
+    Case("uv without PyPI", "", pyproject(f"{UV_INDEX}default = true\nexplicit = true", "public"), pip=None),
 ]
 # Their first file is written by its own tool, on a machine without a mirror.
 BOTH = "shoplib', 'public"

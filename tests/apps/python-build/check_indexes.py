@@ -39,7 +39,7 @@ def install(case):
     try:
         _, warnings = dependencies.resolve(project, manifest, directory / "deps")
     except SystemExit as failure:
-        return "" if re.search("No solution found|Multiple `--index-url`", str(failure)) else "an error", [str(failure)]
+        return "" if re.search("No solution found|Multiple `--index-url`|run `pdm lock`", str(failure)) else "an error", [str(failure)]
     return cases.origins(directory / "deps"), warnings
 
 
@@ -55,6 +55,12 @@ for text, expected in [("", "mirror"), ("-i SECRET", "own"), ("--extra-index-url
 assert len(entries) == len({name for _, name in entries}) == 2, entries
 [warning] = install(cases.Case("no source", "", cases.requirements("-i SECRET\nmsgspec==0.22.0")))[1]
 assert "msgspec 0.22.0 is built from its public source" in warning and "word" not in warning, warning
+
+# PyPI comes last, also where it is an extra index.
+os.environ.update(PIP_INDEX_URL=ADDRESSES["OWN"], PIP_EXTRA_INDEX_URL=indexes.PYPI)
+network.pip_settings = read_settings
+indexes.of_machine.cache_clear()
+assert [it["url"] for it in indexes.search_order(indexes.Indexes())] == [ADDRESSES["OWN"], indexes.PYPI]
 
 URL = 'url = "https://index.example/simple"'
 for name, toml, expected in [
