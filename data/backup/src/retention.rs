@@ -25,8 +25,9 @@ use crate::Catalog;
 use crate::layout::{Blob, Owner, Snapshot, Subject};
 use crate::lineage::is_expired;
 
-/// The newest states are kept however close together they are, to undo recent changes.
-const RECENT_STATES: usize = 10;
+/// The newest states are kept however close together they are, to undo recent changes. One
+/// deploy or restore can upload ten.
+const RECENT_STATES: usize = 100;
 
 /// The settings and the facts about the swarm that retention depends on.
 #[derive(Debug, Clone, Default)]

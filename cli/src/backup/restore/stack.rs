@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 
 use skep_api::{ServiceSpec, Time};
-use skep_backup::layout::Subject;
+use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 
@@ -79,8 +79,8 @@ pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
         if let Some(stop) = &stop {
             if let Some(command) = undo_time.map(|time| undo.command("stack", &args.name, time)) {
                 out::note(&format!(
-                    "If this restore is interrupted, repeat it, or start the present services \
-                     again with `{command}`"
+                    "If this restore is interrupted, repeat it. To go back instead, undo each store \
+                     and volume that it has restored, and then run `{command}`"
                 ));
             }
             stop.apply(client).await?;
@@ -174,6 +174,7 @@ async fn find<'a>(
         if services.iter().any(stop::is_interrupted) {
             continue;
         }
+        at.into_iter().for_each(|at| warn_if_thinned(source, (set, state), at));
         let existing = crate::stack::list_services(client, name).await?;
         secrets::keep_current(client, &existing, &mut request.secrets, &mut services).await?;
         let existing = Vec::from_iter(existing.iter().map(|it| it.spec.name.as_str()));
@@ -239,6 +240,12 @@ impl SavedStack<'_> {
         let stack = &self.request.stack;
         let present = crate::stack::list_services(client, stack).await?;
         let is_interrupted = present.iter().any(|it| stop::is_interrupted(&it.spec));
+        if is_interrupted {
+            out::note(
+                "warning: an interrupted restore may have replaced some data already; only the undo \
+                 commands that it printed bring that data back",
+            );
+        }
         let goes_back = items > 0 && self.at.is_some() && !present.is_empty();
         if !goes_back && !is_interrupted {
             return Ok(None);
@@ -265,6 +272,11 @@ impl SavedStack<'_> {
             } else {
                 let plan = StorePlan::new(client, self.source, name, self.at, name, None).await;
                 plans.extend(self.or_abandon("store", name, plan)?);
+            }
+        }
+        for store in existing.stores.iter().filter(|it| it.name.starts_with(&prefix)) {
+            if !self.keeps_data && !names.iter().any(|name| is_named(store, name)) {
+                out::note(&format!("warning: store {} is newer, and keeps its data", store.name));
             }
         }
         Ok(plans)
@@ -354,6 +366,29 @@ fn is_instance(source: &str, volume: &str, stack: &str) -> bool {
     volume.starts_with(if start.is_empty() { stack } else { start }) && volume.ends_with(end)
 }
 
+fn warn_if_thinned(source: &Source, (set, state): (&str, &Snapshot), at: Time) {
+    let own = source.snapshots().filter(|it| it.0 == set).map(|it| it.1);
+    if may_lack_later_state(own, state, at) {
+        out::note(&format!(
+            "warning: the backups may no longer have every state between {} and {at}; a deploy in \
+             that time is not restored, although its data is",
+            state.time
+        ));
+    }
+}
+
+/// Whether retention may have thinned out a state that followed `state` before `at`. Each upload to
+/// a set takes the next ordinal, so a deleted one leaves a gap.
+fn may_lack_later_state<'a>(
+    set: impl Iterator<Item = &'a Snapshot>,
+    state: &Snapshot,
+    at: Time,
+) -> bool {
+    let mut later = Vec::from_iter(set.filter(|it| it.ordinal >= state.ordinal));
+    later.sort_by_key(|it| it.ordinal);
+    later.windows(2).any(|two| two[0].time < at && two[1].ordinal > two[0].ordinal + 1)
+}
+
 fn without_backup(kind: &str, name: &str) -> String {
     format!("warning: {kind} {name} has no backup from that time; if it is gone, it starts empty")
 }
@@ -361,6 +396,17 @@ fn without_backup(kind: &str, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_gap_in_the_ordinals_before_the_time_may_hide_a_state() {
+        let set =
+            [1, 3, 4, 7].map(|it| Snapshot::new(Subject::State, it, Time::from_secs(it * 10)));
+        let may_lack = |index: usize, at| {
+            may_lack_later_state(set.iter().rev(), &set[index], Time::from_secs(at))
+        };
+        assert!(may_lack(0, 11) && may_lack(2, 69));
+        assert!(!may_lack(0, 10) && !may_lack(1, 39) && !may_lack(3, 99));
+    }
 
     #[test]
     fn a_repeated_restore_brings_back_the_remaining_copies_of_a_volume() {
