@@ -15,6 +15,7 @@ import lists
 from describe_recipes import APP, REPOSITORY, recipes_in
 
 PAGES = {
+    "docs/javascript-suites.md": ["node", "wpt"],
     "docs/python-reference.md": ["recipes"],
 }
 PROJECTS = {"nodejs/node": "Node.js", "nodejs/undici": "undici", "python/cpython": "CPython", "django/django": "Django"}
