@@ -10,6 +10,7 @@ import os
 import re
 import runpy
 import sys
+import sysconfig
 import unittest
 from collections import Counter
 from collections.abc import Iterator
@@ -88,6 +89,8 @@ def main(module: str, start: str = "0", *wanted: str) -> None:
             run(unittest.defaultTestLoader.loadTestsFromName("planted"), int(start), wanted)
         case ["cpython", name]:
             sys.path.append("/suites/Lib")
+            # In componentize-py's build, this value is cut off inside a quotation, and `test.support` parses it.
+            sysconfig.get_config_vars()["CONFIG_ARGS"] = ""
             from test import support
 
             # As in regrtest without `-u`, no test may use the network or much time.
