@@ -15,6 +15,7 @@ import lists
 from describe_recipes import APP, REPOSITORY, recipes_in
 
 PAGES = {
+    "docs/python-suites.md": ["cpython", "django"],
     "docs/javascript-suites.md": ["node", "wpt"],
     "docs/python-reference.md": ["recipes"],
 }
