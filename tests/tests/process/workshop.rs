@@ -163,7 +163,12 @@ fn earlier_saves_give_way_to_a_larger_project_within_the_quota() -> Result<()> {
     };
     (1..=5).try_for_each(|number| ann.save(&number.to_string()))?;
     assert_eq!(upload(2 << 20)?.0, 200);
-    (6..=10).try_for_each(|number| ann.save(&number.to_string()))?;
+    for number in 6..=10 {
+        // An unfinished update keeps a second large version, which leaves no room for a third.
+        let state = "skep service inspect -f '{{.UpdateStatus.State}}' ann_web";
+        wait_for("the update", || shell(&daemon, state), |state| state.trim() == "completed")?;
+        ann.save(&number.to_string())?;
+    }
     let texts = Vec::from_iter(ann.versions()?.into_iter().map(|(_, text)| text));
     // The last version whose update has completed stays too, and timing decides which that is.
     assert!(texts.len() <= 4, "{texts:?}");
