@@ -28,7 +28,7 @@ const USAGE: &str = "\
 cargo xtask TASK
 
   guests           build the components of samples/ and tests/guests/ into target/guests/
-  test             check formatting and lints, build the guests and run all tests
+  test             check formatting and lints, build the guests and run all tests except the slow ones
   test FILTER...   run the tests whose names contain a filter, from the same build
   test --changed   check what the uncommitted changes can affect, in minutes; with a BASE, such as
                    `test --changed main`, also the commits since that
@@ -62,7 +62,7 @@ cargo xtask TASK
                    `bench tenants visitors [N]` and `bench tenants editors [N [python|js|static]]`
   bench page       cost of the web UI with 1,000 constantly changing tasks on 50 nodes
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
-  soak slow        the tests of tests/slow.txt, which `test` leaves out
+  soak slow        the tests of tests/slow.txt, and the lints of the client and worker builds
   soak signatures  images signed by cosign, which must be on PATH
   soak backup      a swarm rebuilt from a bucket of SeaweedFS, whose weed must be on PATH
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm

@@ -27,7 +27,8 @@ use crate::toolchain::{TARGET, Toolchain};
 use crate::{guests, install, scripts, third_party};
 
 /// How many seeds the simulator runs. Unoptimised, one takes seconds, so `soak sim` runs the rest.
-const SEEDS: u32 = 50;
+const SEEDS: u32 = 10;
+const SLOW_SEEDS: u32 = 50;
 
 /// Names a directory with other projects' compose test files, for the optional corpus tests.
 const CORPUS: &str = "SKEP_COMPOSE_CORPUS";
@@ -68,13 +69,11 @@ enum Check {
 }
 
 impl Check {
-    const ALL: [Self; 5] = [
-        Self::OtherBuilds,
-        Self::Guests,
-        Self::DocTests,
-        Self::Scripts,
-        Self::Simulator { seeds: SEEDS },
-    ];
+    /// The other builds have other features, so cargo checks nearly every dependency again.
+    const SLOW: [Self; 2] = [Self::OtherBuilds, Self::Simulator { seeds: SLOW_SEEDS }];
+
+    const USUAL: [Self; 4] =
+        [Self::Guests, Self::DocTests, Self::Scripts, Self::Simulator { seeds: SEEDS }];
 
     fn name(self) -> String {
         match self {
@@ -121,21 +120,24 @@ pub(crate) fn run() -> Result<()> {
     if std::env::var_os(CORPUS).is_none() {
         println!("\nthe compose corpus is optional, and is not run: {CORPUS} is not set");
     }
-    let (mut counts, result) = prepared.check(tests, durations, &Check::ALL);
+    let (mut counts, result) = prepared.check(tests, durations, &Check::USUAL);
     costs::report();
-    println!("\n{} slow tests are left to `cargo xtask soak slow`", slow.len());
+    println!(
+        "\n{} slow tests and the lints of the other builds are left to `cargo xtask soak slow`",
+        slow.len()
+    );
     counts.skipped += slow.len() as u64;
     println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
     result
 }
 
-/// Runs the tests that [`run`] leaves out for their cost.
+/// Runs the tests and checks that [`run`] leaves out for their cost.
 pub(crate) fn run_slow() -> Result<()> {
     costs::record_start();
     let prepared = prepare()?;
     let tests = prepared.build.tests()?;
     let durations = Durations::load(&tests);
-    let (counts, result) = prepared.check(slow::split(tests)?.1, durations, &[]);
+    let (counts, result) = prepared.check(slow::split(tests)?.1, durations, &Check::SLOW);
     costs::report();
     println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
     result

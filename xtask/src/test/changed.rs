@@ -28,9 +28,9 @@ use anyhow::{Context, Result};
 use cargo_metadata::camino::Utf8Path;
 use cargo_metadata::{DependencyKind, Metadata, Package};
 
-use super::Check;
 use super::binaries::{PROCESS, Test};
 use super::durations::Durations;
+use super::{Check, SEEDS};
 use crate::command::{output, repository};
 
 /// Nearly all unit tests take less.
@@ -39,8 +39,6 @@ const QUICK: Duration = Duration::from_secs(1);
 const BUDGET: Duration = Duration::from_secs(240);
 /// One of those must not outlast all others.
 const CHOSEN_TIME_MAX: Duration = Duration::from_secs(60);
-/// The simulator's seeds, if it is affected.
-const SEEDS: u32 = 10;
 
 /// The end-to-end tests that pass through most of Skep.
 const SMOKE: [&str; 2] = ["transcripts::", "todo::"];
@@ -307,12 +305,12 @@ impl fmt::Display for Selection<'_> {
         writeln!(f, "Selected:\n  formatting, and the build of every target with its lints")?;
         self.checks.iter().try_for_each(|check| writeln!(f, "  {}", check.name()))?;
         write_counts(f, &self.run)?;
-        writeln!(f, "Left to `cargo xtask test`:")?;
-        let mut left = Check::ALL.iter().filter(|check| !self.checks.contains(check));
+        writeln!(f, "Left to `cargo xtask test` and `soak slow`:")?;
+        let mut left = Check::USUAL.iter().filter(|check| !self.checks.contains(check));
         left.try_for_each(|check| writeln!(f, "  {}", check.name()))?;
         writeln!(f, "  {} tests of code that does not depend on these files", self.unaffected)?;
         if !self.deferred.is_empty() {
-            writeln!(f, "Also left to it, although the change can affect them:")?;
+            writeln!(f, "Also left to those, although the change can affect them:")?;
         }
         write_counts(f, &self.deferred)
     }

@@ -145,12 +145,12 @@ Selected:
   tests of skep (cli): 1
   tests of process (tests): 1
   tests of repository (tests): 1
-Left to `cargo xtask test`:
+Left to `cargo xtask test` and `soak slow`:
   lints and tests of the guests
   lints of the scripts
-  50 seeds of the simulator
+  10 seeds of the simulator
   9 tests of code that does not depend on these files
-Also left to it, although the change can affect them:
+Also left to those, although the change can affect them:
   tests of process (tests): 3
   tests of swarm (tests): 1
 ";
