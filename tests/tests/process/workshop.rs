@@ -161,16 +161,19 @@ fn earlier_saves_give_way_to_a_larger_project_within_the_quota() -> Result<()> {
             json!({ "files": {}, "uploads": { "z.png": "A".repeat(letters) } }),
         )
     };
+    // An unfinished update keeps two versions, and two large ones leave no room for the next.
+    let settle = || {
+        let state = "skep service inspect -f '{{.UpdateStatus.State}}' ann_web";
+        wait_for("the update", || shell(&daemon, state), |state| state.trim() == "completed")
+    };
     (1..=5).try_for_each(|number| ann.save(&number.to_string()))?;
     assert_eq!(upload(2 << 20)?.0, 200);
     for number in 6..=10 {
-        // An unfinished update keeps a second large version, which leaves no room for a third.
-        let state = "skep service inspect -f '{{.UpdateStatus.State}}' ann_web";
-        wait_for("the update", || shell(&daemon, state), |state| state.trim() == "completed")?;
+        settle()?;
         ann.save(&number.to_string())?;
     }
+    settle()?;
     let texts = Vec::from_iter(ann.versions()?.into_iter().map(|(_, text)| text));
-    // The last version whose update has completed stays too, and timing decides which that is.
     assert!(texts.len() <= 4, "{texts:?}");
     assert_eq!([&texts[0], &texts[1], &texts[texts.len() - 1]], ["10", "9", "starter\n"]);
     let (_, refusal) = upload(6 << 20)?;
@@ -180,6 +183,7 @@ fn earlier_saves_give_way_to_a_larger_project_within_the_quota() -> Result<()> {
     );
     assert_eq!(ann.post("/api/sources", json!({ "files": { "z.png": null } }))?.0, 200);
     assert_eq!(ann.get("/api/sources/versions")?["versions"][0]["message"], "Deleted z.png");
+    settle()?;
     ann.save("11")
 }
 
