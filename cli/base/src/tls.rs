@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use skep_tls::Verifier;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -27,15 +28,11 @@ pub(crate) fn client_config(connect: &Connect) -> CliResult<Option<Arc<ClientCon
                 ));
         }
     };
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(ca)? {
-        roots.add(certificate).map_err(|error| unusable(ca, &error))?;
+    let mut verifier = Verifier { pins: certificates(ca)?, ..Verifier::default() };
+    for certificate in &verifier.pins {
+        verifier.anchors.add(certificate.clone()).map_err(|error| unusable(ca, &error))?;
     }
-    let provider = Arc::new(skep_tls::provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(ca, &error))?
-        .with_root_certificates(roots);
+    let config = verifier.client();
     let config = match own {
         None => config.with_no_client_auth(),
         Some((cert, key)) => {

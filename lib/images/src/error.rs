@@ -248,6 +248,7 @@ impl Fault {
             // Expired, not valid yet, or for another name.
             Some(rest) if rest.starts_with("certificate ") => Self::WrongCertificate,
             Some(_) => Self::UntrustedCertificate,
+            None if reason.contains("the trusted certificate ") => Self::UntrustedCertificate,
             None if alert
                 .is_some_and(|name| name.contains("Certificate") || name == "UnknownCA") =>
             {
@@ -424,6 +425,7 @@ mod tests {
             ("connection refused (`certificates.example` refers to this host)", Fault::Connection),
             ("timed out (through the proxy `alert.Certificate.example`)", Fault::Proxy),
             ("invalid peer certificate: UnknownIssuer", Fault::UntrustedCertificate),
+            ("unexpected error: the trusted certificate has expired", Fault::UntrustedCertificate),
             ("invalid peer certificate: certificate expired: 1", Fault::WrongCertificate),
             ("received fatal alert: CertificateRequired", Fault::ClientCertificate),
         ] {

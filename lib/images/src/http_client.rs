@@ -14,15 +14,15 @@
 //!
 //! In `registry::presence` and `registry::publisher`, `oci-client` makes its own client.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::header::LOCATION;
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode, Url};
+use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+use skep_tls::{Anchors, Verifier};
 
 use crate::{ImageError, Proxies};
 
@@ -108,7 +108,7 @@ impl HttpOptions {
         let is_direct = self.ignores_http_proxy && url.scheme() == "http";
         let tls = match &self.tls {
             Some(tls) => tls.clone(),
-            None if is_direct || !proxies.needs_tls(url)? => trusting(RootCertStore::empty()),
+            None if is_direct || !proxies.needs_tls(url)? => trusting(Anchors::default()),
             None => Roots::System.tls().ok_or_else(|| {
                 let message = "the system has no usable root certificate: install its CA \
                                certificates, or set `SSL_CERT_FILE`";
@@ -177,8 +177,7 @@ impl Redirects {
 impl Roots<'_> {
     /// The value for [`HttpOptions::tls`], or `None` if no certificate is usable.
     pub fn tls(self) -> Option<ClientConfig> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(self.certificates());
+        let roots = Anchors::of_readable(self.certificates());
         (!roots.is_empty()).then(|| trusting(roots))
     }
 
@@ -200,14 +199,8 @@ pub fn http_error_cause(error: reqwest::Error) -> String {
     cause.to_string()
 }
 
-pub(crate) fn tls_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    ClientConfig::builder_with_provider(Arc::new(skep_tls::provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider supports the default versions")
-}
-
-fn trusting(roots: RootCertStore) -> ClientConfig {
-    tls_builder().with_root_certificates(roots).with_no_client_auth()
+fn trusting(anchors: Anchors) -> ClientConfig {
+    Verifier { anchors, ..Verifier::default() }.client().with_no_client_auth()
 }
 
 #[cfg(test)]

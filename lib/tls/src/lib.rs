@@ -1,6 +1,16 @@
-//! The one cryptography provider of all TLS and QUIC connections.
+//! The one cryptography provider of all TLS and QUIC connections, and the checks of the certificates
+//! that an operator or the system trusts.
+
+mod anchors;
+mod verifier;
 
 use rustls::crypto::CryptoProvider;
+
+#[doc(hidden)]
+pub use self::{
+    anchors::{Anchors, Peer},
+    verifier::Verifier,
+};
 
 /// Returns the provider that is backed by *ring*.
 #[expect(

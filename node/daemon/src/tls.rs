@@ -16,6 +16,7 @@ use rustls::{
     SignatureScheme, WantsVerifier,
 };
 use skep_api::{Caller, Digest, Error, Result};
+use skep_tls::{Anchors, Peer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -28,27 +29,23 @@ type Verified<T> = std::result::Result<T, rustls::Error>;
 #[derive(Clone)]
 pub struct Tls {
     acceptor: TlsAcceptor,
-    authority: Option<Arc<dyn ClientCertVerifier>>,
+    authority: Option<Arc<Anchors>>,
 }
 
 impl Tls {
     /// Requests client certificates, which may come from `files.ca` or be registered with the
     /// managers.
     pub(crate) fn for_clients(files: &TlsFiles) -> Result<Self> {
-        let mut roots = RootCertStore::empty();
+        let mut roots = Anchors::default();
         for certificate in certificates(&files.ca)? {
             roots.add(certificate).map_err(|error| unusable(&files.ca, &error))?;
         }
-        let provider = provider();
-        let authority =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())
-                .build()
-                .map_err(|error| unusable(&files.ca, &error))?;
-        let config = builder(files, provider)?
-            .with_client_cert_verifier(Arc::new(AcceptAnyClient(authority.clone())))
+        let verifier = verifier(roots.unchecked()).map_err(|error| unusable(&files.ca, &error))?;
+        let config = builder(files, provider())?
+            .with_client_cert_verifier(Arc::new(AcceptAnyClient(verifier)))
             .with_single_cert(certificates(&files.cert)?, key(files)?)
             .map_err(|error| unusable(&files.cert, &error))?;
-        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), authority: Some(authority) })
+        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), authority: Some(Arc::new(roots)) })
     }
 
     /// Requests no client certificates, because browsers have none.
@@ -84,11 +81,23 @@ impl Tls {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
     ) -> bool {
-        let verify = |authority: &Arc<dyn ClientCertVerifier>| {
-            authority.verify_client_cert(leaf, intermediates, UnixTime::now()).is_ok()
-        };
-        self.authority.as_ref().is_some_and(verify)
+        let Some(authority) = &self.authority else { return false };
+        let now = UnixTime::now();
+        let verified =
+            authority.verify((Peer::Client, leaf, intermediates), now, |roots, intermediates| {
+                verifier(roots)?.verify_client_cert(leaf, intermediates, now).map(drop)
+            });
+        if let Err(rustls::Error::General(why)) = &verified {
+            tracing::warn!("a client that --tlscacert has certified is refused: {why}");
+        }
+        verified.is_ok()
     }
+}
+
+/// Fails only if there is no root.
+fn verifier(roots: RootCertStore) -> Verified<Arc<dyn ClientCertVerifier>> {
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
+    builder.build().map_err(|_| rustls::CertificateError::UnknownIssuer.into())
 }
 
 /// Implements a verifier's checks of handshake signatures with the verifier in that field.
