@@ -247,6 +247,16 @@ async fn a_task_has_so_many_files_open_and_lists_directories_of_any_size() {
 }
 
 #[tokio::test]
+async fn a_listing_does_not_fail_at_entries_that_were_removed_since_it_began() {
+    let host = tempfile::tempdir().unwrap();
+    for name in ["a", "b", "c"] {
+        std::fs::write(host.path().join(name), "").unwrap();
+    }
+    let stage = Stage { dirs: vec![volume("/data", host.path())], ..Stage::default() };
+    check(stage, &[("count-emptied /data", "3"), ("stat /data/c", "error: NotFound")]).await;
+}
+
+#[tokio::test]
 async fn layers_of_files_volumes_and_memory_look_like_one_tree() {
     let (outer, inner) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(outer.path().join("app.json"), "hidden").unwrap();

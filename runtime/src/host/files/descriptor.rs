@@ -93,6 +93,11 @@ pub(super) fn memory_identity(open: &Open, inode: u64) -> MetadataHashValue {
     hash(3, (Arc::as_ptr(&open.fs).addr(), inode))
 }
 
+/// The same for an entry of a listing that no longer exists.
+pub(super) fn removed_identity(name: &str) -> MetadataHashValue {
+    hash(4, name)
+}
+
 /// C libraries use the lower half alone as the inode number, on one device for all mounts.
 fn hash(kind: u64, value: impl Hash) -> MetadataHashValue {
     /// Random, so that a guest does not learn the host's addresses.

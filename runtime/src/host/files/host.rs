@@ -16,7 +16,8 @@ use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult, Read
 
 use super::FilesView;
 use super::descriptor::{
-    Descriptor, Fd, Memory, directory_identity, identity, memory_identity, virtual_stat,
+    Descriptor, Fd, Memory, directory_identity, identity, memory_identity, removed_identity,
+    virtual_stat,
 };
 use super::listing::Listing;
 use super::memory_streams::MemoryReadStream;
@@ -344,17 +345,15 @@ impl HostDescriptor for FilesView<'_> {
         flags: PathFlags,
         path: String,
     ) -> FsResult<MetadataHashValue> {
-        let flags = lookup_flags(&path, flags);
-        match self.resolve(&fd, &path)?.existing()? {
-            Target::Host(target) => {
-                self.thread().run(self.wasi.metadata_hash_at(target.base, flags, target.path)).await
+        let was_listed = self.files.listed.take().is_some_and(|name| name == path);
+        match self.identity_at(fd, lookup_flags(&path, flags), &path).await {
+            // `readdir` asks this for each entry, and would fail at one that was removed meanwhile.
+            Err(error)
+                if was_listed && matches!(error.downcast_ref(), Some(ErrorCode::NoEntry)) =>
+            {
+                Ok(removed_identity(&path))
             }
-            Target::Memory(target) => {
-                Ok(memory_identity(&target.base, target.base.number(&target.followed(flags)?)?))
-            }
-            Target::File(file) => Ok(identity(&Descriptor::File(file))),
-            Target::Directory(path, _) => Ok(directory_identity(&path)),
-            Target::Missing => Err(ErrorCode::NoEntry.into()),
+            found => found,
         }
     }
 
@@ -404,7 +403,9 @@ impl HostDirectoryEntryStream for FilesView<'_> {
         stream: Resource<ReaddirIterator>,
     ) -> FsResult<Option<DirectoryEntry>> {
         let listing = Resource::<Listing>::new_borrow(stream.rep());
-        self.wasi.table.get_mut(&listing)?.next().await
+        let entry = self.wasi.table.get_mut(&listing)?.next().await?;
+        self.files.listed = entry.as_ref().map(|entry| entry.name.clone());
+        Ok(entry)
     }
 
     fn drop(&mut self, stream: Resource<ReaddirIterator>) -> wasmtime::Result<()> {
@@ -442,6 +443,25 @@ impl FilesView<'_> {
 }
 
 impl FilesView<'_> {
+    async fn identity_at(
+        &mut self,
+        fd: Fd,
+        flags: PathFlags,
+        path: &str,
+    ) -> FsResult<MetadataHashValue> {
+        match self.resolve(&fd, path)?.existing()? {
+            Target::Host(target) => {
+                self.thread().run(self.wasi.metadata_hash_at(target.base, flags, target.path)).await
+            }
+            Target::Memory(target) => {
+                Ok(memory_identity(&target.base, target.base.number(&target.followed(flags)?)?))
+            }
+            Target::File(file) => Ok(identity(&Descriptor::File(file))),
+            Target::Directory(path, _) => Ok(directory_identity(&path)),
+            Target::Missing => Err(ErrorCode::NoEntry.into()),
+        }
+    }
+
     async fn set_target_times(
         &mut self,
         target: Target,

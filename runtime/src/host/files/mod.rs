@@ -66,6 +66,8 @@ pub(crate) struct Files {
     database_locks: BTreeMap<(u32, String), Fd>,
     /// The shared locks, by the base and the path of the file. Each connection has its own.
     read_locks: BTreeMap<(u32, String), Vec<Fd>>,
+    /// The name that a listing has just returned, until the guest asks for an identity.
+    listed: Option<String>,
     #[cfg(feature = "wasi-0-3")]
     call_permits: p3::CallPermits,
 }
@@ -78,6 +80,7 @@ impl Files {
             guards_databases: false,
             database_locks: BTreeMap::new(),
             read_locks: BTreeMap::new(),
+            listed: None,
             #[cfg(feature = "wasi-0-3")]
             call_permits: p3::CallPermits::default(),
             tree,

@@ -112,8 +112,19 @@ fn files(act: &str, on: &[&str]) -> Option<Acted> {
         ("fill", [path]) => fill(path),
         ("hold", [path]) => hold(path),
         ("count", [path]) => fs::read_dir(path).map(|entries| entries.count().to_string()),
+        ("count-emptied", [path]) => count_emptied(path),
         _ => return None,
     })
+}
+
+/// Counts the entries of a listing whose files are removed after the first.
+fn count_emptied(path: &str) -> Acted {
+    let mut listing = fs::read_dir(path)?;
+    listing.next().transpose()?;
+    for entry in fs::read_dir(path)? {
+        fs::remove_file(entry?.path())?;
+    }
+    listing.try_fold(1, |count, entry| entry.map(|_| count + 1)).map(|count| count.to_string())
 }
 
 fn list(path: &str) -> Acted {
