@@ -5,6 +5,7 @@ import concurrent.futures as futures
 import contextlib
 import sqlite3
 import tempfile
+import threading
 import time
 
 ADD = "INSERT INTO notes VALUES (?)"
@@ -74,6 +75,56 @@ def refused(first, second, **options):
     return probe
 
 
+def read_slowly(connection):
+    connection.executescript(READ)
+    time.sleep(0.05)
+    connection.commit()
+
+
+def reader_before_a_late_commit():
+    with connections(2, isolation_level=None) as (writer, reader), futures.ThreadPoolExecutor() as pool:
+        cursor = writer.execute(RETURNING, (1,))
+        job = pool.submit(read_slowly, reader)
+        time.sleep(0.02)
+        cursor.close()
+        job.result()
+        return notes(reader)
+
+
+def overlapping_readers():
+    def keep_reading(connection):
+        while not done.is_set():
+            read_slowly(connection)
+
+    done = threading.Event()
+    with connections(3, isolation_level=None) as (writer, *readers), futures.ThreadPoolExecutor() as pool:
+        try:
+            for reader in readers:
+                pool.submit(keep_reading, reader)
+                time.sleep(0.025)
+            writer.execute(ADD, (1,))
+            writer.execute(RETURNING, (2,)).fetchall()
+        finally:
+            done.set()
+        return notes(writer)
+
+
+def write_blob(connection):
+    with connection.blobopen("notes", "number", 1) as blob:
+        blob.write(b"b")
+
+
+def update_each(connection):
+    for (number,) in connection.execute("SELECT number FROM notes"):
+        connection.execute("UPDATE notes SET number = -number WHERE number = ? RETURNING 1", (number,)).fetchall()
+
+
+def alone(work, lock=""):
+    """`work` runs outside a transaction, behind a reader."""
+    return behind(f"{lock}; {READ}", lambda it: work(it) and None, isolation_level=None)
+
+
+RETURNING = f"{ADD} RETURNING number"
 WRITE, READ = "BEGIN EXCLUSIVE; INSERT INTO notes VALUES (0)", "BEGIN; SELECT * FROM notes"
 SCRIPT = """CREATE TEMP TABLE once (a); -- Not repeated;
     CREATE TRIGGER twice AFTER INSERT ON notes WHEN new.number = 1 BEGIN INSERT INTO notes VALUES (length(';;')); END;
@@ -85,6 +136,14 @@ PROBES = {
     "SQLite's commit behind a reader": behind(READ, lambda it: it.execute(ADD, (1,)).connection.commit()),
     "SQLite's block behind a reader": behind(READ, in_block),
     "SQLite's autocommit": behind(READ, lambda it: it.execute(ADD, (1,)).rowcount, isolation_level=None),
+    "SQLite's returned row": behind(READ, lambda it: it.execute(RETURNING, (1,)).fetchall(), isolation_level=None),
+    "SQLite's dropped cursor": alone(lambda it: it.execute(RETURNING, (1,))),
+    "SQLite's reused cursor": alone(lambda it: it.execute(RETURNING, (1,)).execute("SELECT 1")),
+    "SQLite's discarded row": alone(lambda it: it.executemany(RETURNING, [(1,)])),
+    "SQLite's blob behind a reader": alone(write_blob, "INSERT INTO notes VALUES (x'61')"),
+    "SQLite's writes during a read": alone(update_each, "INSERT INTO notes VALUES (1), (2)"),
+    "SQLite's reader before a late commit": reader_before_a_late_commit,
+    "SQLite's writer among overlapping readers": overlapping_readers,
     "SQLite's rows behind a writer": behind(WRITE, lambda it: it.executemany(ADD, zip(range(1, 4))).rowcount),
     "SQLite's script behind a reader": behind(READ, lambda it: it.executescript(SCRIPT).fetchall()),
     "SQLite's backup behind a writer": behind(WRITE, backed_up),

@@ -115,9 +115,9 @@ def write():
 
 
 def read():
-    """Until two writers have ended."""
-    two, seen = reader("shared", timeout=300), set()
-    while outcome(two, COUNT) in range(1000, 1008):
+    """Until two writers have ended. If one has lost a row, that shows after the limit."""
+    two, seen, limit = reader("shared", timeout=300), set(), time.monotonic() + 120
+    while outcome(two, COUNT) in range(1000, 1008) and time.monotonic() < limit:
         seen.add(outcome(two, f"BEGIN; {UNFINISHED}"))
         # So that the readers' transactions overlap.
         time.sleep(0.02)

@@ -24,7 +24,7 @@ double skep_defer_waits(int defers);
 
 static PyObject *defer_waits(PyObject *module, PyObject *defers) {
   (void)module;
-  return PyFloat_FromDouble(skep_defer_waits(defers == Py_True));
+  return PyFloat_FromDouble(skep_defer_waits(PyLong_AsInt(defers)));
 }
 
 static int add_functions(PyObject *module) {

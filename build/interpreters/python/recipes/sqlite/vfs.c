@@ -26,6 +26,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 
 /* Beyond this, a reader waits as it does for a writer. */
@@ -37,6 +38,11 @@
 #define CHANGE_COUNTER 24
 #define WAL_FORMAT 2
 #define ENTROPY_BYTES_MAX 256
+/* How long a writer keeps its turn after a deferred wait. Callers repeat a call well within this. */
+#define TURN_SECONDS 0.25
+
+/* With DEFER_FOR_LATE_COMMIT, the call may leave a write open that is committed where no caller can repeat it. */
+enum { WAIT, DEFER, DEFER_FOR_LATE_COMMIT };
 
 typedef struct Locks {
   /* The next database that this instance has open. */
@@ -55,6 +61,11 @@ typedef struct Locks {
   /* The reader's file, and how many of those files are known to exist. */
   int slot, slots;
   char changes[4];
+  /* Both keep out new readers of this instance: until this write has ended, and until that time. */
+  int commits_late;
+  double turn_ends;
+  /* The connection's busy handler and its argument. */
+  void **busy_handler;
 } Locks;
 
 static sqlite3_vfs *base, vfs;
@@ -64,6 +75,8 @@ static Locks *all_open;
 static int is_converting, defers_waits;
 /* Whether the last attempt was a commit that only other instances' readers hold up. */
 static int waits_for_others;
+/* The writer of the last attempt, if readers of this instance held it up. */
+static Locks *held_up;
 static sqlite3_int64 deferred_microseconds;
 
 static Locks *locks_of(sqlite3_file *file) { return (Locks *)((char *)file + base->szOsFile); }
@@ -208,7 +221,8 @@ static int check_no_readers(Locks *locks) {
     if (end > entry->d_name && !strcmp(end, ".lock") && slot != locks->slot)
       status = check_free(name(locks, "-locks/%d.lock", slot));
   }
-  if (!status && errno) status = SQLITE_IOERR_LOCK;
+  /* On a node of Skep 0.5.0, a listing ends at an entry that has vanished, so a reader may have been missed. */
+  if (!status && errno) status = errno == ENOENT ? SQLITE_BUSY : SQLITE_IOERR_LOCK;
   if (directory) closedir(directory);
   return status;
 }
@@ -235,16 +249,33 @@ static int is_replaced(Locks *locks) {
 
 /* The base never reports that a file has moved, so SQLite would commit to one that no path leads to. */
 static int control(sqlite3_file *file, int operation, void *argument) {
-  if (operation != SQLITE_FCNTL_HAS_MOVED) return plain->xFileControl(file, operation, argument);
   Locks *locks = locks_of(file);
+  if (operation == SQLITE_FCNTL_BUSYHANDLER) locks->busy_handler = argument;
+  if (operation != SQLITE_FCNTL_HAS_MOVED) return plain->xFileControl(file, operation, argument);
   struct stat found;
   *(int *)argument = stat(locks->path, &found) ? errno == ENOENT : found.st_ino != locks->inode;
   return SQLITE_OK;
 }
 
-static int has_other_holder(Locks *locks) {
+static double now(void) {
+  struct timespec time;
+  clock_gettime(CLOCK_MONOTONIC, &time);
+  return time.tv_sec + time.tv_nsec / 1e9;
+}
+
+/* The highest level among the other connections of this instance. */
+static int level_of_others(Locks *locks) {
+  int level = SQLITE_LOCK_NONE;
   for (Locks *other = all_open; other; other = other->next)
-    if (other != locks && other->inode == locks->inode && other->level) return 1;
+    if (other != locks && other->inode == locks->inode && other->level > level) level = other->level;
+  return level;
+}
+
+static int is_turn_of_another(Locks *locks) {
+  for (Locks *other = all_open; other; other = other->next)
+    if (other != locks && other->inode == locks->inode &&
+        (other->commits_late || (other->turn_ends && other->turn_ends > now())))
+      return 1;
   return 0;
 }
 
@@ -255,11 +286,21 @@ static int lock(sqlite3_file *file, int level) {
   if (deferred_microseconds) return SQLITE_BUSY;
   /* SQLite asks only when it creates a journal file. It may have none, or be about to roll back the new database's. */
   if (locks->level == SQLITE_LOCK_SHARED && is_replaced(locks)) return SQLITE_READONLY_DBMOVED;
-  int status = level == SQLITE_LOCK_SHARED     ? lock_shared(file, locks)
+  /* No reader of this instance could end while a late commit waits, so such a write waits for them before it begins. */
+  int others = level_of_others(locks), is_late = level == SQLITE_LOCK_RESERVED && defers_waits == DEFER_FOR_LATE_COMMIT;
+  int must_wait = level == SQLITE_LOCK_SHARED ? defers_waits && is_turn_of_another(locks) : is_late && others;
+  int status = must_wait                       ? SQLITE_BUSY
+               : level == SQLITE_LOCK_SHARED   ? lock_shared(file, locks)
                : level == SQLITE_LOCK_RESERVED ? announce_writer(file, locks)
                                                : lock_exclusive(file, locks);
+  int excludes_readers = is_late || level == SQLITE_LOCK_EXCLUSIVE;
   if (!status && !locks->is_constant) locks->level = level;
-  waits_for_others = status == SQLITE_BUSY && level == SQLITE_LOCK_EXCLUSIVE && !has_other_holder(locks);
+  if (!status && excludes_readers) locks->commits_late |= is_late, locks->turn_ends = 0;
+  waits_for_others = status == SQLITE_BUSY && level == SQLITE_LOCK_EXCLUSIVE && !others;
+  held_up = status == SQLITE_BUSY && excludes_readers && others == SQLITE_LOCK_SHARED ? locks : NULL;
+  /* SQLite itself would not wait for this level if the connection is also reading. */
+  void **handler = locks->busy_handler;
+  while (is_late && held_up && handler && ((int (*)(void *))handler[0])(handler[1])) continue;
   return status;
 }
 
@@ -276,7 +317,7 @@ static int unlock(sqlite3_file *file, int level) {
   if (locks->level >= SQLITE_LOCK_PENDING) failed |= rmdir(name(locks, "-locks/pending.lock", 0));
   if (locks->is_waiting) failed |= rmdir(name(locks, "-locks/waiting.lock", 0));
   if (level == SQLITE_LOCK_NONE) failed |= release_reader(locks);
-  locks->level = level, locks->is_reserved = locks->is_waiting = 0;
+  locks->level = level, locks->is_reserved = locks->is_waiting = locks->commits_late = 0;
   return failed ? SQLITE_IOERR_UNLOCK : SQLITE_OK;
 }
 
@@ -295,6 +336,7 @@ static int characteristics(sqlite3_file *file) {
 
 static int close_file(sqlite3_file *file) {
   unlock(file, SQLITE_LOCK_NONE);
+  held_up = NULL;
   Locks **link = &all_open;
   while (*link != locks_of(file)) link = &(*link)->next;
   *link = (*link)->next;
@@ -373,6 +415,7 @@ static int sleep_unless_deferred(sqlite3_vfs *self, int microseconds) {
   (void)self;
   /* A commit that fails can give up its place, and new readers would then keep it out for ever. */
   if (!defers_waits || waits_for_others) return base->xSleep(base, microseconds);
+  if (held_up && !deferred_microseconds) held_up->turn_ends = now() + TURN_SECONDS;
   deferred_microseconds += microseconds;
   return microseconds;
 }
@@ -382,7 +425,7 @@ static int sleep_unless_deferred(sqlite3_vfs *self, int microseconds) {
  * the previous call. They are the connection's timeout, or 0 if SQLite knew that waiting would not help. */
 double skep_defer_waits(int defers) {
   double seconds = deferred_microseconds / 1e6;
-  defers_waits = defers, deferred_microseconds = waits_for_others = 0;
+  held_up = NULL, defers_waits = defers, deferred_microseconds = waits_for_others = 0;
   return seconds;
 }
 

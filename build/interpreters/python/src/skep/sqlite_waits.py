@@ -20,10 +20,16 @@ from . import scheduler
 
 # The shortest and the longest pause between two attempts.
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.001, 0.05
+# The arguments of `defer_waits`. A late commit happens as a cursor or blob ends. It cannot be repeated, and `sqlite3`
+# may ignore its failure, so the write waits for the other threads' readers before it begins.
+WAIT, DEFER, DEFER_FOR_LATE_COMMIT = range(3)
+# The statements before which `sqlite3` begins a transaction, if there is an `isolation_level`.
+BEGINS = r"(?is)(?:\s|--[^\n]*|/\*.*?\*/)*+(?:insert|update|delete|replace)"
 # A semicolon, and the quotes and comments in which one means nothing.
 TOKENS = r"""(?s);|'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]|--[^\n]*|/\*.*?\*/"""
 
 native_backup, native_commit, native_exit = Connection.backup, Connection.commit, Connection.__exit__
+native_blob = Connection.blobopen
 native_execute, native_many, native_script = Cursor.execute, Cursor.executemany, Cursor.executescript
 
 
@@ -31,26 +37,39 @@ class BackupBlockedError(Exception):
     """Ends a backup that would otherwise wait inside SQLite without end."""
 
 
-def patiently(call: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
+def patiently(mode: int, call: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
     start = scheduler.now()
     while True:
-        defer_waits(True)
+        defer_waits(mode)
         try:
             return call(*args, **options)
         except sqlite3.OperationalError as error:
-            timeout, waited = defer_waits(False), scheduler.now() - start
+            timeout, waited = defer_waits(WAIT), scheduler.now() - start
             if waited >= timeout or getattr(error, "sqlite_errorcode", 0) & 0xFF != sqlite3.SQLITE_BUSY:
                 raise
         finally:
-            defer_waits(False)
+            defer_waits(WAIT)
         scheduler.pause(min(max(waited, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX))
 
 
-def repeating(native: Callable[..., Any]) -> Callable[..., Any]:
-    def method(*args: Any, **options: Any) -> Any:
-        return patiently(native, *args, **options) if scheduler.count else native(*args, **options)
+def mode_for(cursor: Cursor, sql: object = None, /, *_: object) -> int:
+    """Outside a transaction, a statement with `RETURNING` is committed only after its last row."""
+    if not isinstance(sql, str) or "returning" not in sql.lower() or (connection := cursor.connection).in_transaction:
+        return DEFER
+    begins = connection.autocommit is not True and connection.isolation_level is not None and re.match(BEGINS, sql)
+    return DEFER if begins else DEFER_FOR_LATE_COMMIT
 
-    return method
+
+def commit(connection: Connection, /) -> None:
+    if scheduler.count:
+        patiently(DEFER, native_commit, connection)
+    else:
+        native_commit(connection)
+
+
+def blobopen(connection: Connection, /, *args: Any, **options: Any) -> Any:
+    mode = DEFER if connection.in_transaction else DEFER_FOR_LATE_COMMIT
+    return patiently(mode, native_blob, connection, *args, **options)
 
 
 def on_new_cursor(name: str) -> Callable[..., Any]:
@@ -66,10 +85,11 @@ def finish(cursor: Cursor) -> None:
 
 
 def execute(cursor: Cursor, /, *args: Any) -> Cursor:
-    if not scheduler.count:
+    # A thread may start before a late commit.
+    if (mode := mode_for(cursor, *args)) == DEFER and not scheduler.count:
         return native_execute(cursor, *args)
     finish(cursor)
-    return patiently(native_execute, cursor, *args)
+    return patiently(mode, native_execute, cursor, *args)
 
 
 def executemany(cursor: Cursor, sql: str, rows: Iterable[Any], /) -> Cursor:
@@ -77,17 +97,17 @@ def executemany(cursor: Cursor, sql: str, rows: Iterable[Any], /) -> Cursor:
     if not scheduler.count:
         return native_many(cursor, sql, rows)
     finish(cursor)
-    rest = iter(rows)
+    mode, rest = mode_for(cursor, sql), iter(rows)
     first: list[Any] = []
 
     def head() -> Iterator[Any]:
-        defer_waits(False)
+        defer_waits(WAIT)
         first.extend(() if first else itertools.islice(rest, 1))
-        defer_waits(True)
+        defer_waits(mode)
         yield from first
-        defer_waits(False)
+        defer_waits(WAIT)
 
-    return patiently(lambda: native_many(cursor, sql, itertools.chain(head(), rest)))
+    return patiently(mode, lambda: native_many(cursor, sql, itertools.chain(head(), rest)))
 
 
 def executescript(cursor: Cursor, script: str, /) -> Cursor:
@@ -95,12 +115,12 @@ def executescript(cursor: Cursor, script: str, /) -> Cursor:
     if not scheduler.count or not isinstance(script, str) or "\0" in script:
         return native_script(cursor, script)
     # A script begins by committing the open transaction.
-    patiently(native_script, cursor, "")
+    patiently(DEFER, native_script, cursor, "")
     for statement in statements(script):
         if cursor.connection.in_transaction:
-            patiently(native_execute, Cursor(cursor.connection), statement).fetchall()
+            patiently(DEFER, native_execute, Cursor(cursor.connection), statement).fetchall()
         else:
-            patiently(native_script, cursor, statement)
+            patiently(DEFER, native_script, cursor, statement)
     return cursor
 
 
@@ -119,7 +139,7 @@ def leave(connection: Connection, kind: Any, value: Any, traceback: Any, /) -> A
     if not scheduler.count or kind is not None:
         return native_exit(connection, kind, value, traceback)
     try:
-        patiently(native_commit, connection)
+        patiently(DEFER, native_commit, connection)
     except BaseException as error:
         native_exit(connection, type(error), error, None)
         raise
@@ -131,16 +151,16 @@ def backup(connection: Connection, /, target: Connection, *, progress: Any = Non
         return native_backup(connection, target, progress=progress, **options)
 
     def report(status: int, remaining: int, total: int) -> None:
-        defer_waits(False)
+        defer_waits(WAIT)
         if progress:
             progress(status, remaining, total)
         if status == sqlite3.SQLITE_BUSY:
             raise BackupBlockedError
-        defer_waits(True)
+        defer_waits(DEFER)
 
     while True:
         try:
-            return patiently(native_backup, connection, target, progress=report, **options)
+            return patiently(DEFER, native_backup, connection, target, progress=report, **options)
         except BackupBlockedError:
             pass
         scheduler.pause(RETRY_SECONDS_MAX)
@@ -152,7 +172,8 @@ def install() -> None:
         Cursor: {"execute": execute, "executemany": executemany, "executescript": executescript},
         Connection: {
             **{name: on_new_cursor(name) for name in ("execute", "executemany", "executescript")},
-            **{name: repeating(getattr(Connection, name)) for name in ("blobopen", "commit")},
+            "blobopen": blobopen,
+            "commit": commit,
             "__exit__": leave,
             "backup": backup,
         },
