@@ -8,7 +8,8 @@
 
 use crate::facts::Facts;
 
-const EVENTS: [&str; 8] = [
+const EVENTS: [&str; 9] = [
+    "pnpm:devPreinstall",
     "preinstall",
     "install",
     "postinstall",
