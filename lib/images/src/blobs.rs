@@ -11,7 +11,7 @@ use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 use skep_api::{Bytes, Digest};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
@@ -31,7 +31,7 @@ pub(crate) struct Blobs {
 /// A blob being written. Dropping it deletes the file, unless it is resumable.
 pub(crate) struct Partial {
     file: tokio::fs::File,
-    hasher: Sha256,
+    hasher: Context,
     written: u64,
     max: Bytes,
     guard: RemoveOnDrop,
@@ -148,7 +148,7 @@ impl Blobs {
             .await
             .map_err(ImageError::io("create the file", &path))?;
         let guard = RemoveOnDrop { path, is_resumable: false };
-        Ok(Partial { file, hasher: Sha256::new(), written: 0, max, guard })
+        Ok(Partial { file, hasher: Context::new(&SHA256), written: 0, max, guard })
     }
 
     /// Continues or begins the download `name`. The caller must be its only writer.
@@ -245,7 +245,7 @@ impl Partial {
         self.guard.is_resumable = false;
         self.file.flush().await.map_err(ImageError::io("write", &self.guard.path))?;
         self.file.sync_all().await.map_err(ImageError::io("sync", &self.guard.path))?;
-        let digest = Digest(self.hasher.finalize().into());
+        let digest = finish(self.hasher);
         Ok(Finished { digest, size: self.written, guard: self.guard })
     }
 }
@@ -264,7 +264,16 @@ impl Finished {
 
 /// The digest of bytes in memory.
 pub(crate) fn digest_of(bytes: &[u8]) -> Digest {
-    Digest(Sha256::digest(bytes).into())
+    let mut hasher = Context::new(&SHA256);
+    hasher.update(bytes);
+    finish(hasher)
+}
+
+/// Blobs are hashed with ring, which is twice as fast as `sha2` on CPUs without SHA instructions.
+fn finish(hasher: Context) -> Digest {
+    let mut digest = Digest([0; 32]);
+    digest.0.copy_from_slice(hasher.finish().as_ref());
+    digest
 }
 
 /// The digest and the size of a file. Blocks.
@@ -274,12 +283,12 @@ pub(crate) fn hash_file(path: &Path) -> std::io::Result<(Digest, u64)> {
 
 /// Like [`hash_file`], from the start of an open file.
 pub(crate) fn hash_open_file(file: &File) -> std::io::Result<(Digest, u64)> {
-    hash_all(file).map(|(hasher, size)| (Digest(hasher.finalize().into()), size))
+    hash_all(file).map(|(hasher, size)| (finish(hasher), size))
 }
 
-fn hash_all(mut file: &File) -> std::io::Result<(Sha256, u64)> {
+fn hash_all(mut file: &File) -> std::io::Result<(Context, u64)> {
     file.rewind()?;
-    let mut hasher = Sha256::new();
+    let mut hasher = Context::new(&SHA256);
     let mut buffer = vec![0; READ_SIZE];
     loop {
         match file.read(&mut buffer)? {

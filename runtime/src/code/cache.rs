@@ -339,12 +339,13 @@ pub(crate) fn tenant_layer(id: &str) -> String {
     Digest(Sha256::digest(id).into()).hex()[..32].to_owned()
 }
 
+/// It uses ring, which is twice as fast as `sha2` on CPUs without SHA instructions.
 pub(crate) fn sha256(mut from: impl Read) -> io::Result<[u8; 32]> {
-    let mut hasher = Sha256::new();
+    let mut hasher = ring::digest::Context::new(&ring::digest::SHA256);
     let mut buffer = vec![0; 64 * 1024];
     loop {
         match from.read(&mut buffer)? {
-            0 => return Ok(hasher.finalize().into()),
+            0 => return hasher.finish().as_ref().try_into().map_err(io::Error::other),
             len => hasher.update(&buffer[..len]),
         }
     }
