@@ -77,7 +77,9 @@ pub(crate) fn python_packages() -> Result<()> {
     println!("installing: {} into {} (pip)", packages.join(", "), dir.display());
     run(Command::new("python3").args(["-m", "venv"]).arg(&dir))?;
     let python = dir.join("bin/python");
-    run(Command::new(&python).args(["-m", "pip", "install", "--quiet"]).args(&packages))?;
+    run(Command::new(&python)
+        .args(["-m", "pip", "install", "--quiet", "--no-compile"])
+        .args(&packages))?;
     Ok(std::fs::write(done, packages.join(" "))?)
 }
 

@@ -112,8 +112,8 @@ struct Prepared {
 /// Runs everything except the slow tests. Only a failure to format, install or build ends the run early.
 pub(crate) fn run() -> Result<()> {
     costs::record_start();
-    part("formatting", format_check)?;
-    let prepared = prepare()?;
+    let (formatted, prepared) = concurrently(|| part("formatting", format_check), prepare);
+    let prepared = formatted.and(prepared)?;
     let tests = prepared.build.tests()?;
     let durations = Durations::load(&tests);
     let (tests, slow) = slow::split(tests)?;
@@ -333,7 +333,7 @@ fn lint_guests() -> Result<()> {
     let has_target = matches!(Toolchain::find()?, Toolchain::Host);
     guests::WORKSPACES.iter().try_for_each(|name| {
         let mut cargo = guest_cargo(name);
-        cargo.args(["clippy", "--quiet", "--workspace", "--all-targets"]);
+        cargo.args(["clippy", "--quiet", "--workspace"]);
         // The guests' own build has compiled their macros already, which takes minutes.
         if has_target {
             cargo.args(["--release", "--target", TARGET]);
@@ -343,11 +343,12 @@ fn lint_guests() -> Result<()> {
     })
 }
 
-/// Runs the samples' unit tests on the host. Samples without any are not compiled for it.
+/// Lints and runs the samples' unit tests on the host. Samples without any are not compiled for it.
 fn test_samples(counts: &mut Counts) -> Result<()> {
     let samples =
         MetadataCommand::new().current_dir(repository().join("samples")).no_deps().exec()?;
     let mut cargo = guest_cargo("samples");
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("RUSTFLAGS", "-Dwarnings");
     cargo.args(["test", "--quiet"]);
     for package in samples.packages {
         let directory = package.manifest_path.with_file_name("");

@@ -22,6 +22,20 @@ async fn prepare(bench: &Bench, name: &str) -> Component {
     tokio::time::timeout(COMPILE_LIMIT, prepared).await.expect("it compiles").unwrap()
 }
 
+/// Builds `c.wasm` with the C compiler that `cargo xtask test` installs.
+fn compile_c_program() {
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let sdk = repository.join("target/sdk");
+    let mut compile = std::process::Command::new(sdk.join("bin/python"));
+    compile
+        .args(["-m", "ziglang", "cc", "-target", "wasm32-wasi", "-Os", "-Wall", "-Werror"])
+        .args(["-o", "target/third-party/c.wasm", "tests/guests/c/files.c"])
+        .current_dir(&repository)
+        .env("ZIG_GLOBAL_CACHE_DIR", sdk.join("zig-cache"))
+        .env("ZIG_LOCAL_CACHE_DIR", sdk.join("zig-cache"));
+    assert!(compile.status().expect("`cargo xtask test` has run").success());
+}
+
 async fn run(bench: &Bench, name: &str, args: &[&str], stage: Stage) -> (Outcome, String) {
     let component = prepare(bench, name).await;
     let output = stage.output.clone();
@@ -71,6 +85,7 @@ async fn a_large_program_of_others_reads_and_writes_files() {
 
 #[tokio::test]
 async fn a_c_program_sees_files_as_everybody_does() {
+    compile_c_program();
     let host = tempfile::tempdir().unwrap();
     std::fs::create_dir(host.path().join("volume")).unwrap();
     std::fs::write(host.path().join("outside"), "not for you").unwrap();

@@ -9,9 +9,6 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use skep_tests::{Daemon, wait_for};
 
-/// How often the daemon is killed.
-const KILLS: u32 = 50;
-
 /// The latest kill after a round's first command: some commands have finished by then, and one is
 /// in flight.
 const ROUND_MAX: Duration = Duration::from_millis(700);
@@ -63,7 +60,16 @@ impl Numbers {
 }
 
 #[test]
+fn ten_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
+    survive(10)
+}
+
+#[test]
 fn fifty_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
+    survive(50)
+}
+
+fn survive(kills: u32) -> Result<()> {
     let seed = std::env::var("SKEP_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
     let mut numbers = Numbers(seed);
@@ -72,7 +78,7 @@ fn fifty_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
     let keys = NAMES.iter().flat_map(|name| [("service", *name), ("config", *name)]);
     let known = keys.map(|key| (key, Known::Gone)).collect();
     let mut world = World { known, history: Vec::new() };
-    for kill in 0..KILLS {
+    for kill in 0..kills {
         let when = Duration::from_millis(numbers.below(ROUND_MAX.as_millis() as u64));
         round(&mut daemon, &mut world, &mut numbers, when)
             .and_then(|()| settle(&daemon, &mut world))

@@ -215,6 +215,25 @@ fn fine(problems: &[String]) -> Result<()> {
 }
 
 #[test]
+fn crates_with_unsafe_code_or_debug_assertions_are_tested_with_those_checks() -> Result<()> {
+    let manifest = std::fs::read_to_string(repository().join("Cargo.toml"))?;
+    let mut problems = Vec::new();
+    for package in members(&metadata()?) {
+        let sources = package.manifest_path.with_file_name("src");
+        let needs_them =
+            |text: String| text.contains("debug_assert") || text.contains("unsafe_code");
+        let files = skep_tests::files_below(sources.as_std_path())?;
+        let line = format!("\n{} = {{ opt-level = 0, debug-assertions = true }}", package.name);
+        if files.iter().any(|file| std::fs::read_to_string(file).is_ok_and(needs_them))
+            && !manifest.contains(&line)
+        {
+            problems.push(format!("`profile.dev.package` in Cargo.toml needs:{line}"));
+        }
+    }
+    fine(&problems)
+}
+
+#[test]
 fn dependencies_point_down_only() -> Result<()> {
     let metadata = metadata()?;
     let ours: BTreeSet<&str> = members(&metadata).iter().map(|p| p.name.as_str()).collect();
