@@ -132,6 +132,15 @@ async fn a_certificate_needs_a_trusted_issuer_its_dates_and_the_name() {
     ] {
         assert_eq!(verdict(trusting(&pinned), &pinned).await, expected);
     }
+    let leaf = issue("root", None, |it| it.is_ca = IsCa::ExplicitNoCa);
+    let expired = issue("root", None, |it| {
+        as_authority(it);
+        expire(it);
+    });
+    for root in [leaf, expired] {
+        let server = issue(NAME, Some(&root), |_| ());
+        assert!(verdict(trusting(&root), &server).await.is_some());
+    }
 }
 
 #[tokio::test]
