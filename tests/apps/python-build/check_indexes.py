@@ -43,7 +43,10 @@ def install(case):
     return cases.origins(directory / "deps"), warnings
 
 
-faults = [(case.name, found) for case in cases.CASES + cases.UV_LOCKS if (found := install(case))[0] != case.expected]
+# Arguments name the cases to run.
+chosen = [case for case in cases.CASES + cases.UV_LOCKS if case.name in sys.argv[1:] or not sys.argv[1:]]
+assert {case.name for case in chosen} >= set(sys.argv[1:]), "a case is unknown"
+faults = [(case.name, found) for case in chosen if (found := install(case))[0] != case.expected]
 assert not faults, "\n".join(map(str, faults))
 
 # A native package is built from the source in the project's index, and no other project gets the result.

@@ -28,6 +28,11 @@ pub(crate) fn check_ends_of_edits() -> Result<()> {
 
 #[test]
 fn a_projects_own_index_comes_before_a_mirror() -> Result<()> {
+    check("check_indexes.py", &["a mirror", "--index-url", "--extra-index-url", "uv's source"])
+}
+
+#[test]
+fn each_setting_of_each_tool_chooses_its_index() -> Result<()> {
     check("check_indexes.py", &[])
 }
 

@@ -1,5 +1,5 @@
 //! A visitor's versions, grace period and remixes, and the host's view of the class. The browser's
-//! steps are in `tests/browser/workshop.mjs`.
+//! steps are in `tests/browser/`.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -27,16 +27,28 @@ fn a_class_is_run_in_a_browser() -> Result<()> {
          skep tenant template create --require seccomp --cpus unlimited class
          skep tenant template create --require seccomp --disk 6m small",
     )?;
+    daemon.run_within(&mut browser(&daemon, "workshop.mjs")?, LIMIT)?.ok()?;
+    renew_pictures(&["history", "class"])
+}
+
+#[test]
+fn a_draft_in_a_browser_reaches_no_later_visitor() -> Result<()> {
+    let daemon = start()?;
+    let link = invite(&daemon, "demo", "")?;
+    daemon.run_within(browser(&daemon, "drafts.mjs")?.env("LINK", link.trim()), LIMIT)?.ok()?;
+    Ok(())
+}
+
+fn browser(daemon: &Daemon, script: &str) -> Result<Command> {
     let mut browser = Command::new("node");
     browser
-        .arg(repository().join("tests/browser/workshop.mjs"))
+        .arg(repository().join("tests/browser").join(script))
         .env("PACKAGES", repository().join("target/browser"))
         .env("SHOTS", repository().join("target/page"))
         .env("DIRECTORY", daemon.dir())
         .env("SKEP", binary()?)
         .env("SKEP_HOST", daemon.host());
-    daemon.run_within(&mut browser, LIMIT)?.ok()?;
-    renew_pictures(&["history", "class"])
+    Ok(browser)
 }
 
 /// A visitor with the static starter.
