@@ -43,5 +43,6 @@ jobs:
         # The settings of `.ci/run`, so that its build is used.
         env:
           CARGO_INCREMENTAL: "0"
+          CARGO_PROFILE_DEV_CODEGEN_UNITS: "1"
           CARGO_PROFILE_DEV_DEBUG: "0"
           CARGO_PROFILE_TEST_DEBUG: "0"
