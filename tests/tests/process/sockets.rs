@@ -49,9 +49,18 @@ fn certificate(dir: &Path, name: &str, issuer: &Issuer<'_, KeyPair>) -> Result<(
 }
 
 fn authority(dir: &Path, name: &str) -> Result<Issuer<'static, KeyPair>> {
+    root(dir, name, |_| ())
+}
+
+fn root(
+    dir: &Path,
+    name: &str,
+    change: fn(&mut CertificateParams),
+) -> Result<Issuer<'static, KeyPair>> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    change(&mut params);
     fs::write(dir.join(format!("{name}.pem")), params.self_signed(&key)?.pem())?;
     Ok(Issuer::new(params, key))
 }
@@ -80,6 +89,39 @@ fn tcp_admits_clients_with_a_certificate_of_its_authority() -> Result<()> {
     info("stranger")?.refused()?;
     daemon.skep(&["-H", &address, "info"])?.refused()?;
     assert!(http::get(port, "/_ping").map_or(true, |answer| answer.status != 200));
+    Ok(())
+}
+
+#[test]
+fn a_trusted_certificate_that_has_expired_or_is_no_authority_admits_no_client() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
+    let issuers = [
+        ("valid", authority(dir.path(), "valid")?),
+        ("old", root(dir.path(), "old", |it| it.not_after = rcgen::date_time_ymd(2001, 1, 1))?),
+        ("leaf", root(dir.path(), "leaf", |it| it.is_ca = IsCa::ExplicitNoCa)?),
+    ];
+    let mut trusted = String::new();
+    for (name, issuer) in &issuers {
+        certificate(dir.path(), &format!("by-{name}"), issuer)?;
+        trusted += &fs::read_to_string(file(&format!("{name}.pem")))?;
+    }
+    fs::write(file("ca.pem"), trusted)?;
+    let address = format!("tcp://127.0.0.1:{}", free_port()?);
+    let flags = |name: &str| {
+        let (cert, key) = (file(&format!("by-{name}.pem")), file(&format!("by-{name}-key.pem")));
+        let ca = file("ca.pem");
+        ["-H", &address, "--tlscacert", &ca, "--tlscert", &cert, "--tlskey", &key].map(String::from)
+    };
+    let daemon = Daemon::start_with(Setup { args: flags("valid").into(), ..Setup::default() })?;
+    daemon.init_swarm()?;
+
+    let list = |name| daemon.run(daemon.client().args(flags(name)).args(["node", "ls"]));
+    assert!(list("valid")?.ok()?.contains("Leader"));
+    for (name, reason) in [("old", "has expired"), ("leaf", "needs CA:TRUE")] {
+        list(name)?.refused()?;
+        assert!(daemon.log().contains(reason), "{name}: {}", daemon.log());
+    }
     Ok(())
 }
 
