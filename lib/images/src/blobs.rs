@@ -269,7 +269,7 @@ pub(crate) fn digest_of(bytes: &[u8]) -> Digest {
     finish(hasher)
 }
 
-/// Blobs are hashed with ring, which is twice as fast as `sha2` on CPUs without SHA instructions.
+/// Blobs are hashed with ring, which has assembly for CPUs without SHA instructions.
 fn finish(hasher: Context) -> Digest {
     let mut digest = Digest([0; 32]);
     digest.0.copy_from_slice(hasher.finish().as_ref());

@@ -339,7 +339,7 @@ pub(crate) fn tenant_layer(id: &str) -> String {
     Digest(Sha256::digest(id).into()).hex()[..32].to_owned()
 }
 
-/// It uses ring, which is twice as fast as `sha2` on CPUs without SHA instructions.
+/// It uses ring, which has assembly for CPUs without SHA instructions.
 pub(crate) fn sha256(mut from: impl Read) -> io::Result<[u8; 32]> {
     let mut hasher = ring::digest::Context::new(&ring::digest::SHA256);
     let mut buffer = vec![0; 64 * 1024];
