@@ -9,8 +9,8 @@ use skep_api::{
     Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
 };
 
+use crate::store::levels::{NAMES_LEVEL, needs_hosting_level, needs_names_level};
 use crate::store::{is_record, record_level};
-use crate::tenancy::names::{NAMES_LEVEL, needs_names_level};
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
 /// once.
@@ -113,12 +113,12 @@ impl Change {
             Self::Create(Object::Access(o))
                 if o.spec.stack.as_deref().and_then(skep_api::Provisioner::of).is_some() =>
             {
-                crate::hosting::LEVEL
+                crate::store::levels::HOSTING_LEVEL
             }
             Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
-                if crate::hosting::needs_level(o) =>
+                if needs_hosting_level(o) =>
             {
-                crate::hosting::LEVEL
+                crate::store::levels::HOSTING_LEVEL
             }
             Self::Create(Object::Access(_) | Object::Deed(_))
             | Self::Update(Object::Access(_) | Object::Deed(_))

@@ -26,6 +26,7 @@ use crate::change::Key;
 use crate::cron::zoned_time;
 use crate::decide::autoscale;
 use crate::store::{Event, Happened, TaskEvent, TaskHappened, View};
+use crate::volumes::warning::VolumeWarning;
 
 /// An event of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +74,7 @@ pub fn tell(before: &View, after: &View, events: &[Event]) -> Vec<Told> {
         seen.insert((emitted.kind, emitted.id.clone(), action)).then_some(emitted)
     });
     let runs = events.iter().filter_map(|event| runs(before, after, event)).flatten();
-    let warnings = events.iter().filter_map(|event| crate::volumes::warning::event(after, event));
+    let warnings = events.iter().filter_map(|event| volume_warning(after, event));
     emitted.chain(runs).chain(warnings).collect()
 }
 
@@ -240,6 +241,23 @@ fn task(before: &View, after: &View, event: TaskEvent) -> Option<Parts> {
         attributes.extend(why.map(|why| ("error".to_owned(), why.clone())));
     }
     Some((TASK, action, task.id.to_string(), attributes))
+}
+
+/// The service's `warning` event, if `event` stored a warning.
+fn volume_warning(view: &View, event: &Event) -> Option<Told> {
+    let Event::Object { key: Key::Config(record), happened: Happened::Created } = *event else {
+        return None;
+    };
+    let task = view.task(view.record_key::<VolumeWarning>(record)?.parse().ok()?)?;
+    let service = view.service(task.service)?;
+    let attributes = BTreeMap::from([
+        ("name".to_owned(), service.spec.name.clone()),
+        ("task".to_owned(), task.name(&service.spec.name)),
+        ("message".to_owned(), view.volume_warning(task.id)?.to_owned()),
+    ]);
+    let id = service.id.to_string();
+    let stack = service.meta.stack.clone();
+    Some(Told { kind: "service", action: "warning", id, attributes, stack, at: view.time() })
 }
 
 #[cfg(test)]

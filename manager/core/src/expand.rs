@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use skep_api::{FileTemplates, ServiceSpec, Task};
 
-use crate::admit::RunOf;
 use crate::node_labels::LABEL_BYTES_MAX;
 use crate::store::View;
+use crate::store::labels::RunOf;
 
 pub(crate) const NODE_LABELS: &str = ".Node.Labels";
 

@@ -16,6 +16,16 @@
 //! - [`assignments`] computes a node's assignments, [`grant`] a task's permissions, and [`diff`]
 //!   the incremental update for a node. [`Assigner`] assigns and diffs for many nodes.
 //!
+//! Each layer imports only from those before it. `tests/tests/repository/layers.rs` lists all modules,
+//! and the files that are in another layer than their directory.
+//!
+//! | layer | main modules |
+//! |---|---|
+//! | the state | `store`, `change`, and each record's type, which is declared beside its feature |
+//! | questions about the state | `query`, `target`, `rollout`, `live`, `owned_slot` |
+//! | admission and reconcilers | `admit`, `decide`, `revision`, `routes`, `stores`, `volumes`, `backup`, `tenancy` |
+//! | reports to users and nodes | `status`, `explain`, `events`, `problems`, `assign` |
+//!
 //! Invariants: the same inputs give the same decisions, byte for byte. Each slot has one desired
 //! task at a time. Observed and desired states only advance. Tasks share their spec. Every
 //! rejection gives a reason. The cost of a decision about a service depends only on that service's
@@ -46,6 +56,7 @@ mod path;
 pub mod planted;
 #[doc(hidden)]
 pub mod problems;
+mod query;
 pub mod replication;
 mod resubmission;
 mod revise;
@@ -67,10 +78,12 @@ mod testing;
 mod triggers;
 mod volumes;
 mod web_ui;
+mod wording;
 
+pub use admit::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
 pub use admit::{
-    Action, Admitted, Content, Force, INGRESS_NETWORK, NextRoot, Prune, REPLICAS_MAX, RollbackStep,
-    SWARM_PORTS, ServiceWrite, StackRequest, Verb, admit_create_access, admit_create_config,
+    Action, Admitted, Content, Force, NextRoot, Prune, REPLICAS_MAX, RollbackStep, SWARM_PORTS,
+    ServiceWrite, StackRequest, Verb, admit_create_access, admit_create_config,
     admit_create_network, admit_create_secret, admit_create_service, admit_imports, admit_init,
     admit_join, admit_kill_task, admit_owner, admit_ports, admit_put_image, admit_remove_access,
     admit_remove_config, admit_remove_image, admit_remove_network, admit_remove_node,
@@ -83,9 +96,8 @@ pub use admit::{
 };
 pub use admit::{CommandJob, CommandRequest, admit_command, is_command_job};
 pub use admit::{
-    ImageDefaults, admit_abort_rollout, check_exposure, check_exposure_with_templates,
-    may_expose_files, secret_templates, subscriber_updates, subscription_warnings,
-    updated_template_users,
+    admit_abort_rollout, check_exposure, check_exposure_with_templates, may_expose_files,
+    secret_templates, subscriber_updates, subscription_warnings, updated_template_users,
 };
 pub use assign::{
     Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
@@ -101,20 +113,21 @@ pub use decide::{
     unmet_dependencies, unseated, waits_for, wake_at,
 };
 pub use events::{Told, tell};
-pub use explain::{Explanation, explain_service, explain_task, name_some};
+pub use explain::{Explanation, explain_service, explain_task};
 pub use live::live_images;
 pub use node_labels::node_label_warning;
 pub use revise::REVISIONS_MAX;
 pub use rollback_workload::note_rollback_workloads;
+pub use rollout::admit::{Promotion, admit_promote_rollout, note_rollouts};
 pub use rollout::failed_requests::RequestTally;
-pub use rollout::{
-    Promotion, RolloutFailure, RolloutStatus, RolloutVersion, admit_promote_rollout, note_rollouts,
-    rollout_status,
-};
-pub use routes::{RouteStatus, admit_routes, removal_warnings, route_statuses, route_warnings};
+pub use rollout::status::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
+pub use routes::status::{RouteStatus, route_statuses, route_warnings};
+pub use routes::{admit_routes, removal_warnings};
 pub use scoped_images::note_scoped_images;
 pub use standby::record_standbys;
 pub use status::{ServiceStatus, service_status, service_status_of};
+pub use store::image_defaults::ImageDefaults;
+pub use store::stack_view::INGRESS_NETWORK;
 pub use store::{
     ApplyError, Event, Happened, KeptSpec, PrunedService, RECORDS_LEVEL, ReadmissionApproval,
     RecordError, RestoreError, Snapshot, Store, TaskEvent, TaskHappened, View,
@@ -123,7 +136,6 @@ pub use stores::{
     HeldStore, ReportOutcome, Retirement, STORE_CATALOG_LEVEL, StoreCopy, StoreName, StorePlan,
     StoreReport, admit_store_scopes, begin_store_survey, sole_data_warnings,
 };
-pub use target::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
 pub use target::resuming::admit_resuming_report;
 pub use target::state::{DeviceProgress, DeviceState, device_states};
 pub use target::{HoldReason, Target, target};
@@ -134,3 +146,4 @@ pub use tenancy::{
 pub use tenant_data::{admit_tenant_image, pinned_digest};
 pub use triggers::note_triggers;
 pub use volumes::{HeldVolume, admit_volume_report, admit_volumes, volume_warnings};
+pub use wording::name_some;

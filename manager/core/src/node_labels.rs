@@ -15,8 +15,8 @@ use crate::capabilities::check_level;
 use crate::change::Object;
 use crate::decide::constraint::all_hold;
 use crate::expand::{NODE_LABELS, node_label_keys};
-use crate::explain::name_some;
 use crate::store::View;
+use crate::wording::name_some;
 
 /// The node labels that one task reads, which are stored with it.
 pub(crate) const LABEL_BYTES_MAX: usize = 4 << 10;

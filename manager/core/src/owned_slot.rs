@@ -22,11 +22,13 @@ use skep_api::{
 
 use crate::admit::kept_secrets::revives;
 use crate::decide::gate::Gates;
-use crate::decide::{global, prefetch, restart};
+use crate::query::nodes::is_meant_for;
+use crate::query::tasks::is_restarted;
+use crate::query::updates::{predecessor, replaces_tasks};
 use crate::rollout;
 use crate::store::{View, held_until};
 use crate::target::{self, HoldReason};
-use crate::tenancy::tasks::is_barred;
+use crate::tenancy::allowed::is_barred;
 
 /// The part of `task` in its slot, if its node owns that.
 pub(crate) fn grant(view: &View, task: &Task) -> Option<SlotGrant> {
@@ -54,12 +56,10 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<SlotGrant> {
     };
     // READY also means that a task waits for a migration, or fetches its image beside the old one.
     grant.start_delay = held_until(task)
-        .filter(|_| {
-            prefetch::predecessor(view, task).is_none() && !Gates::default().hold(view, task)
-        })
+        .filter(|_| predecessor(view, task).is_none() && !Gates::default().hold(view, task))
         .map(|at| at.since(task.meta.created_at));
     let spec = view.spec_of(task)?;
-    let is_new = rollout::replaces_tasks(view.spec_of(last)?, spec)
+    let is_new = replaces_tasks(view.spec_of(last)?, spec)
         && could_run(view, last)
         && !revives(view, service, view.spec_of(last)?);
     let update =
@@ -143,7 +143,7 @@ fn owner<'a>(view: &'a View, task: &Task) -> Option<(&'a Service, &'a Node)> {
 
 /// Whether the slot's next task can only be on `node`.
 fn is_bound(view: &View, service: &Service, slot: Slot, node: &Node) -> bool {
-    let suits = |node: &Node| global::is_meant_for(view, service, node);
+    let suits = |node: &Node| is_meant_for(view, service, node);
     match slot {
         Slot::Node(_) => suits(node) || target::keeps_node(view, service, node),
         Slot::Number(_) => suits(node) && view.nodes().all(|it| it.id == node.id || !suits(it)),
@@ -161,7 +161,7 @@ fn continues(view: &View, service: &Service, slot: Slot, node: &Node) -> bool {
         && view.newest_in(service.id, slot).is_some_and(|newest| {
             newest.desired < TaskState::Remove
                 && (state == Some(UpdateState::RollbackStarted)
-                    || restart::is_restarted(view, newest, view.time()))
+                    || is_restarted(view, newest, view.time()))
         })
 }
 

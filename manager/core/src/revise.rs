@@ -5,7 +5,7 @@ use std::sync::Arc;
 use skep_api::{Revision, Service, ServiceSpec, SpecVersion, Time};
 
 use crate::decide::gate;
-use crate::rollout;
+use crate::rollout::admit::previous_after_write;
 use crate::store::View;
 
 /// How many old specs a service keeps at most, whatever the task history limit says: all of them are
@@ -20,7 +20,7 @@ pub const REVISIONS_MAX: usize = 20;
 pub(crate) fn revise(view: &View, service: &Service, spec: Arc<ServiceSpec>) -> Service {
     let earlier = service.previous.as_ref().filter(|_| gate::holds_update(view, service));
     let in_effect = earlier.unwrap_or(&service.spec);
-    let previous = rollout::previous_after_write(view, service, &spec);
+    let previous = previous_after_write(view, service, &spec);
     let mut history = service.history.clone();
     // The store stamps when.
     let until = Time::ZERO;

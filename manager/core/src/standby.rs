@@ -23,7 +23,7 @@ use crate::change::Change;
 use crate::decide::constraint::Constraint;
 use crate::node_labels::LabelReads;
 use crate::store::{View, networks};
-use crate::tenancy::tasks::is_barred;
+use crate::tenancy::allowed::is_barred;
 
 /// The nodes that are recorded for one service. The record is written when they change.
 const NODES_MAX: usize = 64;

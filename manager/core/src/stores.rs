@@ -34,8 +34,11 @@ pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
 use crate::change::Change;
 use crate::path::{self, SECRETS_DIR};
+use crate::query::nodes::places;
 use crate::replication;
+use crate::store::labels::RunOf;
 use crate::store::{RECORDS_LEVEL, ServiceSettings, View};
+use crate::tenancy::allowed::allows_node;
 
 /// Marks an owner that is a service outside any stack.
 const LONE: &str = "service:";
@@ -161,7 +164,7 @@ impl StoreName {
         let suits = |node: &Node| {
             node.status.state == skep_api::NodeState::Ready
                 && node.description.has(skep_api::capability::STORE_CATALOG)
-                && tenant.is_none_or(|tenant| crate::tenancy::tasks::allows_node(tenant, node))
+                && tenant.is_none_or(|tenant| allows_node(tenant, node))
         };
         let mut nodes = running.chain([leader]).chain(view.nodes().map(|node| node.id));
         nodes.find(|node| view.node(*node).is_some_and(suits))
@@ -248,7 +251,7 @@ impl StoreName {
         }
         if let (Some(tenant), Some(home)) =
             (view.tenant_of_stack(self.stack()), view.home_node(record.home()))
-            && !crate::tenancy::tasks::allows_node(tenant, home)
+            && !allows_node(tenant, home)
         {
             let (tenant, home) = (&tenant.name, &home.description.hostname);
             return Err(refused(format!(
@@ -345,7 +348,7 @@ pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<Item> {
     let locations = table.locations.values().flat_map(BTreeMap::values);
     let homes: BTreeSet<_> =
         locations.filter_map(|location| location.record.home().node()).chain(members).collect();
-    let mut items = crate::assign::places(view, homes.into_iter().filter(|home| *home != node));
+    let mut items = places(view, homes.into_iter().filter(|home| *home != node));
     items.push(Item::Stores(Arc::new(table)));
     items
 }
@@ -456,7 +459,7 @@ fn owner(stack: Option<&str>, spec: &ServiceSpec) -> String {
 
 /// A command has the stores of its service.
 fn lone_name(spec: &ServiceSpec) -> &str {
-    crate::admit::RunOf::of(spec).map_or(&spec.name, |origin| origin.name)
+    RunOf::of(spec).map_or(&spec.name, |origin| origin.name)
 }
 
 fn task_owner(view: &View, task: &Task) -> Option<String> {

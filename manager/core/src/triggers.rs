@@ -170,7 +170,7 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<TriggerGrant> {
     let key = task.service.to_string();
     view.get::<ServiceTriggers>(&key)?.of_task(view, task)?;
     let settings = view.task_settings(task)?;
-    let sleeps = crate::assign::sleeps(&view.service_settings(view.service(task.service)?));
+    let sleeps = crate::query::tasks::sleeps(&view.service_settings(view.service(task.service)?));
     let mut grant = TriggerGrant::default();
     grant.delivers_to_all = settings.delivers_to_all;
     grant.attempts = settings.message_attempts;

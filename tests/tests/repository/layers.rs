@@ -1,4 +1,4 @@
-//! The layers of the runtime, the stores and the builds import only from those below. Tests may use any.
+//! The layers of a crate import only from those below. Tests may use any.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,6 +24,23 @@ const STORE: &[&str] = &[
 
 /// The same for `build/src`.
 const BUILD: &[&str] = &["diagnostics", "formats", "facts", "plan", "perform"];
+/// The modules of each layer of `manager/core/src`. The longest path that matches decides.
+const MANAGER_CORE: &[&str] = &[
+    // The state and its records.
+    "change cron draft path planted store wording routes/bypass routes/merge",
+    // Questions about the state.
+    "capabilities expand live local_traffic node_labels owned_slot query rollout target \
+     admit/current_version admit/kept_secrets admit/replaced_content admit/version \
+     decide/constraint decide/devices decide/dirty decide/gate decide/migration decide/outdated \
+     routes/retention tenancy/allowed tenancy/grant tenancy/hosts tenancy/policy volumes/mounts",
+    // Admission and reconcilers.
+    "admit backup calendar certificates decide editing enrolment hosting replication resubmission \
+     revise revision rollback_workload routes scoped_images standby stores tenancy tenant_data \
+     triggers volumes web_ui \
+     live/rotation problems/failing_cron problems/undone rollout/admit target/secrets",
+    // Reports to users and nodes.
+    "assign events explain problems status testing rollout/status routes/status",
+];
 /// The ways in which code reaches the disk, a process or the environment.
 const EFFECTS: [&str; 10] = [
     "fs::",
@@ -48,29 +65,40 @@ fn the_builds_layers_point_one_way_and_its_plans_are_pure() -> Result<()> {
             ensure!(effect.is_none(), "{} uses {effect:?}: add a fact instead", file.display());
         }
     }
-    check("build/src", BUILD)
+    check("build/src", BUILD, &[])
 }
 
 #[test]
 fn the_runtimes_layers_point_one_way() -> Result<()> {
-    check("runtime/src", RUNTIME)
+    check("runtime/src", RUNTIME, &[])
 }
 
 #[test]
 fn the_stores_layers_point_one_way() -> Result<()> {
-    check("data/store/src", STORE)
+    check("data/store/src", STORE, &[])
 }
 
-fn check(directory: &str, layers: &[&str]) -> Result<()> {
+/// A record's type is part of the state, although it is declared beside its feature.
+#[test]
+fn the_manager_cores_layers_point_one_way() -> Result<()> {
+    let kinds = fs::read_to_string(repository().join("manager/core/src/store/records/kinds.rs"))?;
+    let rows = kinds.lines().skip_while(|line| *line != "record_kinds! {").skip(2);
+    let records: Vec<_> = rows.filter_map(|row| row.split_whitespace().nth(1)).collect();
+    check("manager/core/src", MANAGER_CORE, &records)
+}
+
+/// Every layer may name the types in `shared`.
+fn check(directory: &str, layers: &[&str], shared: &[&str]) -> Result<()> {
     let root = repository().join(directory);
     let names = names_at_root(layers, &fs::read_to_string(root.join("lib.rs"))?);
     let mut problems = Vec::new();
     for file in files_below(&root)? {
         let path = file.strip_prefix(&root)?.display().to_string();
         if path != "lib.rs" && !path.ends_with("tests.rs") && !path.contains("tests/") {
-            problems.extend(violations(layers, &path, &fs::read_to_string(&file)?, &names));
+            problems.extend(violations(&path, &fs::read_to_string(&file)?, &names));
         }
     }
+    problems.retain(|problem| !shared.iter().any(|name| problem.ends_with(&format!("::{name}"))));
     ensure!(
         problems.is_empty(),
         "the layers of {directory} are {layers:?}, and each imports only from those before it. \
@@ -98,61 +126,90 @@ fn an_upward_import_is_found_however_it_is_written() {
         ("host/a.rs", "/// See [`crate::Sandbox`].\npub(crate) fn f() {}", 0),
         ("host/a.rs", "#[cfg(test)]\nmod tests {\n    use crate::Sandbox;\n}", 0),
     ] {
-        assert_eq!(violations(RUNTIME, path, text, &names).len(), count, "{path}: {text}");
+        assert_eq!(violations(path, text, &names).len(), count, "{path}: {text}");
     }
 }
 
-/// The layer of each name that follows `crate::`: the layers themselves, and the re-exports.
+#[test]
+fn a_file_may_be_in_another_layer_than_its_directory() {
+    let layers = ["live decide/gate", "decide live/rotation"];
+    let names = names_at_root(&layers, "pub use live::{images, rotation::rotate};");
+    for (path, text, count) in [
+        ("live.rs", "use crate::decide::gate::{self, Gates};\nuse crate::images;", 0),
+        ("live.rs", "use crate::decide::{gate, gateway, update as other};", 2),
+        ("live.rs", "pub use self::rotation::rotate;", 1),
+        ("decide/gate.rs", "use super::update;\nuse crate::rotate;", 2),
+        ("live/rotation.rs", "use crate::decide::update;", 0),
+    ] {
+        assert_eq!(violations(path, text, &names).len(), count, "{path}: {text}");
+    }
+}
+
+/// The layer of each path that may follow `crate::`: the layers' modules, and the re-exports.
 fn names_at_root(layers: &[&str], lib: &str) -> BTreeMap<String, usize> {
     let mut names = BTreeMap::new();
-    for (layer, directory) in layers.iter().enumerate() {
-        names.insert((*directory).to_owned(), layer);
-        for rest in lib.split(&format!("pub use {directory}::")).skip(1) {
-            let items = rest.split(';').next().unwrap_or_default().split(',');
-            let last_word = |item| words(item).last().map(str::to_owned);
-            names.extend(items.filter_map(last_word).map(|name| (name, layer)));
+    for (layer, modules) in layers.iter().enumerate() {
+        names.extend(modules.split(' ').map(|module| (module.replace('/', "::"), layer)));
+    }
+    for path in lib.split("pub use ").skip(1).flat_map(|mut rest| paths(&mut rest)) {
+        if let Some((name, layer)) = path.last().zip(layer_of(&names, &path)) {
+            names.entry((*name).to_owned()).or_insert(layer);
         }
     }
     names
 }
 
-fn violations(
-    layers: &[&str],
-    path: &str,
-    text: &str,
-    names: &BTreeMap<String, usize>,
-) -> Vec<String> {
-    let Some(layer) = layers.iter().position(|layer| path.starts_with(&format!("{layer}/"))) else {
-        return vec![format!("{path} is in no layer")];
+fn layer_of(names: &BTreeMap<String, usize>, path: &[&str]) -> Option<usize> {
+    (1..=path.len()).rev().find_map(|length| names.get(&path[..length].join("::")).copied())
+}
+
+fn violations(file: &str, text: &str, names: &BTreeMap<String, usize>) -> Vec<String> {
+    let module: Vec<_> = file.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
+    let Some(layer) = layer_of(names, &module) else {
+        return vec![format!("{file} is in no layer")];
     };
     let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
     let code: Vec<_> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
-    let depth = path.trim_end_matches("/mod.rs").split('/').count();
-    let code = code.join("\n").replace(&"super::".repeat(depth), "crate::");
-    let imported = code.split("crate::").skip(1).flat_map(first_segments);
-    let upward = imported.filter(|name| names.get(name).is_none_or(|other| *other > layer));
-    upward.map(|name| format!("{path} uses crate::{name}")).collect()
+    let code = code.join("\n");
+    let starts = ["crate::", "super::", "self::"].into_iter().flat_map(|it| code.match_indices(it));
+    let starts = starts.filter(|(at, _)| !code[..*at].ends_with("::"));
+    let used = starts.flat_map(|(at, _)| paths(&mut &code[at..])).map(|it| absolute(&module, &it));
+    let upward = used.filter(|path| layer_of(names, path).is_none_or(|other| other > layer));
+    upward.map(|path| format!("{file} uses crate::{}", path.join("::"))).collect()
 }
 
-/// The first segment of the path at the start of `text`, or of each path in a group.
-fn first_segments(text: &str) -> Vec<String> {
-    let first = |path: &str| words(path).next().map(str::to_owned);
-    let Some(group) = text.strip_prefix('{') else { return Vec::from_iter(first(text)) };
-    let mut outer = String::new();
-    let mut depth = 0;
-    for character in group.chars() {
-        match character {
-            '{' => depth += 1,
-            '}' if depth == 0 => break,
-            '}' => depth -= 1,
-            _ if depth == 0 => outer.push(character),
-            _ => {}
+fn absolute<'a>(module: &[&'a str], path: &[&'a str]) -> Vec<&'a str> {
+    let mut result = module.to_vec();
+    for segment in path {
+        match *segment {
+            "crate" => result.clear(),
+            "super" => result.truncate(result.len().saturating_sub(1)),
+            "self" => {}
+            name => result.push(name),
         }
     }
-    outer.split(',').filter_map(first).collect()
+    result
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    let is_separator = |c: char| !c.is_alphanumeric() && !matches!(c, '_' | '*');
-    text.split(is_separator).filter(|word| !word.is_empty())
+/// Consumes the path at the start of `text`, and expands its groups.
+fn paths<'a>(text: &mut &'a str) -> Vec<Vec<&'a str>> {
+    *text = text.trim_start();
+    if text.starts_with('{') {
+        let mut group = Vec::new();
+        while let Some(rest) = text.strip_prefix(['{', ',']) {
+            *text = rest;
+            group.extend(paths(text).into_iter().filter(|path| !path.is_empty()));
+            *text = text.trim_start_matches(|c| !matches!(c, ',' | '}'));
+        }
+        *text = text.strip_prefix('}').unwrap_or(text);
+        return group;
+    }
+    let end = text.find(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '*'));
+    let (name, rest) = text.split_at(end.unwrap_or(text.len()));
+    *text = rest.strip_prefix("::").unwrap_or(rest);
+    if rest.starts_with("::") {
+        paths(text).into_iter().map(|tail| [vec![name], tail].concat()).collect()
+    } else {
+        vec![Vec::from_iter(Some(name).filter(|name| !name.is_empty()))]
+    }
 }

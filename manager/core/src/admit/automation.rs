@@ -7,8 +7,9 @@ use skep_api::{
 
 use super::REPLICAS_MAX;
 use crate::cron::Timetable;
+use crate::rollout::admit::check_stages;
+use crate::store::levels::NAMES_LEVEL;
 use crate::store::{RECORDS_LEVEL, View};
-use crate::tenancy::names::NAMES_LEVEL;
 use crate::triggers::TRIGGERS_LEVEL;
 
 /// The feature level from which managers record where volumes are.
@@ -40,7 +41,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     let stages = RolloutStage::of(spec)?;
     if !stages.is_empty() {
         check_level(view, RolloutStage::LABEL, ROLLOUTS_LEVEL)?;
-        crate::rollout::check_stages(spec, &stages)?;
+        check_stages(spec, &stages)?;
     }
     if stages.iter().any(|stage| stage.max_failed_requests.is_some()) {
         let label = format!("{} with `max_failed_requests`", RolloutStage::LABEL);

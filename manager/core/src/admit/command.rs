@@ -21,8 +21,10 @@ use skep_api::{
 use super::{name, service};
 use crate::change::{Change, Object};
 use crate::decide::constraint::all_hold;
-use crate::decide::is_ready;
+use crate::query::nodes::is_ready;
 use crate::store::View;
+use crate::store::labels::RunOf;
+use crate::tenancy::allowed::policy_allows;
 use crate::triggers::ServiceTriggers;
 use crate::volumes::mounts::{Mounts, has_volumes};
 
@@ -50,30 +52,6 @@ pub struct CommandRequest {
 pub struct CommandJob {
     pub id: Id<Service>,
     pub warnings: Vec<String>,
-}
-
-/// The service and the slot that a command's job stands for, in templates and as the owner of stores.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RunOf<'a> {
-    pub(crate) service: Id<Service>,
-    pub(crate) name: &'a str,
-    pub(crate) slot: &'a str,
-}
-
-impl<'a> RunOf<'a> {
-    /// Its value is `NAME.SLOT.ID`. It is not an option, so admission refuses it from users.
-    const LABEL: &'static str = "skep.run_of";
-
-    pub(crate) fn of(spec: &'a ServiceSpec) -> Option<Self> {
-        let (name, rest) = spec.labels.get(Self::LABEL)?.split_once('.')?;
-        let (slot, service) = rest.split_once('.')?;
-        Some(Self { service: service.parse().ok()?, name, slot })
-    }
-
-    fn mark(self, spec: &mut ServiceSpec) {
-        let Self { service, name, slot } = self;
-        spec.labels.insert(Self::LABEL.to_owned(), format!("{name}.{slot}.{service}"));
-    }
 }
 
 /// Whether this is the job of a command, which ends with its user's connection.
@@ -273,7 +251,7 @@ impl<'a> Places<'a> {
     fn suits(&self, node: &Node) -> bool {
         let tenant = self.view.tenant_of_service(self.service.id);
         all_hold(&self.service.spec, node)
-            && tenant.is_none_or(|tenant| crate::tenancy::tasks::policy_allows(tenant, node))
+            && tenant.is_none_or(|tenant| policy_allows(tenant, node))
     }
 
     fn check(&self, node: &Node) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use skep_api::{ComponentSpec, NetworkSpec, ServiceSpec};
 
-use super::ImageDefaults;
+use crate::store::image_defaults::ImageDefaults;
 
 /// The parts of the spec that changed.
 pub(super) fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {

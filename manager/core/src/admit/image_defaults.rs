@@ -10,47 +10,16 @@
 //! They are stored beside the user's settings, in a task label that the API does not show. So they
 //! return with a rollback, and the next image's defaults replace them.
 
-use std::borrow::Cow;
-use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
-use skep_api::{
-    ComponentSpec, Healthcheck, Mount, MountKind, Probe, Result, ServiceSpec, WorkloadKind, excerpt,
-};
+use skep_api::{ComponentSpec, Probe, Result, ServiceSpec, WorkloadKind, excerpt};
 
 use super::{limits, reference, spec};
-use crate::path;
 use crate::store::View;
+use crate::store::image_defaults::ImageDefaults;
 
 /// The feature level at which all managers apply the label.
 const LEVEL: u32 = 7;
 
-/// The settings of an image that managers apply.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct ImageDefaults {
-    /// Its `HEALTHCHECK`; the default value if it has none.
-    #[serde(with = "StoredHealthcheck")]
-    pub healthcheck: Healthcheck,
-    /// The path of each `VOLUME`.
-    pub volumes: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Healthcheck")]
-struct StoredHealthcheck {
-    test: Vec<String>,
-    interval: Duration,
-    timeout: Duration,
-    retries: u32,
-    start_period: Duration,
-    start_interval: Duration,
-}
-
 impl ImageDefaults {
-    /// The task label that holds them. Only managers write it.
-    pub const LABEL: &str = "skep.image_defaults";
-
     /// Whether an edit that keeps the image reads its defaults again. Scaling, for example, must not
     /// replace the tasks of a service from a release that ignored them.
     pub fn are_renewed_by_edit(before: &ServiceSpec, after: &ServiceSpec) -> bool {
@@ -85,26 +54,6 @@ impl ImageDefaults {
         reasons
     }
 
-    /// `component` with the defaults that are stored in it.
-    pub(crate) fn applied(component: &ComponentSpec) -> Cow<'_, ComponentSpec> {
-        let stored = component.labels.get(Self::LABEL);
-        let Some(defaults) = stored.and_then(|json| serde_json::from_str::<Self>(json).ok()) else {
-            return Cow::Borrowed(component);
-        };
-        let mut component = component.clone();
-        if component.healthcheck.is_some() || !defaults.healthcheck.test.is_empty() {
-            inherit(component.healthcheck.get_or_insert_default(), defaults.healthcheck);
-        }
-        for target in defaults.volumes {
-            let place = path::mount_point(&target).ok();
-            if component.mounts.iter().all(|own| path::mount_point(&own.target).ok() != place) {
-                let kind = MountKind::Volume { source: None, labels: Default::default() };
-                component.mounts.push(Mount { kind, target, read_only: false });
-            }
-        }
-        Cow::Owned(component)
-    }
-
     fn put(&self, component: &mut ComponentSpec) {
         let json = serde_json::to_string(self).expect("it has no map");
         component.labels.insert(Self::LABEL.to_owned(), json);
@@ -123,25 +72,14 @@ impl ImageDefaults {
     }
 }
 
-fn inherit(own: &mut Healthcheck, image: Healthcheck) {
-    fn fill<T: Default + PartialEq>(own: &mut T, image: T) {
-        if *own == T::default() {
-            *own = image;
-        }
-    }
-    fill(&mut own.test, image.test);
-    fill(&mut own.interval, image.interval);
-    fill(&mut own.timeout, image.timeout);
-    fill(&mut own.retries, image.retries);
-    fill(&mut own.start_period, image.start_period);
-    fill(&mut own.start_interval, image.start_interval);
-}
-
 #[cfg(test)]
 mod tests {
     use skep_api::{DirSource, Grant};
 
+    use skep_api::Healthcheck;
+
     use super::*;
+    use crate::store::image_defaults::ImageDefaults;
     use crate::testing::{cluster, service_spec};
     use crate::{Change, admit_create_service, grant};
 

@@ -12,6 +12,7 @@ use skep_api::{Compat, Error, ErrorKind, Id, Result, Secret, SecretRef, Service,
 
 use super::{current_version, replaced_content, version};
 use crate::change::Key;
+use crate::query::updates::replaces_tasks;
 use crate::store::View;
 
 /// Why a service returns to an earlier spec.
@@ -44,7 +45,7 @@ pub(crate) fn apply(
     let is_futile = |service: &Service| match why {
         Return::Rollback => *service.spec == next,
         Return::Undo => {
-            !crate::rollout::replaces_tasks(&service.spec, &next)
+            !replaces_tasks(&service.spec, &next)
                 && service.spec.task.placement == next.task.placement
         }
     };

@@ -28,6 +28,7 @@ mod network_update;
 mod node;
 mod option;
 mod ownership;
+pub(crate) mod pin;
 mod port;
 mod port_limits;
 mod reference;
@@ -38,7 +39,7 @@ mod secret;
 mod service;
 mod settings;
 mod spec;
-mod stack;
+pub(crate) mod stack;
 pub(crate) mod stack_rollback;
 mod subscriptions;
 mod swarm;
@@ -54,7 +55,6 @@ pub use self::audit::{note_action, note_deed, note_scoped_deed};
 pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
-pub(crate) use self::command::RunOf;
 pub use self::command::{CommandJob, CommandRequest, admit_command, is_command_job};
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
 pub use self::current_version::rotation_warnings;
@@ -63,12 +63,9 @@ pub use self::exposure::{
     updated_template_users,
 };
 pub use self::image::{admit_put_image, admit_remove_image};
-pub use self::image_defaults::ImageDefaults;
 pub(crate) use self::imports::denies_wasi_0_3;
 pub use self::imports::{admit_imports, missing_imports_warning};
-pub use self::network::{
-    INGRESS_NETWORK, admit_create_network, admit_remove_network, refuse_predefined,
-};
+pub use self::network::{admit_create_network, admit_remove_network, refuse_predefined};
 pub use self::network_update::unapplied_network_changes;
 pub use self::node::{Force, admit_remove_node, admit_update_node};
 pub use self::ownership::admit_owner;

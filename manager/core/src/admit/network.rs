@@ -9,10 +9,8 @@ use skep_api::{
 
 use super::{Admitted, name};
 use crate::change::{Change, Key, Object};
+use crate::store::stack_view::INGRESS_NETWORK;
 use crate::store::{View, not_found};
-
-/// The network for published ports, created with the swarm. Services join it by publishing.
-pub const INGRESS_NETWORK: &str = "ingress";
 
 /// The names of Docker's predefined host networks.
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];

@@ -7,10 +7,10 @@ use skep_api::{
     Service, ServiceSpec,
 };
 
-use super::INGRESS_NETWORK;
 use crate::change::{Change, Object};
-use crate::explain::name_some;
 use crate::store::View;
+use crate::store::stack_view::INGRESS_NETWORK;
+use crate::wording::name_some;
 
 /// Checks an endpoint in isolation.
 pub(super) fn check(endpoint: &EndpointSpec) -> Result<()> {

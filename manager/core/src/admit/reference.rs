@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{ComponentSpec, Error, Id, Result, ServiceSpec};
 
-use super::{INGRESS_NETWORK, refuse_predefined};
+use super::refuse_predefined;
 use crate::store::View;
+use crate::store::stack_view::INGRESS_NETWORK;
 use crate::{live, path};
 
 /// Resolves the spec's references to IDs and checks that they all exist.

@@ -8,7 +8,6 @@ use sha2::{Digest, Sha256};
 use skep_api::{Error, ErrorKind, Record, Result, Secret, SecretSpec};
 
 use super::current_version::deployed;
-use super::stack::{Content, StackRequest};
 use super::version::{self, Version};
 use crate::change::{Change, Key};
 use crate::store::View;
@@ -87,26 +86,6 @@ pub(super) fn forget(view: &View, removed: &Secret) -> Option<Change> {
     let removal = view.remove_record::<ReplacedContent>(&key(stack, base))?;
     let versions = version::secrets(view, stack, base, |_| false);
     versions.iter().all(|it| it.key == Key::Secret(removed.id)).then_some(removal)
-}
-
-impl StackRequest {
-    /// A warning for each secret whose content the deploy does not use.
-    pub fn replaced_content_warnings(&self, view: &View) -> Vec<String> {
-        let warning = |spec: &SecretSpec| {
-            let (name, kept) = (&spec.name, kept(view, &self.stack, spec).filter(|it| !it.same)?);
-            Some(format!(
-                "secret {name} stays at {}, because a rotation has replaced the content in its \
-                 file; update the file, or return to that content with `skep secret rotate {name} \
-                 FILE`",
-                kept.name
-            ))
-        };
-        self.secrets
-            .iter()
-            .filter(|_| self.content == Content::Rotates)
-            .filter_map(warning)
-            .collect()
-    }
 }
 
 fn key(stack: &str, base: &str) -> String {

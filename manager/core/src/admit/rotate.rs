@@ -21,8 +21,9 @@ use super::version::{self, Version};
 use super::{Admitted, admit_create_config, admit_create_secret, replaced_content, service};
 use crate::change::{Change, Key};
 use crate::live;
-use crate::live::rotation::{self, Replacement};
+use crate::live::rotation;
 use crate::store::View;
+use crate::store::replacement::{Replacement, rotated};
 
 /// The version that services must use, and the changes that create it if it does not exist.
 struct Next {
@@ -127,7 +128,7 @@ fn take_over(
     users.retain(|service| !super::is_command_job(&service.spec));
     users.sort_by_key(|service| &service.spec.name);
     for service in &users {
-        let (called, spec) = (&service.spec.name, rotation::rotated(&service.spec, &replacements));
+        let (called, spec) = (&service.spec.name, rotated(&service.spec, &replacements));
         if rotation::misses_node(view, service, &replacements) {
             let message = format!(
                 "{base} cannot reach an unmigrated or outdated node of service {called} during \

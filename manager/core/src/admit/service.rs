@@ -16,7 +16,8 @@ use crate::change::{Change, Key, Object};
 use crate::decide::outdated_slots;
 use crate::owned_slot::release::lasting_status;
 use crate::revise::revise;
-use crate::rollout::{self, Rollout};
+use crate::rollout::Rollout;
+use crate::rollout::admit::{needs_stages, spec_to_restore};
 use crate::routes::maintenance;
 use crate::routes::rollback::with_edits;
 use crate::store::{View, not_found};
@@ -109,7 +110,7 @@ pub fn admit_update_service(
 pub fn admit_abort_rollout(view: &View, id: Id<Service>) -> Result<Vec<Change>> {
     let service = view.service(id).ok_or_else(|| not_found("service", &id.to_string()))?;
     let name = &service.spec.name;
-    let spec = &rollout::spec_to_restore(view, service).ok_or_else(|| {
+    let spec = &spec_to_restore(view, service).ok_or_else(|| {
         Error::new(ErrorKind::FailedPrecondition, format!("service {name} has no update to abort"))
             .hint(format!("undo a completed update with `skep service rollback {name}`"))
     })?;
@@ -224,7 +225,7 @@ pub(super) fn draft_rollback(
     }
     if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
         && !next.spec.mode.is_job()
-        && [&spec, &*next.spec].iter().any(|it| !rollout::needs_stages(view, service, it))
+        && [&spec, &*next.spec].iter().any(|it| !needs_stages(view, service, it))
     {
         next.update_status = Some(requested_rollback(outdated_slots(view, next)));
     }

@@ -17,6 +17,7 @@ use super::{
     config, current_version, migration, network, network_update, port, refuse_predefined,
     replaced_content, secret, service,
 };
+use crate::admit::replaced_content::kept;
 use crate::change::{Change, Key};
 use crate::live;
 use crate::store::View;
@@ -432,4 +433,24 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
 /// Names the rejected stack object in the error.
 pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
     Error { message: format!("failed to {act} {kind} {name}: {}", error.message), ..error }
+}
+
+impl StackRequest {
+    /// A warning for each secret whose content the deploy does not use.
+    pub fn replaced_content_warnings(&self, view: &View) -> Vec<String> {
+        let warning = |spec: &SecretSpec| {
+            let (name, kept) = (&spec.name, kept(view, &self.stack, spec).filter(|it| !it.same)?);
+            Some(format!(
+                "secret {name} stays at {}, because a rotation has replaced the content in its \
+                 file; update the file, or return to that content with `skep secret rotate {name} \
+                 FILE`",
+                kept.name
+            ))
+        };
+        self.secrets
+            .iter()
+            .filter(|_| self.content == Content::Rotates)
+            .filter_map(warning)
+            .collect()
+    }
 }

@@ -7,7 +7,9 @@ use super::kept_secrets::{self, Return};
 use super::stack::failed;
 use super::{port, service};
 use crate::change::{Change, Key, Object};
-use crate::live::rotation::{self, Replacement};
+use crate::live::rotation;
+use crate::query::faults::deploy_fault;
+use crate::store::replacement::{Replacement, rotated};
 use crate::store::{View, not_found};
 
 /// What a rollback does to one service.
@@ -55,7 +57,7 @@ pub fn admit_rollback_stack(
         RollbackStep::Remove(id) | RollbackStep::Revert(id, None) => Some(*id),
         _ => None,
     });
-    let cause = crate::problems::deploy_fault(view, undone);
+    let cause = deploy_fault(view, undone);
     for step in steps {
         if let RollbackStep::Revert(id, None) = step {
             changes.extend(crate::problems::undone::record(view, *id, &cause));
@@ -71,7 +73,7 @@ fn has_rotated(view: &View, service: &Service) -> bool {
         let all = rotation::between(view, previous, &service.spec).unwrap_or_default();
         !all.is_empty()
             && all.iter().all(|it| matches!(it, Replacement::Secret { .. }))
-            && rotation::rotated(previous, &all) == *service.spec
+            && rotated(previous, &all) == *service.spec
     };
     view.compat() == skep_api::Compat::Skep
         && !crate::rollout::is_paused(service)

@@ -7,10 +7,11 @@ use skep_api::{
     Result, SecretBytes, format_duration,
 };
 
-use super::{Admitted, INGRESS_NETWORK, out_of_sequence};
+use super::{Admitted, out_of_sequence};
 use crate::change::{Change, Object};
 use crate::decide::first_subnet;
 use crate::store::View;
+use crate::store::stack_view::INGRESS_NETWORK;
 
 /// The shortest life of a node's certificate, as Swarm's: a node that was off for a while must still
 /// be known when it is back.

@@ -8,7 +8,8 @@ use skep_api::{
     capability,
 };
 
-use super::{peer, route};
+use super::route;
+use crate::query::nodes::places;
 use crate::routes::{passwords, retention};
 use crate::store::View;
 use crate::tenancy::policy::allows_host;
@@ -31,7 +32,7 @@ pub(super) fn items(view: &View, service: &Service) -> Vec<Item> {
     let mut backend =
         RouteBackend::from(route::port_route(view, service, &PortConfig::default(), tasks));
     backend.scales_to_zero = view.service_settings(service).scale_to_zero.is_some();
-    let mut items = peer::places(view, backend.nodes().collect::<BTreeSet<_>>());
+    let mut items = places(view, backend.nodes().collect::<BTreeSet<_>>());
     items.push(Item::Backend(Arc::new(backend)));
     match routes.routes.iter().any(RouteSpec::has_options) {
         true => items.extend(with_options(view, service, tenant, ServiceRoutes::clone(&routes))),

@@ -33,8 +33,6 @@ pub use self::grant::grant;
 pub(crate) use self::http_routes::routed_tasks;
 pub use self::incremental::{Advance, AssignedItem, Assigner, AssignmentSet, ItemChange};
 pub use self::peer::mesh_places;
-pub(crate) use self::peer::places;
-pub(crate) use self::route::sleeps;
 use crate::store::View;
 
 /// The complete assignments of a node, encoded.

@@ -1,10 +1,10 @@
 //! The addresses of the other nodes that a node communicates with.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
 
-use skep_api::{Id, Item, Node, PeerNode, PeerPlace};
+use skep_api::{Item, PeerNode, PeerPlace};
 
+use crate::query::nodes::{place, places};
 use crate::store::View;
 
 /// The mesh address of each node.
@@ -30,22 +30,9 @@ pub(super) fn with_places(view: &View, mut items: Vec<Item>) -> Vec<Item> {
     items
 }
 
-/// The addresses of `nodes`.
-pub(crate) fn places(view: &View, nodes: impl IntoIterator<Item = Id<Node>>) -> Vec<Item> {
-    let places = nodes.into_iter().filter_map(|node| place(view.node(node)?));
-    places.map(Item::Peer).collect()
-}
-
 /// The removed nodes whose certificates are still valid. Any node may call a published port's tasks,
 /// so nodes get a deny list instead of an allow list.
 pub(super) fn removed(view: &View) -> impl Iterator<Item = Item> {
     let removed = view.authority().into_iter().flat_map(|authority| authority.removed.keys());
     removed.map(|node| Item::Peer(PeerNode { node: *node, place: PeerPlace::Removed }))
-}
-
-/// The node's mesh address, unless it has no mesh port or reported no address.
-fn place(node: &Node) -> Option<PeerNode> {
-    let ip: IpAddr = node.status.addr.parse().ok()?;
-    let port = Some(node.status.mesh_port).filter(|port| *port != 0)?;
-    Some(PeerNode { node: node.id, place: PeerPlace::At(SocketAddr::new(ip, port)) })
 }

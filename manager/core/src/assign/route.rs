@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Balance, CallingTask, Compat, Id, Item, LoadMetric, NameTable, NamedService, NamedTask,
-    Network, PortConfig, PortRoute, PublishMode, RoutedTask, Service, Sleeps, Task, TaskState,
+    Balance, CallingTask, Compat, Id, Item, NameTable, NamedService, NamedTask, Network,
+    PortConfig, PortRoute, PublishMode, RoutedTask, Service, Task, TaskState,
 };
 
 use crate::live::connectivity;
-use crate::store::{ServiceSettings, View};
+use crate::query::tasks::sleeps;
+use crate::store::View;
 use crate::target::pin;
 use crate::{rollout, standby};
 
@@ -140,14 +141,6 @@ pub(super) fn port_route(
         sleeps: sleeps(&settings),
         tasks,
     }
-}
-
-/// Makes nodes report the load of a service that sleeps or autoscales on requests.
-pub(crate) fn sleeps(settings: &ServiceSettings) -> Option<Sleeps> {
-    let policy = settings.autoscale.filter(|policy| policy.metric == LoadMetric::Requests);
-    let idle = settings.scale_to_zero.map(|scale| scale.idle);
-    let idle = idle.or(policy.map(|policy| policy.scale_down_delay))?;
-    Some(Sleeps { idle, wait: settings.options.wait_for_task })
 }
 
 fn balance(view: &View) -> Balance {

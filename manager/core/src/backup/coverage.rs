@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    BackupPlan, Digest, Meta, MountKind, Node, Record, RouteCertificate, STACK_LABEL, Service,
-    ServiceSpec, StoreRecord, SwarmSettings, TaskState, Tenant, TenantDefaults, Time,
+    Digest, Meta, Node, Record, RouteCertificate, Service, ServiceSpec, StoreRecord, SwarmSettings,
+    TaskState, Tenant, TenantDefaults, Time,
 };
 
 use super::{BackupSettings, LostNode};
 use crate::decide::constraint::Constraint;
 use crate::hosting::{Invitation, SharedImages, StackExpiry, TenantTemplate};
 use crate::live::live_versions;
+use crate::query::updates::replaces_tasks;
 use crate::rollout::Rollout;
 use crate::store::View;
-use crate::tenancy::tasks::policy_allows;
+use crate::store::labels::{named_volumes, volumes_of};
+use crate::tenancy::allowed::policy_allows;
 use crate::tenant_data::{image_history, live_digests};
 use crate::volumes::home::VolumeHome;
 use crate::volumes::inventory::NodeVolumes;
@@ -74,7 +76,7 @@ fn live_choice(view: &View, service: &Service) -> BTreeSet<String> {
     }
     // An edit of the option alone replaces no task, and applies at once.
     let live = live_versions(view, service).into_iter().map(|version| version.spec);
-    let earlier = live.filter(|spec| crate::rollout::replaces_tasks(spec, &service.spec));
+    let earlier = live.filter(|spec| replaces_tasks(spec, &service.spec));
     earlier.chain([&service.spec]).flat_map(|spec| volumes_of(spec)).collect()
 }
 
@@ -144,29 +146,9 @@ pub(super) fn job_endings(view: &View, is_scheduled: bool) -> Vec<u64> {
     endings
 }
 
-/// The full names of the volumes that `spec` chooses.
-pub(crate) fn volumes_of(spec: &ServiceSpec) -> Vec<String> {
-    let chosen = BackupPlan::chosen_volumes(&spec.labels);
-    chosen.iter().filter_map(|name| mounted_volume(spec, name)).map(str::to_owned).collect()
-}
-
-/// The volume of `spec` that `name` means. A compose file's names lack the stack's prefix.
-pub(super) fn mounted_volume<'a>(spec: &'a ServiceSpec, name: &str) -> Option<&'a str> {
-    let prefixed = spec.labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
-    let find = |wanted: &str| named_volumes(spec).find(|mounted| *mounted == wanted);
-    prefixed.as_deref().and_then(find).or_else(|| find(name))
-}
-
 /// The volumes that any live version of a service mounts.
 pub(super) fn live_volumes<'a>(view: &'a View, service: &'a Service) -> BTreeSet<&'a str> {
     live_versions(view, service).into_iter().flat_map(|it| named_volumes(it.spec)).collect()
-}
-
-pub(super) fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    spec.task.component.mounts.iter().filter_map(|mount| match &mount.kind {
-        MountKind::Volume { source, .. } => source.as_deref(),
-        _ => None,
-    })
 }
 
 /// Whether the constraints of a live version and the tenant's policy allow `node`.

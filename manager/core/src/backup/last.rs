@@ -12,8 +12,9 @@
 
 use skep_api::{Id, Mode, Node, Service, Task, TaskState};
 
-use super::coverage::{chosen_by, named_volumes};
+use super::coverage::chosen_by;
 use crate::store::View;
+use crate::store::labels::named_volumes;
 
 /// A row of the module's table.
 #[doc(hidden)]

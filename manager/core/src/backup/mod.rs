@@ -12,7 +12,6 @@ mod settings;
 mod tests;
 mod unreported;
 
-pub(crate) use self::coverage::volumes_of;
 pub use self::coverage::{ChosenVolume, chosen_volumes, images, state_inputs};
 pub use self::credentials::{credentials, revoke_again};
 #[doc(hidden)]

@@ -32,7 +32,7 @@ use super::global_jobs;
 use crate::change::{Change, Key, Object};
 use crate::store::View;
 use crate::stores::StoreName;
-use crate::tenancy::tasks::allows_node;
+use crate::tenancy::allowed::allows_node;
 use crate::volumes::home::{self, VolumeHome};
 use crate::volumes::inventory::NodeVolumes;
 

@@ -15,10 +15,10 @@ use skep_api::{
     format_duration,
 };
 
-use super::coverage::mounted_volume;
 use super::rebuild::is_holding;
 use crate::change::{Change, Key, Object};
 use crate::store::View;
+use crate::store::labels::mounted_volume;
 
 /// The feature level that introduced continuous backups.
 const LEVEL: u32 = 6;

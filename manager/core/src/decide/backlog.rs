@@ -9,7 +9,7 @@
 use skep_api::{Mode, Origin, Service, Task, TaskState};
 
 use super::outdated::Outdated;
-use super::{Dirty, PASS_CHANGES_MAX, gate, job};
+use super::{Dirty, PASS_CHANGES_MAX, gate};
 use crate::change::Change;
 use crate::rollout::Rollout;
 use crate::store::View;
@@ -83,6 +83,6 @@ fn waiting<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a
     view.unplaced().filter(|task| {
         task.service == service.id
             && task.is_wanted()
-            && (service.job.is_none() || job::is_current(service, task))
+            && (service.job.is_none() || crate::query::tasks::is_current(service, task))
     })
 }

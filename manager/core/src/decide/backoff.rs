@@ -14,8 +14,8 @@ use std::time::Duration;
 use skep_api::{Compat, Origin, RestartPolicy, Service, Task, TaskState, Time};
 
 use super::is_up_to_date;
-use super::restart::{Fate, fate, is_thrown_out};
 use crate::change::{Change, Object};
+use crate::query::tasks::{Fate, fate, is_thrown_out};
 use crate::store::{View, held_until};
 
 /// The delay before the successor of `task`, which ran under `policy`.

@@ -6,6 +6,7 @@ use skep_api::{Compat, Device, Generic, Id, Node, Protocol, Service, Slot, Task,
 
 use super::filter::Want;
 use super::generic::Offer;
+use crate::query::updates::predecessor;
 use crate::store::{Load, NodeSummary, View};
 
 /// A node's used capacity.
@@ -120,7 +121,7 @@ impl<'a> Candidates<'a> {
     fn discount_replaced(&mut self, service: Id<Service>) {
         let view = self.view;
         let held = view.held().filter(|(_, task)| task.service == service);
-        let stop_first = held.filter_map(|(_, task)| super::prefetch::predecessor(view, task));
+        let stop_first = held.filter_map(|(_, task)| predecessor(view, task));
         let start_first = view
             .unplaced()
             .filter(|task| task.service == service && task.desired == TaskState::Running)

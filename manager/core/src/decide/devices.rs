@@ -18,8 +18,8 @@ use skep_api::{
 };
 
 use super::constraint;
-use crate::explain::name_some;
 use crate::store::View;
+use crate::wording::name_some;
 
 /// The serial ports that a task requests.
 pub(crate) fn of<'a>(view: &'a View, task: &Task) -> &'a [Device] {
@@ -65,7 +65,7 @@ pub(super) fn kept_node(view: &View, task: &Task) -> Option<Id<Node>> {
 }
 
 /// Whether the node's ports let it have a task of a global service.
-pub(super) fn suit_global(view: &View, service: &Service, node: &Node) -> bool {
+pub(crate) fn suit_global(view: &View, service: &Service, node: &Node) -> bool {
     use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
     let devices = &view.service_settings(service).devices;
     let state = service.update_status.as_ref().map(|status| status.state);

@@ -7,9 +7,10 @@
 //! | the node is drained or removed, or the option is turned off | the task is replaced as usual |
 //! | the service is updated | the slot is updated when the node returns |
 
-use skep_api::{Availability, Id, Node, NodeState, Service, Task, TaskState};
+use skep_api::{Id, Service, Task};
 
 use super::SlotKey;
+use crate::query::tasks::stays;
 use crate::store::View;
 
 /// The host names of the nodes that are down and keep tasks of `service`, sorted.
@@ -19,19 +20,6 @@ pub fn disconnected_nodes(view: &View, service: &Service) -> Vec<String> {
     names.sort();
     names.dedup();
     names
-}
-
-/// Whether `task` keeps its slot although its node is down.
-pub(crate) fn stays(view: &View, task: &Task) -> bool {
-    let is_away = |node: &Node| {
-        node.status.state == NodeState::Down && node.spec.availability != Availability::Drain
-    };
-    task.is_wanted()
-        && task.status.state == TaskState::Running
-        && task.node.and_then(|node| view.node(node)).is_some_and(is_away)
-        && view
-            .service(task.service)
-            .is_some_and(|service| view.service_settings(service).stays_on_disconnect)
 }
 
 /// The tasks of `service` that stay on nodes that are down.

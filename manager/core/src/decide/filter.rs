@@ -7,17 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Availability, Compat, LoadMetric, Node, NodeState, PortConfig, Protocol, Service, ServiceSpec,
-    StoreScope, StoreSpec, Task, Workload, capability,
+    Compat, LoadMetric, Node, PortConfig, Protocol, Service, ServiceSpec, StoreScope, StoreSpec,
+    Task, Workload, capability,
 };
 
 use super::candidate::Candidates;
 use super::constraint::Constraint;
-use super::{devices, prefetch};
+use super::devices;
 use crate::backup::Hold;
 use crate::node_labels::LabelReads;
+use crate::query::nodes::is_ready;
+use crate::query::updates::is_same_image;
 use crate::rollout;
 use crate::store::{NodeSummary, View, host_ports};
+use crate::tenancy::allowed::policy_allows;
 
 /// A reason to reject a node, in the order of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -208,7 +211,7 @@ impl<'a> Want<'a> {
     }
 
     fn is_allowed(&self, node: &Node) -> bool {
-        self.tenant.is_none_or(|tenant| crate::tenancy::tasks::policy_allows(tenant, node))
+        self.tenant.is_none_or(|tenant| policy_allows(tenant, node))
     }
 
     /// The needed capabilities that `node` lacks.
@@ -244,12 +247,9 @@ impl<'a> Want<'a> {
         }
         let has_run = |task: &Task| {
             task.status.started_at.is_some()
-                && self
-                    .view
-                    .spec_of(task)
-                    .is_some_and(|ran| prefetch::is_same_image(ran, self.spec))
+                && self.view.spec_of(task).is_some_and(|ran| is_same_image(ran, self.spec))
         };
-        let image = prefetch::digest(self.spec).and_then(|digest| digest.parse().ok());
+        let image = crate::query::updates::digest(self.spec).and_then(|digest| digest.parse().ok());
         image.is_some_and(|image| summary.node.description.compiled.contains(&image))
             || self.view.tasks_on(summary.id).any(has_run)
     }
@@ -320,11 +320,6 @@ impl<'a> Want<'a> {
         };
         view.tasks_in(task.service, task.slot).find(holds)
     }
-}
-
-/// Whether a node accepts new tasks.
-pub(crate) fn is_ready(node: &Node) -> bool {
-    node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
 }
 
 fn reserves_nothing(generic: &BTreeMap<String, u64>) -> bool {

@@ -4,18 +4,20 @@ use skep_api::{Id, Mode, Service, Slot, Task, UpdateFailureAction};
 
 use super::candidate::Candidates;
 use super::filter::{Filter, Want};
-use super::{Outdated, global, restart, withdrawal};
+use super::{Outdated, restart, withdrawal};
 use crate::change::{Change, Object};
-use crate::explain::name_some;
+use crate::query::nodes::{could_host, suits};
+use crate::query::updates::{changes_placement, spares_tasks};
 use crate::store::{Trial, View};
 use crate::target::pin::Pin;
+use crate::wording::name_some;
 
 /// The warnings for a write that `view`, the whole swarm's, has yet to apply.
 #[doc(hidden)]
 pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<String> {
     let moved = Vec::from_iter(changes.iter().filter_map(|change| {
         let Change::Update(Object::Service(next)) = change else { return None };
-        let differs = super::prefetch::changes_placement(&view.service(next.id)?.spec, &next.spec);
+        let differs = changes_placement(&view.service(next.id)?.spec, &next.spec);
         (differs && next.job.is_none()).then_some((next, change))
     }));
     if moved.is_empty() {
@@ -37,7 +39,7 @@ pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<String> {
             // A slot with two tasks moves if either does.
             let stays = |task: &Task| {
                 let node = task.node.and_then(|node| view.node(node));
-                node.is_some_and(|node| global::suits(view, service, node))
+                node.is_some_and(|node| suits(view, service, node))
             };
             tasks.sort_by_key(|task| (task.slot, stays(task)));
             tasks.dedup_by_key(|task| task.slot);
@@ -58,15 +60,15 @@ pub fn placement_warnings(view: &View, changes: &[Change]) -> Vec<String> {
 /// What becomes of the tasks on the nodes that the new spec excludes.
 fn excluded(view: &View, service: &Service, tasks: &[&Task]) -> Option<String> {
     let nodes = tasks.iter().filter_map(|task| view.node(task.node?));
-    let nodes = nodes.filter(|node| !global::suits(view, service, node));
+    let nodes = nodes.filter(|node| !suits(view, service, node));
     let mut names = Vec::from_iter(nodes.map(|node| node.description.hostname.clone()));
     let tasks = count(names.len());
     names.sort();
     names.dedup();
     let names = name_some(names.into_iter())?;
-    let has_node = view.nodes().any(|node| global::could_host(view, service, node));
+    let has_node = view.nodes().any(|node| could_host(view, service, node));
     let action = service.spec.update.as_ref().map(|update| update.failure_action);
-    let fails = withdrawal::spares_tasks(view) && action != Some(UpdateFailureAction::Continue);
+    let fails = spares_tasks(view) && action != Some(UpdateFailureAction::Continue);
     match service.spec.mode {
         Mode::Global if !has_node && fails => Some(format!(
             "{}, so the update will fail instead of removing {tasks}",
@@ -101,7 +103,7 @@ fn unplaced(
             let own = tasks
                 .iter()
                 .filter_map(|task| nodes.binary_search_by_key(&task.node?, |it| it.id).ok());
-            let kept = own.filter(|at| global::suits(view, service, &nodes[*at].node));
+            let kept = own.filter(|at| suits(view, service, &nodes[*at].node));
             kept.filter(|at| place(*at).is_some_and(|filter| filter != Filter::Ready)).count()
         }
         Some(replicas) => {
@@ -117,8 +119,7 @@ fn unplaced(
             left
         }
     };
-    let outcome =
-        if withdrawal::spares_tasks(view) { "; no running task stops for one of them" } else { "" };
+    let outcome = if spares_tasks(view) { "; no running task stops for one of them" } else { "" };
     (left > 0).then(|| format!("{} cannot be placed{outcome}", count(left)))
 }
 

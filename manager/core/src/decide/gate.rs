@@ -23,8 +23,8 @@ use skep_api::{
     TaskState, UpdateState,
 };
 
+use super::migration;
 use super::outdated::Outdated;
-use super::{job, migration};
 use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
 use crate::store::View;
@@ -205,7 +205,7 @@ pub(super) fn is_pending(view: &View, service: &Service) -> bool {
     };
     let outdated = Outdated::new(view, service);
     let is_current = |task: &Task| match service.job {
-        Some(_) if !settings.is_scheduled => job::is_current(service, task),
+        Some(_) if !settings.is_scheduled => crate::query::tasks::is_current(service, task),
         // The ended tasks of an equal, earlier spec ran before other migrations.
         _ => {
             task.spec_version == service.spec_version

@@ -31,17 +31,20 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Availability, Id, IdGen, Mode, Node, NodeState, Origin, Service, Slot, SpecVersion, Task,
-    TaskState, Time, UpdateOrder, UpdateState,
+    Availability, Id, IdGen, Mode, Node, NodeState, Origin, Service, Slot, Task, TaskState, Time,
+    UpdateOrder, UpdateState,
 };
 
 use super::outdated::Outdated;
 use super::replicated::removed;
-use super::restart::{self, shut};
-use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
+use super::restart::shut;
+use super::{PASS_CHANGES_MAX, gate, prefetch, update};
 use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
 use crate::live::rotation::Rotation;
+use crate::query::nodes::has_target;
+use crate::query::tasks::{is_restarted, may_run, stays};
+use crate::query::updates::{is_made_by, stops_first};
 use crate::rollout::{self, Rollout};
 use crate::store::View;
 use crate::target;
@@ -97,44 +100,6 @@ pub(crate) fn eligibility(view: &View, service: &Service, node: &Node) -> Eligib
     }
 }
 
-/// Whether `node` may run some version of `service` whenever it is online.
-pub(crate) fn has_target(view: &View, service: &Service, node: &Node) -> bool {
-    node.spec.availability != Availability::Drain
-        && is_allowed(view, service, node)
-        && (suits(view, service, node) || target::keeps_node(view, service, node))
-}
-
-/// Whether `node` may run the current spec of `service` whenever it is online.
-pub(crate) fn is_meant_for(view: &View, service: &Service, node: &Node) -> bool {
-    node.spec.availability != Availability::Drain && could_host(view, service, node)
-}
-
-/// The same, whatever its availability.
-pub(super) fn could_host(view: &View, service: &Service, node: &Node) -> bool {
-    is_allowed(view, service, node) && suits(view, service, node)
-}
-
-/// Whether a node meets the constraints of a version, and offers its serial ports.
-pub(crate) fn suits_version(
-    view: &View,
-    service: Id<Service>,
-    version: SpecVersion,
-    node: &Node,
-) -> bool {
-    let settings = view.spec_settings(service, version);
-    view.spec(service, version).is_some_and(|spec| constraint::all_hold(spec, node))
-        && settings.is_some_and(|it| super::devices::missing(node, &it.devices).is_none())
-}
-
-pub(super) fn suits(view: &View, service: &Service, node: &Node) -> bool {
-    constraint::all_hold(&service.spec, node) && super::devices::suit_global(view, service, node)
-}
-
-fn is_allowed(view: &View, service: &Service, node: &Node) -> bool {
-    let tenant = view.tenant_of_stack(&service.meta.stack);
-    tenant.is_none_or(|tenant| crate::tenancy::tasks::allows_node(tenant, node))
-}
-
 /// Whether a restart or an update may create a task in a slot now. A slot that is not bound to a
 /// node always qualifies.
 pub(crate) fn is_open(view: &View, service: &Service, slot: Slot) -> bool {
@@ -150,7 +115,7 @@ pub(crate) fn fill(
     now: Time,
     ids: &mut IdGen,
 ) -> Change {
-    let is_used = view.tasks_in(service.id, slot).any(|task| restart::may_run(view, task));
+    let is_used = view.tasks_in(service.id, slot).any(|task| may_run(view, task));
     let (desired, start_after) = if is_used || gate::is_closed_for(view, service, slot) {
         (TaskState::Ready, Some(now))
     } else {
@@ -181,14 +146,13 @@ fn one_node(
     let wanted: Vec<_> = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).collect();
     match eligibility(view, service, node) {
         Eligibility::Closed => {
-            wanted.into_iter().filter(|task| !disconnect::stays(view, task)).map(shut).collect()
+            wanted.into_iter().filter(|task| !stays(view, task)).map(shut).collect()
         }
         Eligibility::Paused => surplus(view, &wanted).into_iter().map(shut).collect(),
         Eligibility::Open if wanted.is_empty() => {
             let newest = view.newest_in(service.id, slot);
             let given_up = newest.is_some_and(|newest| {
-                !restart::is_restarted(view, newest, now)
-                    && !is_replaced(view, service, outdated, newest)
+                !is_restarted(view, newest, now) && !is_replaced(view, service, outdated, newest)
             });
             let stays_empty = given_up || rollout::has_no_version(view, service, node);
             if stays_empty { Vec::new() } else { vec![fill(view, service, slot, now, ids)] }
@@ -197,7 +161,7 @@ fn one_node(
             let mut changes: Vec<_> = surplus(view, &wanted).into_iter().map(shut).collect();
             // One that is up to date beside an older one is about to take over from it.
             if wanted.iter().all(|task| is_replaced(view, service, outdated, task)) {
-                if states_start_first(service) && !prefetch::stops_first(view, service) {
+                if states_start_first(service) && !stops_first(view, service) {
                     return update::replace(view, service, slot, UpdateOrder::StartFirst, now, ids);
                 }
                 if prefetch::kept(view, service, slot, &service.spec).is_some() {
@@ -229,13 +193,13 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
     });
     let had_turn = || {
         let mut tasks = view.tasks_in(service.id, task.slot);
-        tasks.any(|other| update::is_made_by(service, other))
+        tasks.any(|other| is_made_by(service, other))
     };
     // The node went down during its turn, which stopped the new task and left this one.
     let was_interrupted = || {
         let newest = view.newest_in(service.id, task.slot);
         view.service_settings(service).stays_on_disconnect
-            && newest.is_some_and(|newest| restart::is_restarted(view, newest, view.time()))
+            && newest.is_some_and(|newest| is_restarted(view, newest, view.time()))
     };
     over && outdated.is_outdated(task)
         && (!had_turn() || was_interrupted())

@@ -32,6 +32,7 @@ use super::global::{Eligibility, eligibility, fill};
 use super::replicated::removed;
 use super::{PASS_CHANGES_MAX, SlotKey, backlog, restart, schedule};
 use crate::change::Change;
+use crate::query::tasks::{is_current, is_restarted};
 use crate::store::View;
 
 /// The part of a job to reconcile.
@@ -211,13 +212,9 @@ fn is_free(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
 fn needs_task(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
     let mut tasks = view.tasks_in(service.id, slot).filter(|task| is_current(service, task));
     let newest = tasks.clone().max_by_key(|task| (task.meta.created_at, task.id));
-    let gave_up = |task: &Task| ended_by_itself(task) && !restart::is_restarted(view, task, now);
+    let gave_up = |task: &Task| ended_by_itself(task) && !is_restarted(view, task, now);
     !tasks.any(|task| task.status.state == TaskState::Complete || task.is_wanted())
         && !newest.is_some_and(gave_up)
-}
-
-pub(crate) fn is_current(service: &Service, task: &Task) -> bool {
-    service.job.is_some_and(|job| job.iteration == task.job_iteration)
 }
 
 /// Whether a task ended by itself, rather than by a stop or the loss of its node.

@@ -21,7 +21,7 @@ use skep_api::{
 };
 
 use super::outdated::Outdated;
-use super::{job, restart};
+use crate::query::tasks::is_restarted;
 use crate::store::View;
 
 /// How long a migration without `max_attempts` may keep failing, for example until its database is
@@ -95,7 +95,7 @@ pub(super) fn failed<'a>(view: &'a View, service: &Service, since: Time) -> Opti
 fn current_run<'a>(view: &'a View, service: &Service) -> Vec<&'a Task> {
     let tasks = view.tasks_of(service.id);
     if service.job.is_some() {
-        return tasks.filter(|task| job::is_current(service, task)).collect();
+        return tasks.filter(|task| crate::query::tasks::is_current(service, task)).collect();
     }
     let tasks: Vec<_> = tasks.collect();
     let outdated = Outdated::new(view, service);
@@ -112,7 +112,7 @@ fn has_given_up(view: &View, service: &Service) -> bool {
     current_run(view, service).into_iter().any(|task| {
         is_failure(task)
             && view.newest_in(service.id, task.slot).is_some_and(|newest| newest.id == task.id)
-            && !restart::is_restarted(view, task, view.time())
+            && !is_restarted(view, task, view.time())
     })
 }
 

@@ -26,8 +26,9 @@ use skep_api::{
     TaskState, TaskStatus, Time, UpdateState,
 };
 
-use super::{SlotKey, constraint, disconnect};
+use super::{SlotKey, constraint};
 use crate::change::Change;
+use crate::query::tasks::stays;
 use crate::store::View;
 use crate::target::pin::Pin;
 
@@ -86,8 +87,7 @@ pub(crate) fn unfit_after_write(view: &View, service: Id<Service>) -> Vec<Id<Nod
         (!suits(view, task, view.spec_of(task)?, node)).then_some(node.id)
     };
     let is_updated = view.service(service).is_some_and(|it| it.update_status.is_some());
-    let is_affected =
-        |task: &&Task| disconnect::stays(view, task) || (is_updated && task.is_active());
+    let is_affected = |task: &&Task| stays(view, task) || (is_updated && task.is_active());
     view.tasks_of(service).filter(is_affected).filter_map(unfit).collect()
 }
 
@@ -118,7 +118,7 @@ fn is_given_up(view: &View, node: &Node, now: Time) -> bool {
 fn orphans(view: &View, node: Id<Node>) -> impl Iterator<Item = &Task> {
     let placed = TaskState::Assigned..=TaskState::Running;
     view.tasks_on(node)
-        .filter(move |task| placed.contains(&task.status.state) && !disconnect::stays(view, task))
+        .filter(move |task| placed.contains(&task.status.state) && !stays(view, task))
 }
 
 /// The tasks that no longer fit an active node.

@@ -13,16 +13,18 @@
 //! | ... and the managers could not get the new image | the old task keeps running, and the update fails |
 //! | `--compat=swarm` | the old task is told to stop at once, unless nothing can compile for its node |
 
-use skep_api::{
-    Compat, Id, Node, NodeState, Origin, Service, ServiceSpec, Slot, Task, TaskState, UpdateOrder,
-    UpdateState,
-};
+use skep_api::{Id, Node, NodeState, Service, ServiceSpec, Slot, Task, TaskState};
 
 use super::filter::Filter;
 use super::place::verdicts;
-use super::{disconnect, is_up_to_date, restart, withdrawal};
+use super::{is_up_to_date, restart};
 use crate::draft::Draft;
 use crate::node_labels::LabelReads;
+use crate::query::tasks::stays;
+use crate::query::updates::{
+    changes_placement, digest, is_made_by, needs_missing_compiler, predecessor,
+    runs_until_prepared, spares_tasks,
+};
 use crate::rollout;
 use crate::store::View;
 use crate::volumes::warning::waits_for_volume;
@@ -38,35 +40,9 @@ pub(super) fn kept<'a>(
         .find(|old| runs_until_prepared(view, old, spec) && !is_up_to_date(view, service, old))
 }
 
-fn runs_until_prepared(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
-    (old.desired, old.status.state) == (TaskState::Running, TaskState::Running)
-        && (restart::may_run(view, old) || disconnect::stays(view, old))
-        && prepares_first(view, old, spec)
-}
-
-/// The running task that must stop before the held `task` starts, and was not told to yet.
-pub(crate) fn predecessor<'a>(view: &'a View, task: &Task) -> Option<&'a Task> {
-    if task.desired != TaskState::Ready {
-        return None;
-    }
-    let service = view.service(task.service)?;
-    let spec = view.spec_of(task)?;
-    // A new node label may have made the old task up to date since.
-    let replaces = |old: &&Task| {
-        runs_until_prepared(view, old, spec)
-            && (super::update::is_made_by(service, task) || !is_up_to_date(view, service, old))
-    };
-    let old = view.tasks_in(service.id, task.slot).find(replaces)?;
-    // An image that was not found must not change the order of an earlier update's retries.
-    let earlier = (service.workload.is_none() && !is_up_to_date(view, service, task))
-        .then(|| Service { workload: rollout::likely_workload(view, old), ..service.clone() });
-    let service = earlier.as_ref().unwrap_or(service);
-    (task.origin == Origin::Update || stops_first(view, service)).then_some(old)
-}
-
 /// Whether `task` is prepared, or cannot be while `old` runs.
 pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
-    if disconnect::stays(view, old) {
+    if stays(view, old) {
         return false;
     }
     if task.node.is_some() || task.status.err.is_empty() {
@@ -89,7 +65,7 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
     node.status.state == NodeState::Ready
         && filter.is_some()
         && (is_bound || nodes.iter().all(|(_, filter)| filter.is_some()))
-        && (!withdrawal::spares_tasks(view) || fits_without(view, task, old))
+        && (!spares_tasks(view) || fits_without(view, task, old))
 }
 
 /// Whether some node could take `task` once `old` has stopped. A port that is in use does not count,
@@ -104,16 +80,11 @@ fn fits_without(view: &View, task: &Task, old: &Task) -> bool {
     })
 }
 
-/// Whether two specs may fit different nodes.
-pub(super) fn changes_placement(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    old.task.placement != new.task.placement || old.task.reservations != new.task.reservations
-}
-
 /// Why an update fails if it could try an image that the managers did not get only by stopping a task.
 pub(super) fn untriable(view: &View, service: &Service) -> Option<String> {
     let is_blocked = |task: &Task| {
         task.service == service.id
-            && super::update::is_made_by(service, task)
+            && is_made_by(service, task)
             && !task.status.err.is_empty()
             && predecessor(view, task).is_some_and(|old| lacks_image(view, task, old))
     };
@@ -151,26 +122,6 @@ pub(super) fn would_empty_slot(view: &View, task: &Task, old: &Task) -> bool {
         && (task.slot.node().is_some() || nodes.iter().all(|(_, filter)| filter.is_some()))
 }
 
-/// Whether `spec` has another image than `old`, on a node that nothing compiles for.
-fn needs_missing_compiler(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
-    let lacks_compiler = |node: Id<Node>| {
-        let summaries = view.summaries();
-        summaries
-            .binary_search_by_key(&node, |summary| summary.id)
-            .is_ok_and(|at| summaries[at].lacks_compiler)
-    };
-    view.spec_of(old).is_some_and(|old| !is_same_image(old, spec))
-        && old.node.is_some_and(lacks_compiler)
-}
-
-/// Compares the digests of two images, or their names if either is not pinned.
-pub(super) fn is_same_image(a: &ServiceSpec, b: &ServiceSpec) -> bool {
-    match digest(a).zip(digest(b)) {
-        Some((a, b)) => a == b,
-        None => a.task.component.image == b.task.component.image,
-    }
-}
-
 /// The node of the task's predecessor, which has its volumes and the previous image. `None` if the
 /// update is a chance to place the task better.
 pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
@@ -179,37 +130,4 @@ pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
     let is_same = !changes_placement(view.spec_of(old)?, spec);
     let has_mounts = !spec.task.component.mounts.is_empty();
     old.node.filter(|node| is_same && (has_mounts || view.spread(task.service, *node) == 1))
-}
-
-/// Whether a task of `spec` is prepared before `old` stops: it has another image or placement, or
-/// reads node labels.
-pub(super) fn prepares_first(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
-    #[cfg(feature = "planted-bugs")]
-    if crate::planted::is_planted(crate::planted::Bug::MissingImageStopsTask)
-        && digest(spec).is_none()
-    {
-        return false;
-    }
-    (view.compat() == Compat::Skep
-        && view.spec_of(old).is_some_and(|old| !is_same_image(old, spec)))
-        || (withdrawal::spares_tasks(view)
-            && view.spec_of(old).is_some_and(|old| changes_placement(old, spec)))
-        || needs_missing_compiler(view, old, spec)
-        || !LabelReads::of_task(view, old, spec).is_empty()
-}
-
-/// Whether the service's latest update or rollback is stop-first.
-pub(super) fn stops_first(view: &View, service: &Service) -> bool {
-    let config = match service.update_status.as_ref().map(|status| status.state) {
-        None | Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Completed) => {
-            &service.spec.update
-        }
-        Some(_) => &service.spec.rollback,
-    };
-    service.update_order(config.as_ref(), view.compat()) == UpdateOrder::StopFirst
-}
-
-/// The digest that the spec's image is pinned to.
-pub(super) fn digest(spec: &ServiceSpec) -> Option<&str> {
-    spec.task.component.image.rsplit_once('@').map(|(_, digest)| digest)
 }

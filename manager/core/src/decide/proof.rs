@@ -21,12 +21,13 @@
 use skep_api::{Compat, NodeState, Origin, Service, Task, TaskState, Time, UpdateState};
 
 use super::outdated::{Difference, Outdated};
-use super::restart::{self, Fate};
 use super::scale_to_zero::{reports_due_at, silence_max};
-use super::update::{Next, UpdateReason, UpdateWait, is_made_by, waits_for};
+use super::update::{Next, UpdateReason, UpdateWait, waits_for};
 use super::update_progress::{InFlight, UpdatePolicy, is_failure};
-use super::{disconnect, global, withdrawal};
+use super::{global, withdrawal};
 use crate::owned_slot::awaits_verdict;
+use crate::query::tasks::{Fate, fate, is_finished, is_restarted, stays};
+use crate::query::updates::is_made_by;
 use crate::rollout::Rollout;
 use crate::store::View;
 use crate::target::pin;
@@ -87,7 +88,7 @@ pub(super) fn retrial(
     let is_failed_attempt = |task: &Task| match record {
         // The failed task itself may have been reaped.
         Some(record) => {
-            (task.origin == Origin::Restart || super::is_failure(view, task))
+            (task.origin == Origin::Restart || crate::query::tasks::is_failure(view, task))
                 && record.is_new(&outdated, task)
         }
         // A write that interrupts a rollback leaves no record.
@@ -171,10 +172,10 @@ impl<'a> Evidence<'a> {
         let counts = |task: &&Task| {
             task.spec_version == service.spec_version
                 || task.is_wanted()
-                || (task.status.at > status.started_at && restart::fate(task) != Fate::Moved)
+                || (task.status.at > status.started_at && fate(task) != Fate::Moved)
         };
         // Excluded nodes keep serving while the version runs only on nodes that are down.
-        let withdraws = withdrawal::remaining(view, service).any(|it| !disconnect::stays(view, it));
+        let withdraws = withdrawal::remaining(view, service).any(|it| !stays(view, it));
         let proofs = tasks.iter().copied().filter(counts).filter_map(|task| {
             // A return to a version finds the tasks that ran all along.
             let ran_before = task.status.started_at.is_some_and(|at| at < status.started_at);
@@ -189,11 +190,9 @@ impl<'a> Evidence<'a> {
             let newest =
                 view.newest_in(service.id, slot[0].slot).filter(|it| !outdated.is_outdated(it));
             let is_over = slot.iter().all(|task| !task.is_wanted());
-            let last = newest.filter(|it| is_over && !restart::is_restarted(view, it, view.time()));
+            let last = newest.filter(|it| is_over && !is_restarted(view, it, view.time()));
             match last {
-                Some(task) if restart::is_finished(view, task) => {
-                    evidence.proven_at = Some(Time::ZERO)
-                }
+                Some(task) if is_finished(view, task) => evidence.proven_at = Some(Time::ZERO),
                 _ => evidence.given_up.extend(last),
             }
         }
@@ -286,8 +285,8 @@ fn replaces_without_update(view: &View, task: &Task) -> bool {
 /// When a task proves its version, if nothing happens.
 fn proves_at(view: &View, task: &Task, policy: &UpdatePolicy) -> Option<Time> {
     let status = &task.status;
-    let has_started = status.started_at.is_some() || restart::fate(task) == Fate::Ended;
-    if restart::is_finished(view, task)
+    let has_started = status.started_at.is_some() || fate(task) == Fate::Ended;
+    if is_finished(view, task)
         || (has_started && policy.tolerates_all())
         || (status.started_at.is_some() && policy.watch.is_zero())
     {

@@ -23,9 +23,10 @@
 
 use skep_api::{Compat, Origin, Task, TaskState};
 
-use super::{SlotKey, restart};
+use super::SlotKey;
 use crate::change::{Change, Key};
 use crate::owned_slot;
+use crate::query::tasks::{is_attempt, is_failure};
 use crate::store::View;
 use crate::target::pin::Pin;
 use crate::tenancy::tasks::is_preserved;
@@ -64,7 +65,7 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let kept = Retained::new(view, newest);
     let has_stages = |task: &Task| view.task_settings(task).is_some_and(|it| !it.stages.is_empty());
     let mut latest_first = [newest].into_iter().chain(tasks.iter().rev().copied());
-    let failure = latest_first.find(|task| super::is_failure(view, task) && has_stages(task));
+    let failure = latest_first.find(|task| is_failure(view, task) && has_stages(task));
     tasks.retain(|task| failure.is_none_or(|failure| failure.id != task.id));
     let stays = view.task_settings(newest).is_some_and(|it| it.stays_on_disconnect);
     let rolled_back = owned_slot::last_rolled_back(view, service.id, slot);
@@ -123,7 +124,7 @@ impl<'a> Retained<'a> {
 
     /// Whether the restart policy counts the task: it is an attempt, or was restarted by its node.
     fn counts(&self, task: &Task) -> bool {
-        let is_counted = restart::is_attempt(self.view, task) || task.status.failures > 0;
+        let is_counted = is_attempt(self.view, task) || task.status.failures > 0;
         let (version, iteration) = (self.newest.spec_version, self.newest.job_iteration);
         is_counted && (task.spec_version, task.job_iteration) == (version, iteration)
     }

@@ -27,6 +27,7 @@ use super::rank::{FAILURES_WINDOW, Ranking, field};
 use super::restart;
 use crate::change::Change;
 use crate::draft::{Making, new_task};
+use crate::query::tasks::may_run;
 use crate::store::View;
 use crate::volumes::mounts::has_volumes;
 
@@ -93,7 +94,7 @@ fn is_settled(view: &View, service: &Service) -> bool {
     let mut before: Option<Slot> = None;
     for task in view.tasks_of(service.id) {
         if !task.is_wanted() {
-            if restart::may_run(view, task) {
+            if may_run(view, task) {
                 return false;
             }
             continue;

@@ -18,10 +18,12 @@ use skep_api::{
 
 use super::outdated::Outdated;
 use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait};
-use super::{gate, global, is_ready, order_fallback, restart};
+use super::{gate, global, order_fallback, restart};
 use crate::change::{Change, Object};
 use crate::live::rotation::Rotation;
 use crate::node_labels::LabelReads;
+use crate::query::nodes::is_ready;
+use crate::query::tasks::is_failure;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
 use crate::target::{self, HoldReason};
@@ -98,7 +100,7 @@ pub(super) fn describe(view: &View, service: &Service) -> Option<(&'static str, 
         let is_down = |task: &&Task| {
             let runs = |it: &Task| it.is_wanted() && it.status.state == TaskState::Running;
             task.desired < TaskState::Remove
-                && super::is_failure(view, task)
+                && is_failure(view, task)
                 && rollout::is_previous(view, task)
                 && task.node.and_then(|node| view.node(node)).is_some_and(is_ready)
                 && !view.tasks_in(task.service, task.slot).any(runs)
@@ -109,8 +111,7 @@ pub(super) fn describe(view: &View, service: &Service) -> Option<(&'static str, 
         return failed.or_else(|| successors().any(starts).then_some(waits));
     }
     let rotated_at = view.record_meta::<Rotation>(&service.id.to_string())?.updated_at;
-    let failed =
-        successors().find(|it| it.meta.created_at > rotated_at && super::is_failure(view, it));
+    let failed = successors().find(|it| it.meta.created_at > rotated_at && is_failure(view, it));
     Some(failed.map_or(waits, |task| {
         ("blocked", format!("has a task that failed after a rotation: {}", task.status.err))
     }))

@@ -9,10 +9,11 @@
 
 use skep_api::{Id, IdGen, Node, Origin, TaskState, Time};
 
-use super::{SlotKey, gate, global, is_ready, restart};
+use super::{SlotKey, gate, global, restart};
 use crate::change::Change;
 use crate::draft::Making;
 use crate::node_labels::have_changed;
+use crate::query::nodes::is_ready;
 use crate::store::View;
 
 /// The slots with such a task on `node`.

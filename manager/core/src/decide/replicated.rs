@@ -30,6 +30,7 @@ use skep_api::{Compat, Id, IdGen, Origin, Service, Slot, Task, TaskState, Time};
 use super::{IsBusy, PASS_CHANGES_MAX, backlog, gate, restart};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
+use crate::query::tasks::{is_restarted, may_run};
 use crate::rollout;
 use crate::store::View;
 use crate::volumes::mounts::has_volumes;
@@ -107,9 +108,7 @@ fn stands(view: &View, tasks: &[&Task], now: Time) -> bool {
         return true;
     }
     let newest = tasks.iter().max_by_key(|task| (task.meta.created_at, task.id));
-    newest.is_some_and(|task| {
-        task.desired < TaskState::Remove && !restart::is_restarted(view, task, now)
-    })
+    newest.is_some_and(|task| task.desired < TaskState::Remove && !is_restarted(view, task, now))
 }
 
 /// How well a slot serves, best first.
@@ -122,7 +121,7 @@ enum Health {
 }
 
 fn health(view: &View, tasks: &[&Task]) -> Health {
-    let live = tasks.iter().filter(|task| task.is_wanted() && restart::may_run(view, task));
+    let live = tasks.iter().filter(|task| task.is_wanted() && may_run(view, task));
     let running = live.filter(|task| task.status.state == TaskState::Running);
     let of = |task: &&Task| match task.origin {
         Origin::Restart if !rollout::is_previous(view, task) => Health::Restarted,

@@ -39,18 +39,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_api::{
-    Availability, Compat, Id, IdGen, Mode, Node, NodeState, Origin, RestartCondition,
-    RestartPolicy, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState, Time, UpdateState,
+    Availability, Compat, Id, IdGen, Node, Origin, Service, Slot, Task, TaskState, Time,
 };
 
 use super::gate::{self, Gates};
-use super::{SlotKey, backoff, disconnect, drain, global, outdated::Outdated, prefetch};
+use super::outdated::Outdated;
+use super::{SlotKey, backoff, drain, global, prefetch};
 use crate::change::Change;
 use crate::draft::Making;
 use crate::owned_slot;
+use crate::query::tasks::{Fate, fate, is_finished, is_restarted, may_run};
+use crate::query::updates::{predecessor, prepares_first, stops_first};
 use crate::rollout::{self, Rollout, unplaced};
 use crate::store::{View, held_until};
-use crate::target::{self, HoldReason};
+use crate::target;
 
 /// How long a new task waits for the one before it to stop, as in Swarm.
 pub(crate) const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -89,7 +91,7 @@ pub(crate) fn reconcile(
         changes.extend(drain::begin(view, service, task, now, ids));
         if start_at(view, task).is_some_and(|start| start <= now) {
             let start = Change::TaskDesired { task: task.id, desired: service.goal() };
-            changes.push(prefetch::predecessor(view, task).map_or(start, shut));
+            changes.push(predecessor(view, task).map_or(start, shut));
         }
     }
     changes
@@ -132,12 +134,12 @@ pub fn start_at(view: &View, task: &Task) -> Option<Time> {
     if Gates::default().hold(view, task) {
         return None;
     }
-    if let Some(old) = prefetch::predecessor(view, task) {
+    if let Some(old) = predecessor(view, task) {
         return prefetch::is_finished(view, task, old).then_some(earliest);
     }
     let stop_time = |old: &Task| match view.spec_of(task) {
         // It kept running during the fetch.
-        Some(spec) if prefetch::prepares_first(view, old, spec) => {
+        Some(spec) if prepares_first(view, old, spec) => {
             old.meta.updated_at.max(task.meta.created_at)
         }
         _ => task.meta.created_at,
@@ -193,148 +195,8 @@ pub(crate) fn is_bare(view: &View, (service, slot): SlotKey, now: Time) -> bool 
         })
 }
 
-/// Whether a task may still run.
-pub(crate) fn may_run(view: &View, task: &Task) -> bool {
-    !task.status.state.is_terminal() && task.node.is_some_and(|node| !view.is_lost(node))
-}
-
 fn stops(view: &View, task: &Task) -> bool {
     !task.is_wanted() && may_run(view, task)
-}
-
-/// Whether the restart policy allows replacing this task.
-pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
-    let Some(spec) = view.spec_of(task) else { return false };
-    let policy = &spec.task.restart;
-    let complete = task.status.state == TaskState::Complete;
-    let by_condition = match policy.condition {
-        RestartCondition::None => false,
-        RestartCondition::OnFailure => !complete,
-        // Completed jobs never restart.
-        RestartCondition::Any => !spec.mode.is_job() || !complete,
-    };
-    // The replacement uses the current spec, which may already have failed beside this task.
-    let may_try = || {
-        let present = view.service(task.service).and_then(|service| {
-            let version = target::after(view, service, task.slot, Some(task)).version;
-            Some((version, view.spec(service.id, version)?))
-        });
-        let present = present.filter(|(version, _)| *version != task.spec_version);
-        let mut specs = present.into_iter().chain([(task.spec_version, spec)]);
-        specs.all(|(version, spec)| has_tries(view, task, (version, spec), now))
-    };
-    match fate(task) {
-        Fate::Moved if view.compat() == Compat::Skep => true,
-        Fate::Ended | Fate::Rejected if is_left_behind(view, task) => false,
-        Fate::Ended | Fate::Rejected if owned_slot::is_undone(view, task) => true,
-        Fate::Rejected if view.compat() == Compat::Skep => by_condition,
-        Fate::Ended | Fate::Rejected | Fate::Moved => by_condition && may_try(),
-    }
-}
-
-/// Whether an ended task's slot has attempts left for a spec.
-fn has_tries(
-    view: &View,
-    task: &Task,
-    (version, spec): (SpecVersion, &ServiceSpec),
-    now: Time,
-) -> bool {
-    let policy = &spec.task.restart;
-    // Swarm records and looks up a global job's attempts under different keys, so it finds none.
-    let is_unlimited = view.compat() == Compat::Swarm && spec.mode == Mode::GlobalJob;
-    policy.max_attempts == 0
-        || is_unlimited
-        || attempts(view, task, (version, policy), now) < policy.max_attempts
-}
-
-/// Whether a task failed under a spec that is being rolled back. The rollback replaces it, without
-/// the restart delay, and monitors the replacement. It passes by a node that keeps its own version.
-fn is_left_behind(view: &View, task: &Task) -> bool {
-    let Some(service) = view.service(task.service) else { return false };
-    let state = service.update_status.as_ref().map(|update| update.state);
-    state == Some(UpdateState::RollbackStarted)
-        && Outdated::new(view, service).is_outdated(task)
-        && !matches!(
-            target::hold(view, service, task.slot),
-            Some(HoldReason::Pinned | HoldReason::RolledBack)
-        )
-}
-
-/// The outcome of a task that needs replacing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// It exited on its own.
-    Ended,
-    /// Its node could not run it, or no longer met its constraints.
-    Rejected,
-    /// Its node was lost or drained.
-    Moved,
-}
-
-/// The outcome of a task that ended or whose node is unavailable.
-pub(crate) fn fate(task: &Task) -> Fate {
-    match task.status.state {
-        TaskState::Complete | TaskState::Failed => Fate::Ended,
-        TaskState::Rejected => Fate::Rejected,
-        _ => Fate::Moved,
-    }
-}
-
-/// Whether a task exited with 0 under a policy that then leaves it alone: a one-shot, such as a
-/// migration.
-pub(crate) fn is_finished(view: &View, task: &Task) -> bool {
-    task.status.state == TaskState::Complete
-        && view.compat() == Compat::Skep
-        && view.spec_of(task).is_some_and(|s| s.task.restart.condition != RestartCondition::Any)
-}
-
-/// Whether managers stopped a task because its node no longer met its constraints.
-pub(crate) fn is_thrown_out(task: &Task) -> bool {
-    task.status.state == TaskState::Rejected
-        && task.status.cause() == Some(skep_api::TaskCause::Evicted)
-}
-
-/// The attempts of a spec version in a task's slot, within that spec's window before the task
-/// ended.
-pub(crate) fn attempts(
-    view: &View,
-    task: &Task,
-    (version, policy): (SpecVersion, &RestartPolicy),
-    now: Time,
-) -> u64 {
-    let end =
-        if task.status.state.is_terminal() { task.status.at } else { lost_at(view, task, now) };
-    let in_window = |moment: Time| policy.window.is_zero() || end.since(moment) < policy.window;
-    let same = view
-        .tasks_in(task.service, task.slot)
-        .filter(|other| (other.spec_version, other.job_iteration) == (version, task.job_iteration));
-    let counts = same.map(|other| {
-        let made = other.meta.created_at;
-        let attempt = is_attempt(view, other) && made <= end && in_window(made);
-        // The times of local restarts are unknown, but precede its end.
-        let failures = if in_window(other.status.at) { other.status.failures } else { 0 };
-        u64::from(attempt) + failures
-    });
-    counts.sum()
-}
-
-/// When an unfinished task was lost with its node. This must not advance with the clock, or the
-/// decision would change later with no timer to trigger it.
-fn lost_at(view: &View, task: &Task, now: Time) -> Time {
-    let node = task.home().and_then(|node| view.node(node));
-    node.map_or(now, |node| match node.status.state {
-        NodeState::Down => node.status.since,
-        _ => node.meta.updated_at,
-    })
-}
-
-/// Whether a task counts as a restart attempt.
-pub(crate) fn is_attempt(view: &View, task: &Task) -> bool {
-    match task.origin {
-        Origin::Restart => true,
-        Origin::Move => view.compat() == Compat::Swarm,
-        Origin::Fill | Origin::Update => false,
-    }
 }
 
 /// Whether a wanted task ended or its node is unavailable. One that ended while held counts only
@@ -344,7 +206,7 @@ fn is_lost(view: &View, task: &Task, now: Time) -> bool {
         return held_until(task).is_none_or(|time| time <= now);
     }
     task.home().is_some_and(|node| !view.is_sound(node))
-        && !disconnect::stays(view, task)
+        && !crate::query::tasks::stays(view, task)
         && !drain::hands_over(view, task, now)
 }
 
@@ -423,7 +285,7 @@ fn follow(
     // It does not wait for other wanted tasks: it will take over from them.
     let stops = |task: &Task| stops(view, task) || lost.iter().any(|lost| lost.id == task.id);
     let waits = view.tasks_in(service.id, last.slot).any(|t| stops(t) && may_run(view, t));
-    let fetches = prefetch::stops_first(view, service)
+    let fetches = stops_first(view, service)
         && prefetch::kept(view, service, last.slot, &service.spec).is_some();
     // A task that may start immediately is not held at all.
     let free =

@@ -23,9 +23,10 @@ use skep_api::{
     Time,
 };
 
-use super::{disconnect, followed, job};
+use super::{followed, job};
 use crate::change::{Change, Object};
 use crate::cron::Timetable;
+use crate::query::tasks::stays;
 use crate::store::View;
 
 /// How late a run may start before it counts as missed: longer than an election or a restart.
@@ -203,8 +204,9 @@ fn is_stalled(view: &View, service: &Service) -> bool {
     let waits = |task: &Task| {
         task.node.is_none()
             || (task.desired == TaskState::Ready && task.origin != Origin::Fill)
-            || (task.slot.node().is_some() && disconnect::stays(view, task))
+            || (task.slot.node().is_some() && stays(view, task))
     };
     let mut wanted = view.tasks_of(service.id).filter(|task| task.is_wanted()).peekable();
-    wanted.peek().is_some() && wanted.all(|task| job::is_current(service, task) && waits(task))
+    wanted.peek().is_some()
+        && wanted.all(|task| crate::query::tasks::is_current(service, task) && waits(task))
 }

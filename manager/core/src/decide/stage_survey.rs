@@ -15,17 +15,17 @@
 //! task that managers or a user stopped has not failed. Everything else is
 //! read from the stored tasks, in one scan of the service.
 
-use std::time::Duration;
-
 use skep_api::{
-    Availability, Mode, Node, NodeState, Origin, RolloutStage, Service, Slot, Task, TaskState,
-    Time, UpdateConfig,
+    Availability, Mode, Node, NodeState, Origin, RolloutStage, Service, Slot, Task, TaskState, Time,
 };
 
 use super::constraint::Constraint;
 use super::outdated::Outdated;
+use super::scale_to_zero;
 use super::update_progress::UpdatePolicy;
-use super::{disconnect, global, is_ready, restart, scale_to_zero, update};
+use crate::query::nodes::{is_meant_for, is_ready};
+use crate::query::tasks::{is_failure, is_restarted, stays};
+use crate::query::updates::is_made_by;
 use crate::rollout::Rollout;
 use crate::store::View;
 use crate::target;
@@ -144,7 +144,7 @@ impl<'a> Surveyor<'a, '_> {
         let is_sound = row.failure.is_none() && !is_accepted;
         let is_replica = row.slot.node().is_none();
         if row.state() == NodeState::Down {
-            if !is_replica || row.live.is_none_or(|task| disconnect::stays(self.view, task)) {
+            if !is_replica || row.live.is_none_or(|task| stays(self.view, task)) {
                 survey.offline += u64::from(is_member && is_sound);
                 return;
             }
@@ -225,9 +225,7 @@ impl<'a> Surveyor<'a, '_> {
 
     fn may_move_to(&self, constraint: &Constraint<'_>) -> bool {
         let fits = |node: &Node| {
-            is_ready(node)
-                && constraint.holds(node)
-                && global::is_meant_for(self.view, self.service, node)
+            is_ready(node) && constraint.holds(node) && is_meant_for(self.view, self.service, node)
         };
         self.service.spec.mode != Mode::Global
             && !has_volumes(&self.service.spec)
@@ -244,7 +242,7 @@ impl<'a> Surveyor<'a, '_> {
             let kept = slots.filter(|all| all.iter().any(|task| task.desired < TaskState::Remove));
             return kept.map(|all| self.row(&outdated, (all[0].slot, None), all, now)).collect();
         }
-        let nodes = view.nodes().filter(|node| global::is_meant_for(view, service, node));
+        let nodes = view.nodes().filter(|node| is_meant_for(view, service, node));
         let row = |node: &'a Node| {
             let slot = Slot::Node(node.id);
             // Both are ordered by the node's ID.
@@ -276,10 +274,10 @@ impl<'a> Surveyor<'a, '_> {
         let has_new = live.is_some() || failure.is_some() || ends_with_new;
         let node = node.or_else(|| view.node(live.or(old).or(newest)?.node?));
         let is_free = match (old, slot) {
-            (Some(old), _) => live.is_none() && !disconnect::stays(view, old),
+            (Some(old), _) => live.is_none() && !stays(view, old),
             (None, Slot::Node(_)) => !has_new,
             (None, Slot::Number(_)) => {
-                !has_new && newest.is_some_and(|task| !restart::is_restarted(view, task, now))
+                !has_new && newest.is_some_and(|task| !is_restarted(view, task, now))
             }
         };
         let takes_tasks = |node: &Node| {
@@ -298,28 +296,10 @@ impl<'a> Surveyor<'a, '_> {
                 && target::hold(view, self.service, slot).is_none()
                 && (slot.node().is_none() || node.is_some_and(takes_tasks))
                 // A slot that failed gets one turn for each spec version.
-                && !(has_new && all.clone().any(|task| update::is_made_by(self.service, task))),
+                && !(has_new && all.clone().any(|task| is_made_by(self.service, task))),
             is_overtaken: old.is_some_and(|task| task.spec_version > record.previous()),
         }
     }
-}
-
-/// Whether a task speaks against its version.
-pub(crate) fn is_failure(view: &View, task: &Task) -> bool {
-    let exited_early = || {
-        let update = view.spec_of(task).and_then(|spec| spec.update.as_ref());
-        let monitor = update.map_or_else(|| UpdateConfig::default().monitor, |it| it.monitor);
-        let ran = task.status.started_at.map_or(Duration::ZERO, |at| task.status.at.since(at));
-        ran < monitor && !restart::is_finished(view, task)
-    };
-    task.status.failures > 0
-        || match task.status.state {
-            _ if task.kill.is_some() => false,
-            TaskState::Failed => true,
-            TaskState::Rejected => !restart::is_thrown_out(task),
-            TaskState::Complete => exited_early(),
-            _ => false,
-        }
 }
 
 fn constraint_of(stage: &RolloutStage) -> Option<Constraint<'_>> {

@@ -48,6 +48,8 @@ use super::{
 };
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
+use crate::query::tasks::{Fate, fate, is_restarted, may_run, stays};
+use crate::query::updates::is_made_by;
 use crate::rollout::Rollout;
 use crate::store::View;
 use crate::target;
@@ -346,9 +348,7 @@ pub(super) fn disconnected(
     view.replicas(service)?;
     let all = target::migration::may_wait(view, service).then(|| view.tasks_of(service.id));
     let unmigrated = all.into_iter().flatten().filter(|task| {
-        task.is_wanted()
-            && !disconnect::stays(view, task)
-            && target::awaits_migration(view, service, task.slot)
+        task.is_wanted() && !stays(view, task) && target::awaits_migration(view, service, task.slot)
     });
     let mut tasks = disconnect::staying(view, service)
         .chain(unmigrated)
@@ -416,19 +416,19 @@ fn is_work(view: &View, service: &Service, outdated: &Outdated<'_>, slot: Slot, 
     let mut tasks = view.tasks_in(service.id, slot);
     let mut wanted = tasks.clone().filter(|task| task.is_wanted()).peekable();
     let needs = if wanted.peek().is_some() {
-        wanted.all(|task| outdated.is_outdated(task) && !disconnect::stays(view, task))
+        wanted.all(|task| outdated.is_outdated(task) && !stays(view, task))
     } else {
         view.newest_in(service.id, slot).is_some_and(|newest| {
             newest.desired < TaskState::Remove
                 && outdated.is_outdated(newest)
-                && !restart::is_restarted(view, newest, now)
+                && !is_restarted(view, newest, now)
         })
     };
     let was_interrupted = || {
         slot.node().is_some()
-            && view.newest_in(service.id, slot).is_some_and(|newest| {
-                !newest.is_wanted() && restart::fate(newest) == restart::Fate::Moved
-            })
+            && view
+                .newest_in(service.id, slot)
+                .is_some_and(|newest| !newest.is_wanted() && fate(newest) == Fate::Moved)
     };
     needs
         && (!tasks.any(|task| is_made_by(service, task)) || was_interrupted())
@@ -457,11 +457,6 @@ pub(crate) fn left_behind<'a>(
     };
     let older = tasks.filter(|task| task.is_wanted() && !is_followed(task));
     older.filter(|task| outdated.is_outdated(task)).filter_map(|task| task.node).collect()
-}
-
-/// Whether the update to the service's current spec created a task.
-pub(crate) fn is_made_by(service: &Service, task: &Task) -> bool {
-    task.origin == Origin::Update && task.spec_version == service.spec_version
 }
 
 /// Whether these changes delete a task that the last update created, for example with its node. An
@@ -529,7 +524,7 @@ fn fall_back(
 
 /// Whether a task is worth keeping until the one that replaces it runs.
 fn may_serve(view: &View, task: &Task) -> bool {
-    task.desired == TaskState::Running && restart::may_run(view, task)
+    task.desired == TaskState::Running && may_run(view, task)
 }
 
 pub(super) fn with_status(service: &Service, status: UpdateStatus) -> Change {

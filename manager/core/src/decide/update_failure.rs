@@ -8,11 +8,13 @@ use skep_api::{
 };
 
 use super::update::{outdated_slots, with_status};
-use super::{gate, is_up_to_date, prefetch, replicated, restart};
+use super::{gate, is_up_to_date, replicated, restart};
 use crate::admit::kept_secrets::{self, Return};
 use crate::change::{Change, Object};
 use crate::live::rotation;
+use crate::query::updates::predecessor;
 use crate::revise::revise;
+use crate::rollout::admit::rollback_target;
 use crate::store::View;
 use crate::{rollback_workload, rollout};
 
@@ -40,8 +42,7 @@ pub(super) fn abandon(
     }
     let held = view.tasks_of(service.id).filter(|task| {
         // A task of an overtaken update would start beside the one that stays.
-        let is_overtaken =
-            || task.origin == Origin::Update && prefetch::predecessor(view, task).is_some();
+        let is_overtaken = || task.origin == Origin::Update && predecessor(view, task).is_some();
         task.is_wanted()
             && !gate::was_let_in(task)
             && (task.spec_version == service.spec_version || is_overtaken())
@@ -61,7 +62,7 @@ pub(super) fn stop(
 ) -> Vec<Change> {
     let is_update = status.state == UpdateState::Updating;
     if let (true, UpdateFailureAction::Rollback, Some(previous)) =
-        (is_update, action, &rollout::rollback_target(view, service))
+        (is_update, action, &rollback_target(view, service))
     {
         match roll_back(view, service, status, previous, &because) {
             Ok(changes) => return changes,

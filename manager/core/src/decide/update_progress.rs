@@ -22,8 +22,9 @@ use skep_api::{
     UpdateOrder, UpdateState, Verdict,
 };
 
-use super::restart::{Fate, STOP_WAIT_MAX, fate, is_finished, is_thrown_out};
+use super::restart::STOP_WAIT_MAX;
 use super::update::UpdateReason;
+use crate::query::tasks::{Fate, fate, is_finished, is_thrown_out};
 use crate::store::{Progress, View};
 
 /// An update's configuration, with implied values resolved.

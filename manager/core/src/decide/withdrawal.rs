@@ -9,77 +9,18 @@
 //!
 //! With `--compat=swarm`, they all stop at once.
 
-use skep_api::{
-    Compat, Mode, Node, NodeState, Service, Slot, SpecVersion, Task, TaskState, Time,
-    UpdateFailureAction, UpdateState, UpdateStatus,
-};
+use skep_api::{Node, Service, Slot, Task, Time, UpdateFailureAction, UpdateState, UpdateStatus};
 
-use super::restart::{self, Fate, STOP_WAIT_MAX};
+use super::restart::{self, STOP_WAIT_MAX};
 use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait};
 use super::update_progress::UpdatePolicy;
-use super::{constraint, disconnect, global, is_ready, prefetch, proof, verdicts};
+use super::{constraint, proof, verdicts};
 use crate::change::Change;
-use crate::rollout::{self, Rollout};
+use crate::query::nodes::{could_host, is_ready, suits};
+use crate::query::tasks::{Fate, fate, may_run, stays};
+use crate::query::updates::{has_changed_itself, kept, may_exclude, spares_tasks, stops_first};
 use crate::store::View;
 use crate::target::pin::Pin;
-
-/// Whether a change of placement or reservations spares the tasks that it cannot replace.
-pub(super) fn spares_tasks(view: &View) -> bool {
-    #[cfg(feature = "planted-bugs")]
-    if crate::planted::is_planted(crate::planted::Bug::PlacementStopsTasks) {
-        return false;
-    }
-    view.compat() == Compat::Skep
-}
-
-/// The task whose version `slot` keeps, if only an unfinished update excludes its node.
-pub(crate) fn kept<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Task> {
-    let node = view.node(slot.node()?).filter(|_| may_exclude(view, service))?;
-    if has_changed_itself(view, service, node) || global::suits(view, service, node) {
-        return None;
-    }
-    let suits = |task: &Task| global::suits_version(view, service.id, task.spec_version, node);
-    let mut wanted = view.tasks_in(service.id, slot).filter(|task| task.is_wanted());
-    if let Some(oldest) = wanted.clone().min_by_key(|task| (task.meta.created_at, task.id)) {
-        return wanted.all(suits).then_some(oldest);
-    }
-    // A node that returns during a pause. After a release, the roll-out has its version.
-    let previous = service.previous.as_ref().filter(|previous| {
-        rollout::is_paused(service)
-            && Rollout::of(view, service).is_none()
-            && constraint::all_hold(previous, node)
-    })?;
-    view.newest_in(service.id, slot).filter(|task| {
-        let is_same = view.spec_of(task).is_some_and(|it| !rollout::replaces_tasks(it, previous));
-        task.desired < TaskState::Remove
-            && is_same
-            && suits(task)
-            && rollout::is_whole(view, previous)
-    })
-}
-
-/// The `previous` version of a roll-out, for `slot`. If the roll-out has overtaken an update that only
-/// excluded the slot's node, that is the version which the node still has.
-pub(crate) fn placed_version(
-    view: &View,
-    service: &Service,
-    slot: Slot,
-    previous: SpecVersion,
-) -> SpecVersion {
-    let Some(node) = slot.node().and_then(|node| view.node(node)) else { return previous };
-    let suits = |version| global::suits_version(view, service.id, version, node);
-    if suits(previous) {
-        return previous;
-    }
-    let is_alike = |task: &&Task| {
-        let specs = view.spec_of(task).zip(view.spec(service.id, previous));
-        specs.is_some_and(|(own, previous)| !rollout::replaces_tasks(own, previous))
-    };
-    let alike = view.tasks_in(service.id, slot).filter(is_alike);
-    let last = alike.max_by_key(|task| (task.meta.created_at, task.id));
-    let last = last.filter(|task| task.is_wanted() || restart::fate(task) == Fate::Ended);
-    last.map(|task| task.spec_version).filter(|it| suits(*it)).unwrap_or(previous)
-}
 
 /// The update that begins with the write of `next`, if its constraints exclude the node of a task. A
 /// pass could not tell that from a lost label once the node is written too, as when it reconnects.
@@ -108,18 +49,9 @@ pub(crate) fn begun_by_write(view: &View, next: &Service) -> Option<UpdateStatus
     Some(UpdateStatus { slots: super::outdated_slots(view, &begun), ..status })
 }
 
-/// Whether a node was written after its service, which has no update. If it no longer suits the service,
-/// it has lost a label. A new leader marks all nodes as unknown, which says nothing.
-fn has_changed_itself(view: &View, service: &Service, node: &Node) -> bool {
-    service.update_status.is_none()
-        && node.meta.version > service.meta.version
-        && node.status.state != NodeState::Unknown
-        && Rollout::of(view, service).is_none()
-}
-
 /// Stops the replicas on such nodes that have nowhere to go, and that the update would therefore spare.
 pub(super) fn evictions(view: &View, service: &Service) -> Vec<Change> {
-    if !spares_tasks(view) || !prefetch::stops_first(view, service) {
+    if !spares_tasks(view) || !stops_first(view, service) {
         return Vec::new();
     }
     let is_unfit = |node: &Node| {
@@ -136,15 +68,6 @@ pub(super) fn evictions(view: &View, service: &Service) -> Vec<Change> {
             .any(|(_, filter)| filter.is_none())
     });
     unfit.into_iter().filter(|_| !can_move).map(restart::shut).collect()
-}
-
-fn may_exclude(view: &View, service: &Service) -> bool {
-    let state = service.update_status.as_ref().map(|status| status.state);
-    service.spec.mode == Mode::Global
-        && !matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted))
-        && spares_tasks(view)
-        && !(service.spec.task.placement.constraints.is_empty()
-            && view.service_settings(service).devices.is_empty())
 }
 
 /// A task of each slot that the update has yet to empty.
@@ -174,7 +97,7 @@ pub(super) fn next(
     else {
         return next_at(now);
     };
-    if !view.nodes().any(|node| global::could_host(view, service, node)) {
+    if !view.nodes().any(|node| could_host(view, service, node)) {
         if policy.action == UpdateFailureAction::Continue {
             let unowed = || (!proof::is_owed(view, service)).then_some(Next::Complete);
             return withdraw(view, service, &policy, now)
@@ -206,16 +129,14 @@ pub(super) fn no_node(view: &View, service: &Service) -> String {
 
 /// The step that empties the next slots, or waits for that. `None` if none is left.
 fn withdraw(view: &View, service: &Service, policy: &UpdatePolicy, now: Time) -> Option<Next> {
-    let mut due = remaining(view, service).filter(|task| !disconnect::stays(view, task)).peekable();
+    let mut due = remaining(view, service).filter(|task| !stays(view, task)).peekable();
     due.peek()?;
     let started_at = service.update_status.as_ref()?.started_at;
-    let excluded = view.nodes().filter(|node| !global::suits(view, service, node));
+    let excluded = view.nodes().filter(|node| !suits(view, service, node));
     let is_stopped = |task: &&Task| {
-        !task.is_wanted()
-            && restart::fate(task) == Fate::Moved
-            && task.meta.updated_at >= started_at
+        !task.is_wanted() && fate(task) == Fate::Moved && task.meta.updated_at >= started_at
     };
-    let end = |task: &Task| match restart::may_run(view, task) {
+    let end = |task: &Task| match may_run(view, task) {
         true => task.meta.updated_at.after(STOP_WAIT_MAX).after(policy.delay),
         false => task.meta.updated_at.after(policy.delay),
     };

@@ -26,9 +26,6 @@ use crate::store::{View, networks};
 /// The most tasks explained per service. More would go unread, and they may all be waiting for the
 /// same thing.
 const TASKS_MAX: usize = 1000;
-/// The most nodes named in one sentence.
-const NAMED_MAX: usize = 3;
-
 /// The explanation of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Explanation {
@@ -66,19 +63,6 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
     let egress =
         egress(view, service.id, networks(&service.spec), settings.egress.as_deref()).describe();
     Explanation { tasks, update: update::lines(view, service, now), egress }
-}
-
-/// The first few names and a count of the rest; `None` if there are no names.
-pub fn name_some(names: impl Iterator<Item = String>) -> Option<String> {
-    let mut names: Vec<String> = names.collect();
-    names.sort();
-    let others = names.len().saturating_sub(NAMED_MAX);
-    names.truncate(NAMED_MAX);
-    let named = names.join(", ");
-    match others {
-        0 => Some(named).filter(|named| !named.is_empty()),
-        _ => Some(format!("{named} and {others} more")),
-    }
 }
 
 /// Explains a task. The result may be empty.

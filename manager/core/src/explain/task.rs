@@ -8,8 +8,10 @@ use skep_api::{
 };
 
 use super::node;
-use crate::decide::{disconnect, drain, gate, global, prefetch, restart};
+use crate::decide::{drain, gate, global, restart};
 use crate::owned_slot;
+use crate::query::tasks::{attempts, is_restarted, stays};
+use crate::query::updates::predecessor;
 use crate::store::{View, held_until};
 use crate::target::{self, HoldReason};
 
@@ -35,7 +37,7 @@ pub(super) fn held(view: &View, task: &Task, now: Time) -> Option<String> {
     if !waits.is_empty() && restart::start_at(view, task).is_none() {
         return Some(format!("waits for {}", waits.join(", and for ")));
     }
-    if task.status.state < TaskState::Ready && prefetch::predecessor(view, task).is_some() {
+    if task.status.state < TaskState::Ready && predecessor(view, task).is_some() {
         let until =
             if task.node.is_some() { "the image is fetched" } else { "this one has a node" };
         return Some(format!("the previous task runs until {until}"));
@@ -63,7 +65,7 @@ pub(super) fn given_up(view: &View, task: &Task, now: Time) -> Option<String> {
     if !ended || is_done || is_old || task.desired >= TaskState::Remove || !is_newest() {
         return None;
     }
-    let why = if !restart::is_restarted(view, task, now) {
+    let why = if !is_restarted(view, task, now) {
         policy(view, view.spec_of(task)?, task, now)?
     } else if !global::is_open(view, service, task.slot) {
         let node = view.node(task.slot.node()?)?;
@@ -86,7 +88,7 @@ fn policy(view: &View, spec: &ServiceSpec, task: &Task, now: Time) -> Option<Str
     if policy.condition == RestartCondition::OnFailure && task.status.state == TaskState::Complete {
         return Some(format!("restart policy {name}, and it completed"));
     }
-    let used = restart::attempts(view, task, (task.spec_version, policy), now);
+    let used = attempts(view, task, (task.spec_version, policy), now);
     let window = match policy.window {
         Duration::ZERO => String::new(),
         window => format!(" within {}", format_duration(window)),
@@ -119,7 +121,7 @@ pub(super) fn on_its_node(view: &View, task: &Task, now: Time) -> Vec<String> {
         let state = node.status.state.name().to_lowercase();
         lines.push(format!("node {name} is {state}: the task's status may be stale"));
     }
-    if disconnect::stays(view, task) {
+    if stays(view, task) {
         lines.push(format!("node {name} is down: the task stays there until the node is drained"));
     }
     let hold = view.service(task.service).and_then(|it| target::hold(view, it, task.slot));

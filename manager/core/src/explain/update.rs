@@ -5,7 +5,8 @@ use std::time::Duration;
 use skep_api::{Id, Service, Task, Time, UpdateState, format_duration};
 
 use super::task::left;
-use crate::decide::{UpdateReason, UpdateWait, disconnect, gate, proof, stages, waits_for};
+use crate::decide::{UpdateReason, UpdateWait, gate, proof, stages, waits_for};
+use crate::query::tasks::stays;
 use crate::rollout::Rollout;
 use crate::store::View;
 
@@ -66,7 +67,7 @@ fn waits(view: &View, service: &Service, wait: UpdateWait, now: Time) -> Vec<Str
 fn starting(view: &View, service: &Service, id: Id<Task>, now: Time) -> String {
     let Some(task) = view.task(id) else { return format!("task {id} to run") };
     let name = task.short_name(&service.spec.name);
-    if disconnect::stays(view, task) {
+    if stays(view, task) {
         return format!("the node of {name} to reconnect");
     }
     let state = task.status.state.name();

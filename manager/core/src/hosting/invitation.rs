@@ -20,15 +20,16 @@ use skep_api::{
 
 use super::{TenantTemplate, check_level};
 use crate::change::{Change, Key};
-use crate::explain::name_some;
 use crate::store::View;
+use crate::store::levels::DELETE_AFTER;
+use crate::tenancy::allowed::allows_node;
+use crate::tenancy::hosts::refused;
 use crate::tenancy::lifecycle::{
-    DELETE_AFTER, TEMPLATE, TENANTS_MAX, check_name_is_free, check_shared_settings, check_spelling,
-    expiry, name_unavailable,
+    TEMPLATE, TENANTS_MAX, check_name_is_free, check_shared_settings, check_spelling, expiry,
+    name_unavailable,
 };
-use crate::tenancy::names::refused;
-use crate::tenancy::tasks::allows_node;
 use crate::tenancy::{TenantRequest, admit_put_tenants};
+use crate::wording::name_some;
 
 /// A token is compared with each of them, and listing them tries each one's starter.
 const INVITATIONS_MAX: usize = 100;

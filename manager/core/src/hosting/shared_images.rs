@@ -8,7 +8,7 @@ use skep_api::{Error, Id, Image, Record, Result, Tenant, excerpt};
 use super::check_level;
 use crate::change::Change;
 use crate::store::View;
-use crate::tenancy::names::refused;
+use crate::tenancy::hosts::refused;
 use crate::tenant_data::{pinned_digest, tagged};
 
 /// The image of each tenant's task is compared with all of them.

@@ -17,10 +17,10 @@ use super::{Invitation, check_level};
 use crate::change::Change;
 use crate::store::View;
 use crate::tenancy::TenantRequest;
+use crate::tenancy::hosts::refused;
 use crate::tenancy::lifecycle::{
     TEMPLATE, check_shared_settings, check_spelling, tenant_not_found,
 };
-use crate::tenancy::names::refused;
 
 /// All templates are listed in one response, and each may hold public keys.
 const TEMPLATES_MAX: usize = 100;

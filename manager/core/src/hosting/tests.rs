@@ -4,12 +4,13 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skep_api::{
-    AccessSpec, Bytes, Digest, ImageInfo, Provisioner, Quota, Role, SwarmSettings, Time,
+    AccessSpec, Bytes, Digest, ImageInfo, Provisioner, Quota, Role, SwarmSettings, Tenant, Time,
     WorkloadKind,
 };
 
 use super::*;
 use crate::calendar::{SwarmClock, admit_accept_time, follow};
+use crate::store::levels::HOSTING_LEVEL;
 use crate::testing::{Cluster, cluster, service_spec};
 use crate::{
     Change, Entry, StackRequest, Store, TenantRequest, admit_create_access, admit_owner,
@@ -21,7 +22,7 @@ const HOUR: i64 = 3600;
 
 fn swarm() -> Cluster {
     let mut swarm = cluster("wait 1800000000\nnode n1");
-    swarm.apply(vec![Change::Level(LEVEL)]);
+    swarm.apply(vec![Change::Level(HOSTING_LEVEL)]);
     swarm
 }
 
@@ -121,7 +122,7 @@ fn the_stored_forms_are_stable() {
 #[test]
 fn nothing_new_is_stored_while_a_released_manager_remains() {
     let mut old = cluster("node n1");
-    old.apply(vec![Change::Level(LEVEL - 1)]);
+    old.apply(vec![Change::Level(HOSTING_LEVEL - 1)]);
     let view = old.view();
     let provisioner = AccessSpec {
         name: "portal".to_owned(),
@@ -148,7 +149,7 @@ fn nothing_new_is_stored_while_a_released_manager_remains() {
     put(&mut new, "bob", "template=class").unwrap();
     let access = admit_create_access(&new.view(), provisioner, new.now, &mut new.ids).unwrap();
     new.apply(access.changes);
-    assert!(new.entries.iter().rev().take(4).all(|entry| entry.level() == LEVEL));
+    assert!(new.entries.iter().rev().take(4).all(|entry| entry.level() == HOSTING_LEVEL));
 }
 
 #[test]

@@ -21,9 +21,9 @@ use skep_api::{
 };
 
 use crate::change::{Change, Object};
-use crate::rollout::replaces_tasks;
+use crate::query::updates::replaces_tasks;
+use crate::routes::merge::route_ports;
 use crate::routes::retention::RECORD_BYTES_MAX;
-use crate::routes::route_ports;
 use crate::store::View;
 use crate::tenancy::policy::allows_port;
 

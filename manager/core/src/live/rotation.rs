@@ -16,15 +16,19 @@ use std::slice;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{ComponentSpec, Config, Id, Record, Secret, Service, ServiceSpec, TaskState};
+use skep_api::{Record, Service, ServiceSpec, TaskState};
 
 use super::live_versions;
 use crate::admit::version;
 use crate::change::{Change, Key, Object};
-use crate::decide::{Outdated, gate, is_failure};
+use crate::decide::{Outdated, gate};
 use crate::owned_slot::release;
-use crate::rollout::{self, Rollout, replaces_tasks};
+use crate::query::tasks::is_failure;
+use crate::query::updates::{is_rolling_back, replaces_tasks};
+use crate::rollout::admit::spec_to_restore;
+use crate::rollout::{self, Rollout};
 use crate::store::View;
+use crate::store::replacement::{Replacement, rotated};
 use crate::target;
 
 /// The latest rotation in a service's earlier versions, stored under its ID until no task has the
@@ -38,56 +42,6 @@ pub(crate) struct Rotation {
 
 impl Record for Rotation {
     const KIND: &'static str = "rotation";
-}
-
-/// A version of a secret or config, and the ID and name of the one that replaces it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Replacement {
-    Secret { old: Id<Secret>, new: Id<Secret>, name: String },
-    Config { old: Id<Config>, new: Id<Config>, name: String },
-}
-
-impl Replacement {
-    /// `None` unless the keys are two different secrets or configs.
-    pub(crate) fn new(old: Key, new: Key, name: &str) -> Option<Self> {
-        let name = name.to_owned();
-        match (old, new) {
-            _ if old == new => None,
-            (Key::Secret(old), Key::Secret(new)) => Some(Self::Secret { old, new, name }),
-            (Key::Config(old), Key::Config(new)) => Some(Self::Config { old, new, name }),
-            _ => None,
-        }
-    }
-
-    fn successor(&self) -> Key {
-        match self {
-            Self::Secret { new, .. } => Key::Secret(*new),
-            Self::Config { new, .. } => Key::Config(*new),
-        }
-    }
-
-    fn apply(&self, component: &mut ComponentSpec) {
-        match self {
-            Self::Secret { old, new, name } => {
-                for reference in component.secrets.iter_mut().filter(|it| it.id == *old) {
-                    (reference.id, reference.name) = (*new, name.clone());
-                }
-            }
-            Self::Config { old, new, name } => {
-                for reference in component.configs.iter_mut().filter(|it| it.id == *old) {
-                    (reference.id, reference.name) = (*new, name.clone());
-                }
-            }
-        }
-    }
-}
-
-/// `spec` with the new versions. The paths and permissions of its files stay the same.
-pub(crate) fn rotated(spec: &ServiceSpec, replacements: &[Replacement]) -> ServiceSpec {
-    let mut spec = spec.clone();
-    replacements.iter().for_each(|it| it.apply(&mut spec.task.component));
-    spec
 }
 
 /// Extends a rotation to the earlier versions of `stored`, if it is in the middle of a release.
@@ -118,8 +72,8 @@ pub(crate) fn during_release(
         _ => stored.clone(),
     };
     // A rollback then undoes the release, and not the rotation.
-    if !gate::holds_update(view, stored) && !rollout::is_rolling_back(stored) {
-        next.previous = rollout::spec_to_restore(view, stored);
+    if !gate::holds_update(view, stored) && !is_rolling_back(stored) {
+        next.previous = spec_to_restore(view, stored);
     }
     if let Some(record) = extend(view, stored, &mut next, replacements) {
         changes.splice(..changes.len().min(1), [Change::Update(Object::Service(next)), record]);
@@ -160,7 +114,7 @@ pub(crate) fn of_write(view: &View, stored: &Service, next: &Service) -> Option<
     {
         return None;
     }
-    let undoes = rollout::is_rolling_back(next)
+    let undoes = is_rolling_back(next)
         && between(view, &stored.spec, &next.spec).is_some()
         && Rollout::of(view, stored).is_some();
     if !undoes && !release::is_same(&stored.spec, &next.spec) {
@@ -254,9 +208,8 @@ pub(crate) fn overtaken(view: &View, stored: &Service, next: &mut Service) -> Op
     let (record, outdated) = (Rollout::of(view, stored)?, Outdated::new(view, stored));
     let mut tasks = view.tasks_of(stored.id).filter(|it| it.status.state != TaskState::Rejected);
     let has_failed = tasks.any(|task| record.is_new(&outdated, task) && is_failure(view, task));
-    let is_overtaken = replaces_tasks(&stored.spec, &next.spec)
-        && !has_failed
-        && !rollout::is_rolling_back(stored);
+    let is_overtaken =
+        replaces_tasks(&stored.spec, &next.spec) && !has_failed && !is_rolling_back(stored);
     is_overtaken.then(|| extend(view, stored, next, &kept))?
 }
 

@@ -16,8 +16,9 @@
 
 use skep_api::{Compat, Mode, Service, ServiceSpec, SpecVersion, Task, UpdateState, UpdateStatus};
 
-use crate::decide::Outdated;
-use crate::rollout::{is_rolling_back, previous_spec, replaces_tasks};
+use crate::decide::outdated::Outdated;
+use crate::query::updates::{is_rolling_back, replaces_tasks};
+use crate::rollout::previous_spec;
 use crate::store::View;
 
 /// Whether the version `planned` is still the finished release of the task `failed`, whose node has

@@ -15,6 +15,7 @@
 //! A cause goes to chat services, so it quotes neither a task's own words nor a webhook's address.
 
 pub(crate) mod cron;
+pub(crate) mod failing_cron;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -31,16 +32,15 @@ use skep_api::{
     Time, format_duration,
 };
 
-pub use self::cron::admit_cron_outcomes;
-pub(crate) use self::services::deploy_fault;
+pub use self::failing_cron::admit_cron_outcomes;
 pub use self::services::replicas_wanted;
 pub use self::watch::Watch;
 pub use self::webhook::{Delivery, Failure, Message, Webhook, WebhookType};
 use crate::certificates;
 use crate::store::View;
+use crate::store::labels::volumes_of;
+use crate::wording::{CAUSE_BYTES_MAX, one_line};
 
-/// A cause is one line in a table or a chat, and a webhook's record holds hundreds.
-const CAUSE_BYTES_MAX: usize = 300;
 /// The longest host name.
 const OBJECT_BYTES_MAX: usize = 253;
 /// The time that a person gets to replace a certificate that Skep cannot renew.
@@ -233,7 +233,7 @@ fn volume_stacks(view: &View) -> BTreeMap<String, &str> {
     let mut stacks = BTreeMap::new();
     for service in view.services() {
         let stack = service.meta.stack.as_str();
-        for volume in crate::backup::volumes_of(&service.spec) {
+        for volume in volumes_of(&service.spec) {
             let owner = stacks.entry(volume).or_insert(stack);
             if *owner != stack {
                 *owner = "";
@@ -241,18 +241,4 @@ fn volume_stacks(view: &View) -> BTreeMap<String, &str> {
         }
     }
     stacks
-}
-
-/// Cuts `text`, and replaces the characters that break a line or reorder it.
-fn one_line(text: &str, bytes_max: usize) -> String {
-    let is_layout =
-        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let mut line = String::new();
-    for c in text.chars() {
-        if line.len() + c.len_utf8() > bytes_max {
-            return line + "...";
-        }
-        line.push(if is_layout(c) { ' ' } else { c });
-    }
-    line
 }

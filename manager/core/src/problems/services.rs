@@ -14,13 +14,14 @@
 use std::time::Duration;
 
 use skep_api::{
-    Id, Mode, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun, Service, Task,
-    TaskCause, TaskState, TaskStatus, Time, UpdateState,
+    Mode, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun, Service, Task, TaskState,
+    Time, UpdateState,
 };
 
 use super::{Problem, undone};
-use crate::decide::job::{ended_by_itself, is_current};
-use crate::decide::restart::is_finished;
+use crate::decide::job::ended_by_itself;
+use crate::query::faults::{Fault, ending, has_failed, is_unplaceable};
+use crate::query::tasks::{is_current, is_finished};
 use crate::store::View;
 use crate::target::resuming;
 use crate::target::state::runs;
@@ -36,9 +37,6 @@ const LOOP_WINDOW: Duration = RestartPolicy::BACKOFF_MAX;
 const OVERLAPS_MAX: usize = 3;
 /// A run is long from this duration, or from twice that of the last complete run.
 const LONG_RUN: Duration = Duration::from_secs(3600);
-
-/// A cause and its start.
-type Fault = (String, Time);
 
 /// The tasks that should be running now. Unlike the desired count, it omits those that have finished.
 pub fn replicas_wanted(view: &View, service: &Service) -> u64 {
@@ -219,40 +217,6 @@ fn failed_rollout(view: &View, service: &Service, tasks: &[&Task], now: Time) ->
     })
 }
 
-/// What went wrong with the current spec of one of these services; empty if no task tells.
-pub(crate) fn deploy_fault(view: &View, services: impl Iterator<Item = Id<Service>>) -> String {
-    let tasks = services.filter_map(|id| view.service(id)).flat_map(|service| {
-        let tasks = view.tasks_of(service.id).filter(|it| it.spec_version == service.spec_version);
-        tasks.filter(|task| has_failed(task) || is_unplaceable(task)).map(move |it| (service, it))
-    });
-    let last = tasks.max_by_key(|(_, task)| (has_failed(task), task.status.at, task.id));
-    last.map_or_else(String::new, |(service, task)| {
-        let how = if has_failed(task) { ending(task).0 } else { task.status.err.clone() };
-        super::one_line(&format!("in service {}, {how}", service.spec.name), super::CAUSE_BYTES_MAX)
-    })
-}
-
-/// How a task ended. The error of one that has run may quote the guest, and so a secret.
-fn ending(task: &Task) -> Fault {
-    let cause = match (task.status.state, &task.status.exit) {
-        (TaskState::Rejected, _) => format!("a task was rejected: {}", rejection(&task.status)),
-        (_, Some(exit)) => format!("a task exited with code {}", exit.code),
-        (TaskState::Complete, None) => "a task exited".to_owned(),
-        _ => "a task failed".to_owned(),
-    };
-    (cause, task.status.at)
-}
-
-/// The first clause of a node's error. Its details and its hint may quote a login, a registry's
-/// response, a credential helper's output or a template.
-fn rejection(status: &TaskStatus) -> &str {
-    let (error, _) = status.error_and_hint().unwrap_or_default();
-    match status.cause() {
-        Some(TaskCause::NoSuchImage) => error,
-        _ => error.split(": ").next().unwrap_or_default(),
-    }
-}
-
 /// The tasks that are not being removed, by slot. For a job, those of its current iteration.
 fn current_tasks<'a>(view: &'a View, service: &Service) -> Vec<&'a Task> {
     let tasks = view.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove);
@@ -269,14 +233,6 @@ fn newest<'a>(tasks: impl Iterator<Item = &'a Task>) -> Option<&'a Task> {
 
 fn has_finished(view: &View, slot: &[&Task]) -> bool {
     newest(slot.iter().copied()).is_some_and(|task| is_finished(view, task))
-}
-
-fn has_failed(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-}
-
-fn is_unplaceable(task: &Task) -> bool {
-    task.is_wanted() && task.status.state <= TaskState::Pending && !task.status.err.is_empty()
 }
 
 fn is_stalled(task: &Task, now: Time) -> bool {

@@ -4,6 +4,7 @@ use super::*;
 use crate::Change;
 use crate::target::resuming::admit_resuming_report;
 use crate::testing::{Cluster, cluster};
+use crate::wording::one_line;
 
 fn shown(swarm: &Cluster) -> Vec<String> {
     let problems = list(&swarm.view(), &[], swarm.now);
@@ -403,7 +404,7 @@ fn the_stored_format_is_pinned() {
 #[test]
 fn the_records_of_failed_deploys_and_cron_runs_keep_their_stored_form() {
     let stored = include_str!("../../../../tests/golden/level-8.problems.json").trim();
-    let records: (undone::UndoneDeploy, undone::UndoneDeploy, cron::FailingCron) =
+    let records: (undone::UndoneDeploy, undone::UndoneDeploy, failing_cron::FailingCron) =
         serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&records).unwrap(), stored);
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind, KeyText, Record, Result, Time, excerpt, format_duration};
 
-use super::{CAUSE_BYTES_MAX, Problem, one_line};
+use super::Problem;
 use crate::change::Change;
 use crate::store::View;
+use crate::wording::{CAUSE_BYTES_MAX, one_line};
 
 /// The feature level that introduced webhooks.
 const LEVEL: u32 = 8;

@@ -21,7 +21,7 @@ use super::{LEVEL, MEMBERS_MIN, members};
 use crate::change::{Change, Object};
 use crate::store::{Trial, View};
 use crate::stores::StoreName;
-use crate::tenancy::tasks::allows_node;
+use crate::tenancy::allowed::allows_node;
 
 /// The names of the interfaces that use stores contain one of these.
 const STORE_INTERFACES: [&str; 3] = ["wasi:keyvalue/", "/key-value", "/sqlite"];

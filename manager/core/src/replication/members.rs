@@ -16,7 +16,7 @@ use super::{LEVEL, group, has_replicated_stores};
 use crate::change::{Change, Object};
 use crate::store::{View, is_record};
 use crate::stores::{StoreName, StoreSurvey};
-use crate::tenancy::tasks::allows_node;
+use crate::tenancy::allowed::allows_node;
 
 /// The node label that nominates a node, with the value `true`.
 pub(super) const LABEL: &str = StoreGroup::NODE_LABEL;

@@ -14,7 +14,8 @@ use skep_api::{Id, Record, Reference, RouteSpec, SecretBytes, Service, ServiceSp
 
 use super::members;
 use crate::admit::kept_secrets;
-use crate::rollout::{previous_spec, replaces_tasks};
+use crate::query::updates::replaces_tasks;
+use crate::rollout::previous_spec;
 use crate::store::View;
 
 /// Stored under `STACK/DIGEST`.

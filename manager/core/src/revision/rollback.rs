@@ -21,6 +21,7 @@ use skep_api::{
 
 use super::{History, StackRevision, members};
 use crate::admit::stack_rollback::{Step, admit_steps};
+use crate::routes::merge::conflict;
 use crate::routes::retention::applied;
 use crate::{Action, Change, Prune, admit_create_network, pinned_digest};
 
@@ -224,6 +225,6 @@ fn collide(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let routes = RouteSpec::declared(&other.labels);
     let shares_route = RouteSpec::declared(&one.labels)
         .iter()
-        .any(|a| routes.iter().any(|b| a.host == b.host && crate::routes::conflict(a, b)));
+        .any(|a| routes.iter().any(|b| a.host == b.host && conflict(a, b)));
     shares_port || shares_route || one.name.eq_ignore_ascii_case(&other.name)
 }

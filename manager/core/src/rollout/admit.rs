@@ -14,15 +14,17 @@
 use std::sync::Arc;
 
 use skep_api::{
-    Compat, Error, ErrorKind, Id, Origin, Result, RolloutStage, Service, ServiceOption,
-    ServiceSpec, SpecVersion, TaskState, Time, UpdateFailureAction, UpdateState, UpdateStatus,
+    Compat, Error, ErrorKind, Id, Origin, Result, RolloutStage, Service, ServiceSpec, SpecVersion,
+    TaskState, Time, UpdateFailureAction, UpdateState, UpdateStatus,
 };
 
 use super::{KeptWorkload, Rollout, previous_spec, restored_workload, state, unplaced};
 use crate::change::{Change, Object};
 use crate::decide::constraint::Constraint;
-use crate::decide::{Outdated, gate, is_failure, stages, tasks_differ, withdrawal};
+use crate::decide::{Outdated, gate, stages, withdrawal};
 use crate::live::{connectivity, rotation};
+use crate::query::tasks::is_failure;
+use crate::query::updates::{is_rolling_back, replaces_tasks};
 use crate::routes::retention::{self, Author};
 use crate::routes::rollback::with_edits;
 use crate::store::{View, not_found};
@@ -217,11 +219,6 @@ pub(crate) fn needs_stages(view: &View, service: &Service, spec: &ServiceSpec) -
         }
 }
 
-/// The record of such a service names the version that the user has rejected.
-pub(crate) fn is_rolling_back(service: &Service) -> bool {
-    state(service) == Some(UpdateState::RollbackStarted)
-}
-
 fn has_stages(spec: &ServiceSpec) -> bool {
     RolloutStage::of(spec).is_ok_and(|all| !all.is_empty())
 }
@@ -257,10 +254,6 @@ fn record(view: &View, stored: &Service, next: &Service) -> Option<Rollout> {
     } else {
         record.clone()
     })
-}
-
-pub(crate) fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    tasks_differ(old, new) || ServiceOption::replaces_tasks(&old.labels, &new.labels)
 }
 
 /// A service that has never run has no version to fall back to.

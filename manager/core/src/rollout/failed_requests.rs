@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use skep_api::{Id, Node, Portion, RequestOutcomes, Service, Slot, Task, Time, UpdateState};
 
 use crate::change::Change;
-use crate::decide::Outdated;
+use crate::decide::outdated::Outdated;
 use crate::rollout::{self, Rollout};
 use crate::store::View;
 use crate::triggers::ServiceTriggers;

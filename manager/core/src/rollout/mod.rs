@@ -16,9 +16,9 @@
 //!
 //! [`crate::decide::stages`] decides which slots an update with stages reaches.
 
-mod admit;
+pub(crate) mod admit;
 pub(crate) mod failed_requests;
-mod status;
+pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 pub(crate) mod unplaced;
@@ -32,18 +32,13 @@ use skep_api::{
     SpecVersion, Task, Time, UpdateState, Workload, WorkloadKind,
 };
 
-pub use self::admit::{Promotion, admit_promote_rollout, note_rollouts};
-pub(crate) use self::admit::{
-    check_stages, is_rolling_back, needs_stages, previous_after_write, replaces_tasks,
-    rollback_target, spec_to_restore,
-};
 use self::failed_requests::RequestFindings;
-pub use self::status::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
 use crate::change::Change;
 use crate::decide::constraint::Constraint;
-use crate::decide::restart::{Fate, fate};
-use crate::decide::{Difference, Outdated, global, is_ready, tasks_differ};
+use crate::decide::outdated::{Difference, Outdated, tasks_differ};
 use crate::live::connectivity;
+use crate::query::nodes::{is_ready, suits_version};
+use crate::query::tasks::{Fate, fate};
 use crate::store::{View, networks};
 use crate::target::pin::Pin;
 use crate::target::{self, target};
@@ -161,7 +156,7 @@ impl Rollout {
 
     /// Whether a node meets the constraints of the previous version, and offers its serial ports.
     fn suited(&self, view: &View, service: &Service, node: &Node) -> bool {
-        global::suits_version(view, service.id, self.previous(), node)
+        suits_version(view, service.id, self.previous(), node)
     }
 
     pub(crate) fn accepts_failure_of(&self, slot: Slot) -> bool {
@@ -250,12 +245,12 @@ pub(crate) fn held_spec<'a>(view: &'a View, service: &Service) -> Option<&'a Arc
 pub(crate) fn has_no_version(view: &View, service: &Service, node: &Node) -> bool {
     let slot = Slot::Node(node.id);
     let is_unfit = |version| {
-        version != service.spec_version && !global::suits_version(view, service.id, version, node)
+        version != service.spec_version && !suits_version(view, service.id, version, node)
     };
     Rollout::holding(view, service).is_some_and(|record| !record.suited(view, service, node))
         && is_unfit(target(view, service, slot).version)
         && Pin::of(view, service.id, slot).is_none()
-        && crate::decide::withdrawal::kept(view, service, slot).is_none()
+        && crate::query::updates::kept(view, service, slot).is_none()
 }
 
 /// Whether only the new constraints or serial ports exclude a node, and the update has paused or
@@ -383,7 +378,7 @@ pub(crate) fn paused(view: &View) -> impl Iterator<Item = &Service> {
         .filter(|service| is_paused(service))
 }
 
-fn state(service: &Service) -> Option<UpdateState> {
+pub(crate) fn state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
 

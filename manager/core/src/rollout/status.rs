@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use skep_api::{Id, Service, SpecVersion, Task, TaskState, Time, UpdateState};
 
 use super::{Rollout, is_previous, state};
-use crate::decide::{Difference, Outdated, gate, global, is_failure, proof, stages, tasks_differ};
+use crate::decide::{Difference, Outdated, gate, proof, stages, tasks_differ};
+use crate::query::nodes::has_target;
+use crate::query::tasks::is_failure;
 use crate::store::View;
 use crate::target::HoldReason;
 use crate::target::resuming::is_resuming;
@@ -153,7 +155,7 @@ fn versions(view: &View, service: &Service, tasks: &[&Task]) -> Vec<RolloutVersi
         let rank = |task: &&&Task| (runs(task), task.is_wanted(), task.meta.created_at, task.id);
         let Some(task) = slot.iter().max_by_key(rank) else { continue };
         let own_node = task.slot.node().and_then(|node| view.node(node));
-        if !task.is_wanted() && own_node.is_some_and(|it| !global::has_target(view, service, it)) {
+        if !task.is_wanted() && own_node.is_some_and(|it| !has_target(view, service, it)) {
             continue;
         }
         let version = match outdated.difference(task.spec_version) {

@@ -7,6 +7,7 @@ use crate::Object;
 use crate::calendar::{SwarmClock, follow};
 use crate::testing::{Cluster, cluster};
 use crate::{FEATURE_LEVEL, Store, admit_abort_rollout, admit_remove_secret, pinned_digest};
+use crate::{Promotion, RolloutStatus, admit_promote_rollout, note_rollouts, rollout_status};
 
 const NODES: &str = "node n1\nnode n2\nnode n3\nnode n4";
 const CANARY: &str = r#"{"constraint":"node.hostname==n1","watch":"60s"}"#;

@@ -13,8 +13,9 @@
 use skep_api::{Compat, Id, Service, ServiceSpec, Slot, SpecVersion, Task, Time, UpdateState};
 
 use super::{Rollout, is_whole, state};
-use crate::decide::restart::is_restarted;
-use crate::decide::{Difference, Outdated, constraint};
+use crate::decide::constraint;
+use crate::decide::outdated::{Difference, Outdated};
+use crate::query::tasks::is_restarted;
 use crate::store::View;
 use crate::target;
 

@@ -14,12 +14,13 @@
 //! | a route on the web UI's host | refused |
 //! | a route to a job | refused |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use skep_api::{Error, ErrorKind, Id, Protocol, Result, RoutePorts, RouteSpec, RouteTls, Service};
+use skep_api::{Error, ErrorKind, Id, Protocol, Result, RouteSpec, RouteTls, Service};
 
-use super::{conflict, drops_shared_login, protections_differ};
+use super::{drops_shared_login, protections_differ};
 use crate::change::{Change, Key, Object};
+use crate::routes::merge::{conflict, route_ports};
 use crate::store::{RECORDS_LEVEL, View};
 
 /// Every node holds all routes, at about 1 KB each.
@@ -233,12 +234,6 @@ impl Outcome<'_> {
             false => "another service".to_owned(),
         }
     }
-}
-
-/// The ports on which nodes serve routes, each with the daemon's flag.
-pub(crate) fn route_ports(view: &View) -> BTreeSet<(u16, &'static str)> {
-    let nodes = view.nodes().filter(|node| node.description.has(skep_api::capability::ROUTES));
-    nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
 }
 
 fn publishes(service: &Service, number: u16) -> bool {

@@ -15,10 +15,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{RouteSpec, RouteTls};
+use serde::{Deserialize, Serialize};
+use skep_api::{RoutePorts, RouteSpec, RouteTls};
 
 use super::bypass::served_prefix;
-use super::retention::RetainedVersion;
+use crate::store::View;
 
 /// Every manager merges while it applies an entry, and this takes some milliseconds. Beyond it, a
 /// route that a protected version lacks is protected as a whole.
@@ -177,4 +178,26 @@ fn first_match<T>(
 
 fn stripped(route: &RouteSpec) -> &str {
     if route.strip_prefix { &route.path } else { "" }
+}
+
+/// The routes of the spec versions after those of the entry before.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RetainedVersion {
+    /// The last of these spec versions.
+    pub(super) until: u64,
+    /// Whether a roll-out can return to them. Otherwise only the routes' protection remains.
+    pub(super) is_previous: bool,
+    pub(super) routes: Vec<RouteSpec>,
+}
+
+/// Whether two services cannot both have these routes of one host.
+pub(crate) fn conflict(route: &RouteSpec, other: &RouteSpec) -> bool {
+    let is_shared = route.weight.is_some() && other.weight.is_some();
+    route.path == other.path && (!is_shared || route.redirect_to != other.redirect_to)
+}
+
+/// The ports on which nodes serve routes, each with the daemon's flag.
+pub(crate) fn route_ports(view: &View) -> BTreeSet<(u16, &'static str)> {
+    let nodes = view.nodes().filter(|node| node.description.has(skep_api::capability::ROUTES));
+    nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
 }

@@ -10,23 +10,15 @@ pub(crate) mod retention;
 #[cfg(test)]
 mod retention_tests;
 pub(crate) mod rollback;
-mod status;
+pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 mod traefik;
 
 pub use self::admit::admit_routes;
-pub(crate) use self::admit::route_ports;
 pub use self::removals::removal_warnings;
-pub use self::status::{RouteStatus, route_statuses, route_warnings};
 
 use skep_api::RouteSpec;
-
-/// Whether two services cannot both have these routes of one host.
-pub(crate) fn conflict(route: &RouteSpec, other: &RouteSpec) -> bool {
-    let is_shared = route.weight.is_some() && other.weight.is_some();
-    route.path == other.path && (!is_shared || route.redirect_to != other.redirect_to)
-}
 
 /// Whether two routes of one host share a path, so that a client whom one refuses could get the other.
 fn protections_differ(route: &RouteSpec, other: &RouteSpec) -> bool {

@@ -10,7 +10,9 @@ use super::passwords::secret_name;
 use super::retention::applied;
 use crate::admit::version::are_versions;
 use crate::change::{Change, Key, Object};
-use crate::rollout::{Rollout, note_rollouts};
+use crate::query::updates::is_rolling_back;
+use crate::rollout::Rollout;
+use crate::rollout::admit::note_rollouts;
 use crate::store::View;
 
 /// Parts of the names of environment variables that usually hold secrets. Every Spin variable counts,
@@ -65,9 +67,7 @@ fn protections(
     let [before, in_force] = [view, after].map(|view| RouteTable::new(view.routes_of(stored.id)));
     let mut until =
         "; the protection stays until the tasks that were deployed with it have gone".to_owned();
-    let keeps_tasks = |next: &Service| {
-        Rollout::of(after, next).is_none() && !crate::rollout::is_rolling_back(next)
-    };
+    let keeps_tasks = |next: &Service| Rollout::of(after, next).is_none() && !is_rolling_back(next);
     if after.service(stored.id).is_some_and(keeps_tasks) {
         until += &format!(" (`skep service update --force {}` replaces all)", stored.spec.name);
     }
@@ -102,7 +102,7 @@ fn losses(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<String> {
 
 /// The undoing of a failed or aborted update takes back the secret values that it brought.
 fn restored_secrets(view: &View, stored: &Service, next: &Service) -> Vec<String> {
-    if !crate::rollout::is_rolling_back(next) {
+    if !is_rolling_back(next) {
         return Vec::new();
     }
     let restored = stored.spec.task.component.secrets.iter().filter_map(|old| {

@@ -21,13 +21,13 @@ use skep_api::{
     SpecVersion, Task, TaskState,
 };
 
-use super::admit::route_ports;
-use super::conflict;
 use super::merge::{RouteTable, key, moved};
 use crate::change::{Change, Object};
 use crate::live::serving_versions;
 use crate::owned_slot;
-use crate::rollout::{self, Rollout, replaces_tasks};
+use crate::query::updates::replaces_tasks;
+use crate::rollout::{self, Rollout};
+use crate::routes::merge::{RetainedVersion, conflict, route_ports};
 use crate::store::{Trial, View};
 use crate::tenancy::policy::allows_host;
 
@@ -43,16 +43,6 @@ pub(crate) struct RetainedRoutes {
 
 impl Record for RetainedRoutes {
     const KIND: &'static str = "retained-routes";
-}
-
-/// The routes of the spec versions after those of the entry before.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RetainedVersion {
-    /// The last of these spec versions.
-    until: u64,
-    /// Whether a roll-out can return to them. Otherwise only the routes' protection remains.
-    pub(super) is_previous: bool,
-    pub(super) routes: Vec<RouteSpec>,
 }
 
 /// The source of a service's new spec.

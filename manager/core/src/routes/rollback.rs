@@ -6,7 +6,8 @@ use skep_api::{RouteSpec, Service, ServiceSpec};
 
 use super::merge::{RouteTable, key};
 use super::retention;
-use crate::rollout::{previous_spec, replaces_tasks};
+use crate::query::updates::replaces_tasks;
+use crate::rollout::previous_spec;
 use crate::store::View;
 
 /// `target` with those edits, if it has the tasks of the service's previous version.

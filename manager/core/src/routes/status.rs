@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Node, NodeState, RoutePorts, RouteSpec, Service, ServiceSpec, capability};
 
-use super::{bypass, conflict, passwords, protections_differ, retention};
+use super::{bypass, passwords, protections_differ, retention};
 use crate::admit::open_port;
 use crate::assign::routed_tasks;
-use crate::explain::name_some;
+use crate::routes::merge::conflict;
 use crate::store::View;
+use crate::wording::name_some;
 
 /// Nodes write these errors, and every route repeats them.
 const NODE_ERRORS_MAX: usize = 4;

@@ -2,6 +2,7 @@ use std::sync::Arc;
 
 use skep_api::{AssignmentKey, RouteBackend, RoutePorts};
 
+use super::status::{route_statuses, route_warnings};
 use super::*;
 use crate::change::{Change, Key, Object};
 use crate::testing::{Cluster, cluster};

@@ -32,9 +32,10 @@ pub use self::shell::{PrunedService, ReadmissionApproval};
 use super::{Tables, View};
 use crate::calendar::Calendar;
 use crate::change::{Change, Key, Object};
-use crate::live::rotation::{Rotation, rotated};
+use crate::live::rotation::Rotation;
 use crate::rollout::Rollout;
 use crate::routes::retention::RetainedRoutes;
+use crate::store::replacement::rotated;
 
 /// The feature level from which a swarm stores records and its nodes read extensions.
 pub const RECORDS_LEVEL: u32 = 4;

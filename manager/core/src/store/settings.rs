@@ -17,6 +17,7 @@ use skep_api::{
 };
 
 use super::{Tables, View};
+use crate::store::labels::{RunOf, volumes_of};
 
 /// What the labels of one spec mean. Routes have their own index, in [`super::routes`].
 #[derive(Clone, Debug, PartialEq)]
@@ -116,12 +117,12 @@ impl ServiceSettings {
             stores: StoreSpec::declared(labels),
             mounts: component.mounts.iter().map(|it| (it.clone(), volume_size(it))).collect(),
             healthcheck: component.healthcheck.clone(),
-            backup_volumes: crate::backup::volumes_of(spec),
+            backup_volumes: volumes_of(spec),
             autoscale: spec.autoscale(),
             scale_to_zero: spec.scale_to_zero(),
             backs_off: spec.backs_off(),
             stays_on_disconnect: spec.stays_on_disconnect(),
-            is_local: crate::local_traffic::is_local(spec),
+            is_local: crate::store::labels::is_local(spec),
             requires_volumes: spec.requires_volumes(),
             is_scheduled: spec.is_scheduled(),
             schedule: labels.get(Schedule::LABEL).and_then(|text| Schedule::parse(text).ok()),
@@ -141,7 +142,7 @@ impl ServiceSettings {
             workers: labels.get("skep.workers").and_then(|text| text.parse().ok()),
             runs_before_update: spec.runs_before_update(),
             stages: RolloutStage::of(spec).unwrap_or_default(),
-            command_of: crate::admit::RunOf::of(spec).map(|origin| origin.service),
+            command_of: RunOf::of(spec).map(|origin| origin.service),
             task_options: task_options.map(|o| o.value(labels).map(str::to_owned)).collect(),
         }
     }

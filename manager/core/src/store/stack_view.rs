@@ -5,7 +5,6 @@ use std::sync::Arc;
 use skep_api::{Id, Meta, Service, SpecVersion};
 
 use super::{SharedSpec, Tables, View};
-use crate::admit::INGRESS_NETWORK;
 use crate::change::Key;
 
 impl View {
@@ -114,3 +113,6 @@ impl Tables {
         }
     }
 }
+
+/// The network for published ports, created with the swarm. Services join it by publishing.
+pub const INGRESS_NETWORK: &str = "ingress";

@@ -5,9 +5,10 @@ use skep_api::{Error, ErrorKind, Id, Node, Result, StoreRecord, capability};
 use super::StoreName;
 use super::copies::{CopyState, Ownership, STORE_CATALOG_LEVEL, StoreCopy, StoreSurvey, host_name};
 use crate::change::Change;
-use crate::explain::name_some;
 use crate::replication;
 use crate::store::View;
+use crate::tenancy::allowed::policy_allows;
+use crate::wording::name_some;
 
 /// The names in a warning about a node's data: it travels in a header.
 const NAMED_MAX: usize = 20;
@@ -190,7 +191,7 @@ impl StoreName {
         let name = self.display(view);
         if let Some((tenant, home)) =
             view.tenant_of_stack(self.stack()).zip(view.home_node(record.home()))
-            && !crate::tenancy::tasks::policy_allows(tenant, home)
+            && !policy_allows(tenant, home)
         {
             let fix = match self.node {
                 None => format!("move it with `skep store move {name} NODE`"),

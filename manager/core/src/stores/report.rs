@@ -25,7 +25,7 @@ use super::copies::{CopyState, Ownership, StoreCopy, StoreDisk, StoreSurvey};
 use crate::change::{Change, Object};
 use crate::replication;
 use crate::store::View;
-use crate::tenancy::tasks::policy_allows;
+use crate::tenancy::allowed::policy_allows;
 
 /// The length of each secret of a data directory.
 const DISK_KEY_BYTES: usize = 32;

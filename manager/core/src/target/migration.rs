@@ -11,7 +11,10 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Mode, Origin, Service, Slot, Task, TaskState, Verdict};
 
-use crate::decide::{Dirty, gate, global, is_up_to_date, job, migration, tasks_differ};
+use crate::decide::dirty::Dirty;
+use crate::decide::outdated::{is_up_to_date, tasks_differ};
+use crate::decide::{gate, migration};
+use crate::query::nodes::is_meant_for;
 use crate::store::View;
 use crate::{owned_slot, rollout};
 
@@ -26,12 +29,12 @@ pub(super) fn awaited<'a>(view: &'a View, service: &Service, slot: Slot) -> Opti
         let completes = |task: &Task| {
             task.status.state == TaskState::Complete
                 && match migration.job {
-                    Some(_) => job::is_current(migration, task),
+                    Some(_) => crate::query::tasks::is_current(migration, task),
                     None => is_up_to_date(view, migration, task),
                 }
         };
         matches!(migration.spec.mode, Mode::GlobalJob | Mode::Global)
-            && global::is_meant_for(view, migration, node)
+            && is_meant_for(view, migration, node)
             && !view.tasks_in(migration.id, Slot::Node(node.id)).any(completes)
     };
     migration::of(view, service).into_iter().find(is_owed).filter(|_| advances(view, service, last))

@@ -25,8 +25,10 @@ use skep_api::{Id, Node, Service, Slot, SpecVersion, Task, Verdict};
 
 use self::pin::Pin;
 use crate::change::{Change, Object};
-use crate::decide::{gate, global, withdrawal};
+use crate::decide::gate;
 use crate::owned_slot::{self, release};
+use crate::query::nodes::suits_version;
+use crate::query::updates::placed_version;
 use crate::rollout;
 use crate::store::View;
 
@@ -89,7 +91,7 @@ pub fn target(view: &View, service: &Service, slot: Slot) -> Target {
 /// The target for the task that follows `last`.
 pub(crate) fn after(view: &View, service: &Service, slot: Slot, last: Option<&Task>) -> Target {
     let held = rollout::held_version(view, service, slot, last);
-    let planned = match held.map(|it| withdrawal::placed_version(view, service, slot, it)) {
+    let planned = match held.map(|it| placed_version(view, service, slot, it)) {
         None => Target { version: service.spec_version, hold: None },
         Some(version) if rollout::is_paused(service) => Target::held(version, HoldReason::Paused),
         Some(version) => Target::held(version, HoldReason::Stage),
@@ -110,7 +112,7 @@ pub(crate) fn own(
         let version = migration::kept(view, service, slot).map_or(planned, |it| it.spec_version);
         Some(Target::held(version, HoldReason::Migration(job.id)))
     } else {
-        withdrawal::kept(view, service, slot).map(|kept| {
+        crate::query::updates::kept(view, service, slot).map(|kept| {
             let kept = returned_to(view, service, slot, kept.spec_version).unwrap_or(kept);
             Target::held(kept.spec_version, HoldReason::Excluded)
         })
@@ -167,9 +169,9 @@ pub(crate) fn apply(
 /// Whether a node that the current spec of a global service excludes still has a target.
 pub(crate) fn keeps_node(view: &View, service: &Service, node: &Node) -> bool {
     let slot = Slot::Node(node.id);
-    let suits = |pin: &Pin| global::suits_version(view, service.id, pin.version(), node);
+    let suits = |pin: &Pin| suits_version(view, service.id, pin.version(), node);
     Pin::of(view, service.id, slot).is_some_and(suits)
-        || withdrawal::kept(view, service, slot).is_some()
+        || crate::query::updates::kept(view, service, slot).is_some()
         || rollout::keeps_node(view, service, node)
 }
 

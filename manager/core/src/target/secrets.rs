@@ -9,10 +9,12 @@ use crate::admit::kept_secrets;
 use crate::admit::version::are_versions;
 use crate::change::{Change, Key};
 use crate::live::live_versions;
-use crate::live::rotation::{self, Replacement};
+use crate::live::rotation;
 use crate::owned_slot::release;
+use crate::query::updates::is_rolling_back;
 use crate::rollout;
 use crate::store::View;
+use crate::store::replacement::Replacement;
 
 /// The rotation that brings those releases up to the service's last complete version, or else to the
 /// current version of a secret that a rotation has replaced.
@@ -40,7 +42,7 @@ fn missed_secrets(view: &View, service: &Service, version: SpecVersion) -> Vec<R
     let missed = kept.into_iter().flat_map(|it| &it.task.component.secrets).filter_map(|old| {
         let deployed = complete.secrets.iter().find(|new| {
             // A rollback's record names the rejected version, whose secrets must not spread.
-            !rollout::is_rolling_back(service)
+            !is_rolling_back(service)
                 && (created(new.id) > created(old.id) || is_restored(new, old))
                 && are_versions(view, Key::Secret(old.id), Key::Secret(new.id))
         });

@@ -5,7 +5,9 @@ use skep_api::{Availability, Mode, Node, Origin, Service, Slot, Task, TaskState}
 use super::pin::Pin;
 use super::resuming::is_resuming;
 use super::{Target, target};
-use crate::decide::{global, is_failure, restart};
+use crate::query::nodes::has_target;
+use crate::query::tasks::{is_failure, is_finished};
+use crate::query::updates::replaces_tasks;
 use crate::rollout;
 use crate::store::View;
 
@@ -70,7 +72,7 @@ pub fn device_states<'a>(view: &'a View, service: &Service) -> Vec<DeviceState<'
         return Vec::new();
     }
     let stays = view.service_settings(service).stays_on_disconnect;
-    let nodes = view.nodes().filter(|node| global::has_target(view, service, node));
+    let nodes = view.nodes().filter(|node| has_target(view, service, node));
     let states = nodes.filter_map(|node| {
         let slot = Slot::Node(node.id);
         let is_pinned = Pin::of(view, service.id, slot).is_some();
@@ -106,14 +108,14 @@ fn confirms(view: &View, task: &Task, target: Target) -> bool {
     let specs = view.spec_of(task).zip(view.spec(task.service, target.version));
     task.status.is_established()
         && (task.spec_version == target.version
-            || specs.is_some_and(|(own, wanted)| !rollout::replaces_tasks(own, wanted)))
+            || specs.is_some_and(|(own, wanted)| !replaces_tasks(own, wanted)))
 }
 
 fn progress_without_task(view: &View, service: &Service, slot: Slot) -> DeviceProgress {
     let Some(task) = view.newest_in(service.id, slot) else { return DeviceProgress::Starting };
     if task.is_active() && is_resuming(view, task) {
         DeviceProgress::Resuming
-    } else if restart::is_finished(view, task) {
+    } else if is_finished(view, task) {
         DeviceProgress::Finished
     } else if is_failure(view, task)
         || task.origin == Origin::Restart

@@ -2,8 +2,8 @@
 
 use skep_api::{Error, Meta};
 
-use crate::admit::INGRESS_NETWORK;
 use crate::store::View;
+use crate::store::stack_view::INGRESS_NETWORK;
 
 /// Replaces the names and IDs of objects that a credential for the stack `scope` cannot see.
 ///

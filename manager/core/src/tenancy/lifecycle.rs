@@ -8,14 +8,17 @@ use skep_api::{
     Time, excerpt, parse_long_duration,
 };
 
-use super::names::{Existing, NAMES_LEVEL, claim_domains, claim_stack, foreign_objects, refused};
-use super::{policy, quota_use, tasks};
+use super::names::{Existing, claim_domains, claim_stack, foreign_objects};
+use super::{policy, quota_use};
 use crate::admit::access::admit_create_access;
 use crate::change::{Change, Key};
 use crate::decide::constraint::Constraint;
 use crate::draft::Draft;
 use crate::hosting::{TenantTemplate, check_level};
+use crate::store::levels::{DELETE_AFTER, NAMES_LEVEL};
 use crate::store::{View, networks};
+use crate::tenancy::allowed::is_named;
+use crate::tenancy::hosts::refused;
 
 /// Each tenant has a credential, and a swarm keeps as many of those.
 pub(crate) const TENANTS_MAX: usize = 1000;
@@ -29,9 +32,6 @@ const PORTS_EACH: u16 = 5;
 const ADOPT: &str = "adopt";
 /// The setting that names a new tenant's template; empty for none.
 pub(crate) const TEMPLATE: &str = "template";
-/// The setting for the time from a tenant's expiry to its deletion.
-pub(crate) const DELETE_AFTER: &str = "delete-after";
-
 /// A tenant to create or change.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -404,7 +404,7 @@ fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
             warnings.extend(policy::warning(view, tenant, service));
             warnings.extend(foreign_objects(view, tenant, service));
         }
-        let is_unknown = |name: &&String| !view.nodes().any(|node| tasks::is_named(node, name));
+        let is_unknown = |name: &&String| !view.nodes().any(|node| is_named(node, name));
         let unknown = tenant.policy.nodes.iter().filter(is_unknown);
         warnings.extend(unknown.map(|node| format!("tenant {name}: node {node} not found")));
     }

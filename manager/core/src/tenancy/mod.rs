@@ -6,8 +6,10 @@
 //! Both are checked at admission, and quotas again when a task is allocated. The policy also
 //! narrows grants. `View::is_in_scope` decides what a tenant's credentials cover.
 
+pub(crate) mod allowed;
 mod conceal;
 pub(crate) mod grant;
+pub(crate) mod hosts;
 pub(crate) mod lifecycle;
 pub(crate) mod names;
 pub(crate) mod policy;

@@ -21,21 +21,20 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Config, Error, ErrorKind, Meta, MountKind, Record, Result, STACK_LABEL, Service, ServiceSpec,
+    Error, ErrorKind, Meta, MountKind, Record, Result, STACK_LABEL, Service, ServiceSpec,
     SwarmSettings, Tenant,
 };
 
 use crate::admit::access::adopted;
 use crate::admit::name::check_dns;
 use crate::change::{Change, Key, Object};
-use crate::explain::name_some;
 use crate::hosting::StackExpiry;
+use crate::store::levels::NAMES_LEVEL;
 use crate::store::{View, networks};
 use crate::stores::StoreCopy;
+use crate::tenancy::hosts::{covers, is_reserved_host, matches_wildcard, refused, reserved};
 use crate::tenant_data::namespace;
-
-/// The feature level from which a swarm stores reserved names and [`Tenant::fresh_stacks`].
-pub(crate) const NAMES_LEVEL: u32 = 5;
+use crate::wording::name_some;
 
 /// Whether the administrator hands over what exists under a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -212,44 +211,6 @@ pub fn tenant_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
     warnings
 }
 
-/// Whether a route for `host`, which may be a wildcard, would receive requests for a reserved host.
-pub(super) fn is_reserved_host(settings: &SwarmSettings, host: &str) -> bool {
-    let matches = |reserved: &str| reserved == host || matches_wildcard(host, reserved);
-    matches(&settings.web_ui.host)
-        || settings.reserved_names.iter().any(|name| match name.contains('.') {
-            true => matches(name),
-            false => matches(&format!("{}.{}", name.replace('_', "-"), settings.tenant_domain)),
-        })
-}
-
-/// Whether `host` is `domain` or lies below it.
-pub(super) fn covers(domain: &str, host: &str) -> bool {
-    host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-}
-
-/// Whether `pattern` is a wildcard that matches `host`.
-pub(super) fn matches_wildcard(pattern: &str, host: &str) -> bool {
-    let parent = host.split_once('.').map(|(_, parent)| parent);
-    pattern.strip_prefix("*.").is_some_and(|base| Some(base) == parent)
-}
-
-/// Whether an encoded record has a field that a manager below [`NAMES_LEVEL`] would drop.
-pub(crate) fn needs_names_level(record: &Config) -> bool {
-    let json = record.spec.data.as_slice();
-    match record.spec.name.split_once('/') {
-        Some((SwarmSettings::KIND, _)) => serde_json::from_slice::<SwarmSettings>(json)
-            .is_ok_and(|settings| !settings.reserved_names.is_empty()),
-        Some((Tenant::KIND, _)) => serde_json::from_slice::<Tenant>(json).is_ok_and(|tenant| {
-            !tenant.fresh_stacks.is_empty() || !tenant.policy.devices.is_empty()
-        }),
-        Some((skep_api::TenantDefaults::KIND, _)) => {
-            serde_json::from_slice::<skep_api::TenantDefaults>(json)
-                .is_ok_and(|defaults| defaults.0.contains_key("devices"))
-        }
-        _ => false,
-    }
-}
-
 /// Gives `stack` the images and labelled objects that are meant for it and have no owner.
 fn adoption(view: &View, stack: &str) -> Vec<Change> {
     let prefix = format!("{stack}/");
@@ -346,15 +307,6 @@ fn is_same_name(a: &str, b: &str) -> bool {
     a.replace('_', "-").eq_ignore_ascii_case(&b.replace('_', "-"))
 }
 
-fn reserved(name: &str) -> Error {
-    refused(format!("the name {name} is reserved"))
-        .hint("choose another name, or change the list with `skep swarm update --reserved-names`")
-}
-
 fn taken(message: String) -> Error {
     Error::new(ErrorKind::AlreadyExists, message)
-}
-
-pub(crate) fn refused(message: String) -> Error {
-    Error::new(ErrorKind::FailedPrecondition, message)
 }

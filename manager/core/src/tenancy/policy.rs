@@ -24,8 +24,8 @@ use skep_api::{
 };
 
 use super::grant::{LOG_FILES_MAX, STOP_GRACE_MAX, fit_log, log_bytes};
-use super::names::{covers, is_reserved_host, matches_wildcard};
 use crate::store::View;
+use crate::tenancy::hosts::{covers, is_reserved_host, matches_wildcard};
 
 /// An earlier leader would stop a service with a route for `APP--NAME.DOMAIN`.
 const APP_HOSTS_LEVEL: u32 = 6;

@@ -8,10 +8,10 @@ use skep_api::{
     Mode, MountKind, Node, Quota, Result, RouteSpec, Service, ServiceSpec, Subnet, Tenant,
 };
 
-use super::tasks::allows_node;
 use crate::decide::constraint::all_hold;
 use crate::store::View;
 use crate::stores::StoreName;
+use crate::tenancy::allowed::allows_node;
 
 /// How much of each quota one tenant uses. Quotas that nodes measure are absent.
 pub type QuotaUse = BTreeMap<Quota, u64>;

@@ -13,32 +13,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, IdGen, Node, Service, Task, TaskCause, TaskState, Tenant, Time};
+use skep_api::{Id, IdGen, Node, Service, Task, TaskCause, TaskState, Time};
 
-use super::policy::check_task;
 use super::quota::{QuotaUse, add, check_growth, task_cost};
 use crate::change::{Change, Object};
-use crate::decide::constraint::Constraint;
 use crate::decide::global;
-use crate::decide::restart::{may_run, shut};
+use crate::decide::restart::shut;
+use crate::query::tasks::may_run;
 use crate::store::View;
-
-/// Whether `node` may run tasks of `tenant`. Older nodes would run them unconfined.
-pub(crate) fn allows_node(tenant: &Tenant, node: &Node) -> bool {
-    node.description.has(skep_api::capability::TENANTS) && policy_allows(tenant, node)
-}
-
-/// Whether the tenant's policy allows `node`, whatever its capabilities.
-pub(crate) fn policy_allows(tenant: &Tenant, node: &Node) -> bool {
-    let policy = &tenant.policy;
-    let holds = |text: &String| Constraint::parse(text).is_ok_and(|one| one.holds(node));
-    (policy.nodes.is_empty() || policy.nodes.iter().any(|name| is_named(node, name)))
-        && policy.constraints.iter().all(holds)
-}
-
-pub(super) fn is_named(node: &Node, name: &str) -> bool {
-    node.description.hostname.eq_ignore_ascii_case(name) || name.parse() == Ok(node.id)
-}
+use crate::tenancy::allowed::{check_runnable, is_barred};
 
 /// The services to reconcile after these nodes and services changed.
 pub(crate) fn affected(
@@ -83,26 +66,6 @@ pub(crate) fn evict(
 /// Whether an ended task is kept whatever the history limit, so that its log survives a suspension.
 pub(crate) fn is_preserved(view: &View, task: &Task) -> bool {
     task.node.is_some() && view.tenant_of_service(task.service).is_some_and(|of| of.suspended)
-}
-
-/// Why `task` may not run on any node now.
-fn check_runnable(view: &View, tenant: &Tenant, task: &Task) -> Result<(), String> {
-    if tenant.suspended {
-        return Err(format!("tenant {} is suspended", tenant.name));
-    }
-    check_task(view, tenant, task).map_err(|error| error.message)
-}
-
-/// Whether the state or policy of its tenant forbids an active task.
-pub(crate) fn is_barred(view: &View, task: &Task) -> bool {
-    let Some(tenant) = view.tenant_of_service(task.service) else { return false };
-    let node = task.node.and_then(|id| view.node(id));
-    // It was created before its stack had a tenant, so it runs unconfined.
-    let is_unconfined = task.meta.stack.is_empty();
-    task.is_active()
-        && (is_unconfined
-            || (task.status.state > TaskState::New && check_runnable(view, tenant, task).is_err())
-            || node.is_some_and(|node| !allows_node(tenant, node)))
 }
 
 /// Records the owner in each new task of a tenant, because a task outlives its service.

@@ -25,6 +25,7 @@ use skep_api::{
 use super::home::VolumeHome;
 use crate::change::{Change, Key, Object};
 use crate::expand::{Context, expand};
+use crate::query::updates::is_rolling_back;
 use crate::store::View;
 
 /// Stands for any slot's number in a name. No volume's name contains it.
@@ -124,7 +125,7 @@ impl View {
     pub fn check_volume_removal(&self, name: &str) -> Result<()> {
         let needs = |service: &&Service| {
             // The target of a rollback is the current version, before all its tasks exist.
-            let current = usize::from(!crate::rollout::is_rolling_back(service));
+            let current = usize::from(!is_rolling_back(service));
             let earlier = crate::live::live_versions(self, service).into_iter().skip(current);
             let mut volumes = earlier.flat_map(|it| mounted_by(self, service, it.spec));
             volumes.any(|(volume, _)| may_be_equal(&volume, name))

@@ -1,6 +1,6 @@
 //! Tells users that a task waits for its volumes, or starts without their data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use skep_api::{
@@ -11,9 +11,8 @@ use skep_api::{
 use super::mounts::{Mounts, has_volumes};
 use crate::change::{Change, Key};
 use crate::decide::constraint;
-use crate::events::Told;
-use crate::explain::name_some;
-use crate::store::{Event, Happened, ServiceSettings, View};
+use crate::store::{ServiceSettings, View};
+use crate::wording::name_some;
 
 /// How the error of a task that waits for its volumes begins.
 const WAITING: &str = "waiting for volume ";
@@ -131,23 +130,6 @@ pub(crate) fn removals(view: &View, changes: &[Change]) -> Vec<Change> {
         _ => None,
     });
     removals.collect()
-}
-
-/// The service's `warning` event, if `event` stored a warning.
-pub(crate) fn event(view: &View, event: &Event) -> Option<Told> {
-    let Event::Object { key: Key::Config(record), happened: Happened::Created } = *event else {
-        return None;
-    };
-    let task = view.task(view.record_key::<VolumeWarning>(record)?.parse().ok()?)?;
-    let service = view.service(task.service)?;
-    let attributes = BTreeMap::from([
-        ("name".to_owned(), service.spec.name.clone()),
-        ("task".to_owned(), task.name(&service.spec.name)),
-        ("message".to_owned(), view.volume_warning(task.id)?.to_owned()),
-    ]);
-    let id = service.id.to_string();
-    let stack = service.meta.stack.clone();
-    Some(Told { kind: "service", action: "warning", id, attributes, stack, at: view.time() })
 }
 
 /// The warnings for a deploy of `spec`, about the slots that cannot get their data.

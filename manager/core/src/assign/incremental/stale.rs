@@ -19,10 +19,11 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Mode, Network, Node, Service, Task};
 
-use crate::decide::global::is_meant_for;
 use crate::live::retaining;
 use crate::owned_slot::{last_established, stays};
+use crate::query::nodes::is_meant_for;
 use crate::standby::Standby;
+use crate::store::labels::is_local;
 use crate::store::{Difference, Recompute, View, networks};
 use crate::stores::{self, StoreName};
 
@@ -52,7 +53,7 @@ impl Stale {
         };
         for service in services.iter().flatten().flatten() {
             stale.networks.extend(networks(&service.spec));
-            stale.all_nodes |= crate::local_traffic::is_local(&service.spec);
+            stale.all_nodes |= is_local(&service.spec);
             if stale.services.insert(service.id) {
                 view.tasks_of(service.id).for_each(|task| stale.add(task));
             }

@@ -2,8 +2,8 @@
 
 use skep_api::{CronTrigger, Task, Time, TriggerSummary};
 
-use crate::problems::cron::FailingCron;
-use crate::problems::{self, admit_cron_outcomes};
+use crate::problems;
+use crate::problems::failing_cron::{FailingCron, admit_cron_outcomes};
 use crate::testing::{Cluster, cluster, service_spec};
 use crate::triggers::{ServiceTriggers, TriggerStatus, grant};
 use crate::{Change, FEATURE_LEVEL, Object, admit_create_service, note_triggers, wake_at};

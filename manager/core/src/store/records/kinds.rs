@@ -19,7 +19,7 @@ use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTempl
 use crate::live::connectivity::RetainedConnectivity;
 use crate::live::rotation::Rotation;
 use crate::problems::Webhook;
-use crate::problems::cron::FailingCron;
+use crate::problems::failing_cron::FailingCron;
 use crate::problems::undone::UndoneDeploy;
 use crate::replication::AwaitingReplication;
 use crate::resubmission::Resubmission;

@@ -1,6 +1,7 @@
 use skep_api::{AccessSpec, Bytes, Digest, Id, ImageInfo, Mount, Role, StoreRecord, WorkloadKind};
 
 use super::*;
+use crate::store::levels::NAMES_LEVEL;
 use crate::testing::{Cluster, cluster, secret_spec, service_spec};
 use crate::{
     RECORDS_LEVEL, StackRequest, TenantRequest, admit_create_access, admit_create_secret,

@@ -1,0 +1,6 @@
+//! Questions about the state that admission, reconcilers and reports share.
+
+pub(crate) mod faults;
+pub(crate) mod nodes;
+pub(crate) mod tasks;
+pub(crate) mod updates;

@@ -1,0 +1,41 @@
+//! The fields of tenants' records that need a later feature level than their kind.
+
+use skep_api::{Config, Record, SwarmSettings, Tenant, TenantDefaults};
+
+/// The feature level of [`crate::hosting`].
+pub(crate) const HOSTING_LEVEL: u32 = 6;
+
+/// Whether an encoded record of a released kind has a setting that released managers do not know.
+pub(crate) fn needs_hosting_level(record: &Config) -> bool {
+    let json = record.spec.data.as_slice();
+    match record.spec.name.split_once('/') {
+        Some((Tenant::KIND, _)) => serde_json::from_slice::<Tenant>(json)
+            .is_ok_and(|tenant| !tenant.template.is_empty() || tenant.delete_after_ms.is_some()),
+        Some((TenantDefaults::KIND, _)) => serde_json::from_slice::<TenantDefaults>(json)
+            .is_ok_and(|defaults| defaults.0.contains_key(DELETE_AFTER)),
+        _ => false,
+    }
+}
+
+/// The setting for the time from a tenant's expiry to its deletion.
+pub(crate) const DELETE_AFTER: &str = "delete-after";
+
+/// The feature level from which a swarm stores reserved names and [`Tenant::fresh_stacks`].
+pub(crate) const NAMES_LEVEL: u32 = 5;
+
+/// Whether an encoded record has a field that a manager below [`NAMES_LEVEL`] would drop.
+pub(crate) fn needs_names_level(record: &Config) -> bool {
+    let json = record.spec.data.as_slice();
+    match record.spec.name.split_once('/') {
+        Some((SwarmSettings::KIND, _)) => serde_json::from_slice::<SwarmSettings>(json)
+            .is_ok_and(|settings| !settings.reserved_names.is_empty()),
+        Some((Tenant::KIND, _)) => serde_json::from_slice::<Tenant>(json).is_ok_and(|tenant| {
+            !tenant.fresh_stacks.is_empty() || !tenant.policy.devices.is_empty()
+        }),
+        Some((skep_api::TenantDefaults::KIND, _)) => {
+            serde_json::from_slice::<skep_api::TenantDefaults>(json)
+                .is_ok_and(|defaults| defaults.0.contains_key("devices"))
+        }
+        _ => false,
+    }
+}
