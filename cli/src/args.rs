@@ -61,7 +61,7 @@ pub(crate) use tenant::{Tenant, TenantApply, TenantSettings, TenantTemplate};
 #[cfg(feature = "node")]
 pub(crate) use up::NodeFlags;
 pub(crate) use up::{Down, Up};
-pub(crate) use webhook::{Webhook, WebhookCreate};
+pub(crate) use webhook::{Problems, ProblemsVerb, Webhook, WebhookCreate};
 
 /// Run WebAssembly components across a swarm of nodes
 #[derive(Debug, Parser)]
@@ -156,7 +156,7 @@ pub(crate) enum Verb {
     /// Show live CPU, memory and request rates of nodes, services and tasks
     Top,
     /// List what needs a person: missing replicas, failed jobs and backups, lost nodes and more
-    Problems(FormatOnly),
+    Problems(Problems),
     /// Manage the addresses that are notified of problems
     #[command(subcommand, arg_required_else_help = true)]
     Webhook(Webhook),
@@ -327,6 +327,11 @@ pub(crate) enum Volume {
         #[arg(default_value = "-")]
         file: PathBuf,
     },
+    /// Move a volume and its tasks to another node (managers only)
+    ///
+    /// Stops the tasks that use it, copies and verifies it, and starts them on the other node. Their
+    /// other volumes move too. The old copy stays until you remove it.
+    Move(VolumeMove),
     /// Remove unused volumes
     Prune {
         /// Include named volumes
@@ -356,6 +361,27 @@ pub(crate) enum Volume {
         #[command(flatten)]
         names: Names,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct VolumeMove {
+    /// The node whose copy moves (default: the one in use)
+    #[arg(long, value_name = "NODE")]
+    pub(crate) from: Option<String>,
+    /// Use this copy in place of other data of that name, which is kept
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Do not wait for the move
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// Give up a move that is unfinished or has failed
+    #[arg(long, conflicts_with_all = ["node", "replace", "detach"])]
+    pub(crate) cancel: bool,
+    /// Volume name
+    pub(crate) name: String,
+    /// The node that gets the volume
+    #[arg(required_unless_present = "cancel")]
+    pub(crate) node: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -1,8 +1,11 @@
 //! `skep volume`: the volumes of the connected node, or of all.
 
+mod moves;
+
 use skep_api::Bytes;
 use skep_wire::pb;
 
+pub(crate) use self::moves::moved_to;
 use crate::args::{self, ListArgs};
 use crate::client::Client;
 use crate::error::CliResult;
@@ -11,7 +14,8 @@ use crate::{all_nodes, archive, filter, inspect, pretty, system};
 
 const COLUMNS: &[Column] = &[("Driver", "DRIVER"), ("Name", "VOLUME NAME")];
 /// Volumes are per node: the same name elsewhere is a different volume.
-const OF_ALL: &[Column] = &[("Node", "NODE"), ("Driver", "DRIVER"), ("Name", "VOLUME NAME")];
+const OF_ALL: &[Column] =
+    &[("Node", "NODE"), ("Driver", "DRIVER"), ("Name", "VOLUME NAME"), ("Status", "STATUS")];
 const FURTHER: &[Column] =
     &[("Labels", "LABELS"), ("Mountpoint", "MOUNTPOINT"), ("Scope", "SCOPE"), ("Links", "LINKS")];
 
@@ -47,6 +51,7 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
             archive::import(client, volume, file).await?;
             out::line(&name)
         }
+        args::Volume::Move(args) => Box::pin(moves::run(client, args)).await,
         args::Volume::Prune { all, force } => {
             let which = if all { "all volumes" } else { "all anonymous volumes" };
             let warning = format!("WARNING! This will remove {which} that no task uses.");
@@ -77,11 +82,16 @@ async fn ls(client: &Client, args: &ListArgs, all: bool) -> CliResult<()> {
     }
     let volumes = match all {
         true => of_all_nodes(client, &request).await?,
-        false => client.node().list_volumes(request).await?.into_inner().volumes,
+        false => {
+            let own = client.node().list_volumes(request).await?.into_inner().volumes;
+            own.into_iter().map(|volume| (volume, String::new())).collect()
+        }
     };
+    let shows_status = volumes.iter().any(|(_, status)| !status.is_empty())
+        || args.format.as_ref().is_some_and(|format| format.contains(".Status"));
     let rows = volumes
         .into_iter()
-        .map(|volume| {
+        .map(|(volume, status)| {
             let labels: Vec<String> =
                 volume.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
             let mut row = row([
@@ -94,30 +104,37 @@ async fn ls(client: &Client, args: &ListArgs, all: bool) -> CliResult<()> {
             ]);
             if all {
                 row.insert("Node".to_owned(), volume.node.into());
+                row.insert("Status".to_owned(), status.into());
             }
             row
         })
         .collect();
-    let columns = if all { OF_ALL } else { COLUMNS };
+    let columns = match all {
+        true if shows_status => OF_ALL,
+        true => &OF_ALL[..OF_ALL.len() - 1],
+        false => COLUMNS,
+    };
     let list = List { columns, further: FURTHER, quiet_key: "Name", rows };
     list.print(args.format.as_deref(), args.quiet)
 }
 
-/// The volumes of all available nodes, with node names. Warns about absent nodes.
+/// The volumes of all available nodes, with node names and statuses. Warns about absent nodes.
 async fn of_all_nodes(
     client: &Client,
     wanted: &pb::ListVolumesRequest,
-) -> CliResult<Vec<pb::Volume>> {
+) -> CliResult<Vec<(pb::Volume, String)>> {
     let request = pb::LogsRequest { volumes: true, ..Default::default() };
     let (answers, names) = all_nodes::ask(client, request).await?;
-    let mut volumes: Vec<_> = answers.into_iter().flat_map(|answer| answer.volumes).collect();
-    volumes.retain(|volume| fits(volume, wanted));
-    for volume in &mut volumes {
+    let (mut statuses, mut volumes) = (moves::statuses(client).await?, Vec::new());
+    let listed = answers.into_iter().flat_map(|answer| answer.volumes);
+    for mut volume in listed.filter(|volume| fits(volume, wanted)) {
+        let status = statuses.remove(&(volume.node.clone(), volume.name.clone()));
         if let Some(name) = names.get(&volume.node) {
             volume.node.clone_from(name);
         }
+        volumes.push((volume, status.unwrap_or_default()));
     }
-    volumes.sort_by(|a, b| (&a.node, &a.name).cmp(&(&b.node, &b.name)));
+    volumes.sort_by(|(a, _), (b, _)| (&a.node, &a.name).cmp(&(&b.node, &b.name)));
     Ok(volumes)
 }
 

@@ -178,13 +178,15 @@ impl Manager {
         tasks.spawn(essential_task(duties.run(stop.clone())));
         let backups = Backups::new(group.clone(), store.clone());
         tasks.spawn(essential_task(backups.clone().run(begun.clone(), stop.clone())));
-        let notifier = Notifier::new(group.clone(), backups.clone());
+        let notifier = Notifier::new(group.clone(), backups.clone(), logs.store_jobs());
         tasks.spawn(essential_task(notifier.clone().run(begun.clone(), stop.clone())));
         tasks.spawn(essential_task(images::follow(group.clone(), store, stop.clone())));
         tasks.spawn(essential_task(timekeeper::run(group.clone(), stop.clone())));
         let stores = StoreService { control: control.clone(), jobs: logs.store_jobs() };
         tasks.spawn(essential_task(stores.replicate(begun.clone(), stop.clone())));
         tasks.spawn(essential_task(control.clone().delete_expired(begun.clone(), stop.clone())));
+        let mover = BackupService::new(&control, &backups, logs.store_jobs());
+        tasks.spawn(essential_task(mover.move_volumes(begun.clone(), stop.clone())));
         let applied = lock.watch();
         tasks.spawn(essential_task(lock.run(group.clone(), stop.clone())));
         let (tasks, closed) = (Mutex::new(tasks), Mutex::new(Some(closed)));
@@ -215,10 +217,8 @@ impl Manager {
         let membership = Membership(self.group.clone());
         let stores = StoreService { control: self.control.clone(), jobs: self.logs.store_jobs() };
         let tenants = TenantService { control: self.control.clone(), logs: self.logs.clone() };
-        let (control, jobs) = (self.control.clone(), self.logs.store_jobs());
-        let backups = BackupService { control, backups: self.backups.clone(), jobs };
         let web_ui = WebUiService { group: self.group.clone(), slot: self.web_ui.clone() };
-        let led = backups
+        let led = BackupService::new(&self.control, &self.backups, self.logs.store_jobs())
             .add_to(Routes::new(Called(self.control.clone())))
             .add_service(pb::web_ui_server::WebUiServer::new(web_ui.clone()))
             .add_service(pb::stores_server::StoresServer::new(stores.clone()))

@@ -402,7 +402,8 @@ pub(super) const TABLE: &[ServiceOption] = &[
         default: Some("preferred"),
         example: r#""required""#,
         help: "What a task does when the node with its named volumes cannot take it: `preferred` \
-               moves it to new volumes with a warning, and `required` waits for the node. See \
+               moves it to new volumes and reports a problem, and `required` waits for the node. A \
+               drain moves the volumes too. See \
                [Volumes](volumes.md).",
         ..ROW
     },

@@ -33,6 +33,11 @@ pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String
         instance::add_volume(facts, entry, &mut compose);
         sqlite::add_volume(facts, &mut compose);
     }
+    let services = compose["services"].as_object_mut().into_iter().flat_map(Map::values_mut);
+    // On another node, the app would create an empty database and accept writes to it.
+    for service in services.filter(|service| !service["volumes"].is_null()) {
+        service["x-skep"]["volume_affinity"] = "required".into();
+    }
     Ok(format!("{compose:#}"))
 }
 

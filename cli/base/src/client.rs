@@ -25,6 +25,7 @@ use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::problems_client::ProblemsClient;
 use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::rebuild_client::RebuildClient;
+use skep_wire::pb::restores_client::RestoresClient;
 use skep_wire::pb::retained_logs_client::RetainedLogsClient;
 use skep_wire::pb::revisions_client::RevisionsClient;
 use skep_wire::pb::rollouts_client::RolloutsClient;
@@ -40,6 +41,7 @@ use skep_wire::pb::stores_client::StoresClient;
 use skep_wire::pb::targets_client::TargetsClient;
 use skep_wire::pb::tenant_templates_client::TenantTemplatesClient;
 use skep_wire::pb::tenants_client::TenantsClient;
+use skep_wire::pb::volume_moves_client::VolumeMovesClient;
 use skep_wire::pb::web_ui_client::WebUiClient;
 use tokio::net::{TcpStream, UnixStream};
 use tonic::transport::{Channel, Endpoint};
@@ -209,6 +211,10 @@ impl Client {
     }
 
     /// The branches and restore checks of backups.
+    pub fn restores(&self) -> RestoresClient<Way> {
+        RestoresClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
     pub fn backup_lineage(&self) -> BackupLineageClient<Way> {
         BackupLineageClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
@@ -231,6 +237,10 @@ impl Client {
 
     pub fn targets(&self) -> TargetsClient<Way> {
         TargetsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub fn volume_moves(&self) -> VolumeMovesClient<Way> {
+        VolumeMovesClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub fn rollouts(&self) -> RolloutsClient<Way> {

@@ -145,5 +145,7 @@ pub use tenancy::{
 };
 pub use tenant_data::{admit_tenant_image, pinned_digest};
 pub use triggers::note_triggers;
+#[doc(hidden)]
+pub use volumes::moves as volume_moves;
 pub use volumes::{HeldVolume, admit_volume_report, admit_volumes, volume_warnings};
 pub use wording::name_some;

@@ -34,8 +34,16 @@ pub enum Bug {
     RollbackRevivesSecret,
     /// A prune keeps only the last two images of each service, although revisions have more.
     RevisionImagesPruned,
+    /// A drain moves tasks without their volumes.
+    DrainLeavesData,
     /// An unchanged deploy begins an update for the nodes that have missed the last one.
     UnchangedDeployUpdates,
+    /// A restore replaces the data while the later code still runs.
+    RestoreUnderRunningTasks,
+    /// A restore keeps a later migration and its completion, although the data goes back.
+    RestoreKeepsMigration,
+    /// A service whose tasks run has no problem, even if a device has rolled its version back.
+    RunningTaskHasNoProblem,
 }
 
 thread_local! {

@@ -9,6 +9,7 @@
 //! | is awake | no |
 //! | sleeps | yes |
 //! | ... but the node is paused, drained, or no longer allowed to run it | no |
+//! | ... but its volume has moved away | no |
 //! | ... but it has secrets and no `offline_secrets` | no: secrets leave a node with their last task |
 //! | ... but it needs generic resources, serial ports, or addresses of its own (`dnsrr`) | no: only managers allocate those |
 
@@ -133,6 +134,9 @@ fn task(view: &View, service: &Service, node: Id<Node>, slot: u64) -> Option<Tas
     for network in networks(&service.spec) {
         let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network)?;
         task.addresses.push(TaskAddress { network, addr: vip.addr });
+    }
+    if crate::query::moves::old_copy(view, &task, node.id).is_some() {
+        return None;
     }
     let has_labels = LabelReads::of_task(view, &task, &service.spec).obstacle(node).is_none();
     (has_labels && !is_barred(view, &task)).then_some(task)

@@ -26,6 +26,7 @@ mod problems;
 mod projects;
 mod pruned;
 mod readmission;
+mod restores;
 mod revisions;
 mod rollouts;
 mod routes;
@@ -35,6 +36,7 @@ mod stacks;
 mod stores;
 mod targets;
 mod tenants;
+mod volume_moves;
 mod write;
 
 use std::sync::Arc;

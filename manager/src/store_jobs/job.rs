@@ -5,6 +5,7 @@
 //! | `StoreJob` | the five jobs that every release knows | in the offer |
 //! | `NodeJob` | later jobs | in the first chunk, after an offer without a kind |
 //! | `GroupJob` | later jobs for the store group | inside a `NodeJob` |
+//! | `VolumeJob` | one end of a volume's move | in place of a `NodeJob` |
 
 use prost::Message;
 use skep_api::{Error, Id, Result, StoreHome, StoreRecord, TenantGrant};
@@ -39,6 +40,7 @@ pub(crate) enum Job {
     FindGroupCopy,
     Access(StoreRecord, pb::access_store::Access),
     RestoreVolume(pb::RestoreVolumeJob),
+    MoveVolume(pb::VolumeJob),
 }
 
 impl Job {
@@ -49,6 +51,8 @@ impl Job {
             let tenant = tenant.map_err(|error| Error::internal(error.to_string()))?;
             Ok(pb::StoreJob { id: number, kind: kind.into(), store: store.to_string(), tenant })
         };
+        // A released node parses the store's ID before it looks at the kind.
+        let without_kind = offer(Kind::Unknown, Id::from_u128(0), None)?;
         let job = match self {
             Self::Create(id) => return Ok((offer(Kind::Create, id, None)?, None)),
             Self::Measure(id, grant) => return Ok((offer(Kind::Measure, id, grant)?, None)),
@@ -80,10 +84,9 @@ impl Job {
                 access: Some(access),
             }),
             Self::RestoreVolume(job) => NodeJob::RestoreVolume(job),
+            Self::MoveVolume(job) => return Ok((without_kind, Some(job.encode_to_vec()))),
         };
-        // A released node parses the store's ID before it looks at the kind.
-        let offer = offer(Kind::Unknown, Id::from_u128(0), None)?;
-        Ok((offer, Some(pb::NodeJob { job: Some(job) }.encode_to_vec())))
+        Ok((without_kind, Some(pb::NodeJob { job: Some(job) }.encode_to_vec())))
     }
 }
 

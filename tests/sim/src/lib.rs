@@ -6,9 +6,10 @@
 //! faults stop, and every service must converge or report why it cannot.
 //!
 //! [`run_operator`] has the same faults and invariants. Its only user keeps changing one application,
-//! and checks the promises that Skep makes about such changes.
+//! and checks the promises that Skep makes about such changes. In [`run_restores`], it also restores backups.
 //!
 //! [`run_device`] cuts a device's link and power at each step of a restart or an update.
+//! [`run_moves`] has an operator who moves volumes and drains nodes while tasks write.
 //!
 //! [`run_data`] is a world of its own, in which stores move between nodes while clients write.
 //! [`run_backups`] is another, with one store's uploads and retention on a disk that fails.
@@ -50,4 +51,7 @@ pub use invariants::Violation;
 #[cfg(feature = "planted-bugs")]
 pub use skep_manager_core::planted;
 pub use trace::Trace;
-pub use world::{Report, Setting, run, run_basic_operator, run_device, run_fleet, run_operator};
+pub use world::{
+    Report, Setting, run, run_basic_operator, run_device, run_fleet, run_moves, run_operator,
+    run_restores,
+};

@@ -5,6 +5,7 @@ mod clocks;
 mod device;
 mod faults;
 mod fleet;
+mod moves;
 mod operate;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,8 @@ use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, cpu_demand, d
 
 pub use self::device::run_device;
 pub use self::fleet::run_fleet;
-pub use self::operate::{run_basic_operator, run_operator};
+pub use self::moves::run_moves;
+pub use self::operate::{run_basic_operator, run_operator, run_restores};
 use crate::agent::Agent;
 use crate::chance::Chance;
 use crate::clients::NANO_CPUS_PER_REQUEST;
@@ -556,7 +558,7 @@ impl World {
         while self.now < limit {
             self.now = self.next_moment();
             self.tick()?;
-            if self.rest() != Rest::No {
+            if self.finish_restore()? && self.rest() != Rest::No {
                 let view = self.group.view();
                 let broken = self.check_promises(|model| promises::settled(model, &view)).err();
                 let broken = broken.map(|Violation { invariant, what }| Unmet { invariant, what });

@@ -52,4 +52,5 @@ mod targets;
 mod throughput;
 mod unauthenticated;
 mod upgrade;
+mod volume_moves;
 mod workers;

@@ -175,6 +175,7 @@ fn an_app_that_uses_its_instance_directory_gets_a_volume_and_keeps_its_settings(
         services_after("instance/config.py>SECRET_KEY = 'a'|Procfile>release: python db.py");
     for name in ["web", "release"] {
         assert_eq!(services[name]["volumes"], volumes);
+        assert_eq!(services[name]["x-skep"]["volume_affinity"], "required");
         assert_eq!(services[name]["secrets"][0]["target"], "/app/instance/config.py");
     }
 }

@@ -22,6 +22,7 @@
 //! | `client` | encrypts objects and streams them to the leader |
 //! | `reporter` | tells the leader how current each store is, and follows its orders |
 //! | `volumes` | uploads and restores volumes |
+//! | `volume_moves` | sends and receives volumes that move |
 //!
 //! A node has the public key and nothing else: it cannot reach the target, or name an object.
 
@@ -32,6 +33,7 @@ mod position;
 mod reporter;
 pub(crate) mod snapshot;
 mod uploader;
+mod volume_moves;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +46,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::client::BackupClient;
 pub(crate) use self::reporter::Reporter;
 use self::uploader::Uploader;
+pub(crate) use self::volume_moves::move_volume;
 pub(crate) use self::volumes::restore as restore_volume;
 use crate::home::Home;
 use crate::replicated::Replicas;

@@ -102,25 +102,28 @@ pub(crate) async fn restore(
         // It is measured before its tasks pause.
         present_bytes = Some(volume.measure().await.map_err(unsaved)?.bytes);
     }
-    let (sender, chunks) = mpsc::channel(1);
+    let (sender, archive) = Incoming::channel();
     let tokio = Handle::current();
     let imported = on_thread(move || {
         let (_turn, _context) = (turn, tokio.enter());
-        let archive = Incoming { chunks, chunk: Cursor::default(), is_last: false };
         let mut save = || match present_bytes {
             Some(bytes) => tokio.block_on(Box::pin(volume.save_replaced(bytes))).map_err(unsaved),
             None => Ok(()),
         };
         volume.fill(&grant, archive, &mut save)
     })?;
+    forward(streams, sender).await;
+    imported.await.map_err(unavailable)?
+}
+
+/// Passes the leader's chunks on, until either side ends.
+pub(super) async fn forward(streams: &mut JobStreams<'_>, sender: mpsc::Sender<pb::StoreChunk>) {
     while let Ok(chunk) = streams.receive().await {
         let is_last = chunk.end;
         if sender.send(chunk).await.is_err() || is_last {
             break;
         }
     }
-    drop(sender);
-    imported.await.map_err(unavailable)?
 }
 
 impl Volume {
@@ -271,7 +274,7 @@ fn unsaved(error: Error) -> Error {
 }
 
 /// Runs `work` on its own thread: a slow link must not occupy the small blocking pool.
-fn on_thread<T: Send + 'static>(
+pub(super) fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<oneshot::Receiver<Result<T>>> {
     let (sender, outcome) = oneshot::channel();
@@ -296,7 +299,7 @@ impl<W: Write> Write for Measured<W> {
 }
 
 /// A blocking writer to the upload.
-struct Outgoing(mpsc::Sender<Vec<u8>>);
+pub(super) struct Outgoing(pub(super) mpsc::Sender<Vec<u8>>);
 
 impl Write for Outgoing {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
@@ -310,10 +313,17 @@ impl Write for Outgoing {
 }
 
 /// A blocking reader from the leader. It fails if the job ends before its last chunk.
-struct Incoming {
+pub(super) struct Incoming {
     chunks: mpsc::Receiver<pb::StoreChunk>,
     chunk: Cursor<Vec<u8>>,
     is_last: bool,
+}
+
+impl Incoming {
+    pub(super) fn channel() -> (mpsc::Sender<pb::StoreChunk>, Self) {
+        let (sender, chunks) = mpsc::channel(1);
+        (sender, Self { chunks, chunk: Cursor::default(), is_last: false })
+    }
 }
 
 impl Read for Incoming {

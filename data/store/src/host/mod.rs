@@ -1,12 +1,12 @@
 //! What stores need from the worker that hosts them.
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use skep_api::{Id, Node, NodeConditions, Result, StorageGrant, StoreRecord, TenantStorage};
+use skep_api::{Error, Id, Node, NodeConditions, Result, StorageGrant, StoreRecord, TenantStorage};
 use skep_runtime::{DiskReserve, FileTree, Space, Tenants};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Channel;
@@ -77,6 +77,19 @@ pub trait Volumes: Send + Sync {
         save: &mut dyn FnMut() -> Result<()>,
     ) -> Result<()> {
         save().and_then(|()| self.restore(name, grant, archive))
+    }
+
+    /// Writes a volume that no task uses, with its owner and labels, for [`Self::receive`].
+    #[doc(hidden)]
+    fn send(&self, name: &str, _stream: &mut dyn Write) -> Result<()> {
+        Err(Error::invalid(format!("this node cannot send volume {name}")))
+    }
+
+    /// Verifies and installs a volume. Other files of that name stay as another volume. Needs the
+    /// context of a tokio runtime.
+    #[doc(hidden)]
+    fn receive(&self, name: &str, _stream: &mut dyn Read) -> Result<()> {
+        Err(Error::invalid(format!("this node cannot receive volume {name}")))
     }
 
     /// The directory that has a volume's `_data`, and room for the notes of its backups. Without

@@ -1,10 +1,11 @@
-//! What the leader can have a node do, and the three released protocols that express it.
+//! What the leader can have a node do, and the protocols that express it.
 //!
 //! | protocol | arrives |
 //! |---|---|
 //! | `StoreJob` | as an offer in the node's log subscription |
 //! | `NodeJob` | in the first chunk after an offer of no known kind |
 //! | `GroupJob` | inside a `NodeJob` |
+//! | `VolumeJob` | in place of a `NodeJob` |
 
 use prost::Message;
 use skep_api::{Id, Node, StoreHome, StoreRecord, TenantGrant};
@@ -47,6 +48,7 @@ pub(super) enum Job {
     FindCopy,
     Access(StoreRecord, Access),
     RestoreVolume(pb::RestoreVolumeJob),
+    MoveVolume(pb::VolumeJob),
 }
 
 impl Job {
@@ -71,7 +73,11 @@ impl Job {
     pub(super) fn from_chunk(node: Id<Node>, chunk: &[u8]) -> StoreResult<Self> {
         let (here, group) = (StoreHome::Node(node), StoreHome::Group);
         let unknown = || failed(UNKNOWN);
-        Ok(match pb::NodeJob::decode(chunk).map_err(failed)?.job.ok_or_else(unknown)? {
+        let Some(job) = pb::NodeJob::decode(chunk).map_err(failed)?.job else {
+            let job = pb::VolumeJob::decode(chunk).map_err(failed)?;
+            return if job.volume.is_empty() { Err(unknown()) } else { Ok(Self::MoveVolume(job)) };
+        };
+        Ok(match job {
             NodeJob::ListStores(_) => Self::List(here),
             NodeJob::SendStore(job) => Self::send(here, job)?,
             NodeJob::ReceiveStore(job) => Self::receive(here, job)?,

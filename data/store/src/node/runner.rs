@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::NodeStores;
 use super::job::Job;
-use crate::backup::restore_volume;
+use crate::backup::{move_volume, restore_volume};
 use crate::call::conditions::explain_job;
 use crate::call::failed;
 use crate::home::Home;
@@ -106,6 +106,10 @@ impl NodeStores {
             }
             Job::FindCopy => Box::pin(replicas.find_copy(streams)).await,
             Job::Access(store, access) => Box::pin(self.access_store(store, access, streams)).await,
+            Job::MoveVolume(job) => {
+                let moved = move_volume(&self.backups, self.volumes.clone(), job, streams);
+                Box::pin(moved).await.map_err(failed)
+            }
             Job::RestoreVolume(job) => {
                 Box::pin(restore_volume(&self.backups, &self.volumes, job, streams))
                     .await

@@ -115,6 +115,7 @@ fn describe(view: &View, change: &Change) -> Option<String> {
             // These only accompany the change that the user asked for.
             if [
                 NodeVolumes::KIND,
+                crate::query::moves::OldVolume::KIND,
                 ReplacedContent::KIND,
                 Resubmission::KIND,
                 RetainedConnectivity::KIND,

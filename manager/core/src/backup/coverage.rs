@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Digest, Meta, Node, Record, RouteCertificate, Service, ServiceSpec, StoreRecord, SwarmSettings,
-    TaskState, Tenant, TenantDefaults, Time,
+    Digest, Meta, Mode, Node, Record, RouteCertificate, Service, ServiceSpec, StoreRecord,
+    SwarmSettings, TaskState, Tenant, TenantDefaults, Time,
 };
 
 use super::{BackupSettings, LostNode};
@@ -51,10 +51,12 @@ pub(super) fn chosen_by<'a>(
     let running = BTreeSet::from_iter(view.tasks_on(node.id).map(|task| task.service));
     let mut chosen = BTreeMap::new();
     for service in services {
+        let is_global = matches!(service.spec.mode, Mode::Global | Mode::GlobalJob);
         for name in live_choice(view, service) {
             let Some(volume) = held.get(&name) else { continue };
             let exists = |id: &String| view.tenants().any(|tenant| tenant.id == *id);
             if volume.tenant.as_ref().is_none_or(exists)
+                && (is_global || view.volume_moved_to(&name, node.id).is_none())
                 && (running.contains(&service.id) || may_run_on(view, service, node))
             {
                 let (tenant, since) = (volume.tenant.clone(), service.meta.updated_at);
@@ -127,13 +129,16 @@ pub fn state_inputs(view: &View) -> Vec<u64> {
     inputs.extend(records::<crate::hosting::Visitor>(view));
     inputs.extend(records::<Invitation>(view).chain(records::<TenantTemplate>(view)));
     inputs.extend(records::<SharedImages>(view).chain(records::<StackExpiry>(view)));
+    inputs.extend(records::<super::restore::StackRestore>(view));
+    inputs.extend(records::<crate::target::pin::Pin>(view));
     inputs.extend(records::<Rollout>(view).chain(records::<VolumeHome>(view)));
     inputs
 }
 
-/// When the tasks of the jobs with a schedule, or of those without one, ended.
+/// When the tasks of the jobs with a schedule, or of the other jobs and one-shots, ended.
 pub(super) fn job_endings(view: &View, is_scheduled: bool) -> Vec<u64> {
-    let jobs = view.services().filter(|of| of.spec.mode.is_job());
+    let restarts = |of: &Service| of.spec.task.restart.condition == skep_api::RestartCondition::Any;
+    let jobs = view.services().filter(|of| of.spec.mode.is_job() || !restarts(of));
     let mut endings = Vec::new();
     for job in jobs.filter(|of| view.service_settings(of).is_scheduled == is_scheduled) {
         // A failure counts only once it is final, so that retries do not upload the state.

@@ -3,7 +3,7 @@
 //!
 //! | the volume | its last backup |
 //! |---|---|
-//! | is gone, or its node or tenant is | is given up |
+//! | has moved, or it, its node or its tenant is gone | is given up |
 //! | is chosen by a service that is not scaled to 0 | waits |
 //! | is mounted by a task that is ending | waits |
 //! | otherwise | is due |
@@ -42,6 +42,9 @@ pub fn volume_use(view: &View, node: Id<Node>, name: &str) -> VolumeUse {
     let Some(node) = held.and(view.node(node)) else { return VolumeUse::Gone };
     if volumes_in_use(view, node).iter().any(|it| it == name) {
         return VolumeUse::InUse;
+    }
+    if view.volume_moved_to(name, node.id).is_some() {
+        return VolumeUse::Gone;
     }
     let is_ending = |task: &&Task| {
         !task.status.state.is_terminal()

@@ -14,7 +14,8 @@
 //! | is down, drained or removed, or fails a filter | the task moves | the task waits |
 //!
 //! A task that moves gets a [warning](crate::volumes::warning). An automatic rollback returns to the
-//! home from before its update. With `--compat=swarm`, only `required` has an effect.
+//! home from before its update. With `--compat=swarm`, only `required` has an effect. The first
+//! task after a [move of its volumes](crate::volumes::moves) is placed as under `required`.
 
 use skep_api::{
     Availability, Compat, Id, Node, NodeCondition, NodeState, Origin, Task, Time, UpdateState,
@@ -25,6 +26,7 @@ use super::filter::{Filter, Want};
 use super::rank;
 use crate::backup::awaits_restore;
 use crate::change::Change;
+use crate::query::moves::{hostname, old_copy};
 use crate::store::View;
 use crate::volumes::copies::Copies;
 use crate::volumes::home::VolumeHome;
@@ -80,7 +82,7 @@ impl<'a> Affinity<'a> {
         task: &Task,
     ) -> Pin {
         let Some(mounts) = self.mounts(task) else { return Pin::Free };
-        let is_required = is_required(self.view, task);
+        let is_required = self.must_wait(task);
         let home = mounts.home();
         if let Some(home) = home.as_ref().filter(|home| awaits_restore(self.view, home)) {
             return Pin::Wait(location(self.view, home).restoring());
@@ -95,7 +97,10 @@ impl<'a> Affinity<'a> {
         }
         let mut holders = self.copies.holders(&mounts);
         holders.retain(|holder| match is_required {
-            true => home.as_ref().is_none_or(|home| !home.earlier.contains(&holder.node.id)),
+            true => {
+                home.as_ref().is_none_or(|it| !it.left_nodes(self.view).contains(&holder.node.id))
+                    && old_copy(self.view, task, holder.node.id).is_none()
+            }
             // A node that keeps rejecting the task may have created the volume for it.
             false => !rank::keeps_failing(self.view, task, holder.node.id, self.now),
         });
@@ -139,6 +144,14 @@ impl<'a> Affinity<'a> {
             }
             missing.retain(|name| !home.volumes.contains(name));
         }
+        if let Some((name, successor)) = old_copy(self.view, task, node.id)
+            && missing.contains(&name)
+            && self.copies.exists(&name, node.id)
+        {
+            let (volumes, hostname) = (&[name].into(), &hostname(self.view, successor));
+            let location = Location { volumes, hostname, node: self.view.node(successor) };
+            return Some(location.differs_on(node));
+        }
         missing.retain(|name| !self.copies.exists(name, node.id));
         missing.first()?;
         self.copies.holders(mounts).iter().find_map(|holder| {
@@ -149,10 +162,16 @@ impl<'a> Affinity<'a> {
         })
     }
 
+    fn must_wait(&self, task: &Task) -> bool {
+        let home = || Mounts::of(self.view, task)?.home();
+        is_required(self.view, task)
+            || home().is_some_and(|home| home.is_binding && self.view.node(home.node).is_some())
+    }
+
     /// The volumes of a task, if they restrict its placement.
     fn mounts(&self, task: &Task) -> Option<Mounts<'a>> {
         let mounts = Mounts::of(self.view, task)?;
-        (self.view.compat() == Compat::Skep || is_required(self.view, task)).then_some(mounts)
+        (self.view.compat() == Compat::Skep || self.must_wait(task)).then_some(mounts)
     }
 
     /// The home's node, after the node that a failed update moved the slot away from.
@@ -179,7 +198,7 @@ impl<'a> Affinity<'a> {
             candidates.summary(at).node.conditions().contains(&NodeCondition::DiskReadOnly);
         let passes =
             want.first_failure(candidates, at, want.predecessor(self.view, task)).is_none();
-        (passes && (!is_read_only || is_required(self.view, task))).then_some(at)
+        (passes && (!is_read_only || self.must_wait(task))).then_some(at)
     }
 
     /// Whether `node` refuses the task only for the moment.

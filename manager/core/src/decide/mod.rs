@@ -22,6 +22,7 @@
 //! | `schedule` | When a job runs. The run is written to its `ScheduleStatus` record first, and the job's iteration follows. |
 //! | `replicated`, `global`, `job`, `backlog` | Which slots exist and run, and how many tasks may wait for a node |
 //! | `nodes`, `disconnect`, `drain` | What happens to the tasks of a changed node, and which stay on one that is down or drained |
+//! | `moves` | Where the volumes of a drained node go, and when a move ends |
 //! | `restart`, `backoff`, `gate` | Which tasks are replaced, after what delay, and when a held task starts |
 //! | `migration` | Whether a migration has completed or failed. `gate` holds the update until then, and `admit::migration` starts the runs. |
 //! | `withdrawal`, `forecast` | When a global service leaves the nodes that an update excludes, and what a new placement will do |
@@ -53,6 +54,7 @@ pub(crate) mod global;
 pub(crate) mod job;
 mod level;
 pub(crate) mod migration;
+pub(crate) mod moves;
 mod nodes;
 mod order_fallback;
 pub(crate) mod outdated;
@@ -73,6 +75,7 @@ mod scale_to_zero;
 mod schedule;
 mod stage_survey;
 pub(crate) mod stages;
+mod stops;
 mod subnet;
 #[cfg(test)]
 mod tests;
@@ -163,6 +166,7 @@ pub fn decide_with(
     if std::mem::take(&mut pass.dirty.authority) || !pass.dirty.nodes.is_empty() {
         pass.step(|view, _, ids| rotation::finish(view, ids));
     }
+    pass.stops();
     // First, because a rollback writes its service.
     pass.updates();
     pass.step(|view, now, _| expiry::reconcile(view, now));
@@ -187,6 +191,7 @@ pub fn decide_with(
     pass.pins();
     pass.missed_secrets(&services);
     pass.step(|view, _, _| target::resuming::clean_up(view));
+    pass.step(|view, _, _| crate::problems::node_faults::clean_up(view));
     pass.step(|view, _, _| crate::problems::undone::clean_up(view));
     pass.step(refresh::reconcile);
     pass.step(|view, _, _| place::end(view));
@@ -194,6 +199,7 @@ pub fn decide_with(
     pass.step(|view, now, _| triggers::reconcile(view, now));
     pass.step(|view, _, _| crate::problems::failing_cron::clean_up(view));
     pass.prune_retained(&services);
+    pass.step(|view, _, _| crate::revision::clean_up(view));
     let placed = pass.place();
     pass.reap();
     pass.draft.close(placed);
@@ -211,6 +217,7 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         update::wake_at(view),
         nodes::wake_at(view),
         drain::wake_at(view),
+        moves::wake_at(view),
         refresh::wake_at(view),
         scale_to_zero::wake_at(view),
         autoscale::wake_at(view),
@@ -352,18 +359,6 @@ impl Pass<'_> {
             self.left.slots.extend(drain::slots(&self.draft.view()));
             self.left.updates.extend(self.draft.view().services_with::<Rotation>());
         }
-    }
-
-    /// Records where the dirty slots have their volumes, before their tasks are reaped.
-    fn volumes(&mut self, services: &BTreeSet<Id<Service>>) {
-        let homes = volumes::home::reconcile(&self.draft.view(), &self.dirty.slots);
-        self.step(|_, _, _| homes);
-        let warnings = volumes::restored::reconcile(&self.draft.view(), &self.dirty.slots);
-        self.step(|_, _, _| warnings);
-        self.step(|view, _, _| match services.iter().any(|id| view.service(*id).is_none()) {
-            true => volumes::home::prune(view),
-            false => Vec::new(),
-        });
     }
 
     /// Marks the services that the written records affect.

@@ -32,6 +32,7 @@ use super::filter::{Filter, Want, is_stranded};
 use super::rank::{Ranking, keeps_failing};
 use super::{devices, prefetch};
 use crate::change::Change;
+use crate::query::moves;
 use crate::store::{NodeSummary, View};
 use crate::volumes::mounts::has_volumes;
 
@@ -310,6 +311,10 @@ impl<'a> Pass<'a, '_> {
     }
 
     fn assign(&mut self, waiting: Waiting<'_>, at: usize, want: &Want<'a>, message: &'static str) {
+        let node = self.candidates.summary(at).id;
+        if let Some(reason) = moves::reason_on(self.view, waiting.task, Some(node)) {
+            return self.wait(waiting, reason);
+        }
         let mut generic = self.candidates.take(at, want);
         let status = TaskStatus {
             state: TaskState::Assigned,

@@ -219,7 +219,13 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
     let copies = copies.filter(|copy| copy.state == CopyState::Unclaimed);
     let names = stores.map(|(name, _)| name).chain(copies.filter_map(StoreCopy::name));
     let stores = list(names.map(|name| name.display(view)).collect());
-    let volumes = list(view.volumes_on(node).keys().cloned().collect());
+    let moves = crate::volumes::moves::all(view);
+    let held =
+        view.volumes_on(node).into_keys().filter(|it| view.volume_moved_to(it, node).is_none());
+    let (moving, staying): (Vec<_>, _) = held.partition(|name| {
+        !view.is_lost(node)
+            && moves.iter().any(|it| it.is_active() && it.from == node && it.volumes.contains(name))
+    });
     let host = host_name(view, node);
     let is_up = view.node(node).is_some_and(|it| it.status.state == skep_api::NodeState::Ready);
     let stores = stores.map(|stores| {
@@ -232,7 +238,13 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
              without it, and {fix}"
         )
     });
-    let volumes = volumes.map(|volumes| {
+    let moving = list(moving).map(|volumes| {
+        format!(
+            "these volumes move with their tasks: {volumes}; the tasks stay stopped until another \
+             node has them or the drain ends, so keep {host} running and check `skep volume ls --all`"
+        )
+    });
+    let volumes = list(staying).map(|volumes| {
         let export =
             if is_up { "save one with `skep volume export` on that node, or " } else { "" };
         format!(
@@ -240,7 +252,12 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
              has a backup with `skep restore volume NAME@{node} --node NODE`"
         )
     });
-    stores.into_iter().chain(replication::leaving_warning(view, node)).chain(volumes).collect()
+    stores
+        .into_iter()
+        .chain(replication::leaving_warning(view, node))
+        .chain(moving)
+        .chain(volumes)
+        .collect()
 }
 
 fn list(mut names: Vec<String>) -> Option<String> {

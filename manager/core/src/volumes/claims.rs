@@ -121,8 +121,9 @@ fn admit_service(view: &View, scope: Option<&str>, service: &Service) -> Result<
 }
 
 impl View {
-    /// Refuses to remove a volume of a version that an unfinished update may return to.
+    /// Refuses to remove a moving volume, or one of a version that an unfinished update may return to.
     pub fn check_volume_removal(&self, name: &str) -> Result<()> {
+        self.check_volume_at_rest(name)?;
         let needs = |service: &&Service| {
             // The target of a rollback is the current version, before all its tasks exist.
             let current = usize::from(!is_rolling_back(service));

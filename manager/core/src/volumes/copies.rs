@@ -2,15 +2,16 @@
 //!
 //! A copy is known from its node's report, from a slot's home, or from a task that is placed beside
 //! it. A copy that another slot of the same service uses is that slot's data, and is not offered.
+//! The old copy of a volume that has moved is offered only in place of a home.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Id, Node, Slot};
 
-use super::home::{VolumeHome, split_key};
+use super::home::VolumeHome;
 use super::inventory::{HeldVolume, NodeVolumes};
-use super::mounts::{Mounts, has_volumes};
+use super::mounts::{Mounts, has_volumes, split_key};
 use crate::store::View;
 
 /// The copies of all volumes during one pass of the scheduler. The index is built on first use,
@@ -48,10 +49,12 @@ impl<'a> Copies<'a> {
         let view = self.view;
         let index = self.index();
         let service = mounts.service_name();
+        let has_home = mounts.home().is_some();
         let mut found = BTreeMap::<Id<Node>, Vec<(String, &VolumeCopy)>>::new();
         for name in mounts.portable_names() {
             for (node, copy) in index.0.get(&name).into_iter().flatten() {
                 if copy.users.get(&service).is_none_or(|slots| slots.contains(&mounts.slot))
+                    && (has_home || view.volume_moved_to(&name, *node).is_none())
                     && mounts.may_open(copy.volume.stack.as_deref(), copy.volume.tenant.as_deref())
                 {
                     found.entry(*node).or_default().push((name.clone(), copy));
@@ -81,6 +84,22 @@ impl<'a> Copies<'a> {
     pub(super) fn is_unused(&mut self, name: &str, node: Id<Node>) -> bool {
         let copy = self.index().0.get(name).and_then(|copies| copies.get(&node));
         copy.is_none_or(|copy| copy.users.is_empty())
+    }
+
+    /// The nodes with a copy of one of these volumes of a slot, which no existing service uses.
+    pub(super) fn unused(
+        &mut self,
+        mounts: &Mounts<'_>,
+        names: &BTreeSet<String>,
+    ) -> Vec<Id<Node>> {
+        let (view, holders, index) = (self.view, self.holders(mounts), self.index());
+        let unused = holders.into_iter().filter(|holder| {
+            holder.volumes.intersection(names).any(|name| {
+                let mut users = index.0[name][&holder.node.id].users.keys();
+                users.all(|service| view.service_named(service).is_none())
+            })
+        });
+        unused.map(|holder| holder.node.id).collect()
     }
 
     /// Notes that a task with these volumes was placed on `node`.

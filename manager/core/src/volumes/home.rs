@@ -14,8 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use skep_api::{Id, Node, Record, Service, Slot, Task, TaskState, Time};
 
+use super::copies::Copies;
 use super::inventory::NodeVolumes;
-use super::mounts::{Mounts, has_volumes};
+use super::mounts::{Mounts, has_volumes, key, split_key};
 use crate::change::Change;
 use crate::store::View;
 
@@ -42,6 +43,12 @@ pub(crate) struct VolumeHome {
     /// The nodes with outdated copies, the most recent first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) earlier: Vec<Id<Node>>,
+    /// Further nodes with data that the slot has run without. No rollback returns to them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) missed: BTreeSet<Id<Node>>,
+    /// Whether a move has stopped the slot since its last run, so that it must start here.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_binding: bool,
 }
 
 impl Record for VolumeHome {
@@ -50,16 +57,37 @@ impl Record for VolumeHome {
 
 impl VolumeHome {
     /// The node that has the data now: the recorded one, unless it rejoined under a new ID.
-    pub(super) fn holder(&self, view: &View) -> Id<Node> {
-        if !view.is_lost(self.node) {
-            return self.node;
+    pub(crate) fn holder(&self, view: &View) -> Id<Node> {
+        self.current_id(view, self.node)
+    }
+
+    /// The other nodes on which the slot may have left data.
+    pub(crate) fn left_nodes(&self, view: &View) -> BTreeSet<Id<Node>> {
+        let left = self.earlier.iter().chain(&self.missed).map(|node| self.current_id(view, *node));
+        left.filter(|node| *node != self.holder(view)).collect()
+    }
+
+    /// The home after a move that ends with the data on `node`.
+    pub(super) fn bound_to(&self, view: &View, node: Id<Node>) -> Self {
+        let since_ns = view.time().as_nanos();
+        let mut home = Self { node, since_ns, is_binding: true, ..self.clone() };
+        home.missed.extend(home.earlier.drain(..));
+        if let Some(node) = view.node(node) {
+            home.hostname.clone_from(&node.description.hostname);
+        }
+        home
+    }
+
+    pub(super) fn current_id(&self, view: &View, node: Id<Node>) -> Id<Node> {
+        if !view.is_lost(node) {
+            return node;
         }
         let successors = view.all::<NodeVolumes>().filter(|(_, held)| {
-            held.former_ids.contains(&self.node)
+            held.former_ids.contains(&node)
                 && self.volumes.iter().any(|name| held.volumes.contains_key(name))
         });
         let successors = successors.filter_map(|(id, _)| view.node(id.parse().ok()?));
-        successors.map(|node| node.id).min_by_key(|id| view.is_lost(*id)).unwrap_or(self.node)
+        successors.map(|node| node.id).min_by_key(|id| view.is_lost(*id)).unwrap_or(node)
     }
 }
 
@@ -82,15 +110,11 @@ impl Mounts<'_> {
         }
         Some(home)
     }
-
-    fn key(&self) -> String {
-        key(&self.spec.name, self.slot)
-    }
 }
 
 /// Records the homes of these slots.
 pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> Vec<Change> {
-    let mut changes = Vec::new();
+    let (mut changes, mut copies) = (Vec::new(), Copies::new(view));
     // A command only visits the volumes of its service.
     let has_home = |it: &&Service| has_volumes(&it.spec) && !crate::is_command_job(&it.spec);
     let mut current: Option<(Id<Service>, Option<&Service>)> = None;
@@ -101,7 +125,14 @@ pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> V
         let Some((_, Some(service))) = current else { continue };
         let key = key(&service.spec.name, slot);
         let home = latest(view, (id, slot), &key).filter(|home| view.get(&key) != Some(home));
-        changes.extend(home.map(|home| view.put_record(&key, "", &home)));
+        let Some(mut home) = home else { continue };
+        let warned = view.newest_in(id, slot).filter(|task| view.volume_warning(task.id).is_some());
+        if let Some(mounts) = warned.and_then(|task| Mounts::of(view, task)) {
+            let before = view.get::<VolumeHome>(&key).map(|it| it.volumes.clone());
+            let added = &home.volumes - &before.unwrap_or_default();
+            home.missed.extend(copies.unused(&mounts, &added).into_iter().take(EARLIER_MAX));
+        }
+        changes.push(view.put_record(&key, "", &home));
     }
     changes.retain(|change| view.can_store(change));
     changes
@@ -137,6 +168,9 @@ pub(crate) fn follow_copy(
     let changed = homes.filter_map(|(key, old)| {
         let mut home = old.clone();
         home.earlier.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+        if home.missed.remove(&from) {
+            home.missed.insert(to);
+        }
         if home.node == from && !home.volumes.iter().any(&is_pending) {
             home.node = to;
             home.since_ns = view.time().as_nanos();
@@ -146,7 +180,7 @@ pub(crate) fn follow_copy(
     changed.collect()
 }
 
-/// Takes the `removed` volumes out of the homes on `node`.
+/// Takes the `removed` volumes out of the homes on `node`, and of those that left it.
 pub(crate) fn forget(view: &View, node: Id<Node>, removed: &BTreeSet<&String>) -> Vec<Change> {
     // Its task may already have created the volume again.
     let is_in_use = |key: &str| {
@@ -167,23 +201,25 @@ pub(crate) fn forget(view: &View, node: Id<Node>, removed: &BTreeSet<&String>) -
         home.volumes.retain(|name| !removed.contains(name));
         view.put_record(key, "", &home)
     });
-    emptied.collect()
-}
-
-/// The service's name and the slot in a record's key.
-pub(super) fn split_key(key: &str) -> Option<(&str, Slot)> {
-    let (service, slot) = key.rsplit_once('.')?;
-    Some((service, Slot::Number(slot.parse().ok()?)))
+    let mut kept = view.volumes_on(node);
+    kept.retain(|name, _| !removed.contains(name));
+    let left = view.all::<VolumeHome>().filter(|(_, home)| {
+        home.left_nodes(view).contains(&node)
+            && !home.volumes.iter().any(|it| kept.contains_key(it))
+    });
+    let settled = left.map(|(key, old)| {
+        let (mut home, is_other) = (old.clone(), |it: &Id<Node>| old.current_id(view, *it) != node);
+        home.earlier.retain(is_other);
+        home.missed.retain(is_other);
+        view.put_record(key, "", &home)
+    });
+    emptied.chain(settled).collect()
 }
 
 /// When a task began to run. A short job may complete before it is seen running.
 pub(super) fn ran_at(task: &Task) -> Option<Time> {
     let completed = (task.status.state == TaskState::Complete).then_some(task.status.at);
     task.status.started_at.or(completed)
-}
-
-fn key(service: &str, slot: Slot) -> String {
-    format!("{}.{slot}", service.to_lowercase())
 }
 
 /// The recorded home, unless the slot's latest run shows another.
@@ -211,7 +247,7 @@ fn after_run(view: &View, task: &Task, stored: Option<&VolumeHome>) -> Option<Vo
     let is_same = |home: &VolumeHome| {
         (home.node, &home.volumes, &home.tenant) == (node, &volumes, &tenant) && home.stack == stack
     };
-    if stored.is_some_and(is_same) {
+    if stored.is_some_and(|home| is_same(home) && !home.is_binding) {
         return None;
     }
     let left = stored.filter(|home| !home.volumes.is_disjoint(&volumes));
@@ -219,7 +255,20 @@ fn after_run(view: &View, task: &Task, stored: Option<&VolumeHome>) -> Option<Vo
         left.into_iter().flat_map(|home| [home.node].into_iter().chain(home.earlier.clone()));
     let earlier = earlier.filter(|other| *other != node).take(EARLIER_MAX).collect();
     let since_ns = ran_at(task)?.as_nanos();
-    Some(VolumeHome { node, hostname, volumes, since_ns, stack, tenant, earlier })
+    let missed = left.into_iter().flat_map(|home| home.missed.iter().copied());
+    let missed = missed.filter(|other| *other != node).collect();
+    let is_binding = false;
+    Some(VolumeHome {
+        node,
+        hostname,
+        volumes,
+        since_ns,
+        stack,
+        tenant,
+        earlier,
+        missed,
+        is_binding,
+    })
 }
 
 #[cfg(test)]

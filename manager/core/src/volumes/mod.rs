@@ -9,6 +9,7 @@
 //! | [`home`] | The node on which a slot last used them |
 //! | [`inventory`] | The volumes that each node reports |
 //! | [`copies`] | The nodes that may have the data of a slot without a usable home |
+//! | [`moves`] | Moving them to another node |
 //! | [`restored`] | Copies that may be newer than the home in a restored state |
 //! | [`warning`] | What users are told when a task cannot get its data |
 //!
@@ -19,6 +20,8 @@ pub(crate) mod copies;
 pub(crate) mod home;
 pub(crate) mod inventory;
 pub(crate) mod mounts;
+#[doc(hidden)]
+pub mod moves;
 pub(crate) mod restored;
 pub(crate) mod warning;
 

@@ -10,9 +10,9 @@ use crate::store::View;
 /// The volumes of one numbered slot under one spec. A global service's slots never move.
 #[derive(Clone)]
 pub(crate) struct Mounts<'a> {
-    pub(super) view: &'a View,
+    pub(crate) view: &'a View,
     pub(super) service: Id<Service>,
-    pub(super) spec: &'a ServiceSpec,
+    pub(crate) spec: &'a ServiceSpec,
     pub(super) slot: Slot,
     /// The stack of the service; empty if it has none.
     pub(super) stack: &'a str,
@@ -48,8 +48,13 @@ impl<'a> Mounts<'a> {
     }
 
     /// The service's name. It identifies the slot after the service is removed and created again.
-    pub(super) fn service_name(&self) -> String {
+    pub(crate) fn service_name(&self) -> String {
         self.spec.name.to_lowercase()
+    }
+
+    /// The key of the slot's home.
+    pub(crate) fn key(&self) -> String {
+        key(&self.spec.name, self.slot)
     }
 
     /// The volumes' names on a node, which may have left the swarm.
@@ -100,6 +105,17 @@ impl<'a> Mounts<'a> {
         }
         .for_spec(self.spec)
     }
+}
+
+/// The key of a slot's home.
+pub(super) fn key(service: &str, slot: Slot) -> String {
+    format!("{}.{slot}", service.to_lowercase())
+}
+
+/// The service's name and the slot in such a key.
+pub(crate) fn split_key(key: &str) -> Option<(&str, Slot)> {
+    let (service, slot) = key.rsplit_once('.')?;
+    Some((service, Slot::Number(slot.parse().ok()?)))
 }
 
 /// The names before expansion. A volume that is named after its task is new for each task.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use skep_api::{
-    Availability, Id, Mode, Node, NodeCondition, NodeState, Record, STACK_LABEL, ServiceSpec, Slot,
-    Task, TaskCause,
+    Availability, Compat, Id, Mode, Node, NodeCondition, NodeState, Record, STACK_LABEL,
+    ServiceSpec, Slot, Task, TaskCause,
 };
 
 use super::mounts::{Mounts, has_volumes};
@@ -158,7 +158,12 @@ pub fn volume_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
                 && constraint::all_hold(spec, node)
         });
         let location = Location { volumes: &home.volumes, hostname: &home.hostname, node };
-        let outcome = match settings.requires_volumes {
+        let is_moved = node.is_some_and(|node| node.spec.availability == Availability::Drain)
+            && !view.is_lost(home.node)
+            && super::moves::is_supported(view, home.node)
+            && view.compat() == Compat::Skep;
+        let outcome = match settings.requires_volumes || home.is_binding {
+            _ if is_moved => "its task waits until the volume has moved",
             true => "its task waits for that node",
             false => "a task on another node gets a new volume",
         };

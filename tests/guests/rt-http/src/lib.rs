@@ -1,6 +1,6 @@
 //! Behaves as the request's path says:
 //!
-//! - `/count`: the number of such requests, kept in `/tmp/count`;
+//! - `/count`: the number of such requests, kept in `/tmp/count`; `/count/data`: the same in `/data/count`;
 //! - `/headers`: the headers that identify the client; `/echo`: the body, streamed;
 //! - `/served`: how many requests this instance has had; `/greedy`: the same, after it took all the memory
 //!   that it got; `/keep`: the same, and it never releases its response body;
@@ -37,6 +37,7 @@ impl wasip2::exports::http::incoming_handler::Guest for Acts {
         let served = (SERVED.fetch_add(1, Ordering::Relaxed) + 1).to_string();
         match path.as_str() {
             "/count" => answer(out, 200, count("/tmp/count").as_bytes()),
+            "/count/data" => answer(out, 200, count("/data/count").as_bytes()),
             "/served" => answer(out, 200, served.as_bytes()),
             "/greedy" => {
                 let mut held: Vec<Vec<u8>> = Vec::new();

@@ -70,6 +70,7 @@ fn the_operator_finds_the_logic_without_revisions_and_targets_within_200_seeds()
         (Bug::RollbackRevivesSecret, "rotated", 11),
         (Bug::RevisionImagesPruned, "restorable", 12),
         (Bug::UnchangedDeployUpdates, "unchanged", 96),
+        (Bug::RunningTaskHasNoProblem, "listed", 1),
     ]
     .into_iter()
     .filter(|(bug, promise, first)| {
@@ -81,6 +82,17 @@ fn the_operator_finds_the_logic_without_revisions_and_targets_within_200_seeds()
         })
     });
     assert_eq!(Vec::from_iter(hidden), []);
+}
+
+#[test]
+fn the_operator_finds_a_drain_that_leaves_its_data_within_200_seeds() {
+    let failed = |seed| sim::run_moves(seed, &Setting::default()).violation.map(|it| it.invariant);
+    assert!((1..=SEEDS).any(|seed| {
+        plant(Some(Bug::DrainLeavesData));
+        let found = failed(seed);
+        plant(None);
+        found == Some("moved") && failed(seed).is_none()
+    }));
 }
 
 #[test]
@@ -117,4 +129,18 @@ fn each_check_of_the_data_world_finds_its_bugs_within_200_seeds() {
             .any(|seed| bug.during(|| failed(seed)) == Some(*check) && failed(seed).is_none())
     });
     assert_eq!(Vec::from_iter(hidden), []);
+}
+
+#[test]
+fn the_operator_finds_the_restores_of_a_client_alone_within_200_seeds() {
+    let violation = |seed| sim::run_restores(seed, &Setting::default()).violation;
+    for bug in [Bug::RestoreUnderRunningTasks, Bug::RestoreKeepsMigration] {
+        let finds = |seed| {
+            plant(Some(bug));
+            let found = violation(seed);
+            plant(None);
+            found.is_some_and(|it| it.invariant == "restored") && violation(seed).is_none()
+        };
+        assert!((1..=SEEDS).any(finds), "{bug:?}");
+    }
 }

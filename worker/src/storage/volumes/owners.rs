@@ -15,7 +15,7 @@
 //! | any other | | refused |
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -153,6 +153,10 @@ impl Volumes {
 }
 
 impl Tenants {
+    pub(super) fn is_removed(&self, id: &str) -> bool {
+        self.removed.contains(id)
+    }
+
     pub(super) fn quota(&self, id: &str) -> Option<Arc<Space>> {
         self.quotas.get(id).map(|(quota, _)| quota.clone())
     }
@@ -204,6 +208,14 @@ impl skep_store::Volumes for Volumes {
         save: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<(), Error> {
         self.restore_files(name, grant, archive, save)
+    }
+
+    fn send(&self, name: &str, stream: &mut dyn Write) -> Result<(), Error> {
+        self.send_volume(name, stream)
+    }
+
+    fn receive(&self, name: &str, stream: &mut dyn Read) -> Result<(), Error> {
+        self.receive_volume(name, stream)
     }
 
     fn directory(&self, name: &str) -> Option<PathBuf> {

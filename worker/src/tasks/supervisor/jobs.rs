@@ -3,7 +3,7 @@
 //! A node without managers starts the tasks that its cache lists as unfinished. So the end of a job is
 //! reported only once the cache on the disk no longer lists it that way.
 
-use skep_api::{Assignment, AssignmentItem, RestartCondition, TaskReport, TaskState};
+use skep_api::{Assignment, AssignmentItem, DirSource, RestartCondition, TaskReport, TaskState};
 
 use super::{Entry, Supervisor};
 use crate::tasks::engine::Engine;
@@ -20,13 +20,21 @@ fn is_final(task: &Assignment, state: TaskState) -> bool {
     }
 }
 
+/// Whether managers may move a volume after this report. An offline start must not write to it then.
+fn frees_volume(task: &Assignment, state: TaskState) -> bool {
+    state == TaskState::Shutdown
+        && task.grant.dirs.iter().any(|dir| matches!(dir.source, DirSource::Volume(_)))
+}
+
 impl<E: Engine> Supervisor<E> {
     /// Queues the reports of this iteration for the managers, or for the next write of the cache.
     pub(super) fn flush_reports(&mut self) {
         let reports = std::mem::take(&mut self.outbox);
         self.cache.note_change(!reports.is_empty());
         let must_be_saved = |report: &TaskReport| {
-            self.wanted.task(report.task).is_some_and(|task| is_final(task, report.status.state))
+            let state = report.status.state;
+            let task = self.wanted.task(report.task);
+            task.is_some_and(|task| is_final(task, state) || frees_volume(task, state))
         };
         let (held, others): (Vec<_>, Vec<_>) = reports.into_values().partition(must_be_saved);
         self.cache.report_after_write(held);

@@ -2,12 +2,12 @@
 //!
 //! The cache is written after a change, one file at a time. The pause that follows is longer than the
 //! write, which bounds the cost on a node with thousands of tasks. A crash may lose the last second,
-//! but not the end of a job that was reported ([`jobs`](super::jobs)).
+//! but not the reported end of a job, or of a task with a named volume ([`jobs`](super::jobs)).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Id, Task, TaskReport, Time};
+use skep_api::{Id, Task, TaskReport, TaskState, Time};
 use skep_worker_core::{Contact, Kept, RECALL_AFTER};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -148,7 +148,9 @@ impl CacheWriter {
             self.rest_until = now + RETRY_AFTER;
         }
         if written == Written::Failed {
-            self.unsaved.append(&mut self.saving);
+            // A volume must be able to leave a disk that has failed.
+            let jobs = self.saving.extract_if(.., |it| it.status.state != TaskState::Shutdown);
+            self.unsaved.extend(jobs);
             self.urgent_at = now + RETRY_AFTER;
         }
         self.reports.put(self.saving.drain(..));

@@ -19,6 +19,7 @@ mod history;
 mod interleavings;
 mod jobs;
 mod migrations;
+mod moves;
 mod node_labels;
 mod one_shot;
 mod order;

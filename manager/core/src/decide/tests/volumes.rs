@@ -21,21 +21,21 @@ fn swarm(settings: &str) -> Cluster {
 }
 
 /// The node of a slot's newest task, or the reason why it has none.
-fn place(swarm: &Cluster, slot: &str) -> String {
+pub(super) fn place(swarm: &Cluster, slot: &str) -> String {
     let task = swarm.find(slot);
     let view = swarm.view();
     task.node.map_or(task.status.err, |node| view.node(node).unwrap().description.hostname.clone())
 }
 
-fn warning(swarm: &Cluster, slot: &str) -> Option<String> {
+pub(super) fn warning(swarm: &Cluster, slot: &str) -> Option<String> {
     swarm.view().volume_warning(swarm.find(slot).id).map(str::to_owned)
 }
 
-fn id(swarm: &Cluster, node: &str) -> Id<Node> {
+pub(super) fn id(swarm: &Cluster, node: &str) -> Id<Node> {
     swarm.view().find_node(node).unwrap().id
 }
 
-fn report(swarm: &mut Cluster, node: &str, volumes: &[&str], former_ids: &[Id<Node>]) {
+pub(super) fn report(swarm: &mut Cluster, node: &str, volumes: &[&str], former_ids: &[Id<Node>]) {
     let volumes = volumes.iter().map(|name| ReportedVolume::new((*name).to_owned(), 1));
     let report = VolumeReport::new(volumes.collect(), former_ids.to_vec());
     swarm.apply(admit_volume_report(&swarm.view(), id(swarm, node), &report).unwrap());

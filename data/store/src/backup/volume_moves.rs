@@ -1,0 +1,44 @@
+//! Connects the two ends of a volume's move to their jobs. The worker defines the stream.
+
+use std::sync::Arc;
+
+use skep_api::Result;
+use skep_wire::pb;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use super::client::{BackupClient, unavailable};
+use super::lineage::mark_restored;
+use super::volumes::{Incoming, Outgoing, forward, on_thread};
+use crate::host::Volumes;
+use crate::transfer::streams::JobStreams;
+
+/// Sends or receives a volume.
+pub(crate) async fn move_volume(
+    client: &BackupClient,
+    volumes: Arc<dyn Volumes>,
+    job: pb::VolumeJob,
+    streams: &mut JobStreams<'_>,
+) -> Result<()> {
+    let name = job.volume;
+    if !job.receives {
+        let (sender, mut pieces) = mpsc::channel(1);
+        let sent = on_thread(move || volumes.send(&name, &mut Outgoing(sender)))?;
+        while let Some(piece) = pieces.recv().await {
+            streams.send_piece(piece).await.map_err(unavailable)?;
+        }
+        return sent.await.map_err(unavailable)?;
+    }
+    // An interrupted attempt may still be ending.
+    let turn = client.volume_lock(&name).acquire_owned().await;
+    let ((sender, mut stream), tokio) = (Incoming::channel(), Handle::current());
+    let received = on_thread(move || {
+        let (_turn, _context) = (turn, tokio.enter());
+        volumes.receive(&name, &mut stream)?;
+        // Its next backup starts no branch, even if this node has backed up an older copy.
+        volumes.directory(&name).iter().for_each(|directory| mark_restored(directory));
+        Ok(())
+    })?;
+    forward(streams, sender).await;
+    received.await.map_err(unavailable)?
+}

@@ -1,0 +1,71 @@
+//! A volume moves with its task, and keeps every acknowledged write.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use skep_tests::swarm::Swarm;
+use skep_tests::{Finished, wait_for};
+
+fn skep(swarm: &Swarm, line: &str) -> Result<Finished> {
+    swarm["m1"].skep(&Vec::from_iter(line.split(' ')))
+}
+
+/// Starts the service `db` on w1.
+fn start(workers: usize) -> Result<Swarm> {
+    let swarm = Swarm::form(1, workers)?;
+    swarm["m1"].load("rt-http", "web:1")?;
+    swarm["w1"].skep(&["volume", "create", "data"])?.ok()?;
+    wait_for("w1's report", || skep(&swarm, "volume move data w1")?.ok(), |_| true)?;
+    skep(&swarm, "service create -d --name db -p 8080:80 --mount src=data,dst=/data web:1")?
+        .ok()?;
+    Ok(swarm)
+}
+
+/// Keeps writing until the task on `node` has acknowledged a write. Each must follow all before it.
+fn write_until_on(swarm: &Swarm, node: &str, last: &mut u64) -> Result<()> {
+    let file = swarm[node].data().join("worker/volumes/data/_data/count");
+    let write = || {
+        let count: u64 = swarm.get("m1", 8080, "/count/data")?.body.parse()?;
+        assert!(count > *last, "write {count} follows write {last}");
+        *last = count;
+        Ok(fs::metadata(&file)?.len() == count)
+    };
+    wait_for(&format!("a write on {node}"), write, |is_there| *is_there).map(drop)
+}
+
+#[test]
+fn a_drain_moves_a_volume_despite_a_crash_and_a_move_back_keeps_the_old_copy() -> Result<()> {
+    let (mut swarm, mut last) = (start(1)?, 0);
+    write_until_on(&swarm, "w1", &mut last)?;
+    skep(&swarm, "node update --availability drain w1")?.ok()?;
+    swarm["w1"].kill()?;
+    swarm["w1"].restart()?;
+    write_until_on(&swarm, "m1", &mut last)?;
+    skep(&swarm, "node update --availability active w1")?.ok()?;
+    let moved = skep(&swarm, "volume move data w1")?.ok()?;
+    ensure!(moved.contains("stay there as volume data.old-1"), "{moved}");
+    write_until_on(&swarm, "w1", &mut last)?;
+    let listed = skep(&swarm, "volume ls --all --format {{.Name}}@{{.Node}}:{{.Status}}")?.ok()?;
+    assert_eq!(listed, "data@m1:old copy; the data is on w1\ndata@w1:\ndata.old-1@w1:\n");
+    Ok(())
+}
+
+#[test]
+fn a_move_loses_nothing_when_either_node_or_the_leader_is_killed() -> Result<()> {
+    let (mut swarm, mut last) = (start(2)?, 0);
+    write_until_on(&swarm, "w1", &mut last)?;
+    skep(&swarm, "node update --availability pause m1")?.ok()?;
+    let content = Vec::from_iter((0..16_u32 << 20).flat_map(u32::to_le_bytes));
+    fs::write(swarm["w1"].data().join("worker/volumes/data/_data/large"), &content)?;
+    for (from, to, victim) in [("w1", "w2", "w1"), ("w2", "w1", "w1"), ("w1", "w2", "m1")] {
+        let volumes = swarm[to].data().join("worker/volumes");
+        skep(&swarm, &format!("node update --availability drain {from}"))?.ok()?;
+        wait_for("the copy to begin", || Ok(volumes.join(".new-+data").exists()), |it| *it)?;
+        swarm[victim].kill()?;
+        swarm[victim].restart()?;
+        write_until_on(&swarm, to, &mut last)?;
+        ensure!(fs::read(volumes.join("data/_data/large"))? == content, "the file differs on {to}");
+        skep(&swarm, &format!("node update --availability active {from}"))?.ok()?;
+    }
+    Ok(())
+}
