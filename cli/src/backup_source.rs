@@ -45,6 +45,8 @@ pub(crate) struct Source {
     /// The IDs of the swarm's tenants. The data of a removed one must not reach its successor.
     pub(crate) tenants: BTreeSet<String>,
     pub(crate) interruption: Interruption,
+    /// In a rebuild, the data that waits, so that an error's command can name its new node.
+    pub(crate) pending: Vec<pb::PendingRestore>,
 }
 
 /// Whether a read has failed for a reason that says nothing about the backup, such as a cut
@@ -109,6 +111,7 @@ impl Source {
             manifests: BTreeMap::new(),
             tenants,
             interruption: Interruption::default(),
+            pending: Vec::new(),
         };
         source.add_sets([vec![status.set], status.earlier_sets].concat()).await?;
         Ok(source)
@@ -125,6 +128,7 @@ impl Source {
             manifests: BTreeMap::new(),
             tenants: BTreeSet::new(),
             interruption: Interruption::default(),
+            pending: Vec::new(),
         };
         source.add_sets(vec![set.to_owned()]).await?;
         Ok(source)
@@ -164,6 +168,11 @@ impl Source {
         Ok(())
     }
 
+    /// The public half of the key.
+    pub(crate) fn recipient(&self) -> String {
+        self.key.public().to_string()
+    }
+
     /// The swarm's own set.
     pub(crate) fn own(&self) -> (&str, &Catalog) {
         (&self.sets[0].0, &self.sets[0].1)
@@ -187,7 +196,7 @@ impl Source {
     }
 
     /// The place of a snapshot in the order of uploads, which depends on no clock.
-    fn position(&self, (set, snapshot): (&str, &Snapshot)) -> (Option<usize>, u64) {
+    pub(crate) fn position(&self, (set, snapshot): (&str, &Snapshot)) -> (Option<usize>, u64) {
         (self.sets.iter().rev().position(|(known, _)| known == set), snapshot.ordinal)
     }
 
@@ -318,11 +327,11 @@ impl Source {
         blocking(move || Ok(object.open_state()?.0)).await
     }
 
-    /// Reads the whole state in the object `name`. Each stack comes with the ID of its tenant.
+    /// Reads the whole state in the object `name`.
     pub(crate) async fn stacks(
         &self,
         name: String,
-    ) -> CliResult<(StateHeader, Vec<(pb::DeployStackRequest, Option<String>)>)> {
+    ) -> CliResult<(StateHeader, Vec<pb::BackedUpStack>)> {
         let object = self.object(name);
         let (header, state) = blocking(move || {
             let ((header, mut file), mut state) = (object.open_state()?, Vec::new());
@@ -330,7 +339,7 @@ impl Source {
             Ok((header, state))
         })
         .await?;
-        let stacks = Box::pin(node_api::backed_up_stacks(state, &header.key)).await?;
+        let stacks = Box::pin(node_api::saved_stacks(state, &header.key)).await?;
         Ok((header, stacks))
     }
 

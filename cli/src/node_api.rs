@@ -5,12 +5,12 @@ mod client_only;
 
 #[cfg(not(feature = "node"))]
 pub(crate) use client_only::{
-    backed_up_stacks, cannot_run_a_node, check_store_export, complete_store, extract_volume,
-    needs_sqlite, pack_store,
+    cannot_run_a_node, check_store_export, complete_store, extract_volume, needs_sqlite,
+    pack_store, saved_stacks,
 };
 #[cfg(feature = "node")]
 pub(crate) use skep_node::{
-    backed_up_stacks, check_store_export, complete_store, extract_volume, pack_store,
+    check_store_export, complete_store, extract_volume, pack_store, saved_stacks,
 };
 
 /// Whether [`pack_store`] and [`check_store_export`] work.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Id, Meta, STACK_LABEL, ServiceSpec};
 use skep_manager_core::View;
+use skep_manager_core::backup::restore::{Runs, StackRestore, saved_spec};
 use skep_wire::pb;
 
 use crate::Backup;
@@ -11,11 +12,36 @@ use crate::Backup;
 impl Backup {
     /// Each stack with its secrets, and the ID of the tenant that owned it.
     pub fn stacks(&self) -> Vec<(pb::DeployStackRequest, Option<String>)> {
-        let view = &self.view;
-        let names = view.services().filter_map(|service| service.spec.labels.get(STACK_LABEL));
-        let owner = |stack: &str| view.tenant_of_stack(stack).map(|tenant| tenant.id.clone());
-        BTreeSet::from_iter(names).into_iter().map(|it| (request(view, it), owner(it))).collect()
+        let all = self.saved_stacks().into_iter();
+        all.map(|it| (it.deploy.unwrap_or_default(), it.tenant)).collect()
     }
+
+    /// The same, with all that the leader needs for a restore.
+    #[doc(hidden)]
+    pub fn saved_stacks(&self) -> Vec<pb::BackedUpStack> {
+        let names = self.view.services().filter_map(|it| it.spec.labels.get(STACK_LABEL));
+        BTreeSet::from_iter(names).into_iter().map(|it| saved(&self.view, it)).collect()
+    }
+}
+
+fn saved(view: &View, stack: &str) -> pb::BackedUpStack {
+    let mut saved = pb::BackedUpStack::default();
+    saved.deploy = Some(request(view, stack));
+    saved.tenant = view.tenant_of_stack(stack).map(|tenant| tenant.id.clone());
+    saved.runs = serde_json::to_vec(&Runs::of(view, stack)).expect("all map keys are strings");
+    for service in view.stack_services(stack).filter(|it| saved_spec(view, it) != *it.spec) {
+        let name = &service.spec.name;
+        saved.warnings.push(format!(
+            "the update of service {name} was paused or had stages left, so it gets the version \
+             before that"
+        ));
+    }
+    if view.get::<StackRestore>(stack).is_some_and(|it| it.is_saved) {
+        saved.warnings.push(format!(
+            "stack {stack} was being restored at that time, so its data may not fit its code"
+        ));
+    }
+    saved
 }
 
 /// Everything that `stack rm` removes, except superseded versions that no service uses.
@@ -29,7 +55,8 @@ fn request(view: &View, stack: &str) -> pb::DeployStackRequest {
     let configs = view.configs().filter(|it| is_part(&it.meta, &it.spec.labels));
     let services = view.services().filter(|it| is_part(&it.meta, &it.spec.labels));
     let services = services.filter(|it| !skep_manager_core::is_command_job(&it.spec));
-    let components = || services.clone().map(|it| &it.spec.task.component);
+    let specs = Vec::from_iter(services.map(|it| saved_spec(view, it)));
+    let components = || specs.iter().map(|it| &it.task.component);
     let mut current = newest(secrets.clone().map(|it| (&it.meta, &it.spec.name, &it.spec.labels)));
     current.extend(components().flat_map(|it| &it.secrets).map(|it| &it.name));
     let secrets = secrets.filter(|it| current.contains(&it.spec.name));
@@ -41,7 +68,7 @@ fn request(view: &View, stack: &str) -> pb::DeployStackRequest {
         networks: networks.map(|it| (&it.spec).into()).collect(),
         secrets: secrets.map(|it| (&it.spec).into()).collect(),
         configs: configs.map(|it| (&it.spec).into()).collect(),
-        services: services.map(|it| (&without_ids(view, &it.spec)).into()).collect(),
+        services: specs.iter().map(|it| (&without_ids(view, it)).into()).collect(),
         // With `changed`, a service would keep a later build of the same tag.
         resolve_image: "always".to_owned(),
         // Each version of a secret keeps its name.

@@ -17,6 +17,12 @@ pub async fn backed_up_stacks(
     Ok(Backup::open(Cursor::new(state), key, FEATURE_LEVEL).await?.stacks())
 }
 
+/// The same, with all that the leader needs for a restore.
+#[doc(hidden)]
+pub async fn saved_stacks(state: Vec<u8>, key: &str) -> Result<Vec<pb::BackedUpStack>> {
+    Ok(Backup::open(Cursor::new(state), key, FEATURE_LEVEL).await?.saved_stacks())
+}
+
 /// Extracts a volume's backup into `directory` as a node does. It blocks, and needs a tokio runtime.
 pub fn extract_volume(archive: &mut dyn Read, directory: &Path) -> Result<()> {
     FileTree::of_path(directory)?.restore(archive, &Handle::current())

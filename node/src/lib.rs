@@ -19,7 +19,7 @@ mod running;
 mod tenant;
 mod ui;
 
-pub use backup_contents::{backed_up_stacks, extract_volume};
+pub use backup_contents::{backed_up_stacks, extract_volume, saved_stacks};
 use skep_api::Result;
 use skep_daemon::Edition;
 pub use skep_daemon::{

@@ -83,6 +83,9 @@ pub(crate) struct RestoreStack {
     /// With `--to`: keep the stores and volumes that still exist as they are
     #[arg(long)]
     pub(crate) keep_data: bool,
+    /// Undo the restore that printed this `--to`: keep the volumes that it did not replace
+    #[arg(long, requires = "to", conflicts_with = "keep_data")]
+    pub(crate) undo: bool,
     /// Continue without this offline node, or this store, volume or image if it cannot be restored
     /// (repeatable)
     #[arg(long, value_name = "NAME")]

@@ -62,7 +62,8 @@ async fn spans(source: &Source, args: &BackupList) -> CliResult<Spans> {
         if snapshot.subject == Subject::State && args.key_file.is_some() && node_api::HAS_SQLITE {
             match source.stacks(snapshot.name(set)).await {
                 Ok((_, stacks)) => {
-                    for (stack, _) in stacks.into_iter().filter(|(it, _)| is_wanted(&it.stack)) {
+                    let stacks = stacks.into_iter().filter_map(|it| it.deploy);
+                    for stack in stacks.filter(|it| is_wanted(&it.stack)) {
                         spans.entry(("stack", stack.stack)).or_default().push(span);
                     }
                 }

@@ -1,5 +1,6 @@
 //! `skep backup`: continuous backups. The secret key is used here, and never sent to a daemon.
 
+mod current_key;
 pub(crate) mod lineage;
 mod list;
 mod rebuild;

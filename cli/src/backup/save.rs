@@ -8,9 +8,10 @@ use skep_wire::pb;
 use tokio::time::Instant;
 use tonic::Code;
 
+use super::current_key;
 use super::lineage::is_released;
 use super::status::{FAILING_MAX, is_transient};
-use crate::args::BackupOrigin;
+use crate::backup_source::Source;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
@@ -28,8 +29,8 @@ const LAST_TIME_MAX: Duration = Duration::from_secs(120);
 pub(crate) struct Undo {
     /// False with `--no-save`.
     pub(crate) is_wanted: bool,
-    /// The argument of `--key-file` for the swarm's own backups.
-    key_file: String,
+    /// The argument of `--key-file` for the swarm's own backups, if the file was found.
+    key_file: Option<String>,
 }
 
 pub(crate) struct Saved {
@@ -42,13 +43,15 @@ pub(crate) struct Saved {
 }
 
 impl Undo {
-    pub(crate) fn new(no_save: bool, key_file: &Path, origin: &BackupOrigin) -> Self {
-        // Another target may have another key.
-        let key_file = match origin.from {
-            Some(_) => "KEY_FILE".to_owned(),
-            None => quoted(&key_file.to_string_lossy()),
-        };
-        Self { is_wanted: !no_save, key_file }
+    /// `key_file` opens `source`, which may be of a former key or of another swarm.
+    pub(crate) async fn new(
+        client: &Client,
+        source: &Source,
+        key_file: &Path,
+        no_save: bool,
+    ) -> CliResult<Self> {
+        let found = Box::pin(current_key::find(client, source, key_file)).await?;
+        Ok(Self { is_wanted: !no_save, key_file: found.map(|it| quoted(&it.to_string_lossy())) })
     }
 
     /// Uploads the waiting writes of `stores`, and the `state`. Warns about what it cannot save.
@@ -65,7 +68,7 @@ impl Undo {
         (request.stores, request.state) = (stores, state);
         let saved = Box::pin(wait(client, request, UNDO_TIME_MAX)).await.map_err(|error| {
             CliError::new(format!("cannot save the present data: {}", error.message)).hint(
-                "nothing was changed; see `skep backup status`, or add `--no-save` to give it up",
+                "no data was replaced; see `skep backup status`, or add `--no-save` to give it up",
             )
         })?;
         if saved.is_none() {
@@ -76,14 +79,20 @@ impl Undo {
 
     /// Prints the command that restores a store, a volume or a stack's specs as they were at `time`.
     pub(crate) fn print(&self, kind: &str, name: &str, time: Time) {
-        let command = self.command(kind, name, time);
-        out::note(&format!("To undo the restore of this {kind}, run `{command}`"));
+        self.print_with(kind, name, if kind == "stack" { " --keep-data" } else { "" }, time);
     }
 
-    pub(crate) fn command(&self, kind: &str, name: &str, time: Time) -> String {
-        let (name, key_file) = (quoted(name), &self.key_file);
-        let scope = if kind == "stack" { " --keep-data" } else { "" };
-        format!("skep restore {kind} {name}{scope} --to {time} --key-file {key_file} --force")
+    /// The same with other `flags`.
+    pub(crate) fn print_with(&self, kind: &str, name: &str, flags: &str, time: Time) {
+        let (key_file, remark) = match &self.key_file {
+            Some(file) => (file.as_str(), ""),
+            None => ("KEY_FILE", ", with the file of this swarm's current key"),
+        };
+        out::note(&format!(
+            "To undo the restore of this {kind}, run `skep restore {kind} {}{flags} --to {time} \
+             --key-file {key_file} --force`{remark}",
+            quoted(name)
+        ));
     }
 }
 
@@ -197,7 +206,7 @@ async fn wait(
 }
 
 /// A word as a shell needs it.
-fn quoted(word: &str) -> String {
+pub(super) fn quoted(word: &str) -> String {
     match word.chars().all(|it| it.is_alphanumeric() || "/._-@:".contains(it)) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),

@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(250);
 /// How long `now` waits for a target or an item that keeps failing. The leader retries sooner.
 pub(super) const FAILING_MAX: Duration = Duration::from_secs(15);
 /// How long it waits for a leader.
-const FAILOVER_MAX: Duration = Duration::from_secs(60);
+pub(super) const FAILOVER_MAX: Duration = Duration::from_secs(60);
 /// The time for a last look at the status when the timeout is over.
 const CALL_TIME_MIN: Duration = Duration::from_secs(5);
 /// The items that an error names.
@@ -197,7 +197,7 @@ fn incomplete(error: &str, old: &[&pb::BackupItem]) -> CliError {
         format!("{} {}: {why}", item.kind, item.name)
     }));
     let hint = if !error.is_empty() {
-        "check that the leader can reach and write the target; uploads resume by themselves"
+        "nothing is uploaded until the first cause above is resolved; see `skep backup status`"
     } else if old.iter().all(|item| !item.error.is_empty()) {
         "fix the causes above; uploads resume by themselves"
     } else {

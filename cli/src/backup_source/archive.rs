@@ -40,13 +40,17 @@ impl Source {
 
     /// If a snapshot has the files that a restore replaced: whether `at` asks for them. No other
     /// time does, so that a repeated restore does not find them as the newest backup.
-    pub(super) fn undo_for(
+    pub(crate) fn undo_for(
         &self,
         (set, snapshot): (&str, &Snapshot),
         at: Option<Time>,
     ) -> Option<bool> {
-        let undo = self.manifests.get(set)?.entry(snapshot)?.undo?;
-        Some(at.is_some_and(|at| at == undo || at == snapshot.time))
+        let undo_of = |it: &Snapshot| self.manifests.get(set)?.entry(it)?.undo;
+        let undo = undo_of(snapshot)?;
+        // A later attempt of a stack's restore may have saved the restored files.
+        let series = self.sets.iter().find(|it| it.0 == set)?.1.series(&snapshot.subject);
+        let is_first = series.iter().find(|it| undo_of(it) == Some(undo)) == Some(snapshot);
+        Some(at.is_some_and(|at| (at == undo && is_first) || at == snapshot.time))
     }
 }
 

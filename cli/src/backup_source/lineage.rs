@@ -1,9 +1,9 @@
 //! Keeps a restore from choosing a branch of the backups by itself.
 
 use skep_api::Time;
-use skep_backup::Manifest;
 use skep_backup::layout::Snapshot;
 use skep_backup::lineage::{self, Choice, Fork, parts};
+use skep_backup::{Catalog, Manifest};
 
 use super::Source;
 use crate::error::{CliError, CliResult};
@@ -60,6 +60,22 @@ impl Source {
             .hint(format!("name {name}@{id} for the latest node's, or {name}@{other}")))
     }
 
+    /// In a rebuild, the fork's node is lost, and the data must go where the leader awaits it.
+    fn restore_command(&self, fork: &Fork, catalog: &Catalog) -> String {
+        let (command, subject) = (fork.restore_command(catalog), fork.successor());
+        let (_, name, Some(lost)) = parts(&subject) else { return command };
+        let lost = lost.to_string();
+        let item = self.pending.iter().find(|it| {
+            it.lost_node == lost && (it.name == name || it.name == format!("{name}@{lost}"))
+        });
+        match item {
+            None => command,
+            Some(item) if fork.node.is_some() => command.replace(&lost, &item.node),
+            Some(item) if item.is_volume => format!("{command} --node {}", item.node),
+            Some(item) => format!("{command} --as {}", item.new_name),
+        }
+    }
+
     /// Refuses a backup on an open branch, unless the user has chosen it by its time.
     pub(crate) fn check_branch(
         &self,
@@ -81,7 +97,7 @@ impl Source {
             "{kind} {name} {}, so its backups have branched; `{}` with your --key-file restores \
              the earlier data",
             cause.describe(),
-            fork.restore_command(catalog)
+            self.restore_command(fork, catalog)
         );
         if matches!(choice, Choice::Refuse(_)) {
             return Err(CliError::new(message).hint("to restore the later data, add `--to now`"));

@@ -23,10 +23,10 @@ pub(crate) async fn check_store_export(_file: PathBuf) -> Result<(), Error> {
     Err(needs_sqlite())
 }
 
-pub(crate) async fn backed_up_stacks(
+pub(crate) async fn saved_stacks(
     _state: Vec<u8>,
     _key: &str,
-) -> Result<Vec<(pb::DeployStackRequest, Option<String>)>, Error> {
+) -> Result<Vec<pb::BackedUpStack>, Error> {
     Err(needs_sqlite())
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Client, args: RestoreStore) -> CliResult<()> {
     let node = Some(node.unwrap_or_default());
     let mut plan = StorePlan::new(client, &source, &name, at, &target, node).await?;
     plan.header.force = force;
-    let undo = Undo::new(no_save, &key_file, &origin);
+    let undo = Undo::new(client, &source, &key_file, no_save).await?;
     let restored = Box::pin(plan.apply_with(client, &undo)).await?;
     out::note(&format!("restored the data as of {}", plan.step.time));
     out::line(&restored)

@@ -32,6 +32,10 @@ pub(crate) struct BackupService {
 }
 
 impl BackupService {
+    pub(crate) fn new(control: &Control, backups: &Backups, jobs: StoreJobs) -> Self {
+        Self { control: control.clone(), backups: backups.clone(), jobs }
+    }
+
     pub(super) async fn called(
         &self,
         caller: &http::Extensions,
@@ -223,6 +227,7 @@ impl BackupService {
             let is_free = |view: &View| !view.volumes_on(lost).contains_key(&name);
             self.wait_for(is_free, "the node now has a volume of that name").await?;
         }
+        self.control.view().check_volume_at_rest(&name)?;
         let (node, mut grant) = destination(&self.control.view(), intent, lost, &name)?;
         let volume = (name.clone(), node);
         let replacing = match save.filter(|_| intent == VolumeIntent::Replace) {
@@ -253,7 +258,11 @@ impl BackupService {
         Ok(replacing.and_then(|it| it.saved()))
     }
 
-    async fn wait_for(&self, holds: impl Fn(&View) -> bool, otherwise: &str) -> Result<()> {
+    pub(super) async fn wait_for(
+        &self,
+        holds: impl Fn(&View) -> bool,
+        otherwise: &str,
+    ) -> Result<()> {
         let mut moved = self.control.0.group.reader().watch();
         let waited = tokio::time::timeout(REPORT_TIME_MAX, moved.wait_for(|now| holds(&now.view)));
         match waited.await {

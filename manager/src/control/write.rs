@@ -10,7 +10,7 @@ use skep_manager_core::hosting::admit_stack_expiry;
 use skep_manager_core::{
     Action, Admitted, Change, Content, Key, Object, Prune, RollbackStep, ServiceWrite,
     StackRequest, Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
-    admit_remove_stack, admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits,
+    admit_remove_stack, admit_rollback_stack, admit_routes, admit_tenant_limits,
     admit_update_service, backup, closed_ports, conceal_names, editing, excluded_imports_warning,
     missing_imports_warning, node_label_warning, note_scoped_deed, placement_warnings,
     removal_warnings, revision, rotation_warnings, route_warnings, tenant_warnings,
@@ -30,6 +30,8 @@ use crate::raft::ProposeError;
 const ADMISSIONS_MAX: usize = 20;
 
 type Admit<'a> = dyn FnMut(&View, &mut IdGen) -> Result<Vec<Change>> + 'a;
+type AdmitStack<'a> =
+    dyn Fn(&View, StackRequest, &mut IdGen) -> Result<(Vec<Change>, Vec<Action>)> + Sync + 'a;
 
 impl Inner {
     /// Admits and proposes. On success the write is committed and visible to later reads.
@@ -344,6 +346,7 @@ impl Inner {
         &self,
         request: pb::DeployStackRequest,
         expires: Option<&str>,
+        admit_stack: &AdmitStack<'_>,
     ) -> Result<pb::DeployStackResponse> {
         let lookup = Lookup::parse(&request.resolve_image)?;
         self.expect_own_stack(&request.stack)?;
@@ -498,6 +501,7 @@ impl Inner {
         let actions = self.write(|view, _| {
             let (mut changes, actions) = admit_remove_stack(view, stack)?;
             changes.extend(pruned::forget(&self.view(), stack));
+            changes.extend(backup::restore::forget(view, stack));
             changes.extend(admit_stack_expiry(view, stack, "never", view.time())?);
             Ok((changes, actions))
         });

@@ -10,6 +10,7 @@
 //! deletion never descends more than one level.
 
 mod inventory;
+mod moves;
 mod owners;
 mod restore;
 
@@ -539,6 +540,7 @@ fn remove_all(path: &Path) -> io::Result<()> {
 
 /// Removes a directory: deletes its files and moves its subdirectories to `top`.
 fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
+    make_writable(top, name);
     let directory = top.open_dir(name)?;
     for entry in directory.entries()? {
         let entry = entry?;
@@ -547,6 +549,7 @@ fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
             directory.remove_file(inner)?;
             continue;
         }
+        make_writable(&directory, &inner);
         // A guest may already have used this name.
         while let Err(error) = directory.rename(&inner, top, format!("{DELETING}{moved}")) {
             let is_taken = matches!(
@@ -567,6 +570,11 @@ fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
         other => other,
     }
+}
+
+/// Only root can empty or move a read-only directory. A failure shows in that step.
+fn make_writable(parent: &Dir, name: &OsStr) {
+    let _ = parent.set_permissions(name, cap_std::fs::PermissionsExt::from_mode(0o700));
 }
 
 fn io_error(act: &'static str, name: &str) -> impl FnOnce(io::Error) -> VolumeError {

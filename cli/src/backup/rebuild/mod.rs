@@ -55,7 +55,7 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
     let replacements = replacements(&args.replace)?;
     let info = client.json("/info").await?;
     let is_first_run = info["Swarm"]["LocalNodeState"] == "inactive";
-    let (chosen, lost_images) = if is_first_run {
+    let (mut chosen, lost_images) = if is_first_run {
         let chosen = swarm::choose(&target, &key, args.set.as_deref(), at).await?;
         let lost_images = Box::pin(swarm::restore(client, &chosen, args)).await?;
         (chosen, lost_images)
@@ -94,6 +94,8 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
     }
     let pb::RebuildStatus { mut pending, holding, .. } = place(client, &chosen, &status).await?;
     pending.retain(|item| !item.node.is_empty());
+    chosen.choose_remaining(at)?;
+    chosen.source.pending.clone_from(&pending);
     let failures = Box::pin(restore_data(client, &chosen, pending)).await?;
     // Managers do not know these stores, so a task that starts would create them empty.
     if holding && Box::pin(restore_data(client, &chosen, unrecorded)).await? > 0 {
@@ -190,6 +192,15 @@ impl Chosen {
             None => None,
         };
         Self { source, state, header, later, descendants: Vec::new(), at }
+    }
+
+    /// Lets a later run choose a time for the data that remains, and thereby one side of a branch.
+    /// A first run's time stays, so that a repeated `5 minutes ago` does not move it.
+    fn choose_remaining(&mut self, at: Option<Time>) -> CliResult<()> {
+        let (None, Some(time)) = (self.at, at) else { return Ok(()) };
+        self.source.check_time(at)?;
+        self.at = at;
+        out::line(&format!("Restoring the remaining data to {time}."))
     }
 
     /// The credentials of the set's newest state, unless that is damaged or does not list them.
@@ -342,7 +353,10 @@ fn conclude(status: &pb::RebuildStatus, failures: usize, lost_images: &[String])
         return Err(CliError::new(format!(
             "{failures} of the stores and volumes could not be restored; their services wait"
         ))
-        .hint("run this command again, or add `--abandon NAME` to start them without that data"));
+        .hint(
+            "run this command again, with the `--to` that an error names, or with `--to now` for \
+             the later data of a branch; `--abandon NAME` starts them without that data",
+        ));
     }
     if !lost_images.is_empty() {
         let names = lost_images.join(", ");

@@ -1,4 +1,4 @@
-//! Keeps a restored stack from running its jobs and migrations again. Even one that the backed-up
+//! Keeps a restore by a deploy from running jobs and migrations again. Even one that the backed-up
 //! state shows as running may have finished before its data was backed up.
 //!
 //! | a job or migration without a schedule | result |

@@ -1,10 +1,12 @@
 //! `skep restore`. Each command shows its plan, has the whole backup at hand, and saves the present
 //! data before it changes anything.
 
+mod by_deploy;
 mod jobs;
+pub(super) mod operation;
+mod released_stop;
 mod secrets;
 mod stack;
-mod stop;
 mod volume;
 
 use std::fs::File;
@@ -109,7 +111,8 @@ async fn restore_store(client: &Client, args: &RestoreData) -> CliResult<()> {
     let target = args.new_name.as_ref().unwrap_or(&args.name);
     let plan = StorePlan::new(client, &source, &args.name, at, target, args.node.clone()).await?;
     if approve(&[&plan.step], &args.flags)? {
-        let restored = Box::pin(plan.apply_with(client, &undo(&args.flags))).await?;
+        let undo = undo(client, &source, &args.flags).await?;
+        let restored = Box::pin(plan.apply_with(client, &undo)).await?;
         out::line(&format!("Restored store {restored}."))?;
     }
     Ok(())
@@ -122,7 +125,12 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
         Some((name, host)) => (name, Some(host)),
         None => (args.name.as_str(), None),
     };
-    let backup = source.find_volume(name, host, at)?;
+    let has_swarm = args.output.is_none() || args.flags.origin.from.is_none();
+    let holder = match host {
+        None if has_swarm => volume::holder_then(client, &source, name, at).await?,
+        _ => None,
+    };
+    let backup = source.find_volume(name, host.or(holder.as_deref()), at)?;
     let confirmed = source.confirmed(backup.0, backup.1);
     let time = at.map_or(confirmed, |at| at.min(confirmed));
     if let Some(output) = &args.output {
@@ -137,7 +145,8 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
     let mut plan = VolumePlan::new(client, backup, target, args.node.as_deref()).await?;
     plan.step.time = time;
     if approve(&[&plan.step], &args.flags)? {
-        let (archive, undo) = (plan.download(&source).await?, undo(&args.flags));
+        let undo = undo(client, &source, &args.flags).await?;
+        let archive = plan.download(&source).await?;
         let save = undo.is_wanted.then_some(None);
         match Box::pin(plan.apply(client, archive, save)).await? {
             Some(time) => undo.print("volume", &plan.destination(), time),
@@ -148,8 +157,8 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
     Ok(())
 }
 
-fn undo(flags: &RestoreFlags) -> Undo {
-    Undo::new(flags.no_save, &flags.key_file, &flags.origin)
+async fn undo(client: &Client, source: &Source, flags: &RestoreFlags) -> CliResult<Undo> {
+    Undo::new(client, source, &flags.key_file, flags.no_save).await
 }
 
 fn file_step(output: &Path, time: Time) -> Step {

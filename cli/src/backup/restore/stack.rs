@@ -5,21 +5,22 @@
 //! | exists | is kept | is replaced |
 //! | is gone | is restored | is restored |
 //! | has no backup from that time | a warning | a warning |
+//! | is a volume that the restore to `--undo` did not replace | | is kept |
 //! | cannot be restored | an error, or with `--abandon` a warning | the same |
 //!
-//! Data goes back to an earlier time only while the stack is stopped: see [`stop`].
+//! This module reads the backups. The leader performs the restore ([`operation`]), unless a stack that
+//! exists keeps its data, or the swarm is too old ([`by_deploy`]).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 
-use skep_api::{ServiceSpec, Time};
+use skep_api::{Id, Node, Service, ServiceSpec, Time};
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 
-use super::stop::{self, StopPlan};
-use super::volume::{VolumePlan, copies, mounted, ready_nodes};
-use super::{Step, approve, begin, jobs, secrets, undo};
+use super::volume::{self, VolumePlan, mounted, newest_backups, ready_nodes};
+use super::{Step, approve, begin, by_deploy, open_for_swarm, operation, released_stop, secrets};
 use crate::args::RestoreStack;
 use crate::backup::rebuild::load_image;
 use crate::backup::save::Undo;
@@ -32,114 +33,105 @@ use crate::progress::{self, After};
 use crate::store::restore::{StorePlan, is_named};
 
 /// A stack in a backed-up state.
-struct SavedStack<'a> {
-    source: &'a Source,
+pub(super) struct SavedStack<'a> {
+    pub(super) args: &'a RestoreStack,
+    pub(super) source: &'a Source,
     set: &'a str,
     time: Time,
     header: StateHeader,
-    request: pb::DeployStackRequest,
-    services: Vec<ServiceSpec>,
-    at: Option<Time>,
-    keeps_data: bool,
-    abandon: &'a [String],
+    pub(super) request: pb::DeployStackRequest,
+    pub(super) services: Vec<ServiceSpec>,
+    pub(super) runs: Vec<u8>,
+    /// The stack's services now.
+    pub(super) present: Vec<Service>,
+    pub(super) at: Option<Time>,
+    pub(super) keeps_data: bool,
+}
+
+/// The data to restore.
+pub(super) struct Data {
+    pub(super) stores: Vec<StorePlan>,
+    pub(super) volumes: Vec<VolumePlan>,
+    /// One for each volume, once they are downloaded.
+    archives: Vec<File>,
 }
 
 pub(super) async fn run(client: &Client, args: &RestoreStack) -> CliResult<()> {
-    let (prefix, replaces) =
-        (format!("{}/", args.name), args.flags.to.is_some() && !args.keep_data);
+    let (flags, prefix) = (&args.flags, format!("{}/", args.name));
+    let replaces = flags.to.is_some() && !args.keep_data;
     let is_replaced = |store: &pb::StoreInfo| replaces && store.name.starts_with(&prefix);
-    let (source, at) = Box::pin(begin(client, &args.flags, None, &is_replaced)).await?;
+    let status = operation::status(client, &args.name).await?;
+    let repeated = status.to_ns.filter(|_| flags.to.as_ref() == Some(&status.to));
+    let (source, at) = match repeated.map(Time::from_nanos) {
+        Some(at) => {
+            out::note(&format!("Continuing the restore to {at}"));
+            let origin = (&flags.origin, flags.key_file.as_path());
+            (Box::pin(open_for_swarm(client, origin, &is_replaced, flags.no_save)).await?, Some(at))
+        }
+        None => Box::pin(begin(client, flags, None, &is_replaced)).await?,
+    };
     let saved = find(client, &source, args, at).await?;
-    let step = saved.step(client).await?;
     let stores = Box::pin(saved.stores(client)).await?;
-    let volumes = Box::pin(saved.volumes(client)).await?;
-    let stop = Box::pin(saved.stop(client, stores.len() + volumes.len())).await?;
-    stop.iter().for_each(StopPlan::print);
-    let data = stores.iter().map(|it| &it.step).chain(volumes.iter().map(|it| &it.step));
-    let steps = Vec::from_iter(data.chain([&step]));
-    if !approve(&steps, &args.flags)? {
-        return Ok(());
-    }
-    let mut archives = Vec::new();
-    for volume in &volumes {
-        let archive = saved.or_abandon("volume", &volume.name, volume.download(&source).await)?;
-        archives.extend(archive.map(|archive| (volume, archive)));
-    }
-    Box::pin(saved.load_images(client)).await?;
-    // No data is replaced for a stack that the managers would refuse.
-    let trial = pb::DeployStackRequest { dry_run: true, ..saved.request.clone() };
-    client.control().deploy_stack(trial).await?;
-    let (undo, mut undo_time) = (undo(&args.flags), None);
-    let replaced = Vec::from_iter(stores.iter().filter_map(StorePlan::replaced));
-    if steps.iter().any(|step| step.exists) {
-        undo_time = undo.save(client, replaced.clone(), true).await?.map(|saved| saved.time);
-    }
-    let restored = Box::pin(async {
-        let mut data_time = undo_time;
-        if let Some(stop) = &stop {
-            if let Some(command) = undo_time.map(|time| undo.command("stack", &args.name, time)) {
-                out::note(&format!(
-                    "If this restore is interrupted, repeat it. To go back instead, undo each store \
-                     and volume that it has restored, and then run `{command}`"
-                ));
-            }
-            stop.apply(client).await?;
-            if undo_time.is_some() {
-                // The tasks wrote until they stopped.
-                let again = undo.save(client, replaced, false).await;
-                data_time = again.map_err(|it| CliError::new(it.message))?.map(|it| it.time);
-            }
-        }
-        replace_data(client, (&stores, archives), &undo, data_time).await?;
-        if let Some(stop) = &stop {
-            stop.finish(client).await?;
-        }
-        CliResult::Ok(client.control().deploy_stack(saved.request.clone()).await?.into_inner())
-    })
-    .await;
-    if let Some(time) = undo_time.filter(|_| step.exists) {
-        undo.print("stack", &args.name, time);
-    }
-    let done = restored.map_err(|error| if stop.is_some() { unfinished(error) } else { error })?;
+    let data = Data { stores, volumes: Box::pin(saved.volumes(client)).await?, archives: vec![] };
+    let stops =
+        replaces || saved.goes_back(&data) || saved.present.is_empty() || status.attempt > 0;
+    let done = match stops && status.is_supported {
+        true => Box::pin(operation::run(client, &saved, data)).await?,
+        false => Box::pin(by_deploy::run(client, &saved, data)).await?,
+    };
+    let Some(done) = done else { return Ok(()) };
     done.warnings.iter().for_each(|warning| out::note(warning));
     print_actions(&done.actions)?;
     let started = progress::wait_for_actions(client, &done.actions, After::Change, args.waiting);
     Box::pin(started).await
 }
 
-/// Each item gets its own undo command, which touches nothing that was kept or not yet replaced.
-async fn replace_data(
-    client: &Client,
-    (stores, volumes): (&[StorePlan], Vec<(&VolumePlan, File)>),
-    undo: &Undo,
-    undo_time: Option<Time>,
-) -> CliResult<()> {
-    for store in stores {
-        if let Some((name, time)) = store.replaced().zip(undo_time) {
-            undo.print("store", &name, time);
-        }
-        out::line(&format!("Restored store {}.", store.apply(client).await?))?;
+impl Data {
+    fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.stores.iter().map(|it| &it.step).chain(self.volumes.iter().map(|it| &it.step))
     }
-    for (volume, archive) in volumes {
-        let saved = Box::pin(volume.apply(client, archive, undo_time.map(Some))).await?;
-        if let Some(time) = saved {
-            undo.print("volume", &volume.destination(), time);
-        } else if undo_time.is_some() && volume.step.exists {
-            let name = &volume.name;
-            out::note(&format!(
-                "warning: volume {name} was not saved, because its node needs an upgrade"
-            ));
-        }
+
+    /// Whether any of it takes the place of present data.
+    pub(super) fn replaces(&self) -> bool {
+        self.steps().any(|step| step.exists)
     }
-    Ok(())
+
+    /// Volumes are first saved for an undo to `undo_time`. With `undo`, each item gets its own undo
+    /// command. `check` precedes each item.
+    pub(super) async fn replace<F: Future<Output = CliResult<()>>>(
+        self,
+        client: &Client,
+        (undo, undo_time): (Option<&Undo>, Option<Time>),
+        check: impl Fn() -> F,
+    ) -> CliResult<()> {
+        for store in &self.stores {
+            check().await?;
+            if let (Some(undo), Some(name), Some(time)) = (undo, store.replaced(), undo_time) {
+                undo.print("store", &name, time);
+            }
+            out::line(&format!("Restored store {}.", store.apply(client).await?))?;
+        }
+        for (volume, archive) in self.volumes.iter().zip(self.archives) {
+            check().await?;
+            let saved = Box::pin(volume.apply(client, archive, undo_time.map(Some))).await;
+            let saved = saved.map_err(|error| CliError {
+                message: format!("volume {}: {}", volume.name, error.message),
+                ..error
+            })?;
+            if let Some((undo, time)) = undo.zip(saved) {
+                undo.print("volume", &volume.destination(), time);
+            } else if saved.is_none() && undo_time.is_some() && volume.step.exists {
+                let name = &volume.name;
+                out::note(&format!(
+                    "warning: volume {name} was not saved, because its node needs an upgrade"
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
-fn unfinished(error: CliError) -> CliError {
-    let fix = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
-    error.hint(format!("{fix}stopped services stay so until you repeat or undo this restore"))
-}
-
-/// The last readable state up to `at` that has the stack, and not in the middle of a restore.
+/// The last readable state up to `at` that has the stack, with its own specs.
 async fn find<'a>(
     client: &Client,
     source: &'a Source,
@@ -159,8 +151,11 @@ async fn find<'a>(
             read => read?,
         };
         has_read_one = true;
-        let found = stacks.into_iter().find(|(request, _)| request.stack == *name);
-        let Some((mut request, tenant)) = found else { continue };
+        let found = stacks.into_iter().find(|it| it.deploy.iter().any(|it| it.stack == *name));
+        let Some(pb::BackedUpStack { deploy, tenant, runs, warnings, .. }) = found else {
+            continue;
+        };
+        let mut request = deploy.unwrap_or_default();
         let has_same_owner = match &tenant {
             Some(tenant) => source.tenants.contains(tenant),
             None => !is_tenant(client, name).await?,
@@ -171,22 +166,20 @@ async fn find<'a>(
         }
         let services = request.services.drain(..).map(ServiceSpec::try_from);
         let mut services = services.collect::<Result<Vec<_>, _>>()?;
-        if services.iter().any(stop::is_interrupted) {
+        if services.iter().any(released_stop::is_interrupted) {
             continue;
         }
         at.into_iter().for_each(|at| warn_if_thinned(source, (set, state), at));
-        let existing = crate::stack::list_services(client, name).await?;
-        secrets::keep_current(client, &existing, &mut request.secrets, &mut services).await?;
-        let existing = Vec::from_iter(existing.iter().map(|it| it.spec.name.as_str()));
-        let (deployed, notes) = jobs::without_runs(&services, &existing);
-        notes.iter().for_each(|note| out::note(note));
-        for spec in deployed.iter().filter(|it| !it.task.component.image.contains('@')) {
+        warnings.iter().for_each(|warning| out::note(&format!("warning: {warning}")));
+        let present = crate::stack::list_services(client, name).await?;
+        secrets::keep_current(client, &present, &mut request.secrets, &mut services).await?;
+        for spec in services.iter().filter(|it| !it.task.component.image.contains('@')) {
             let (name, image) = (&spec.name, &spec.task.component.image);
             out::note(&format!(
                 "warning: service {name} had no digest, so it runs today's {image}"
             ));
         }
-        request.services = deployed.iter().map(Into::into).collect();
+        request.services = services.iter().map(Into::into).collect();
         let (time, keeps_data) = (state.time, args.keep_data || at.is_none());
         return Ok(SavedStack {
             source,
@@ -197,7 +190,9 @@ async fn find<'a>(
             services,
             at,
             keeps_data,
-            abandon: &args.abandon,
+            runs,
+            present,
+            args,
         });
     }
     if let Some(error) = damage.filter(|_| !has_read_one) {
@@ -218,7 +213,7 @@ impl SavedStack<'_> {
     fn or_abandon<T>(&self, kind: &str, name: &str, outcome: CliResult<T>) -> CliResult<Option<T>> {
         let Err(error) = outcome else { return outcome.map(Some) };
         let message = format!("cannot restore {kind} {name}: {}", error.message);
-        if self.abandon.iter().any(|it| it == name) {
+        if self.args.abandon.iter().any(|it| it == name) {
             out::note(&format!("warning: {message}; the stack is restored without this backup"));
             return Ok(None);
         }
@@ -226,32 +221,30 @@ impl SavedStack<'_> {
         Err(CliError::new(message).hint(format!("{fix}add `--abandon {name}` to restore the rest")))
     }
 
-    async fn step(&self, client: &Client) -> CliResult<Step> {
+    /// Whether any data returns to an earlier time.
+    pub(super) fn goes_back(&self, data: &Data) -> bool {
+        self.at.is_some() && data.steps().next().is_some()
+    }
+
+    /// Shows the plan. If it is approved, fetches the volumes and images, and returns true.
+    pub(super) async fn prepare(&self, client: &Client, data: &mut Data) -> CliResult<bool> {
         let pb::DeployStackRequest { stack, services, secrets, configs, .. } = &self.request;
         let (services, secrets, configs) = (services.len(), secrets.len(), configs.len());
         let what =
             format!("stack {stack} (services: {services}, secrets: {secrets}, configs: {configs})");
-        let exists = !crate::stack::list_services(client, stack).await?.is_empty();
-        Ok(Step { what, exists, time: self.time })
-    }
-
-    /// Plans the stop, if any of these `items` goes back in time or a restore was interrupted.
-    async fn stop(&self, client: &Client, items: usize) -> CliResult<Option<StopPlan>> {
-        let stack = &self.request.stack;
-        let present = crate::stack::list_services(client, stack).await?;
-        let is_interrupted = present.iter().any(|it| stop::is_interrupted(&it.spec));
-        if is_interrupted {
-            out::note(
-                "warning: an interrupted restore may have replaced some data already; only the undo \
-                 commands that it printed bring that data back",
-            );
+        let step = Step { what, exists: !self.present.is_empty(), time: self.time };
+        if !approve(&Vec::from_iter(data.steps().chain([&step])), &self.args.flags)? {
+            return Ok(false);
         }
-        let goes_back = items > 0 && self.at.is_some() && !present.is_empty();
-        if !goes_back && !is_interrupted {
-            return Ok(None);
+        for volume in std::mem::take(&mut data.volumes) {
+            let downloaded = volume.download(self.source).await;
+            if let Some(archive) = self.or_abandon("volume", &volume.name, downloaded)? {
+                data.volumes.push(volume);
+                data.archives.push(archive);
+            }
         }
-        let deployed = Vec::from_iter(self.request.services.iter().map(|it| it.name.as_str()));
-        StopPlan::new(client, stack, (&self.services, &deployed), self.abandon).await.map(Some)
+        Box::pin(self.load_images(client)).await?;
+        Ok(true)
     }
 
     async fn stores(&self, client: &Client) -> CliResult<Vec<StorePlan>> {
@@ -282,37 +275,50 @@ impl SavedStack<'_> {
         Ok(plans)
     }
 
+    /// The volumes that were backed up at that time, each with its nodes.
+    fn saved_volumes(&self) -> BTreeMap<String, BTreeSet<Id<Node>>> {
+        let is_own = |name: &str| mounts(self.services.iter(), name, &self.request.stack);
+        let mut saved = self.header.volumes.clone();
+        saved.retain(|(name, _)| is_own(name));
+        for backup in self.source.until(self.at).filter(|(_, it)| it.time > self.time) {
+            if let Subject::Volume(name, node) = &backup.1.subject
+                && (is_own(name) || (self.args.undo && self.was_replaced(backup)))
+            {
+                saved.extend([(name.clone(), *node)]);
+            }
+        }
+        let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
+        for (name, node) in saved {
+            nodes.entry(name).or_default().insert(node);
+        }
+        nodes
+    }
+
+    /// Whether `backup` has the files that the restore at that time replaced.
+    fn was_replaced(&self, backup: (&str, &Snapshot)) -> bool {
+        self.source.undo_for(backup, self.at) == Some(true)
+    }
+
     async fn volumes(&self, client: &Client) -> CliResult<Vec<VolumePlan>> {
         let ready = Vec::from_iter(ready_nodes(client).await?.iter().map(|it| it.id.to_string()));
-        let named = self.services.iter().flat_map(mounted);
-        let mut plans = Vec::new();
-        for pattern in BTreeSet::from_iter(named) {
-            let mut saved = self.header.volumes.clone();
-            saved.extend(self.source.until(self.at).filter_map(|(_, it)| match &it.subject {
-                Subject::Volume(name, node) if it.time > self.time => Some((name.clone(), *node)),
-                _ => None,
-            }));
-            saved.retain(|(name, _)| is_instance(pattern, name, &self.request.stack));
-            if saved.is_empty() && (!self.keeps_data || copies(client, pattern).await?.is_empty()) {
-                out::note(&without_backup("volume", pattern));
-            }
-            for (name, node) in &saved {
-                let found = self.source.find(&Subject::Volume(name.clone(), *node), self.at);
-                if self.keeps_data
-                    && is_held(&node.to_string(), &copies(client, name).await?, &ready)
-                {
+        let (saved, present) = (self.saved_volumes(), volume::present(client).await?);
+        let mut plans = Vec::<VolumePlan>::new();
+        for (name, nodes) in &saved {
+            let moves = crate::volume::moved_to(client, name).await?;
+            let backups = newest_backups(self.source, (name, self.at), &moves);
+            let copies = Vec::from_iter(present.iter().filter(|it| it.name == *name).cloned());
+            for node in BTreeSet::from_iter(nodes.iter().map(|it| moves.get(it).unwrap_or(it))) {
+                let found = backups.get(node).copied();
+                let is_spared = self.args.undo && !found.is_some_and(|it| self.was_replaced(it));
+                if (self.keeps_data || is_spared) && is_held(&node.to_string(), &copies, &ready) {
                     out::note(&format!("Keep volume {name}"));
                 } else if let Some(backup) = found {
-                    let plan = match self.source.check_branch(backup, self.at) {
-                        Ok(()) => VolumePlan::new(client, backup, name, None).await,
-                        Err(error) => Err(error),
-                    };
+                    let plan = Box::pin(self.volume(client, name, backup)).await;
                     let Some(plan) = self.or_abandon("volume", name, plan)? else { continue };
                     if plans.iter().any(|other| plan.has_destination_of(other)) {
-                        return Err(CliError::new(format!(
-                            "several backups of volume {name} would go to one node"
-                        ))
-                        .hint(format!(
+                        let message =
+                            format!("several backups of volume {name} would go to one node");
+                        return Err(CliError::new(message).hint(format!(
                             "run `skep restore volume {name}@HOST`, then add `--keep-data`"
                         )));
                     }
@@ -322,7 +328,55 @@ impl SavedStack<'_> {
                 }
             }
         }
+        for pattern in BTreeSet::from_iter(self.services.iter().flat_map(mounted)) {
+            let mut known = saved.keys().chain(present.iter().map(|it| &it.name));
+            if !known.any(|name| is_instance(pattern, name, &self.request.stack)) {
+                out::note(&without_backup("volume", pattern));
+            }
+        }
+        if !self.keeps_data && !self.args.undo {
+            self.warn_of_later_files(client, &present, &plans).await?;
+        }
         Ok(plans)
+    }
+
+    async fn volume(
+        &self,
+        client: &Client,
+        name: &str,
+        backup: (&str, &Snapshot),
+    ) -> CliResult<VolumePlan> {
+        self.source.check_branch(backup, self.at)?;
+        let mut plan = VolumePlan::new(client, backup, name, None).await?;
+        let confirmed = self.source.confirmed(backup.0, backup.1);
+        plan.step.time = self.at.map_or(confirmed, |at| at.min(confirmed));
+        Ok(plan)
+    }
+
+    /// Names each of the stack's volumes that does not go back with the others.
+    async fn warn_of_later_files(
+        &self,
+        client: &Client,
+        present: &[pb::Volume],
+        plans: &[VolumePlan],
+    ) -> CliResult<()> {
+        let nodes = ready_nodes(client).await?;
+        let specs = || self.services.iter().chain(self.present.iter().map(|it| &*it.spec));
+        for pb::Volume { name, node, .. } in present {
+            let is_replaced = plans.iter().any(|it| it.destination() == format!("{name}@{node}"));
+            if !is_replaced && mounts(specs(), name, &self.request.stack) {
+                let moves = crate::volume::moved_to(client, name).await?;
+                if moves.keys().any(|old| old.to_string() == *node) {
+                    continue;
+                }
+                let host = nodes.iter().find(|it| it.id.to_string() == *node);
+                let host = host.map_or(node, |it| &it.description.hostname);
+                out::note(&format!(
+                    "warning: volume {name} on {host} gets no backup from that time, and keeps its data"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Loads the stack's images that are gone, and moves no tag that exists.
@@ -355,6 +409,10 @@ impl SavedStack<'_> {
 /// because an interrupted restore may have brought back some of the copies.
 fn is_held(node: &String, copies: &[pb::Volume], ready: &[String]) -> bool {
     copies.iter().any(|copy| copy.node == *node || !ready.contains(node))
+}
+
+fn mounts<'a>(specs: impl Iterator<Item = &'a ServiceSpec>, volume: &str, stack: &str) -> bool {
+    specs.flat_map(mounted).any(|source| is_instance(source, volume, stack))
 }
 
 /// Whether a mount's source, which may be a template, names this volume of the stack.

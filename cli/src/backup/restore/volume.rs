@@ -4,17 +4,18 @@
 //! | situation | node |
 //! |---|---|
 //! | `--node` is given | that one |
+//! | the volume has moved since the backup | its present one |
 //! | the node that made the backup is ready, or one with its host name | that one |
 //! | one other node has a volume of that name | that one |
 //! | only one node is ready | that one |
 //! | otherwise | none: the user chooses |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Seek};
 
 use futures_util::StreamExt;
-use skep_api::{MountKind, Node, NodeState, Service, ServiceSpec, Time};
+use skep_api::{Id, MountKind, Node, NodeState, Service, ServiceSpec, Time};
 use skep_backup::VolumeIntent;
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::volume::SaveReplaced;
@@ -36,6 +37,8 @@ pub(super) struct VolumePlan {
     pub(super) name: String,
     node: String,
     intent: VolumeIntent,
+    /// The moves from which the node was chosen.
+    moves: BTreeMap<Id<Node>, Id<Node>>,
 }
 
 impl VolumePlan {
@@ -47,7 +50,9 @@ impl VolumePlan {
     ) -> CliResult<Self> {
         check_owner(client, snapshot, name).await?;
         let copies = copies(client, name).await?;
-        let chosen = match node {
+        let moves = crate::volume::moved_to(client, name).await?;
+        let moved = snapshot.node.and_then(|old| moves.get(&old)).map(Id::to_string);
+        let chosen = match node.or(moved.as_deref()) {
             Some(node) => {
                 let found = client.control().get_node(pb::ByName { name: node.to_owned() }).await?;
                 Node::try_from(found.into_inner())?
@@ -80,11 +85,20 @@ impl VolumePlan {
             name: name.to_owned(),
             node,
             intent,
+            moves,
         })
     }
 
     pub(super) fn has_destination_of(&self, other: &Self) -> bool {
         (&self.name, &self.node) == (&other.name, &other.node)
+    }
+
+    /// What the leader compares with the times of migrations.
+    pub(super) fn described(&self) -> Option<pb::RestoredVolume> {
+        let mut volume = pb::RestoredVolume::default();
+        (volume.name, volume.node) = (self.name.clone(), self.backup.1.node?.to_string());
+        volume.time_ns = self.step.time.as_nanos();
+        Some(volume)
     }
 
     /// The volume that gets the files, as `NAME@NODE`.
@@ -112,6 +126,10 @@ impl VolumePlan {
         mut archive: File,
         save: Option<Option<Time>>,
     ) -> CliResult<Option<Time>> {
+        if crate::volume::moved_to(client, &self.name).await? != self.moves {
+            return Err(CliError::new(format!("volume {} has moved meanwhile", self.name))
+                .hint("run the command again"));
+        }
         let mut metadata = MetadataMap::new();
         metadata.insert(VolumeIntent::HEADER, MetadataValue::from_static(self.intent.name()));
         if let Some(time) = save {
@@ -139,12 +157,45 @@ impl VolumePlan {
     }
 }
 
-/// The volumes of this name on the available nodes.
-pub(super) async fn copies(client: &Client, name: &str) -> CliResult<Vec<pb::Volume>> {
+/// The volumes on the available nodes.
+pub(super) async fn present(client: &Client) -> CliResult<Vec<pb::Volume>> {
     let request = pb::LogsRequest { volumes: true, ..Default::default() };
     let (responses, _) = all_nodes::ask(client, request).await?;
-    let volumes = responses.into_iter().flat_map(|response| response.volumes);
-    Ok(volumes.filter(|volume| volume.name == name).collect())
+    Ok(responses.into_iter().flat_map(|response| response.volumes).collect())
+}
+
+/// Those of this name.
+async fn copies(client: &Client, name: &str) -> CliResult<Vec<pb::Volume>> {
+    Ok(present(client).await?.into_iter().filter(|volume| volume.name == name).collect())
+}
+
+/// The newest backup up to `at` of each copy of a volume, by the node that the copy has moved to.
+pub(super) fn newest_backups<'a>(
+    source: &'a Source,
+    (name, at): (&str, Option<Time>),
+    moves: &BTreeMap<Id<Node>, Id<Node>>,
+) -> BTreeMap<Id<Node>, (&'a str, &'a Snapshot)> {
+    let mut all = Vec::from_iter(source.until(at).filter_map(|backup| match &backup.1.subject {
+        Subject::Volume(own, node) if own == name => {
+            Some((*moves.get(node).unwrap_or(node), backup))
+        }
+        _ => None,
+    }));
+    all.sort_by_key(|it| source.position(it.1));
+    all.into_iter().collect()
+}
+
+/// The ID of the node that had a moved volume at `at`, if all its backups are of that one copy.
+pub(super) async fn holder_then(
+    client: &Client,
+    source: &Source,
+    name: &str,
+    at: Option<Time>,
+) -> CliResult<Option<String>> {
+    let moves = crate::volume::moved_to(client, name).await?;
+    let newest = newest_backups(source, (name, at), &moves);
+    let only = newest.values().next().filter(|_| newest.len() == 1 && !moves.is_empty());
+    Ok(only.and_then(|(_, it)| it.node).map(|node| node.to_string()))
 }
 
 /// The names of the volumes that a service mounts, which may be templates.

@@ -7,6 +7,8 @@ mod last;
 mod original;
 mod pacing;
 mod rebuild;
+#[doc(hidden)]
+pub mod restore;
 mod settings;
 #[cfg(test)]
 mod tests;

@@ -12,11 +12,12 @@
 //! | another volume | the successor, or a node that suits its service | only in the slots that used another copy |
 //!
 //! A *successor* is the new node with the lost node's host name, or the one that the administrator
-//! names. It inherits the lost node's labels and completed global jobs. If one is named, all of the
+//! names. It inherits the lost node's labels, pins and completed global jobs. If one is named, all of the
 //! node's data waits for it. Until then any new node may be named, so "other nodes" are only the
 //! other successors and the nodes that already have such data.
 
 mod hold;
+mod pins;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -224,8 +225,13 @@ pub fn volume_destination(
     Ok((node, grant))
 }
 
-/// Records that a volume is restored.
+/// Records that a volume is restored. `id` is its lost node, or the node on which it was awaited and
+/// an administrator has restored it separately.
 pub fn restored_volume(view: &View, id: Id<Node>, name: &str) -> Option<Vec<Change>> {
+    let is_awaited =
+        |lost: &LostNode| lost.volumes.get(name).is_some_and(|it| it.destination == Some(id));
+    let awaited = view.all::<LostNode>().find(|(_, lost)| is_awaited(lost));
+    let id = awaited.and_then(|(key, _)| key.parse().ok()).unwrap_or(id);
     let key = id.to_string();
     let mut lost = view.get::<LostNode>(&key)?.clone();
     let to = lost.volumes.remove(name)?.destination?;
@@ -295,7 +301,9 @@ impl<'a> State<'a> {
         let view = self.view;
         let is_awaited = |(id, lost): (&Id<Node>, &LostNode)| {
             lost.successor.is_none()
-                && (!lost.labels.is_empty() || global_jobs::any_completed(view, *id))
+                && (!lost.labels.is_empty()
+                    || global_jobs::any_completed(view, *id)
+                    || pins::any_on(view, *id))
         };
         let is_complete =
             !self.rebuild.holding && self.pending().is_empty() && !self.lost.iter().any(is_awaited);
@@ -384,7 +392,7 @@ impl<'a> State<'a> {
         self.lost.values().any(|lost| lost.successor == Some(node))
     }
 
-    /// Returns the changes that give the new successors their labels and completed jobs.
+    /// Returns the changes that give the new successors their labels, pins and completed jobs.
     fn find_successors(&mut self, named: &BTreeMap<String, String>) -> Result<Vec<Change>> {
         let view = self.view;
         let is_lost = |host: &String| self.lost.values().any(|lost| lost.hostname == *host);
@@ -423,6 +431,7 @@ impl<'a> State<'a> {
                 changes.push(Change::Update(Object::Node(next)));
             }
             changes.extend(global_jobs::inherit(view, id, node.id));
+            changes.extend(pins::inherit(view, id, node.id));
             self.lost.insert(id, LostNode { successor: Some(node.id), ..lost });
         }
         Ok(changes)

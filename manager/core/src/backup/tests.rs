@@ -529,3 +529,46 @@ fn a_volume_without_a_backup_is_not_silently_empty_after_a_rebuild() {
         assert_eq!(warnings(&swarm).starts_with("volume is new"), starts);
     }
 }
+
+#[test]
+fn a_successor_runs_only_the_pinned_version_until_it_is_unpinned() {
+    let mut swarm = swarm("node device\nsvc app mode=global\nrun");
+    let pinned = crate::admit_pin_node(&swarm.view(), id(&swarm, "device"), None);
+    swarm.apply(pinned.unwrap().changes);
+    swarm.run("node own\nupdate app image=web:2\nrun\nwait 60\nrun");
+    swarm.apply(lose_nodes(&swarm.view(), id(&swarm, "own"), false));
+    swarm.apply(vec![start_rebuild(&swarm.view(), String::new())]);
+    let release = Request { release: true, ..Request::default() };
+    step(&mut swarm, &release);
+    let device = join(&mut swarm, "device");
+    let images = |swarm: &mut Cluster| {
+        swarm.run("run");
+        let view = swarm.view();
+        let running = view.tasks_on(device).filter(|it| it.status.state == TaskState::Running);
+        String::from_iter(running.map(|it| view.spec_of(it).unwrap().task.component.image.clone()))
+    };
+    assert_eq!(images(&mut swarm), "");
+    step(&mut swarm, &release);
+    assert_eq!(images(&mut swarm), "web:1");
+    assert_eq!(progress(&swarm.view()), None);
+    swarm.apply(crate::admit_unpin_node(&swarm.view(), device, None).unwrap().changes);
+    assert_eq!(images(&mut swarm), "web:2");
+}
+
+#[test]
+fn a_separate_restore_of_an_awaited_volume_starts_its_service() {
+    let mut swarm = swarm("node old");
+    let created = with_volume(&mut swarm, &["db"], "data", "data");
+    swarm.apply(created);
+    swarm.run("run");
+    hold_volume(&mut swarm, "old", "data");
+    let own = join(&mut swarm, "own");
+    swarm.apply(lose_nodes(&swarm.view(), own, false));
+    swarm.apply(vec![start_rebuild(&swarm.view(), String::new())]);
+    step(&mut swarm, &Request { place: true, release: true, ..Request::default() });
+    assert_eq!(hosts(&swarm, "db"), [""; 0]);
+    hold_volume(&mut swarm, "own", "data");
+    swarm.apply(restored_volume(&swarm.view(), own, "data").unwrap());
+    swarm.run("run");
+    assert_eq!(hosts(&swarm, "db"), ["own"]);
+}

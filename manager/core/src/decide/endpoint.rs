@@ -47,6 +47,8 @@ enum Shortage {
     Network(Id<Network>),
     #[error("{0}")]
     Tenant(String),
+    #[error("{0}")]
+    Stopped(String),
 }
 
 /// Gives a service the ports and virtual addresses of its spec.
@@ -82,6 +84,7 @@ pub(crate) fn allocate_tasks(view: &View) -> Allocation {
             .entry(service.id)
             .or_insert_with(|| plan(view, service).map(|_| service.endpoint.ports.clone()));
         let given = ports.clone().and_then(|ports| {
+            crate::query::stop::reason(view, task).map(Shortage::Stopped).map_or(Ok(()), Err)?;
             budget.charge(view, task).map_err(Shortage::Tenant)?;
             let ports = crate::rollout::own_ports(view, service, task).unwrap_or(ports);
             Ok(Given { ports, addresses: addresses(view, task, &mut chooser)? })

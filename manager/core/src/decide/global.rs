@@ -152,7 +152,10 @@ fn one_node(
         Eligibility::Open if wanted.is_empty() => {
             let newest = view.newest_in(service.id, slot);
             let given_up = newest.is_some_and(|newest| {
-                !is_restarted(view, newest, now) && !is_replaced(view, service, outdated, newest)
+                let pin = Pin::of(view, service.id, slot).filter(|pin| pin.spec.is_some());
+                !is_restarted(view, newest, now)
+                    && !is_replaced(view, service, outdated, newest)
+                    && pin.is_none_or(|pin| pin.allows(view, newest.spec_version))
             });
             let stays_empty = given_up || rollout::has_no_version(view, service, node);
             if stays_empty { Vec::new() } else { vec![fill(view, service, slot, now, ids)] }
@@ -193,7 +196,10 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
     });
     let had_turn = || {
         let mut tasks = view.tasks_in(service.id, task.slot);
-        tasks.any(|other| is_made_by(service, other))
+        // A pin may have taken the node back after its turn.
+        tasks.any(|other| {
+            is_made_by(service, other) && other.meta.created_at >= task.meta.created_at
+        })
     };
     // The node went down during its turn, which stopped the new task and left this one.
     let was_interrupted = || {
@@ -226,9 +232,16 @@ fn surplus<'a>(view: &View, wanted: &[&'a Task]) -> Vec<&'a Task> {
 /// Removes the tasks of nodes that no longer exist.
 fn leave_gone_nodes(view: &View, service: &Service) -> Vec<Change> {
     let gone = |task: &&Task| task.slot.node().is_some_and(|node| view.node(node).is_none());
-    view.tasks_of(service.id).filter(gone).filter_map(removed).collect()
+    view.tasks_of(service.id).filter(gone).filter_map(|task| left(view, task)).collect()
 }
 
 fn leave(view: &View, service: &Service, node: Id<Node>) -> Vec<Change> {
-    view.tasks_in(service.id, Slot::Node(node)).filter_map(removed).collect()
+    view.tasks_in(service.id, Slot::Node(node)).filter_map(|task| left(view, task)).collect()
+}
+
+/// During a rebuild, a lost node's pin needs its task.
+fn left(view: &View, task: &Task) -> Option<Change> {
+    let is_awaited =
+        |pin: &Pin| view.get::<crate::backup::LostNode>(&pin.node.to_string()).is_some();
+    removed(task).filter(|_| !Pin::of_task(view, task).is_some_and(is_awaited))
 }

@@ -56,7 +56,7 @@ pub(crate) fn is_release(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 }
 
 /// Whether the current run of `service` has completed.
-pub(super) fn has_completed(view: &View, service: &Service) -> bool {
+pub(crate) fn has_completed(view: &View, service: &Service) -> bool {
     let run = current_run(view, service);
     let complete = run.iter().filter(|task| task.status.state == TaskState::Complete).count();
     match service.spec.mode {
@@ -92,7 +92,7 @@ pub(super) fn failed<'a>(view: &'a View, service: &Service, since: Time) -> Opti
 
 /// The tasks of a job's current iteration, or those of another service's newest spec unless an
 /// update has yet to replace them.
-fn current_run<'a>(view: &'a View, service: &Service) -> Vec<&'a Task> {
+pub(crate) fn current_run<'a>(view: &'a View, service: &Service) -> Vec<&'a Task> {
     let tasks = view.tasks_of(service.id);
     if service.job.is_some() {
         return tasks.filter(|task| crate::query::tasks::is_current(service, task)).collect();

@@ -9,6 +9,7 @@
 //! | interrupts a rollback | has the rollback's target as its previous version, unless no task shows that the service ran |
 //! | changes the stages | returns to the first stage; slots that have the new version keep it |
 //! | changes the placement or registry credentials | is judged again if its stage had failed |
+//! | finishes the restore of its stack | none begins |
 //! | changes anything else, or nothing | continues, or stays paused |
 
 use std::sync::Arc;
@@ -47,6 +48,9 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
         let Some(stored) = view.service(next.id) else { continue };
         if next.workload.is_none() {
             next.workload = restored_workload(view, stored, &next.spec);
+        }
+        if crate::query::stop::is_restoring(view, stored) {
+            continue;
         }
         let rotation = rotation::overtaken(view, stored, next);
         let exchanged = rotation::of_write(view, stored, next);

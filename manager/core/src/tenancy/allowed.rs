@@ -3,11 +3,16 @@
 use skep_api::{Node, Task, TaskState, Tenant};
 
 use crate::decide::constraint::Constraint;
+use crate::query::stop;
 use crate::store::View;
 use crate::tenancy::policy::check_task;
 
-/// Whether the state or policy of its tenant forbids an active task.
+/// Whether a [stop], or the state or policy of its tenant, forbids an active task.
 pub(crate) fn is_barred(view: &View, task: &Task) -> bool {
+    if task.is_active() && task.status.state > TaskState::New && stop::reason(view, task).is_some()
+    {
+        return true;
+    }
     let Some(tenant) = view.tenant_of_service(task.service) else { return false };
     let node = task.node.and_then(|id| view.node(id));
     // It was created before its stack had a tenant, so it runs unconfined.

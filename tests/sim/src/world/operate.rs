@@ -16,6 +16,11 @@ pub fn run_basic_operator(seed: u64, setting: &Setting) -> Report {
     run_with(seed, setting, Scope::Basic)
 }
 
+/// An operator who backs the application up, and restores it in the middle of anything.
+pub fn run_restores(seed: u64, setting: &Setting) -> Report {
+    run_with(seed, setting, Scope::Restores)
+}
+
 fn run_with(seed: u64, setting: &Setting, scope: Scope) -> Report {
     let mut world = match World::new(seed, setting, |it| Operator::adjust(it, scope)) {
         Ok(world) => world,
@@ -33,8 +38,9 @@ impl World {
     /// The operator's turn.
     pub(super) fn operate(&mut self) -> Result<(), Violation> {
         let (Some(operator), Some(at)) = (&mut self.operator, self.leader) else { return Ok(()) };
-        let is_due =
-            operator.model.is_setting_up() || self.chance.permille(self.features.habits.commands);
+        let is_due = operator.model.is_setting_up()
+            || (operator.model.restores.is_unfinished && self.chance.permille(200))
+            || self.chance.permille(self.features.habits.commands);
         if !is_due || !self.commands.is_empty() {
             return Ok(());
         }
@@ -46,14 +52,23 @@ impl World {
         self.check_promises(|model| promises::commanded(model, &view))
     }
 
+    /// Lets the operator continue a restore after the faults. Returns whether none is left.
+    pub(super) fn finish_restore(&mut self) -> Result<bool, Violation> {
+        if !self.operator.as_ref().is_some_and(|it| it.model.restores.is_unfinished) {
+            return Ok(true);
+        }
+        self.operate().map(|()| false)
+    }
+
     /// Shows the operator's model what the nodes do.
     pub(super) fn observe(&mut self) -> Result<(), Violation> {
         let Some(operator) = &mut self.operator else { return Ok(()) };
         operator.observe(&mut self.agents, self.luck, self.now);
+        self.check_promises(promises::observed)?;
         if self.rest() == Rest::No {
             return Ok(());
         }
-        self.check_promises(|model| promises::rested(model, &self.group.view()))
+        self.check_promises(|model| promises::rested(model, &self.group.view(), self.now))
     }
 
     /// Does nothing in a world without an operator.

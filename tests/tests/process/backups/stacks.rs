@@ -54,20 +54,35 @@ fn later_code_never_runs_on_a_restored_stacks_data() -> Result<()> {
     let unpin = unpin.split('`').find_map(|it| it.strip_prefix("skep ")).context("a command")?;
     skep(&daemon, unpin)?.ok()?;
 
-    // A file that cannot be saved interrupts the restore.
-    symlink("/etc", note(&daemon).with_file_name("link"))?;
-    refused(&daemon, &restore, "until you repeat or undo")?;
-    fs::remove_file(note(&daemon).with_file_name("link"))?;
-    skep(&daemon, "backup now")?.ok()?;
-    let newest = skep(&daemon, &format!("restore stack shop --dry-run {}", vault.key()))?;
-    assert!(newest.stderr.contains("shop_added until the data is restored"), "{newest:?}");
-
-    let done = skep(&daemon, &restore)?;
-    ensure!(done.code == 0 && done.stderr.contains("shop_added until the next deploy"), "{done:?}");
-    let counts = counts()?;
-    for count in ["added=0/0", "app=1/1", "device=1/1", "everywhere=1/1", "staged=2/2"] {
-        assert!(counts.contains(count), "{counts}");
+    let undo = interrupt_and_repeat(&daemon, &vault, &restore)?;
+    let restored = counts()?;
+    for count in ["app=1/1", "device=1/1", "everywhere=1/1", "staged=2/2"] {
+        assert!(restored.contains(count) && !restored.contains("added"), "{restored}");
     }
     assert_eq!([read("note")?, read("seeds")?], ["good".to_owned(), seeds]);
+    assert!(read("later").is_err());
+    skep(&daemon, &format!("{undo} -d"))?.ok()?;
+    assert!(counts()?.contains("added"));
+    assert_eq!(read("later")?, "unsaved");
     Ok(())
+}
+
+/// Changes the key, and completes `restore` in its second attempt. Returns the undo that both print.
+fn interrupt_and_repeat(daemon: &Daemon, vault: &Vault, restore: &str) -> Result<String> {
+    let public = skep(daemon, &format!("backup keygen -o {}", vault.path("new-key")))?.ok()?;
+    fs::write(vault.path("key.pub"), public)?;
+    skep(daemon, &vault.enable())?.ok()?;
+    fs::write(note(daemon).with_file_name("later"), "unsaved")?;
+    // A file that cannot be saved interrupts the restore.
+    symlink("/etc", note(daemon).with_file_name("link"))?;
+    let first = skep(daemon, restore)?.refused()?;
+    assert!(first.contains("until you repeat or undo"), "{first}");
+    fs::remove_file(note(daemon).with_file_name("link"))?;
+    assert!(skep(daemon, "problems")?.stdout.contains("restore-unfinished"));
+    refused(daemon, "service update -d --force shop_app", "stopped for a restore")?;
+
+    let undo = first.split('`').find_map(|it| it.strip_prefix("skep ")).context("an undo")?;
+    let done = skep(daemon, restore)?;
+    ensure!(done.code == 0 && done.stderr.contains(undo), "{done:?}");
+    Ok(undo.to_owned())
 }

@@ -103,7 +103,12 @@ impl Volumes {
         Ok(self.label(name, labels)?)
     }
 
-    fn stage(&self, name: &str, staged: &Path, archive: &mut dyn Read) -> Result<(), Error> {
+    pub(super) fn stage(
+        &self,
+        name: &str,
+        staged: &Path,
+        archive: &mut dyn Read,
+    ) -> Result<(), Error> {
         let made = fs::create_dir(staged).and_then(|()| {
             let directory = Dir::open_ambient_dir(staged, ambient_authority())?;
             Ok((Space::new(&directory, None, self.0.reserve)?, directory))
@@ -113,7 +118,7 @@ impl Volumes {
             FileTree::of_directory(directory, space)?.restore(archive, &Handle::current());
         restored.map_err(|error| match error.kind {
             ErrorKind::FailedPrecondition => {
-                let fix = "make room on its node for the backup beside the present files";
+                let fix = "make room for the arriving files beside the present ones";
                 Error::new(error.kind, format!("volume {name} does not fit; {fix}"))
             }
             _ => error,
@@ -135,6 +140,10 @@ impl Volumes {
         save()?;
         let mut state = self.lock_unused(name, patience)?;
         let data = self.0.root.join(name).join(DATA);
+        // An archive has no entry for its root.
+        if let Ok(old) = fs::metadata(&data) {
+            fs::set_permissions(staged, old.permissions()).map_err(io_error("replace", name))?;
+        }
         // A plain rename replaces only an empty directory.
         let swapped = match fs::rename(staged, &data) {
             Err(_) if grant.replaces_files => {
@@ -152,7 +161,11 @@ impl Volumes {
     }
 
     /// A task holds a volume before it opens it, and opens it under this lock.
-    fn lock_unused(&self, name: &str, patience: Duration) -> Result<MutexGuard<'_, State>, Error> {
+    pub(super) fn lock_unused(
+        &self,
+        name: &str,
+        patience: Duration,
+    ) -> Result<MutexGuard<'_, State>, Error> {
         let began = Instant::now();
         loop {
             let state = self.0.state.lock();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Node, Service};
 
-use super::{LostNode, State, holds, is_global, is_holding};
+use super::{LostNode, State, holds, is_global, is_holding, pins};
 use crate::backup::coverage::live_volumes;
 use crate::backup::global_jobs;
 use crate::store::View;
@@ -38,7 +38,9 @@ impl Hold {
             }
         }
         for (id, lost) in &state.lost {
-            if lost.successor.is_none() && global_jobs::completed(view, service, *id).is_some() {
+            let is_inherited = global_jobs::completed(view, service, *id).is_some()
+                || pins::concern(view, service, *id);
+            if lost.successor.is_none() && is_inherited {
                 hold.barred.extend(state.heirs(lost));
             }
         }

@@ -32,7 +32,8 @@ const SYNCED_SINGLY_MAX: usize = 256;
 pub(super) enum Method {
     /// In two phases.
     Staged,
-    /// At once. No entry is tracked, so the caller syncs and cleans up. Hard links and holes are kept.
+    /// At once. No entry is tracked, so the caller syncs and cleans up. Hard links, holes, and the
+    /// modes and times of directories are kept.
     InPlace,
 }
 
@@ -52,6 +53,8 @@ pub(super) fn run(
         next_number: 0,
         staged: BTreeMap::new(),
         created: Vec::new(),
+        entered: None,
+        stated: Vec::new(),
         budget: PathBudget::default(),
     };
     import.create_directories(root, 0o755).map_err(|error| failed("create", root, &error))?;
@@ -72,6 +75,7 @@ pub(super) fn run(
     }
     // A sender can still fail after the end marker, for example on a gzip checksum.
     io::copy(source, &mut io::sink()).map_err(unreadable)?;
+    import.enter("").map_err(|error| failed("write", root, &error))?;
     import.commit()
 }
 
@@ -86,6 +90,10 @@ struct Import<'a> {
     staged: BTreeMap<String, u64>,
     /// New directories, parents first.
     created: Vec<String>,
+    /// Those of them that have an entry, by their index.
+    stated: Vec<(usize, Stat)>,
+    /// The directory that is getting entries in place, as it was before.
+    entered: Option<(String, Stat)>,
     budget: PathBudget,
 }
 
@@ -106,8 +114,23 @@ impl Import<'_> {
         if records.any(|record| record.key_bytes().starts_with(b"GNU.sparse.")) {
             return Err(io::Error::other("PAX sparse files are not supported; use GNU tar format"));
         }
+        if self.method == Method::InPlace {
+            self.enter(parent_and_name(&path).0)?;
+        }
         match kind {
-            EntryType::Directory => self.create_directories(&path, mode),
+            EntryType::Directory if self.method == Method::InPlace && !path.is_empty() => {
+                self.create_directories(&path, mode)?;
+                self.writable(&path)?.set_directory(mode, stat.modified)
+            }
+            EntryType::Directory => {
+                self.create_directories(&path, mode)?;
+                let is_new = self.created.last() == Some(&path);
+                let index = self.created.len().saturating_sub(1);
+                if is_new && self.stated.last().is_none_or(|last| last.0 != index) {
+                    self.stated.push((index, stat));
+                }
+                Ok(())
+            }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 self.stage_file(&path, &stat, entry)
             }
@@ -136,6 +159,25 @@ impl Import<'_> {
             }
             _ => Err(io::Error::other("only files, directories and links are supported")),
         }
+    }
+
+    /// Makes `directory` writable, and gives the previous one its mode and time back. Entries may come
+    /// in any order. The root, which is the empty path, has no entry.
+    fn enter(&mut self, directory: &str) -> io::Result<()> {
+        if let Some((path, stat)) = self.entered.take_if(|(path, _)| path != directory) {
+            self.writable(&path)?.set_directory(stat.mode, stat.modified)?;
+        }
+        if self.entered.is_some() || directory.is_empty() {
+            return Ok(());
+        }
+        let location = self.writable(directory)?;
+        if let Some(stat) = location.stat().ok().filter(|stat| stat.kind == Kind::Directory) {
+            if stat.mode & 0o200 == 0 {
+                location.set_directory(stat.mode | 0o200, stat.modified)?;
+            }
+            self.entered = Some((directory.to_owned(), stat));
+        }
+        Ok(())
     }
 
     fn stage_file(&mut self, path: &str, stat: &Stat, data: &mut dyn Read) -> io::Result<()> {
@@ -239,6 +281,11 @@ impl Import<'_> {
                 .map_err(|error| {
                     failed("replace", path, &error).hint("the import is incomplete; repeat it")
                 })?;
+        }
+        for (index, stat) in &self.stated {
+            // A running task may have removed it. It stays writable for tasks and later imports.
+            let location = self.writable(&self.created[*index]);
+            let _ = location.and_then(|it| it.set_directory(stat.mode | 0o700, stat.modified));
         }
         let synced = if self.is_small() { self.sync_directories() } else { self.sync_mounts() };
         self.staged.clear();

@@ -150,6 +150,15 @@ impl Location {
         }
     }
 
+    /// Sets a directory's mode and time. The daemon must remain able to list it.
+    pub(super) fn set_directory(&self, mode: u32, modified: SystemTime) -> io::Result<()> {
+        let Self::Host { root, path, .. } = self else { return Ok(()) };
+        let directory = root.open_dir(path)?.open(".")?.into_std();
+        directory
+            .set_permissions(std::fs::Permissions::from_mode(mode & PERMISSION_BITS | 0o500))?;
+        directory.set_modified(modified)
+    }
+
     pub(super) fn create_file(
         &self,
         stat: &Stat,

@@ -86,7 +86,9 @@ pub(super) fn recovered(model: &Model, view: &View) -> Checked {
     });
     let insisted =
         current.release.image == Image::Missing && (current.may_fail || current.was_chosen);
-    match serves || !has_node || insisted {
+    // A restore to the middle of a deploy has no earlier version to fall back to.
+    let is_unproven = model.restores.chosen.as_ref().is_some_and(|backup| backup.is_unproven);
+    match serves || !has_node || insisted || (is_unproven && !model.has_served) {
         true => Ok(()),
         false => Err(format!("no task serves under {:?}, {:?}", current.release, model.policy)),
     }

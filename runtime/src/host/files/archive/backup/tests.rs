@@ -162,3 +162,22 @@ fn a_transaction_whose_super_journal_is_not_in_the_backup_is_rolled_back() {
     journal.unwrap().write_all(&record).unwrap();
     assert_eq!(balances(volume.path()), "2");
 }
+
+#[test]
+fn directories_keep_their_modes_and_times() {
+    use std::os::unix::fs::PermissionsExt;
+    let volume = tempfile::tempdir().unwrap();
+    fs::create_dir_all(volume.path().join("a/b/empty")).unwrap();
+    fs::write(volume.path().join("a/z"), "after the subdirectory").unwrap();
+    let directories = [("a", 0o777, 1000), ("a/b", 0o750, 2000), ("a/b/empty", 0o555, 3000)];
+    for (path, mode, secs) in directories {
+        let directory = File::open(volume.path().join(path)).unwrap();
+        directory.set_permissions(fs::Permissions::from_mode(mode)).unwrap();
+        directory.set_modified(UNIX_EPOCH + Duration::from_secs(secs)).unwrap();
+    }
+    let (copy, ..) = restored(volume.path(), false, |_| ());
+    for (path, mode, secs) in directories {
+        let found = copy.path().join(path).metadata().unwrap();
+        assert_eq!((found.mode() & 0o777, found.mtime().unsigned_abs()), (mode, secs), "{path}");
+    }
+}

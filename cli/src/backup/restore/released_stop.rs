@@ -1,4 +1,4 @@
-//! Stops a stack before its data goes back, so that later code never runs on the restored data.
+//! Stops a stack before its data goes back, below feature level 9, where the leader cannot.
 //!
 //! | a present service | result |
 //! |---|---|

@@ -1,0 +1,43 @@
+//! Finds the key file for an undo. A restore may read with a former key, but it saves the present
+//! data with the current one.
+
+use std::path::{Path, PathBuf};
+
+use skep_wire::pb;
+
+use super::restore::operation;
+use crate::backup_source::{Source, read_key};
+use crate::client::Client;
+use crate::error::CliResult;
+
+/// A key file has about 2 KiB.
+const FILE_BYTES_MAX: u64 = 8192;
+/// The entries of the key's directory that are tried, to bound the time.
+const ENTRIES_MAX: usize = 1000;
+
+/// The file with the swarm's current key: `given`, which opens `source`, or one beside it.
+pub(super) async fn find(
+    client: &Client,
+    source: &Source,
+    given: &Path,
+) -> CliResult<Option<PathBuf>> {
+    let recipient = operation::status(client, "").await?.recipient;
+    if recipient.is_empty() {
+        // A leader of Skep 0.5.0 does not name its key.
+        let status =
+            client.backups().get_backup_status(pb::GetBackupStatusRequest::default()).await?;
+        return Ok((status.get_ref().set == source.own().0).then(|| given.to_owned()));
+    }
+    Ok(match source.recipient() == recipient {
+        true => Some(given.to_owned()),
+        false => beside(given, &recipient),
+    })
+}
+
+fn beside(given: &Path, recipient: &str) -> Option<PathBuf> {
+    let entries = std::fs::read_dir(given.with_file_name(".")).ok()?.flatten().take(ENTRIES_MAX);
+    entries.map(|entry| given.with_file_name(entry.file_name())).find(|path| {
+        path.metadata().is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX)
+            && read_key(path).is_ok_and(|key| key.public().to_string() == recipient)
+    })
+}

@@ -1,0 +1,86 @@
+//! Restores a stack with an ordinary deploy: one that keeps its data, or any below feature level 9.
+
+use skep_wire::pb;
+
+use super::released_stop::{StopPlan, is_interrupted};
+use super::stack::{Data, SavedStack};
+use super::{jobs, undo};
+use crate::client::Client;
+use crate::error::{CliError, CliResult};
+use crate::out;
+use crate::store::restore::StorePlan;
+
+/// Returns `None` after a dry run.
+pub(super) async fn run(
+    client: &Client,
+    saved: &SavedStack<'_>,
+    mut data: Data,
+) -> CliResult<Option<pb::DeployStackResponse>> {
+    let existing = Vec::from_iter(saved.present.iter().map(|it| it.spec.name.as_str()));
+    let (deployed, notes) = jobs::without_runs(&saved.services, &existing);
+    notes.iter().for_each(|note| out::note(note));
+    let services = deployed.iter().map(Into::into).collect();
+    let request = pb::DeployStackRequest { services, ..saved.request.clone() };
+    let stop = Box::pin(plan_stop(client, saved, &data, &request)).await?;
+    if !Box::pin(saved.prepare(client, &mut data)).await? {
+        return Ok(None);
+    }
+    // No data is replaced for a stack that the managers would refuse.
+    let trial = pb::DeployStackRequest { dry_run: true, ..request.clone() };
+    client.control().deploy_stack(trial).await?;
+    let (undo, mut time) = (undo(client, saved.source, &saved.args.flags).await?, None);
+    let replaced = Vec::from_iter(data.stores.iter().filter_map(StorePlan::replaced));
+    if !existing.is_empty() || data.replaces() {
+        time = undo.save(client, replaced.clone(), true).await?.map(|saved| saved.time);
+    }
+    let specs_time = time.filter(|_| !existing.is_empty());
+    let restored = Box::pin(async {
+        if let Some(stop) = &stop {
+            stop.apply(client).await?;
+            if time.is_some() {
+                // The tasks wrote until they stopped.
+                time = undo.save(client, replaced, false).await?.map(|it| it.time);
+            }
+        }
+        data.replace(client, (Some(&undo), time), || std::future::ready(Ok(()))).await?;
+        if let Some(stop) = &stop {
+            stop.finish(client).await?;
+        }
+        CliResult::Ok(Some(client.control().deploy_stack(request).await?.into_inner()))
+    })
+    .await;
+    // Last, because this command starts the later code.
+    specs_time.into_iter().for_each(|time| undo.print("stack", &saved.args.name, time));
+    restored.map_err(|error| if stop.is_some() { unfinished(error) } else { error })
+}
+
+/// Plans and shows the stop, if any data goes back in time or such a restore was interrupted.
+async fn plan_stop(
+    client: &Client,
+    saved: &SavedStack<'_>,
+    data: &Data,
+    request: &pb::DeployStackRequest,
+) -> CliResult<Option<StopPlan>> {
+    if saved.present.iter().any(|it| is_interrupted(&it.spec)) {
+        out::note(
+            "warning: an interrupted restore may have replaced some data already; only the undo \
+             commands that it printed bring that data back",
+        );
+    } else if !saved.goes_back(data) || saved.present.is_empty() {
+        return Ok(None);
+    }
+    out::note(
+        "warning: below feature level 9, a migration that has completed since then still counts; \
+         remove its service before the next deploy",
+    );
+    let deployed = Vec::from_iter(request.services.iter().map(|it| it.name.as_str()));
+    let specs = (saved.services.as_slice(), deployed.as_slice());
+    let plan = StopPlan::new(client, &request.stack, specs, &saved.args.abandon).await?;
+    plan.print();
+    Ok(Some(plan))
+}
+
+pub(super) fn unfinished(error: CliError) -> CliError {
+    let fix = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+    error.hint(format!("{fix}stopped services stay so until you repeat or undo this restore"))
+}

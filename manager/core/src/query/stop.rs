@@ -1,0 +1,36 @@
+//! Tasks that must stay stopped while their data is replaced or moved. Their specs do not change.
+//!
+//! As under a tenant's suspension, such a task is told to stop, and its successor stays NEW and shows
+//! the reason. Its node gets neither a standby task nor a fallback.
+
+use std::collections::BTreeSet;
+
+use skep_api::{Id, STACK_LABEL, Service, Task};
+
+use super::moves;
+use crate::backup::restore::StackRestore;
+use crate::store::View;
+
+/// Why `task` may not run now.
+pub(crate) fn reason(view: &View, task: &Task) -> Option<String> {
+    // Most swarms have none, and then need not find the service.
+    let service = view.all::<StackRestore>().next().and_then(|_| view.service(task.service));
+    let restored = service.filter(|service| is_restoring(view, service));
+    restored.map(|_| "its stack is being restored".to_owned()).or_else(|| moves::reason(view, task))
+}
+
+/// The services whose tasks may have a [`reason`].
+pub(crate) fn services(view: &View) -> BTreeSet<Id<Service>> {
+    let restored = view.all::<StackRestore>().flat_map(|(stack, _)| view.stack_services(stack));
+    restored.chain(moves::services(view)).map(|service| service.id).collect()
+}
+
+/// Whether the stack of `service` has an unfinished restore.
+pub(crate) fn is_restoring(view: &View, service: &Service) -> bool {
+    service.spec.labels.get(STACK_LABEL).is_some_and(|it| view.get::<StackRestore>(it).is_some())
+}
+
+/// Whether `task` may still change its data, even on a node that is down.
+pub(crate) fn may_write(task: &Task) -> bool {
+    task.node.is_some() && !task.status.state.is_terminal()
+}
