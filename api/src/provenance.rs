@@ -19,7 +19,7 @@ pub struct Provenance {
     pub origin: Option<RevisionOrigin>,
 }
 
-/// Why a revision is kept beyond the swarm's limit.
+/// What made a revision, other than a deploy or an update.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -29,6 +29,18 @@ pub enum RevisionOrigin {
     Starter,
     /// The editor saved it.
     Save(Save),
+    /// `stack rollback` made it. Needs feature level 9.
+    Rollback(Rollback),
+}
+
+/// A user's rollback of a stack.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollback {
+    /// The ID of the revision to which it went.
+    pub to: String,
+    /// How the request named that revision, until a client has seen the rollback complete.
+    pub unconfirmed: Option<String>,
 }
 
 /// The image of a save, and its charge against a disk quota.

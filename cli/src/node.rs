@@ -33,7 +33,7 @@ pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
         args::Node::Targets { format, nodes } => {
             targets::list(client, format.as_deref(), &nodes).await
         }
-        args::Node::Pin { node, stack } => targets::pin(client, &node, stack).await,
+        args::Node::Pin { node, stack, to } => targets::pin(client, &node, stack, to).await,
         args::Node::Unpin { node, stack } => targets::unpin(client, &node, stack).await,
         args::Node::Promote(names) => change_roles(client, &names.names, NodeRole::Manager).await,
         args::Node::Demote(names) => change_roles(client, &names.names, NodeRole::Worker).await,

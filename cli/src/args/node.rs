@@ -51,8 +51,11 @@ pub(crate) enum Node {
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Hold a node's global services at the revision that it runs
+    /// Hold a node's global services at the revision that it runs, or at another
     Pin {
+        /// Put the node on the revision with this number or ID in `skep stack history`
+        #[arg(long, value_name = "REVISION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        to: Option<String>,
         /// Node name or ID
         node: String,
         /// Only this stack (default: all services)

@@ -71,7 +71,7 @@ pub(crate) enum Stack {
         #[arg(value_name = "STACK")]
         stacks: Vec<String>,
     },
-    /// Roll a stack back to its previous revision
+    /// Roll a stack back to the last different revision that worked
     Rollback(StackRollback),
     /// List the services of a stack
     Services {

@@ -6,7 +6,7 @@ use skep_wire::pb;
 use tonic::Code;
 
 use crate::client::Client;
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 use crate::tasks::natural;
 
@@ -51,11 +51,38 @@ fn name(version: &pb::TargetVersion) -> String {
     }
 }
 
-pub(super) async fn pin(client: &Client, node: &str, stack: Option<String>) -> CliResult<()> {
+pub(super) async fn pin(
+    client: &Client,
+    node: &str,
+    stack: Option<String>,
+    to: Option<String>,
+) -> CliResult<()> {
     let request = request(client, node, stack).await?;
-    let pinned = client.targets().pin_node(request).await?.into_inner();
+    let pinned = match &to {
+        None => client.targets().pin_node(request).await?.into_inner(),
+        Some(revision) => pin_to(client, request, revision).await?,
+    };
     pinned.warnings.iter().for_each(|text| out::note(&format!("warning: {text}")));
-    out::line(&format!("Pinned on {node}: {}", pinned.services.join(", ")))
+    out::line(&format!("Pinned on {node}: {}", pinned.services.join(", ")))?;
+    if to.is_some() {
+        out::note(&format!("`skep node targets {node}` shows when the node runs that revision"));
+    }
+    Ok(())
+}
+
+async fn pin_to(
+    client: &Client,
+    pb::PinNodeRequest { node, stack, .. }: pb::PinNodeRequest,
+    revision: &str,
+) -> CliResult<pb::PinNodeResponse> {
+    let mut request = pb::PinNodeToRequest::default();
+    (request.node, request.stack, request.revision) = (node, stack, revision.to_owned());
+    match client.targets().pin_node_to(request).await {
+        Err(status) if skep_wire::is_unknown_call(&status) => {
+            Err(CliError::new("--to needs a release after 0.5.0").hint("upgrade every manager"))
+        }
+        pinned => Ok(pinned?.into_inner()),
+    }
 }
 
 pub(super) async fn unpin(client: &Client, node: &str, stack: Option<String>) -> CliResult<()> {

@@ -1,7 +1,10 @@
 //! `stack rollback` and `stack deploy --rollback-on-failure`.
 
+use std::time::Duration;
+
 use skep_api::{Service, ServiceSpec, Time, UpdateState};
 use skep_wire::pb;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::released_history::{At, History, at};
 use super::{deploy, nothing_found, revisions};
@@ -11,7 +14,7 @@ use crate::error::{CliError, CliResult};
 use crate::progress::{self, After};
 use crate::{out, service};
 
-/// Returns every service to a revision, by default the one before the newest.
+/// Returns every service to a revision, by default the last different one that worked.
 pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> CliResult<()> {
     let Some(listed) = revisions::list(client, stack).await? else {
         let to = args.to.as_deref().map(str::parse).transpose().ok();
@@ -34,7 +37,22 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
         out::note(&format!("no service of stack {stack} has to change for revision {}", done.id));
     }
     print(&done.actions)?;
-    progress::wait_for_actions(client, &done.actions, After::Rollback, args.waiting).await
+    let interrupts = signal(SignalKind::interrupt());
+    progress::wait_for_actions(client, &done.actions, After::Rollback, args.waiting).await?;
+    // Ctrl-C ends the wait without an error, and the user has not seen the outcome.
+    if let Ok(mut interrupts) = interrupts
+        && tokio::time::timeout(Duration::ZERO, interrupts.recv()).await.is_ok()
+    {
+        return Ok(());
+    }
+    match client.revisions().confirm_rollback(pb::ByName { name: stack.to_owned() }).await {
+        Err(status) if !skep_wire::is_unknown_call(&status) => out::note(&format!(
+            "warning: the next `skep stack rollback` may repeat this one: {}",
+            status.message()
+        )),
+        _ => {}
+    }
+    Ok(())
 }
 
 async fn run_released(

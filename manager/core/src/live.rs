@@ -32,7 +32,7 @@ use crate::decide::gate;
 use crate::rollout::{self, Rollout};
 use crate::routes::retention::RetainedRoutes;
 use crate::store::View;
-use crate::target::is_kept;
+use crate::target::{is_kept, pin};
 
 /// One live version of a service.
 #[derive(Debug, Clone, Copy)]
@@ -79,7 +79,8 @@ fn numbers(
 ) -> BTreeSet<SpecVersion> {
     let tasks = view.tasks_of(service.id).filter(|task| counts(task) || is_kept(view, task));
     let previous = Rollout::of(view, service).map(Rollout::previous);
-    tasks.map(|task| task.spec_version).chain(previous).collect()
+    let pinned = pin::all(view).filter_map(|it| it.kept_spec()).filter(|it| it.0 == service.id);
+    tasks.map(|task| task.spec_version).chain(previous).chain(pinned.map(|it| it.1)).collect()
 }
 
 /// The services that retain routes, ports or egress lists for earlier versions. One may occur twice.

@@ -27,6 +27,7 @@ use crate::query::tasks::is_restarted;
 use crate::query::updates::{predecessor, replaces_tasks};
 use crate::rollout;
 use crate::store::{View, held_until};
+use crate::target::pin::Pin;
 use crate::target::{self, HoldReason};
 use crate::tenancy::allowed::is_barred;
 
@@ -60,6 +61,7 @@ pub(crate) fn grant(view: &View, task: &Task) -> Option<SlotGrant> {
         .map(|at| at.since(task.meta.created_at));
     let spec = view.spec_of(task)?;
     let is_new = replaces_tasks(view.spec_of(last)?, spec)
+        && Pin::of_task(view, task).is_none_or(|pin| pin.spec.is_none())
         && could_run(view, last)
         && !revives(view, service, view.spec_of(last)?);
     let update =

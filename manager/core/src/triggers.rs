@@ -110,7 +110,8 @@ fn record(view: &View, service: &Service, found: Option<TriggerSummary>) -> Resu
     let live = view.tasks_of(service.id).filter(|task| !task.status.state.is_terminal());
     let specs = live.filter_map(|task| view.spec_of(task)).chain(&service.previous);
     let stored = view.service(service.id);
-    let specs = specs.chain(stored.and_then(|it| crate::rollout::previous_spec(view, it)));
+    let live = stored.into_iter().flat_map(|it| crate::live::live_versions(view, it));
+    let specs = specs.chain(live.map(|version| version.spec));
     let used: BTreeSet<_> = specs.map(|spec| &spec.task.component.image).chain([image]).collect();
     record.images.retain(|image, summary| used.contains(image) && !summary.is_empty());
     if let Some(summary) = record.images.get(image) {

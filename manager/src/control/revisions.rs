@@ -1,7 +1,7 @@
 //! The `Revisions` service.
 
 use skep_api::{Error, ErrorKind, IdGen, Provenance, Reference, Result, ServiceSpec, excerpt};
-use skep_manager_core::revision::{self, Difference, History, Pruned, StackRevision};
+use skep_manager_core::revision::{self, Choice, Difference, History, Pruned, StackRevision};
 use skep_manager_core::{Action, Change, Object, Prune, View, pinned_digest};
 use skep_wire::pb;
 use tonic::Request;
@@ -11,6 +11,7 @@ use super::image::Found;
 use super::write::{action, effects};
 use super::{Control, Inner, pruned};
 use crate::images::fetch_unnamed;
+use crate::raft::ProposeError;
 use crate::response::{RpcResult, answer};
 
 /// The differences that are listed for one revision, and the characters of each value. A hundred
@@ -39,6 +40,15 @@ impl pb::revisions_server::Revisions for Control {
         answer(Box::pin(control.0.restore_revision(request.get_ref())).await)
     }
 
+    async fn confirm_rollback(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::ConfirmRollbackResponse> {
+        let control = self.current_for_caller(request.extensions(), "ConfirmRollback").await?;
+        let confirmed = control.0.confirm_rollback(&request.get_ref().name).await;
+        answer(confirmed.map(|()| pb::ConfirmRollbackResponse::default()))
+    }
+
     async fn record_build(
         &self,
         request: Request<pb::RecordBuildRequest>,
@@ -58,7 +68,8 @@ impl Inner {
     ) -> Result<pb::DeployStackResponse> {
         let sent: Provenance = skep_wire::records_of(metadata)?.get()?.unwrap_or_default();
         let provenance = Provenance::new(sent.commit, sent.message)?;
-        Box::pin(Self { provenance, ..self.clone() }.deploy(request, expires)).await
+        let this = Self { provenance, ..self.clone() };
+        Box::pin(this.deploy(request, expires, &skep_manager_core::admit_stack)).await
     }
 
     /// The records of the revisions that `changes` create.
@@ -76,7 +87,7 @@ impl Inner {
         for (index, entry) in entries.iter().enumerate() {
             let mut row = row(&history, entry, entries.get(index + 1).copied());
             row.at_ns = view.date_of_past(entry.at).as_nanos();
-            if let Err(error) = self.try_rollback(stack, &entry.id, Prune::Keep).await {
+            if let Err(error) = self.try_rollback(stack, &entry.id).await {
                 row.refusal = error.message;
             }
             response.revisions.push(row);
@@ -91,39 +102,100 @@ impl Inner {
         let (view, stack) = (self.view(), &request.stack);
         self.expect_own_stack(stack)?;
         let history = History::of(&view, stack, &pruned_in(&view));
-        let StackRevision { id, provenance, .. } = history.find(&request.revision)?;
+        let Choice { revision, is_repeated, notes, .. } = history.choose(&request.revision)?;
+        let id = &revision.id;
         let prune = if request.prune { Prune::Remove } else { Prune::Keep };
-        let (changes, mut outcome) = self.try_rollback(stack, id, prune).await?;
+        let admit = |view: &View, ids: &mut IdGen| -> Result<(Vec<Change>, Outcome)> {
+            let (mut changes, mut outcome) = self.admit_rollback(view, stack, id, prune, ids)?;
+            if is_repeated && outcome.0.is_empty() {
+                let history = History::of(view, stack, &pruned_in(view));
+                (changes, outcome.0) = history.admit_completion(ids)?;
+            }
+            Ok((changes, outcome))
+        };
+        let (changes, mut outcome) = self.admitted(&admit)?;
         let queues = self.check_subscriptions(&view, &changes).await;
         self.group.check_proposal(changes.clone())?;
-        let found = self.check_restored_images(changes).await?;
-        if let Some((image, error)) = &found.lost {
-            return Err(missing_image(image, &format!("cannot be downloaded: {}", error.message)));
-        }
+        let images = self.fetch_restored_images(changes).await?;
         if !request.dry_run {
-            let provenance =
-                Provenance::new(provenance.commit.clone(), format!("Roll back to {id}"))?;
-            let writer = Self { provenance, ..self.clone() };
-            outcome =
-                writer.write(|view, ids| self.admit_rollback(view, stack, id, prune, ids)).await?;
+            let provenance = history.rollback_provenance(revision, &request.revision);
+            outcome = Self { provenance, ..self.clone() }.write(admit).await?;
+            if is_repeated {
+                // A client of 0.5.0 confirms nothing, and could otherwise never go further back.
+                self.confirm_rollback(stack).await?;
+            }
         }
         let mut response = pb::RestoreRevisionResponse::default();
         response.id.clone_from(id);
         response.actions = outcome.0.iter().map(action).collect();
-        response.warnings = outcome.1.into_iter().chain(queues).chain(found.warnings).collect();
+        response.warnings =
+            notes.into_iter().chain(outcome.1).chain(queues).chain(images).collect();
         Ok(response)
     }
 
-    /// Runs those checks of a rollback that need no registry.
-    async fn try_rollback(
+    async fn confirm_rollback(&self, stack: &str) -> Result<()> {
+        self.expect_own_stack(stack)?;
+        let view = self.view();
+        let change = History::of(&view, stack, &pruned_in(&view)).confirm_rollback();
+        let Some(change) = change else { return Ok(()) };
+        match self.group.propose(vec![change]).await {
+            // Another client has confirmed it, or a deploy has followed.
+            Ok(_) | Err(ProposeError::Refused(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Pins a node to a revision, after the checks of a rollback of the same services.
+    pub(super) async fn pin_to_revision(
         &self,
-        stack: &str,
-        id: &str,
-        prune: Prune,
-    ) -> Result<(Vec<Change>, Outcome)> {
-        let admit = |view: &View, ids: &mut IdGen| self.admit_rollback(view, stack, id, prune, ids);
-        let (changes, outcome) = self.admitted(&admit)?;
-        for change in &changes {
+        request: &pb::PinNodeToRequest,
+    ) -> Result<pb::PinNodeResponse> {
+        let view = self.view();
+        let stack = match &request.stack {
+            Some(stack) => stack.as_str(),
+            None => revision::stack_on(&view, view.find_node(&request.node)?)?,
+        };
+        let id = History::of(&view, stack, &pruned_in(&view)).find(&request.revision)?.id.clone();
+        let draft = |view: &View, ids: &mut IdGen| -> Result<_> {
+            let history = History::of(view, stack, &pruned_in(view));
+            let (revision, node) = (history.find(&id)?, view.find_node(&request.node)?);
+            let mut rollback = history.draft_pin(revision, node, ids)?;
+            Found::default().complete(view, &*self.images, ids, &mut rollback)?;
+            let pins = history.admit_pin(revision, node, &rollback)?;
+            Ok((rollback, pins))
+        };
+        let (rollback, _) = self.admitted(&draft)?;
+        let images = self.fetch_restored_images(rollback).await?;
+        self.write(|view, ids| {
+            let (_, pins) = draft(view, ids)?;
+            let mut response = pb::PinNodeResponse::default();
+            response.services = pins.services;
+            response.warnings = [pins.warnings, images.clone()].concat();
+            Ok((pins.changes, response))
+        })
+        .await
+    }
+
+    /// Refuses `changes` unless their images can be had. Returns the warnings.
+    async fn fetch_restored_images(&self, changes: Vec<Change>) -> Result<Vec<String>> {
+        self.expect_loaded_images(&changes).await?;
+        let found = self.check_restored_images(changes).await?;
+        if let Some((image, error)) = &found.lost {
+            return Err(missing_image(image, &format!("cannot be downloaded: {}", error.message)));
+        }
+        Ok(found.warnings)
+    }
+
+    /// Runs those checks of a rollback that need no registry.
+    async fn try_rollback(&self, stack: &str, id: &str) -> Result<()> {
+        let admit =
+            |view: &View, ids: &mut IdGen| self.admit_rollback(view, stack, id, Prune::Keep, ids);
+        let (changes, _) = self.admitted(&admit)?;
+        self.expect_loaded_images(&changes).await
+    }
+
+    async fn expect_loaded_images(&self, changes: &[Change]) -> Result<()> {
+        for change in changes {
             if let Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) =
                 change
                 && self.lacks_image(&it.spec).await
@@ -131,7 +203,7 @@ impl Inner {
                 return Err(missing_image(&it.spec.task.component.image, "is not in the swarm"));
             }
         }
-        Ok((changes, outcome))
+        Ok(())
     }
 
     /// Whether the image of `spec` has no registry, and no manager has it.

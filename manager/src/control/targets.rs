@@ -44,6 +44,14 @@ impl pb::targets_server::Targets for Control {
         answer(control.0.write_pins(request.get_ref(), admit_pin_node).await)
     }
 
+    async fn pin_node_to(
+        &self,
+        request: Request<pb::PinNodeToRequest>,
+    ) -> RpcResult<pb::PinNodeResponse> {
+        let control = self.current_for_caller(request.extensions(), "PinNode").await?;
+        answer(Box::pin(control.0.pin_to_revision(request.get_ref())).await)
+    }
+
     async fn unpin_node(
         &self,
         request: Request<pb::PinNodeRequest>,

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::Result;
-use skep_tests::{Daemon, guest};
+use skep_tests::{Daemon, guest, wait_for};
 
 use crate::client::{output, run};
 use crate::stack::{deploy, ends};
@@ -98,5 +98,33 @@ fn a_revision_has_its_projects_commit_and_shows_its_text_as_text() -> Result<()>
     let differences = output(&daemon, "stack history --diff s")?;
     assert!(differences.contains("  + s_web environment.A: 1\\n"), "{differences}");
     assert!(!differences.contains('\x1b'), "{differences}");
+    Ok(())
+}
+
+#[test]
+fn a_repeated_rollback_is_completed_and_a_node_can_be_pinned_to_any_revision() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    load(&daemon, 1)?;
+    // The rollback to the second outlasts a client that detaches.
+    for (version, monitor) in [("one", "1ms"), ("two", "3s"), ("three", "1ms")] {
+        let more = format!(
+            "environment: [V={version}], deploy: {{mode: global, \
+             rollback_config: {{monitor: {monitor}}}, "
+        );
+        deploy(&daemon, &FILE.replace("deploy: {", &more), &["-m", version, "s"])?.ok()?;
+    }
+    ends(&run(&daemon, "stack rollback -d s")?, 0, "(two), the last different one that worked")?;
+    ends(&run(&daemon, "stack rollback s")?, 0, "completing the rollback to revision")?;
+    ends(&run(&daemon, "stack rollback s")?, 0, "(one), the last different one that worked")?;
+    ends(&run(&daemon, "stack rollback --dry-run s")?, 0, "this undoes the rollback from")?;
+
+    let ids = output(&daemon, "stack history --format {{.ID}} s")?;
+    let ids = Vec::from_iter(ids.lines());
+    ends(&run(&daemon, "node pin self --to 9")?, 1, "stack s has no revision 9")?;
+    for (command, id) in [("node pin self --to 3", ids[2]), ("node unpin self", ids[0])] {
+        output(&daemon, command)?;
+        let running = || output(&daemon, "node targets --format {{.Running}}");
+        wait_for("the node's revision", running, |shown| shown.trim() == id)?;
+    }
     Ok(())
 }

@@ -37,7 +37,8 @@ const MANAGER_CORE: &[&str] = &[
     "admit backup calendar certificates decide editing enrolment hosting replication resubmission \
      revise revision rollback_workload routes scoped_images standby stores tenancy tenant_data \
      triggers volumes web_ui \
-     live/rotation problems/failing_cron problems/undone rollout/admit target/secrets",
+     live/rotation problems/failing_cron problems/node_faults problems/undone rollout/admit \
+     target/secrets",
     // Reports to users and nodes.
     "assign events explain problems status testing rollout/status routes/status",
 ];

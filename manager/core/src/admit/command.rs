@@ -1,4 +1,5 @@
-//! A command in the context of a service: a job with one task, made from the service's spec.
+//! A command in the context of a service: a job with one task, made from the version that the service
+//! has on the job's node. That version suits the node's data.
 //!
 //! | the service has | the job runs on |
 //! |---|---|
@@ -21,12 +22,14 @@ use skep_api::{
 use super::{name, service};
 use crate::change::{Change, Object};
 use crate::decide::constraint::all_hold;
+use crate::live::connectivity::Connectivity;
 use crate::query::nodes::is_ready;
 use crate::store::View;
 use crate::store::labels::RunOf;
 use crate::tenancy::allowed::policy_allows;
 use crate::triggers::ServiceTriggers;
 use crate::volumes::mounts::{Mounts, has_volumes};
+use crate::{is_up_to_date, rollout, target};
 
 /// The options that say what a task can reach. The others concern traffic, scaling and updates, or
 /// are for one task at a time, as serial ports are.
@@ -77,14 +80,24 @@ pub fn admit_command(
 ) -> Result<(Vec<Change>, CommandJob)> {
     let origin = view.find_service(&request.service)?;
     expect_no_command(&origin.spec)?;
-    let workload = workload(swarm, origin)?;
     if request.args.is_empty() {
         return Err(Error::invalid("the command is empty").hint("name it after the service"));
     }
     // Another manager that became the leader would leave the job in place.
     swarm.nodes().filter(|node| node.role == NodeRole::Manager).try_for_each(expect_support)?;
+    let volumes = crate::volumes::claims::mounted(swarm, origin);
+    volumes.iter().try_for_each(|(name, _)| swarm.check_volume_at_rest(name))?;
     let wanted = request.node.as_deref().map(|name| view.find_node(name)).transpose()?;
     let place = Places::new(swarm, origin).choose(wanted)?;
+    let earlier = place.node.and_then(|node| earlier_version(swarm, origin, node));
+    let lag = earlier.as_ref().zip(place.node).map(|(earlier, node)| {
+        let (host, image) = (&node.description.hostname, &earlier.spec.task.component.image);
+        let shown = swarm.revision_of(origin, &earlier.spec);
+        let shown = shown.map_or_else(|| format!("image {image}"), |id| format!("revision {id}"));
+        format!("the command uses the earlier version that node {host} has: {shown}")
+    });
+    let origin = earlier.as_ref().unwrap_or(origin);
+    let workload = workload(swarm, origin)?;
     let mut spec = job_spec(&origin.spec, request, id);
     spec.task.placement.constraints.extend(place.node.map(|node| format!("node.id=={}", node.id)));
     let mut changes = service::draft_create(view, spec, ids)?.changes;
@@ -95,8 +108,34 @@ pub fn admit_command(
         *job = Service { workload, ..Service::new(id, spec) };
         job.meta.stack.clone_from(&origin.meta.stack);
     }
-    let warnings = place.warning.into_iter().chain(unshared_volumes(swarm, origin)).collect();
+    let warnings =
+        place.warning.into_iter().chain(lag).chain(unshared_volumes(swarm, origin)).collect();
     Ok((changes, CommandJob { id, warnings }))
+}
+
+/// `service` with the version that `node` runs or is held at, unless that is up to date.
+fn earlier_version(view: &View, service: &Service, node: &Node) -> Option<Service> {
+    let here = view.tasks_on(node.id).filter(|it| it.service == service.id && it.is_wanted());
+    let task = match here.min_by_key(|it| (!runs(it), it.slot, it.meta.created_at)) {
+        Some(task) => task.clone(),
+        None if service.spec.mode == Mode::Global => {
+            let slot = Slot::Node(node.id);
+            let spec_version = target(view, service, slot).version;
+            Task { spec_version, ..Task::new(Id::from_u128(0), service, slot) }
+        }
+        None => return None,
+    };
+    let is_earlier = service.job.is_none() && !is_up_to_date(view, service, &task);
+    let mut spec = ServiceSpec::clone(view.spec_of(&task).filter(|_| is_earlier)?);
+    // An edit of the list applies to running tasks, so their spec does not have it.
+    let egress = match Connectivity::of(view, &task) {
+        Some(own) => own.egress_label(),
+        None => service.spec.labels.get(ServiceOptions::EGRESS).cloned(),
+    };
+    spec.labels.remove(ServiceOptions::EGRESS);
+    spec.labels.extend(egress.map(|list| (ServiceOptions::EGRESS.to_owned(), list)));
+    let (spec_version, workload) = (task.spec_version, rollout::likely_workload(view, &task));
+    Some(Service { spec: spec.into(), spec_version, workload, ..service.clone() })
 }
 
 /// What the service's image is when it gets a command.
@@ -241,16 +280,21 @@ impl<'a> Places<'a> {
         }
     }
 
-    /// A node that runs the service, if the command is sure to fit there.
+    /// A node that runs the service, preferably its current version. The scheduler places a command
+    /// with reservations, unless the version depends on the node.
     fn warm_node(&self) -> Option<&'a Node> {
         let running = self.tasks.iter().filter(|(task, _)| runs(task));
-        let usable = running.map(|(_, node)| *node).find(|node| self.check(node).is_ok());
-        usable.filter(|_| self.service.spec.task.reservations == Default::default())
+        let (current, earlier): (Vec<_>, Vec<_>) =
+            running.copied().partition(|(task, _)| is_up_to_date(self.view, self.service, task));
+        let reserves = self.service.spec.task.reservations != Default::default();
+        let mut nodes = current.iter().chain(&earlier).map(|(_, node)| *node);
+        nodes.find(|node| self.check(node).is_ok()).filter(|_| !reserves || !earlier.is_empty())
     }
 
     fn suits(&self, node: &Node) -> bool {
         let tenant = self.view.tenant_of_service(self.service.id);
-        all_hold(&self.service.spec, node)
+        let earlier = earlier_version(self.view, self.service, node);
+        all_hold(&earlier.as_ref().unwrap_or(self.service).spec, node)
             && tenant.is_none_or(|tenant| policy_allows(tenant, node))
     }
 

@@ -30,7 +30,7 @@ pub struct PinOutcome {
 
 impl PinOutcome {
     /// A write of the node has it reconciled, and names it in the audit log.
-    fn for_node(mut self, node: &Node) -> Self {
+    pub(crate) fn for_node(mut self, node: &Node) -> Self {
         if !self.changes.is_empty() {
             self.changes.push(Change::Update(Object::Node(node.clone())));
         }
@@ -51,8 +51,13 @@ pub fn admit_pin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Resul
             outcome.services.push(service.spec.name.clone());
         } else if let Some(task) = task_to_pin(view, service, node)? {
             let workload = rollout::workload(view, task).cloned().map(KeptWorkload);
-            let pin =
-                Pin { service: service.id, node: node.id, version: task.spec_version.0, workload };
+            let pin = Pin {
+                service: service.id,
+                node: node.id,
+                version: task.spec_version.0,
+                workload,
+                spec: None,
+            };
             outcome.changes.push(pin.put(view, service));
             outcome.services.push(service.spec.name.clone());
         } else if view.tasks_on(node.id).any(is_here) {

@@ -92,6 +92,17 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>) {
     }
 }
 
+/// The record that gives `version`, which becomes live, the settings of the spec in `then`.
+pub(crate) fn revive(view: &View, then: &Service, version: SpecVersion) -> Option<Change> {
+    let mut all = entries(view, then.id).to_vec();
+    retain_versions(&mut all, &|number| *number != version.0);
+    all.insert(
+        0,
+        Connectivity { versions: [version.0].into(), ..Connectivity::stated(view, then) },
+    );
+    put(view, then, all)
+}
+
 /// Prunes the records of these services.
 pub(crate) fn reconcile(view: &View, services: &BTreeSet<Id<Service>>) -> Vec<Change> {
     let mut changes = Vec::new();
@@ -171,6 +182,11 @@ impl Connectivity {
 
     pub(crate) fn egress(&self) -> Option<Vec<Destination>> {
         Some(self.egress.as_ref()?.iter().filter_map(|text| text.parse().ok()).collect())
+    }
+
+    /// The same as the value of the option.
+    pub(crate) fn egress_label(&self) -> Option<String> {
+        self.egress.as_ref().map(|list| list.join(","))
     }
 
     /// The settings of a service's spec. Its endpoint may still be that of the spec before.

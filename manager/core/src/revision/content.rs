@@ -2,6 +2,7 @@
 //!
 //! | left out | a rollback uses |
 //! |---|---|
+//! | the replica count | the current one; for a removed service, the last that the spec had |
 //! | the version of each secret | the current one |
 //! | the registry's login | the stack's current one for that repository, or else the last that the spec had |
 //! | the count of restarts | that of the tasks which have the spec, so that they stay |
@@ -10,7 +11,7 @@
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use skep_api::{Id, Record, Reference, RouteSpec, SecretBytes, Service, ServiceSpec};
+use skep_api::{Id, Mode, Record, Reference, RouteSpec, SecretBytes, Service, ServiceSpec};
 
 use super::members;
 use crate::admit::kept_secrets;
@@ -61,7 +62,20 @@ impl RevisionSpec {
     pub(super) fn digest(&self) -> String {
         let mut spec = self.spec.clone();
         spec.labels.remove(RouteSpec::LABEL);
+        if let Mode::Replicated { replicas } = &mut spec.mode {
+            *replicas = 1;
+        }
         hash(&(spec, RouteSpec::declared(&self.spec.labels)))
+    }
+
+    /// Whether the digests are equal. Most specs differ in their tasks, which is cheaper to see.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.spec.task == other.spec.task && self.digest() == other.digest()
+    }
+
+    /// Whether `service` has this spec now.
+    pub(super) fn is_of(&self, view: &View, service: &Service) -> bool {
+        self.is_same(&Self::new(view, &service.spec))
     }
 
     /// This spec with the sources that the secrets of `other` have.
@@ -91,6 +105,9 @@ impl RevisionSpec {
             .find_map(|it| it.registry_auth.clone());
         spec.task.component.registry_auth = login.or(self.login.clone().map(SecretBytes::new));
         let Some(service) = current else { return spec };
+        if let [Mode::Replicated { .. }, Mode::Replicated { .. }] = [spec.mode, service.spec.mode] {
+            spec.mode = service.spec.mode;
+        }
         set_maintenance(&mut spec, view.declared_routes(service.id));
         spec.task.force_update = service.spec.task.force_update;
         let mut running =

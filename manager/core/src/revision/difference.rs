@@ -87,8 +87,8 @@ fn settings(spec: &ServiceSpec) -> BTreeMap<String, String> {
     // These follow from the image.
     all.remove(&format!("deploy.labels.{STACK_IMAGE_LABEL}"));
     all.remove(&format!("labels.{}", ImageDefaults::LABEL));
-    if let Some(replicas) = all.remove("deploy.mode.replicated.replicas") {
-        all.insert("deploy.replicas".to_owned(), replicas);
+    if all.remove("deploy.mode.replicated.replicas").is_some() {
+        all.insert("deploy.mode".to_owned(), spec.mode.name().to_owned());
     }
     all
 }

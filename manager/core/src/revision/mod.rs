@@ -1,7 +1,7 @@
 //! The revisions of a stack: what was shipped, when and by whom.
 //!
 //! A revision is the set of a stack's [specs](content), and its ID is a hash of them. The history
-//! has one immutable record for each time that the stack got another revision. Revisions share the
+//! has one record for each time that the stack got another revision. Revisions share the
 //! records of their specs.
 //!
 //! | event | the history |
@@ -10,13 +10,17 @@
 //! | the host resets a stack that a failed save has left at its starter | gains an entry with the same content |
 //! | a service rolls back by itself, or a request is cut short | shows the result, which the next write stores |
 //! | the stack is older than feature level 8 | is [derived](released) from its services, until the next write stores it |
-//! | it has more entries than the swarm's limit | loses the oldest, except the last that has each live version, and [saves](saves) |
+//! | it has more entries than the swarm's limit | loses the oldest, except as many that [worked](outcome), the last that has each live version, and [saves](saves) |
+//! | a new entry displaces one that worked | keeps that as a spare, until the new one is rolled out |
 //! | the stack's last service is removed | is removed, except that entry, the starter and the saves of a tenant that remains |
 //! | a tenant gives up the stack | is removed |
 
 mod built;
+mod choice;
 mod content;
 mod difference;
+mod outcome;
+mod pin;
 mod released;
 mod rollback;
 mod saves;
@@ -30,17 +34,24 @@ use skep_api::{Provenance, Record, STACK_LABEL, Service, ServiceSpec, Time, Upda
 
 pub(crate) use self::built::BuiltImage;
 pub use self::built::{admit_build, keep_own_build};
+pub use self::choice::Choice;
 pub(crate) use self::content::RevisionSpec;
 pub use self::difference::Difference;
+use self::outcome::Setback;
+pub(crate) use self::outcome::clean_up;
+pub use self::pin::stack_on;
 pub use self::released::Pruned;
 pub use self::saves::{Version, retention_rule};
 use crate::change::{Change, ENTRY_BYTES_MAX, Key, Object};
 use crate::live::live_versions;
+use crate::problems::undone::UndoneDeploy;
 use crate::routes::retention::applied;
 use crate::store::View;
 
 /// The feature level from which revisions are stored.
 pub const LEVEL: u32 = 8;
+/// The level from which they record setbacks and rollbacks, and a pin can hold any of them.
+const OUTCOMES_LEVEL: u32 = 9;
 /// The hexadecimal digits of a revision's ID.
 const ID_DIGITS: usize = 12;
 /// A record must fit into a Raft entry. No rollback can return to a larger spec.
@@ -62,9 +73,14 @@ pub struct StackRevision {
     pub provenance: Provenance,
     /// Whether a service's failure action undid a part of the entry before.
     pub is_automatic_rollback: bool,
-    /// Whether it is a save that did not start. It is the only field that is set later.
+    /// Whether it is a save that did not start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_failed: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    setback: Option<Setback>,
+    /// Whether it stays only because the newest entry may still fail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_spare: bool,
 }
 
 impl Record for StackRevision {
@@ -85,8 +101,7 @@ pub struct History<'a> {
 impl<'a> History<'a> {
     /// The history of `stack`. `pruned` is called only if none is stored.
     pub fn of(view: &'a View, stack: &'a str, pruned: &dyn Fn(&str) -> Pruned) -> Self {
-        let entries = stored(view, stack).map(|(number, it)| (number, it.clone())).collect();
-        let mut history = Self { view, stack, entries, specs: BTreeMap::new() };
+        let mut history = Self::stored(view, stack);
         if history.entries.is_empty() {
             released::derive(&mut history, &pruned(stack));
         }
@@ -97,7 +112,13 @@ impl<'a> History<'a> {
             entry.is_automatic_rollback = has_rolled_back(last);
             history.note_failed_saves(has_rolled_back);
         }
+        history.note_automatic_rollbacks();
         history
+    }
+
+    fn stored(view: &'a View, stack: &'a str) -> Self {
+        let entries = stored(view, stack).map(|(number, it)| (number, it.clone())).collect();
+        Self { view, stack, entries, specs: BTreeMap::new() }
     }
 
     /// The entries, newest first. The first is the stack as it is.
@@ -133,7 +154,12 @@ impl<'a> History<'a> {
         let mut services = BTreeMap::new();
         for (service, spec) in specs {
             let content = RevisionSpec::new(view, spec);
+            // A spec keeps the digest that 0.5.0 gave it, which included its replica count.
             let digest = content.digest();
+            let known = self.entries().filter_map(|it| it.services.get(&spec.name)).find(|key| {
+                **key == digest || self.content(key).is_some_and(|it| it.is_same(&content))
+            });
+            let digest = known.cloned().unwrap_or(digest);
             services.insert(spec.name.clone(), digest.clone());
             self.specs.insert(digest, (content, service.meta.stack.clone()));
         }
@@ -152,6 +178,8 @@ impl<'a> History<'a> {
             provenance,
             is_automatic_rollback,
             has_failed,
+            setback: None,
+            is_spare: false,
         };
         Some(self.entries.entry(number).or_insert(entry))
     }
@@ -166,10 +194,20 @@ impl<'a> History<'a> {
             let newest = self.entries.keys().next_back().copied();
             self.entries.retain(|number, it| stays && (is_work(it) || Some(*number) == newest));
         }
-        if self.entries.len() <= limit && self.saves().next().is_none() {
-            return;
-        }
-        let mut kept = BTreeSet::from_iter(self.entries.keys().rev().take(limit).copied());
+        let working = self.working();
+        let spares = usize::from(after.level() >= OUTCOMES_LEVEL);
+        let [needed, kept] = [limit, limit + spares].map(|count| {
+            let newest = self.entries.keys().rev().take(limit);
+            self.kept(after, newest.chain(working.iter().take(count)).copied().collect())
+        });
+        self.entries.retain(|number, entry| {
+            entry.is_spare = !needed.contains(number);
+            kept.contains(number)
+        });
+    }
+
+    /// Applies the rules for saves and live versions to the numbers in `kept`.
+    fn kept(&self, after: &View, mut kept: BTreeSet<u64>) -> BTreeSet<u64> {
         self.keep_saves(after, &mut kept);
         for service in members(after, self.stack) {
             for version in live_versions(after, service).into_iter().skip(1) {
@@ -177,7 +215,7 @@ impl<'a> History<'a> {
                 kept.extend(last_with(after, self.stack, entries, version.spec).map(|it| it.0));
             }
         }
-        self.entries.retain(|number, _| kept.contains(number));
+        kept
     }
 
     /// The changes that store this history. No cut between them leaves an entry without its specs.
@@ -192,6 +230,8 @@ impl<'a> History<'a> {
             }
         }
         for (number, entry) in &self.entries {
+            let setback = entry.setback.filter(|_| view.level() >= OUTCOMES_LEVEL);
+            let entry = &StackRevision { setback, ..entry.clone() };
             if view.get(&self.key(number)) != Some(entry) {
                 changes.push(view.put_record(&self.key(number), stack, entry));
             }
@@ -206,12 +246,6 @@ impl<'a> History<'a> {
             }
         }
         changes
-    }
-}
-
-impl StackRevision {
-    fn has(&self, service: &Service, digest: &str) -> bool {
-        self.services.get(&service.spec.name).is_some_and(|own| own == digest)
     }
 }
 
@@ -235,11 +269,15 @@ pub fn record(
         return Vec::new();
     }
     let (after, mut records) = (applied(view, changes), Vec::new());
+    let is_undo = changes.iter().any(|change| {
+        matches!(change, Change::Create(it) | Change::Update(it) if it.is_record::<UndoneDeploy>())
+    });
     for stack in stacks {
         let mut history = History::of(view, stack, pruned);
         if let Some(entry) = history.push_current(&after, now) {
             (entry.author, entry.provenance) = (author.to_owned(), provenance.clone());
             history.note_failed_saves(|service| saves::is_unstarted(view, service));
+            history.judge_replaced(is_undo);
             // Only now, so that a write which changes nothing takes no revision away.
             history.trim(&after);
         }
@@ -304,9 +342,9 @@ fn last_with<'a>(
     let exact = content.digest();
     let matching = entries.filter_map(|(number, entry)| {
         let digest = entry.services.get(&spec.name)?;
-        let is_exact = *digest == exact;
-        let is_like = |other: &RevisionSpec| content.with_secrets_of(other).digest() == *digest;
-        (is_exact || view.get::<RevisionSpec>(&format!("{stack}/{digest}")).is_some_and(is_like))
+        let stored = view.get::<RevisionSpec>(&format!("{stack}/{digest}"));
+        let is_exact = *digest == exact || stored.is_some_and(|it| it.is_same(&content));
+        (is_exact || stored.is_some_and(|it| it.is_same(&content.with_secrets_of(it))))
             .then_some((is_exact, number, entry))
     });
     matching.max_by_key(|it| (it.0, it.1)).map(|(_, number, entry)| (number, entry))

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use skep_api::{
-    Error, ErrorKind, IdGen, NetworkSpec, Reference, RestartCondition, Result, RouteSpec,
+    Error, ErrorKind, IdGen, Mode, NetworkSpec, Reference, RestartCondition, Result, RouteSpec,
     STACK_LABEL, ServiceSpec, excerpt,
 };
 
@@ -29,18 +29,8 @@ use crate::{Action, Change, Prune, admit_create_network, pinned_digest};
 const PREFIX_DIGITS_MIN: usize = 4;
 
 impl History<'_> {
-    /// The entry at a position from 1 for the newest, or with that start of an ID. An empty name
-    /// means the one before the last change that a user made.
+    /// The entry at a position from 1 for the newest, or with that start of an ID.
     pub fn find(&self, name: &str) -> Result<&StackRevision> {
-        let stack = self.stack;
-        let refused = |what: String| {
-            Error::not_found(format!("stack {stack} has {what}"))
-                .hint(format!("`skep stack history {stack}` lists the revisions"))
-        };
-        if name.is_empty() {
-            let earlier = self.entries().skip_while(|it| it.is_automatic_rollback).nth(1);
-            return earlier.ok_or_else(|| refused("no earlier revision: it did not change".into()));
-        }
         let mut matching = self.entries().zip(1_usize..).filter_map(|(entry, position)| {
             let is_id = name.len() >= PREFIX_DIGITS_MIN;
             let is_it =
@@ -48,11 +38,17 @@ impl History<'_> {
             is_it.then_some(entry)
         });
         let found = matching.next();
-        let found = found.ok_or_else(|| refused(format!("no revision {}", excerpt(name))))?;
+        let found = found.ok_or_else(|| self.lacks(&format!("no revision {}", excerpt(name))))?;
         match matching.all(|other| other.id == found.id) {
             true => Ok(found),
-            false => Err(refused(format!("several revisions that begin with {name}"))),
+            false => Err(self.lacks(&format!("several revisions that begin with {name}"))),
         }
+    }
+
+    pub(super) fn lacks(&self, what: &str) -> Error {
+        let stack = self.stack;
+        Error::not_found(format!("stack {stack} has {what}"))
+            .hint(format!("`skep stack history {stack}` lists the revisions"))
     }
 
     /// Admits a rollback to `revision`: its changes, its actions, and notes on what it leaves alone.
@@ -73,14 +69,15 @@ impl History<'_> {
                 notes.extend(has_run.then(|| format!("migration {name} is not rolled back")));
                 continue;
             }
-            if current.zip(newest).is_some_and(|(service, newest)| newest.has(service, digest)) {
-                continue;
-            }
             let content = self.content(digest).ok_or_else(|| {
                 let message = format!("the spec of service {name} was too large to keep");
                 Error::new(ErrorKind::FailedPrecondition, message)
                     .hint("deploy the earlier compose file instead")
             })?;
+            notes.extend(current.and_then(|service| scale_note(&service.spec, &content.spec)));
+            if current.is_some_and(|service| content.is_of(view, service)) {
+                continue;
+            }
             if content.spec.runs_before_update() && current.is_none() {
                 notes.push(format!("migration {name} was removed, and does not run again"));
                 continue;
@@ -155,6 +152,19 @@ impl History<'_> {
         let names = one.services.keys().filter(|name| !other.services.contains_key(*name));
         let specs = names.filter_map(|name| self.spec(one, name));
         specs.filter(|spec| !spec.runs_before_update()).collect()
+    }
+}
+
+fn scale_note(now: &ServiceSpec, then: &ServiceSpec) -> Option<String> {
+    let name = &now.name;
+    match (now.mode, then.mode) {
+        (Mode::Replicated { replicas }, Mode::Replicated { replicas: had }) if replicas != had => {
+            Some(format!(
+                "service {name} keeps its replica count of {replicas}; `skep service scale \
+                 {name}={had}` restores the earlier one"
+            ))
+        }
+        _ => None,
     }
 }
 

@@ -1,3 +1,5 @@
+mod choice;
+mod pins;
 mod saves;
 mod secrets;
 
@@ -22,13 +24,17 @@ fn history(view: &View) -> History<'_> {
     History::of(view, STACK, &|_| Vec::new())
 }
 
-/// Writes as a manager does, and lets the update end.
-fn write(swarm: &mut Cluster, mut changes: Vec<Change>) {
+/// Writes as a manager does.
+fn commit(swarm: &mut Cluster, mut changes: Vec<Change>, provenance: &Provenance) {
     let view = swarm.view();
     note_rollouts(&view, &mut changes);
-    let provenance = Provenance::new("0123abcd".to_owned(), "Ship it".to_owned()).unwrap();
-    changes.extend(record(&view, &changes, ("ann", &provenance, swarm.now), &|_| Vec::new()));
+    changes.extend(record(&view, &changes, ("ann", provenance, swarm.now), &|_| Vec::new()));
     swarm.apply(changes);
+}
+
+/// Also lets the update end.
+fn write(swarm: &mut Cluster, changes: Vec<Change>) {
+    commit(swarm, changes, &Provenance::new("0123abcd".to_owned(), "Ship it".to_owned()).unwrap());
     swarm.run("run\nwait 30\nrun");
 }
 
@@ -56,12 +62,23 @@ fn deploy(swarm: &mut Cluster, services: &[&str]) {
 }
 
 /// Returns the rollback's notes.
-fn roll_back(swarm: &mut Cluster, to: &str) -> skep_api::Result<Vec<String>> {
+fn begin_rollback(swarm: &mut Cluster, to: &str) -> skep_api::Result<Vec<String>> {
     let view = swarm.view();
     let history = history(&view);
-    let (changes, _, notes) =
-        history.admit_rollback(history.find(to)?, Prune::Keep, &mut swarm.ids)?;
-    write(swarm, changes);
+    let Choice { revision, is_repeated, .. } = history.choose(to)?;
+    let (mut changes, _, notes) = history.admit_rollback(revision, Prune::Keep, &mut swarm.ids)?;
+    if is_repeated {
+        changes.extend(history.admit_completion(&mut swarm.ids)?.0);
+    }
+    commit(swarm, changes, &history.rollback_provenance(revision, to));
+    Ok(notes)
+}
+
+/// The same for a client that waits.
+fn roll_back(swarm: &mut Cluster, to: &str) -> skep_api::Result<Vec<String>> {
+    let notes = begin_rollback(swarm, to)?;
+    swarm.run("run\nwait 30\nrun\nwait 30\nrun");
+    swarm.apply(Vec::from_iter(history(&swarm.view()).confirm_rollback()));
     Ok(notes)
 }
 
@@ -239,7 +256,7 @@ fn a_revision_is_found_by_its_position_or_the_start_of_its_id() {
     deploy(&mut swarm, &["web image=web:2"]);
     let (view, all) = (swarm.view(), ids(&swarm));
     let history = history(&view);
-    for (name, at) in [("", 1), ("1", 0), ("2", 1), (&all[1][..4], 1), (&all[0], 0)] {
+    for (name, at) in [("1", 0), ("2", 1), (&all[1][..4], 1), (&all[0], 0)] {
         assert_eq!(history.find(name).unwrap().id, all[at], "{name}");
     }
     for name in ["0", "3", "-1", "latest"] {
@@ -309,7 +326,7 @@ fn an_automatic_rollback_is_listed_and_is_not_what_a_plain_rollback_undoes() {
     let history = history(&view);
     let automatic = Vec::from_iter(history.entries().map(|it| it.is_automatic_rollback));
     assert_eq!(automatic, [true, false, false]);
-    assert_eq!(history.find("").unwrap().id, first);
+    assert_eq!(history.choose("").unwrap().revision.id, first);
 }
 
 #[test]
@@ -328,7 +345,6 @@ fn differences_name_settings_as_a_compose_file_does() {
         Vec::from_iter(found.iter().map(line)),
         [
             "s_old image old:1 -",
-            "s_web deploy.replicas 1 2",
             "s_web environment.COLOR - red",
             "s_web environment.MODE loud -",
             "s_web image web:1 web:2",

@@ -90,6 +90,22 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>, author: Author) {
     }
 }
 
+/// The record that gives the earlier `version`, which becomes live, the routes of `spec`.
+pub(crate) fn revive(
+    view: &View,
+    service: &Service,
+    version: SpecVersion,
+    spec: &ServiceSpec,
+) -> Option<Change> {
+    let known = RetainedRoutes::of(view, service.id).cloned();
+    let mut record = known.unwrap_or_else(|| RetainedRoutes::infer(view, service));
+    if record.versions.last().is_none_or(|last| last.until < version.0) {
+        record.push(version, view.declared_routes(service.id).to_vec());
+    }
+    record.set(version, &RouteSpec::declared(&spec.labels));
+    record.normalised(view, service).put(view, service)
+}
+
 /// Brings the records of these services up to date, and infers those that are missing.
 pub(crate) fn reconcile(view: &View, services: &BTreeSet<Id<Service>>) -> Vec<Change> {
     let mut changes = Vec::new();

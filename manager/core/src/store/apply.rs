@@ -312,6 +312,7 @@ impl Tables {
             self.rotate_specs(config, rotation);
         }
         self.put_config(Arc::new(Config { meta, ..config.clone() }), decoded);
+        self.add_pinned_spec(config);
         Ok(())
     }
 

@@ -36,6 +36,7 @@ use crate::live::rotation::Rotation;
 use crate::rollout::Rollout;
 use crate::routes::retention::RetainedRoutes;
 use crate::store::replacement::rotated;
+use crate::target::pin::Pin;
 
 /// The feature level from which a swarm stores records and its nodes read extensions.
 pub const RECORDS_LEVEL: u32 = 4;
@@ -230,13 +231,24 @@ impl Tables {
         Some(Rollout::get(&self.decoded, &service.to_string())?.previous())
     }
 
-    /// Removes a spec that no service, task or roll-out refers to.
+    /// Removes a spec that no service, task, roll-out or pin refers to.
     pub(super) fn drop_if_unused(&mut self, spec: Option<(Id<Service>, SpecVersion)>) {
         if let Some(key) = spec
             && self.specs.get(&key).is_some_and(|shared| shared.users == 0)
             && self.pinned_spec(key.0) != Some(key.1)
+            && Pin::all(&self.decoded).all(|(_, pin)| pin.kept_spec() != Some(key))
         {
             self.specs.remove(&key);
+        }
+    }
+
+    /// Adds the spec of a pin that was just written, unless its version has one.
+    pub(super) fn add_pinned_spec(&mut self, record: &Config) {
+        if let Some(pin) = key_of::<Pin>(record).and_then(|key| Pin::get(&self.decoded, key))
+            && let Some((key, spec)) = pin.kept_spec().zip(pin.spec.as_ref())
+            && self.specs.get(&key).is_none()
+        {
+            self.specs.insert(key, super::SharedSpec::new(Arc::new(spec.to_spec())));
         }
     }
 
@@ -255,6 +267,9 @@ impl Tables {
 
     /// The spec that the stored version of `record` keeps.
     fn spec_pinned_by(&self, record: &Config) -> Option<(Id<Service>, SpecVersion)> {
+        if let Some(key) = key_of::<Pin>(record) {
+            return Pin::get(&self.decoded, key)?.kept_spec();
+        }
         let service = key_of::<Rollout>(record)?.parse().ok()?;
         Some((service, self.pinned_spec(service)?))
     }

@@ -19,7 +19,7 @@ use crate::store::View;
 use crate::{owned_slot, rollout};
 
 /// The migration that the node of `slot` must complete before it gets the service's current version.
-pub(super) fn awaited<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Service> {
+pub(crate) fn awaited<'a>(view: &'a View, service: &Service, slot: Slot) -> Option<&'a Service> {
     if !may_wait(view, service) {
         return None;
     }

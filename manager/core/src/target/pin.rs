@@ -8,10 +8,13 @@
 //! | the slot has a task of another release, as when it was pinned during its update | that task is removed |
 //! | the node, the service or the version is gone | the pin is removed |
 //!
-//! The reaper keeps a task of the pinned version, and with it the spec.
+//! The reaper keeps a task of the pinned version, and with it the spec. A pin to a revision has the
+//! spec itself, because no task may have it.
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Id, Node, Record, Service, Slot, SpecVersion, Task, TaskState};
+use skep_api::{
+    Id, Node, Record, SecretBytes, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState,
+};
 
 use crate::change::Change;
 use crate::decide::migration;
@@ -28,6 +31,37 @@ pub(crate) struct Pin {
     pub(crate) version: u64,
     /// What the image of that version is.
     pub(crate) workload: Option<KeptWorkload>,
+    /// The store gives `version` this spec if it has none, and keeps it. Needs feature level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) spec: Option<PinnedSpec>,
+}
+
+/// A spec and its registry login, which the spec's own JSON leaves out.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PinnedSpec {
+    spec: ServiceSpec,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    login: Option<Vec<u8>>,
+}
+
+impl PinnedSpec {
+    pub(crate) fn new(spec: &ServiceSpec) -> Self {
+        let mut spec = spec.clone();
+        let login = spec.task.component.registry_auth.take().map(|it| it.expose().to_vec());
+        Self { spec, login }
+    }
+
+    pub(crate) fn to_spec(&self) -> ServiceSpec {
+        let mut spec = self.spec.clone();
+        spec.task.component.registry_auth = self.login.clone().map(SecretBytes::new);
+        spec
+    }
+}
+
+impl std::fmt::Debug for PinnedSpec {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PinnedSpec").field("spec", &self.spec).finish_non_exhaustive()
+    }
 }
 
 impl Record for Pin {
@@ -53,8 +87,13 @@ impl Pin {
         SpecVersion(self.version)
     }
 
+    /// The spec that the store keeps for this record.
+    pub(crate) fn kept_spec(&self) -> Option<(Id<Service>, SpecVersion)> {
+        self.spec.as_ref().map(|_| (self.service, self.version()))
+    }
+
     /// Whether `version` is the pinned release, and may run on the node.
-    pub(super) fn allows(&self, view: &View, version: SpecVersion) -> bool {
+    pub(crate) fn allows(&self, view: &View, version: SpecVersion) -> bool {
         let specs =
             || view.spec(self.service, self.version()).zip(view.spec(self.service, version));
         let suits = |node| suits_version(view, self.service, version, node);
@@ -90,7 +129,10 @@ pub(crate) fn holds_migration(view: &View, job: &Service, node: Id<Node>) -> boo
 pub(crate) fn reconcile(view: &View) -> Vec<Change> {
     let mut changes = Vec::new();
     for (key, pin) in view.all::<Pin>() {
-        let is_valid = view.node(pin.node).and(view.spec(pin.service, pin.version())).is_some();
+        // A rebuild passes the pin to the lost node's successor.
+        let has_node = view.node(pin.node).is_some()
+            || view.get::<crate::backup::LostNode>(&pin.node.to_string()).is_some();
+        let is_valid = has_node && view.spec(pin.service, pin.version()).is_some();
         let Some(service) = view.service(pin.service).filter(|_| is_valid) else {
             changes.extend(view.remove_record::<Pin>(key));
             continue;
@@ -104,7 +146,7 @@ pub(crate) fn reconcile(view: &View) -> Vec<Change> {
             }
         }
         if version != pin.version {
-            changes.push(Pin { version, ..pin.clone() }.put(view, service));
+            changes.push(Pin { version, spec: None, ..pin.clone() }.put(view, service));
         }
     }
     changes

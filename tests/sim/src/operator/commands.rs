@@ -11,7 +11,7 @@ use skep_manager_core::{
 
 use super::app::{self, FILE_SECRET, Placement, SECRETS, STACK};
 use super::model::{Intent, Loss, Model};
-use super::{Scope, stack};
+use super::{Scope, restores, stack};
 use crate::chance::Chance;
 use crate::users::{self, Command};
 
@@ -43,10 +43,27 @@ const FLEET_ACTIONS: [(Action, usize); 8] = [
     (prune, 2),
     (pin, 3),
 ];
+/// All commands of [`Scope::Restores`].
+const RESTORE_ACTIONS: [(Action, usize); 8] = [
+    (stack::deploy, 4),
+    (restores::back_up, 3),
+    (restores::begin, 3),
+    (restores::deploy_undone, 4),
+    (promote, 1),
+    (scale, 1),
+    (edit_routes, 1),
+    (change_availability, 1),
+];
 const DEPLOY_WEIGHT: usize = 4;
 
 /// The commands of one run. Leaving some out makes long sequences of the others likely.
 pub(super) fn draw(chance: &mut Chance, scope: Scope) -> Vec<Action> {
+    if scope == Scope::Restores {
+        return RESTORE_ACTIONS
+            .into_iter()
+            .flat_map(|it| std::iter::repeat_n(it.0, it.1))
+            .collect();
+    }
     let further = FLEET_ACTIONS.into_iter().filter(|_| scope == Scope::Fleet);
     let used = ACTIONS.into_iter().chain(further).filter(|_| chance.permille(600));
     let used = used.chain([(stack::deploy as Action, DEPLOY_WEIGHT)]);
@@ -64,6 +81,9 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     /// Runs `action`, once the application is set up and has served.
     pub(super) fn run(&mut self, action: Action) -> Drawn {
+        if self.model.restores.is_unfinished {
+            return restores::resume(self);
+        }
         let fleet = &self.model.policy.fleet;
         let mut external =
             SECRETS.into_iter().filter(|it| !fleet.has_file_secret || *it != FILE_SECRET);
@@ -199,6 +219,9 @@ fn pin(cx: &mut Context<'_>) -> Drawn {
     if cx.model.shipped.pins.contains_key(&node.id) {
         let changes = admit_unpin_node(cx.view, node.id, stack).map(|it| it.changes);
         return drawn(format!("unpin {name}"), Intent::Unpin(node.id), changes);
+    }
+    if let Some(drawn) = stack.and_then(|_| stack::pin_to(cx, node)) {
+        return Some(drawn);
     }
     let changes = admit_pin_node(cx.view, node.id, stack).map(|it| it.changes);
     drawn(format!("pin {name}"), Intent::Pin(node.id), changes)

@@ -38,6 +38,8 @@ pub(super) enum Intent {
     /// A rollback to the revision that had this file.
     Restore(File),
     Pin(Id<Node>),
+    /// A pin to the revision that had this file.
+    PinTo(Id<Node>, File),
     Unpin(Id<Node>),
     Other,
 }
@@ -59,6 +61,8 @@ pub(crate) struct Model {
     pub(super) tasks: BTreeMap<Id<Task>, KnownTask>,
     /// The tasks whose sandboxes run.
     pub(super) running: BTreeSet<Id<Task>>,
+    /// The same, with each stand-in under the ID of the task that it copies.
+    pub(super) originals: BTreeSet<Id<Task>>,
     /// The nodes that are connected, and whose reports are all stored.
     pub(super) reported: BTreeSet<Id<Node>>,
     /// Each node's assignments once it has received all that was sent to it.
@@ -72,6 +76,7 @@ pub(crate) struct Model {
     /// The dry run whose deploy is next.
     pub(super) preview: Option<Preview>,
     pub(super) shipped: Shipped,
+    pub(crate) restores: super::restores::Restores,
 }
 
 /// A release, and what the operator expects of it.
@@ -96,6 +101,7 @@ pub(super) struct KnownTask {
     /// `None` for a migration.
     pub(super) slot: Option<Slot>,
     pub(super) placement: Placement,
+    pub(super) awaits_migration: bool,
     /// The version of the store that its creator read.
     created: u64,
     /// The oldest content of its secret that it may get.
@@ -112,6 +118,7 @@ impl Model {
             releases: Vec::new(),
             tasks: BTreeMap::new(),
             running: BTreeSet::new(),
+            originals: BTreeSet::new(),
             reported: BTreeSet::new(),
             assignments: BTreeMap::new(),
             has_served: false,
@@ -119,6 +126,7 @@ impl Model {
             written: None,
             preview: None,
             shipped: Shipped::default(),
+            restores: Default::default(),
         }
     }
 
@@ -212,8 +220,14 @@ impl Model {
         {
             self.releases[pin.release].loss.take_if(|loss| *loss == Loss::Removed);
         }
+        if let Some(Intent::PinTo(_, file)) = &intent {
+            let labels = [(RouteSpec::LABEL.to_owned(), file.routes.clone())].into();
+            let exposure = app::exposure(&RouteSpec::declared(&labels));
+            self.releases[file.release].exposure.extend(exposure);
+        }
         self.written = intent;
         self.follow_tasks(applied);
+        self.follow_restore(applied);
     }
 
     fn follow_tasks(&mut self, applied: &Applied) {
@@ -240,6 +254,7 @@ impl Model {
                 release,
                 slot: (spec.name != MIGRATION).then_some(task.slot),
                 placement: Placement::of(spec),
+                awaits_migration: spec.labels.contains_key(skep_api::Dependency::LABEL),
                 created: applied.seen,
                 serial_min: completed.max(if is_bound { known.serial_min } else { 0 }),
                 progress: None,

@@ -72,6 +72,10 @@ impl Shipped {
         }
         match intent {
             Some(Intent::Pin(node)) => self.pins.extend(pin_of(view, web, *node)),
+            Some(Intent::PinTo(node, file)) => {
+                let (release, memory) = (file.release, file.placement.memory);
+                self.pins.insert(*node, Pin { release, memory, since: view.version() });
+            }
             Some(Intent::Unpin(node)) => drop(self.pins.remove(node)),
             // A requested rollback has its own status, even if it returns to the same spec.
             Some(Intent::Rollback) => self.unchanged_at = None,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_api::{IdGen, Result, SecretSpec, ServiceSpec};
+use skep_api::{IdGen, Node, Result, SecretSpec, ServiceSpec};
 use skep_manager_core::revision::History;
 use skep_manager_core::{
     Action, Change, Content, Prune, StackRequest, View, admit_stack, placement_warnings,
@@ -97,6 +97,24 @@ pub(super) fn restore(cx: &mut Context<'_>) -> Drawn {
     drawn(words, Intent::Restore(file.clone()), changes)
 }
 
+/// Pins a node to the oldest revision that works there, unless that is the current one.
+pub(super) fn pin_to(cx: &mut Context<'_>, node: &Node) -> Drawn {
+    let history = history(cx.view);
+    let usable = history.entries().skip(1).filter_map(|revision| {
+        let file = cx.model.shipped.files.get(&revision.id)?;
+        let known = &cx.model.releases[file.release];
+        let works =
+            known.release.image == Image::Good && !known.release.fails_on(&node.description);
+        (works && known.loss.is_none()).then(|| (revision, file.clone()))
+    });
+    let (revision, file) = usable.last()?;
+    let draft = history.draft_pin(revision, node, cx.ids).ok()?;
+    let draft = control::admitted(cx.view, cx.model, draft).ok()?;
+    let changes = history.admit_pin(revision, node, &draft).ok()?.changes;
+    let words = format!("pin {} to {}: {file:?}", node.description.hostname, revision.id);
+    drawn(words, Intent::PinTo(node.id, file), Ok(changes))
+}
+
 fn new_release(cx: &mut Context<'_>) -> File {
     let (policy, stored) = (&cx.model.policy, File::of(cx.view));
     let release = Release::draw(cx.model.releases.len(), policy, cx.chance);
@@ -128,7 +146,7 @@ fn current_file(cx: &Context<'_>) -> Option<File> {
     })
 }
 
-fn send(cx: &mut Context<'_>, file: &File, verb: &str, intent: Intent) -> Drawn {
+pub(super) fn send(cx: &mut Context<'_>, file: &File, verb: &str, intent: Intent) -> Drawn {
     let known = &mut cx.model.releases[file.release];
     // The deploy loads its image.
     known.loss = None;

@@ -49,14 +49,13 @@ pub(super) struct Model {
 pub(super) struct Shipped {
     pub(super) release: u32,
     service: Option<&'static str>,
-    replicas: Option<u64>,
     pub(super) placement: Placement,
 }
 
 impl Shipped {
     pub(super) const fn of(state: &State) -> Self {
-        let State { current, service, replicas, placement, .. } = *state;
-        Self { release: current, service, replicas, placement }
+        let State { current, service, placement, .. } = *state;
+        Self { release: current, service, placement }
     }
 }
 

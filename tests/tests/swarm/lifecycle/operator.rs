@@ -55,7 +55,15 @@ pub(super) fn perform(
         (Operation::Rename(release), _) => {
             (new(NAMES[usize::from(name == NAMES[0])], release)?, "--prune -c -")
         }
-        (Operation::Redeploy, Some(file)) => (file.clone(), "-c -"),
+        (Operation::Redeploy, Some(file)) => {
+            // A replica count is not part of a revision.
+            let mut file = file.clone();
+            let services = file["services"].as_object_mut().into_iter().flatten();
+            for count in services.filter_map(|(_, it)| it.pointer_mut("/deploy/replicas")) {
+                *count = json!(state.replicas);
+            }
+            (file, "-c -")
+        }
         _ => {
             return Ok(Outcome {
                 code: command(cluster, model, step, state)?,

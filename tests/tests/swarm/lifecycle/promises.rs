@@ -198,6 +198,7 @@ fn successful_command_took_effect(model: &Model, evidence: &Evidence<'_>) -> Res
         }
         Operation::Scale(count) if before.has_converged() => {
             ensure!(after.replicas == Some(count.into()), "the service was not scaled");
+            ensure!(after.revision() == before.revision(), "scaling has made a revision");
             before.current
         }
         Operation::RollBackService => after.current,

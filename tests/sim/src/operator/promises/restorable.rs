@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use skep_api::ServiceSpec;
 use skep_manager_core::View;
 
 use crate::group::Applied;
@@ -34,17 +35,34 @@ pub(super) fn offers(model: &Model, view: &View) -> Checked {
 
 /// After a rollback, the stack has the service as it was, and not under its other name too.
 pub(super) fn rollback(model: &Model, applied: &Applied) -> Checked {
-    let Some(Intent::Restore(file)) = &model.written else { return Ok(()) };
+    let Some(Intent::Restore(file)) = &model.written else { return scaling(model, applied) };
     let (before, view) = (&applied.before, &applied.after);
     // The service may have rolled back by itself while a write of only its migration was in flight.
     if app::web(before).is_some_and(|it| it.meta.version > applied.seen) {
         return Ok(());
     }
+    // A service keeps its replica count. One that returns has the last that it had.
+    let mode = before.service_named(&file.name).or(app::web(view)).map(|it| it.spec.mode);
+    let file = &File { mode: mode.unwrap_or(file.mode), ..file.clone() };
     // A protection that was added during an update stays.
     let restored = File::of(view).map(|it| File { routes: file.routes.clone(), ..it });
     let count = NAMES.into_iter().filter_map(|name| view.service_named(name)).count();
     match restored.as_ref() == Some(file) && count == 1 {
         true => Ok(()),
         false => Err(format!("a rollback to {file:?} gives {restored:?}, and {count} services")),
+    }
+}
+
+/// Scaling leaves the history as it is.
+fn scaling(model: &Model, applied: &Applied) -> Checked {
+    let views = [&applied.before, &applied.after];
+    let [Some(old), Some(new)] = views.map(app::web) else { return Ok(()) };
+    let is_scaling = model.written.is_some()
+        && old.spec.mode != new.spec.mode
+        && *new.spec == ServiceSpec { mode: new.spec.mode, ..ServiceSpec::clone(&old.spec) };
+    let newest = |view: &View| stack::history(view).entries().next().map(|it| it.id.clone());
+    match is_scaling && newest(views[0]) != newest(views[1]) {
+        true => Err(format!("scaling has made the revision {:?}", newest(views[1]))),
+        false => Ok(()),
     }
 }
