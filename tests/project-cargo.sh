@@ -8,8 +8,6 @@ set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 if [ ! -e Cargo.lock ] && grep -q spin-sdk Cargo.toml; then
   cp "$root/samples/Cargo.lock" .
-  # Unused, but it enables the same features in shared dependencies.
-  printf '\n[dependencies.wit-bindgen]\nversion = "0.57"\n' >>Cargo.toml
 fi
 export CARGO_BUILD_BUILD_DIR="$root/target/guests/build"
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_PROFILE_RELEASE_LTO=true CARGO_PROFILE_RELEASE_STRIP=true

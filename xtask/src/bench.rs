@@ -135,7 +135,7 @@ pub(crate) fn sandbox() -> Result<()> {
 /// Measures what it costs a manager and a browser to show the web UI of a large swarm.
 pub(crate) fn page() -> Result<()> {
     install::test_programs()?;
-    install::javascript()?;
+    install::test_packages()?;
     run_command(cargo().args(["bench", "--quiet", "-p", "skep-node", "--bench", "page"]))
 }
 

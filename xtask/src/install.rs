@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, bail};
 
@@ -66,28 +67,31 @@ const JAVASCRIPT_CHECKS: [&str; 5] = [
     "@types/node@20.19.0",
 ];
 
-/// Installs Python packages for the tests that need them, with a notice.
-pub(crate) fn python_packages() -> Result<()> {
+/// Installs the linters, Docker's SDK and the browser driver, with a notice.
+pub(crate) fn test_packages() -> Result<()> {
+    pip_packages("test-packages", &[&[DOCKER_PY][..], &PYTHON_CHECKS].concat())?;
+    npm_packages("target/lint", &JAVASCRIPT_CHECKS)?;
+    npm_packages("target/browser", &BROWSER)
+}
+
+/// Installs the compilers for components in C, Python and JavaScript. Only slow tests and soaks use them.
+pub(crate) fn compilers() -> Result<()> {
+    pip_packages("packages", &COMPILERS)?;
+    npm_packages("target/sdk", &JAVASCRIPT)
+}
+
+/// The file `receipt` lists the packages once they are installed.
+fn pip_packages(receipt: &str, packages: &[&str]) -> Result<()> {
     let dir = repository().join("target/sdk");
-    let packages = [&[DOCKER_PY][..], &COMPILERS, &PYTHON_CHECKS].concat();
-    let done = dir.join("packages");
+    let done = dir.join(receipt);
     if std::fs::read_to_string(&done).is_ok_and(|there| there == packages.join(" ")) {
         return Ok(());
     }
     println!("installing: {} into {} (pip)", packages.join(", "), dir.display());
     run(Command::new("python3").args(["-m", "venv"]).arg(&dir))?;
-    let python = dir.join("bin/python");
-    run(Command::new(&python)
-        .args(["-m", "pip", "install", "--quiet", "--no-compile"])
-        .args(&packages))?;
+    let install = ["-m", "pip", "install", "--quiet", "--no-compile"];
+    run(Command::new(dir.join("bin/python")).args(install).args(packages))?;
     Ok(std::fs::write(done, packages.join(" "))?)
-}
-
-/// If npm exists, installs the JavaScript compiler and the web UI's test packages, with a notice.
-pub(crate) fn javascript() -> Result<()> {
-    npm_packages("target/sdk", &JAVASCRIPT)?;
-    npm_packages("target/lint", &JAVASCRIPT_CHECKS)?;
-    npm_packages("target/browser", &BROWSER)
 }
 
 /// Each call needs its own directory: npm removes packages from earlier calls.
@@ -146,8 +150,10 @@ fn packages(missing: &[&str]) -> Result<()> {
         bail!("these packages are needed: {packages}; install them and run this again");
     }
     println!("installing: {packages} (apt-get install)");
-    let mut update = as_root()?;
-    run(update.args(["apt-get", "update", "-qq"]))?;
+    static HAS_UPDATED: AtomicBool = AtomicBool::new(false);
+    if !HAS_UPDATED.swap(true, Ordering::Relaxed) {
+        run(as_root()?.args(["apt-get", "update", "-qq"]))?;
+    }
     let mut install = as_root()?;
     let quiet = ["apt-get", "install", "-y", "-qq", "--no-install-recommends"];
     run(install.env("DEBIAN_FRONTEND", "noninteractive").args(quiet).args(missing))

@@ -63,10 +63,9 @@ pub(crate) fn check() -> Result<()> {
         let libraries = if is_page { "es2023,dom" } else { "es2023,webworker" };
         let mut tsc = tool("lint/node_modules/.bin/tsc");
         tsc.args(["--allowJs", "--checkJs", "--noEmit", "--strict", "--skipLibCheck"]);
-        // An `.mjs` file runs under Node.js and may import the compiler for components.
+        // An `.mjs` file runs under Node.js.
         if is_node {
             tsc.args(["--typeRoots", "target/lint/node_modules/@types", "--types", "node"]);
-            tsc.args(["--baseUrl", "target/sdk/node_modules"]);
         }
         if !is_page && !is_node {
             tsc.arg("tests/lint/starters.d.ts");

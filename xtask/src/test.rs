@@ -241,6 +241,9 @@ impl Prepared {
         };
         let skipped = tests.extract_if(.., |test| !is_wanted(test) || is_skipped(test));
         counts.skipped += skipped.count() as u64;
+        if slow::has_any(&tests)? {
+            part("compilers of the slow tests", install::compilers)?;
+        }
         part("tests", || {
             let tested = Queue::new(&self.skips.arguments())?.run(tests, &mut durations, counts);
             tested.and(durations.save())
@@ -292,8 +295,7 @@ fn install_tools() -> Result<()> {
         if let Err(error) = install::test_programs() {
             println!("some programs could not be installed: {error:#}");
         }
-        install::python_packages()?;
-        install::javascript()
+        install::test_packages()
     })
 }
 

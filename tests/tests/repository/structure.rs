@@ -28,7 +28,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("skep-data-core", &["skep-api"]),
     ("skep-manager-core", &["skep-api", "skep-data-core", "skep-template"]),
     ("skep-worker-core", &["skep-api"]),
-    ("skep-runtime", &["skep-api", "skep-durable", "skep-tls"]),
+    ("skep-runtime", &["skep-api", "skep-async-impl", "skep-durable", "skep-tls"]),
     (
         "skep-manager",
         &[

@@ -24,8 +24,8 @@ const JAVASCRIPT: [&str; 3] =
 pub(crate) fn run() -> Result<()> {
     install::test_programs()?;
     // The manual's projects are built with these.
-    install::python_packages()?;
-    install::javascript()?;
+    install::compilers()?;
+    install::test_packages()?;
     ensure!(
         command::found("go"),
         "`go` is not on PATH: install Go 1.21 or later from https://go.dev/dl"
@@ -62,7 +62,7 @@ fn rust(sources: &Path, out: &Path) -> Result<()> {
 
 /// Builds a Python handler into `target/apps/NAME.wasm`, unless that is up to date.
 pub(crate) fn python(source: &Path, name: &str) -> Result<PathBuf> {
-    install::python_packages()?;
+    install::compilers()?;
     let sdk = repository().join("target/sdk");
     let directory = repository().join("target/apps").join(name);
     let component = directory.with_extension("wasm");

@@ -29,7 +29,7 @@ exec "$SKEP_ZIG_PYTHON" -m ziglang cc -target aarch64-macos "$@"
 const ARCHIVER: &str = "#!/bin/sh\nexec \"$SKEP_ZIG_PYTHON\" -m ziglang ar \"$@\"\n";
 
 pub(crate) fn run() -> Result<()> {
-    install::python_packages()?;
+    install::compilers()?;
     let mut check = macos_check()?;
 
     let started = Instant::now();

@@ -11,7 +11,7 @@ const NAMES: [&str; 5] = ["npm", "pip", "sqlite", TLS, "workerd"];
 /// Runs the comparisons with the given names, or all of them.
 pub(crate) fn run(names: &[&str]) -> Result<()> {
     install::test_programs()?;
-    install::python_packages()?;
+    install::compilers()?;
     if let Some(name) = names.iter().find(|name| !NAMES.contains(name)) {
         bail!("there is no comparison `{name}`; choose from {}", NAMES.join(", "));
     }

@@ -19,6 +19,13 @@ pub(super) fn split(tests: Vec<Test<'_>>) -> Result<(Vec<Test<'_>>, Vec<Test<'_>
     split_by(&read(LIST)?, &read(INVARIANTS)?, tests)
 }
 
+/// Whether one of the tests is slow.
+pub(super) fn has_any(tests: &[Test<'_>]) -> Result<bool> {
+    let list = fs::read_to_string(repository().join(LIST)).context(LIST)?;
+    let listed = BTreeSet::from_iter(list.lines().filter_map(|line| line.trim().split_once(' ')));
+    Ok(tests.iter().any(|test| listed.contains(&(&test.binary.name, &test.name))))
+}
+
 fn split_by<'a>(
     list: &str,
     invariants: &str,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use async_trait::async_trait;
 use skep_api::{App, Durations, Error, Probe, TriggerKind};
 use wasmtime::{Engine, InstancePre, Module, Store, TypedFunc};
 use wasmtime_wasi::p2;
@@ -95,7 +94,7 @@ impl Trigger for CommandTrigger {
     }
 }
 
-#[async_trait]
+#[skep_async_impl::async_impl]
 impl Running for Command {
     async fn run(self: Arc<Self>, executor: &Executor) -> Option<Outcome> {
         self.spawn(executor, self.part.task.clone()).await

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use skep_api::{CronOutcome, CronRun, CronTrigger, EventSource, Time};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -38,7 +37,7 @@ pub(super) fn sources(invoker: &Arc<Invoker>, configured: &Configured<'_>) -> Ve
     vec![Arc::new(Schedules { invoker: invoker.clone(), triggers, earlier })]
 }
 
-#[async_trait]
+#[skep_async_impl::async_impl]
 impl Source for Schedules {
     async fn run(self: Arc<Self>) {
         let stop = &self.invoker.task.stops.requested;

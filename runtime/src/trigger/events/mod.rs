@@ -124,7 +124,7 @@ impl Trigger for EventTrigger {
     }
 }
 
-#[async_trait]
+#[skep_async_impl::async_impl]
 impl Running for Events {
     async fn run(self: Arc<Self>, _: &Executor) -> Option<Outcome> {
         let outcome = tokio::select! {

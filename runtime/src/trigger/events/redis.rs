@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use redis::{Value, cmd};
 use skep_api::{App, EventSource, excerpt};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -89,7 +88,7 @@ pub(super) fn sources(
     Ok(sources)
 }
 
-#[async_trait]
+#[skep_async_impl::async_impl]
 impl Source for Subscriber {
     async fn run(self: Arc<Self>) {
         let Subscription { invoker, name, .. } = &*self.subscription;

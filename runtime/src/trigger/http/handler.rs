@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -111,7 +110,7 @@ pub(crate) struct Handler {
     outcomes: Outcomes,
 }
 
-#[async_trait]
+#[skep_async_impl::async_impl]
 impl Running for Handler {
     async fn run(self: Arc<Self>, executor: &Executor) -> Option<Outcome> {
         let outcome = tokio::select! {

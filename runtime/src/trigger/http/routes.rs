@@ -3,7 +3,6 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -201,7 +200,7 @@ impl AppHandler for Handler {
 
 struct InternalCall(Arc<Handler>, Chained);
 
-#[async_trait]
+#[skep_async_impl::async_impl]
 impl Answerer for InternalCall {
     async fn answer(self: Box<Self>, mut request: Request<HttpBody>) -> HttpResponse {
         let Self(handler, chained) = *self;

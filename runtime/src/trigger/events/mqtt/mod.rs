@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use rumqttc::v5::mqttbytes::v5::RetainForwardRule;
 use sha2::{Digest, Sha256};
@@ -120,7 +119,7 @@ pub(super) fn sources(
     Ok(sources)
 }
 
-#[async_trait]
+#[skep_async_impl::async_impl]
 impl Source for Subscriber {
     async fn run(self: Arc<Self>) {
         tokio::join!(Box::pin(self.hold_sessions()), self.clone().sweep_sessions());
