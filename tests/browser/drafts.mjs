@@ -39,4 +39,15 @@ assert.match(await download("ann"), /never saved/);
 await join("cem");
 const later = await download("cem");
 assert.ok(later.includes("starter") && !later.includes("never saved"), later);
+
+console.log("a compose file in the Deploy form does not outlast a sign-out");
+const shared = await open(browser, new URL(LINK).origin);
+for (const name of ["dora", "emil"]) {
+  await shared.getByLabel("Code or token").fill(skep(`tenant create -q ${name}`));
+  await shared.keyboard.press("Enter");
+  await shared.getByRole("link", { name: "Deploy", exact: true }).click();
+  assert.equal(await shared.locator("textarea").inputValue(), "");
+  await shared.locator("textarea").fill("password");
+  await shared.getByRole("button", { name: "Sign out" }).dispatchEvent("click");
+}
 await browser.close();

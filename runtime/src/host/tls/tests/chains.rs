@@ -255,9 +255,23 @@ impl Drop for Server {
 
 #[tokio::test]
 async fn each_client_judges_the_chains_made_with_openssl() {
-    let (files, table, mut problems) = (Files::new(), table(), Vec::new());
-    for case in cases(&table) {
-        let server = files.serve(&case);
+    judge(&cases(&table())).await;
+}
+
+#[tokio::test]
+async fn each_client_refuses_a_root_that_may_not_issue_with_openssl() {
+    let table = table();
+    let mut cases = cases(&table);
+    let roots = ["root", "root expired", "root basicConstraints=CA:FALSE"];
+    cases.retain(|it| it.line.split_once(" > server =>").is_some_and(|it| roots.contains(&it.0)));
+    assert_eq!(cases.len(), roots.len());
+    judge(&cases).await;
+}
+
+async fn judge(cases: &[Case<'_>]) {
+    let (files, mut problems) = (Files::new(), Vec::new());
+    for case in cases {
+        let server = files.serve(case);
         let (complete, partial) = match case.outcome {
             "partial" => ("not a trusted authority", "ok"),
             outcome => (outcome, outcome),
