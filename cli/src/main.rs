@@ -222,7 +222,7 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Ui { local: true } => ui::open_local(client).await,
         Verb::Ui { local: false } => ui::open(client).await,
         Verb::Top => top::run(client).await,
-        Verb::Problems(args) => problems::list(client, &args).await,
+        Verb::Problems(args) => Box::pin(problems::run(client, args)).await,
         Verb::Webhook(verb) => Box::pin(problems::webhook(client, verb)).await,
         Verb::Events(args) => events::run(client, &args).await,
         Verb::Inspect(args) => inspect::any(client, &args).await,

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use skep_api::{Time, format_duration, parse_long_duration};
 use skep_wire::pb;
+use tonic::Code;
 
 use crate::ago::ago;
-use crate::args::{FormatOnly, Webhook, WebhookCreate};
+use crate::args::{FormatOnly, Problems, ProblemsVerb, Webhook, WebhookCreate};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
@@ -20,8 +21,13 @@ const PROBLEM_COLUMNS: &[Column] = &[
     ("Since", "SINCE"),
     ("Cause", "CAUSE"),
     ("Command", "COMMAND"),
+    ("Acknowledged", "ACKNOWLEDGED"),
+    ("ID", "ID"),
+    ("Stack", "STACK"),
+    ("StartedAt", "STARTED"),
 ];
-const PROBLEM_FURTHER: &[Column] = &[("ID", "ID"), ("Stack", "STACK"), ("StartedAt", "STARTED")];
+/// How many of those the table has. `--all` adds the next one.
+const PROBLEM_COLUMNS_SHOWN: usize = 5;
 const WEBHOOK_COLUMNS: &[Column] = &[
     ("Name", "NAME"),
     ("Type", "TYPE"),
@@ -31,9 +37,49 @@ const WEBHOOK_COLUMNS: &[Column] = &[
 ];
 const WEBHOOK_FURTHER: &[Column] = &[("Tenants", "TENANTS")];
 
-pub(crate) async fn list(client: &Client, args: &FormatOnly) -> CliResult<()> {
-    let listed = client.problems().list_problems(pb::ListProblemsRequest::default()).await;
-    let rows = listed.map_err(refused)?.into_inner().problems.into_iter().map(|it| {
+pub(crate) async fn run(client: &Client, args: Problems) -> CliResult<()> {
+    match &args.verb {
+        None => list(client, &args).await,
+        Some(ProblemsVerb::Ack { duration, names }) => {
+            let duration_ns = duration.as_ref().map(|text| nanos("--for", text)).transpose()?;
+            let acknowledge = async |name| {
+                let mut request = pb::AcknowledgeProblemRequest::default();
+                (request.name, request.duration_ns) = (name, duration_ns);
+                client.problems().acknowledge_problem(request).await.map_err(needs_upgrade)
+            };
+            out::for_each_name(names, acknowledge).await
+        }
+        Some(ProblemsVerb::Unack { names }) => {
+            let end = async |name| {
+                let request = pb::ByName { name };
+                client.problems().unacknowledge_problem(request).await.map_err(needs_upgrade)
+            };
+            out::for_each_name(names, end).await
+        }
+    }
+}
+
+/// The IDs of the services with a task that fails most of its requests.
+pub(crate) async fn failing_services(client: &Client) -> CliResult<Vec<String>> {
+    Ok(or_empty(client.problems().list_failing_services(pb::ListProblemsRequest::default()).await)?
+        .ids)
+}
+
+async fn list(client: &Client, args: &Problems) -> CliResult<()> {
+    let request = pb::ListProblemsRequest::default();
+    let open = client.problems().list_problems(request).await.map_err(refused)?.into_inner();
+    let known = or_empty(client.problems().list_acknowledged_problems(request).await)?.problems;
+    if !args.all && !known.is_empty() {
+        out::note(&format!("{} acknowledged; see `skep problems --all`", known.len()));
+    }
+    let known = known.into_iter().filter(|_| args.all).map(|it| {
+        let left =
+            it.remaining_ns.map(|ns| Duration::from_secs(Duration::from_nanos(ns).as_secs()));
+        let end = left.map(|left| format!("for {}", format_duration(left)));
+        (it.problem.unwrap_or_default(), end.unwrap_or_else(|| "until it changes".to_owned()))
+    });
+    let open = open.problems.into_iter().map(|it| (it, String::new()));
+    let rows = open.chain(known).map(|(it, acknowledged)| {
         let since = Time::from_nanos(it.since_ns);
         row([
             ("ID", it.id.into()),
@@ -44,11 +90,13 @@ pub(crate) async fn list(client: &Client, args: &FormatOnly) -> CliResult<()> {
             ("StartedAt", since.to_string().into()),
             ("Cause", it.cause.into()),
             ("Command", it.command.into()),
+            ("Acknowledged", acknowledged.into()),
         ])
     });
-    let rows = rows.collect();
-    List { columns: PROBLEM_COLUMNS, further: PROBLEM_FURTHER, quiet_key: "ID", rows }
-        .print(args.format.as_deref(), false)
+    let (columns, further) =
+        PROBLEM_COLUMNS.split_at(PROBLEM_COLUMNS_SHOWN + usize::from(args.all));
+    List { columns, further, quiet_key: "ID", rows: rows.collect() }
+        .print(args.output.format.as_deref(), false)
 }
 
 pub(crate) async fn webhook(client: &Client, verb: Webhook) -> CliResult<()> {
@@ -139,4 +187,21 @@ fn refused(status: tonic::Status) -> CliError {
             .hint("upgrade every manager");
     }
     status.into()
+}
+
+/// Managers up to 0.5.0 have nothing to list. They deny an unknown call to all but administrators.
+fn or_empty<T: Default>(listed: Result<tonic::Response<T>, tonic::Status>) -> CliResult<T> {
+    match listed {
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            Ok(T::default())
+        }
+        listed => Ok(listed?.into_inner()),
+    }
+}
+
+fn needs_upgrade(status: tonic::Status) -> tonic::Status {
+    if !skep_wire::is_unknown_call(&status) {
+        return status;
+    }
+    tonic::Status::failed_precondition("acknowledgements need Skep 0.6.0; upgrade every manager")
 }

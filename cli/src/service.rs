@@ -89,16 +89,24 @@ fn warn(warnings: &[String]) {
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let request = filter::objects(&args.filters, &["id", "name", "label", "mode", "runtime"])?;
     let rows = client.control().list_services(request).await?.into_inner().services;
-    print_list(rows, args)
+    print_list(client, rows, args).await
 }
 
 /// Prints services as `service ls` and `stack services` do.
-pub(crate) fn print_list(services: Vec<pb::ServiceRow>, args: &ListArgs) -> CliResult<()> {
+pub(crate) async fn print_list(
+    client: &Client,
+    services: Vec<pb::ServiceRow>,
+    args: &ListArgs,
+) -> CliResult<()> {
+    let failing = crate::problems::failing_services(client).await?;
     let mut rows = Vec::with_capacity(services.len());
     for counted in services {
         let service = Service::try_from(counted.service.unwrap_or_default())?;
         let image = service.spec.task.component.image.split('@').next().unwrap_or_default();
-        let replicas = replicas(&service, counted.running, counted.desired, counted.completed);
+        let mut replicas = replicas(&service, counted.running, counted.desired, counted.completed);
+        if failing.contains(&service.id.to_string()) {
+            replicas += " (requests fail)";
+        }
         rows.push((
             tasks::natural(&service.spec.name),
             row([

@@ -179,7 +179,7 @@ async fn services(client: &Client, args: &ListArgs, stack: &str) -> CliResult<()
         note_nothing_found(client, stack);
         return Ok(());
     }
-    service::print_list(found, args)
+    service::print_list(client, found, args).await
 }
 
 /// Shows the logs of the `selected` services, or of all.

@@ -137,7 +137,7 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     Ok(())
 }
 
-async fn list(client: &Client) -> CliResult<Vec<pb::StoreDetails>> {
+pub(crate) async fn list(client: &Client) -> CliResult<Vec<pb::StoreDetails>> {
     match client.store_catalog().list_store_details(pb::ListStoresRequest {}).await {
         Err(status) if is_unknown_call(&status) => {}
         listed => return Ok(listed?.into_inner().stores),

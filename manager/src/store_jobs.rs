@@ -34,6 +34,8 @@ pub(crate) struct StoreJobs {
     /// The tenants with an import in progress, by id.
     importing: watch::Sender<BTreeMap<String, Weak<()>>>,
     conversion_errors: Arc<Mutex<BTreeMap<StoreName, String>>>,
+    /// The stores whose files the last listing of their home lacked.
+    pub(crate) missing: Arc<Mutex<BTreeMap<StoreName, skep_api::StoreRecord>>>,
 }
 
 struct Waiting {

@@ -1,8 +1,40 @@
-//! The flags of `skep webhook`.
+//! The flags of `skep problems` and `skep webhook`.
 
 use clap::{Args, Subcommand};
 
 use super::FormatOnly;
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Problems {
+    #[command(subcommand)]
+    pub(crate) verb: Option<ProblemsVerb>,
+    /// Also list acknowledged problems
+    #[arg(short, long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) output: FormatOnly,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ProblemsVerb {
+    /// Hide known problems from the list, the metrics and webhooks
+    #[command(visible_alias = "acknowledge")]
+    Ack {
+        /// How long to hide them, such as `12h` (default: until a problem changes or ends)
+        #[arg(long = "for", value_name = "DURATION")]
+        duration: Option<String>,
+        /// Objects or IDs of problems
+        #[arg(required = true, value_name = "PROBLEM")]
+        names: Vec<String>,
+    },
+    /// Show acknowledged problems again
+    Unack {
+        /// Objects or IDs of problems
+        #[arg(required = true, value_name = "PROBLEM")]
+        names: Vec<String>,
+    },
+}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Webhook {

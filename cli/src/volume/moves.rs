@@ -1,7 +1,7 @@
 //! `skep volume move`, and what other commands show of moves. The leader does the work, so the
 //! client may end at any time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::{Id, Node};
@@ -27,6 +27,7 @@ pub(super) async fn run(client: &Client, args: VolumeMove) -> CliResult<()> {
         client.volume_moves().cancel_volume_move(request).await?;
         return out::line(&format!("Cancelled the move of volume {name}."));
     }
+    let before = if args.detach { BTreeSet::new() } else { copies(client).await };
     let begun = client.volume_moves().move_volume(request).await?.into_inner();
     let is_in_place = begun.to.as_ref() == Some(&begun.from);
     if args.detach {
@@ -43,15 +44,20 @@ pub(super) async fn run(client: &Client, args: VolumeMove) -> CliResult<()> {
     }
     let source = hostname(&list, &begun.from);
     out::line(&format!("Moved volume {names} to {node}. The old copy stays on {source}."))?;
-    let request = pb::LogsRequest { volumes: true, ..Default::default() };
-    let (responses, _) = crate::all_nodes::ask(client, request).await.unwrap_or_default();
-    for kept in responses.into_iter().flat_map(|response| response.volumes) {
-        let is_earlier = |name: &String| kept.name.starts_with(&format!("{name}.old-"));
-        if begun.to.as_ref() == Some(&kept.node) && begun.volumes.iter().any(is_earlier) {
-            out::line(&format!("Earlier files of {node} stay there as volume {}.", kept.name))?;
+    for (holder, kept) in copies(client).await.difference(&before) {
+        let is_earlier = |name: &String| kept.starts_with(&format!("{name}.old-"));
+        if begun.to.as_ref() == Some(holder) && begun.volumes.iter().any(is_earlier) {
+            out::line(&format!("Earlier files of {node} stay there as volume {kept}."))?;
         }
     }
     Ok(())
+}
+
+/// The node's ID and the name of each volume on the available nodes.
+async fn copies(client: &Client) -> BTreeSet<(String, String)> {
+    let request = pb::LogsRequest { volumes: true, ..Default::default() };
+    let (responses, _) = crate::all_nodes::ask(client, request).await.unwrap_or_default();
+    responses.into_iter().flat_map(|it| it.volumes).map(|it| (it.node, it.name)).collect()
 }
 
 /// Returns the first list without the move.

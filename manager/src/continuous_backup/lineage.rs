@@ -21,8 +21,8 @@ use super::uploads::{held_store, printable};
 
 /// The size of an empty volume's backup in releases up to 0.4.0, with room for its metadata.
 const EMPTY_BYTES_MAX: u64 = 4096;
-/// The branches that a status describes. Its items show all.
-const DESCRIBED_MAX: usize = 20;
+/// The faults that a status describes. Its items show all.
+const DESCRIBED_MAX: usize = 60;
 
 /// What nodes have declared to this leader.
 #[derive(Default)]
@@ -31,6 +31,17 @@ pub(super) struct Declared {
     pub(super) pending: BTreeMap<(Subject, Option<Id<Node>>), Provenance>,
     /// Why stores cannot be uploaded.
     pub(super) damaged: BTreeMap<Id<StoreRecord>, String>,
+}
+
+/// What is wrong with the data of one store or volume, or with its backup.
+pub(super) struct Fault {
+    pub(super) subject: Subject,
+    /// For the list of problems. It names no file, because those are users' data.
+    pub(super) summary: String,
+    /// For administrators, with the fix.
+    warning: String,
+    /// Whether the subject's node has yet to upload it.
+    pub(super) awaits_node: bool,
 }
 
 /// A store or volume as the swarm's state has it.
@@ -257,6 +268,7 @@ impl Data {
             let noted = known.manifest.entry(it).filter(|_| it.store.is_some());
             let host = noted.map_or(&it.host, |entry| &entry.lineage.host);
             (its_kind, its_name, &it.owner) == (kind, name, &self.owner)
+                && view.volume_moved_to(name, other).is_none()
                 && view.node(other).is_none_or(|other| other.status.state != NodeState::Ready)
                 && (*host == node.description.hostname
                     || !(is_per_node || succeeded.contains(&it.ordinal)))
@@ -308,62 +320,69 @@ impl Session {
     }
 }
 
-/// A warning for each damaged store, open branch, flawed backup and missing last backup. File names
-/// are users' data, so they are only for those who ask.
-pub(super) fn warnings(view: &View, known: &Known, set: &str, names_files: bool) -> Vec<String> {
-    let damaged = StoreName::all(view).filter_map(|(name, record)| {
-        let (damage, name) = (known.declared.damaged.get(&record.id)?, name.display(view));
-        Some(format!(
+/// The warnings of a status.
+pub(super) fn warnings(view: &View, known: &Known, set: &str) -> Vec<String> {
+    faults(view, known, set).into_iter().take(DESCRIBED_MAX).map(|fault| fault.warning).collect()
+}
+
+/// The damaged stores, open branches, and unusable, flawed and missing last backups, in that order.
+pub(super) fn faults(view: &View, known: &Known, set: &str) -> Vec<Fault> {
+    let name = |subject: &Subject| names(view, subject).pop().unwrap_or_default();
+    let fault = |subject, summary: &str, warning| Fault {
+        subject,
+        summary: summary.to_owned(),
+        warning,
+        awaits_node: false,
+    };
+    let damaged = StoreName::all(view).filter_map(|(store, record)| {
+        let (damage, name) = (known.declared.damaged.get(&record.id)?, store.display(view));
+        let warning = format!(
             "store {name} is damaged on its node ({damage}), so its last good backup is kept; \
              check the disk, and run `skep restore store {name}`"
-        ))
+        );
+        Some(fault(Subject::Store(store.to_string()), "it is damaged on its node", warning))
     });
-    let open = open_branches(known, set).into_iter().take(DESCRIBED_MAX).map(|(fork, cause, _)| {
+    let open = open_branches(known, set).into_iter().map(|(fork, cause, _)| {
         let subject = fork.successor();
-        let (kind, name) = (parts(&subject).0, names(view, &subject).pop().unwrap_or_default());
-        format!(
-            "{kind} {name} {}, so its backups have branched; get the earlier data back with `{}` \
-             and your --key-file, or keep the present data with `skep backup accept {name}`",
-            cause.describe(),
+        let (kind, name) = (parts(&subject).0, name(&subject));
+        let summary = format!("{kind} {name} {}, so its backups have branched", cause.describe());
+        let warning = format!(
+            "{summary}; get the earlier data back with `{}` and your --key-file, or keep the \
+             present data with `skep backup accept {name}`",
             fork.restore_command(&known.catalog)
-        )
+        );
+        fault(subject, &summary, warning)
     });
-    let name = |subject: &Subject| names(view, subject).pop().unwrap_or_default();
-    let newest = known.catalog.all().filter_map(<[Snapshot]>::last);
-    let flawed = newest.filter_map(|Snapshot { subject, .. }| {
+    let newest = || known.catalog.all().filter_map(<[Snapshot]>::last);
+    let failed =
+        newest().filter(|it| known.manifest.entry(it).is_some_and(|e| e.lineage.has_failed));
+    let unusable = failed.map(|Snapshot { subject, .. }| {
+        let (kind, name) = (parts(subject).0, name(subject));
+        let summary = format!("the newest backup of {kind} {name} cannot be restored");
+        fault(subject.clone(), &summary, format!("{summary}; `skep backup verify` shows why"))
+    });
+    let flawed = newest().filter_map(|Snapshot { subject, .. }| {
         let (mut flaws, (_, volume, node)) = (known.flaws(subject)?, parts(subject));
-        if !names_files {
-            flaws.examples.clear();
-        }
-        view.volumes_on(node?).contains_key(volume).then(|| {
-            format!(
-                "in the backup of volume {}, {flaws}; remove such files or pause their writer, and \
-                 run `skep backup now`",
-                name(subject)
-            )
-        })
+        let warning = format!(
+            "in the backup of volume {}, {flaws}; remove such files or pause their writer, and \
+             run `skep backup now`",
+            name(subject)
+        );
+        flaws.examples.clear();
+        let exists = view.volumes_on(node?).contains_key(volume);
+        exists.then(|| fault(subject.clone(), &format!("in its newest backup, {flaws}"), warning))
     });
-    let unsaved = known.manifest.lineage.in_use.iter().filter(|key| {
-        let errors = known.volume_errors.get(&key.1);
-        (errors.is_some_and(|all| all.contains_key(&key.0))
-            || view.node(key.1).is_some_and(|node| node.status.state != NodeState::Ready))
-            && known.awaits_last_backup(view, key)
-    });
-    let unsaved = unsaved.map(|(volume, node)| {
+    let unsaved = known.manifest.lineage.in_use.iter().filter_map(|key @ (volume, node)| {
         let error = known.volume_errors.get(node).and_then(|all| all.get(volume));
-        let reason = match error {
-            Some(error) if names_files => error,
-            Some(_) => "the upload fails",
-            None => "its node is not available",
-        };
-        let volume = name(&Subject::Volume(volume.clone(), *node));
-        format!("volume {volume} has had no backup since its tasks stopped: {reason}")
+        let is_away = view.node(*node).is_some_and(|node| node.status.state != NodeState::Ready);
+        let reason = error.map(String::as_str).or(is_away.then_some("its node is not available"))?;
+        let subject = Subject::Volume(volume.clone(), *node);
+        let summary =
+            format!("volume {} has had no backup since its tasks stopped", name(&subject));
+        let fault = fault(subject, &summary, format!("{summary}: {reason}"));
+        known.awaits_last_backup(view, key).then_some(Fault { awaits_node: true, ..fault })
     });
-    damaged
-        .chain(open)
-        .chain(flawed.take(DESCRIBED_MAX))
-        .chain(unsaved.take(DESCRIBED_MAX))
-        .collect()
+    damaged.chain(open).chain(unusable).chain(flawed).chain(unsaved).collect()
 }
 
 fn open_branches(known: &Known, set: &str) -> Vec<(Fork, Cause, Branch)> {
@@ -379,7 +398,7 @@ fn names(view: &View, subject: &Subject) -> Vec<String> {
     [name.to_owned()].into_iter().chain(nodes.map(|node| format!("{name}@{node}"))).collect()
 }
 
-fn host(view: &View, node: Id<Node>) -> String {
+pub(super) fn host(view: &View, node: Id<Node>) -> String {
     view.node(node).map_or_else(|| node.to_string(), |it| it.description.hostname.clone())
 }
 

@@ -27,6 +27,7 @@
 mod check;
 mod claim;
 mod coverage;
+mod health;
 mod lineage;
 mod objects;
 mod peers;

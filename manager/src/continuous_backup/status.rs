@@ -63,6 +63,17 @@ struct Age {
     is_current: bool,
 }
 
+impl Age {
+    fn with_dates(self, dates: Dates, covered: Time, requested: Time) -> Self {
+        match dates {
+            Dates::Estimated => self,
+            Dates::Confirmed => {
+                Self { as_of: self.as_of.map(|it| confirmed_date(it, covered, requested)), ..self }
+            }
+        }
+    }
+}
+
 impl Backups {
     /// The status after a comparison with the target, and with the other managers' warnings.
     pub(crate) async fn checked_status(&self) -> pb::BackupStatus {
@@ -106,30 +117,20 @@ impl Backups {
 
     /// The status from memory. Only the leader's is complete.
     pub(crate) fn status(&self) -> pb::BackupStatus {
+        self.status_with(Dates::Estimated).0
+    }
+
+    /// The same, with the subject of each item.
+    pub(super) fn status_and_subjects(&self) -> (pb::BackupStatus, Vec<Subject>) {
         self.status_with(Dates::Estimated)
-    }
-
-    /// The first warning of each subject that needs a person. `None` while no target is open.
-    pub(crate) fn target_faults(&self) -> Option<[(&'static str, Option<String>); 3]> {
-        let session = self.opened.borrow().as_ref()?.1.as_ref().ok()?.clone();
-        let (view, known) = (self.view(), session.known.lock());
-        let data = super::lineage::warnings(&view, &known, &session.set, false).into_iter().next();
-        let images = image_warnings(&known).into_iter().next();
-        let maintenance = maintenance_warnings(&known).into_iter().next();
-        Some([("data", data), ("images", images), ("maintenance", maintenance)])
-    }
-
-    /// Why a rebuild is not complete.
-    pub(crate) fn rebuild_fault(&self) -> Option<String> {
-        rebuild_warnings(&self.view()).pop()
     }
 
     /// The status in which an item is as new as a request exactly if it covers that request.
     pub(crate) fn confirmed_status(&self) -> pb::BackupStatus {
-        self.status_with(Dates::Confirmed)
+        self.status_with(Dates::Confirmed).0
     }
 
-    fn status_with(&self, dates: Dates) -> pb::BackupStatus {
+    fn status_with(&self, dates: Dates) -> (pb::BackupStatus, Vec<Subject>) {
         let view = self.view();
         let Some(settings) = BackupSettings::stored(&view) else { return Default::default() };
         let mut status = pb::BackupStatus {
@@ -145,29 +146,31 @@ impl Backups {
             ..Default::default()
         };
         if !settings.enabled {
-            return status;
+            return (status, Vec::new());
         }
         let swarm_time = self.group.reader().clock.now();
         let now = Now { date: self.date(), swarm_time, instant: Instant::now() };
         let opened = self.opened.borrow().as_ref().map(|(_, session)| session.clone());
+        let subjects;
         let failure = match opened {
             Some(Ok(session)) => {
                 let known = session.known.lock();
-                status.items = items(&view, settings, &known, now, dates);
-                status.warnings.extend(super::lineage::warnings(&view, &known, &session.set, true));
+                (status.items, subjects) = items(&view, settings, &known, now, dates);
+                status.warnings.extend(super::lineage::warnings(&view, &known, &session.set));
                 status.warnings.extend(image_warnings(&known));
                 status.warnings.extend(known.sets_in_use.iter().map(|set| in_use(settings, set)));
-                status.warnings.extend(target_warnings(&known));
+                status.warnings.extend(history_warnings(&known));
+                status.warnings.extend(maintenance_warnings(&known));
                 known.failures.iter().find(|it| !it.0.is_maintenance()).map(|it| it.1.clone())
             }
             other => {
-                status.items = items(&view, settings, &Known::default(), now, dates);
+                (status.items, subjects) = items(&view, settings, &Known::default(), now, dates);
                 let unlisted = || Error::internal("the leader has not listed the target");
                 Some(other.and_then(Result::err).unwrap_or_else(unlisted))
             }
         };
         status.error = failure.map(describe).unwrap_or_default();
-        status
+        (status, subjects)
     }
 
     /// Finds the last log of each store whose node has not reported to this leader.
@@ -203,17 +206,17 @@ fn in_use(settings: &BackupSettings, set: &str) -> String {
     format!("{kept}; if the original is gone, delete them with `skep backup retire-original`")
 }
 
-fn target_warnings(known: &Known) -> Vec<String> {
+pub(super) fn history_warnings(known: &Known) -> Vec<String> {
     let recent = known.warnings.iter().filter(|(since, _)| since.elapsed() < WARNING_LIFE);
-    recent.map(|(_, warning)| warning.clone()).chain(maintenance_warnings(known)).collect()
+    recent.map(|(_, warning)| warning.clone()).collect()
 }
 
-fn maintenance_warnings(known: &Known) -> Vec<String> {
+pub(super) fn maintenance_warnings(known: &Known) -> Vec<String> {
     let failed = known.failures.iter().filter(|(activity, _)| activity.is_maintenance());
     failed.map(|(_, error)| format!("cannot maintain older backups: {}", error.message)).collect()
 }
 
-fn image_warnings(known: &Known) -> Vec<String> {
+pub(super) fn image_warnings(known: &Known) -> Vec<String> {
     let missing = known.missing_images.iter();
     missing
         .map(|image| format!("image {image} is not backed up, because no manager has it"))
@@ -226,7 +229,7 @@ fn items(
     known: &Known,
     now: Now,
     dates: Dates,
-) -> Vec<pb::BackupItem> {
+) -> (Vec<pb::BackupItem>, Vec<Subject>) {
     let newest = |subject: Subject| match dates {
         Dates::Estimated => known.intact(&subject),
         Dates::Confirmed => known.current(&subject),
@@ -234,13 +237,7 @@ fn items(
     let waiting = |since: Time| now.swarm_time.since(since.max(settings.enabled_at));
     let host = |node: Id<Node>| view.node(node).map(|node| node.description.hostname.clone());
     let is_ready = |node| view.node(node).is_some_and(|it| it.status.state == NodeState::Ready);
-    let confirm = |age: Age, covered: Time| match dates {
-        Dates::Estimated => age,
-        Dates::Confirmed => {
-            let as_of = age.as_of.map(|date| confirmed_date(date, covered, settings.requested));
-            Age { as_of, ..age }
-        }
-    };
+    let confirm = |age: Age, covered: Time| age.with_dates(dates, covered, settings.requested);
     let item =
         |kind: &str, name: String, node: Option<Id<Node>>, age: Age, error: Option<&String>| {
             let is_lost = !age.is_current && node.is_some_and(|node| !is_ready(node));
@@ -260,10 +257,12 @@ fn items(
     let age = dated(state.map(|it| it.time), waiting(Time::ZERO), now);
     let age = confirm(age, known.coverage.of_state(view, state));
     let mut items = vec![item("state", "swarm".to_owned(), None, age, None)];
+    let mut subjects = vec![Subject::State];
     for (name, record) in StoreName::all(view) {
         let key = name.to_string();
         let written = view.record_meta::<StoreRecord>(&key).map_or(Time::ZERO, |it| it.created_at);
         let progress = known.stores.get(&record.id);
+        subjects.push(Subject::Store(key.clone()));
         let last = newest(Subject::Store(key));
         let age = store_age(last, progress, is_ready, waiting(written), now);
         let age = confirm(age, known.coverage.of_store(view, &name, record, last));
@@ -277,6 +276,7 @@ fn items(
     }
     for node in view.nodes() {
         for volume in backup::chosen_volumes(view, node) {
+            subjects.push(Subject::Volume(volume.name.clone(), node.id));
             let last = newest(Subject::Volume(volume.name.clone(), node.id));
             let error = known.volume_errors.get(&node.id).and_then(|all| all.get(&volume.name));
             let age =
@@ -288,7 +288,7 @@ fn items(
     if dates == Dates::Confirmed {
         items.extend(known.coverage.unreported(view, settings.requested));
     }
-    items
+    (items, subjects)
 }
 
 /// See the module's table.
@@ -321,7 +321,7 @@ fn dated(as_of: Option<Time>, waiting: Duration, now: Now) -> Age {
     Age { as_of, age: plausible.map_or(waiting, |date| now.date.since(date)), is_current: false }
 }
 
-fn rebuild_warnings(view: &View) -> Vec<String> {
+pub(super) fn rebuild_warnings(view: &View) -> Vec<String> {
     let Some(progress) = backup::progress(view) else { return Vec::new() };
     let pending = progress.pending.iter().map(|item| {
         let kind = if item.is_volume { "volume" } else { "store" };

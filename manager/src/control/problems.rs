@@ -5,7 +5,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use skep_api::{Error, ErrorKind, KeyText, Result};
-use skep_manager_core::problems::{Webhook, WebhookType};
+use skep_manager_core::View;
+use skep_manager_core::problems::{
+    Acknowledgement, NodeFaults, Problem, Webhook, WebhookType, failing_services,
+};
 use skep_wire::pb;
 use tonic::Request;
 
@@ -39,7 +42,79 @@ impl pb::problems_server::Problems for ProblemService {
         request: Request<pb::ListProblemsRequest>,
     ) -> RpcResult<pb::ListProblemsResponse> {
         let control = self.control.current_for_caller(request.extensions(), "ListProblems").await?;
-        answer(Ok(control.0.list_problems(&self.notifier)))
+        let all = control.0.list_problems(&self.notifier).into_iter();
+        let mut response = pb::ListProblemsResponse::default();
+        response.problems.extend(all.filter(|it| it.0.is_none()).map(|it| it.1));
+        answer(Ok(response))
+    }
+
+    async fn list_acknowledged_problems(
+        &self,
+        request: Request<pb::ListProblemsRequest>,
+    ) -> RpcResult<pb::ListAcknowledgedProblemsResponse> {
+        let call = "ListAcknowledgedProblems";
+        let control = self.control.current_for_caller(request.extensions(), call).await?;
+        let now = control.0.group.reader().clock.now();
+        let mut response = pb::ListAcknowledgedProblemsResponse::default();
+        for (acknowledgement, problem) in control.0.list_problems(&self.notifier) {
+            let Some(acknowledgement) = acknowledgement else { continue };
+            let mut row = pb::AcknowledgedProblem::default();
+            if let Acknowledgement::Until(end) = acknowledgement {
+                row.remaining_ns = Some(end.as_nanos().saturating_sub(now.as_nanos()));
+            }
+            row.problem = Some(problem);
+            response.problems.push(row);
+        }
+        answer(Ok(response))
+    }
+
+    async fn acknowledge_problem(
+        &self,
+        request: Request<pb::AcknowledgeProblemRequest>,
+    ) -> RpcResult<pb::AcknowledgeProblemResponse> {
+        let control =
+            self.control.current_for_caller(request.extensions(), "AcknowledgeProblem").await?;
+        let (request, problems) = (request.get_ref(), self.notifier.problems());
+        let duration = request.duration_ns.map(Duration::from_nanos);
+        let now = control.0.group.reader().clock.now();
+        let admit =
+            |view: &View| Acknowledgement::admit(view, &problems, &request.name, duration, now);
+        let written = control.0.write(|view, _| Ok((vec![admit(view)?], ()))).await;
+        self.notifier.refresh();
+        answer(written.map(|()| pb::AcknowledgeProblemResponse::default()))
+    }
+
+    async fn unacknowledge_problem(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::AcknowledgeProblemResponse> {
+        let control =
+            self.control.current_for_caller(request.extensions(), "UnacknowledgeProblem").await?;
+        let (name, problems) = (&request.get_ref().name, self.notifier.problems());
+        let admit = |view: &View| Acknowledgement::admit_removal(view, &problems, name);
+        let written = control.0.write(|view, _| Ok((admit(view)?, ()))).await;
+        self.notifier.refresh();
+        answer(written.map(|()| pb::AcknowledgeProblemResponse::default()))
+    }
+
+    async fn list_failing_services(
+        &self,
+        request: Request<pb::ListProblemsRequest>,
+    ) -> RpcResult<pb::ListFailingServicesResponse> {
+        let control =
+            self.control.current_for_caller(request.extensions(), "ListFailingServices").await?;
+        let (visible, all) = (control.view(), failing_services(&control.0.group.reader().view()));
+        let own = all.into_iter().filter(|id| visible.service(*id).is_some());
+        let mut response = pb::ListFailingServicesResponse::default();
+        response.ids.extend(own.map(|id| id.to_string()));
+        answer(Ok(response))
+    }
+
+    async fn report_faults(
+        &self,
+        request: Request<pb::ReportFaultsRequest>,
+    ) -> RpcResult<pb::ReportFaultsResponse> {
+        answer(self.control.0.store_faults(request).await)
     }
 
     async fn create_webhook(
@@ -85,20 +160,36 @@ impl pb::problems_server::Problems for ProblemService {
 }
 
 impl Inner {
-    fn list_problems(&self, notifier: &Notifier) -> pb::ListProblemsResponse {
+    /// The caller's problems, each with its acknowledgement.
+    fn list_problems(&self, notifier: &Notifier) -> Vec<(Option<Acknowledgement>, pb::Problem)> {
         let view = self.group.reader().view();
-        let mut response = pb::ListProblemsResponse::default();
-        for problem in notifier.problems() {
-            if problem.is_visible(&view, self.stack.as_deref()) {
-                let mut shown = pb::Problem::default();
-                shown.since_ns = view.date_of_past(problem.since).as_nanos();
-                (shown.id, shown.kind, shown.object) = (problem.id, problem.kind, problem.object);
-                (shown.stack, shown.cause) = (problem.stack, problem.cause);
-                shown.command = problem.command;
-                response.problems.push(shown);
-            }
+        let is_visible = |problem: &Problem| problem.is_visible(&view, self.stack.as_deref());
+        let rows = notifier.problems().into_iter().filter(is_visible).map(|problem| {
+            let mut shown = pb::Problem::default();
+            shown.since_ns = view.date_of_past(problem.since).as_nanos();
+            (shown.id, shown.kind, shown.object) = (problem.id, problem.kind, problem.object);
+            (shown.stack, shown.cause) = (problem.stack, problem.cause);
+            shown.command = problem.command;
+            (problem.acknowledgement, shown)
+        });
+        rows.collect()
+    }
+
+    async fn store_faults(
+        &self,
+        request: Request<pb::ReportFaultsRequest>,
+    ) -> Result<pb::ReportFaultsResponse> {
+        let (node, report) = (crate::logs::node(&request)?, request.get_ref());
+        let tasks = |ids: &[String]| ids.iter().filter_map(|id| id.parse().ok()).collect();
+        let mut faults = NodeFaults::default();
+        faults.failing_requests = tasks(&report.failing_requests);
+        faults.failing_triggers = tasks(&report.failing_triggers);
+        faults.full_stores = report.full_stores.iter().filter_map(|id| id.parse().ok()).collect();
+        let change = faults.admit(&self.group.reader().view(), node)?;
+        if let Some(change) = change {
+            self.group.propose(vec![change]).await?;
         }
-        response
+        Ok(pb::ReportFaultsResponse::default())
     }
 
     async fn create_webhook(

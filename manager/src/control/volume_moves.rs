@@ -24,6 +24,8 @@ const TRANSFERS_MAX: usize = 4;
 /// The attempts after which a lost connection counts as a failure, although both nodes are ready.
 const ATTEMPTS_MAX: usize = 10;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long the backup target may delay the end of a move.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl BackupService {
     /// Runs the transfers that are due while this manager leads, and cancels all others.
@@ -86,7 +88,23 @@ impl BackupService {
             self.wait_for(is_reported, "the node has not reported the volume").await?;
             self.backups.renew_volume(&(name.clone(), transfer.to));
         }
+        // A branch that stays open is still a problem, and must not keep the tasks stopped.
+        let _ = tokio::time::timeout(SETTLE_TIME_MAX, Box::pin(self.settle(transfer))).await;
         Ok(())
+    }
+
+    /// Accepts the branches that tasks began without their data, as a restore of it does.
+    async fn settle(&self, transfer: &Transfer) {
+        let nodes = transfer.displaced(&self.control.view());
+        for node in nodes {
+            for name in &transfer.volumes {
+                let mut request = pb::AcceptBranchRequest::default();
+                (request.name, request.restored) = (format!("{name}@{node}"), true);
+                if let Err(error) = self.backups.accept_branch(request).await {
+                    tracing::debug!(volume = name, %error, "cannot accept a branch after a move");
+                }
+            }
+        }
     }
 
     async fn copy(&self, name: &str, from: Id<Node>, to: Id<Node>) -> Result<()> {

@@ -16,10 +16,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use skep_api::{NodeCondition, Time};
+use skep_manager_core::View;
 use skep_manager_core::problems::{
-    self, BackupHealth, Failure, Message, Problem, Watch, Webhook, WebhookType,
+    self, Acknowledgement, Failure, Message, Problem, Watch, Webhook, WebhookType,
 };
-use skep_manager_core::{StoreName, View};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +28,7 @@ pub(crate) use self::send::parse_address;
 use crate::Manager;
 use crate::continuous_backup::Backups;
 use crate::raft::{Group, ProposeError};
+use crate::store_jobs::StoreJobs;
 
 /// The pause between two looks at a webhook, and at the problems.
 const TICK: Duration = Duration::from_secs(1);
@@ -43,6 +44,7 @@ const LARGE_SWARM: usize = 500;
 pub(crate) struct Notifier {
     group: Arc<Group>,
     backups: Backups,
+    stores: StoreJobs,
     watch: Arc<Mutex<Watch>>,
     /// Until when requests get the last look. Locked after `watch`.
     fresh_until: Arc<Mutex<Option<Instant>>>,
@@ -51,18 +53,19 @@ pub(crate) struct Notifier {
 }
 
 impl Manager {
-    /// The swarm's problems, oldest first. Only the leader knows all of them.
+    /// The swarm's alerting problems, oldest first. Only the leader knows all of them.
     #[doc(hidden)]
     pub fn problems(&self) -> Vec<Problem> {
-        self.notifier.problems()
+        self.notifier.problems().into_iter().filter(Problem::is_alerting).collect()
     }
 }
 
 impl Notifier {
-    pub(crate) fn new(group: Arc<Group>, backups: Backups) -> Self {
+    pub(crate) fn new(group: Arc<Group>, backups: Backups, stores: StoreJobs) -> Self {
         Self {
             group,
             backups,
+            stores,
             watch: Arc::default(),
             fresh_until: Arc::default(),
             tested: Arc::default(),
@@ -97,6 +100,11 @@ impl Notifier {
         watch.problems()
     }
 
+    /// Scans for problems now, even in a large swarm.
+    pub(crate) fn refresh(&self) {
+        self.observe(&mut self.watch.lock());
+    }
+
     /// Sends a message without changes, or one heartbeat.
     pub(crate) async fn test(&self, name: &str, webhook: &Webhook) -> Result<(), Failure> {
         let mut message = Message::default();
@@ -122,11 +130,21 @@ impl Notifier {
                     is_new = true;
                 }
             }
-            let least = if served.is_empty() { IDLE_PAUSE } else { Duration::ZERO };
+            let is_idle =
+                served.is_empty() && self.view().all::<Acknowledgement>().next().is_none();
+            let least = if is_idle { IDLE_PAUSE } else { Duration::ZERO };
             if is_new || looked.elapsed() >= least.max(cost * PAUSE_FACTOR) {
                 looked = Instant::now();
-                self.observe(&mut self.watch.lock());
+                let ended = {
+                    let mut watch = self.watch.lock();
+                    let view = self.observe(&mut watch);
+                    watch.ended_acknowledgements(&view, self.now())
+                };
                 cost = looked.elapsed();
+                if !ended.is_empty() {
+                    // The senders wait meanwhile, and the next scan tries again.
+                    let _ = tokio::time::timeout(TICK, Box::pin(self.group.propose(ended))).await;
+                }
             }
             tokio::select! {
                 Some(id) = senders.next() => {
@@ -192,18 +210,25 @@ impl Notifier {
         Box::pin(send::send(webhook, payload)).await
     }
 
-    /// The caller holds the lock, so that an older list never replaces a newer one.
-    fn observe(&self, watch: &mut Watch) {
+    /// Returns the view that it read. The caller holds the lock, so that an older list never replaces
+    /// a newer one.
+    fn observe(&self, watch: &mut Watch) -> View {
         let (began, now, view) = (Instant::now(), self.now(), self.view());
-        let backups = backup_health(&view, &self.backups);
-        let mut all = problems::list(&view, &backups, now);
         // A disk that fills quickly refuses the write of its own condition.
         let full = self.group.full_managers().into_iter().filter_map(|id| view.node(id));
-        all.extend(full.map(|node| problems::of_condition(node, NodeCondition::DiskFull, now)));
+        let mut unstored =
+            Vec::from_iter(full.map(|it| problems::of_condition(it, NodeCondition::DiskFull, now)));
+        for (name, record) in &*self.stores.missing.lock() {
+            if name.record(&view) == Some(*record) {
+                unstored.push(problems::of_missing_store(&view, name, now));
+            }
+        }
+        let all = problems::list_with(&view, &self.backups.health(&view), unstored, now);
         watch.observe(&view, all, now);
         let size = view.tasks().take(LARGE_SWARM).count() + view.nodes().take(LARGE_SWARM).count();
         let life = (began.elapsed() * PAUSE_FACTOR).min(IDLE_PAUSE);
         *self.fresh_until.lock() = (size >= LARGE_SWARM).then(|| Instant::now() + life);
+        view
     }
 
     fn view(&self) -> View {
@@ -213,38 +238,4 @@ impl Notifier {
     fn now(&self) -> Time {
         self.group.reader().clock.now()
     }
-}
-
-fn backup_health(view: &View, backups: &Backups) -> Vec<BackupHealth> {
-    let failing = |(name, error): (&str, Option<String>)| {
-        let mut health = BackupHealth::default();
-        (health.name, health.error) = (name.to_owned(), error.unwrap_or_default());
-        health
-    };
-    let (faults, status) = (backups.target_faults(), backups.status());
-    let mut target = failing(("target", Some(status.error)));
-    let rebuild = failing(("rebuild", backups.rebuild_fault()));
-    let Some(faults) = faults else {
-        // Without the target's listing, every item seems never to have been backed up.
-        target.is_closed = status.enabled;
-        return vec![target, rebuild];
-    };
-    let items = status.items.into_iter().map(|item| {
-        let mut health = BackupHealth::default();
-        health.name = format!("{} {}", item.kind, item.name);
-        if item.kind == "volume" {
-            health.name = format!("{}@{}", health.name, item.node_name);
-            health.volume = item.name;
-        } else if item.kind == "store" {
-            // The node of a per-node store does not matter for its stack.
-            let shared = item.name.split('@').next().unwrap_or_default();
-            let store = StoreName::resolve(view, shared);
-            health.stack = store.map(|it| it.stack().to_owned()).unwrap_or_default();
-        }
-        health.age = Duration::from_secs(item.age_secs);
-        health.age_limit = Duration::from_secs(item.age_limit_secs);
-        health.error = item.error;
-        health
-    });
-    items.chain(faults.map(failing)).chain([target, rebuild]).collect()
 }

@@ -61,10 +61,14 @@ pub(crate) async fn build_rows(
         progress.finished =
             finished.values().filter(|task| task.service == service.id).count() as u64;
     }
-    let why = explain(api, &known).await;
+    let (why, failing) = (explain(api, &known).await, failing_services(api, &tasks).await);
     let hues = hues(known.iter().map(|(service, _)| service));
     for ((of, progress), why) in known.iter().zip(why) {
-        rows.push(service(of, hues[&of.id], *progress, &why));
+        let (key, mut row) = service(of, hues[&of.id], *progress, &why);
+        if failing.contains(&of.id.to_string()) {
+            row["failing"] = true.into();
+        }
+        rows.push((key, row));
     }
     let shown = tasks.iter().filter(|task| is_shown(task) || finished.contains_key(&task.id));
     for of in shown.filter(|task| versions.contains_key(&task.service)) {
@@ -75,6 +79,16 @@ pub(crate) async fn build_rows(
     }
     rows.extend(recent.iter().map(event));
     Ok(rows.into_iter().map(|(key, value)| row(before, key, value)).collect())
+}
+
+/// The IDs of the services with a task that fails most of its requests. Such a task has an error.
+async fn failing_services(api: &Api, tasks: &[Task]) -> Vec<String> {
+    if !tasks.iter().any(|it| it.status.state == TaskState::Running && !it.status.err.is_empty()) {
+        return Vec::new();
+    }
+    // A leader of 0.5.0 does not know the call.
+    let listed = api.problems().list_failing_services(pb::ListProblemsRequest::default()).await;
+    listed.map(|it| it.into_inner().ids).unwrap_or_default()
 }
 
 /// A job's progress is what it has completed, whatever is running.

@@ -50,6 +50,33 @@ fn check_key_value_calls(port: u16, label: &str) -> Result<()> {
 }
 
 #[test]
+fn a_full_store_and_its_failing_service_are_problems_until_they_work_again() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let port = deploy(&daemon, "shop", "{stores: {default: {size: 1MB}}}")?;
+    let output = |line: &str| skep(&daemon, line)?.ok();
+    let problems = || output("problems --format {{.Kind}}:{{.Object}}");
+    assert!(get(port, "/default/sql/CREATE+TABLE+t+AS+SELECT+zeroblob(2e6)")?.contains("Full"));
+    for _ in 0..8 {
+        assert_eq!(http::get(port, "/undeclared/get/n")?.status, 500);
+    }
+    let both = ["requests-failing:shop_web\n", "store-full:shop/default\n"];
+    wait_for("two problems", problems, |listed| both.iter().all(|it| listed.contains(it)))?;
+    assert!(output("stack deploy -c compose.yml shop")?.contains("most of its requests fail"));
+
+    output("problems ack shop_web")?;
+    assert_eq!(problems()?, both[1]);
+    assert!(output("problems --all")?.contains("until it changes"));
+    assert_eq!(output("service ls --format {{.Replicas}}")?, "1/1 (requests fail)\n");
+    output("problems unack shop_web")?;
+    assert!(problems()?.contains(both[0]));
+
+    (0..16).try_for_each(|_| get(port, "/default/increment/n").map(drop))?;
+    wait_for("no problem", problems, String::is_empty)?;
+    assert_eq!(output("service ls --format {{.Replicas}}")?, "1/1\n");
+    Ok(())
+}
+
+#[test]
 fn a_store_belongs_to_its_stack_and_outlives_it() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let shop = deploy(&daemon, "shop", "{stores: {cache: {size: 1MB}}}")?;

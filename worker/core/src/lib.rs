@@ -18,6 +18,7 @@ mod health;
 mod log_retention;
 mod pause;
 mod pressure;
+mod recent_requests;
 mod resume;
 mod step;
 mod wanted;
@@ -26,6 +27,8 @@ pub use health::{Health, HealthState};
 pub use log_retention::{LOG_AGE_MAX, RetainedLog, expired_logs};
 pub use pause::{PAUSE_GRACE_MAX, step_paused};
 pub use pressure::{Pressure, Usage};
+#[doc(hidden)]
+pub use recent_requests::RecentRequests;
 pub use resume::{ResumeAttempts, reset_failure};
 pub use step::{
     Cause, Contact, Ending, Observed, RETRY_DELAY, Run, Step, Wanted, shortened_grace, step,

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use skep_api::{CronOutcome, Id, Node, Task};
 use skep_wire::pb::node_reports_client::NodeReportsClient;
+use skep_wire::pb::problems_client::ProblemsClient;
 use skep_wire::pb::request_reports_client::RequestReportsClient;
 use skep_wire::pb::targets_client::TargetsClient;
 use skep_wire::{from_status, pb};
@@ -41,6 +42,7 @@ pub(crate) struct NodeReports {
     client: NodeReportsClient<Channel>,
     requests: RequestReportsClient<Channel>,
     targets: TargetsClient<Channel>,
+    problems: ProblemsClient<Channel>,
     present: Arc<Present>,
     inventory: Inventory,
     fabric: Arc<Fabric>,
@@ -61,6 +63,7 @@ impl NodeReports {
             client,
             requests: RequestReportsClient::new(channel.clone()),
             targets: TargetsClient::new(channel.clone()),
+            problems: ProblemsClient::new(channel.clone()),
             present: present.clone(),
             inventory,
             fabric: fabric.clone(),
@@ -81,7 +84,8 @@ impl NodeReports {
     pub(super) async fn run(&self, reports: &Reports, period: impl Fn() -> Duration) -> Infallible {
         tokio::join!(
             self.follow_volumes(),
-            self.follow_resuming(reports.resuming()),
+            follow("resuming tasks", reports.resuming(), |tasks| self.send_resuming(tasks)),
+            Box::pin(follow("faults", reports.faults(), |faults| self.send_faults(faults))),
             Box::pin(self.follow_cron_outcomes(reports.cron_outcomes())),
             self.follow_busy_tasks(&period),
             self.follow_requests(&period)
@@ -109,28 +113,14 @@ impl NodeReports {
         }
     }
 
-    async fn follow_resuming(&self, mut tasks: watch::Receiver<BTreeSet<Id<Task>>>) {
-        let mut retry = RETRY_MIN;
-        loop {
-            // Most tasks run again by then, so that managers store nothing.
-            sleep(PAUSE_MIN).await;
-            let mut request = pb::ReportResumingRequest::default();
-            request.tasks.extend(
-                tasks.borrow_and_update().iter().take(BUSY_TASKS_MAX).map(ToString::to_string),
-            );
-            match self.targets.clone().report_resuming(request).await {
-                Ok(_) => {
-                    retry = RETRY_MIN;
-                    let Ok(()) = tasks.changed().await else { return };
-                }
-                Err(status) if is_unsupported(&status) => return,
-                Err(status) => {
-                    tracing::debug!(error = %from_status(&status), "cannot report the resuming tasks");
-                    sleep(retry).await;
-                    retry = (retry * 2).min(RETRY_MAX);
-                }
-            }
-        }
+    async fn send_resuming(&self, tasks: BTreeSet<Id<Task>>) -> Result<(), Status> {
+        let mut request = pb::ReportResumingRequest::default();
+        request.tasks.extend(tasks.iter().take(BUSY_TASKS_MAX).map(ToString::to_string));
+        self.targets.clone().report_resuming(request).await.map(drop)
+    }
+
+    async fn send_faults(&self, faults: pb::ReportFaultsRequest) -> Result<(), Status> {
+        self.problems.clone().report_faults(faults).await.map(drop)
     }
 
     async fn follow_cron_outcomes(&self, mut outcomes: watch::Receiver<CronOutcomes>) {
@@ -246,6 +236,32 @@ impl NodeReports {
             earlier_failed: requests.earlier.failed,
         }));
         self.requests.clone().report_requests(pb::ReportRequestsRequest { tasks }).await.map(drop)
+    }
+}
+
+/// Sends the current `state`, and each later one, unless the managers do not know the call.
+async fn follow<T: Clone, F: Future<Output = Result<(), Status>>>(
+    subject: &'static str,
+    mut state: watch::Receiver<T>,
+    send: impl Fn(T) -> F,
+) {
+    let mut retry = RETRY_MIN;
+    loop {
+        // Most resuming tasks run again by then, so that managers store nothing.
+        sleep(PAUSE_MIN).await;
+        let current = state.borrow_and_update().clone();
+        match send(current).await {
+            Ok(()) => {
+                retry = RETRY_MIN;
+                let Ok(()) = state.changed().await else { return };
+            }
+            Err(status) if is_unsupported(&status) => return,
+            Err(status) => {
+                tracing::debug!(error = %from_status(&status), "cannot report the {subject}");
+                sleep(retry).await;
+                retry = (retry * 2).min(RETRY_MAX);
+            }
+        }
     }
 }
 

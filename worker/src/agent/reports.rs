@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{CronOutcome, Id, Task, TaskReport};
+use skep_wire::pb::ReportFaultsRequest;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -31,6 +32,7 @@ pub(crate) struct Reports {
     /// The tasks that are reported as running, but have yet to run again.
     resuming: watch::Sender<BTreeSet<Id<Task>>>,
     cron_outcomes: watch::Sender<CronOutcomes>,
+    faults: watch::Sender<ReportFaultsRequest>,
 }
 
 /// Why managers are stalled.
@@ -90,6 +92,14 @@ impl Reports {
 
     pub(super) fn cron_outcomes(&self) -> watch::Receiver<CronOutcomes> {
         self.cron_outcomes.subscribe()
+    }
+
+    pub(crate) fn set_faults(&self, faults: ReportFaultsRequest) {
+        self.faults.send_if_modified(|last| std::mem::replace(last, faults) != *last);
+    }
+
+    pub(super) fn faults(&self) -> watch::Receiver<ReportFaultsRequest> {
+        self.faults.subscribe()
     }
 
     pub(crate) fn is_stalled(&self) -> bool {

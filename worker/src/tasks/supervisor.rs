@@ -5,6 +5,7 @@
 //! from one iteration are queued together at the end, so a task that starts at once is reported once.
 
 mod cpu_load;
+mod faults;
 mod jobs;
 mod lifecycle;
 mod offline;
@@ -30,8 +31,8 @@ use skep_api::{
 use skep_runtime::{Outcome, PlanDir, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{
-    Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, ResumeAttempts, Run, Step,
-    WantedSet,
+    Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, RecentRequests,
+    ResumeAttempts, Run, Step, WantedSet,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -98,6 +99,8 @@ pub(crate) struct Supervisor<E> {
     port_retry: Option<Time>,
     /// When running tasks are next checked for resource pressure.
     look_at: Option<Time>,
+    /// When the tasks that have just started are next sampled for faults.
+    early_sample_at: Option<Time>,
     cpu_load: cpu_load::CpuLoad,
     triggers: triggers::Triggers,
     paused: pause::Paused,
@@ -134,6 +137,7 @@ struct Entry {
     /// The run's resource pressure, as last reported.
     pressure: Pressure,
     held: String,
+    requests: RecentRequests,
     /// What is wrong with its event triggers; empty if nothing.
     trigger_notice: String,
     /// Why the run does not serve its published ports.
@@ -178,6 +182,7 @@ impl<E: Engine> Supervisor<E> {
             wakes: BTreeMap::new(),
             port_retry: None,
             look_at: None,
+            early_sample_at: None,
             cpu_load: cpu_load::CpuLoad::default(),
             triggers: triggers::Triggers::default(),
             paused: pause::Paused::default(),
@@ -199,7 +204,8 @@ impl<E: Engine> Supervisor<E> {
         let mut stalls = self.parts.reports.stalls();
         loop {
             let is_alone = self.connection() == Contact::CutOff;
-            let wake_at = self.wakes.values().copied().chain(self.port_retry);
+            let wake_at =
+                self.wakes.values().copied().chain(self.port_retry).chain(self.early_sample_at);
             let wake_at = wake_at.chain(self.look_at).chain(self.cpu_load.sample_at);
             let wake_at = wake_at.chain(self.triggers.sample_at).chain(self.slots_due()).min();
             tokio::select! {
@@ -370,6 +376,7 @@ impl<E: Engine> Supervisor<E> {
             let troubles = self.parts.publisher.retry().await;
             self.ports_tried(troubles);
         }
+        self.sample_faults(now);
         self.look_for_pressure(now);
         self.sample_cpu(now);
         self.sample_triggers(now);
@@ -499,6 +506,7 @@ impl Entry {
             runs: 0,
             pressure: Pressure::default(),
             held: String::new(),
+            requests: RecentRequests::default(),
             trigger_notice: String::new(),
             mismatch: String::new(),
             serial_ports: None,

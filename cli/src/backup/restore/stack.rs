@@ -3,7 +3,7 @@
 //! | a store or volume | without `--to`, or with `--keep-data` | with `--to` |
 //! |---|---|---|
 //! | exists | is kept | is replaced |
-//! | is gone | is restored | is restored |
+//! | is gone, or is a store whose files are missing | is restored | is restored |
 //! | has no backup from that time | a warning | a warning |
 //! | is a volume that the restore to `--undo` did not replace | | is kept |
 //! | cannot be restored | an error, or with `--abandon` a warning | the same |
@@ -18,6 +18,7 @@ use skep_api::{Id, Node, Service, ServiceSpec, Time};
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
+use skep_wire::pb::store_details::State;
 
 use super::volume::{self, VolumePlan, mounted, newest_backups, ready_nodes};
 use super::{Step, approve, begin, by_deploy, open_for_swarm, operation, released_stop, secrets};
@@ -248,7 +249,9 @@ impl SavedStack<'_> {
     }
 
     async fn stores(&self, client: &Client) -> CliResult<Vec<StorePlan>> {
-        let existing = client.stores().list_stores(pb::ListStoresRequest {}).await?.into_inner();
+        let mut listed = crate::store::list(client).await?;
+        listed.retain(|it| !matches!(it.state(), State::Missing | State::Unclaimed));
+        let existing = Vec::from_iter(listed.into_iter().filter_map(|it| it.info));
         let mut names = self.header.stores.clone();
         // A store may have been first used after the state was uploaded.
         names.extend(self.source.until(self.at).filter_map(|(_, it)| match &it.subject {
@@ -258,8 +261,10 @@ impl SavedStack<'_> {
         let prefix = format!("{}/", self.request.stack);
         let mut plans = Vec::new();
         for name in names.iter().filter(|name| name.starts_with(&prefix)) {
-            if self.keeps_data && existing.stores.iter().any(|store| is_named(store, name)) {
-                out::note(&format!("Keep store {name}"));
+            if let Some(kept) = existing.iter().find(|it| self.keeps_data && is_named(it, name)) {
+                let remark = if kept.available { "" } else { ", whose node is not available" };
+                out::note(&format!("Keep store {name}{remark}"));
+                kept.warnings.iter().for_each(|it| out::note(&format!("warning: {it}")));
             } else if self.source.find(&Subject::Store(name.clone()), self.at).is_none() {
                 out::note(&without_backup("store", name));
             } else {
@@ -267,7 +272,7 @@ impl SavedStack<'_> {
                 plans.extend(self.or_abandon("store", name, plan)?);
             }
         }
-        for store in existing.stores.iter().filter(|it| it.name.starts_with(&prefix)) {
+        for store in existing.iter().filter(|it| it.name.starts_with(&prefix)) {
             if !self.keeps_data && !names.iter().any(|name| is_named(store, name)) {
                 out::note(&format!("warning: store {} is newer, and keeps its data", store.name));
             }

@@ -5,9 +5,11 @@
 //! | `task` | what a sandbox calls: checks its grant and routes each request |
 //! | `server` | routes other nodes' streams |
 //! | `job`, `runner`, `commands` | the leader's jobs, and users' SQL and key-value commands among them |
+//! | `full` | remembers the stores that refuse writes |
 //! | `report` | tells the leader about this node's store directories |
 
 pub(crate) mod commands;
+mod full;
 mod job;
 mod report;
 mod runner;
@@ -17,7 +19,7 @@ mod task;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skep_api::{BackupPlan, Id, Node, StoreTable, Tombstone};
+use skep_api::{BackupPlan, Id, Node, StoreRecord, StoreTable, Tombstone};
 use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_wire::pb::store_reports_client::StoreReportsClient;
 use tokio_util::task::AbortOnDropHandle;
@@ -44,6 +46,7 @@ pub struct NodeStores {
     backups: BackupClient,
     backup_reporter: Reporter,
     _uploaders: AbortOnDropHandle<Option<()>>,
+    full: full::FullStores,
     /// The table that was applied last.
     assigned: Mutex<Option<Arc<StoreTable>>>,
 }
@@ -68,6 +71,7 @@ impl NodeStores {
             _uploaders: backup::start(&home, &replicas, &client),
             backup_reporter: Reporter::new(client.clone()),
             backups: client,
+            full: Default::default(),
             assigned: Mutex::default(),
             home,
             replicas,
@@ -103,6 +107,16 @@ impl NodeStores {
     /// Prepares for leaving the swarm. Fails if the replicated stores would stop without this node.
     pub async fn hand_over(&self) -> skep_api::Result<()> {
         Box::pin(self.replicas.hand_over()).await
+    }
+
+    /// The stores that refuse the writes of this node's tasks for lack of space.
+    #[doc(hidden)]
+    pub fn full(&self) -> Vec<Id<StoreRecord>> {
+        let table = self.home.table.borrow().clone();
+        self.full.list(|store| {
+            let mut used = table.locations.values().flat_map(|stores| stores.values());
+            used.any(|it| it.record.id == store).then(|| full::size_limit(&table, store))
+        })
     }
 
     /// The IDs of the stores on this node that a task may open.

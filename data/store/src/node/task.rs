@@ -21,7 +21,7 @@ use skep_wire::{from_status, pb};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::NodeStores;
+use super::{NodeStores, full};
 use crate::call::time_limit::in_time;
 use crate::call::{
     KEY_BYTES_MAX, MESSAGE_BYTES_MAX, Request, Response, check_limits, check_size, failed,
@@ -236,7 +236,8 @@ impl Handle {
         request: Request,
         state: &mut SessionState,
     ) -> StoreResult<(StoreResult<Response>, bool)> {
-        match route {
+        let is_write = full::is_write(&request);
+        let sent = match route {
             Route::Local(session) => {
                 session.state = *state;
                 let outcome =
@@ -256,7 +257,17 @@ impl Handle {
                     .await
                     .or_else(|failure| failure.into_outcome(&self.label))
             }
+        };
+        let node = &self.client.node;
+        match &sent {
+            Ok((Err(StoreError::Full(_)), _)) => {
+                let size_limit = full::size_limit(&node.home.table.borrow(), record.id);
+                node.full.note_refusal(record.id, size_limit);
+            }
+            Ok((Ok(_), _)) if is_write => node.full.note_write(record.id),
+            _ => {}
         }
+        sent
     }
 
     fn unavailable(&self, why: &str) -> StoreError {

@@ -20,8 +20,7 @@ pub(super) fn problems(view: &View) -> impl Iterator<Item = Problem> {
         let CronTrigger { component, expression, .. } = trigger;
         let cause = format!("the last cron run of component {component} ({expression}) failed");
         let (name, since) = (&service.spec.name, view.record_meta::<FailingCron>(key)?.created_at);
-        let problem = Problem::new("job-failed", key, name, &cause, since);
-        let problem = Problem { stack: service.meta.stack.clone(), ..problem };
+        let problem = Problem::of_service("job-failed", service, &cause, since);
         Some(problem.with_command(format!("skep service logs {name}")))
     })
 }

@@ -5,40 +5,52 @@
 //! | `replicas-missing`, `rollout-failed`, `job-failed` | see `services` |
 //! | `job-failed` | the last run of a cron trigger failed |
 //! | `certificate-failing` | the last attempt for a host failed, or a secret's certificate expires soon |
-//! | `node-down` | a node is down, unless it was drained |
-//! | the name of a condition, such as `disk-full` | a node has it |
-//! | `backup-failing` | the target or an item has an error, or an item is overdue |
+//! | `requests-failing`, `trigger-failing`, `port-closed`, `device-rolled-back` | see `running` |
+//! | `route-failing` | a route's settings keep it from serving |
+//! | `node-down`, `node-unreachable`, a condition such as `disk-full` | see `nodes` |
+//! | `store-unavailable`, `store-full`, `store-degraded`, `store-unclaimed` | see `stores` |
+//! | `backup-failing` | the target or an item has an error or a fault, or an item is overdue |
 //! | `webhook-failing` | the last request to a webhook failed, or it is paused |
 //!
 //! A suspended tenant has no problems.
 //!
 //! A cause goes to chat services, so it quotes neither a task's own words nor a webhook's address.
 
+pub(crate) mod acknowledgement;
+mod backups;
 pub(crate) mod cron;
 pub(crate) mod failing_cron;
+pub(crate) mod node_faults;
+mod nodes;
+mod restore;
+mod running;
 mod services;
+mod stores;
 #[cfg(test)]
 mod tests;
 pub(crate) mod undone;
+mod volumes;
 mod watch;
 mod webhook;
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
-use skep_api::{
-    Availability, CertificateSource, Node, NodeCondition, NodeState, RouteCertificate, Tenant,
-    Time, format_duration,
-};
+use skep_api::{CertificateSource, Id, Node, NodeCondition, RouteCertificate, Service, Time};
 
+#[doc(hidden)]
+pub use self::acknowledgement::Acknowledgement;
+pub use self::backups::BackupHealth;
 pub use self::failing_cron::admit_cron_outcomes;
+#[doc(hidden)]
+pub use self::node_faults::NodeFaults;
+pub use self::nodes::of_condition;
+pub use self::running::failing_services;
 pub use self::services::replicas_wanted;
+pub use self::stores::of_missing_store;
 pub use self::watch::Watch;
 pub use self::webhook::{Delivery, Failure, Message, Webhook, WebhookType};
 use crate::certificates;
+use crate::routes::status::{RouteStatus, route_statuses};
 use crate::store::View;
-use crate::store::labels::volumes_of;
 use crate::wording::{CAUSE_BYTES_MAX, one_line};
 
 /// The longest host name.
@@ -68,26 +80,16 @@ pub struct Problem {
     /// Whether a tenant owns its stack.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_of_tenant: bool,
-}
-
-/// What the leader knows about one continuous backup, or about their target.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct BackupHealth {
-    /// Such as `store shop/default`.
-    pub name: String,
-    /// The age of the backup.
-    pub age: Duration,
-    /// The age from which it is overdue.
-    pub age_limit: Duration,
-    /// Empty if the last attempt succeeded.
-    pub error: String,
-    /// The stack of a store.
-    pub stack: String,
-    /// The name of a volume, without its node.
-    pub volume: String,
-    /// Set for a target that is not open, so that the leader knows nothing about its backups.
-    pub is_closed: bool,
+    /// Set while an operator's acknowledgement hides it.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub acknowledgement: Option<Acknowledgement>,
+    /// The problem has changed if this has. For most kinds, it is the cause.
+    #[serde(skip)]
+    fingerprint: String,
+    /// The node whose `node-down` problem includes this one.
+    #[serde(skip)]
+    down_node: Option<Id<Node>>,
 }
 
 impl Problem {
@@ -98,9 +100,22 @@ impl Problem {
             kind: kind.to_owned(),
             object: one_line(object, OBJECT_BYTES_MAX),
             cause: one_line(cause, CAUSE_BYTES_MAX),
+            fingerprint: one_line(cause, CAUSE_BYTES_MAX),
             since,
             ..Self::default()
         }
+    }
+
+    fn of_service(kind: &str, service: &Service, cause: &str, since: Time) -> Self {
+        let name = &service.spec.name;
+        let problem = Self::new(kind, &service.id.to_string(), name, cause, since);
+        Self { stack: service.meta.stack.clone(), ..problem }
+            .with_command(format!("skep service ps --no-trunc {name}"))
+    }
+
+    /// The form in which a webhook's record holds it.
+    fn stored(&self) -> Self {
+        Self { acknowledgement: None, fingerprint: String::new(), down_node: None, ..self.clone() }
     }
 
     fn with_command(self, command: impl Into<String>) -> Self {
@@ -110,60 +125,63 @@ impl Problem {
     /// Its place in a message: causes before their consequences, and tenants last.
     fn rank(&self) -> (bool, bool, bool) {
         let is_condition = NodeCondition::ALL.iter().any(|it| it.name() == self.kind);
-        (self.is_of_tenant, self.kind != "node-down", !is_condition)
+        (self.is_of_tenant, self.kind != nodes::NODE_DOWN, !is_condition)
     }
 
-    /// Whether a credential that is limited to the stack `scope`, if any, may see it.
+    /// Whether a credential that is limited to the stack `scope`, if any, may see it. Such a
+    /// credential sees no node's problem, and so gets its consequences instead.
     pub fn is_visible(&self, view: &View, scope: Option<&str>) -> bool {
-        scope.is_none_or(|scope| !self.stack.is_empty() && view.is_in_scope(scope, &self.stack))
+        match scope {
+            Some(scope) => !self.stack.is_empty() && view.is_in_scope(scope, &self.stack),
+            None => self.down_node.is_none(),
+        }
+    }
+
+    /// Whether metrics and webhooks report it.
+    #[doc(hidden)]
+    pub fn is_alerting(&self) -> bool {
+        self.acknowledgement.is_none() && self.down_node.is_none()
     }
 }
 
 /// All problems of the swarm, in no particular order.
 pub fn list(view: &View, backups: &[BackupHealth], now: Time) -> Vec<Problem> {
-    let mut problems = Vec::new();
+    list_with(view, backups, Vec::new(), now)
+}
+
+/// Like [`list`], with further `problems` that only the leader's memory has.
+#[doc(hidden)]
+pub fn list_with(
+    view: &View,
+    backups: &[BackupHealth],
+    mut problems: Vec<Problem>,
+    now: Time,
+) -> Vec<Problem> {
     for service in view.services() {
         problems.extend(services::problems(view, service, now));
     }
     problems.extend(cron::problems(view));
+    problems.extend(volumes::problems(view, now));
+    problems.extend(restore::problems(view));
     for node in view.nodes() {
-        problems.extend(of_node(node, now));
+        problems.extend(nodes::problems(view, node, now));
     }
     let certificates = view.all::<RouteCertificate>();
     problems.extend(certificates.filter_map(|(_, it)| of_certificate(view, it, now)));
-    problems.extend(of_backups(view, backups, now));
+    problems.extend(route_statuses(view, view).iter().filter_map(|it| of_route(it, now)));
+    problems.extend(stores::problems(view, now));
+    let mut of_backups = backups::problems(view, backups, now);
+    of_backups.retain(|backup| !backups::is_explained(view, backup, &problems));
+    problems.extend(of_backups);
     problems.extend(Webhook::all(view).filter_map(|(name, it)| it.problem(name, now)));
     problems.retain_mut(|problem| {
         let tenant = view.tenant_of_stack(&problem.stack);
         problem.is_of_tenant = tenant.is_some();
+        problem.acknowledgement = Acknowledgement::of(view, problem, now);
         !tenant.is_some_and(|it| it.suspended || it.is_expired(view.date(now)))
     });
+    nodes::merge_consequences(&mut problems);
     problems
-}
-
-fn of_node(node: &Node, now: Time) -> Vec<Problem> {
-    let (id, name) = (node.id.to_string(), &node.description.hostname);
-    let mut problems = Vec::new();
-    if node.status.state != NodeState::Ready && node.spec.availability == Availability::Drain {
-        return problems;
-    }
-    if node.status.state == NodeState::Down {
-        let cause = "the node has stopped reporting to the managers";
-        let problem = Problem::new("node-down", &id, name, cause, node.status.since);
-        problems.push(problem.with_command(format!("skep node ps {id}")));
-    }
-    for condition in node.conditions() {
-        problems.push(of_condition(node, condition, now));
-    }
-    problems
-}
-
-/// The problem of a node that has `condition`, even if the managers could not store that.
-#[doc(hidden)]
-pub fn of_condition(node: &Node, condition: NodeCondition, now: Time) -> Problem {
-    let cause = format!("the node's {condition}; {}", condition.remedy());
-    let (id, name) = (node.id.to_string(), &node.description.hostname);
-    Problem::new(condition.name(), &id, name, &cause, now).with_command("skep node ls")
 }
 
 fn of_certificate(view: &View, certificate: &RouteCertificate, now: Time) -> Option<Problem> {
@@ -184,61 +202,10 @@ fn of_certificate(view: &View, certificate: &RouteCertificate, now: Time) -> Opt
     Some(Problem { stack, ..problem }.with_command("skep route ls"))
 }
 
-fn of_backups(view: &View, backups: &[BackupHealth], now: Time) -> Vec<Problem> {
-    const KIND: &str = "backup-failing";
-    let mut problems = BTreeMap::new();
-    if backups.iter().any(|backup| backup.is_closed) {
-        // Nothing shows that these have ended.
-        let told = Webhook::all(view).flat_map(|(_, it)| it.delivery.announced.values());
-        for problem in told.filter(|problem| problem.kind == KIND) {
-            let cause = "it cannot be checked until the backup target is open".to_owned();
-            let stack = if has_same_owner(view, problem) { &problem.stack } else { "" }.to_owned();
-            problems.insert(problem.id.clone(), Problem { cause, stack, ..problem.clone() });
-        }
-    }
-    let mut owners = None;
-    for backup in backups.iter().filter(|it| !it.error.is_empty() || it.age > it.age_limit) {
-        let stack = if backup.volume.is_empty() {
-            backup.stack.as_str()
-        } else {
-            let owners = owners.get_or_insert_with(|| volume_stacks(view));
-            owners.get(&backup.volume).copied().unwrap_or_default()
-        };
-        let cause = match backup.error.as_str() {
-            "" => format!("the last backup is older than {}", format_duration(backup.age_limit)),
-            // The stack's users see this cause, and an error may name the target.
-            // A volume's error may also name one of its files.
-            _ if !stack.is_empty() || !backup.volume.is_empty() => {
-                "the backup fails; an administrator can see why".to_owned()
-            }
-            error => error.to_owned(),
-        };
-        let problem = Problem::new(KIND, &backup.name, &backup.name, &cause, now);
-        problems.insert(problem.id.clone(), Problem { stack: stack.to_owned(), ..problem });
-    }
-    problems.into_values().map(|problem| problem.with_command("skep backup status")).collect()
-}
-
-/// Whether the problem's stack cannot have passed to another tenant since its start. A suspended
-/// tenant sees no problem anyway.
-fn has_same_owner(view: &View, problem: &Problem) -> bool {
-    view.tenant_of_stack(&problem.stack).is_none_or(|tenant| {
-        let meta = view.record_meta::<Tenant>(&tenant.name);
-        tenant.suspended || meta.is_some_and(|meta| meta.updated_at < problem.since)
-    })
-}
-
-/// The stack that has each volume backed up; empty if several do.
-fn volume_stacks(view: &View) -> BTreeMap<String, &str> {
-    let mut stacks = BTreeMap::new();
-    for service in view.services() {
-        let stack = service.meta.stack.as_str();
-        for volume in volumes_of(&service.spec) {
-            let owner = stacks.entry(volume).or_insert(stack);
-            if *owner != stack {
-                *owner = "";
-            }
-        }
-    }
-    stacks
+fn of_route(status: &RouteStatus<'_>, now: Time) -> Option<Problem> {
+    let (cause, service) = (status.misconfiguration.as_ref()?, status.service);
+    let name = format!("{}{}", status.route.host, status.route.path);
+    let problem =
+        Problem::new("route-failing", &format!("{}/{name}", service.id), &name, cause, now);
+    Some(Problem { stack: service.meta.stack.clone(), ..problem }.with_command("skep route ls"))
 }

@@ -9,18 +9,19 @@
 //! | a job has a slot that failed or has no node, and has not completed | `job-failed` |
 //! | the last run of a scheduled job that has a result failed | `job-failed` |
 //! | the runs of a scheduled job do not end | `job-failed` |
-//! | the service is a user's command, or a job that is scaled to zero | none |
+//! | the service is a user's command, is being restored, or is a job that is scaled to zero | none |
 
 use std::time::Duration;
 
 use skep_api::{
-    Mode, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun, Service, Task, TaskState,
-    Time, UpdateState,
+    Id, Mode, Node, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun, Service, Task,
+    TaskState, Time, UpdateState,
 };
 
-use super::{Problem, undone};
+use super::{Problem, running, undone};
 use crate::decide::job::ended_by_itself;
 use crate::query::faults::{Fault, ending, has_failed, is_unplaceable};
+use crate::query::stop;
 use crate::query::tasks::{is_current, is_finished};
 use crate::store::View;
 use crate::target::resuming;
@@ -53,25 +54,22 @@ pub fn replicas_wanted(view: &View, service: &Service) -> u64 {
 }
 
 pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem> {
-    if is_command_job(&service.spec) {
+    if is_command_job(&service.spec) || stop::is_restoring(view, service) {
         return Vec::new();
     }
     let tasks = current_tasks(view, service);
-    let of_tasks = match service.job {
-        Some(_) => ("job-failed", failed_job(view, service, &tasks, now)),
-        None => ("replicas-missing", missing_replicas(view, service, &tasks, now)),
-    };
-    let faults = [of_tasks, ("rollout-failed", failed_rollout(view, service, &tasks, now))];
-    let problems = faults.into_iter().filter_map(|(kind, fault)| {
-        let ((cause, since), name) = (fault?, &service.spec.name);
-        let problem = Problem::new(kind, &service.id.to_string(), name, &cause, since);
-        let problem = Problem { stack: service.meta.stack.clone(), ..problem };
-        Some(problem.with_command(format!("skep service ps --no-trunc {name}")))
+    let problem = |kind, (cause, since): Fault| Problem::of_service(kind, service, &cause, since);
+    let mut problems = Vec::from_iter(match service.job {
+        Some(_) => failed_job(view, service, &tasks, now).map(|it| problem("job-failed", it)),
+        None => missing_replicas(view, service, &tasks, now),
     });
-    problems.collect()
+    let rollout = failed_rollout(view, service, &tasks, now);
+    problems.extend(rollout.map(|fault| problem("rollout-failed", fault)));
+    problems.extend(running::problems(view, service, now));
+    problems
 }
 
-fn missing_replicas(view: &View, service: &Service, tasks: &[&Task], now: Time) -> Option<Fault> {
+fn missing_replicas(view: &View, service: &Service, tasks: &[&Task], now: Time) -> Option<Problem> {
     let (mut serving, mut faults) = (0, Vec::new());
     for slot in slots(tasks) {
         let is_closed = slot[0].slot.node().is_some_and(|node| !view.is_sound(node));
@@ -83,11 +81,23 @@ fn missing_replicas(view: &View, service: &Service, tasks: &[&Task], now: Time) 
             None => slot_fault(view, slot, now),
         };
         serving += u64::from(fault.is_none() && slot.iter().any(|task| runs(view, task)));
-        faults.extend(fault);
+        faults.extend(fault.map(|fault| (down_node(view, slot), fault)));
     }
-    let (cause, since) = faults.into_iter().min_by_key(|(_, since)| *since)?;
+    // A fault of the service itself comes first, so that no node's problem hides it.
+    let (down_node, (cause, since)) =
+        faults.into_iter().min_by_key(|(node, (_, since))| (node.is_some(), *since))?;
     let wanted = replicas_wanted(view, service);
-    (serving < wanted).then(|| (format!("{serving} of {wanted} replicas run: {cause}"), since))
+    let cause = format!("{serving} of {wanted} replicas run: {cause}");
+    // The cause of a crash loop alternates.
+    let fingerprint = format!("{serving} of version {}", service.spec_version.0);
+    let problem = Problem::of_service("replicas-missing", service, &cause, since);
+    (serving < wanted).then_some(Problem { fingerprint, down_node, ..problem })
+}
+
+/// The last node of a slot, if it is down and its task had not ended before.
+fn down_node(view: &View, slot: &[&Task]) -> Option<Id<Node>> {
+    let last = newest(slot.iter().copied().filter(|task| task.node.is_some()))?;
+    last.node.filter(|node| view.is_lost(*node) && !ended_by_itself(last))
 }
 
 fn crash_loop(view: &View, running: &Task, slot: &[&Task], now: Time) -> Option<Fault> {

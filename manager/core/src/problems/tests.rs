@@ -1,3 +1,7 @@
+mod statuses;
+
+use std::time::Duration;
+
 use skep_api::{KeyText, RunState, ScheduleStatus, Tenant};
 
 use super::*;
@@ -8,7 +12,11 @@ use crate::wording::one_line;
 
 fn shown(swarm: &Cluster) -> Vec<String> {
     let problems = list(&swarm.view(), &[], swarm.now);
-    problems.iter().map(|it| format!("{} {}", it.kind, it.object)).collect()
+    problems
+        .iter()
+        .filter(|it| it.is_alerting())
+        .map(|it| format!("{} {}", it.kind, it.object))
+        .collect()
 }
 
 fn webhook(kind: WebhookType) -> Webhook {
@@ -108,12 +116,12 @@ fn an_old_task_gets_time_to_resume() {
 }
 
 #[test]
-fn a_drained_node_that_is_off_has_no_conditions() {
-    for (settings, count) in [("drain", 1), ("down", 2), ("drain down", 0)] {
+fn a_node_that_is_off_has_no_conditions() {
+    for (settings, count) in [("drain", 1), ("down", 1), ("drain down", 0)] {
         let view = cluster(&format!("node n1\nnode n1 {settings}")).view();
         let mut node = view.nodes().next().unwrap().clone();
         node.description.set_conditions(&[NodeCondition::DiskFull]);
-        assert_eq!(of_node(&node, Time::ZERO).len(), count, "{settings}");
+        assert_eq!(nodes::problems(&view, &node, Time::ZERO).len(), count, "{settings}");
     }
 }
 

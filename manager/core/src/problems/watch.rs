@@ -13,12 +13,13 @@
 //! These times are only in the leader's memory. A new leader counts them from its own start, so it
 //! reports nothing that it merely has not learnt yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_api::Time;
 
-use super::{Message, Problem, Webhook, WebhookType};
+use super::{Acknowledgement, Message, Problem, Webhook, WebhookType};
+use crate::change::Change;
 use crate::store::View;
 
 /// The longest absence after which a problem counts as resolved.
@@ -36,6 +37,8 @@ const ANNOUNCED_OF_TENANTS_MAX: usize = 200;
 const MESSAGE_BYTES_MAX: usize = 48_000;
 /// The keys and the date of one change in JSON.
 const CHANGE_OVERHEAD: usize = 128;
+/// The acknowledgements that one Raft entry removes.
+const REMOVALS_MAX: usize = 100;
 
 /// What one leader has seen.
 #[derive(Debug, Default)]
@@ -46,6 +49,8 @@ pub struct Watch {
     open: BTreeMap<String, (Problem, Seen)>,
     /// When the problems that ended recently did so, and since when this leader had seen each.
     ended: BTreeMap<String, (Time, Seen)>,
+    /// The IDs of the stored acknowledgements that have hidden a problem under this leader.
+    acknowledged: BTreeSet<String>,
 }
 
 /// Since when this leader has seen a problem.
@@ -111,7 +116,9 @@ impl Watch {
     /// Replaces the current problems. Each keeps the earliest start that is known for it.
     pub fn observe(&mut self, view: &View, problems: Vec<Problem>, now: Time) {
         let mut before = std::mem::take(&mut self.open);
+        self.acknowledged.retain(|id| view.get::<Acknowledgement>(id).is_some());
         for mut problem in problems {
+            self.acknowledged.extend(problem.acknowledgement.as_ref().map(|_| problem.id.clone()));
             let known = before.remove(&problem.id);
             let told =
                 Webhook::all(view).filter_map(|(_, it)| it.delivery.announced.get(&problem.id));
@@ -131,6 +138,21 @@ impl Watch {
         let mut problems = Vec::from_iter(self.open.values().map(|(problem, _)| problem.clone()));
         problems.sort_by_key(|problem| problem.since);
         problems
+    }
+
+    /// The removals of the acknowledgements that have ended. `view` is the one last observed.
+    #[doc(hidden)]
+    pub fn ended_acknowledgements(&self, view: &View, now: Time) -> Vec<Change> {
+        let ended = view.all::<Acknowledgement>().filter(|(id, record)| match record {
+            Acknowledgement::Until(end) => *end <= now,
+            // A new leader may have yet to learn of the problem.
+            Acknowledgement::WhileUnchanged(_) => {
+                self.open.get(*id).is_none_or(|(problem, _)| problem.acknowledgement.is_none())
+                    && (self.acknowledged.contains(*id) || now.since(self.began) >= ABSENCE_MAX)
+            }
+        });
+        let removals = ended.filter_map(|(id, _)| view.remove_record::<Acknowledgement>(id));
+        removals.take(REMOVALS_MAX).collect()
     }
 
     /// The message that `webhook` should get now, if any.
@@ -162,7 +184,7 @@ impl Watch {
             due_times.push(due);
             if due <= now {
                 places.add(problem);
-                message.started.push(problem.clone());
+                message.started.push(problem.stored());
             }
         }
         if webhook.kind == WebhookType::Json {

@@ -335,7 +335,8 @@ impl Webhook {
 
     /// Whether it is meant to hear of `problem`. Only an administrator can repair a backup.
     pub fn covers(&self, problem: &Problem) -> bool {
-        self.has_tenants || !problem.is_of_tenant || problem.kind == "backup-failing"
+        problem.is_alerting()
+            && (self.has_tenants || !problem.is_of_tenant || problem.kind == super::backups::KIND)
     }
 
     pub(super) fn problem(&self, name: &str, now: Time) -> Option<Problem> {

@@ -116,7 +116,9 @@ impl History<'_> {
         let target = newest.rollback().and_then(|it| self.find(&it.to).ok());
         let present = [newest, target.unwrap_or(newest)].map(|it| self.code(it));
         let mut notes = Vec::new();
-        for entry in self.entries().filter(|it| !present.contains(&self.code(it))) {
+        let others = || self.entries().filter(|it| !present.contains(&self.code(it)));
+        let chosen = others().find(|it| it.setback().is_none()).map(|it| &it.id);
+        for entry in others().filter(|it| it.setback().is_none() || Some(&it.id) != chosen) {
             let shown = self.describe(entry);
             let note = match entry.setback() {
                 Some(Setback::Failed) => format!("skipping {shown}, which failed"),

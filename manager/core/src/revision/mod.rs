@@ -42,6 +42,7 @@ pub(crate) use self::outcome::clean_up;
 pub use self::pin::stack_on;
 pub use self::released::Pruned;
 pub use self::saves::{Version, retention_rule};
+use crate::backup::restore::StackRestore;
 use crate::change::{Change, ENTRY_BYTES_MAX, Key, Object};
 use crate::live::live_versions;
 use crate::problems::undone::UndoneDeploy;
@@ -276,6 +277,9 @@ pub fn record(
         let mut history = History::of(view, stack, pruned);
         if let Some(entry) = history.push_current(&after, now) {
             (entry.author, entry.provenance) = (author.to_owned(), provenance.clone());
+            if view.get::<StackRestore>(stack).is_some() {
+                "Restore from a backup".clone_into(&mut entry.provenance.message);
+            }
             history.note_failed_saves(|service| saves::is_unstarted(view, service));
             history.judge_replaced(is_undo);
             // Only now, so that a write which changes nothing takes no revision away.

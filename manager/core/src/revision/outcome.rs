@@ -5,7 +5,7 @@
 //!
 //! - was rolled back by its failure action or by `--rollback-on-failure`;
 //! - has an update that is paused, or that has not started a task;
-//! - fails most of its requests on most of its running tasks;
+//! - fails most of its requests on most of its running tasks, which began within [`PROVEN_AFTER`];
 //! - or has tasks that keep failing or fit no node, and none that ran for [`PROVEN_AFTER`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,10 +142,7 @@ fn is_failing(view: &View, service: &Service) -> bool {
     let tasks = Vec::from_iter(view.tasks_of(service.id).filter(|it| !outdated.is_outdated(it)));
     let count = |is_it: &dyn Fn(&Task) -> bool| tasks.iter().filter(|it| is_it(it)).count();
     let runs = |task: &Task| task.status.state == TaskState::Running;
-    let fails_requests = |task: &Task| {
-        let faults = task.node.and_then(|node| view.get::<NodeFaults>(&node.to_string()));
-        runs(task) && faults.is_some_and(|it| it.failing_requests.contains(&task.id))
-    };
+    let fails_requests = |task: &Task| runs(task) && fails_requests_early(view, task) == Some(true);
     if 2 * count(&fails_requests) > count(&runs) {
         return true;
     }
@@ -157,4 +154,12 @@ fn is_failing(view: &View, service: &Service) -> bool {
     let is_stuck = count(&|it| it.status.started_at.is_some()) == 0
         && (rollout::state(service) == Some(UpdateState::Updating) || count(&is_unplaceable) > 0);
     count(&is_proven) == 0 && (is_stuck || count(&|it| is_failure(view, it)) > count(&runs))
+}
+
+/// The node's last report may be later than the first failure, which favours the revision.
+fn fails_requests_early(view: &View, task: &Task) -> Option<bool> {
+    let key = task.node?.to_string();
+    let fails = view.get::<NodeFaults>(&key)?.failing_requests.contains(&task.id);
+    let reported_at = view.record_meta::<NodeFaults>(&key)?.updated_at;
+    Some(fails && reported_at.since(task.status.started_at?) < PROVEN_AFTER)
 }

@@ -29,6 +29,8 @@ pub struct RouteStatus<'a> {
     pub is_retained: bool,
     /// Why it is failing, apart from its certificate.
     pub errors: Vec<String>,
+    /// The first of those that only a change of the settings can end.
+    pub(crate) misconfiguration: Option<String>,
 }
 
 /// The routes in `visible`, the caller's part of `view`, sorted by host and path.
@@ -56,15 +58,15 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
             if route.has_options() {
                 errors.extend_from_slice(&outdated[usize::from(route.needs_options())]);
             }
-            if let Some(secret) = passwords::secret_name(route)
-                && passwords::file(view, service, secret).is_none()
-            {
-                errors
-                    .push(format!("secret {secret} is missing or not an htpasswd file; create it"));
-            }
             let needs_task = route.redirect_to.is_none() && route.maintenance.is_none();
             if needs_task && tasks == 0 && !service.is_asleep() {
                 errors.push(format!("no healthy task; see `skep service ps {name}`"));
+            }
+            let mut own = Vec::new();
+            if let Some(secret) = passwords::secret_name(route)
+                && passwords::file(view, service, secret).is_none()
+            {
+                own.push(format!("secret {secret} is missing or not an htpasswd file; create it"));
             }
             let sharing = || {
                 let on_host = view.routes_at(&route.host).filter(|(owner, other)| {
@@ -73,25 +75,23 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
                 on_host.map(|(_, other)| other).filter(|other| other.path == route.path)
             };
             if route.is_protected() && sharing().any(|other| protections_differ(route, other)) {
-                errors.push("another service shares this route without its protection".to_owned());
+                own.push("another service shares this route without its protection".to_owned());
             }
             if needs_task && route.weight == Some(0) && sharing().all(|it| it.weight == Some(0)) {
-                errors.push(match declared {
-                    Some(_) => "all its weights are 0; raise one".to_owned(),
-                    None => "closed while the service has more than one version".to_owned(),
-                });
+                match declared {
+                    Some(_) => own.push("all its weights are 0; raise one".to_owned()),
+                    None => {
+                        errors.push("closed while the service has more than one version".into())
+                    }
+                }
             }
             let winner = first.get(&(&route.host, &route.path));
             if winner.is_some_and(|(id, other)| *id != service.id && conflict(route, other)) {
-                errors.push("another service has this route; remove one of the two".to_owned());
+                own.push("another service has this route; remove one of the two".to_owned());
             }
-            all.push(RouteStatus {
-                route,
-                service,
-                tasks,
-                is_retained: declared != Some(route),
-                errors,
-            });
+            let (is_retained, misconfiguration) = (declared != Some(route), own.first().cloned());
+            errors.extend(own);
+            all.push(RouteStatus { route, service, tasks, is_retained, errors, misconfiguration });
         }
     }
     all.sort_by_key(|&RouteStatus { route, service, .. }| {

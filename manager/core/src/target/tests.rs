@@ -254,6 +254,15 @@ fn an_unpinned_slot_drops_the_task_that_kept_its_version() {
 }
 
 #[test]
+fn a_device_that_has_rolled_back_is_a_problem() {
+    let mut swarm = catching_up("");
+    report(&mut swarm, "web.n1", TaskState::Failed, Verdict::RolledBack);
+    assert_eq!(image_after(&mut swarm, "run"), "web:1");
+    let problems = crate::problems::list(&swarm.view(), &[], swarm.now);
+    assert_eq!(Vec::from_iter(problems.iter().map(|it| it.kind.as_str())), ["device-rolled-back"]);
+}
+
+#[test]
 fn an_excluded_device_does_not_retry_a_version_that_it_has_rolled_back() {
     let mut swarm = catching_up("");
     swarm.run("update web image=web:3 constraint=node.hostname==typo update.action=pause\ndecide");

@@ -69,9 +69,34 @@ impl StoreService {
     /// The store directories of `home`. Waits for a node that is about to reconnect.
     pub(super) async fn directories(&self, home: StoreHome) -> Option<Vec<pb::StoreFiles>> {
         let node = job_node(&self.control.view(), home).ok()?;
+        // A store's files precede its record, so the listing must have those of an earlier view.
+        let before = self.control.0.group.reader().view();
         let reply = self.jobs.call(node, Job::List(home)).await.ok()?;
-        Some(pb::StoreFilesList::decode(&reply[..]).ok()?.stores)
+        let listed = pb::StoreFilesList::decode(&reply[..]).ok()?.stores;
+        let mut missing = self.jobs.missing.lock();
+        missing.retain(|name, record| record.home() != home && name.record(&before).is_some());
+        missing.extend(missing_stores(&before, home, &listed));
+        Some(listed)
     }
+
+    /// Lists the directories of `home` if its report suggests that files are lost, or are back.
+    pub(super) fn check_reported(&self, home: StoreHome, reported: &[pb::StoreFiles]) {
+        let had_missing = self.jobs.missing.lock().values().any(|record| record.home() == home);
+        if had_missing || !missing_stores(&self.control.view(), home, reported).is_empty() {
+            let this = self.clone();
+            tokio::spawn(async move { this.probe(home).await });
+        }
+    }
+}
+
+fn missing_stores(
+    view: &View,
+    home: StoreHome,
+    listed: &[pb::StoreFiles],
+) -> Vec<(StoreName, StoreRecord)> {
+    let complete = BTreeSet::from_iter(listed.iter().filter(|it| !it.incomplete).map(|it| &it.id));
+    let own = StoreName::all(view).filter(|(_, record)| record.home() == home);
+    own.filter(|(_, record)| !complete.contains(&record.id.to_string())).collect()
 }
 
 fn can_list(view: &View, node: Id<Node>) -> bool {

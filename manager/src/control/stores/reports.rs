@@ -36,6 +36,7 @@ impl StoreService {
         home: StoreHome,
         report: pb::StoreReport,
     ) -> Result<pb::StoreReportResponse> {
+        self.check_reported(home, &report.stores);
         let stores = decode(report.stores);
         let report = |stores| StoreReport::new(home.encode(), &report.disk_key, stores);
         Box::pin(self.judge_report(home, stores, report)).await

@@ -131,7 +131,7 @@ class Editor {
     if (failure && !this.#hasTyped) return ["bad", "failed"];
     if (draft.changes().size > 0) return ["busy", "unsaved"];
     const isUpdating = service.image !== sources?.image || service.update?.state === "updating";
-    if (isUpdating || isLive) return isUpdating ? ["busy", "deploying"] : ["good", "live"];
+    if (isUpdating || (isLive && !service.failing)) return isUpdating ? ["busy", "deploying"] : ["good", "live"];
     const { is, word } = health(service, tasks);
     return [is, word];
   }

@@ -4,6 +4,7 @@
 //! limit, and configs and secrets can be neither read nor replaced. Every call blocks.
 
 mod backup;
+mod digest;
 mod export;
 mod import;
 mod location;

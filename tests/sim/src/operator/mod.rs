@@ -5,6 +5,7 @@
 //! | [`app`] | the application's policy, releases and routes | a property of a release |
 //! | [`commands`] | what the operator can do | a row of its table |
 //! | [`stack`] | the commands that deploy a file or restore a revision | the same |
+//! | [`restores`] | backups, restores and the data that they replace | the same |
 //! | [`control`] | the managers' write path | each new step of `manager/src/control/write.rs` |
 //! | [`model`] | what was requested, and what the nodes received and ran | a fact |
 //! | [`shipped`] | the revisions and pins that the operator has seen | a fact |
@@ -17,6 +18,7 @@ mod commands;
 mod control;
 mod model;
 pub(crate) mod promises;
+mod restores;
 mod shipped;
 mod stack;
 
@@ -45,6 +47,8 @@ pub(crate) enum Scope {
     Basic,
     /// Also revisions, dry runs, placement and pins, mostly on devices.
     Fleet,
+    /// Releases with migrations, backups and restores.
+    Restores,
 }
 
 /// The operator of one run.
@@ -107,12 +111,14 @@ impl Operator {
         now: Time,
     ) {
         self.model.running.clear();
+        self.model.originals.clear();
         let reported = agents.values().filter(|agent| agent.has_reported_all());
         self.model.reported = reported.map(|agent| agent.node).collect();
         for Agent { worker, description, .. } in agents.values_mut() {
             let Some(worker) = worker else { continue };
             for task in Vec::from_iter(worker.running()) {
                 self.model.running.insert(task);
+                self.model.originals.insert(worker.wanted().original_of(task).unwrap_or(task));
                 let known =
                     self.model.release_of(worker.wanted().original_of(task).unwrap_or(task));
                 if luck == Luck::Bad && known.is_some_and(|it| it.release.fails_on(description)) {

@@ -36,6 +36,7 @@ impl<E: Engine> Supervisor<E> {
         entry.seen.run = Run::Preparing;
         self.parts.volumes.hold(id, &task.grant.dirs);
         entry.held.clear();
+        entry.requests = Default::default();
         entry.trigger_notice.clear();
         entry.mismatch.clear();
         entry.set_notice(self.parts.publisher.notice_for(task));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use skep_api::{Id, Task, Time};
 
+use super::faults::EARLY_INTERVAL;
 use super::{Entry, Supervisor};
 use crate::clock;
 use crate::tasks::engine::Engine;
@@ -16,6 +17,7 @@ impl<E: Engine> Supervisor<E> {
     /// Schedules a check after a task starts, unless one is scheduled.
     pub(super) fn sample_soon(&mut self) {
         self.look_at.get_or_insert_with(|| clock::steady().after(POLL_INTERVAL));
+        self.early_sample_at.get_or_insert_with(|| clock::steady().after(EARLY_INTERVAL));
     }
 
     /// Checks all running tasks, if a check is due.
@@ -43,10 +45,11 @@ impl<E: Engine> Supervisor<E> {
 }
 
 impl Entry {
-    /// Sets the task's notice from its port errors, its triggers and its resource pressure.
+    /// Sets the task's notice from its port errors, its triggers, its resource pressure and its requests.
     pub(super) fn set_notice(&mut self, ports: String) {
         let all = [&ports, &self.mismatch, &self.trigger_notice, &self.held].map(String::as_str);
-        let all = all.into_iter().filter(|text| !text.is_empty());
+        let failing = self.requests.are_failing().then_some("most of its requests fail");
+        let all = all.into_iter().filter(|text| !text.is_empty()).chain(failing);
         self.seen.notice = all.collect::<Vec<_>>().join("; ");
     }
 }

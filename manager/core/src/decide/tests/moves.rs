@@ -181,7 +181,11 @@ fn data_that_was_left_behind_is_a_problem_until_its_command_is_run_or_it_is_remo
         play(&mut returned, script);
         let [command] = &problems(&returned)[..] else { panic!("{script}") };
         assert!(command.starts_with("skep volume move --replace --from n3 "), "{command}");
-        play(&mut returned, &format!("{command}; copy"));
+        let interim = returned.find(slot).node.unwrap();
+        play(&mut returned, command);
+        let view = returned.view();
+        assert_eq!(Vec::from_iter(due(&view)[0].displaced(&view)), [interim], "{script}");
+        play(&mut returned, "copy");
         assert_eq!((place(&returned, slot), problems(&returned)), (to.into(), vec![]), "{script}");
         assert_eq!(request(&returned, command), Ok(vec![]), "{script}");
 

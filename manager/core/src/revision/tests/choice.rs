@@ -50,6 +50,7 @@ fn ship(swarm: &mut Cluster, image: &str, how: &str) {
     commit(swarm, changes, &Provenance::default());
     swarm.run(&match how {
         "" => LATER.to_owned(),
+        "starts" => "run\nwait 9\nrun".to_owned(),
         "hangs" => "decide".to_owned(),
         "crashes" => "run\nwait 9\nrun\nstate s_web.1 failed\n".repeat(2) + "decide",
         _ => format!("run\nstate s_web.1 failed\n{LATER}"),
@@ -63,7 +64,8 @@ fn a_rollback_goes_to_the_last_different_code_that_worked() {
         ("1, 2, scale 2, scale 4, scale 6, scale 5, scale 3, back", "web:1 x3"),
         ("1, 2 pauses, back", "web:1 x1"),
         ("1, 2 pauses, 3, back", "web:1 x1"),
-        ("1, 2, errors, 3, back", "web:1 x1"),
+        ("1, 2 starts, errors, 3, back", "web:1 x1"),
+        ("1, 2, later, errors, 3, back", "web:2 x1"),
         ("1, 2 hangs, 3, back", "web:1 x1"),
         ("1, 2 crashes, 3, back", "web:1 x1"),
         ("1, 2, later, crash, 3, back", "web:2 x1"),

@@ -11,6 +11,7 @@ use skep_api::{
 
 use super::{PrunedService, ReadmissionApproval, RecordError, decode, kind_and_key};
 use crate::admit::replaced_content::ReplacedContent;
+use crate::backup::restore::StackRestore;
 use crate::backup::{BackupSettings, LostNode, Rebuild};
 use crate::calendar::{Calendar, Expired};
 use crate::certificates::{AcmeAccount, DnsChallenge, LocalCa, Renewal, Retired};
@@ -19,8 +20,11 @@ use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTempl
 use crate::live::connectivity::RetainedConnectivity;
 use crate::live::rotation::Rotation;
 use crate::problems::Webhook;
+use crate::problems::acknowledgement::Acknowledgement;
 use crate::problems::failing_cron::FailingCron;
+use crate::problems::node_faults::NodeFaults;
 use crate::problems::undone::UndoneDeploy;
+use crate::query::moves::{OldVolume, VolumeMove};
 use crate::replication::AwaitingReplication;
 use crate::resubmission::Resubmission;
 use crate::revision::{BuiltImage, RevisionSpec, StackRevision};
@@ -78,14 +82,16 @@ pub trait KnownRecord: Record + 'static {
 
 macro_rules! record_kinds {
     ($($table:ident: $type:ident => $reconcile:ident, $recompute:ident, $level:literal;)*) => {
-        /// The decoded records: one table for each known kind, by key.
+        /// The decoded records: one table for each known kind, by key. All have the same type, so that the map's
+        /// code is compiled once.
         #[derive(Clone, Debug, Default, PartialEq)]
         #[non_exhaustive]
         pub struct RecordTables {
-            $($table: Map<Arc<str>, Arc<$type>>,)*
+            $($table: Map<Arc<str>, Decoded>,)*
         }
 
         /// The value of a record of any known kind.
+        #[derive(Clone, Debug, PartialEq)]
         pub(in crate::store) enum Decoded {
             $($type(Arc<$type>),)*
         }
@@ -103,20 +109,20 @@ macro_rules! record_kinds {
         impl RecordTables {
             pub(super) fn find(&self, kind: &str, key: &str) -> Option<Decoded> {
                 match kind {
-                    $($type::KIND => self.$table.get(key).cloned().map(Decoded::$type),)*
+                    $($type::KIND => self.$table.get(key).cloned(),)*
                     _ => None,
                 }
             }
 
             pub(super) fn insert(&mut self, key: &str, record: Decoded) {
                 match record {
-                    $(Decoded::$type(value) => drop(self.$table.insert(key.into(), value)),)*
+                    $(Decoded::$type(_) => drop(self.$table.insert(key.into(), record)),)*
                 }
             }
 
             pub(super) fn remove(&mut self, kind: &str, key: &str) -> Option<Decoded> {
                 match kind {
-                    $($type::KIND => self.$table.remove(key).map(Decoded::$type),)*
+                    $($type::KIND => self.$table.remove(key),)*
                     _ => None,
                 }
             }
@@ -124,11 +130,17 @@ macro_rules! record_kinds {
 
         $(impl KnownRecord for $type {
             fn get<'a>(tables: &'a RecordTables, key: &str) -> Option<&'a Arc<Self>> {
-                tables.$table.get(key)
+                match tables.$table.get(key)? {
+                    Decoded::$type(value) => Some(value),
+                    _ => None,
+                }
             }
 
             fn all(tables: &RecordTables) -> impl Iterator<Item = (&str, &Self)> {
-                tables.$table.iter().map(|(key, value)| (&**key, &**value))
+                tables.$table.iter().filter_map(|(key, value)| match value {
+                    Decoded::$type(value) => Some((&**key, &**value)),
+                    _ => None,
+                })
             }
         })*
 
@@ -155,6 +167,7 @@ macro_rules! record_kinds {
 
 record_kinds! {
     // table: type => Reconcile, Recompute, feature level;
+    acknowledgements: Acknowledgement => Nothing, Nothing, 9;
     acme_accounts: AcmeAccount => Nothing, Nothing, 4;
     approvals: ReadmissionApproval => Nothing, Nothing, 4;
     calendars: Calendar => Nothing, Nothing, 6;
@@ -168,8 +181,10 @@ record_kinds! {
     joins: Join => Nothing, Nothing, 7;
     join_tokens: NamedToken => Nothing, Nothing, 7;
     local_cas: LocalCa => Nothing, Nothing, 4;
+    node_faults: NodeFaults => Nothing, Nothing, 9;
     node_volumes: NodeVolumes => Nothing, Nothing, 6;
     lost_nodes: LostNode => Nothing, Nothing, 6;
+    old_volumes: OldVolume => Nothing, Everything, 9;
     pruned_services: PrunedService => Nothing, Nothing, 4;
     pins: Pin => Nothing, Everything, 8;
     rebuilds: Rebuild => Nothing, NodeParts, 6;
@@ -191,6 +206,7 @@ record_kinds! {
     settings: SwarmSettings => TenantRoutes, Everything, 4;
     shared_images: SharedImages => Nothing, Everything, 6;
     stack_expiries: StackExpiry => Nothing, Nothing, 6;
+    stack_restores: StackRestore => Nothing, Everything, 9;
     standbys: Standby => Nothing, Standbys, 6;
     starters: Starter => Nothing, Nothing, 6;
     store_copies: StoreCopy => Nothing, Nothing, 6;
@@ -208,6 +224,7 @@ record_kinds! {
     undone_deploys: UndoneDeploy => Nothing, Nothing, 8;
     visitors: Visitor => Nothing, Nothing, 8;
     volume_homes: VolumeHome => Nothing, Nothing, 6;
+    volume_moves: VolumeMove => Nothing, Everything, 9;
     volume_warnings: VolumeWarning => Nothing, Nothing, 6;
     webhooks: Webhook => Nothing, Nothing, 8;
 }

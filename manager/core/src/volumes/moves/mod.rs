@@ -63,6 +63,13 @@ pub fn due(view: &View) -> Vec<Transfer> {
 }
 
 impl Transfer {
+    /// The nodes whose data the returning slots give up for the source's.
+    pub fn displaced(&self, view: &View) -> BTreeSet<Id<Node>> {
+        let keys = view.get::<VolumeMove>(&self.key).into_iter().flat_map(|it| &it.returning);
+        let homes = keys.filter_map(|key| view.get::<VolumeHome>(key));
+        homes.map(|home| home.holder(view)).filter(|node| *node != self.from).collect()
+    }
+
     /// The changes that store its outcome.
     pub fn conclude(&self, view: &View, error: Option<&str>) -> Vec<Change> {
         match (view.get::<VolumeMove>(&self.key).filter(|_| due(view).contains(self)), error) {

@@ -4,18 +4,20 @@
 //! cores which versions are live or which tasks are up to date.
 
 mod counted;
+mod listed;
 mod pinned;
 mod placed;
 mod predicted;
 mod protected;
 mod restorable;
+mod restored;
 mod rotated;
 mod serving;
 mod truthful;
 mod unchanged;
 mod whole;
 
-use skep_api::{Availability, Id, Node, NodeState, Task, TaskState};
+use skep_api::{Availability, Id, Node, NodeState, Task, TaskState, Time};
 use skep_manager_core::View;
 
 use super::Model;
@@ -37,6 +39,10 @@ pub(crate) fn commanded(model: &Model, view: &View) -> Verdicts {
 
 /// After an entry was applied.
 pub(crate) fn applied(model: &Model, applied: &Applied) -> Verdicts {
+    // A restore stops healthy tasks on purpose, and takes back what these promises remember.
+    if model.policy.restores {
+        return Vec::new();
+    }
     vec![
         ("placed", placed::stops(model, applied)),
         ("serving", serving::stops(model, applied)),
@@ -63,9 +69,14 @@ pub(crate) fn sent(model: &Model, view: &View, node: Id<Node>) -> Verdicts {
     ]
 }
 
+/// After the nodes have acted.
+pub(crate) fn observed(model: &Model) -> Verdicts {
+    vec![("restored", restored::sandboxes(model))]
+}
+
 /// While the leader has nothing to do.
-pub(crate) fn rested(model: &Model, view: &View) -> Verdicts {
-    vec![("counted", counted::tasks(model, view))]
+pub(crate) fn rested(model: &Model, view: &View, now: Time) -> Verdicts {
+    vec![("counted", counted::tasks(model, view)), ("listed", listed::faults(view, now))]
 }
 
 /// The conditions that must hold once the faults have stopped.

@@ -1,0 +1,57 @@
+//! Finds the faults that leave a task running, for the managers' list of problems.
+
+use std::time::Duration;
+
+use skep_api::Time;
+use skep_wire::pb;
+
+use super::Supervisor;
+use crate::tasks::engine::Engine;
+
+/// A new task is sampled at this interval, so that the deploy that waits for it sees its faults.
+pub(super) const EARLY_INTERVAL: Duration = Duration::from_secs(1);
+/// After this time, a task is sampled together with its resource pressure.
+const EARLY_PERIOD: Duration = Duration::from_secs(15);
+/// The length of each list in a report, which managers store as one record.
+const REPORTED_MAX: usize = 1000;
+
+impl<E: Engine> Supervisor<E> {
+    /// Samples the tasks that are due, and updates the node's report.
+    pub(super) fn sample_faults(&mut self, now: Time) {
+        let are_all_due = self.look_at.is_some_and(|at| at <= now);
+        if !are_all_due && self.early_sample_at.is_none_or(|at| now < at) {
+            return;
+        }
+        self.early_sample_at = None;
+        let (mut report, mut changed) = (pb::ReportFaultsRequest::default(), Vec::new());
+        for (id, entry) in &mut self.tasks {
+            let (Some(running), Some(task)) = (&entry.running, self.wanted.task(*id)) else {
+                continue;
+            };
+            let is_new = entry.started_at.is_some_and(|at| now.since(at) < EARLY_PERIOD);
+            if is_new {
+                self.early_sample_at = Some(now.after(EARLY_INTERVAL));
+            }
+            let was_failing = entry.requests.are_failing();
+            if is_new || are_all_due {
+                entry.requests.sample(running.stats().unwrap_or_default().outcomes);
+            }
+            if entry.requests.are_failing() != was_failing {
+                entry.set_notice(self.parts.publisher.notice_for(task));
+                changed.push(*id);
+            }
+            if entry.requests.are_failing() {
+                report.failing_requests.push(id.to_string());
+            }
+            if !entry.trigger_notice.is_empty() {
+                report.failing_triggers.push(id.to_string());
+            }
+        }
+        report.full_stores.extend(self.parts.stores.full().iter().map(ToString::to_string));
+        report.failing_requests.truncate(REPORTED_MAX);
+        report.failing_triggers.truncate(REPORTED_MAX);
+        report.full_stores.truncate(REPORTED_MAX);
+        self.parts.reports.set_faults(report);
+        changed.into_iter().for_each(|id| self.advance(id));
+    }
+}
