@@ -197,7 +197,8 @@ fn incomplete(error: &str, old: &[&pb::BackupItem]) -> CliError {
         format!("{} {}: {why}", item.kind, item.name)
     }));
     let hint = if !error.is_empty() {
-        "nothing is uploaded until the first cause above is resolved; see `skep backup status`"
+        "follow the advice above; if there is none, check that the leader can reach and write the \
+         target"
     } else if old.iter().all(|item| !item.error.is_empty()) {
         "fix the causes above; uploads resume by themselves"
     } else {
