@@ -329,7 +329,7 @@ fn a_target_is_checked_expired_and_never_replaced_by_its_mount_point() -> Result
     get(port, "/default/set/n/plum")?;
     let status = || skep(&daemon, "backup status");
     wait_for("the failure", status, |done| done.stderr.contains("does not contain this swarm's"))?;
-    refused(&daemon, "backup now --timeout 1s", "check that the leader can reach")?;
+    refused(&daemon, "backup now --timeout 1s", "mount the same directory on every manager")?;
     fs::remove_dir(vault.path("target")).context("something was written to the mount point")?;
     fs::rename(vault.path("unmounted"), vault.path("target"))?;
     skep(&daemon, "backup now")?.ok()?;

@@ -62,7 +62,8 @@ prop_compose! {
 }
 
 pub(crate) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
-    let head = (text(), labels(), task_spec(), mode());
+    // Unboxed, its value tree overflows the stack of an unoptimised test.
+    let head = (text(), labels(), task_spec().boxed(), mode());
     (head, option::of(update_config()), option::of(update_config()), endpoint_spec()).prop_map(
         |((name, labels, task, mode), update, rollback, endpoint)| ServiceSpec {
             name,
