@@ -137,8 +137,17 @@ pub(crate) fn reconcile(view: &View) -> Vec<Change> {
             changes.extend(view.remove_record::<Pin>(key));
             continue;
         };
+        let tasks = || view.tasks_in(pin.service, Slot::Node(pin.node));
+        let contradicts = |task: &Task| task.is_wanted() && !pin.allows(view, task.spec_version);
+        if pin.spec.is_some() && tasks().any(contradicts) {
+            // Otherwise one of these becomes the fallback, with secrets that were replaced since.
+            let ended = tasks().filter(|it| it.desired == TaskState::Shutdown);
+            for task in ended.filter(|it| it.spec_version != pin.version()) {
+                changes.push(Change::TaskDesired { task: task.id, desired: TaskState::Remove });
+            }
+        }
         let mut version = pin.version;
-        for task in view.tasks_in(pin.service, Slot::Node(pin.node)).filter(|it| it.is_wanted()) {
+        for task in tasks().filter(|it| it.is_wanted()) {
             if !pin.allows(view, task.spec_version) {
                 changes.push(Change::TaskDesired { task: task.id, desired: TaskState::Remove });
             } else if task.status.is_established() {

@@ -155,3 +155,11 @@ fn a_command_has_the_version_of_its_node() {
         assert_eq!(job.warnings.len(), usize::from(like == "s_web.n1"), "{:?}", job.warnings);
     }
 }
+
+#[test]
+fn a_pin_leaves_no_ended_task_that_could_become_the_fallback() {
+    let mut swarm = fleet(5, STAYS, "");
+    pin(&mut swarm, "3").unwrap();
+    let (view, task) = (swarm.view(), swarm.find("s_web.n1"));
+    assert_eq!(Vec::from_iter(view.tasks_in(task.service, task.slot)), [&task]);
+}
