@@ -32,8 +32,7 @@ fn saved(view: &View, stack: &str) -> pb::BackedUpStack {
     for service in view.stack_services(stack).filter(|it| saved_spec(view, it) != *it.spec) {
         let name = &service.spec.name;
         saved.warnings.push(format!(
-            "the update of service {name} was paused or had stages left, so it gets the version \
-             before that"
+            "the update of service {name} was not over, so it gets the version before that"
         ));
     }
     if view.get::<StackRestore>(stack).is_some_and(|it| it.is_saved) {

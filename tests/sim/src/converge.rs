@@ -223,6 +223,13 @@ fn runs(view: &View, service: &Service, task: &Task) -> bool {
 
 /// Whether the user can see why a slot is not in its desired state.
 fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
+    // The first start, as after a restore, waits for a migration that shows its failure.
+    let awaited = skep_manager_core::unmet_dependencies(view, service);
+    let awaited = awaited.iter().filter_map(|name| view.service_named(name));
+    let mut runs = awaited.flat_map(|job| view.tasks_of(job.id));
+    if service.previous.is_none() && runs.any(|task| task.status.state == TaskState::Failed) {
+        return true;
+    }
     let paused = service.update_status.as_ref().is_some_and(|status| {
         let paused = matches!(status.state, UpdateState::Paused | UpdateState::RollbackPaused);
         paused && !status.message.is_empty()

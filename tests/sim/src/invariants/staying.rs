@@ -1,12 +1,17 @@
 //! A running task with `stay_on_disconnect` is not stopped because its node is down.
 
 use skep_api::{Availability, NodeState, TaskState};
+use skep_manager_core::backup::restore::StackRestore;
 
 use super::{Checked, may_be_suspended, name, others};
 use crate::group::Applied;
 
 pub(super) fn check(applied: &Applied) -> Checked {
     let view = &applied.before;
+    // A restore stops all tasks, also on a node that went down after it began.
+    if view.all::<StackRestore>().next().is_some() {
+        return Ok(());
+    }
     for (before, after) in applied.tasks() {
         let (Some(old), Some(new)) = (before, after) else { continue };
         let node = old.node.and_then(|node| view.node(node));

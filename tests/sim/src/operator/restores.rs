@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Task, TaskState};
 use skep_manager_core::backup::restore::{self, Order, RestoredData, Runs, StackRestore};
-use skep_manager_core::{Content, StackRequest};
+use skep_manager_core::{Change, Content, StackRequest};
 
 use super::app::{self, File, MIGRATION, Release, STACK};
 use super::commands::{Context, Drawn, drawn};
@@ -39,6 +39,8 @@ pub(crate) struct Restores {
     pub(crate) is_unfinished: bool,
     /// The tasks from before the data was last replaced.
     pub(super) earlier: BTreeSet<Id<Task>>,
+    /// The tasks that managers gave up after a day without their node. No restore waits for them.
+    pub(super) orphans: BTreeSet<Id<Task>>,
     /// The migrations in that data.
     restored: BTreeSet<usize>,
     /// Whether the operator has written nothing else since.
@@ -59,6 +61,14 @@ impl Model {
     /// Follows an entry. The data is replaced as soon as the leader allows it.
     pub(super) fn follow_restore(&mut self, applied: &Applied) {
         let (restores, record) = (&mut self.restores, applied.after.get::<StackRestore>(STACK));
+        // The same entry may also remove the task.
+        for change in &applied.entry.changes {
+            if let Change::TaskStatus { task, status } = change
+                && status.state == TaskState::Orphaned
+            {
+                restores.orphans.insert(*task);
+            }
+        }
         restores.is_unfinished = record.is_some();
         restores.is_untouched &= self.written.is_none();
         if let Some(backup) = &restores.chosen

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | a job, migration or other one-shot had completed | it counts as completed, and does not run |
 //! | ... but a migration's volume has only a backup from before that | it runs again |
-//! | a migration was in progress | it runs again, unless the present data is kept |
+//! | a migration was in progress, and a service that waited has no earlier version | it runs again, unless the present data is kept |
 //! | any other migration, or job without a schedule | it is switched off, and no service waits for it |
-//! | an update was paused, or had stages left | the service gets the version before that |
+//! | an update was paused, had stages left or waited for a migration | the service gets the version before that |
 //! | a present service is missing | it is removed |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use skep_api::{
 };
 
 use super::{Completed, LEVEL};
-use crate::decide::migration;
+use crate::decide::{gate, migration};
 use crate::query::nodes::is_meant_for;
 use crate::store::View;
 use crate::{is_command_job, rollout};
@@ -73,8 +73,9 @@ impl Runs {
 /// The spec that `service` gets from a restore of this state.
 pub fn saved_spec(view: &View, service: &Service) -> ServiceSpec {
     let is_awaited = |other| migration::of(view, other).iter().any(|it| it.id == service.id);
-    let held = rollout::held_spec(view, service).filter(|_| !view.services().any(is_awaited));
-    let previous = held.and_then(|_| rollout::admit::spec_to_restore(view, service));
+    let is_held = rollout::held_spec(view, service).is_some() || gate::holds_update(view, service);
+    let previous = rollout::admit::spec_to_restore(view, service)
+        .filter(|_| is_held && !view.services().any(is_awaited));
     ServiceSpec::clone(previous.as_ref().unwrap_or(&service.spec))
 }
 
@@ -147,7 +148,10 @@ fn run(view: &View, service: &Service, awaited: &BTreeSet<Id<Service>>) -> Optio
     if !is_complete {
         // Earlier releases did not upload the state when such a migration ended.
         let is_known = view.level() >= LEVEL || service.job.is_some();
-        let is_migrating = is_migration && is_known && !migration::has_failed(view, service);
+        let is_migrating = is_migration
+            && is_known
+            && !migration::has_failed(view, service)
+            && is_needed(view, service);
         return runs_once.then_some(if is_migrating { Run::Migrating } else { Run::Incomplete });
     }
     // A task without a node stands for a run that an earlier restore found in the data.
@@ -158,6 +162,14 @@ fn run(view: &View, service: &Service, awaited: &BTreeSet<Id<Service>>) -> Optio
         slot_count(spec).is_none() && !ran.contains(&node.id) && is_meant_for(view, service, node)
     });
     Some(Run::Completed { migrated, owed: owed.map(|node| node.id).collect() })
+}
+
+/// Whether a service that waits for `job` gets the version that waited.
+fn is_needed(view: &View, job: &Service) -> bool {
+    view.services().any(|waiter| {
+        migration::of(view, waiter).iter().any(|it| it.id == job.id)
+            && saved_spec(view, waiter) == *waiter.spec
+    })
 }
 
 /// The volumes that a migration can write, and whose data is from before its end.

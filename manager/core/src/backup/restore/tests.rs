@@ -107,6 +107,18 @@ fn a_migration_runs_only_if_the_restored_data_may_lack_it() {
 }
 
 #[test]
+fn a_time_during_a_migration_gives_the_code_that_was_serving() {
+    let mut swarm = shop(&release("", 1));
+    swarm.run("state migrate.1 complete\nrun\nwait 60\nrun");
+    deploy(&mut swarm, &release("", 2));
+    let backup = back_up(&swarm);
+    restore(&mut swarm, backup);
+    assert_eq!(running(&swarm), "web:1");
+    deploy(&mut swarm, &release("", 2));
+    assert_eq!(running(&swarm), "m:2 web:1");
+}
+
+#[test]
 fn the_restored_code_starts_without_stages_later_services_or_an_unproven_version() {
     let web = |number| format!("web replicas=2 label=skep.rollout:1 image=web:{number}");
     let mut swarm = shop(&format!("{}\nother image=other:1", web(1)));

@@ -10,6 +10,7 @@ pub(super) fn sandboxes(model: &Model) -> Checked {
     for (id, task) in model.originals.iter().filter_map(|id| model.tasks.get_key_value(id)) {
         let release = task.release;
         let fault = match task.slot {
+            _ if restores.orphans.contains(id) => continue,
             _ if restores.earlier.contains(id) => "is from before the restore",
             None if restores.is_untouched && backup.completed == Some(release) => {
                 "repeats a migration"
