@@ -58,6 +58,7 @@ pub fn admit_pin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Resul
                 workload,
                 spec: None,
             };
+            outcome.changes.extend(crate::routes::retention::guard(view, service));
             outcome.changes.push(pin.put(view, service));
             outcome.services.push(service.spec.name.clone());
         } else if view.tasks_on(node.id).any(is_here) {

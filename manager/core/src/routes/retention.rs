@@ -90,6 +90,11 @@ pub(crate) fn note(view: &View, changes: &mut Vec<Change>, author: Author) {
     }
 }
 
+/// Rewrites the record, so that a pin conflicts with a decision that forgets its version's routes.
+pub(crate) fn guard(view: &View, service: &Service) -> Option<Change> {
+    RetainedRoutes::of(view, service.id)?.clone().put(view, service)
+}
+
 /// The record that gives the earlier `version`, which becomes live, the routes of `spec`.
 pub(crate) fn revive(
     view: &View,

@@ -20,6 +20,7 @@ use crate::change::Change;
 use crate::decide::migration;
 use crate::owned_slot::release;
 use crate::query::nodes::suits_version;
+use crate::query::updates::replaces_tasks;
 use crate::rollout::KeptWorkload;
 use crate::store::View;
 
@@ -151,7 +152,13 @@ pub(crate) fn reconcile(view: &View) -> Vec<Change> {
             if !pin.allows(view, task.spec_version) {
                 changes.push(Change::TaskDesired { task: task.id, desired: TaskState::Remove });
             } else if task.status.is_established() {
-                version = version.max(task.spec_version.0);
+                // A rotation restarts tasks by version, so the pin takes that of its task.
+                let specs = view.spec_of(task).zip(view.spec(pin.service, pin.version()));
+                let is_equivalent = pin.spec.is_some()
+                    && tasks().all(|it| !it.is_wanted() || it.id == task.id)
+                    && specs.is_some_and(|(own, pinned)| !replaces_tasks(own, pinned));
+                let own = task.spec_version.0;
+                version = if is_equivalent { own } else { version.max(own) };
             }
         }
         if version != pin.version {

@@ -30,7 +30,14 @@ pub(crate) fn renew(view: &View, service: Id<Service>) -> Option<Change> {
 }
 
 fn missed_secrets(view: &View, service: &Service, version: SpecVersion) -> Vec<Replacement> {
-    let kept = view.spec(service.id, version).filter(|it| !release::is_same(it, &service.spec));
+    // No update reaches a pinned node that the placement excludes, even with the same release.
+    let is_passed_by = super::pin::all(view).any(|pin| {
+        (pin.service, pin.version()) == (service.id, version)
+            && !pin.allows(view, service.spec_version)
+    });
+    let kept = view
+        .spec(service.id, version)
+        .filter(|it| is_passed_by || !release::is_same(it, &service.spec));
     let complete = &rollout::previous_spec(view, service).unwrap_or(&service.spec).task.component;
     let created = |id| view.secret(id).map(|secret| secret.meta.created_at);
     // A deploy may return to an earlier value, unless a rotation has replaced that.

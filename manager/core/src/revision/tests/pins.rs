@@ -163,3 +163,29 @@ fn a_pin_leaves_no_ended_task_that_could_become_the_fallback() {
     let (view, task) = (swarm.view(), swarm.find("s_web.n1"));
     assert_eq!(Vec::from_iter(view.tasks_in(task.service, task.slot)), [&task]);
 }
+
+#[test]
+fn a_pinned_node_that_the_placement_excludes_gets_a_rotated_secret() {
+    let mut swarm = fleet(0, "", "");
+    pin(&mut swarm, "1").unwrap();
+    assert_eq!(images(&mut swarm, "update s_web constraint=node.hostname==n2"), "web:3 web:3");
+    let secret = SecretBytes::new(b"fresh".to_vec());
+    let rotation = admit_rotate_secret(&swarm.view(), "s_key", secret, &mut swarm.ids);
+    write(&mut swarm, rotation.unwrap().0);
+    assert_eq!(images(&mut swarm, ""), "web:3 web:3");
+    let (view, task) = (swarm.view(), swarm.find("s_web.n1"));
+    let used = view.spec_of(&task).unwrap().task.component.secrets[0].id;
+    assert_eq!(view.secret(used).unwrap().spec.data.expose(), b"fresh");
+}
+
+#[test]
+fn unpinning_begins_no_update_after_an_unchanged_deploy() {
+    let mut swarm = fleet(0, "", "");
+    deploy(&mut swarm, &["web image=web:3 mode=global secret=s_key"]);
+    pin(&mut swarm, "3").unwrap();
+    let status = |it: &Cluster| it.view().service_named("s_web").unwrap().update_status.clone();
+    let before = status(&swarm);
+    unpin(&mut swarm);
+    assert_eq!(images(&mut swarm, ""), "web:3 web:3");
+    assert_eq!(status(&swarm), before);
+}
