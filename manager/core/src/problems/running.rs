@@ -62,8 +62,8 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
         problems.push(problem("port-closed", format!("{fault} on {nodes}")));
     }
     let has_returned = |task: &Task| {
-        task.spec_version != service.spec_version
-            && target::hold(view, service, task.slot) == Some(HoldReason::RolledBack)
+        view.service_settings(service).stays_on_disconnect
+            && target::target(view, service, task.slot).hold == Some(HoldReason::RolledBack)
     };
     if let Some(nodes) = nodes_where(&has_returned) {
         let cause = format!("the current version failed and was rolled back on {nodes}");

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | too few slots serve, and the task of one has ended, has no node, or has been starting for long | `replicas-missing` |
 //! | ... where a slot does not serve if its restarted task backs off, or has just ended several times | `replicas-missing` |
+//! | a device of a global service is `failing` | `replicas-missing` |
 //! | too few slots serve, because tasks are starting or a global service's node is down | none |
 //! | an update is paused, was rolled back automatically or by its deploy, or has long had no node for a task | `rollout-failed` |
 //! | a job has a slot that failed or has no node, and has not completed | `job-failed` |
@@ -25,7 +26,7 @@ use crate::query::stop;
 use crate::query::tasks::{is_current, is_finished};
 use crate::store::View;
 use crate::target::resuming;
-use crate::target::state::runs;
+use crate::target::state::{DeviceProgress, device_states, runs};
 use crate::{is_command_job, service_status};
 
 /// How long a task may take to start: enough to fetch and compile a large image.
@@ -83,6 +84,16 @@ fn missing_replicas(view: &View, service: &Service, tasks: &[&Task], now: Time) 
         serving += u64::from(fault.is_none() && slot.iter().any(|task| runs(view, task)));
         faults.extend(fault.map(|fault| (down_node(view, slot), fault)));
     }
+    let devices = device_states(view, service);
+    let failing = devices.iter().find(|device| device.progress == DeviceProgress::Failing);
+    if let Some(device) = failing {
+        // Tasks that are stopping, or whose nodes have no target, make up for no device.
+        serving = devices.iter().filter(|device| device.serving.is_some()).count() as u64;
+        if faults.is_empty() {
+            let host = &device.node.description.hostname;
+            faults.push((None, (format!("its task on {host} cannot run"), now)));
+        }
+    }
     // A fault of the service itself comes first, so that no node's problem hides it.
     let (down_node, (cause, since)) =
         faults.into_iter().min_by_key(|(node, (_, since))| (node.is_some(), *since))?;
@@ -91,7 +102,7 @@ fn missing_replicas(view: &View, service: &Service, tasks: &[&Task], now: Time) 
     // The cause of a crash loop alternates.
     let fingerprint = format!("{serving} of version {}", service.spec_version.0);
     let problem = Problem::of_service("replicas-missing", service, &cause, since);
-    (serving < wanted).then_some(Problem { fingerprint, down_node, ..problem })
+    (serving < wanted || failing.is_some()).then_some(Problem { fingerprint, down_node, ..problem })
 }
 
 /// The last node of a slot, if it is down and its task had not ended before.

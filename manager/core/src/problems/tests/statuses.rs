@@ -56,6 +56,12 @@ fn a_port_is_one_problem_for_all_tasks_and_throttling_is_none() {
 }
 
 #[test]
+fn a_device_that_is_shown_as_failing_is_a_problem() {
+    let swarm = current("svc web mode=global\ndecide\nstate web.n1 ready \"waits for a manager\"");
+    assert_eq!(shown(&swarm), ["replicas-missing web"]);
+}
+
+#[test]
 fn a_node_reports_only_its_own_tasks_and_their_stores() {
     let mut swarm = current("svc web\nrun\nnode n2");
     let faults = NodeFaults {
