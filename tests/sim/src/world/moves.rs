@@ -165,10 +165,12 @@ impl Site {
         }
     }
 
-    /// The leader's shell. It has none of the nodes' own checks, so the core alone must be right.
+    /// The leader's shell. A real node refuses to send a volume that any task uses. Here it does so only
+    /// for orphans, whose end managers never learn, so that the core alone must wait for all others.
     fn copy(&mut self, world: &mut World, view: &View) {
         let (mut due, epoch) = (volume_moves::due(view), world.group.epoch());
         due.retain(|it| is_online(world, it.from) && is_online(world, it.to));
+        due.retain(|it| !runs_orphan(world, view, it.from) && !runs_orphan(world, view, it.to));
         self.copying.take_if(|it| !due.contains(&it.0) || it.1 != epoch);
         if let Some((transfer, _, read, _)) = self.copying.take_if(|it| it.3 <= world.now) {
             let error = world.chance.permille(150).then_some("the disk is full");
@@ -233,6 +235,11 @@ fn is_drained(node: &Node) -> bool {
 
 fn is_moving(view: &View) -> bool {
     volume_moves::all(view).iter().any(|it| it.is_active())
+}
+
+fn runs_orphan(world: &World, view: &View, node: Id<Node>) -> bool {
+    let mut running = world.agents[&node].worker.iter().flat_map(|worker| worker.running());
+    running.any(|id| view.task(id).is_none_or(|task| task.status.state == TaskState::Orphaned))
 }
 
 fn is_online(world: &World, node: Id<Node>) -> bool {
