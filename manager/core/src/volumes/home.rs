@@ -225,9 +225,15 @@ pub(super) fn ran_at(task: &Task) -> Option<Time> {
 /// The recorded home, unless the slot's latest run shows another.
 fn latest(view: &View, (service, slot): (Id<Service>, Slot), key: &str) -> Option<VolumeHome> {
     let stored = view.get::<VolumeHome>(key);
+    // A node that returns may report the start of a replaced task after that of its successor.
+    let is_superseded = |task: &Task| {
+        let follows = |it: &Task| it.meta.created_at > task.meta.created_at && ran_at(it).is_some();
+        stored.is_some() && !task.is_wanted() && view.tasks_in(service, slot).any(follows)
+    };
     let ran = view.tasks_in(service, slot).filter(|task| {
         ran_at(task).is_some_and(|at| stored.is_none_or(|home| at.as_nanos() > home.since_ns))
             && view.spec_of(task).is_some_and(|spec| has_volumes(spec))
+            && !is_superseded(task)
     });
     let newest = ran.max_by_key(|task| (task.meta.created_at, task.id));
     newest.and_then(|task| after_run(view, task, stored)).or_else(|| stored.cloned())

@@ -2,11 +2,16 @@
 //! exception is a default order and a new task that got no node.
 
 use skep_api::{Availability, Mode, NodeState, Origin, Task, TaskState, UpdateOrder};
+use skep_manager_core::backup::restore::StackRestore;
 
 use super::{Checked, config, may_be_suspended, name, order, others};
 use crate::group::Applied;
 
 pub(super) fn check(applied: &Applied) -> Checked {
+    // A restore stops all tasks, even during an update.
+    if applied.before.all::<StackRestore>().next().is_some() {
+        return Ok(());
+    }
     let view = &applied.after;
     for (before, after) in applied.tasks() {
         let (Some(before), Some(task)) = (before, after) else { continue };

@@ -19,6 +19,12 @@ fn some_seeds_hold_every_invariant_and_come_to_rest() {
 }
 
 #[test]
+fn a_late_report_of_a_replaced_task_leaves_the_home_of_its_volume() {
+    let violation = sim::run_moves(3901, &Setting::default()).violation;
+    assert_eq!(violation.map(|it| it.to_string()), None);
+}
+
+#[test]
 fn rare_sequences_of_the_operator_keep_every_promise() {
     for (seeds, sequence) in [
         (&[1139, 2123, 3554, 4205][..], "a scale-down while a slot moves or rolls back"),
