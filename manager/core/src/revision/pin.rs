@@ -8,17 +8,15 @@ use std::collections::BTreeSet;
 
 use skep_api::{
     Error, ErrorKind, IdGen, Mode, Node, Result, STACK_LABEL, Service, Slot, SpecVersion,
-    UpdateState, UpdateStatus,
 };
 
-use super::outcome::{Setback, is_rolled_out};
+use super::outcome::Setback;
 use super::{History, OUTCOMES_LEVEL, StackRevision, members};
 use crate::admit::stack_rollback::{Step, admit_steps};
 use crate::decide::{constraint, devices, gate};
 use crate::live::{connectivity, serving_versions};
 use crate::owned_slot::last_established;
 use crate::query::nodes::has_target;
-use crate::query::updates::replaces_tasks;
 use crate::rollout::KeptWorkload;
 use crate::routes::retention::{self, applied};
 use crate::store::View;
@@ -26,7 +24,7 @@ use crate::target::migration;
 use crate::target::pin::{Pin, PinnedSpec};
 use crate::triggers::ServiceTriggers;
 use crate::wording::name_some;
-use crate::{Change, Object, PinOutcome};
+use crate::{Change, PinOutcome};
 
 /// The only stack that has global services for `node`.
 pub fn stack_on<'a>(view: &'a View, node: &Node) -> Result<&'a str> {
@@ -167,25 +165,7 @@ fn pin(view: &View, service: &Service, then: &Service, node: &Node) -> Result<Ve
     } else {
         changes.extend(retention::guard(view, service));
     }
-    changes.extend(completion(view, service).filter(|_| replaces_tasks(&then.spec, &service.spec)));
     Ok(changes)
-}
-
-/// Restores the status that an unchanged deploy has cleared. Without it, unpinning would begin an
-/// update, whose failure on this node would roll back all the others.
-fn completion(view: &View, service: &Service) -> Option<Change> {
-    let is_cleared = service.update_status.is_none()
-        && is_rolled_out(view, service)
-        && !gate::holds_update(view, service);
-    let update_status = Some(UpdateStatus {
-        state: UpdateState::Completed,
-        started_at: view.time(),
-        completed_at: Some(view.time()),
-        message: "update completed".to_owned(),
-        slots: 0,
-    });
-    is_cleared
-        .then(|| Change::Update(Object::Service(Service { update_status, ..service.clone() })))
 }
 
 fn refused(message: String) -> Error {
