@@ -208,7 +208,7 @@ fn prepare() -> Result<Prepared> {
 }
 
 impl Prepared {
-    /// Runs the tests and, in the CPU time that they leave, the checks.
+    /// Runs the tests, and the checks beside them.
     fn check(
         &self,
         tests: Vec<Test<'_>>,
@@ -251,8 +251,6 @@ impl Prepared {
     }
 
     fn other_checks(&self, checks: &[Check], counts: &mut Counts) -> Result<()> {
-        // On Linux, this affects only the calling thread, and the threads and processes that it starts.
-        rustix::process::nice(LOWEST_PRIORITY).context("cannot lower the priority of the lints")?;
         let run = |checks: Vec<Check>| {
             let mut counts = Counts::default();
             let results = checks.into_iter().map(|check| check.run(&self.workspace, &mut counts));
@@ -261,7 +259,11 @@ impl Prepared {
         // Linting is a chain of crates, which uses only one core.
         let (without_cargo, with_cargo) =
             checks.iter().partition(|it| matches!(it, Check::Scripts | Check::Simulator { .. }));
-        let (first, second) = concurrently(|| run(with_cargo), || run(without_cargo));
+        // The checks with cargo keep their priority, because tests wait for its lock on the guests' build.
+        // On Linux, `nice` affects only the calling thread, and the threads and processes that it starts.
+        let lowered = || rustix::process::nice(LOWEST_PRIORITY).map(|_| run(without_cargo));
+        let (first, second) = concurrently(|| run(with_cargo), lowered);
+        let second = second.context("cannot lower the priority of the lints")?;
         counts.add(first.1);
         counts.add(second.1);
         let warnings = &self.build.warnings;
