@@ -193,6 +193,7 @@ pub fn decide_with(
     pass.step(|view, _, _| target::resuming::clean_up(view));
     pass.step(|view, _, _| crate::problems::node_faults::clean_up(view));
     pass.step(|view, _, _| crate::problems::undone::clean_up(view));
+    pass.step(|view, _, _| crate::query::orphans::clean_up(view));
     pass.step(refresh::reconcile);
     pass.step(|view, _, _| place::end(view));
     // After all steps that start or stop tasks, so that a node learns of both together.

@@ -43,6 +43,7 @@ pub(crate) fn reconcile(view: &View, id: Id<Node>, now: Time) -> Vec<Change> {
     };
     let mut changes = Vec::new();
     if is_given_up(view, node, now) {
+        changes.extend(crate::query::orphans::note(view, id, orphans(view, id)));
         let placed = orphans(view, id);
         changes.extend(placed.map(|task| status(task, TaskState::Orphaned, LONG_DOWN)));
     } else if node.spec.availability == Availability::Active {

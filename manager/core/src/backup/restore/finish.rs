@@ -11,6 +11,7 @@ use super::{RestoredData, StackRestore, check_pins, forget, refused, runs, tenan
 use crate::change::{Change, Key, Object};
 use crate::live::rotation::Rotation;
 use crate::query::nodes::could_host;
+use crate::query::{orphans, stop};
 use crate::rollout::Rollout;
 use crate::routes::retention::applied;
 use crate::store::View;
@@ -85,6 +86,13 @@ pub(crate) fn release(view: &View, stack: &str, ids: &mut IdGen) -> Vec<Change> 
         return Vec::from_iter(forget(view, stack).filter(|_| is_gone));
     };
     let mut changes = Vec::new();
+    // A restore that replaced no data has not asked whether the offline nodes are switched off.
+    let own = BTreeSet::from_iter(members(view, stack).map(|service| service.id));
+    for (_, node) in view.nodes_down().filter(|_| !restore.order.replaces_data) {
+        let left =
+            view.tasks_on(node).filter(|it| own.contains(&it.service) && stop::may_write(it));
+        changes.extend(orphans::note(view, node, left));
+    }
     for service in members(view, stack) {
         changes.extend(view.tasks_of(service.id).map(|task| Change::Remove(Key::Task(task.id))));
         let Some(owed) = completed.get(&service.spec.name) else { continue };

@@ -21,14 +21,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use skep_api::{
-    Error, ErrorKind, Id, Node, NodeState, Record, Result, STACK_LABEL, ServiceSpec, Task, Time,
+    Error, ErrorKind, Id, Node, NodeState, Record, Result, STACK_LABEL, Task, TaskState, Time,
 };
 
 pub(crate) use self::finish::release;
 pub use self::finish::{admit_finish, draft_finish};
 pub use self::runs::{RestoredData, RestoredVolume, Runs, plan, saved_spec};
 use crate::change::{Change, Object};
-use crate::query::stop;
+use crate::query::{orphans, stop};
 use crate::store::View;
 use crate::target::pin;
 
@@ -103,27 +103,32 @@ impl StackRestore {
         view.put_record(stack, stack, self)
     }
 
-    /// The tasks to wait for, including those of removed services.
+    /// The service's name and the node of each task to wait for, including those of removed services.
     fn writers<'a>(
         &'a self,
         view: &'a View,
         stack: &'a str,
-    ) -> impl Iterator<Item = (&'a ServiceSpec, &'a Node)> {
-        let may_write =
-            |task: &&Task| stop::may_write(task) || crate::owned_slot::has_grant(view, task);
-        view.tasks().filter(may_write).filter_map(move |task| {
+    ) -> impl Iterator<Item = (&'a str, &'a Node)> {
+        let may_write = |task: &&Task| {
+            // No record has the tasks that were orphaned below this feature level.
+            let is_orphan = task.status.state == TaskState::Orphaned
+                && task.node.is_some_and(|node| view.is_lost(node));
+            is_orphan || stop::may_write(task) || crate::owned_slot::has_grant(view, task)
+        };
+        let listed = view.tasks().filter(may_write).filter_map(move |task| {
             let (spec, node) = (view.spec_of(task)?, view.node(task.node?)?);
-            let is_ignored = node.status.state == NodeState::Down
-                && (!self.order.replaces_data
-                    || self.order.abandon.contains(&node.description.hostname));
-            (spec.labels.get(STACK_LABEL)? == stack && !is_ignored).then_some((&**spec, node))
+            (spec.labels.get(STACK_LABEL)? == stack).then_some((spec.name.as_str(), node))
+        });
+        listed.chain(orphans::of_stack(view, stack)).filter(|(_, node)| {
+            let is_abandoned = self.order.abandon.contains(&node.description.hostname);
+            node.status.state != NodeState::Down || (self.order.replaces_data && !is_abandoned)
         })
     }
 
     fn check_nodes(&self, view: &View, stack: &str) -> Result<()> {
         let offline = self.writers(view, stack).find(|it| it.1.status.state == NodeState::Down);
-        let Some((spec, node)) = offline else { return Ok(()) };
-        let (name, host) = (&spec.name, &node.description.hostname);
+        let Some((name, node)) = offline else { return Ok(()) };
+        let host = &node.description.hostname;
         Err(refused(format!("service {name} may still run on the offline node {host}")).hint(
             format!("start or remove that node, or add `--abandon {host}` if it is switched off"),
         ))

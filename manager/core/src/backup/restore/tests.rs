@@ -1,4 +1,4 @@
-use skep_api::TaskState;
+use skep_api::ServiceSpec;
 
 use super::*;
 use crate::testing::{Cluster, cluster, service_spec};
@@ -171,6 +171,24 @@ fn a_running_job_or_an_offline_node_prevents_a_restore() {
     begin(&mut swarm, &["n1"]).unwrap();
     swarm.run("run");
     assert!(swarm.view().get::<StackRestore>("shop").unwrap().is_stopped);
+}
+
+#[test]
+fn a_node_may_run_its_tasks_however_long_it_has_been_down() {
+    for (before, after) in [("decide", "node n1 ready"), ("rm web", "node n1 gone")] {
+        let mut swarm = shop("web");
+        swarm.run(&format!("history 0\nnode n1 down\ndecide\n{before}\nwait 90000\ndecide"));
+        assert!(swarm.view().tasks().all(|task| task.node.is_none()), "{before}");
+        let error = begin(&mut swarm, &[]).unwrap_err();
+        assert_eq!(error.message, "service web may still run on the offline node n1");
+        let view = swarm.view();
+        let (_, record) = view.all::<orphans::Orphans>().next().unwrap();
+        assert_eq!(serde_json::to_string(record).unwrap(), r#"{"stacks":{"shop":"web"}}"#);
+        begin(&mut swarm, &["n1"]).unwrap();
+        swarm.run(&format!("{after}\nrun"));
+        begin(&mut swarm, &[]).unwrap();
+        assert_eq!(swarm.view().all::<orphans::Orphans>().count(), 0);
+    }
 }
 
 #[test]

@@ -25,6 +25,7 @@ use crate::problems::failing_cron::FailingCron;
 use crate::problems::node_faults::NodeFaults;
 use crate::problems::undone::UndoneDeploy;
 use crate::query::moves::{OldVolume, VolumeMove};
+use crate::query::orphans::Orphans;
 use crate::replication::AwaitingReplication;
 use crate::resubmission::Resubmission;
 use crate::revision::{BuiltImage, RevisionSpec, StackRevision};
@@ -185,6 +186,7 @@ record_kinds! {
     node_volumes: NodeVolumes => Nothing, Nothing, 6;
     lost_nodes: LostNode => Nothing, Nothing, 6;
     old_volumes: OldVolume => Nothing, Everything, 9;
+    orphans: Orphans => Nothing, Nothing, 9;
     pruned_services: PrunedService => Nothing, Nothing, 4;
     pins: Pin => Nothing, Everything, 8;
     rebuilds: Rebuild => Nothing, NodeParts, 6;
