@@ -136,7 +136,7 @@ pub use object::{
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
-pub use provenance::{Provenance, RevisionOrigin, Rollback, Save};
+pub use provenance::{Provenance, RevisionOrigin, RevisionSetbacks, Rollback, Save};
 pub use record::{Record, Records};
 pub use reference::Reference;
 pub use rollout::{Portion, RequestOutcomes, RolloutStage};

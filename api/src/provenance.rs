@@ -57,6 +57,22 @@ pub struct Save {
     pub base_bytes: u64,
 }
 
+/// Sent beside a list of revisions: those that a rollback skips, by position from 1.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RevisionSetbacks {
+    /// They did not work.
+    pub failed: Vec<u32>,
+    /// A rollback or a restore has undone them.
+    pub rolled_back: Vec<u32>,
+}
+
+impl Record for RevisionSetbacks {
+    const KIND: &'static str = "revision-setbacks";
+}
+
 impl Record for Provenance {
     const KIND: &'static str = "provenance";
 }

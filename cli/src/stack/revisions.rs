@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use skep_api::{Provenance, Records, Time};
+use skep_api::{Provenance, Records, RevisionSetbacks, Time};
 use skep_wire::pb;
 
 use super::{check_name, nothing_found, released_history};
@@ -27,10 +27,17 @@ pub(super) async fn list(
     client: &Client,
     stack: &str,
 ) -> CliResult<Option<pb::ListRevisionsResponse>> {
+    Ok(request_list(client, stack).await?.map(tonic::Response::into_inner))
+}
+
+async fn request_list(
+    client: &Client,
+    stack: &str,
+) -> CliResult<Option<tonic::Response<pb::ListRevisionsResponse>>> {
     check_name(stack)?;
     match client.revisions().list_revisions(pb::ByName { name: stack.to_owned() }).await {
         Err(status) if skep_wire::is_unknown_call(&status) => Ok(None),
-        listed => Ok(Some(listed?.into_inner())),
+        listed => Ok(Some(listed?)),
     }
 }
 
@@ -41,15 +48,23 @@ pub(super) fn needs_upgrade(flag: &str) -> CliError {
 
 /// Lists the revisions, newest first.
 pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> CliResult<()> {
-    let Some(listed) = list(client, stack).await? else {
+    let Some(response) = request_list(client, stack).await? else {
         return released_history::history(client, args, stack).await;
     };
+    let setbacks = skep_wire::records_of(response.metadata())?.get::<RevisionSetbacks>()?;
+    let (listed, setbacks) = (response.into_inner(), setbacks.unwrap_or_default());
+    let marks = [("failed", setbacks.failed), ("rolled back", setbacks.rolled_back)];
     if listed.revisions.is_empty() {
         return Err(nothing_found(client, stack));
     }
     let numbered = || listed.revisions.iter().zip(1_u32..);
     let rows = numbered().map(|(it, number)| {
         let commit = if args.format.is_some() { it.commit.clone() } else { short(&it.commit) };
+        let outcome = marks.iter().find(|mark| mark.1.contains(&number)).map(|mark| mark.0);
+        let message = match outcome.filter(|_| args.format.is_none()) {
+            Some(outcome) => format!("({outcome}) {}", it.message).trim_end().to_owned(),
+            None => it.message.clone(),
+        };
         row([
             ("Revision", number.to_string().into()),
             ("ID", it.id.clone().into()),
@@ -57,11 +72,12 @@ pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> Cl
             ("Author", it.author.clone().into()),
             ("Commit", commit.into()),
             ("Changed", it.changed.join(", ").into()),
-            ("Message", it.message.clone().into()),
+            ("Message", message.into()),
+            ("Outcome", outcome.unwrap_or_default().to_owned().into()),
             ("Refusal", it.refusal.clone().into()),
         ])
     });
-    let further = &[("Refusal", "REFUSAL")];
+    let further = &[("Outcome", "OUTCOME"), ("Refusal", "REFUSAL")];
     List { columns: COLUMNS, further, quiet_key: "Revision", rows: rows.collect() }
         .print(args.format.as_deref(), args.quiet)?;
     for (it, number) in numbered().filter(|(it, _)| !it.refusal.is_empty()) {

@@ -1,6 +1,8 @@
 //! The `Revisions` service.
 
-use skep_api::{Error, ErrorKind, IdGen, Provenance, Reference, Result, ServiceSpec, excerpt};
+use skep_api::{
+    Error, ErrorKind, IdGen, Provenance, Records, Reference, Result, ServiceSpec, excerpt,
+};
 use skep_manager_core::revision::{self, Choice, Difference, History, Pruned, StackRevision};
 use skep_manager_core::{Action, Change, Object, Prune, View, pinned_digest};
 use skep_wire::pb;
@@ -11,7 +13,6 @@ use super::image::Found;
 use super::write::{action, effects};
 use super::{Control, Inner, pruned};
 use crate::images::fetch_unnamed;
-use crate::raft::ProposeError;
 use crate::response::{RpcResult, answer};
 
 /// The differences that are listed for one revision, and the characters of each value. A hundred
@@ -29,7 +30,10 @@ impl pb::revisions_server::Revisions for Control {
         request: Request<pb::ByName>,
     ) -> RpcResult<pb::ListRevisionsResponse> {
         let control = self.current_for_caller(request.extensions(), "ListRevisions").await?;
-        answer(Ok(Box::pin(control.0.list_revisions(&request.get_ref().name)).await))
+        let (listed, records) = Box::pin(control.0.list_revisions(&request.get_ref().name)).await;
+        let mut response = tonic::Response::new(listed);
+        answer(skep_wire::attach_records(response.metadata_mut(), &records))?;
+        Ok(response)
     }
 
     async fn restore_revision(
@@ -78,7 +82,7 @@ impl Inner {
         revision::record(view, changes, origin, &pruned_in(view))
     }
 
-    async fn list_revisions(&self, stack: &str) -> pb::ListRevisionsResponse {
+    async fn list_revisions(&self, stack: &str) -> (pb::ListRevisionsResponse, Records) {
         let view = self.view();
         let history = History::of(&view, stack, &pruned_in(&view));
         let entries = Vec::from_iter(history.entries());
@@ -92,7 +96,9 @@ impl Inner {
             }
             response.revisions.push(row);
         }
-        response
+        let mut records = Records::default();
+        records.put(&history.setbacks());
+        (response, records)
     }
 
     async fn restore_revision(
@@ -118,6 +124,9 @@ impl Inner {
         self.group.check_proposal(changes.clone())?;
         let images = self.fetch_restored_images(changes).await?;
         if !request.dry_run {
+            if !outcome.0.is_empty() {
+                self.amend_history(stack, |it| it.announce_rollback(id, &request.revision)).await?;
+            }
             let provenance = history.rollback_provenance(revision, &request.revision);
             outcome = Self { provenance, ..self.clone() }.write(admit).await?;
             if is_repeated {
@@ -135,14 +144,22 @@ impl Inner {
 
     async fn confirm_rollback(&self, stack: &str) -> Result<()> {
         self.expect_own_stack(stack)?;
+        self.amend_history(stack, |it| it.confirm_rollback()).await
+    }
+
+    /// Stores a note in a history. It is not a user's write, and so not in the audit log.
+    async fn amend_history(
+        &self,
+        stack: &str,
+        amend: impl Fn(History<'_>) -> Vec<Change>,
+    ) -> Result<()> {
+        let _lock = self.write_lock.lock().await;
         let view = self.view();
-        let change = History::of(&view, stack, &pruned_in(&view)).confirm_rollback();
-        let Some(change) = change else { return Ok(()) };
-        match self.group.propose(vec![change]).await {
-            // Another client has confirmed it, or a deploy has followed.
-            Ok(_) | Err(ProposeError::Refused(_)) => Ok(()),
-            Err(error) => Err(error.into()),
+        let changes = amend(History::of(&view, stack, &pruned_in(&view)));
+        if !changes.is_empty() {
+            self.group.propose(changes).await?;
         }
+        Ok(())
     }
 
     /// Pins a node to a revision, after the checks of a rollback of the same services.

@@ -11,6 +11,9 @@
 //!
 //! The swarm completes a rollback without its client. So only the client's confirmation tells a
 //! repetition from the wish to go further back.
+//!
+//! A large rollback takes several Raft entries, and its revision comes last. Its target is therefore
+//! stored beforehand, and a state without a revision that follows counts as that rollback.
 
 use skep_api::{Error, IdGen, Provenance, Result, RevisionOrigin, Rollback, Service};
 
@@ -81,15 +84,40 @@ impl History<'_> {
         Ok((changes, actions.collect()))
     }
 
+    /// The changes to commit before a rollback to the revision `id`, for a request with `name`.
+    pub fn announce_rollback(mut self, id: &str, name: &str) -> Vec<Change> {
+        let is_stored = self.view.level() >= OUTCOMES_LEVEL;
+        let Some(newest) = self.entries.values_mut().next_back().filter(|_| is_stored) else {
+            return Vec::new();
+        };
+        newest.left_by = Some(Rollback { to: id.to_owned(), unconfirmed: Some(name.to_owned()) });
+        self.changes()
+    }
+
+    /// Attributes the newest entry, which no request has stored, to an announced rollback.
+    pub(super) fn note_cut_rollback(&mut self) {
+        let announced = self.entries().nth(1).and_then(|it| it.left_by.as_ref());
+        let provenance = announced.and_then(|Rollback { to, unconfirmed }| {
+            Some(self.rollback_provenance(self.find(to).ok()?, unconfirmed.as_deref()?))
+        });
+        let newest = self.entries.values_mut().next_back().filter(|it| !it.is_automatic_rollback);
+        if let Some((newest, provenance)) = newest.zip(provenance) {
+            newest.provenance = provenance;
+            self.note_undone();
+        }
+    }
+
     /// Records that a client has seen the end of the last rollback, if that has completed.
-    pub fn confirm_rollback(&self) -> Option<Change> {
-        let (number, newest) = self.entries.last_key_value()?;
-        let to = newest.rollback().filter(|it| it.unconfirmed.is_some())?.to.clone();
-        let mut entry = newest.clone();
-        entry.provenance.origin =
-            Some(RevisionOrigin::Rollback(Rollback { to, unconfirmed: None }));
+    pub fn confirm_rollback(mut self) -> Vec<Change> {
         let is_complete = self.last_changed().iter().all(|it| is_rolled_out(self.view, it));
-        is_complete.then(|| self.view.put_record(&self.key(number), self.stack, &entry))
+        let newest = self.entries.values_mut().next_back().filter(|_| is_complete);
+        match newest.and_then(|it| it.provenance.origin.as_mut()) {
+            Some(RevisionOrigin::Rollback(rollback)) if rollback.unconfirmed.is_some() => {
+                rollback.unconfirmed = None;
+                self.changes()
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn repeated(&self, name: &str) -> Option<&StackRevision> {
@@ -152,7 +180,7 @@ impl History<'_> {
     }
 
     /// The services that the newest entry has added or changed.
-    fn last_changed(&self) -> Vec<&Service> {
+    pub(super) fn last_changed(&self) -> Vec<&Service> {
         let mut entries = self.entries();
         let changed = entries.next().map(|it| it.changed_since(entries.next())).unwrap_or_default();
         members(self.view, self.stack).filter(|it| changed.contains(&it.spec.name)).collect()

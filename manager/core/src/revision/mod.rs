@@ -12,6 +12,7 @@
 //! | the stack is older than feature level 8 | is [derived](released) from its services, until the next write stores it |
 //! | it has more entries than the swarm's limit | loses the oldest, except as many that [worked](outcome), the last that has each live version, and [saves](saves) |
 //! | a new entry displaces one that worked | keeps that as a spare, until the new one is rolled out |
+//! | ... and adds a service, which no update monitors | keeps that until the next entry judges the new one |
 //! | the stack's last service is removed | is removed, except that entry, the starter and the saves of a tenant that remains |
 //! | a tenant gives up the stack | is removed |
 
@@ -30,7 +31,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Provenance, Record, STACK_LABEL, Service, ServiceSpec, Time, UpdateState};
+use skep_api::{
+    Provenance, Record, Rollback, STACK_LABEL, Service, ServiceSpec, Time, UpdateState,
+};
 
 pub(crate) use self::built::BuiltImage;
 pub use self::built::{admit_build, keep_own_build};
@@ -82,6 +85,9 @@ pub struct StackRevision {
     /// Whether it stays only because the newest entry may still fail.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_spare: bool,
+    /// The last rollback that began here. It explains the state that a cut request leaves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    left_by: Option<Rollback>,
 }
 
 impl Record for StackRevision {
@@ -112,6 +118,7 @@ impl<'a> History<'a> {
         {
             entry.is_automatic_rollback = has_rolled_back(last);
             history.note_failed_saves(has_rolled_back);
+            history.note_cut_rollback();
         }
         history.note_automatic_rollbacks();
         history
@@ -181,6 +188,7 @@ impl<'a> History<'a> {
             has_failed,
             setback: None,
             is_spare: false,
+            left_by: None,
         };
         Some(self.entries.entry(number).or_insert(entry))
     }
@@ -201,8 +209,9 @@ impl<'a> History<'a> {
             let newest = self.entries.keys().rev().take(limit);
             self.kept(after, newest.chain(working.iter().take(count)).copied().collect())
         });
+        let is_monitored = !self.adds_service();
         self.entries.retain(|number, entry| {
-            entry.is_spare = !needed.contains(number);
+            entry.is_spare = is_monitored && !needed.contains(number);
             kept.contains(number)
         });
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{Service, Task, TaskState, UpdateState};
+use skep_api::{RevisionSetbacks, Service, Task, TaskState, UpdateState};
 
 use super::{History, StackRevision, has_rolled_back, members};
 use crate::backup::restore::StackRestore;
@@ -51,6 +51,29 @@ impl StackRevision {
 }
 
 impl History<'_> {
+    /// What `stack history` marks. The newest entry has failed if one of its updates is paused.
+    pub fn setbacks(&self) -> RevisionSetbacks {
+        let mut setbacks = RevisionSetbacks::default();
+        for (entry, position) in self.entries().zip(1..) {
+            let is_paused =
+                position == 1 && self.last_changed().into_iter().any(rollout::is_paused);
+            match entry.setback().or(is_paused.then_some(Setback::Failed)) {
+                Some(Setback::Failed) => setbacks.failed.push(position),
+                Some(Setback::RolledBack) => setbacks.rolled_back.push(position),
+                None => {}
+            }
+        }
+        setbacks
+    }
+
+    /// Whether the newest entry has a service that the one before, or the last that worked, lacks.
+    pub(super) fn adds_service(&self) -> bool {
+        let earlier = || self.entries().skip(1);
+        let bases = [earlier().next(), earlier().find(|it| it.setback().is_none())];
+        let mut names = self.entries().take(1).flat_map(|newest| newest.services.keys());
+        names.any(|name| bases.iter().flatten().any(|it| !it.services.contains_key(name)))
+    }
+
     /// What a rollback can change: the digest of each service, except migrations. An ID does not
     /// tell, because 0.5.0 gave each replica count another.
     pub(super) fn code<'e>(&self, entry: &'e StackRevision) -> BTreeMap<&'e str, String> {
@@ -72,17 +95,22 @@ impl History<'_> {
     /// Judges the entries that the newest one has just replaced. `is_undo` is for `--rollback-on-failure`.
     pub(super) fn judge_replaced(&mut self, is_undo: bool) {
         let mut entries = self.entries();
-        let Some((newest, replaced)) = entries.next().zip(entries.next()) else { return };
+        let Some(replaced) = entries.nth(1) else { return };
         let changed = replaced.changed_since(entries.find(|it| it.setback().is_none()));
         drop(entries);
         let fails = |it: &Service| changed.contains(&it.spec.name) && is_failing(self.view, it);
         let has_failed = is_undo || members(self.view, self.stack).any(fails);
-        let target = newest.rollback().map(|it| it.to.clone());
+        if let Some(replaced) = self.entries.values_mut().nth_back(1).filter(|_| has_failed) {
+            replaced.note(Setback::Failed);
+        }
+        self.note_undone();
+    }
+
+    /// Marks the entries that the newest one has undone, if it is a rollback or a restore.
+    pub(super) fn note_undone(&mut self) {
+        let target = self.entries().next().and_then(|it| Some(it.rollback()?.to.clone()));
         let restored_to = self.view.get::<StackRestore>(self.stack).and_then(|it| it.order.at);
-        for (index, entry) in self.entries.values_mut().rev().skip(1).enumerate() {
-            if index == 0 && has_failed {
-                entry.note(Setback::Failed);
-            }
+        for entry in self.entries.values_mut().rev().skip(1) {
             let is_undone = restored_to.is_some_and(|at| self.view.date_of_past(entry.at) > at);
             if !is_undone && target.as_ref().is_none_or(|id| *id == entry.id) {
                 break;
@@ -107,13 +135,15 @@ impl History<'_> {
     }
 }
 
-/// Removes the spare entries of the stacks whose newest revision has been rolled out.
+/// Removes the spare entries of the stacks whose newest revision has been rolled out, and works.
 pub(crate) fn clean_up(view: &View) -> Vec<Change> {
     let spare = view.all::<StackRevision>().filter(|(_, entry)| entry.is_spare);
     let stacks = BTreeSet::from_iter(spare.filter_map(|(key, _)| Some(key.rsplit_once('/')?.0)));
     let mut changes = Vec::new();
     for stack in stacks {
-        if members(view, stack).all(|it| is_rolled_out(view, it) && !has_rolled_back(it)) {
+        let works =
+            |it: &Service| is_rolled_out(view, it) && !has_rolled_back(it) && !is_failing(view, it);
+        if members(view, stack).all(works) {
             let mut history = History::stored(view, stack);
             history.entries.retain(|_, entry| !entry.is_spare);
             changes.extend(history.changes());

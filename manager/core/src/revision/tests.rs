@@ -78,7 +78,7 @@ fn begin_rollback(swarm: &mut Cluster, to: &str) -> skep_api::Result<Vec<String>
 fn roll_back(swarm: &mut Cluster, to: &str) -> skep_api::Result<Vec<String>> {
     let notes = begin_rollback(swarm, to)?;
     swarm.run("run\nwait 30\nrun\nwait 30\nrun");
-    swarm.apply(Vec::from_iter(history(&swarm.view()).confirm_rollback()));
+    swarm.apply(history(&swarm.view()).confirm_rollback());
     Ok(notes)
 }
 

@@ -121,6 +121,58 @@ fn failed_revisions_displace_none_that_worked() {
 }
 
 #[test]
+fn an_added_service_that_crashes_displaces_no_revision_that_worked() {
+    let mut swarm = swarm();
+    outcome(&mut swarm, "1, 2, 3, 4, 5");
+    let good = ids(&swarm);
+    for image in 1..4 {
+        let added = format!("new image=new:{image}");
+        deploy(&mut swarm, &["web image=web:5 update.action=pause", &added]);
+        swarm.run("state s_new.1 failed\ndecide");
+        assert!(ids(&swarm).ends_with(&good), "{image}");
+    }
+    outcome(&mut swarm, "5");
+    assert!(ids(&swarm).ends_with(&good));
+    outcome(&mut swarm, "6");
+    assert!(!ids(&swarm).contains(&good[4]));
+}
+
+#[test]
+fn a_rollback_that_is_cut_after_any_change_is_repeated_to_the_same_revision() {
+    for name in ["", "2"] {
+        for cut in 0.. {
+            let mut swarm = swarm();
+            for n in 1..=3 {
+                deploy(&mut swarm, &[&format!("a image=a:{n}"), &format!("b image=b:{n}")]);
+            }
+            swarm.apply(history(&swarm.view()).announce_rollback(&ids(&swarm)[1], name));
+            let view = swarm.view();
+            let history = history(&view);
+            let to = history.choose(name).unwrap().revision;
+            let mut changes = history.admit_rollback(to, Prune::Keep, &mut swarm.ids).unwrap().0;
+            let origin = ("ann", &history.rollback_provenance(to, name), swarm.now);
+            changes.extend(record(&view, &changes, origin, &|_| Vec::new()));
+            let Some(stored) = changes.get(..cut) else { break };
+            swarm.apply(stored.to_vec());
+            swarm.run(LATER);
+            roll_back(&mut swarm, name).unwrap();
+            assert_eq!(services(&swarm), set(&["s_a a:2", "s_b b:2"]), "{name:?} {cut}");
+            roll_back(&mut swarm, "").unwrap();
+            assert_eq!(services(&swarm), set(&["s_a a:1", "s_b b:1"]), "{name:?} {cut}");
+        }
+    }
+}
+
+#[test]
+fn the_history_marks_the_revisions_that_failed_or_were_rolled_back() {
+    let mut swarm = swarm();
+    outcome(&mut swarm, "1, 2 pauses, 3, back");
+    ship(&mut swarm, "4", "pauses");
+    let setbacks = history(&swarm.view()).setbacks();
+    assert_eq!((setbacks.failed, setbacks.rolled_back), (vec![1, 4], vec![3]));
+}
+
+#[test]
 fn the_entries_that_0_5_0_stored_for_scaling_keep_their_ids_and_are_one_code() {
     for level in [LEVEL, FEATURE_LEVEL] {
         let mut swarm = cluster("node n1");
@@ -159,6 +211,7 @@ fn the_stored_form_of_level_9_is_stable() {
             "id": "3f9a1c07be52", "services": {}, "at": Time::ZERO, "author": "ann",
             "provenance": {"commit": "", "message": "", "origin": origin},
             "is_automatic_rollback": false, "setback": setback, "is_spare": true,
+            "left_by": {"to": "c41d88e0a7f3", "unconfirmed": ""},
         });
         let entry: StackRevision = serde_json::from_value(stored.clone()).unwrap();
         assert_eq!(serde_json::to_value(entry).unwrap(), stored);
