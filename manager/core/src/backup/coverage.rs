@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Digest, Meta, Mode, Node, Record, RouteCertificate, Service, ServiceSpec, StoreRecord,
+    Digest, Id, Meta, Mode, Node, Record, RouteCertificate, Service, ServiceSpec, StoreRecord,
     SwarmSettings, TaskState, Tenant, TenantDefaults, Time,
 };
 
@@ -18,7 +18,7 @@ use crate::store::labels::{named_volumes, volumes_of};
 use crate::tenancy::allowed::policy_allows;
 use crate::tenant_data::{image_history, live_digests};
 use crate::volumes::home::VolumeHome;
-use crate::volumes::inventory::NodeVolumes;
+use crate::volumes::inventory::{HeldVolume, NodeVolumes};
 
 /// A volume on one node that is backed up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) fn chosen_by<'a>(
     node: &Node,
     services: impl Iterator<Item = &'a Service>,
 ) -> Vec<ChosenVolume> {
-    let held = view.volumes_on(node.id);
+    let held = held_volumes(view, node.id);
     if held.is_empty() {
         return Vec::new();
     }
@@ -65,6 +65,18 @@ pub(super) fn chosen_by<'a>(
         }
     }
     chosen.into_values().collect()
+}
+
+/// The volumes on `node`, including those that a move has brought since its last report.
+pub(super) fn held_volumes(view: &View, node: Id<Node>) -> BTreeMap<String, HeldVolume> {
+    let mut held = view.volumes_on(node);
+    for (name, source, _) in view.old_volumes().filter(|it| it.2 == node) {
+        let is_used = |home: &VolumeHome| home.node == node && home.volumes.contains(name);
+        if !held.contains_key(name) && view.all::<VolumeHome>().any(|(_, home)| is_used(home)) {
+            held.extend(view.volumes_on(source).remove_entry(name));
+        }
+    }
+    held
 }
 
 /// The volumes that any live version of a service chooses.

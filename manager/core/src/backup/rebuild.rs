@@ -28,7 +28,7 @@ use skep_api::{
 };
 
 pub(crate) use self::hold::Hold;
-use super::coverage::{chosen_volumes, live_volumes, may_run_on};
+use super::coverage::{chosen_volumes, held_volumes, live_volumes, may_run_on};
 use super::global_jobs;
 use crate::change::{Change, Key, Object};
 use crate::store::View;
@@ -36,6 +36,7 @@ use crate::stores::StoreName;
 use crate::tenancy::allowed::allows_node;
 use crate::volumes::home::{self, VolumeHome};
 use crate::volumes::inventory::NodeVolumes;
+use crate::volumes::moves;
 
 const KEY: &str = "swarm";
 
@@ -148,6 +149,7 @@ pub fn lose_nodes(view: &View, own: Id<Node>, keep_workers: bool) -> Vec<Change>
     }
     for node in lost.values() {
         changes.push(view.put_record(&node.id.to_string(), "", &LostNode::new(view, node)));
+        changes.extend(moves::forget_copied(view, node.id));
         changes.push(Change::Remove(Key::Node(node.id)));
         changes.extend(view.remove_record::<NodeVolumes>(&node.id.to_string()));
     }
@@ -236,6 +238,7 @@ pub fn restored_volume(view: &View, id: Id<Node>, name: &str) -> Option<Vec<Chan
     let mut lost = view.get::<LostNode>(&key)?.clone();
     let to = lost.volumes.remove(name)?.destination?;
     let mut changes = home::follow_copy(view, name, (id, to), |it| lost.volumes.contains_key(it));
+    changes.extend(moves::follow_rebuild(view, name, id, to));
     changes.push(view.put_record(&key, "", &lost));
     Some(changes)
 }
@@ -252,7 +255,7 @@ pub(super) fn is_holding(view: &View) -> bool {
 
 impl LostNode {
     fn new(view: &View, node: &Node) -> Self {
-        let held = view.volumes_on(node.id);
+        let held = held_volumes(view, node.id);
         let volumes = chosen_volumes(view, node).into_iter().map(|volume| {
             let stack = held.get(&volume.name).and_then(|held| held.stack.clone());
             (volume.name, LostVolume { stack, tenant: volume.tenant, destination: None })

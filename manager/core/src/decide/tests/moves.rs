@@ -145,6 +145,44 @@ fn backups_follow_a_volume_through_its_moves() {
 }
 
 #[test]
+fn a_rebuild_restores_a_volume_once_at_any_step_of_its_move() {
+    use crate::backup;
+    for (script, holder) in [("wait 1", "n3"), ("decide", "n2"), ("run", "n2")] {
+        let mut swarm = swarm("label=skep.backup_volumes:data");
+        play(&mut swarm, "move data n2");
+        let [own, source, holder] = ["n1", "n3", holder].map(|node| id(&swarm, node));
+        // The destination has not reported its copy yet.
+        swarm.apply(due(&swarm.view())[0].conclude(&swarm.view(), None));
+        swarm.run(script);
+        swarm.apply(backup::lose_nodes(&swarm.view(), own, false));
+        swarm.apply(vec![backup::start_rebuild(&swarm.view(), String::new())]);
+        swarm.run("decide");
+        let request = backup::Request { place: true, release: true, ..Default::default() };
+        swarm.apply(backup::advance(&swarm.view(), &request).unwrap());
+        let pending = backup::progress(&swarm.view()).unwrap().pending;
+        assert_eq!(Vec::from_iter(pending.iter().map(|it| it.lost_node)), [holder], "{script}");
+        swarm.apply(backup::restored_volume(&swarm.view(), holder, "data").unwrap());
+        play(&mut swarm, "holds n1 data; lead; wait 9");
+        assert_eq!((place(&swarm, "db.1"), warning(&swarm, "db.1")), ("n1".into(), None));
+        assert_eq!(swarm.view().volume_moved_to("data", source), Some(own), "{script}");
+    }
+}
+
+#[test]
+fn a_late_report_of_a_replaced_task_leaves_the_home_with_its_successor() {
+    let mut swarm = swarm("");
+    swarm.run("wait 9\nstate db.1 failed\ndecide\nwait 9\ndecide");
+    let late = swarm.find("db.1");
+    assert_eq!((place(&swarm, "db.1"), late.status.started_at), ("n3".into(), None));
+    play(&mut swarm, "node n3 down; wait 600");
+    let home = |swarm: &Cluster| swarm.view().get::<VolumeHome>("db.1").unwrap().node;
+    assert_eq!(home(&swarm), id(&swarm, "n1"));
+    swarm.run("wait 9\nnode n3 ready\nstate db.1/b running\ndecide");
+    assert!(swarm.view().task(late.id).unwrap().status.started_at.is_some());
+    assert_eq!(home(&swarm), id(&swarm, "n1"));
+}
+
+#[test]
 fn a_move_that_cannot_work_is_refused() {
     for (script, line, reason) in [
         ("run", "other n2", "volume other is not on any node"),

@@ -160,6 +160,24 @@ impl VolumeMove {
     }
 }
 
+/// Leads from the backups of a moved volume to `to`, on which a rebuild has restored the copy of `lost`.
+pub(crate) fn follow_rebuild(view: &View, name: &str, lost: Id<Node>, to: Id<Node>) -> Vec<Change> {
+    let older = view.old_volumes().filter(|it| it.0 == name && it.2 == lost);
+    let older = Vec::from_iter(older.map(|it| it.1));
+    if older.is_empty() {
+        return Vec::new();
+    }
+    let left = older.into_iter().chain([lost]).filter(|node| *node != to);
+    let marks = left.map(|node| mark(view, name, node, to));
+    marks.chain(view.remove_record::<OldVolume>(&copy_key(name, to))).collect()
+}
+
+/// Ends the moves that were about to switch to a `lost` node. The backups are those of their sources.
+pub(crate) fn forget_copied(view: &View, lost: Id<Node>) -> impl Iterator<Item = Change> {
+    let copied = active(view).filter(move |it| it.phase == Phase::Copied && it.to == Some(lost));
+    copied.filter_map(|it| view.remove_record::<VolumeMove>(&it.key()))
+}
+
 /// Whether `node` can send and receive volumes.
 pub(crate) fn is_supported(view: &View, node: Id<Node>) -> bool {
     view.node(node).is_some_and(|node| node.description.level.min(view.level()) >= LEVEL)
