@@ -88,14 +88,53 @@ fn private_records() -> [Change; 3] {
     let rotation = json!({"versions": [1], "replacements": [{"secret": ids}, {"config": ids}]});
     let all =
         [("retained-routes", retained), ("rotation", rotation), ("scoped-volumes", json!({}))];
-    all.map(|(kind, value)| {
-        let name = format!("{kind}/{}", Id::<()>::from_u128(10));
-        let hash = Sha256::digest(&name);
-        let id = Id::from_u128(u128::from_be_bytes(hash[..16].try_into().expect("16 bytes")));
-        let data = value.to_string().into_bytes().into();
-        let spec = ConfigSpec { name, labels: BTreeMap::new(), data };
-        Change::Create(Object::Config(Config { id, meta: Meta::default(), spec }))
-    })
+    all.map(|(kind, value)| record(format!("{kind}/{}", Id::<()>::from_u128(10)), &value))
+}
+
+/// The records that level 9 added or extended.
+fn level_9_records() -> [Change; 8] {
+    let [id, other] = [12, 14].map(Id::<()>::from_u128);
+    let faults = json!({"failing_requests": [id], "failing_triggers": [id], "full_stores": [id]});
+    let order = json!({
+        "to": "5m", "at": 1, "command": "skep", "keeps_data": false, "replaces_data": true,
+        "abandon": ["n2"],
+    });
+    let restore = json!({
+        "attempt": 7, "order": order, "tenant": "t1", "is_stopped": true, "is_saved": true,
+        "undo": 2, "completed": {"migrate": [id]},
+    });
+    let moving = json!({
+        "volumes": ["data"], "from": id, "to": other, "phase": "draining", "returning": ["db.1"],
+        "error": "full", "failed_on": [other], "retry_at": 7,
+    });
+    let home = json!({
+        "node": id, "hostname": "n1", "volumes": ["data"], "since_ns": 7, "missed": [other],
+        "is_binding": true,
+    });
+    let rollback = json!({"to": "3f9a1c07be52", "unconfirmed": "2"});
+    let revision = json!({
+        "id": "3f9a1c07be52", "services": {}, "at": 1, "author": "ann",
+        "provenance": {"commit": "", "message": "", "origin": {"rollback": rollback}},
+        "is_automatic_rollback": false, "setback": "failed", "is_spare": true, "left_by": rollback,
+    });
+    [
+        record(format!("acknowledgement/node-down/{id}"), &json!({"until": 5})),
+        record(format!("node-faults/{id}"), &faults),
+        record(format!("old-volume/data@{other}"), &json!({"successor": id})),
+        record(format!("orphans/{id}"), &json!({"stacks": {"shop": "shop_web"}})),
+        record("revision/shop/0".to_owned(), &revision),
+        record("stack-restore/shop".to_owned(), &restore),
+        record("volume-home/db.1".to_owned(), &home),
+        record(format!("volume-move/data@{id}"), &moving),
+    ]
+}
+
+fn record(name: String, value: &serde_json::Value) -> Change {
+    let hash = Sha256::digest(&name);
+    let id = Id::from_u128(u128::from_be_bytes(hash[..16].try_into().expect("16 bytes")));
+    let data = value.to_string().into_bytes().into();
+    let spec = ConfigSpec { name, labels: BTreeMap::new(), data };
+    Change::Create(Object::Config(Config { id, meta: Meta::default(), spec }))
 }
 
 /// Every kind of change and of object that this version writes.
@@ -128,7 +167,7 @@ fn all_entries() -> Vec<Entry> {
         view.put_record(StoreGroup::KEY, "", &group),
         view.put_record("shop/default", "shop", &replicated),
     ];
-    let records = records.into_iter().chain(private_records());
+    let records = records.into_iter().chain(private_records()).chain(level_9_records());
     let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()

@@ -79,6 +79,72 @@ fn a_node_reports_only_its_own_tasks_and_their_stores() {
 }
 
 #[test]
+fn a_failing_trigger_is_a_problem_unless_failing_requests_cover_it() {
+    let mut swarm = current("svc web\nrun");
+    let task = swarm.find("web.1").id;
+    for (triggers, requests, expected) in [
+        (Some(task), None, &["trigger-failing web"][..]),
+        (Some(task), Some(task), &["requests-failing web"]),
+        (None, None, &[]),
+    ] {
+        let mut faults = NodeFaults::default();
+        faults.failing_triggers.extend(triggers);
+        faults.failing_requests.extend(requests);
+        report(&mut swarm, "n1", &faults);
+        assert_eq!(shown(&swarm), expected);
+    }
+}
+
+#[test]
+fn a_route_is_a_problem_if_only_other_settings_can_make_it_work() {
+    for (settings, expected) in [
+        ("a.test", &[][..]),
+        ("a.test replicas=0", &[]),
+        (r#"{"host":"a.test","path":"/x","weight":0}"#, &["route-failing a.test/x"]),
+    ] {
+        let swarm = current(&format!("svc web label=skep.routes:{settings}\nrun"));
+        assert_eq!(shown(&swarm), expected, "{settings}");
+    }
+}
+
+#[test]
+fn an_unreachable_node_is_a_problem_unless_its_traffic_is_relayed() {
+    let relayed = "the node connects outbound, or a manager relays its traffic";
+    for (state, cause, expected) in [
+        ("ready", "connection refused", &["node-unreachable n1"][..]),
+        ("ready", relayed, &[]),
+        ("down", "connection refused", &["node-down n1"]),
+    ] {
+        let mut swarm = current(&format!("node n1 {state}"));
+        let mut node = swarm.view().find_node("n1").unwrap().clone();
+        node.status.message = format!("mesh address [::1]:1 is unreachable: {cause}");
+        swarm.apply(vec![Change::Update(Object::Node(node))]);
+        assert_eq!(shown(&swarm), expected, "{state} {cause}");
+    }
+}
+
+#[test]
+fn a_stray_copy_is_one_problem_while_a_service_uses_its_store() {
+    let name = crate::StoreName::parse("service:web/default").unwrap();
+    for (home, kind) in [(None, "store-unclaimed"), (Some("n1"), "store-degraded")] {
+        let mut swarm = current("svc web\nrun\nnode n2");
+        if let Some(home) = home {
+            add_store(&mut swarm, home);
+        }
+        assert!(shown(&swarm).is_empty());
+        let (id, node) = (Id::<StoreRecord>::from_u128(7), node(&swarm, "n2"));
+        let identity = name.identity(&swarm.view());
+        let copy =
+            serde_json::json!({"id": id, "node": node, "identity": identity, "state": "unclaimed"});
+        let copy: crate::stores::StoreCopy = serde_json::from_value(copy).unwrap();
+        swarm.apply(vec![swarm.view().put_record(&format!("{id}@{node}"), "", &copy)]);
+        assert_eq!(shown(&swarm), [format!("{kind} {name}")]);
+        swarm.run("rm web");
+        assert!(shown(&swarm).is_empty());
+    }
+}
+
+#[test]
 fn one_offline_device_is_one_problem_that_names_its_consequences() {
     let mut swarm = current("node n2\nsvc web constraint=node.hostname==n2\nrun");
     add_store(&mut swarm, "n2");
