@@ -3,6 +3,7 @@
 pub(crate) mod build;
 mod deploy;
 mod files;
+mod front_page;
 mod name;
 mod push;
 mod released_history;

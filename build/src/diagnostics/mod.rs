@@ -5,4 +5,4 @@ mod report;
 
 pub use self::error::{Error, Result};
 pub(crate) use self::report::Origin;
-pub use self::report::Report;
+pub use self::report::{Guesses, Report};

@@ -40,11 +40,23 @@ impl Display for Origin {
     }
 }
 
+/// The reasons why an app may not work although it builds and starts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Guesses {
+    /// The entry point and its origin, unless the project or the user named it.
+    pub entry: Option<String>,
+    /// The build targets that could replace that entry point.
+    pub alternatives: Vec<String>,
+    /// The project's steps that do not run.
+    pub skipped: Vec<String>,
+}
+
 /// What `skep build --plan` prints. A build prints only the messages.
 #[derive(Debug, Default)]
 pub struct Report {
     choices: Vec<[String; 3]>,
     messages: Vec<String>,
+    pub(crate) guesses: Guesses,
 }
 
 impl Report {
@@ -65,6 +77,12 @@ impl Report {
     /// Names a setting that is not followed.
     pub(crate) fn warn(&mut self, origin: &Origin, text: impl Display) {
         self.note(format!("Warning: {origin}: {text}"));
+    }
+
+    /// Warns of a step that does not run.
+    pub(crate) fn skip(&mut self, origin: &Origin, text: impl Display) {
+        self.guesses.skipped.push(format!("{origin}: {text}"));
+        self.warn(origin, text);
     }
 
     pub(crate) fn note(&mut self, text: String) {

@@ -28,9 +28,9 @@ const LOCK_BYTES_MAX: u64 = 64 << 20;
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// Reaches `api/src/index.js` in a site at `apps/web/dist`. Of deeper files, only Python's are kept.
 const TEXT_DEPTH_MAX: usize = 6;
-const TEXT_EXTENSIONS: [&str; 18] = [
+const TEXT_EXTENSIONS: [&str; 19] = [
     "cfg", "cjs", "cts", "in", "js", "json", "jsonc", "jsx", "lock", "lockb", "mjs", "mts", "rb",
-    "toml", "ts", "tsx", "txt", "yaml",
+    "sh", "toml", "ts", "tsx", "txt", "yaml",
 ];
 /// A compose file is often above its projects, as with `services/web`.
 const COMPOSE_LEVELS: usize = 3;

@@ -128,8 +128,15 @@ impl Job<'_> {
         }
         let surveyed = self.survey()?;
         let (facts, request) = (&surveyed.facts, self.request(&surveyed));
-        let (plan, description) = self.reported(|report| plan::decide(facts, request, report))?;
-        Box::pin(self.perform(facts, request, plan, &description)).await
+        let (decided, guesses) =
+            self.reported(|report| (plan::decide(facts, request, report), report.guesses.clone()));
+        let (plan, description) = decided?;
+        let mut artifact = Box::pin(self.perform(facts, request, plan, &description)).await?;
+        if let Artifact::Interpreted(image) = &mut artifact {
+            let failed = std::mem::replace(&mut image.guesses, guesses).skipped;
+            image.guesses.skipped.extend(failed);
+        }
+        Ok(artifact)
     }
 
     async fn perform(

@@ -77,7 +77,7 @@ impl BuildScript {
         report.choose("build script", script, &origin);
         for other in HEROKU_SCRIPTS.into_iter().filter(|it| package.script(it).is_some()) {
             let text = format!("`{other}` does not run; add its commands to `{name}`");
-            report.warn(&package.origin(&["scripts", other]), text);
+            report.skip(&package.origin(&["scripts", other]), text);
         }
         let framework = framework::find(facts).filter(|(it, _)| it.entry == entry);
         if let Some((framework, origin)) = &framework {

@@ -308,11 +308,9 @@ fn main(facts: &Facts) -> Option<String> {
 /// `npm init` sets `main` to any script that it finds, so that alone does not show a server.
 fn implied(facts: &Facts) -> Option<(String, Origin)> {
     let main = main(facts).map(|file| (file, facts.package.origin(&["main"])));
-    let usual = USUAL_NAMES.iter().flat_map(|name| [(*name).to_owned(), format!("src/{name}")]);
-    let usual = usual.filter_map(|stem| with_extension(facts, &stem));
     main.clone()
         .into_iter()
-        .chain(usual.map(|file| (file.clone(), Origin::file(file))))
+        .chain(usual_files(facts).map(|file| (file.clone(), Origin::file(file))))
         .find(|(name, _)| {
             let file = Path::new(name);
             !file.ancestors().any(|parent| facts.has(parent.join(INDEX)))
@@ -320,6 +318,19 @@ fn implied(facts: &Facts) -> Option<(String, Origin)> {
                 || facts.is_server_source(file)
         })
         .or_else(|| main.filter(|_| facts.package.has_server()))
+}
+
+fn usual_files(facts: &Facts) -> impl Iterator<Item = String> {
+    let stems = USUAL_NAMES.into_iter().flat_map(|name| [name.to_owned(), format!("src/{name}")]);
+    stems.filter_map(move |stem| with_extension(facts, &stem))
+}
+
+/// The files that may be the entry point.
+pub(super) fn targets(facts: &Facts) -> Vec<String> {
+    let near = facts.paths().filter(|path| path.components().count() <= 2);
+    let mut servers = Vec::from_iter(near.filter_map(|path| existing(facts, path.to_str()?)));
+    servers.retain(|file| !file.contains("test") && facts.is_server_source(file));
+    servers.into_iter().chain(main(facts)).chain(usual_files(facts)).collect()
 }
 
 /// The script of this name, or the TypeScript that it is compiled from.

@@ -8,6 +8,7 @@
 pub(crate) mod build_script;
 pub(crate) mod files;
 mod framework;
+mod guesses;
 mod install_scripts;
 mod instance;
 mod javascript;
@@ -129,6 +130,7 @@ pub(crate) fn decide(
     let processes = Processes::of(&project, &kind, report);
     processes.compare(request.services, report);
     settings::check(&project, &kind, processes.worker.as_ref(), report);
+    guesses::record(&project, (&kind, &origin), &processes, report);
     let plan = match kind {
         Kind::Spin(app) => Plan::Spin(app),
         Kind::Rust => Plan::Rust,

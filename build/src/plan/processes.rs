@@ -72,7 +72,7 @@ impl Processes {
                 _ => Err(format!("only a Python or JavaScript app has commands; building: {kind}")),
             };
             if let Err(reason) = added {
-                report.warn(&origin, format!("`{name}` does not run: {reason}"));
+                report.skip(&origin, format!("`{name}` does not run: {reason}"));
             }
         }
         if let (Kind::App(app), Some((Ok(server), origin))) = (kind, &project.web)
@@ -116,18 +116,18 @@ impl Processes {
             !launch::has_no_effect(step) && (line.name == RELEASE || !step.is_afterwards)
         });
         let last = steps.len().checked_sub(1).ok_or("it starts no program")?;
-        let (mut added, mut warnings) = (Vec::new(), Vec::new());
+        let (mut added, mut skipped, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (at, step) in steps.iter().enumerate() {
             let shown = step.shown();
             if is_collected(line.project.facts, line.app, step) {
                 continue;
             } else if step.texts().iter().any(|it| ["collectstatic", "makemigrations"].contains(it))
             {
-                warnings.push(format!(
+                skipped.push(format!(
                     "`{shown}` does not run, because a task cannot change its image"
                 ));
             } else if line.name != RELEASE && at < last {
-                warnings.push(format!(
+                skipped.push(format!(
                     "`{shown}` does not run before `{}`; move it to a `{RELEASE}` line",
                     line.name
                 ));
@@ -149,6 +149,7 @@ impl Processes {
                 process.name
             ));
         }
+        skipped.iter().for_each(|step| report.skip(line.origin, step));
         warnings.iter().for_each(|warning| report.warn(line.origin, warning));
         let is_worker = |word: &str| {
             let word = word.trim_end_matches(|it: char| it == 's' || it.is_ascii_digit());
@@ -195,7 +196,7 @@ impl Processes {
                     format!("`{name}` runs only in a service with the command `{command}`"),
                 );
             } else if self.optional.iter().any(|other| other.name == *name) {
-                report.warn(
+                report.skip(
                     origin,
                     format!(
                         "`{name}` does not run, because it may be a one-off task; \
@@ -203,7 +204,7 @@ impl Processes {
                     ),
                 );
             } else {
-                report.warn(
+                report.skip(
                     origin,
                     format!(
                         "`{name}` does not run, because no service has its name or command; \
@@ -377,7 +378,7 @@ fn explain(
     };
     let earlier = server.earlier.iter().filter(|step| !runs(step));
     for skipped in earlier.map(|it| format!("`{}`", it.shown())).chain(server.skipped.clone()) {
-        report.warn(origin, format!(
+        report.skip(origin, format!(
             "{skipped} does not run; if it is a migration, move it to a `{RELEASE}` line of a Procfile"
         ));
     }

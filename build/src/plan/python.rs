@@ -258,6 +258,16 @@ fn candidates(facts: &Facts, root: &str) -> Vec<String> {
     modules
 }
 
+/// The build target of each app under a usual name, and of each top-level program that may serve one.
+pub(super) fn targets(facts: &Facts, root: &str) -> Vec<String> {
+    let modules = candidates(facts, root);
+    let apps = modules.iter().filter_map(|module| Some(find_app(facts, root, module)?.0));
+    let mut programs = facts.names(root);
+    programs.retain(|name| name.ends_with(".py") && starts_server(facts, &format!("{root}{name}")));
+    let programs = programs.into_iter().map(|name| format!("python {root}{name}"));
+    apps.chain(programs).chain(requirements::own_scripts(facts, "").into_keys()).collect()
+}
+
 /// `MODULE:NAME` for the app that a module defines under a usual name.
 pub(super) fn find_app(facts: &Facts, root: &str, module: &str) -> Option<(String, Origin)> {
     let file = module_file(facts, root, module)?;

@@ -102,7 +102,7 @@ pub(super) fn warn(
     };
     let work = is_found.then(|| skipped_work(facts, entry, target)).flatten();
     if let (Some(work), Some(app)) = (work, &entry.app) {
-        report.warn(
+        report.skip(
             &work.origin,
             format!(
                 "this line does not run, because Skep imports `{app}` and serves that; if the app \

@@ -2,6 +2,7 @@
 
 mod build_scripts;
 mod files;
+mod guesses;
 mod kinds;
 mod packages;
 mod processes;

@@ -177,6 +177,11 @@ pub(super) async fn services(
         !keys.is_empty()
     });
     let images = builds.run(&found.build_files, Unchanged::Skip, edited).await?;
+    for (tag, artifact) in &images {
+        if let Artifact::Interpreted(app) = artifact {
+            found.guesses.insert(tag.clone(), app.guesses.clone());
+        }
+    }
     found.built = load_all(client, images, Unchanged::Skip, purpose).await?;
     Ok(())
 }

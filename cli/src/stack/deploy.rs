@@ -10,6 +10,7 @@ use skep_wire::pb;
 
 use super::build::{self, Purpose};
 use super::files::{self, Files, Found};
+use super::front_page::FrontPages;
 use super::{check_name, list_services, print_actions, revisions, rollback};
 use crate::args::StackDeploy;
 use crate::client::Client;
@@ -57,6 +58,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
+    let pages = Box::pin(FrontPages::before_deploy(client, &found, &stack)).await?;
     let done = Box::pin(send(client, request(args, &found, &stack)?, expires, &provenance)).await;
     if args.dry_run {
         build::remove_trial_images(client, &found.built).await;
@@ -69,14 +71,27 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         return print_dry_run(&done.actions);
     }
     print_actions(&done.actions)?;
-    match progress::wait_for_actions(client, &done.actions, After::Change, args.waiting).await {
+    Box::pin(wait(client, args, &stack, &done.actions)).await?;
+    if !args.waiting.detach {
+        Box::pin(pages.changed_by(&done.actions).check(client, None)).await;
+    }
+    Ok(())
+}
+
+async fn wait(
+    client: &Client,
+    args: &StackDeploy,
+    stack: &str,
+    actions: &[pb::Action],
+) -> CliResult<()> {
+    match progress::wait_for_actions(client, actions, After::Change, args.waiting).await {
         Err(error) if args.rollback_on_failure => {
-            rollback::undo(client, &stack, &done.actions)
+            rollback::undo(client, stack, actions)
                 .await
                 .inspect_err(|_| error.print())
                 .map_err(|failed| failed.code(error.code))?;
             let message = format!("stack {stack} was rolled back: {}", error.message);
-            let hint = error.hint.map(|hint| hint_after_undo(hint, &done.actions));
+            let hint = error.hint.map(|hint| hint_after_undo(hint, actions));
             Err(CliError { message, hint, ..error })
         }
         waited => waited,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use skep_api::{SecretBytes, Tenant};
-use skep_build::{BuildFiles, project_marker};
+use skep_build::{BuildFiles, Guesses, project_marker};
 use skep_compose::{
     Compat, Conversion, Interpolation, Loaded, Options, ReadFile, SourceFile, StackSpec, discover,
 };
@@ -76,6 +76,8 @@ pub(super) struct Found {
     pub(super) is_generated: bool,
     /// The images that were just built, by tag. Another build may take a tag before the deploy.
     pub(super) built: BTreeMap<String, String>,
+    /// What those builds have guessed, by tag.
+    pub(super) guesses: BTreeMap<String, Guesses>,
     /// The name and text of each file, to find the lines of later errors.
     texts: Vec<(String, String)>,
 }
@@ -197,7 +199,8 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let named = secrets.chain(env_files.map(|file| &file.path)).map(|file| working_dir.join(file));
     let private = given.chain(&args.env_files).map(PathBuf::from).chain(named).collect();
     let build_files = BuildFiles { private, ..BuildFiles::default() };
-    Ok(Found { loaded, dir, compat, build_files, is_generated, built: BTreeMap::new(), texts })
+    let (built, guesses) = Default::default();
+    Ok(Found { loaded, dir, compat, build_files, is_generated, built, guesses, texts })
 }
 
 fn sources(texts: &[(String, String)]) -> Vec<SourceFile<'_>> {

@@ -18,7 +18,7 @@ mod status;
 mod watch;
 
 use std::fs::File;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf, absolute};
 
 use skep_api::{RoutePorts, Service, Time};
@@ -31,6 +31,7 @@ use self::show::Display;
 use self::status::Listeners;
 use self::watch::Watcher;
 use super::files::{self, Found};
+use super::front_page::FrontPages;
 use super::{build, check_name, list_services, print_actions};
 use crate::args::{self, Connect, Waiting};
 use crate::client::Client;
@@ -110,14 +111,17 @@ async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
     ));
     let since = if node.is_new() { Time::from_nanos(0) } else { logs::now() };
     let display = Display::new(&client, &stack, listeners, since);
-    let target = args.target.as_deref();
-    let deployer = Deployer { client: &client, stack: &stack, supplied: &supplied, target };
+    let (target, ingress) = (args.target.as_deref(), listeners.ingress);
+    let deployer =
+        Deployer { client: &client, stack: &stack, supplied: &supplied, target, ingress };
     if args.detach {
-        let actions = deployer.deploy(&mut found, &[]).await?;
+        let (actions, pages) = deployer.deploy(&mut found, &[]).await?;
         session.keeps_node = true;
         out::note(&format!("{stack} stays in the background until `skep down`"));
         progress::wait_for_actions(&client, &actions, After::Change, Waiting::default()).await?;
-        return display.summary().await;
+        display.summary().await?;
+        Box::pin(pages.check(&client, Some(ingress))).await;
+        return Ok(());
     }
     Err(tokio::select! {
         error = node.ended() => error,
@@ -163,6 +167,7 @@ struct Deployer<'a> {
     stack: &'a str,
     supplied: &'a Supplied,
     target: Option<&'a str>,
+    ingress: IpAddr,
 }
 
 impl Deployer<'_> {
@@ -175,7 +180,7 @@ impl Deployer<'_> {
     ) -> CliError {
         let Some(mut watcher) = watcher else {
             return match self.deploy(&mut found, &[]).await {
-                Ok(_) => std::future::pending().await,
+                Ok((_, pages)) => self.check(pages).await,
                 Err(error) => error,
             };
         };
@@ -183,18 +188,32 @@ impl Deployer<'_> {
         loop {
             let result = self.deploy(&mut found, &edited).await.inspect_err(report);
             watcher.follow(&found.build_files);
-            edited = watcher.changed().await;
+            let has_failed = result.is_err();
+            edited = tokio::select! {
+                edited = watcher.changed() => edited,
+                never = self.check(result.unwrap_or_default().1) => never,
+            };
             // A failed attempt may have left any project unbuilt.
-            if result.is_err() {
+            if has_failed {
                 edited.clear();
             }
             found = load_when_valid(&args.files, &mut watcher).await;
         }
     }
 
+    /// Checks each page once its service runs, and never completes.
+    async fn check<T>(self, pages: FrontPages) -> T {
+        Box::pin(pages.check_when_running(self.client, self.ingress)).await;
+        std::future::pending().await
+    }
+
     /// Builds the projects that changed, and deploys the stack.
-    async fn deploy(self, found: &mut Found, edited: &[PathBuf]) -> CliResult<Vec<pb::Action>> {
-        let Self { client, stack, supplied, target } = self;
+    async fn deploy(
+        self,
+        found: &mut Found,
+        edited: &[PathBuf],
+    ) -> CliResult<(Vec<pb::Action>, FrontPages)> {
+        let Self { client, stack, supplied, target, .. } = self;
         build::set_target(found, target, &[])?;
         found.build_files.private.extend(supplied.files().map(Path::to_owned));
         // Before the build, which may take minutes.
@@ -218,6 +237,7 @@ impl Deployer<'_> {
             }
         }
         external::create_networks(client, &request.external_networks).await?;
+        let pages = Box::pin(FrontPages::before_deploy(client, found, stack)).await?;
         let before = list_services(client, stack).await?;
         let done = client.control().deploy_stack(request).await;
         let done = done.map_err(|status| found.refusal(stack, &status))?.into_inner();
@@ -237,7 +257,7 @@ impl Deployer<'_> {
         for service in &rerun {
             out::line(&format!("Running service {} again", service.spec.name))?;
         }
-        Ok(done.actions)
+        Ok((done.actions, pages.changed_by(&changed)))
     }
 }
 

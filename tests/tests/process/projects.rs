@@ -89,6 +89,20 @@ fn a_procfile_alone_runs_a_server_a_worker_and_a_release_in_javascript() -> Resu
     check_procfile(&with_interpreter("JavaScript")?, &NODE, "migrate.js")
 }
 
+#[test]
+fn only_the_first_deploy_reports_a_guessed_app_without_a_front_page() -> Result<()> {
+    let daemon = with_interpreter("JavaScript")?;
+    let compose = format!("services: {{web: {{build: ., ports: ['{}:80']}}}}", free_port()?);
+    let app = "export default { fetch: () => new Response('', { status: 404 }) }";
+    write(&daemon, "shop", &[("compose.yaml", &compose), ("server.js", app), ("app.js", app)])?;
+    let deploy = || shell(&daemon, "cd shop; skep stack deploy --build shop 2>&1");
+    let (first, second) = (deploy()?, deploy()?);
+    let parts = ["`GET /` returns 404", "Guessed: JavaScript, server.js", "`app.js`"];
+    ensure!(parts.iter().all(|part| first.contains(part)), "{first}");
+    ensure!(!second.contains("Warning"), "{second}");
+    Ok(())
+}
+
 const DJANGO: [(&str, &str); 8] = [
     ("Procfile", "web: python manage.py migrate && python manage.py collectstatic && shop"),
     // That MarkupSafe has no wheel for the node's Python.

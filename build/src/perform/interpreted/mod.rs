@@ -31,7 +31,7 @@ use tempfile::TempDir;
 use self::project::Steps;
 use super::tools::{cache_directory, read, remove_directory, write};
 use super::{Artifact, Job, Note, Unchanged, archive, npm, sources};
-use crate::diagnostics::{Error, Result};
+use crate::diagnostics::{Error, Guesses, Result};
 use crate::facts::Facts;
 use crate::formats::digest_of;
 use crate::plan::files::Selection;
@@ -46,6 +46,7 @@ pub struct Image {
     pub digest: Digest,
     /// An archive with only the sources.
     pub update: Vec<u8>,
+    pub guesses: Guesses,
     whole: SourceImage,
     _sources: TempDir,
 }
@@ -140,11 +141,15 @@ pub(super) async fn python(
         drop(locked);
         let (deps, _lock) = python::prepare(&project, &app, &cache, unchanged, note)?;
         let component = python::own_interpreter(&deps).unwrap_or(usual);
-        let deps = match steps {
+        let (deps, skipped) = match steps {
             Some(steps) => steps.run(&component, &deps, copy.path(), note)?,
-            None => deps,
+            None => (deps, Vec::new()),
         };
-        PYTHON.lock(note)?.assemble(&component, &deps, copy, unchanged)
+        let mut artifact = PYTHON.lock(note)?.assemble(&component, &deps, copy, unchanged)?;
+        if let Artifact::Interpreted(image) = &mut artifact {
+            image.guesses.skipped = skipped;
+        }
+        Ok(artifact)
     })
     .await
 }
@@ -240,7 +245,8 @@ impl Locked {
         }
         let mut update = Vec::new();
         let digest = whole.write_update(&digests, &mut update).map_err(skep_api::Error::from)?;
-        Ok(Artifact::Interpreted(Box::new(Image { digest, update, whole, _sources: app })))
+        let guesses = Guesses::default();
+        Ok(Artifact::Interpreted(Box::new(Image { digest, update, guesses, whole, _sources: app })))
     }
 }
 

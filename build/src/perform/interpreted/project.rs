@@ -49,14 +49,15 @@ impl Steps {
         app.has_static_root || name == DISABLE || (app.has_metadata && name == VERSION)
     }
 
-    /// Returns `deps` with the results. `sources` are the image's files. Needs the lock of `deps`.
+    /// Returns `deps` with the results, and the warnings. `sources` are the image's files.
+    /// Needs the lock of `deps`.
     pub(super) fn run(
         &self,
         component: &Path,
         deps: &Path,
         sources: &Path,
         note: Note,
-    ) -> Result<PathBuf> {
+    ) -> Result<(PathBuf, Vec<String>)> {
         let installed = deps.parent().unwrap_or(deps);
         let work = cache::draft(installed.parent().unwrap_or(installed))?;
         let Self { app, collects_static, variables } = self;
@@ -71,9 +72,10 @@ impl Steps {
         write(&path, request.to_string().as_bytes())?;
         python::build_project(work.path())?;
         let result = PathBuf::from(fs::read_to_string(work.path().join("result.txt"))?);
-        for warning in fs::read_to_string(result.join(WARNINGS))?.lines() {
+        let warnings = fs::read_to_string(result.join(WARNINGS))?;
+        for warning in warnings.lines() {
             note(&format!("WARNING: {warning}"));
         }
-        Ok(result.join("deps"))
+        Ok((result.join("deps"), warnings.lines().map(str::to_owned).collect()))
     }
 }

@@ -1,0 +1,306 @@
+//! Requests the front page of an app whose build guessed its entry point or left out a step.
+//!
+//! A deploy counts as the first if it creates or changes a service that has no running task, so the
+//! check also follows an attempt that failed. The result is only a warning, because an API may have
+//! no front page. Requests go to the daemon's own machine, wherever the app redirects them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use skep_api::{Node, Notice, Protocol, PublishMode, RoutePorts, Service, Task, TaskState};
+use skep_build::Guesses;
+use skep_images::{HttpOptions, http_error_cause};
+use skep_wire::pb;
+
+use super::files::Found;
+use super::{list_services, of_stack};
+use crate::client::{Address, Client};
+use crate::error::{CliError, CliResult};
+use crate::out;
+
+/// An app's first request may load most of its code.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(20);
+/// A firewall may drop the connection silently.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
+/// A node learns of a new task shortly after the managers do.
+const RETRIES_MAX: usize = 4;
+const PAUSE: Duration = Duration::from_millis(500);
+/// Enough for a language, a login and a set-up page.
+const REDIRECTS_MAX: usize = 5;
+
+#[derive(Default)]
+pub(super) struct FrontPages {
+    stack: String,
+    /// By the service's full name.
+    guesses: BTreeMap<String, Guesses>,
+}
+
+struct Page {
+    /// The host and port to connect to.
+    address: String,
+    /// The `Host` header.
+    host: String,
+    path: String,
+}
+
+impl FrontPages {
+    pub(super) async fn before_deploy(
+        client: &Client,
+        found: &Found,
+        stack: &str,
+    ) -> CliResult<Self> {
+        let guesses = found.loaded.project.services.iter().filter_map(|(name, service)| {
+            let guesses = found.guesses.get(&service.image)?;
+            (service.command.is_empty() && *guesses != Guesses::default())
+                .then(|| (format!("{stack}_{name}"), guesses.clone()))
+        });
+        let mut pages = Self { stack: stack.to_owned(), guesses: guesses.collect() };
+        for (service, _) in pages.running(client).await? {
+            pages.guesses.remove(&service.spec.name);
+        }
+        Ok(pages)
+    }
+
+    pub(super) fn changed_by(mut self, actions: &[pb::Action]) -> Self {
+        let changes = |it: &pb::Action| {
+            it.kind == "service" && (it.verb == "Creating" || !it.changes.is_empty())
+        };
+        self.guesses.retain(|name, _| actions.iter().any(|it| it.name == *name && changes(it)));
+        self
+    }
+
+    #[cfg(feature = "node")]
+    pub(super) async fn check_when_running(mut self, client: &Client, ingress: IpAddr) {
+        while !self.guesses.is_empty() {
+            tokio::time::sleep(PAUSE).await;
+            self = self.check(client, Some(ingress)).await;
+        }
+    }
+
+    /// Checks the services that run, and returns the others. `ingress` is a local node's, if known.
+    pub(super) async fn check(mut self, client: &Client, ingress: Option<IpAddr>) -> Self {
+        let running = self.running(client).await.unwrap_or_else(|error| {
+            out::note(&format!("The front page was not checked: {}", error.message));
+            self.guesses.clear();
+            Vec::new()
+        });
+        for (service, task) in running {
+            let name = &service.spec.name;
+            let Some(guesses) = self.guesses.remove(name) else { continue };
+            let response = match Box::pin(locate(client, &service, &task, ingress)).await {
+                Ok(Some(page)) => Box::pin(page.follow()).await,
+                Ok(None) => continue,
+                Err(error) => Err(error.message),
+            };
+            let lines = match response {
+                Ok((path, status)) => warning(name, &path, status, &guesses),
+                Err(reason) => vec![format!("The front page of {name} was not checked: {reason}")],
+            };
+            lines.iter().for_each(|line| out::note(line));
+        }
+        self
+    }
+
+    /// The stack's services that have a running task, each with one of them.
+    async fn running(&self, client: &Client) -> CliResult<Vec<(Service, Task)>> {
+        if self.guesses.is_empty() {
+            return Ok(Vec::new());
+        }
+        let labels = vec![of_stack(&self.stack)];
+        let request = pb::ListTasksRequest { labels, without_specs: true, ..Default::default() };
+        let mut tasks = BTreeMap::new();
+        for row in client.control().list_tasks(request).await?.into_inner().tasks {
+            let task = Task::try_from(row.task.unwrap_or_default())?;
+            if task.status.state == TaskState::Running && task.is_wanted() {
+                tasks.insert(task.service, task);
+            }
+        }
+        let services = list_services(client, &self.stack).await?.into_iter();
+        Ok(services.filter_map(|it| tasks.remove(&it.id).map(|task| (it, task))).collect())
+    }
+}
+
+/// The page at the service's first published port, or else at its first route.
+async fn locate(
+    client: &Client,
+    service: &Service,
+    task: &Task,
+    ingress: Option<IpAddr>,
+) -> CliResult<Option<Page>> {
+    if !service.workload.as_ref().is_some_and(|it| it.kind.takes_requests()) {
+        return Ok(None);
+    }
+    // Another program would answer.
+    if Notice::of_ports(&task.status.err).any(|it| matches!(it, Notice::PortClosed(_))) {
+        return Err(CliError::new(task.status.err.clone()));
+    }
+    let unreachable = || CliError::new("it is not published at the daemon's address");
+    let own = client.node().info(pb::InfoRequest {}).await.ok();
+    let own = own.and_then(|info| info.into_inner().node_id);
+    let mut ports = task.ports.iter().chain(&service.endpoint.ports);
+    if let Some(port) = ports.find(|it| it.protocol == Protocol::Tcp && it.published != 0) {
+        let is_there = port.mode != PublishMode::Host || task.node.map(|id| id.to_string()) == own;
+        let host = machine(client.address(), port.host_ip().or(ingress)).filter(|_| is_there);
+        let address = format!("{}:{}", host.ok_or_else(unreachable)?, port.published);
+        return Ok(Some(Page { host: address.clone(), address, path: "/".to_owned() }));
+    }
+    let Some(route) = first_route(client, service).await? else { return Ok(None) };
+    if let Some(error) = route.errors.first() {
+        return Err(CliError::new(error.clone()));
+    }
+    let host = machine(client.address(), ingress).ok_or_else(unreachable)?;
+    let port = http_port(client, own).await.ok_or_else(|| {
+        CliError::new("the node's HTTP port is off, or this credential cannot read it")
+    })?;
+    let path = format!("{}/", route.path.trim_end_matches('/'));
+    Ok(Some(Page { address: format!("{host}:{port}"), host: route.host.replace('*', "www"), path }))
+}
+
+async fn first_route(client: &Client, service: &Service) -> CliResult<Option<pb::RouteStatus>> {
+    let id = service.id.to_string();
+    let mut batches = client.routes().list_routes(pb::ListRoutesRequest {}).await?.into_inner();
+    while let Some(batch) = batches.message().await? {
+        if let Some(route) = batch.routes.into_iter().find(|route| route.service_id == id) {
+            return Ok(Some(route));
+        }
+    }
+    Ok(None)
+}
+
+async fn http_port(client: &Client, id: Option<String>) -> Option<u16> {
+    let rows = client.control().list_nodes(pb::ListRequest::default()).await.ok()?.into_inner();
+    let mut nodes = rows.nodes.into_iter().filter_map(|row| Node::try_from(row).ok());
+    let node = nodes.find(|node| Some(node.id.to_string()) == id)?;
+    Some(RoutePorts::of(&node.description).http).filter(|port| *port != 0)
+}
+
+/// The host under which this client reaches a port of the daemon's machine that is `bound` there.
+fn machine(daemon: &Address, bound: Option<IpAddr>) -> Option<String> {
+    let bound = bound.filter(|ip| !ip.is_unspecified());
+    let bound = bound.map(|ip| if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() });
+    if matches!(daemon, Address::Unix(_)) {
+        return bound.or_else(|| Some("127.0.0.1".to_owned()));
+    }
+    let url = daemon.to_string();
+    let address = url.split('/').nth(2)?.rsplit('@').next()?;
+    let split = address.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
+    let host = split.map_or(address, |(host, _)| host);
+    bound.is_none_or(|bound| bound == host).then(|| host.to_owned())
+}
+
+impl Page {
+    /// The path and the status at which its redirects end.
+    async fn follow(self) -> Result<(String, u16), String> {
+        let Self { address, host, mut path } = self;
+        let mut options = HttpOptions::default();
+        options.ignores_http_proxy = true;
+        options.connect_timeout = Some(CONNECT_TIME_MAX);
+        options.timeout = Some(RESPONSE_TIME_MAX);
+        let (mut retries, mut redirects) = (0..RETRIES_MAX, 0..REDIRECTS_MAX);
+        loop {
+            let Ok(url) = format!("http://{address}{path}").parse() else {
+                return Err(format!("{address} is not a valid address"));
+            };
+            let client = options.client(&url).map_err(|error| error.to_string())?;
+            let request = client.get(url).header("host", &host).header("accept", "text/html,*/*");
+            let response = request.send().await;
+            let is_early = match &response {
+                Ok(response) => response.status().as_u16() == 503,
+                Err(error) => error.is_connect() && !error.is_timeout(),
+            };
+            if is_early && retries.next().is_some() {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            let response = response.map_err(|it| format!("{address}: {}", http_error_cause(it)))?;
+            let location = response.headers().get("location").and_then(|it| it.to_str().ok());
+            let next = location.and_then(|location| response.url().join(location).ok());
+            let Some(next) = next.filter(|_| response.status().is_redirection()) else {
+                return Ok((response.url().path().to_owned(), response.status().as_u16()));
+            };
+            let origin = next.origin().ascii_serialization();
+            if next.origin() != response.url().origin() && origin != format!("http://{host}") {
+                return Err(format!("it redirects to {origin}"));
+            }
+            redirects.next().ok_or("it keeps redirecting")?;
+            path = next.path().to_owned();
+            path.extend(next.query().map(|query| format!("?{query}")));
+        }
+    }
+}
+
+/// Empty unless the status casts doubt on the guesses.
+fn warning(service: &str, path: &str, status: u16, guesses: &Guesses) -> Vec<String> {
+    if status != 404 && status < 500 {
+        return Vec::new();
+    }
+    let mut lines = vec![format!("Warning: {service} runs, but `GET {path}` returns {status}")];
+    if let Some(entry) = &guesses.entry {
+        lines.push(format!("  Guessed: {entry}"));
+        lines.push(match guesses.alternatives.join("`, `").as_str() {
+            "" => "  Skep found no other entry point; `build.target` can name one".to_owned(),
+            others => {
+                format!("  Alternatives for `build.target` or `skep up --target`: `{others}`")
+            }
+        });
+    }
+    lines.extend(guesses.skipped.iter().map(|step| format!("  Left out: {step}")));
+    lines.push(match status {
+        404 => "  If the app has no such page, ignore this".to_owned(),
+        _ => "  The service's log may have the cause".to_owned(),
+    });
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+
+    use super::*;
+
+    #[test]
+    fn a_request_goes_only_to_the_daemons_machine() {
+        for (daemon, bound, expected) in [
+            ("unix:///run/skep.sock", "0.0.0.0", Some("127.0.0.1")),
+            ("unix:///run/skep.sock", "::1", Some("[::1]")),
+            ("tcp://[2001:db8::1]:2376", "", Some("[2001:db8::1]")),
+            ("ssh://ann@shop.example:22", "", Some("shop.example")),
+            ("ssh://shop.example", "127.0.0.1", None),
+        ] {
+            let found = machine(&Address::parse(daemon).unwrap(), bound.parse().ok());
+            assert_eq!(found.as_deref(), expected, "{daemon}");
+        }
+    }
+
+    #[test]
+    fn only_a_missing_page_or_a_server_error_is_reported() {
+        let mut statuses = vec![200, 304, 401, 403, 404, 405, 500, 503];
+        statuses.retain(|status| !warning("web", "/", *status, &Guesses::default()).is_empty());
+        assert_eq!(statuses, [404, 500, 503]);
+    }
+
+    #[tokio::test]
+    async fn redirects_are_followed_only_within_the_app() {
+        for (responses, expected) in [
+            (vec!["503 No", "200 OK"], r#"Ok(("/", 200))"#),
+            (vec!["302 Go\r\nlocation: in?key=1", "500 No"], r#"Ok(("/in", 500))"#),
+            (vec!["302 Go\r\nlocation: http://shop.test/en", "404 No"], r#"Ok(("/en", 404))"#),
+            (vec!["308 Go\r\nlocation: https://shop.test/"], "redirects to https://shop.test"),
+            (vec!["302 Go\r\nlocation: /"; REDIRECTS_MAX + 1], "keeps redirecting"),
+        ] {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            std::thread::spawn(move || {
+                for response in responses {
+                    let (mut stream, _) = listener.accept().unwrap();
+                    assert!(BufReader::new(&stream).lines().any(|it| it.unwrap().is_empty()));
+                    write!(stream, "HTTP/1.1 {response}\r\ncontent-length: 0\r\n\r\n").unwrap();
+                }
+            });
+            let page = Page { address, host: "shop.test".to_owned(), path: "/".to_owned() };
+            let found = format!("{:?}", page.follow().await);
+            assert!(found.contains(expected), "{found}");
+        }
+    }
+}
