@@ -3,6 +3,7 @@
 pub(crate) mod compose;
 pub(crate) mod dockerignore;
 pub(crate) mod document;
+pub(crate) mod gettext;
 pub(crate) mod names;
 pub(crate) mod npm_lock;
 pub(crate) mod package;

@@ -29,6 +29,7 @@ mod sqlite;
 pub(crate) mod stack;
 #[cfg(test)]
 mod tests;
+mod translations;
 mod worker;
 mod wrangler;
 
@@ -94,6 +95,8 @@ pub(crate) struct PythonApp {
     pub(crate) has_metadata: bool,
     /// The modules that its code imports and Python no longer has.
     pub(crate) removed_imports: Vec<&'static str>,
+    /// The `.po` files to compile, by their names in the image.
+    pub(crate) translations: Vec<PathBuf>,
     /// Those that the Procfile sets for the server.
     pub(crate) variables: Vec<(String, String)>,
 }
@@ -155,6 +158,7 @@ pub(crate) fn decide(
                 has_static_root: python::has_static_root(facts, &entry.root),
                 has_metadata: requirements::has_metadata(facts, &entry.root),
                 removed_imports: python::removed_imports(facts, &entry.root),
+                translations: translations::find(facts, &files, report),
                 variables: variables.collect(),
                 entry,
                 requirements,

@@ -14,7 +14,7 @@ use super::launch::{self, Server, Step};
 use super::project::{Project, WEB};
 use super::python::Entry;
 use super::worker::Worker;
-use super::{Service, javascript, python, python_command};
+use super::{Service, javascript, python, python_command, translations};
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 
@@ -119,7 +119,7 @@ impl Processes {
         let (mut added, mut skipped, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (at, step) in steps.iter().enumerate() {
             let shown = step.shown();
-            if is_collected(line.project.facts, line.app, step) {
+            if is_done_by_build(line.project.facts, line.app, step) {
                 continue;
             } else if step.texts().iter().any(|it| ["collectstatic", "makemigrations"].contains(it))
             {
@@ -274,9 +274,10 @@ fn migration(line: &Line<'_>, step: &Step) -> Option<Process> {
 }
 
 /// Whether the build does the step's work.
-fn is_collected(facts: &Facts, app: &App, step: &Step) -> bool {
-    matches!(app, App::Python(entry)
-        if step.texts().contains(&"collectstatic") && python::has_static_root(facts, &entry.root))
+fn is_done_by_build(facts: &Facts, app: &App, step: &Step) -> bool {
+    let App::Python(entry) = app else { return false };
+    translations::are_compiled_by(step)
+        || (step.texts().contains(&"collectstatic") && python::has_static_root(facts, &entry.root))
 }
 
 fn javascript_command(facts: &Facts, step: &Step) -> Result<(Vec<String>, Vec<String>), String> {
@@ -373,7 +374,7 @@ fn explain(
     }
     let line = Line { project, app: &server.app, name: MIGRATE, origin };
     let runs = |step: &&Step| {
-        is_collected(project.facts, &server.app, step)
+        is_done_by_build(project.facts, &server.app, step)
             || (name == WEB && migration(&line, step).is_some())
     };
     let earlier = server.earlier.iter().filter(|step| !runs(step));

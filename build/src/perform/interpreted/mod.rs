@@ -141,13 +141,14 @@ pub(super) async fn python(
         drop(locked);
         let (deps, _lock) = python::prepare(&project, &app, &cache, unchanged, note)?;
         let component = python::own_interpreter(&deps).unwrap_or(usual);
+        let untranslated = project::compile_translations(&app, copy.path(), note)?;
         let (deps, skipped) = match steps {
             Some(steps) => steps.run(&component, &deps, copy.path(), note)?,
             None => (deps, Vec::new()),
         };
         let mut artifact = PYTHON.lock(note)?.assemble(&component, &deps, copy, unchanged)?;
         if let Artifact::Interpreted(image) = &mut artifact {
-            image.guesses.skipped = skipped;
+            image.guesses.skipped = [untranslated, skipped].concat();
         }
         Ok(artifact)
     })

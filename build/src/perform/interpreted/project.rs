@@ -1,4 +1,5 @@
-//! A Python project's own steps: its metadata and Django's static files. `project.py` caches them.
+//! A Python project's own steps: its translations, its metadata and Django's static files.
+//! `project.py` caches the last two.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,15 +9,34 @@ use serde_json::json;
 
 use super::python::{self, WARNINGS};
 use super::{Job, cache};
-use crate::diagnostics::Result;
+use crate::diagnostics::{Error, Result};
+use crate::formats::gettext;
 use crate::perform::Note;
-use crate::perform::tools::write;
+use crate::perform::tools::{read, write};
 use crate::plan::PythonApp;
 
 /// As on Heroku.
 const DISABLE: &str = "DISABLE_COLLECTSTATIC";
 /// The version of a project that takes it from git.
 const VERSION: &str = "SETUPTOOLS_SCM_PRETEND_VERSION";
+
+/// Adds the `.mo` files to the image's `sources`. Returns the warnings.
+pub(super) fn compile_translations(
+    app: &PythonApp,
+    sources: &Path,
+    note: Note,
+) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    for name in &app.translations {
+        let path = sources.join(name).with_extension("mo");
+        match gettext::compile(&read(&sources.join(name))?) {
+            Ok(bytes) => fs::write(&path, bytes).map_err(|it| Error::io("write", &path, &it))?,
+            Err(reason) => warnings.push(format!("{} is not compiled: {reason}", name.display())),
+        }
+    }
+    warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
+    Ok(warnings)
+}
 
 /// What the steps depend on, besides the files.
 pub(super) struct Steps {

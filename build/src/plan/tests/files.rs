@@ -250,3 +250,14 @@ fn a_protection_that_does_not_apply_is_named_and_not_published() {
         site("index.html>|A.PDF>|staff/a.html>|.assetsignore>.*\n*.pdf\nstaff/\n!*.html", ".");
     assert_eq!(files.unwrap(), ["index.html"]);
 }
+
+#[test]
+fn the_build_compiles_each_catalogue_that_has_no_result() {
+    let project = project(
+        "app.py>app = 1|Procfile>web: pybabel compile -d . && gunicorn app:app|draft.po>|\
+         de/LC_MESSAGES/a.po>|fr/LC_MESSAGES/a.po>|fr/LC_MESSAGES/a.mo>",
+    );
+    let (Ok(Plan::Python(app, _)), report) = plan_in(project.path(), "") else { panic!("no plan") };
+    assert_eq!(app.translations, [PathBuf::from("de/LC_MESSAGES/a.po")]);
+    assert!(report.messages().is_empty(), "{report:?}");
+}
