@@ -7,6 +7,7 @@ mod backup;
 mod digest;
 mod export;
 mod import;
+mod journals;
 mod location;
 mod stat;
 #[cfg(test)]
@@ -21,8 +22,10 @@ use skep_api::{Bytes, Error, ErrorKind};
 use tokio::runtime::Handle;
 
 use self::import::Method;
+use self::journals::Journals;
 use self::location::{Kind, Location};
 pub use self::stat::PathStat;
+use super::copy::blocking;
 use super::space::Space;
 use super::tree::{Found, Tree, components};
 use super::{Access, TaskFile};
@@ -60,7 +63,14 @@ impl FileTree {
 
     /// Creates or replaces a file. Does not block.
     pub async fn create_file(&self, path: &str) -> Result<TaskFile, Error> {
-        self.0.open_outside(path, Access::Write).await
+        let (tree, old) = (self.0.clone(), normalize(path)?);
+        let stale = blocking(move || Journals::find(&tree, &old, &old)).await;
+        let stale = stale.map_err(|error| failed("replace", path, &error))?;
+        let file = self.0.open_outside(path, Access::Write).await?;
+        if let Some(stale) = stale {
+            blocking(move || stale.remove()).await.map_err(|it| failed("replace", path, &it))?;
+        }
+        Ok(file)
     }
 
     /// Whether the absolute `path` is a directory. Symbolic links are not followed.

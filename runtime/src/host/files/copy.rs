@@ -164,7 +164,7 @@ pub(super) fn write_memory(open: &Open, at: u64, bytes: &[u8]) -> io::Result<()>
     Ok(())
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -110,6 +111,10 @@ impl Volumes {
         archive: &mut dyn Read,
     ) -> Result<(), Error> {
         let made = fs::create_dir(staged).and_then(|()| {
+            // Up to 0.5.0, an archive had no entry for its root.
+            if let Ok(present) = fs::metadata(self.0.root.join(name).join(DATA)) {
+                set_mode(staged, present.mode() & 0o777)?;
+            }
             let directory = Dir::open_ambient_dir(staged, ambient_authority())?;
             Ok((Space::new(&directory, None, self.0.reserve)?, directory))
         });
@@ -140,10 +145,11 @@ impl Volumes {
         save()?;
         let mut state = self.lock_unused(name, patience)?;
         let data = self.0.root.join(name).join(DATA);
-        // An archive has no entry for its root.
-        if let Ok(old) = fs::metadata(&data) {
-            fs::set_permissions(staged, old.permissions()).map_err(io_error("replace", name))?;
-        }
+        // No archive has setgid or sticky bits, and only a writable directory can change its parent.
+        let special = fs::metadata(&data).map_or(0, |old| old.mode() & 0o7000);
+        let mode =
+            (fs::metadata(staged).map_err(io_error("replace", name))?.mode() & 0o777) | special;
+        set_mode(staged, mode | 0o200).map_err(io_error("replace", name))?;
         // A plain rename replaces only an empty directory.
         let swapped = match fs::rename(staged, &data) {
             Err(_) if grant.replaces_files => {
@@ -157,6 +163,7 @@ impl Volumes {
         if let Some(quota) = state.quota_of(name) {
             quota.invalidate();
         }
+        set_mode(&data, mode).map_err(io_error("replace", name))?;
         Ok(skep_durable::sync_parent(&data).map_err(io_error("sync", name))?)
     }
 
@@ -183,6 +190,10 @@ impl Volumes {
         let message = format!("volume {name} is in use by task {task}; stop it, or drain its node");
         Err(Error::new(ErrorKind::FailedPrecondition, message))
     }
+}
+
+fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
 #[cfg(test)]
@@ -261,5 +272,14 @@ mod tests {
         volumes.restore("v", &grant, &mut &tar[..]).unwrap();
         assert_eq!([names(""), names("v/_data")], ["v", "saved"]);
         assert!(!before.is_same_directory(&volumes.files("v").unwrap()));
+
+        // Only a backup has an entry for the root.
+        let mut backup = Vec::<u8>::new();
+        set_mode(saved.path(), 0o751).and_then(|()| set_mode(&data, 0o1770)).unwrap();
+        FileTree::of_path(saved.path()).unwrap().back_up(&mut backup, &mut |_| ()).unwrap();
+        for (archive, mode) in [(tar, 0o1770), (backup, 0o1751)] {
+            volumes.restore("v", &grant, &mut &archive[..]).unwrap();
+            assert_eq!(data.metadata().unwrap().mode() & 0o7777, mode);
+        }
     }
 }

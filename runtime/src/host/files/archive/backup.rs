@@ -101,7 +101,10 @@ pub(super) fn run<'a>(
 impl Walk<'_> {
     fn run(&mut self) -> io::Result<()> {
         let root = self.space.directory()?;
-        self.descend(&root.open(".")?.into_std(), "")?;
+        let first = root.open(".")?.into_std();
+        // Earlier releases accept this entry, and ignore it.
+        self.writer.append("", &stat(&first.metadata()?, Kind::Directory)?, &mut io::empty())?;
+        self.descend(&first, "")?;
         for _ in 0..SEARCHES_MAX {
             self.watch = Some(Watch::new());
             self.descend(&root.open(".")?.into_std(), "")?;

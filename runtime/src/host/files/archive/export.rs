@@ -46,7 +46,7 @@ struct Export<'a> {
 /// Writes the entries of an archive.
 pub(super) struct Writer<'a> {
     root: &'a str,
-    /// The name of the root's entry. Without one, only its contents are exported.
+    /// The name of the root's entry. Without one, only a whole volume has that entry, as `.`.
     root_name: Option<&'a str>,
     /// Dropping a builder writes the end marker, which would make a failed export look complete.
     archive: ManuallyDrop<Builder<&'a mut dyn Write>>,
@@ -126,6 +126,7 @@ impl<'a> Writer<'a> {
     fn begin_entry(&mut self, path: &str) -> io::Result<Option<String>> {
         let below = &path[self.root.len()..];
         let name = match self.root_name {
+            None if below.is_empty() && self.links.is_some() => ".".to_owned(),
             None => return Ok(below.get(1..).map(str::to_owned)),
             Some("/") if !below.is_empty() => below.to_owned(),
             Some(name) => format!("{name}{below}"),

@@ -15,6 +15,7 @@ use skep_api::Error;
 use tar::{Archive, Entry, EntryType};
 use tokio::runtime::Handle;
 
+use super::journals::Journals;
 use super::location::{Kind, Location, Stat, Zeros};
 use super::{PathBudget, failed, normalize, split};
 use crate::host::files::PATH_MAX;
@@ -75,7 +76,7 @@ pub(super) fn run(
     }
     // A sender can still fail after the end marker, for example on a gzip checksum.
     io::copy(source, &mut io::sink()).map_err(unreadable)?;
-    import.enter("").map_err(|error| failed("write", root, &error))?;
+    import.leave().map_err(|error| failed("write", root, &error))?;
     import.commit()
 }
 
@@ -118,8 +119,10 @@ impl Import<'_> {
             self.enter(parent_and_name(&path).0)?;
         }
         match kind {
-            EntryType::Directory if self.method == Method::InPlace && !path.is_empty() => {
+            EntryType::Directory if self.method == Method::InPlace => {
                 self.create_directories(&path, mode)?;
+                // The root is its own parent.
+                self.entered.take_if(|entered| entered.0 == path);
                 self.writable(&path)?.set_directory(mode, stat.modified)
             }
             EntryType::Directory => {
@@ -161,15 +164,18 @@ impl Import<'_> {
         }
     }
 
-    /// Makes `directory` writable, and gives the previous one its mode and time back. Entries may come
-    /// in any order. The root, which is the empty path, has no entry.
+    /// Gives the directory that was getting entries its mode and time back.
+    fn leave(&mut self) -> io::Result<()> {
+        let Some((path, stat)) = self.entered.take() else { return Ok(()) };
+        self.writable(&path)?.set_directory(stat.mode, stat.modified)
+    }
+
+    /// Makes `directory` writable, and leaves the previous one. Entries may come in any order.
     fn enter(&mut self, directory: &str) -> io::Result<()> {
-        if let Some((path, stat)) = self.entered.take_if(|(path, _)| path != directory) {
-            self.writable(&path)?.set_directory(stat.mode, stat.modified)?;
-        }
-        if self.entered.is_some() || directory.is_empty() {
+        if self.entered.as_ref().is_some_and(|entered| entered.0 == directory) {
             return Ok(());
         }
+        self.leave()?;
         let location = self.writable(directory)?;
         if let Some(stat) = location.stat().ok().filter(|stat| stat.kind == Kind::Directory) {
             if stat.mode & 0o200 == 0 {
@@ -267,17 +273,22 @@ impl Import<'_> {
     }
 
     fn temporary(&self, path: &str, number: u64) -> io::Result<Location> {
-        let parent = parent_and_name(path).0;
-        self.writable(&format!("{parent}/.skep-import-{:x}-{number}", self.nonce))
+        self.writable(&self.temporary_path(path, number))
+    }
+
+    fn temporary_path(&self, path: &str, number: u64) -> String {
+        format!("{}/.skep-import-{:x}-{number}", parent_and_name(path).0, self.nonce)
     }
 
     fn commit(mut self) -> Result<(), Error> {
         if !self.is_small() {
             self.sync_mounts().map_err(|error| failed("write", self.root, &error))?;
         }
+        // A database sorts before its journals, so those of the archive are still staged.
         for (path, number) in &self.staged {
-            self.temporary(path, *number)
-                .and_then(|temporary| temporary.rename(parent_and_name(path).1))
+            Journals::find(self.tree, path, &self.temporary_path(path, *number))
+                .and_then(|stale| stale.map_or(Ok(()), Journals::remove))
+                .and_then(|()| self.temporary(path, *number)?.rename(parent_and_name(path).1))
                 .map_err(|error| {
                     failed("replace", path, &error).hint("the import is incomplete; repeat it")
                 })?;

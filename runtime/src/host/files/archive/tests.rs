@@ -119,6 +119,31 @@ fn an_import_merges_and_is_exported_again() {
 }
 
 #[test]
+fn an_imported_database_gets_no_journal_of_the_one_that_it_replaces() {
+    const DATABASE: &str = "SQLite format 3\0";
+    let old = ["db", "db-journal", "db-shm", "db-wal"].map(|name| (Regular, name, "old"));
+    let kept = "db-journal=old db-shm=old db-wal=old";
+    for root in ["/data/d", "/tmp"] {
+        let fixture = Fixture::new();
+        for (entries, expected) in [
+            (&[(Regular, "db", DATABASE)][..], ""),
+            (&[(Regular, "db-wal", "new"), (Regular, "db", DATABASE)], "db-wal=new"),
+            (&[(Regular, "db", "text")], kept),
+            (&[(Regular, "db", DATABASE), (Fifo, "refused", "")], kept),
+        ] {
+            fixture.import(root, &archive(&old)).unwrap();
+            let is_valid = entries.iter().all(|entry| entry.0 != Fifo);
+            assert_eq!(fixture.import(root, &archive(entries)).is_ok(), is_valid);
+            assert_eq!(fixture.export(root)[1..].join(" "), expected, "{root}");
+        }
+        let both = [(Regular, "db", DATABASE), (Regular, "db-wal", "old")];
+        fixture.import(root, &archive(&both)).unwrap();
+        fixture.tokio.block_on(fixture.tree.create_file(&format!("{root}/db"))).unwrap();
+        assert_eq!(fixture.export(root), ["db="]);
+    }
+}
+
+#[test]
 fn an_export_spans_mounts_without_configs_or_link_targets() {
     let fixture = Fixture::new();
     fixture.import("/", &archive(&[(Symlink, "data/up", ".."), (Symlink, "tmp/a", "b")])).unwrap();

@@ -9,12 +9,12 @@ use tempfile::TempDir;
 use super::*;
 use crate::{DiskReserve, FileTree};
 
-/// An archive that calls a function with the name of each entry, before its content is read.
+/// An archive that calls a function with the name of each entry below the root, before its content is read.
 struct Observed<F>(Vec<u8>, F);
 
 impl<F: FnMut(&str)> Write for Observed<F> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        if data.len() == 512 && data[257..].starts_with(b"ustar") {
+        if data.len() == 512 && data[257..].starts_with(b"ustar") && !data.starts_with(b".\0") {
             self.1(tar::Header::from_byte_slice(data).path()?.to_str().unwrap());
         }
         self.0.write(data)
@@ -169,7 +169,8 @@ fn directories_keep_their_modes_and_times() {
     let volume = tempfile::tempdir().unwrap();
     fs::create_dir_all(volume.path().join("a/b/empty")).unwrap();
     fs::write(volume.path().join("a/z"), "after the subdirectory").unwrap();
-    let directories = [("a", 0o777, 1000), ("a/b", 0o750, 2000), ("a/b/empty", 0o555, 3000)];
+    let directories =
+        [(".", 0o751, 500), ("a", 0o777, 1000), ("a/b", 0o750, 2000), ("a/b/empty", 0o555, 3000)];
     for (path, mode, secs) in directories {
         let directory = File::open(volume.path().join(path)).unwrap();
         directory.set_permissions(fs::Permissions::from_mode(mode)).unwrap();
