@@ -4,6 +4,7 @@ mod archive;
 mod fallback;
 mod lineage;
 mod manifest;
+mod moves;
 mod order;
 mod time;
 
@@ -535,7 +536,9 @@ pub(crate) fn read_key(path: &Path) -> CliResult<SecretKey> {
         return Err(CliError::new("--key-file takes the name of a file, not the key itself")
             .hint("use the file that `skep backup keygen` wrote"));
     }
-    SecretKey::parse(&read_text(path)?).map_err(|error| in_file("key", path, error))
+    let key = SecretKey::parse(&read_text(path)?).map_err(|error| in_file("key", path, error))?;
+    crate::backup::current_key::remember(path, &key);
+    Ok(key)
 }
 
 /// Whether a value looks like a key, perhaps a mistyped one, and not like a file's name.

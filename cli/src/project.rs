@@ -166,9 +166,7 @@ pub(crate) fn running() -> Vec<Record> {
 
 /// The directory of all projects. It is not below `~/.local/share/skep`, which belongs to a daemon.
 pub(crate) fn root() -> Option<PathBuf> {
-    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
-    let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
-    Some(base?.join("skep/up"))
+    Some(crate::user_file::state_directory()?.join("up"))
 }
 
 fn directory_name(directory: &Path, stack: &str) -> String {

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, Read};
+use std::path::PathBuf;
 
 use crate::error::CliResult;
 
@@ -23,4 +24,11 @@ pub(crate) fn decode(name: &dyn Display, bytes: &[u8]) -> CliResult<String> {
         error.message = format!("failed to read {name}: {}", error.message);
         error.into()
     })
+}
+
+/// Where the client keeps what it remembers about those files.
+pub(crate) fn state_directory() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
+    let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
+    Some(base?.join("skep"))
 }

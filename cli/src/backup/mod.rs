@@ -1,6 +1,6 @@
 //! `skep backup`: continuous backups. The secret key is used here, and never sent to a daemon.
 
-mod current_key;
+pub(crate) mod current_key;
 pub(crate) mod lineage;
 mod list;
 mod rebuild;
@@ -76,6 +76,7 @@ pub(crate) fn keygen(path: &Path) -> CliResult<()> {
         let _ = std::fs::remove_file(path);
         return Err(CliError::io("write", path, &error));
     }
+    current_key::remember(path, &key);
     out::note(&format!(
         "The key was written to {}. Keep it outside the swarm: no backup can be restored without it.",
         path.display()

@@ -86,7 +86,7 @@ impl Undo {
     pub(crate) fn print_with(&self, kind: &str, name: &str, flags: &str, time: Time) {
         let (key_file, remark) = match &self.key_file {
             Some(file) => (file.as_str(), ""),
-            None => ("KEY_FILE", ", with the file of this swarm's current key"),
+            None => ("/dev/stdin", ", which reads this swarm's current key from standard input"),
         };
         out::note(&format!(
             "To undo the restore of this {kind}, run `skep restore {kind} {}{flags} --to {time} \

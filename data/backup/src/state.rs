@@ -29,6 +29,10 @@ pub struct StateHeader {
     /// Digests of everything that gives access to the swarm, from feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<BTreeSet<Digest>>,
+    /// For each moved volume, the nodes that it has left, each with the one that has its data.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub moves: BTreeMap<String, BTreeMap<Id<Node>, Id<Node>>>,
 }
 
 /// An image whose blobs are in the set.
@@ -87,6 +91,8 @@ mod tests {
         let header = StateHeader::read(&mut rest).unwrap();
         let newer = include_str!("../../../tests/golden/level-7.state-header.json");
         assert_eq!(StateHeader::read(&mut newer.as_bytes()).unwrap().encode(), newer.as_bytes());
+        let moved = line.replace("]]}", &format!(r#"]],"moves":{{"a":{{"{node}":"{node}"}}}}}}"#));
+        assert_eq!(StateHeader::read(&mut moved.as_bytes()).unwrap().encode(), moved.as_bytes());
         assert_eq!((header.encode(), rest), (line.into_bytes(), &b"rest"[..]));
         assert!(StateHeader::read(&mut &b"{}\n"[..]).is_err());
     }

@@ -236,6 +236,9 @@ fn describe(view: &View) -> Result<StateHeader> {
         let volumes = backup::chosen_volumes(view, node);
         header.volumes.extend(volumes.into_iter().map(|volume| (volume.name, node.id)));
     }
+    for (name, node, successor) in view.old_volumes() {
+        header.moves.entry(name.to_owned()).or_default().insert(node, successor);
+    }
     Ok(header)
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use skep_tests::swarm::Swarm;
-use skep_tests::{Finished, wait_for};
+use skep_tests::{Finished, files_below, wait_for};
 
 fn skep(swarm: &Swarm, line: &str) -> Result<Finished> {
     swarm["m1"].skep(&Vec::from_iter(line.split(' ')))
@@ -16,8 +16,8 @@ fn start(workers: usize) -> Result<Swarm> {
     swarm["m1"].load("rt-http", "web:1")?;
     swarm["w1"].skep(&["volume", "create", "data"])?.ok()?;
     wait_for("w1's report", || skep(&swarm, "volume move data w1")?.ok(), |_| true)?;
-    skep(&swarm, "service create -d --name db -p 8080:80 --mount src=data,dst=/data web:1")?
-        .ok()?;
+    let volume = "--mount src=data,dst=/data --label skep.backup_volumes=data";
+    skep(&swarm, &format!("service create -d --name db -p 8080:80 {volume} web:1"))?.ok()?;
     Ok(swarm)
 }
 
@@ -47,6 +47,28 @@ fn a_drain_moves_a_volume_despite_a_crash_and_a_move_back_keeps_the_old_copy() -
     write_until_on(&swarm, "w1", &mut last)?;
     let listed = skep(&swarm, "volume ls --all --format {{.Name}}@{{.Node}}:{{.Status}}")?.ok()?;
     assert_eq!(listed, "data@m1:old copy; the data is on w1\ndata@w1:\ndata.old-1@w1:\n");
+    Ok(())
+}
+
+#[test]
+fn a_rebuild_uses_the_sources_backup_until_the_destination_has_one() -> Result<()> {
+    let swarm = start(1)?;
+    write_until_on(&swarm, "w1", &mut 0)?;
+    let (target, public) =
+        (swarm["m1"].dir().join("target"), skep(&swarm, "backup keygen -o key")?.ok()?);
+    let enable = format!("backup enable {} --recipient {}", target.display(), public.trim());
+    for line in
+        [enable.as_str(), "backup now", "volume move data m1", "backup now", "backup disable"]
+    {
+        skep(&swarm, line)?.ok()?;
+    }
+    let m1 = skep(&swarm, "node inspect --format {{.ID}} m1")?.ok()?;
+    let mut later = files_below(&target)?;
+    later.retain(|file| file.to_string_lossy().contains(m1.trim()));
+    ensure!(!later.is_empty(), "m1 has made no backup");
+    later.iter().try_for_each(fs::remove_file)?;
+    let drill = skep(&swarm, &format!("backup drill {} --key-file key", target.display()))?.ok()?;
+    ensure!(drill.contains("volume data@m1 as of"), "{drill}");
     Ok(())
 }
 

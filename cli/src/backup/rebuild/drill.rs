@@ -124,13 +124,12 @@ async fn unpack(
     if !item.is_volume {
         return Ok(crate::store::restore::rebuild(&chosen.source, &item.name, chosen.at).await?.1);
     }
-    let (set, snapshot) =
-        chosen.source.find_volume(&item.name, Some(&item.lost_node), chosen.at)?;
+    let (set, snapshot) = chosen.volume(item)?;
     let (archive, scratch) = (chosen.source.archive((set, snapshot)), node.scratch()?);
     let unpacked = blocking(move || {
         node_api::extract_volume(&mut archive.open()?, scratch.path())
             .map_err(std::io::Error::other)
     });
     chosen.source.or_older(&snapshot.name(set), unpacked.await).await?;
-    Ok(chosen.volume_time(set, snapshot))
+    Ok(chosen.source.volume_time((set, snapshot), chosen.at))
 }

@@ -51,7 +51,7 @@ impl Chosen {
 
     /// Whether an item has no backup because it was removed later, as with its tenant.
     pub(super) fn is_deleted(&self, item: &pb::PendingRestore) -> bool {
-        if subject(item).is_none_or(|subject| self.source.find(&subject, None).is_some()) {
+        if self.subject(item).is_none_or(|subject| self.source.find(&subject, None).is_some()) {
             return false;
         }
         if item.is_volume {
@@ -68,7 +68,7 @@ impl Chosen {
 
     /// The time of the oldest backup of a tenant's item, if all that are kept are too new.
     pub(super) fn thinned_until(&self, item: &pb::PendingRestore) -> Option<Time> {
-        let (subject, (set, catalog)) = (subject(item)?, self.source.own());
+        let (subject, (set, catalog)) = (self.subject(item)?, self.source.own());
         let (_, oldest) = self.source.snapshots().filter(|(_, it)| it.subject == subject).last()?;
         let is_thinned = oldest.owner.is_some()
             && self.source.find(&subject, self.at).is_none()
@@ -91,11 +91,11 @@ impl Chosen {
         }
         false
     }
-}
 
-fn subject(item: &pb::PendingRestore) -> Option<Subject> {
-    Some(match item.is_volume {
-        true => Subject::Volume(item.name.clone(), item.lost_node.parse().ok()?),
-        false => Subject::Store(item.name.clone()),
-    })
+    fn subject(&self, item: &pb::PendingRestore) -> Option<Subject> {
+        Some(match item.is_volume {
+            true => Subject::Volume(item.name.clone(), self.backup_node(item).parse().ok()?),
+            false => Subject::Store(item.name.clone()),
+        })
+    }
 }

@@ -16,7 +16,7 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use skep_api::{Digest, StoreIdentity, Time};
+use skep_api::{Digest, Id, Node, StoreIdentity, Time};
 use skep_backup::layout::{Snapshot, Subject};
 use skep_backup::{SecretKey, StateHeader, Target};
 use skep_wire::pb;
@@ -95,7 +95,11 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
     let pb::RebuildStatus { mut pending, holding, .. } = place(client, &chosen, &status).await?;
     pending.retain(|item| !item.node.is_empty());
     chosen.choose_remaining(at)?;
-    chosen.source.pending.clone_from(&pending);
+    let as_backed_up = |item: &pb::PendingRestore| pb::PendingRestore {
+        lost_node: chosen.backup_node(item),
+        ..item.clone()
+    };
+    chosen.source.pending = pending.iter().map(as_backed_up).collect();
     let failures = Box::pin(restore_data(client, &chosen, pending)).await?;
     // Managers do not know these stores, so a task that starts would create them empty.
     if holding && Box::pin(restore_data(client, &chosen, unrecorded)).await? > 0 {
@@ -210,10 +214,18 @@ impl Chosen {
         self.later.as_ref().or(is_newest.then_some(&self.header))?.credentials.as_ref()
     }
 
-    /// The last time, up to the chosen one, at which a volume equalled this snapshot.
-    fn volume_time(&self, set: &str, snapshot: &Snapshot) -> Time {
-        let confirmed = self.source.confirmed(set, snapshot);
-        self.at.map_or(confirmed, |at| at.min(confirmed))
+    /// The node with the newest backup of a volume. Until the first one after a move, that is its source.
+    fn backup_node(&self, item: &pb::PendingRestore) -> String {
+        let moved = self.header.moves.get(&item.name).and_then(|moves| {
+            let lost: Id<Node> = item.lost_node.parse().ok()?;
+            self.source.newest_copies((&item.name, self.at), moves).get(&lost)?.1.node
+        });
+        moved.map_or_else(|| item.lost_node.clone(), |node| node.to_string())
+    }
+
+    /// The backup of a pending volume, and its set.
+    fn volume(&self, item: &pb::PendingRestore) -> CliResult<(&str, &Snapshot)> {
+        self.source.find_volume(&item.name, Some(&self.backup_node(item)), self.at)
     }
 
     /// The stores that were first used after the state was uploaded.
@@ -317,8 +329,7 @@ async fn restore_volume(
     chosen: &Chosen,
     item: &pb::PendingRestore,
 ) -> CliResult<Time> {
-    let (set, snapshot) =
-        chosen.source.find_volume(&item.name, Some(&item.lost_node), chosen.at)?;
+    let (set, snapshot) = chosen.volume(item)?;
     let archive = chosen.source.archive((set, snapshot));
     let (name, lost_node) = (item.name.clone(), item.lost_node.clone());
     let message = move |data: Vec<u8>| {
@@ -330,7 +341,8 @@ async fn restore_volume(
         move |output| io::copy(&mut archive.open()?, output).map(drop),
         |pieces| async move { backups.restore_volume(pieces.map(message)).await },
     );
-    let restored = Box::pin(restored).await.map(|_| chosen.volume_time(set, snapshot));
+    let restored =
+        Box::pin(restored).await.map(|_| chosen.source.volume_time((set, snapshot), chosen.at));
     chosen.source.or_older(&snapshot.name(set), restored).await
 }
 

@@ -131,8 +131,7 @@ async fn restore_volume(client: &Client, args: &RestoreData) -> CliResult<()> {
         _ => None,
     };
     let backup = source.find_volume(name, host.or(holder.as_deref()), at)?;
-    let confirmed = source.confirmed(backup.0, backup.1);
-    let time = at.map_or(confirmed, |at| at.min(confirmed));
+    let time = source.volume_time(backup, at);
     if let Some(output) = &args.output {
         let archive = source.archive(backup);
         if approve(&[&file_step(output, time)], &args.flags)? {

@@ -124,7 +124,8 @@ impl Attempt<'_> {
         match time {
             Some(time) if exists => {
                 let flag = if status.keeps_data { " --keep-data" } else { " --undo" };
-                self.undo.print_with("stack", &self.saved.args.name, flag, time);
+                let flags = format!("{flag}{}", abandon_flags(self.saved));
+                self.undo.print_with("stack", &self.saved.args.name, &flags, time);
             }
             None if self.undo.is_wanted => {
                 out::note(
@@ -196,7 +197,13 @@ fn command(saved: &SavedStack<'_>) -> String {
         (flags.origin.from.is_some(), " --from TARGET"),
     ];
     command.extend(switches.iter().filter(|it| it.0).map(|it| it.1));
-    command.extend(args.abandon.iter().map(|name| format!(" --abandon {}", quoted(name))));
+    command.push_str(&abandon_flags(saved));
     command.extend(saved.at.map(|at| format!(" --to {at}")));
     format!("{command} --key-file {} --force", quoted(&flags.key_file.to_string_lossy()))
+}
+
+/// A repetition or an undo meets the same offline nodes.
+fn abandon_flags(saved: &SavedStack<'_>) -> String {
+    let flags = saved.args.abandon.iter().map(|name| format!(" --abandon {}", quoted(name)));
+    Vec::from_iter(flags).concat()
 }

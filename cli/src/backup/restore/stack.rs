@@ -20,7 +20,7 @@ use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 use skep_wire::pb::store_details::State;
 
-use super::volume::{self, VolumePlan, mounted, newest_backups, ready_nodes};
+use super::volume::{self, VolumePlan, mounted, ready_nodes};
 use super::{Step, approve, begin, by_deploy, open_for_swarm, operation, released_stop, secrets};
 use crate::args::RestoreStack;
 use crate::backup::rebuild::load_image;
@@ -309,8 +309,12 @@ impl SavedStack<'_> {
         let (saved, present) = (self.saved_volumes(), volume::present(client).await?);
         let mut plans = Vec::<VolumePlan>::new();
         for (name, nodes) in &saved {
-            let moves = crate::volume::moved_to(client, name).await?;
-            let backups = newest_backups(self.source, (name, self.at), &moves);
+            let mut moves = crate::volume::moved_to(client, name).await?;
+            // The swarm forgets the moves of a volume with its last copy.
+            if moves.is_empty() && present.iter().all(|it| it.name != *name) {
+                moves = self.header.moves.get(name).cloned().unwrap_or_default();
+            }
+            let backups = self.source.newest_copies((name, self.at), &moves);
             let copies = Vec::from_iter(present.iter().filter(|it| it.name == *name).cloned());
             for node in BTreeSet::from_iter(nodes.iter().map(|it| moves.get(it).unwrap_or(it))) {
                 let found = backups.get(node).copied();
@@ -353,8 +357,7 @@ impl SavedStack<'_> {
     ) -> CliResult<VolumePlan> {
         self.source.check_branch(backup, self.at)?;
         let mut plan = VolumePlan::new(client, backup, name, None).await?;
-        let confirmed = self.source.confirmed(backup.0, backup.1);
-        plan.step.time = self.at.map_or(confirmed, |at| at.min(confirmed));
+        plan.step.time = self.source.volume_time(backup, self.at);
         Ok(plan)
     }
 

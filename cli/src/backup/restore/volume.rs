@@ -169,22 +169,6 @@ async fn copies(client: &Client, name: &str) -> CliResult<Vec<pb::Volume>> {
     Ok(present(client).await?.into_iter().filter(|volume| volume.name == name).collect())
 }
 
-/// The newest backup up to `at` of each copy of a volume, by the node that the copy has moved to.
-pub(super) fn newest_backups<'a>(
-    source: &'a Source,
-    (name, at): (&str, Option<Time>),
-    moves: &BTreeMap<Id<Node>, Id<Node>>,
-) -> BTreeMap<Id<Node>, (&'a str, &'a Snapshot)> {
-    let mut all = Vec::from_iter(source.until(at).filter_map(|backup| match &backup.1.subject {
-        Subject::Volume(own, node) if own == name => {
-            Some((*moves.get(node).unwrap_or(node), backup))
-        }
-        _ => None,
-    }));
-    all.sort_by_key(|it| source.position(it.1));
-    all.into_iter().collect()
-}
-
 /// The ID of the node that had a moved volume at `at`, if all its backups are of that one copy.
 pub(super) async fn holder_then(
     client: &Client,
@@ -193,7 +177,7 @@ pub(super) async fn holder_then(
     at: Option<Time>,
 ) -> CliResult<Option<String>> {
     let moves = crate::volume::moved_to(client, name).await?;
-    let newest = newest_backups(source, (name, at), &moves);
+    let newest = source.newest_copies((name, at), &moves);
     let only = newest.values().next().filter(|_| newest.len() == 1 && !moves.is_empty());
     Ok(only.and_then(|(_, it)| it.node).map(|node| node.to_string()))
 }

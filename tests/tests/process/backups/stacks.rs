@@ -69,7 +69,9 @@ fn later_code_never_runs_on_a_restored_stacks_data() -> Result<()> {
 
 /// Changes the key, and completes `restore` in its second attempt. Returns the undo that both print.
 fn interrupt_and_repeat(daemon: &Daemon, vault: &Vault, restore: &str) -> Result<String> {
-    let public = skep(daemon, &format!("backup keygen -o {}", vault.path("new-key")))?.ok()?;
+    // Not beside the former key, so that the client must remember it.
+    fs::create_dir(vault.path("new"))?;
+    let public = skep(daemon, &format!("backup keygen -o {}", vault.path("new/key")))?.ok()?;
     fs::write(vault.path("key.pub"), public)?;
     skep(daemon, &vault.enable())?.ok()?;
     fs::write(note(daemon).with_file_name("later"), "unsaved")?;
