@@ -7,7 +7,7 @@ use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lower};
 
 use super::define::{Blocking, Convention, call};
-use super::{Definitions, Interface};
+use super::{Definitions, Interface, usage};
 use crate::host::task::Task;
 use crate::host::variables::{Lookup, Variables};
 
@@ -82,7 +82,10 @@ fn wasi(to: &mut Definitions<'_>) -> Result<()> {
 
 fn spin<C: Convention>(to: &mut Definitions<'_>) -> Result<()> {
     C::define(to, "get", |state, (name,): (String,)| {
-        call(std::future::ready(get_spin(state.task(), &name)))
+        call(std::future::ready(match name.as_str() {
+            usage::VARIABLE => Ok(usage::report(state)),
+            name => get_spin(state.task(), name),
+        }))
     })
 }
 

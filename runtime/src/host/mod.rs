@@ -51,6 +51,7 @@ mod stream;
 pub(crate) mod task;
 mod tls;
 mod trigger_types;
+mod usage;
 pub(crate) mod variables;
 pub(crate) mod wasi_2023;
 

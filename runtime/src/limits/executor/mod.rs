@@ -16,6 +16,7 @@
 
 mod deferred;
 mod job;
+mod load;
 mod pool;
 mod share;
 

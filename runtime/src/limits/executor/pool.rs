@@ -1,5 +1,6 @@
 //! The executor's thread pool.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,6 +12,7 @@ use tokio::runtime::{Handle, Runtime};
 
 use super::deferred::Batch;
 use super::job::{self, Job, JobHandle, Polled};
+use super::load::Load;
 use super::share::{GroupId, Nanos, Pick, Share, Shares, Urgency};
 use crate::limits::ticker::Ticker;
 
@@ -22,6 +24,11 @@ const IO_THREADS: usize = 2;
 /// The shortest time between two preemptions by a waking job. Otherwise guests that only wake each
 /// other would starve all others.
 const PREEMPT_PERIOD_MIN: Nanos = 100_000;
+
+thread_local! {
+    /// On a thread of the pool, its CPU time when the current poll began.
+    static POLL_BEGAN: Cell<Option<Nanos>> = const { Cell::new(None) };
+}
 
 /// Runs guests. Dropping it stops its threads and drops their jobs.
 pub(crate) struct Executor {
@@ -37,6 +44,7 @@ pub(crate) struct Account {
     pool: Arc<Pool>,
     is_killed: AtomicBool,
     cpu: AtomicU64,
+    load: Mutex<Load>,
 }
 
 /// The state that the threads share.
@@ -116,7 +124,7 @@ impl Executor {
     pub(crate) fn account(&self, share: Share) -> Arc<Account> {
         let group = self.pool.state.lock().shares.add(share);
         let (is_killed, cpu) = (AtomicBool::new(false), AtomicU64::new(0));
-        Arc::new(Account { group, pool: self.pool.clone(), is_killed, cpu })
+        Arc::new(Account { group, pool: self.pool.clone(), is_killed, cpu, load: Mutex::default() })
     }
 
     /// Runs a future on the guests' threads, accounted to a task.
@@ -151,6 +159,17 @@ impl Account {
     /// The CPU time used so far.
     pub(crate) fn cpu_time(&self) -> Duration {
         Duration::from_nanos(self.cpu.load(Ordering::Relaxed))
+    }
+
+    /// The CPU time including that of the current poll, which must be of one of the task's jobs.
+    pub(crate) fn cpu_nanos_in_poll(&self) -> u64 {
+        let running = POLL_BEGAN.get().map_or(0, |began| thread_cpu_time().saturating_sub(began));
+        self.cpu.load(Ordering::Relaxed).saturating_add(running)
+    }
+
+    /// The average number of CPUs that it kept busy over 1, 5 and 15 minutes.
+    pub(crate) fn load(&self) -> [f64; 3] {
+        self.load.lock().averages(self.pool.now())
     }
 
     /// How long its quota kept it from running.
@@ -263,6 +282,7 @@ impl Pool {
     fn run(&self, job: Arc<Job>, clock: &mut Nanos) {
         let account = job.account.clone();
         job.cpu.fetch_max(1, Ordering::Relaxed);
+        POLL_BEGAN.set(Some(*clock));
         self.ticker.begin();
         let polled = job.run();
         self.ticker.end();
@@ -270,6 +290,7 @@ impl Pool {
         let used = clock.saturating_sub(begin);
         job.cpu.fetch_add(used, Ordering::Relaxed);
         account.cpu.fetch_add(used, Ordering::Relaxed);
+        account.load.lock().charge(used, self.now());
         self.state.lock().shares.charge(account.group, used, polled);
         if polled == Polled::Again {
             self.push(job);

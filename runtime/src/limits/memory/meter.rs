@@ -67,7 +67,6 @@ impl MemoryMeter {
     }
 
     /// The size of its memories and tables, and [`INSTANCE_COST`].
-    #[cfg(feature = "wasi-0-3")]
     pub(crate) fn size(&self) -> u64 {
         self.guest.size
     }

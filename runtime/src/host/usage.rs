@@ -1,0 +1,24 @@
+//! What a task has used, for an interpreter's `process.cpuUsage`, `getrusage` and the like.
+//!
+//! A guest reads the figures as the Spin variable [`VARIABLE`], which is not a valid name and so
+//! hides no other. A node of 0.5.0 returns an error for it, whereas a new function would trap there.
+//! Images contain their interpreter, so fields can only be added.
+
+use super::state::State;
+
+pub(super) const VARIABLE: &str = "skep:usage";
+
+/// The figures as JSON. All come from the task's own accounts, so they reveal no other task's use.
+pub(super) fn report(state: &State) -> String {
+    let task = state.task();
+    let (used, limit) = (task.memory.used().0, task.memory.limit().0);
+    let figures = serde_json::json!({
+        "cpu_nanos": task.account.cpu_nanos_in_poll(),
+        "instance_bytes": state.memory.size(),
+        "used_bytes": used,
+        "limit_bytes": limit,
+        "free_bytes": limit.saturating_sub(used),
+        "load": task.account.load(),
+    });
+    figures.to_string()
+}
