@@ -111,7 +111,8 @@ Object.assign(Module.prototype, {
 // Few modules read it, and it is long.
 Object.defineProperty(Module.prototype, "paths", {
   get() {
-    return this.filename ? (this.paths = searchPaths(directoryOf(this.filename))) : undefined;
+    if (!this.filename) return undefined;
+    return (this.paths = Module._nodeModulePaths(directoryOf(this.filename)));
   },
   set(value) {
     Object.defineProperty(this, "paths", {
@@ -148,7 +149,8 @@ function resolveFilename(specifier, parent, _, options) {
   } catch (/** @type {any} */ error) {
     if (error.code !== "MODULE_NOT_FOUND" || isPath(specifier)) throw error;
     // An app can add directories to `module.paths` or `NODE_PATH`.
-    const own = parent && Object.hasOwn(parent, "paths") ? parent.paths : [];
+    const usual = parent?.filename ? searchPaths(directoryOf(parent.filename)) : [];
+    const own = (parent?.paths ?? []).filter((/** @type {string} */ it) => !usual.includes(it));
     const added = [...own, ...(process.env.NODE_PATH?.split(":") ?? [])].filter(Boolean);
     const found = findFrom(`./${specifier}`, added);
     if (found) return found;

@@ -20,6 +20,8 @@ export const [UNKNOWN, POSSIBLE, CERTAIN] = [0, 1, 2];
 /** These are for a browser or for tools. The interpreter can still compile them itself. */
 const NOT_FOR_SERVERS =
   /\/(public|static|client|assets|tests?|__tests__|e2e|docs|examples?|coverage)\/|\.(config|test|spec|min|d)\.\w+$/;
+/** How a project adds directories to the search of `require`. */
+const SETS_SEARCH_PATH = /NODE_PATH|(module|main)\.paths|["'](rootpath|app-module-path)\b/;
 
 export class Sources {
   /** @type {Map<string, Compiled>} */
@@ -34,6 +36,8 @@ export class Sources {
   warnings = new Set();
   /** @type {Map<string, number>} */
   #reached = new Map();
+  /** @type {string[] | undefined} */
+  #directories;
 
   /** @param {Job} job @param {Tree} tree */
   constructor(job, tree) {
@@ -87,6 +91,8 @@ export class Sources {
       found = resolve(this.tree, specifier, file, kind);
     } catch (/** @type {any} */ error) {
       found = await this.#alias(specifier, file);
+      const isSearched = !found && kind === "require" && error.code === "MODULE_NOT_FOUND";
+      if (isSearched && (await this.#addFromSearchPath(specifier, file, reach))) return;
       // A build's output names optional packages of its framework.
       const isTelling = reach === CERTAIN || (reach === POSSIBLE && !this.#isOutput(file));
       if (!found && isTelling && (await isInCode(specifier, module.source)))
@@ -96,6 +102,39 @@ export class Sources {
     if (specifier.endsWith("/jsx-runtime")) this.translation.jsx = path.dirname(specifier);
     (module.description[kind] ??= {})[specifier] = found;
     await this.add(found, reach);
+  }
+
+  /**
+   * `NODE_PATH` is known only in the task. This adds each of the project's files that it could lead
+   * to, and leaves the choice to the interpreter.
+   * @param {string} specifier @param {string} file @param {number} reach
+   * @returns {Promise<boolean>} whether there is one
+   */
+  async #addFromSearchPath(specifier, file, reach) {
+    if (isPath(specifier) || reach === UNKNOWN) return false;
+    const { tree } = this;
+    this.#directories ??= ["", ...fs.readdirSync(tree.sources, { recursive: true })]
+      .map((name) => path.join("/app", `${name}`))
+      .filter((it) => !isPackaged(`${it}/`) && !NOT_FOR_SERVERS.test(`${it}/`))
+      .filter((it) => tree.kind(it) === "directory")
+      .sort();
+    const matches = this.#directories.flatMap((directory) => {
+      try {
+        const found = resolve(tree, `./${specifier}`, `${directory}/_`, "require");
+        return found === file ? [] : [{ directory, found }];
+      } catch {
+        return [];
+      }
+    });
+    if (matches.length === 0) return false;
+    const texts = [...this.modules.values()].map((it) => it.source);
+    texts.push(JSON.stringify(tree.manifest("/app") ?? {}));
+    if (reach === CERTAIN && !texts.some((it) => SETS_SEARCH_PATH.test(it)))
+      this.warnings.add(
+        `${specifier} is not installed; add it to \`dependencies\` in package.json, or give the service NODE_PATH=${matches[0].directory}`,
+      );
+    for (const { found } of matches) await this.add(found, matches.length > 1 ? POSSIBLE : reach);
+    return true;
   }
 
   /** @param {string} specifier @param {string} file */
