@@ -13,6 +13,9 @@ const UNSUPPORTED = `enableTrace exportKeyingMaterial getCertificate getEphemera
   getPeerFinished getPeerX509Certificate getSharedSigalgs getX509Certificate renegotiate
   setMaxSendFragment`.split(/\s+/);
 
+/** Node's adapter from a stream to a socket. http2-wrapper, and so got, looks it up as it loads. */
+export const { JSStreamSocket } = refusals("tls", ["JSStreamSocket"]);
+
 /** @param {Record<string, any>} options */
 const contextOf = (options) =>
   new SecureContext({
@@ -44,6 +47,8 @@ class TLSSocket extends Socket {
   /** @type {(() => void) | undefined} the write or the end that waits for the handshake */
   #deferred;
   #hasEnded = false;
+  /** It was given a transport, and has not begun the handshake. */
+  #isIdle;
 
   /** @param {any} [transport] @param {Record<string, any>} [options] */
   constructor(transport, options = {}) {
@@ -58,7 +63,17 @@ class TLSSocket extends Socket {
     this.#options = { ...options, rejects: rejects !== false, check };
     this.#context = options.secureContext ?? contextOf(options);
     this.#transport = transport ?? new Socket({ blockList: options.blockList });
-    if (transport) this.#start(options.host);
+    this.#isIdle = Boolean(transport);
+    if (transport && !(transport instanceof Socket))
+      this._handle = { _parentWrap: Object.create(JSStreamSocket.prototype) };
+    this.#transport.on("error", (/** @type {Error} */ error) => this.destroy(error));
+    // Plaintext that has arrived stays readable.
+    this.#transport.on("close", () => this.#hasEnded || this.destroy(this.#interruption()));
+  }
+
+  /** As in Node, `tls.connect` or the first write begins the handshake over a given transport. */
+  _start() {
+    if (this.#isIdle) this.#start(this.#options.host);
   }
 
   /** @param {any[]} args */
@@ -80,6 +95,7 @@ class TLSSocket extends Socket {
   #start(host) {
     const transport = this.#transport;
     const { servername, rejects, check, ALPNProtocols } = this.#options;
+    this.#isIdle = false;
     this.servername = servername;
     this._host = servername || host || transport._host || "localhost";
     this.#session = this.#context.start({
@@ -89,9 +105,6 @@ class TLSSocket extends Socket {
       protocols: certificates.protocolsOf(ALPNProtocols),
     });
     this.connecting = Boolean(transport.connecting);
-    transport.on("error", (/** @type {Error} */ error) => this.destroy(error));
-    // Plaintext that has arrived stays readable.
-    transport.on("close", () => this.#hasEnded || this.destroy(this.#interruption()));
     transport.once("connect", () => {
       this.connecting = false;
       this.emit("connect");
@@ -158,7 +171,7 @@ class TLSSocket extends Socket {
   }
 
   #interruption() {
-    if (this.#details) return undefined;
+    if (this.#details || !this.#session) return undefined;
     const message = "the connection was closed before its TLS handshake was complete";
     return Object.assign(new Error(message), { code: "ECONNRESET", host: this._host });
   }
@@ -172,6 +185,7 @@ class TLSSocket extends Socket {
   _write(chunk, encoding, done) {
     if (this.destroyed)
       return done(Object.assign(new Error("Socket is closed"), { code: "ERR_SOCKET_CLOSED" }));
+    this._start();
     if (!this.#details) return void (this.#deferred = () => this._write(chunk, encoding, done));
     const [part, rest] = [chunk.subarray(0, CHUNK_BYTES_MAX), chunk.subarray(CHUNK_BYTES_MAX)];
     let ciphertext;
@@ -190,6 +204,7 @@ class TLSSocket extends Socket {
   /** @param {(error?: any) => void} done */
   _final(done) {
     if (this.destroyed || !this.#transport.writable) return done();
+    this._start();
     if (!this.#details) return void (this.#deferred = () => this._final(done));
     // A server that has gone cannot miss the notice.
     this.#transport.end(asBuffer(this.#session.close()), () => done());
@@ -270,6 +285,7 @@ function connect(...args) {
   const options = { ...first, ...args.slice(1, 3).find((it) => it && typeof it === "object") };
   const socket = new TLSSocket(options.socket, options);
   if (listener) socket.once("secureConnect", listener);
+  socket._start();
   if (options.socket) return socket;
   if (options.timeout) socket.setTimeout(options.timeout);
   return socket.connect(options);
