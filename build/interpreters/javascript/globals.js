@@ -88,6 +88,8 @@ define(require("./web/form.js"), ["FormData"]);
 define(require("./web/fetch.js"), ["Request", "Response", "fetch"]);
 define(require("./node/process.js"), ["process", "console"]);
 define(require("std:perf-hooks"), ["performance"]);
+Object.getPrototypeOf(performance).eventLoopUtilization =
+  require("./node/usage.js").eventLoopUtilization;
 define(require("./web/events.js"));
 defineLazily(() => script("channels"), ["BroadcastChannel", "MessageChannel", "MessagePort"]);
 defineLazily(() => script("wasm"), ["WebAssembly"]);

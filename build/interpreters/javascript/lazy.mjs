@@ -12,6 +12,7 @@ const SCRIPTS = {
   channels: "./web/channels.js",
   encodings: "@exodus/bytes/encoding.js",
   test: "./node/test.js",
+  transport: "./node/transport.js",
   wasm: "./wasm/global.js",
   websocket: "./web/websocket.js",
   Collator: "./intl/collator.js",

@@ -82,7 +82,16 @@ declare module "skep:engine" {
   export function classOf(value: unknown): string | undefined;
   /** A proxy's target and handler, which are null if it is revoked. */
   export function proxyDetails(value: unknown): [any, any] | undefined;
-  export function memoryUsage(): { mallocSize: number; memoryUsedSize: number };
+}
+
+/** engine/usage.c */
+declare module "skep:usage" {
+  /** The milliseconds that the instance has waited for events. */
+  export function idleTime(): number;
+  /** Visits every object. `allocated` includes `buffers`. */
+  export function measureHeap(): [allocated: number, buffers: number, realms: number];
+  /** The bytes of the linear memory, which never shrinks. */
+  export function memorySize(): number;
 }
 
 /** The name of the script that lazy.mjs builds. */

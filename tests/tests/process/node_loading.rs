@@ -38,6 +38,8 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
     // Node.js 20 has none to compare with.
     assert_eq!(shell(&daemon, "skep run --rm app:1 node zstd.cjs")?, "true\nhello\n");
 
+    assert_eq!(shell(&daemon, "skep run --rm app:1 node logs.cjs")?, "> early\n> late\nclosed\n");
+
     let listing = "skep run --rm app:1 node -p 'require(\"fs\").readdirSync(\"node_modules\", {recursive: true}).join()'";
     let listing = shell(&daemon, listing)?;
     ensure!(
@@ -56,6 +58,7 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
         ("if (process.env.A) require('absent')", true, "absent, which is not installed"),
         ("/*\nrequire('absent')\n*/", true, "Loaded image"),
         ("require('absent')", false, "absent, which is not installed"),
+        ("require('lib/once.cjs')", true, "NODE_PATH=/app"),
         ("import './secret.js'", false, "ignored"),
         ("\nfunction (", false, "main.cjs:2"),
     ] {

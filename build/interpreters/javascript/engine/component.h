@@ -90,3 +90,10 @@ void stop_waiting(Operation *operation);
 // Settles its promise, and frees it.
 void complete(Operation *operation, uint32_t status);
 Operation *find_operation(JSValueConst resolve);
+
+// The event loop is idle from each return to the host until the host's next call.
+void begin_idle(void);
+void end_idle(void);
+
+// `check_value` adds the size of each string and array of bytes.
+extern uint64_t checked_bytes;

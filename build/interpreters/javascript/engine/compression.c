@@ -31,6 +31,8 @@ static JSClassID stream_class;
 
 // The collector must count a stream's memory, which is many times that of its object.
 static void *allocate(UNUSED void *opaque, size_t size) { return resize(NULL, size); }
+// The input chooses the size of a window. Only Brotli's encoder cannot report a failure.
+static void *try_allocate(UNUSED void *opaque, size_t size) { return js_malloc_rt(runtime, size); }
 static void *allocate_items(UNUSED void *opaque, uInt count, uInt size) {
   return resize(NULL, count * size);
 }
@@ -64,12 +66,15 @@ FUNCTION(open_stream) {
     status = deflateInit2(&stream->zlib, level, Z_DEFLATED, window, memory, strategy);
   if (kind == INFLATE) status = inflateInit2(&stream->zlib, window);
   if (kind == BROTLI_ENCODE) stream->other = BrotliEncoderCreateInstance(allocate, release, NULL);
-  if (kind == BROTLI_DECODE) stream->other = BrotliDecoderCreateInstance(allocate, release, NULL);
-  ZSTD_customMem counted = {allocate, release, NULL};
+  if (kind == BROTLI_DECODE)
+    stream->other = BrotliDecoderCreateInstance(try_allocate, release, NULL);
+  ZSTD_customMem counted = {try_allocate, release, NULL};
   if (kind == ZSTD_ENCODE) stream->other = ZSTD_createCCtx_advanced(counted);
   if (kind == ZSTD_DECODE) stream->other = ZSTD_createDCtx_advanced(counted);
+  if (kind != DEFLATE && kind != INFLATE && !stream->other) status = Z_MEM_ERROR;
   if (status == Z_OK) return wrap(ctx, &stream_class, &STREAM, stream);
   js_free(ctx, stream);
+  if (status == Z_MEM_ERROR) return JS_ThrowOutOfMemory(ctx);
   return JS_ThrowRangeError(ctx, "zlib does not accept these options");
 }
 

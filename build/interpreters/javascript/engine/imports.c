@@ -11,6 +11,16 @@ subtask_cancel(uint32_t);
 
 enum { SUBTASK_RETURNED = 2 };
 
+// The host traps if one call passes more than 128 MiB.
+#define CALL_BYTES_MAX (64 << 20)
+
+static bool check_size(void) {
+  if (checked_bytes <= CALL_BYTES_MAX) return true;
+  JS_ThrowRangeError(realm, "a call of the host can pass at most %d bytes, got %llu; split the data",
+                     CALL_BYTES_MAX, checked_bytes);
+  return false;
+}
+
 static bool has_prefix(const char *name, const char *prefix) {
   return strncmp(name, prefix, strlen(prefix)) == 0;
 }
@@ -65,9 +75,10 @@ static JSValue call_import(UNUSED JSContext *ctx, JSValueConst self, UNUSED int 
   const wit_import_func_t *function = &wit->import_funcs[index];
   size_t receivers = has_prefix(function->name, "[method]");
   Call call = {0};
+  checked_bytes = 0;
   for (size_t at = function->nparams; at--;) {
     JSValueConst argument = at < receivers ? self : argv[at - receivers];
-    if (!check_value(argument, function->params[at])) {
+    if (!check_value(argument, function->params[at]) || !check_size()) {
       end_call(&call);
       return JS_EXCEPTION;
     }

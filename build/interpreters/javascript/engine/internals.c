@@ -273,3 +273,18 @@ JSValue engine_class_name(JSContext *ctx, JSValueConst object) {
   if (id == JS_CLASS_MODULE_NS) return JS_NewString(ctx, "Module");
   return JS_AtomToString(ctx, ctx->rt->class_array[id].class_name);
 }
+
+EngineHeap engine_measure_heap(JSRuntime *rt) {
+  EngineHeap heap = {.allocated = rt->malloc_state.malloc_size};
+  struct list_head *link;
+  list_for_each(link, &rt->context_list) heap.realms++;
+  list_for_each(link, &rt->gc_obj_list) {
+    JSGCObjectHeader *header = list_entry(link, JSGCObjectHeader, link);
+    if (JS_GC_TYPE(header) != JS_GC_OBJ_TYPE_JS_OBJECT) continue;
+    JSObject *object = (JSObject *)header;
+    bool is_buffer = object->class_id == JS_CLASS_ARRAY_BUFFER ||
+                     object->class_id == JS_CLASS_SHARED_ARRAY_BUFFER;
+    if (is_buffer && object->u.array_buffer) heap.buffers += object->u.array_buffer->byte_length;
+  }
+  return heap;
+}

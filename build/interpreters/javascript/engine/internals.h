@@ -40,3 +40,11 @@ const void *engine_characters(JSValueConst string, size_t *length, bool *is_wide
 JSValue engine_new_latin1(JSContext *ctx, const uint8_t *bytes, size_t length);
 // The name of an object's internal class.
 JSValue engine_class_name(JSContext *ctx, JSValueConst object);
+
+// In bytes, except `realms`. `allocated` includes `buffers`, the content of the ArrayBuffers.
+typedef struct {
+  size_t allocated, buffers, realms;
+} EngineHeap;
+
+// Visits every object.
+EngineHeap engine_measure_heap(JSRuntime *rt);

@@ -8,6 +8,7 @@
 
 #define UNUSED __attribute__((unused))
 #define EXPORT(name) __attribute__((export_name(name)))
+#define PAGE_BYTES 65536
 #define COUNT(array) (sizeof(array) / sizeof((array)[0]))
 
 // The head of a function for JavaScript. `argv` has at least as many values as its `length`.

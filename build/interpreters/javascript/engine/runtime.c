@@ -1,5 +1,6 @@
 // The engine's start, before the snapshot, and its memory.
 
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -55,6 +56,14 @@ JSClassID define_class(const JSClassDef *definition) {
   JSClassID id = 0;
   JS_NewClass(runtime, JS_NewClassID(runtime, &id), definition);
   return id;
+}
+
+// Replaces the C library's, which traps if `malloc` asks for 2 GiB or more. Nothing else calls it.
+void *sbrk(intptr_t increment) {
+  size_t pages = increment > 0 ? __builtin_wasm_memory_grow(0, increment / PAGE_BYTES) : SIZE_MAX;
+  if (pages != SIZE_MAX) return (void *)(pages * PAGE_BYTES);
+  errno = ENOMEM;
+  return (void *)-1;
 }
 
 void *resize(void *block, size_t size) {

@@ -213,13 +213,6 @@ FUNCTION(proxy_details) {
   return JS_NewArrayFrom(ctx, COUNT(parts), parts);
 }
 
-FUNCTION(memory_usage) {
-  JSMemoryUsage usage;
-  JS_ComputeMemoryUsage(runtime, &usage);
-  return new_pair("mallocSize", JS_NewInt64(ctx, usage.malloc_size), "memoryUsedSize",
-                  JS_NewInt64(ctx, usage.memory_used_size));
-}
-
 void prepare_scripts(void) {
   module_hooks = rejection_hook = zone_hook = JS_UNDEFINED;
   waiting = JS_NewArray(realm);
@@ -238,7 +231,6 @@ static const JSCFunctionListEntry FUNCTIONS[] = {
     JS_CFUNC_DEF("evaluateModule", 2, evaluate_module),
     JS_CFUNC_DEF("evaluateScript", 2, evaluate_script),
     JS_CFUNC_DEF("getContext", 0, get_context),
-    JS_CFUNC_DEF("memoryUsage", 0, memory_usage),
     JS_CFUNC_DEF("promiseState", 1, promise_state),
     JS_CFUNC_DEF("proxyDetails", 1, proxy_details),
     JS_CFUNC_DEF("setContext", 1, set_context),

@@ -97,6 +97,7 @@ static uint32_t proceed(Task *task) {
   run_jobs();
   if (!task->has_returned) return_result(task);
   current = NULL;
+  begin_idle();
   if (task->operations) return CALLBACK_WAIT | task->set << 4;
   if (task->set) waitable_set_drop(task->set);
   JS_FreeValue(realm, task->result);
@@ -135,6 +136,7 @@ WIT(uint32_t, export_async_call)(Call *call, size_t index) {
   Task *task = current = resize(NULL, sizeof *task);
   *task = (Task){.function = &wit->export_funcs[index]};
   context_set(task);
+  end_idle();
   JSValue function = find_export(task->function);
   task->result = JS_Call(realm, function, JS_UNDEFINED, call->stack.count, call->stack.values);
   if (JS_IsException(task->result)) fail(task->function->name);
@@ -147,6 +149,7 @@ WIT(uint32_t, export_async_call)(Call *call, size_t index) {
 WIT(uint32_t, export_async_callback)(uint32_t event, uint32_t waitable, uint32_t status,
                                      UNUSED size_t index) {
   Task *task = current = context_get();
+  end_idle();
   if (event == EVENT_CANCELLED) {
     if (!task->has_returned) task_cancel();
     task->has_returned = true;

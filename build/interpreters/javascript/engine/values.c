@@ -178,10 +178,32 @@ static bool check_part(JSValue part, wit_type_t type) {
   return is_valid;
 }
 
+// `pop_string` cannot throw, so a longer string is first encoded on trial.
+#define UNTRIED_LENGTH_MAX (256 * 1024)
+
+uint64_t checked_bytes;
+
+static bool check_string(JSValueConst value) {
+  int64_t length;
+  if (!expect(JS_IsString(value), "a string") || JS_GetLength(realm, value, &length) < 0)
+    return false;
+  size_t size = length;
+  if (length > UNTRIED_LENGTH_MAX) {
+    uint8_t *bytes = encode_utf8(realm, value, &size);
+    if (!bytes) return false;
+    js_free(realm, bytes);
+  }
+  checked_bytes += size;
+  return true;
+}
+
 static bool check_list(JSValueConst value, wit_type_t element) {
-  size_t size;
-  if (without_alias(element) == WIT_TYPE_U8 && is_bytes(value))
-    return JS_GetUint8Array(realm, &size, value) || !JS_HasException(realm);
+  if (without_alias(element) == WIT_TYPE_U8 && is_bytes(value)) {
+    size_t size;
+    if (!JS_GetUint8Array(realm, &size, value)) return !JS_HasException(realm);
+    checked_bytes += size;
+    return true;
+  }
   int64_t length;
   if (!expect(JS_IsArray(value), "an array") || JS_GetLength(realm, value, &length) < 0)
     return false;
@@ -226,7 +248,7 @@ bool check_value(JSValueConst value, wit_type_t type) {
   case WIT_TYPE_S8 ... WIT_TYPE_S32:
   case WIT_TYPE_F32:
   case WIT_TYPE_F64: return expect(JS_IsNumber(value), "a number");
-  case WIT_TYPE_STRING: return expect(JS_IsString(value), "a string");
+  case WIT_TYPE_STRING: return check_string(value);
   case WIT_TYPE_ENUM: return expect(find_enum(value, index) >= 0, "a known name");
   case WIT_TYPE_OPTION: return is_none(value) || check_value(value, wit->options[index].ty);
   case WIT_TYPE_LIST: return check_list(value, wit->lists[index].ty);

@@ -2,16 +2,37 @@
 
 import { createWasiVfs } from "std:wasi-filesystem";
 import { getDirectories } from "wasi:filesystem/preopens@0.2.12";
+import { Descriptor } from "wasi:filesystem/types@0.2.12";
 
 import { seenPath, storedPath } from "../loader/image.js";
 import { ERRORS } from "../node/errno.js";
 import { coded, invalidArgValue } from "../node/errors.js";
 import path from "../node/path.js";
 import { readAllInput, readInput } from "../node/stdio.js";
+import { processStatus } from "../node/usage.js";
+import { watches } from "./changes.js";
 import { Port, ports } from "./serial.js";
 import { refuse } from "./unsupported.js";
 
 const COPYFILE_FICLONE = 2;
+/** The host copies what a call passes, and limits its size. */
+const WRITE_BYTES_MAX = 1 << 20;
+/** The host returns no more from one call. */
+const READ_BYTES_MAX = 64 * 1024;
+
+const writeOnce = Descriptor.prototype.write;
+/** @param {Uint8Array} bytes @param {bigint} offset */
+Descriptor.prototype.write = function (bytes, offset) {
+  for (let done = 0; ;) {
+    const part = bytes.subarray(done, done + WRITE_BYTES_MAX);
+    const count = Number(writeOnce.call(this, part, offset + BigInt(done)));
+    done += count;
+    if (count < part.length || done === bytes.length) return BigInt(done);
+  }
+};
+
+/** @type {Map<number, string>} the path with which each descriptor was opened */
+const opened = new Map();
 
 const backend = createWasiVfs({ preopens: { getDirectories } });
 
@@ -35,6 +56,23 @@ function absolute(value) {
   return text(storedPath(path.resolve(file)));
 }
 
+/**
+ * Programs expect that only the end of a file makes a read short.
+ * @param {number} fd @param {number} length @param {bigint} [position]
+ */
+function readFully(fd, length, position) {
+  if (length <= READ_BYTES_MAX) return backend.read(fd, length, position);
+  const data = new Uint8Array(length);
+  let [bytesRead, count] = [0, -1];
+  for (; bytesRead < length && count !== 0; bytesRead += count) {
+    const offset = position === undefined ? undefined : position + BigInt(bytesRead);
+    const part = backend.read(fd, Math.min(length - bytesRead, READ_BYTES_MAX), offset);
+    data.set(part.data, bytesRead);
+    count = part.bytesRead;
+  }
+  return { data: data.subarray(0, bytesRead), bytesRead };
+}
+
 /** @type {Record<string, (...args: any[]) => any>} */
 const operations = {
   ...backend,
@@ -42,23 +80,26 @@ const operations = {
     const fd = backend.open(file, flags, mode);
     if (backend.fstat(fd, {}).fileType === "character")
       ports.set(fd, new Port(file.val, flags.val));
+    opened.set(fd, file.val);
     return fd;
   },
   close(fd) {
     ports.get(fd)?.close();
     ports.delete(fd);
+    opened.delete(fd);
     backend.close(fd);
   },
   read(fd, length, position) {
     if (ports.has(fd)) return ports.get(fd)?.read(length);
-    if (fd !== 0) return backend.read(fd, length, position);
+    if (fd !== 0) return readFully(fd, length, position);
     const data = readInput(length);
     return { data, bytesRead: data.length };
   },
-  readFile: (file, options) =>
-    file.val === 0 || file.val.val === "/dev/stdin"
-      ? readAllInput()
-      : backend.readFile(file, options),
+  readFile(file, options) {
+    if (file.val === 0 || file.val.val === "/dev/stdin") return readAllInput();
+    if (file.val.val === "/proc/self/status") return Buffer.from(processStatus());
+    return backend.readFile(file, options);
+  },
   write(fd, bytes, position) {
     if (fd > 2) return backend.write(fd, bytes, position);
     (fd === 1 ? process.stdout : process.stderr).write(bytes);
@@ -138,12 +179,32 @@ function listed(entries, directory) {
   return entries.sort((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1));
 }
 
+/**
+ * For each argument of a call that names a file, how that changes. `undefined` means that it may.
+ * @type {Record<string, (import("./changes.js").Change | undefined)[]>}
+ */
+const CHANGES = {
+  ...{ appendFile: ["change"], writeFile: ["change"], write: ["change"], writev: ["change"] },
+  ...{ truncate: ["change"], ftruncate: ["change"], utimes: ["change"], futimes: ["change"] },
+  ...{ open: [undefined], mkdir: [undefined], rm: [undefined], rmdir: ["rename"] },
+  ...{ unlink: ["rename"], rename: ["rename", "rename"], copyFile: [undefined, "change"] },
+  ...{ link: [undefined, "rename"], symlink: [undefined, "rename"] },
+};
+
+/** @param {string} name of a call that has succeeded @param {any[]} args */
+function reportChanges(name, args) {
+  CHANGES[name]?.forEach((change, at) => {
+    const file = given(args[at]) ?? opened.get(args[at].val ?? args[at]);
+    if (file) for (const watch of watches) watch.check(file, change);
+  });
+}
+
 for (const [name, operation] of Object.entries(operations)) {
   module.exports[name] = (/** @type {any[]} */ ...args) => {
     try {
-      const result = operation(
-        ...args.map((arg, index) => (name === "symlink" && index === 0 ? arg : absolute(arg))),
-      );
+      const stored = args.map((arg, at) => (name === "symlink" && at === 0 ? arg : absolute(arg)));
+      const result = operation(...stored);
+      if (watches.size > 0) reportChanges(name, stored);
       return name === "readdir" ? listed(result, args[0]) : result;
     } catch (/** @type {any} */ error) {
       if (error.code === "ERR_JCO_UNSUPPORTED_NODE_API")

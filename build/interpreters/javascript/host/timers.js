@@ -20,12 +20,29 @@ const onIdle = [];
 
 export const milliseconds = () => Number(now()) / 1e6;
 
-/** Keeps the loop running, also for unreferenced timers, until the result is called. */
-export function hold() {
+/** @type {Set<{kind: string}>} */
+const resources = new Set();
+
+/**
+ * Keeps the loop running, also for unreferenced timers, until the result is called.
+ * @param {string} [kind] Node's name for the resource, if the program has opened one
+ */
+export function hold(kind) {
   references++;
   update();
-  return release;
+  if (!kind) return release;
+  const resource = { kind };
+  resources.add(resource);
+  return () => {
+    resources.delete(resource);
+    release();
+  };
 }
+
+export const getActiveResourcesInfo = () => [
+  ...Array.from(resources, ({ kind }) => kind),
+  ...timers.filter((it) => it.hasRef()).map((it) => (it._idleTimeout ? "Timeout" : "Immediate")),
+];
 
 function release() {
   references--;

@@ -7,7 +7,6 @@ import { captureAll, withCaptured } from "../host/context.js";
 import { withSerialPorts } from "../host/serial.js";
 import { runTicks } from "../host/ticks.js";
 import { abortError } from "../host/timers.js";
-import { refusals } from "../host/unsupported.js";
 import { copy } from "./copy.js";
 import { coded, invalidArgType, invalidArgValue, requireInteger, requireSignal } from "./errors.js";
 import { requireType } from "./errors.js";
@@ -15,7 +14,6 @@ import { fileStreams } from "./filestreams.js";
 
 const CUSTOM = Symbol.for("nodejs.util.promisify.custom");
 const ROUNDS_PER_TURN = 64;
-const NO_WATCHES = "WASI reports no changes of files";
 /** The position of the options, for the calls that take an encoding. */
 const OPTIONS_AT = {
   ...{ appendFile: 2, mkdtemp: 1, readdir: 1, readFile: 1, readlink: 1, realpath: 1, writeFile: 2 },
@@ -34,7 +32,7 @@ const due = [];
 let rounds = 0;
 
 /** @param {unknown} value @returns {any} */
-const pathOf = (value) =>
+export const pathOf = (value) =>
   value instanceof URL
     ? decodeURIComponent(value.pathname)
     : value instanceof Uint8Array
@@ -42,7 +40,7 @@ const pathOf = (value) =>
       : value;
 
 /** @param {any} options an encoding, or an object with one */
-function requireEncoding(options) {
+export function requireEncoding(options) {
   if (options != null && typeof options !== "string" && typeof options !== "object")
     throw invalidArgType("options", ["string", "Object"], options);
   const encoding = typeof options === "string" ? options : options?.encoding;
@@ -215,9 +213,15 @@ async function writeFile(file, data, options, flag) {
   }
 }
 
+/** Few programs watch files, so the code loads on first use. @param {keyof typeof import("./watch.js")} name */
+const watching =
+  (name) =>
+  (/** @type {unknown[]} */ ...args) =>
+    Reflect.apply(require("./watch.js")[name], undefined, args);
+
 Object.assign(promises, {
   cp,
-  ...refusals("fs.promises", ["watch"], NO_WATCHES),
+  watch: watching("changesOf"),
   /** @param {any} file @param {any} options */
   async readFile(file, options) {
     await undefined;
@@ -229,7 +233,10 @@ Object.assign(promises, {
     writeFile(file, data, options, "a"),
 });
 
-Object.assign(fs, fileStreams(fs), refusals("fs", ["watch", "watchFile"], NO_WATCHES), {
+Object.assign(fs, fileStreams(fs), {
+  watch: watching("watch"),
+  watchFile: watching("watchFile"),
+  unwatchFile: watching("unwatchFile"),
   /** @param {any} from @param {any} to @param {any[]} rest options and a callback */
   cp(from, to, ...rest) {
     const done = rest.pop();

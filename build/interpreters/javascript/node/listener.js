@@ -231,7 +231,7 @@ export class Server extends base(EventEmitter) {
     }
     // A real socket keeps the loop running by itself, but the handler's requests do not.
     const isBusy = this._handle ? this._handle.keepsAlive : this.#isClosing && !task.isCommand;
-    if (this.#isReferenced && isBusy) this.#release ??= hold();
+    if (this.#isReferenced && isBusy) this.#release ??= hold("TCPServerWrap");
     else this.#release = void this.#release?.();
     return this;
   }

@@ -9,6 +9,9 @@ import path from "./path.js";
 
 const ONE_THREAD = "a task has one thread, so add replicas or another service";
 
+/** @param {string} module @param {string[]} names */
+const partOf = (module, names) => Object.fromEntries(names.map((it) => [it, load(module)[it]]));
+
 /** @type {Record<string, () => any>} */
 export const MODULES = {
   skep() {
@@ -30,6 +33,25 @@ export const MODULES = {
       : refuse(`the native addon of ${directory}`, "use a package that is written in JavaScript"),
   bcrypt: () => require("../crypto/passwords.js").bcrypt,
   bcryptjs: () => load("bcrypt"),
+  "thread-stream": () => script("transport").ThreadStream,
+  _http_agent: () => partOf("http", ["Agent", "globalAgent"]),
+  _http_client: () => partOf("http", ["ClientRequest"]),
+  _http_common: () => ({
+    ...refusals("_http_common", ["HTTPParser", "_checkInvalidHeaderChar", "_checkIsHttpToken"]),
+    methods: load("http").METHODS,
+  }),
+  _http_incoming: () => partOf("http", ["IncomingMessage"]),
+  _http_outgoing: () =>
+    partOf("http", ["OutgoingMessage", "validateHeaderName", "validateHeaderValue"]),
+  _http_server: () => partOf("http", ["STATUS_CODES", "Server", "ServerResponse"]),
+  _stream_duplex: () => load("stream").Duplex,
+  _stream_passthrough: () => load("stream").PassThrough,
+  _stream_readable: () => load("stream").Readable,
+  _stream_transform: () => load("stream").Transform,
+  _stream_wrap: () => require("./tls.js").JSStreamSocket,
+  _stream_writable: () => load("stream").Writable,
+  _tls_common: () => partOf("tls", ["SecureContext", "createSecureContext"]),
+  _tls_wrap: () => partOf("tls", ["Server", "TLSSocket", "connect", "createServer"]),
   assert: () => require("std:assert/index").default,
   "assert/strict": () => load("assert").strict,
   async_hooks() {
@@ -63,6 +85,7 @@ export const MODULES = {
   "stream/web": () => ({ ...require("web-streams-polyfill"), ...require("../web/transforms.js") }),
   string_decoder: () => require("node:string_decoder"),
   test: () => script("test").default,
+  "test/reporters": () => refusals("test/reporters", ["dot", "junit", "lcov", "spec", "tap"]),
   timers: () => ({ ...timers.functions, promises: timers.promises }),
   "timers/promises": () => timers.promises,
   url: () => require("./url.js").default,
@@ -108,6 +131,7 @@ export const MODULES = {
     const library = require("unenv/node/v8").default;
     return {
       ...refusing("v8", library, "the engine is QuickJS"),
+      ...require("./usage.js").ofV8,
       promiseHooks: refusing("v8.promiseHooks", library.promiseHooks),
       startupSnapshot: {
         ...refusing("v8.startupSnapshot", library.startupSnapshot),
@@ -130,7 +154,7 @@ export const MODULES = {
 };
 
 /** These exist only after `node:`, so that packages can have their names. */
-const PREFIXED = ["sea", "sqlite", "test"];
+const PREFIXED = ["sea", "sqlite", "test", "test/reporters"];
 
 /** @param {string} specifier */
 export const isProvided = (specifier) =>

@@ -262,7 +262,8 @@ export class Socket extends base(Duplex) {
   /** As in Node, only a socket that waits for the network keeps the event loop running. */
   #updateHold() {
     const isBusy = this.connecting || this.#isReading || this.#isWriting;
-    if (this.#isReferenced && this.#connection && isBusy) return void (this.#release ??= hold());
+    if (this.#isReferenced && this.#connection && isBusy)
+      return void (this.#release ??= hold("TCPSocketWrap"));
     this.#release?.();
     this.#release = undefined;
   }

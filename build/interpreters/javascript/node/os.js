@@ -1,17 +1,29 @@
-// `node:os`. A task has one thread, and sees nothing of its node.
+// `node:os`. A task has one thread, and sees its own figures instead of its node's.
 
 import library from "unenv/node/os";
 
-import { refusals, refusing } from "../host/unsupported.js";
+import { refusing } from "../host/unsupported.js";
+import { taskUsage } from "./usage.js";
 
 const HINT = "a task cannot see its node";
 
-/** Programs count these, but the details are the node's. */
-const cpu = {};
-for (const [name, get] of Object.entries(
-  refusals("os.cpus()[0]", ["model", "speed", "times"], HINT),
-))
-  Object.defineProperty(cpu, name, { get, enumerable: true });
+/** As in Node.js, a speed of 0 is unknown. */
+function cpu() {
+  const details = { model: process.arch, speed: 0 };
+  try {
+    const user = Math.floor(taskUsage("os.cpus").cpu_nanos / 1e6);
+    const idle = Math.max(0, Math.floor(performance.now()) - user);
+    return { ...details, times: { user, nice: 0, sys: 0, idle, irq: 0 } };
+  } catch (error) {
+    // Most programs only count the CPUs, which must also work on an older node.
+    return {
+      ...details,
+      get times() {
+        throw error;
+      },
+    };
+  }
+}
 
 const LOOPBACK = {
   address: "127.0.0.1",
@@ -33,7 +45,10 @@ export default {
   release: () => "0.3.0-wasi",
   version: () => "WASI 0.3",
   availableParallelism: () => 1,
-  cpus: () => [cpu],
+  cpus: () => [cpu()],
+  totalmem: () => taskUsage("os.totalmem").limit_bytes,
+  freemem: () => taskUsage("os.freemem").free_bytes,
+  loadavg: () => taskUsage("os.loadavg").load,
   uptime: () => process.uptime(),
   hostname: () => process.env.HOSTNAME ?? "localhost",
   // As in a container whose user has no account.

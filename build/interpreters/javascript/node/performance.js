@@ -5,6 +5,7 @@ import library from "std:perf-hooks";
 import { functions, milliseconds } from "../host/timers.js";
 import { refusals } from "../host/unsupported.js";
 import { outOfRange, requireInteger, requireType } from "./errors.js";
+import { eventLoopUtilization } from "./usage.js";
 
 /** Values are kept to this precision, as in Node.js, which bounds the memory. */
 const DIGITS = 3;
@@ -77,14 +78,24 @@ class DelayHistogram {
     const sorted = [...this.#counts].sort(([a], [b]) => a - b);
     return sorted.find(([, count]) => (left -= count) <= 0)?.[0] ?? 0;
   }
-}
 
-// Packages such as @fastify/under-pressure do without it if it is not defined, but not if it throws.
-for (const owner of [library, library.performance, Object.getPrototypeOf(library.performance)])
-  delete owner.eventLoopUtilization;
+  /** Each step halves the distance to 100. */
+  get percentiles() {
+    const found = new Map(this.count ? [[0, this.min]] : []);
+    for (let rest = 50, last = this.min; last < this.max; rest /= 2)
+      found.set(100 - rest, (last = this.percentile(100 - rest)));
+    return found.set(100, this.max);
+  }
+
+  toJSON() {
+    const { count, min, max, mean, exceeds, stddev, percentiles } = this;
+    return { count, min, max, mean, exceeds, stddev, percentiles: Object.fromEntries(percentiles) };
+  }
+}
 
 export default {
   ...library,
+  eventLoopUtilization,
   ...refusals("perf_hooks", ["createHistogram"]),
 
   /** @param {{resolution?: number}} [options] */

@@ -1,7 +1,6 @@
 // `process`, and the `console` that writes to it.
 
 import { Writable } from "node:stream";
-import * as engine from "skep:engine";
 import { Process } from "unenv/node/internal/process/process";
 import { getArguments, getEnvironment } from "wasi:cli/environment@0.2.12";
 import { getStderr } from "wasi:cli/stderr@0.2.12";
@@ -10,13 +9,14 @@ import { now } from "wasi:clocks/monotonic-clock@0.3.0";
 
 import { exit, hasExited } from "../host/life.js";
 import { nextTick } from "../host/ticks.js";
-import { refusals } from "../host/unsupported.js";
+import { getActiveResourcesInfo } from "../host/timers.js";
 import { watchZone } from "../intl/global.js";
 import { Console } from "./console.js";
 import { coded, invalidArgType, invalidArgValue, outOfRange, requireInteger } from "./errors.js";
 import { requireType } from "./errors.js";
 import path from "./path.js";
 import { addTerminal, createStdin } from "./stdio.js";
+import { ofProcess } from "./usage.js";
 
 /** WASI's limit for a blocking write. */
 const WRITE_BYTES_MAX = 4096;
@@ -45,13 +45,6 @@ function hrtime(since = [0, 0]) {
   return [Number(time / 1_000_000_000n), Number(time % 1_000_000_000n)];
 }
 hrtime.bigint = now;
-
-/** The engine's own count, for which it visits every object. */
-function memoryUsage() {
-  const { mallocSize, memoryUsedSize } = engine.memoryUsage();
-  return { rss: mallocSize, heapTotal: mallocSize, heapUsed: memoryUsedSize };
-}
-memoryUsage.rss = () => memoryUsage().rss;
 
 /** @param {any} warning @param {any} [type] or options @param {unknown} [code] */
 function emitWarning(warning, type, code) {
@@ -115,8 +108,8 @@ export function handleUncaught(error, origin) {
 /** @type {unknown} */
 let stdin;
 const overrides = {
-  ...refusals("process", ["availableMemory", "cpuUsage", "resourceUsage"]),
-  ...{ emitWarning, memoryUsage, umask },
+  ...ofProcess,
+  ...{ emitWarning, getActiveResourcesInfo, umask },
   ...{ throwDeprecation: false, traceDeprecation: false, _exiting: false },
   config: { target_defaults: { default_configuration: "Release" }, variables: {} },
   features: {

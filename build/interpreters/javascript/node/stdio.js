@@ -53,7 +53,7 @@ export function createStdin() {
   let release;
   let [isReading, isPaused, isReferenced] = [false, false, true];
   function update() {
-    if (isReading && !isPaused && isReferenced && !stdin.destroyed) release ??= hold();
+    if (isReading && !isPaused && isReferenced && !stdin.destroyed) release ??= hold("PipeWrap");
     else release = void release?.();
     return stdin;
   }

@@ -6,7 +6,7 @@ import { extensionOf } from "../loader/paths.mjs";
 
 /** The interpreter has these modules besides those of the Node.js that runs the build. */
 const PROVIDED =
-  /^(skep|bcrypt|bcryptjs|bindings|node-gyp-build|node:(sqlite|test)|cloudflare:(workers|node))$/;
+  /^(skep|bcrypt|bcryptjs|bindings|node-gyp-build|thread-stream|node:(sea|sqlite|test)|cloudflare:(workers|node))$/;
 /** Types, source maps, manuals and code for this machine's processor. */
 const UNUSED =
   /\.(d\.[cm]?ts|[cm]?[jt]s\.map|tsbuildinfo|flow|node|so(\.\d+)*|dylib|dll|exe|[oa])$|\/(readme|changelog|history)\.md$/i;
@@ -16,7 +16,7 @@ const PRIVATE = /\/\.(env(\.[^/]*)?|npmrc|yarnrc(\.yml)?|netrc|(git|ssh|aws)\/.*
 const TOOL =
   /^(@(astrojs|sveltejs|swc|tailwindcss|types|vitejs)\/.*|@(nestjs\/cli|react-router\/dev|remix-run\/dev)|astro|autoprefixer|drizzle-kit|esbuild|eslint.*|nodemon|nuxt|parcel|prettier|prisma|react-scripts|rollup|tailwindcss|ts-node|tsx|typescript|vite(-plugin-.*)?|webpack(-cli)?|wrangler)$/;
 /** What works on Skep in place of a package with a native addon. */
-const ALTERNATIVES = new Map([
+export const ALTERNATIVES = new Map([
   ["@node-rs/argon2", "argon2"],
   ["@node-rs/bcrypt", "bcrypt"],
   ["@libsql/client", "`@libsql/client/web` with a server, or better-sqlite3"],

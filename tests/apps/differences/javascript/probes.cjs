@@ -16,7 +16,9 @@ const probes = {
   ...require("./modules.cjs"),
   ...require("./network.cjs"),
   ...require("./system.cjs"),
+  ...require("./usage.cjs"),
   ...require("./wasm.cjs"),
+  ...require("./watches.cjs"),
 };
 
 const show = (value) =>

@@ -93,13 +93,13 @@ module.exports = {
     return fs.readFileSync(`${directory}/d/c`, "utf8");
   }),
   "fs.glob": () => fs.globSync?.("/missing/*") ?? [],
-  "a file error's text": () => fs.promises.readFile("missing").catch((it) => [it.message, it.errno]),
+  "a file error's text": () =>
+    fs.promises.readFile("missing").catch((it) => [it.message, it.errno]),
   "fs.Stats.mode": withFile((file) => {
     fs.writeFileSync(`${file}2`, "", { mode: 0o600 });
     return fs.statSync(`${file}2`).mode & 0o777;
   }),
   "fs.access": withFile((file) => fs.promises.access(file, fs.constants.X_OK)),
-  "fs.watch": withFile((file) => fs.watch(file).close()),
   "fs.statfs": withFile((file) => fs.statfsSync(file).blocks > 0),
 
   "a request's host": () => [request().getHeader("host"), request().host, request().protocol],
@@ -130,6 +130,24 @@ module.exports = {
   "module.isBuiltin": () => ["fs", "node:fs", "express"].map(modules.isBuiltin),
   "module.syncBuiltinESMExports": () => modules.syncBuiltinESMExports(),
   "require.resolve": () => modules.createRequire(__filename).resolve("fs"),
+  "every standard module": () =>
+    [...modules.builtinModules, "_http_common", "_stream_wrap", "node:test/reporters"].filter(
+      (name) => !require(name),
+    ),
+  async "a TLS socket over a stream, before its first write"() {
+    const stream = new (require("node:stream").PassThrough)();
+    let writes = 0;
+    stream.write = () => ++writes;
+    const socket = new (require("node:tls").TLSSocket)(stream);
+    await new Promise(setImmediate);
+    return [typeof socket._handle._parentWrap.constructor, writes];
+  },
+  "a write of several megabytes": withFile((file) => {
+    const [bytes, fd] = [Buffer.alloc(3e6, "abcdefg"), fs.openSync(file, "w+")];
+    const counts = [fs.writeSync(fd, bytes), fs.readSync(fd, Buffer.alloc(4e6), 0, 4e6, 1)];
+    fs.closeSync(fd);
+    return [counts, fs.readFileSync(file, "latin1") === bytes.toString("latin1")];
+  }),
   "node:test": () => typeof require("node:test"),
   "a missing module": () => modules.createRequire(__filename)("missing"),
   "tty.isatty": () => [tty.isatty(1), process.stdout.isTTY],

@@ -1,0 +1,40 @@
+// The module `skep:usage`: the engine's memory, and the time that its event loop has been idle.
+
+#include <time.h>
+
+#include "arguments.h"
+#include "component.h"
+
+static double idle_milliseconds, idle_since;
+
+static double milliseconds(void) {
+  struct timespec time;
+  clock_gettime(CLOCK_MONOTONIC, &time);
+  return time.tv_sec * 1e3 + time.tv_nsec / 1e6;
+}
+
+void begin_idle(void) { idle_since = milliseconds(); }
+
+void end_idle(void) {
+  if (idle_since) idle_milliseconds += milliseconds() - idle_since;
+  idle_since = 0;
+}
+
+FUNCTION(idle_time) { return JS_NewNumber(ctx, idle_milliseconds); }
+
+FUNCTION(memory_size) {
+  return JS_NewInt64(ctx, (int64_t)__builtin_wasm_memory_size(0) * PAGE_BYTES);
+}
+
+FUNCTION(measure_heap) {
+  EngineHeap heap = engine_measure_heap(runtime);
+  return LIST(JS_NewUint32(ctx, heap.allocated), JS_NewUint32(ctx, heap.buffers),
+              JS_NewUint32(ctx, heap.realms));
+}
+
+static const JSCFunctionListEntry FUNCTIONS[] = {
+    JS_CFUNC_DEF("idleTime", 0, idle_time),
+    JS_CFUNC_DEF("measureHeap", 0, measure_heap),
+    JS_CFUNC_DEF("memorySize", 0, memory_size),
+};
+NATIVE_MODULE("skep:usage", FUNCTIONS)
