@@ -10,6 +10,7 @@ import subprocess
 import sys
 import sysconfig
 import venv
+from collections.abc import Callable
 from pathlib import Path
 
 import adaptations
@@ -18,13 +19,14 @@ import indexes
 import native
 import network
 import older
+import plan
 import sources
+import substitutes
 import uv_settings
 import wheels
 from cache import download
 from indexes import Indexes
 from interpreter import TOOLS
-from recipes import RECIPES
 from tools import EXPORTERS, PYTHON_VERSION, progress, run
 
 # For each lock file, the module and arguments that print it as a requirements file.
@@ -34,8 +36,6 @@ EXPORTS = {
     "Pipfile.lock": ["pipenv", "requirements", "--hash"],
 }
 TZDATA = "tzdata==2026.6"
-# The markers of `older.PLATFORM` that a lock file may have.
-LINUX = {"os_name": "posix", "platform_machine": "x86_64", "platform_system": "Linux", "sys_platform": "linux"}
 # uv gives only a text. After these, other versions would hide a changed file or a passing fault.
 NO_FALLBACK = re.compile("Hash mismatch|Failed to fetch|Request failed")
 # PDM's text for a dependency from git or a directory.
@@ -45,26 +45,50 @@ NO_HASH = "Hash is not available"
 def build_dependencies(project: Path, manifest: str, fallback: str, imports: list[str]) -> None:
     """`imports` are the removed modules that the project's own code needs."""
     deps = Path("out/deps").resolve()
-    sys.path.insert(0, str(TOOLS.get()))
     try:
-        warnings = install(project, manifest, deps, imports)
-    except SystemExit as failure:
-        if not fallback or NO_FALLBACK.search(str(failure)) or indexes.has_declared_source(project):
-            raise
-        progress(f"{failure}\n  Installing the Python dependencies in {fallback} instead")
-        shutil.rmtree("out", ignore_errors=True)
-        warning = f"the versions in {manifest} could not be installed, so those of {fallback} are used"
-        warnings = [f"{warning}; `skep build --no-cache` tries again", *install(project, fallback, deps, imports)]
-    Path("out/warnings.txt").write_text("\n".join(warnings))
+        with_fallback(project, manifest, fallback, lambda name: install(project, name, deps, imports))
+    except substitutes.Accepted:
+        Path("accepted").touch()
+        return
     shutil.rmtree(deps / "bin", ignore_errors=True)
     if (deps / "django").is_dir():
         shutil.copytree("src/skep/django", deps / "skep/django")
     bytecode.compile_all(deps)
 
 
+def plan_dependencies(project: Path, manifest: str, fallback: str) -> None:
+    deps = Path("out/deps").resolve()
+
+    def describe(name: str) -> list[str]:
+        deps.mkdir(parents=True)
+        omitted, warnings = resolve(project, name, deps)
+        rows = plan.rows(deps, omitted)
+        rows += [("alternative", substitutes.advice(deps, omitted))] if substitutes.worthwhile(deps, omitted) else []
+        Path("out/plan.txt").write_text("\n".join(map("\t".join, rows)), "utf-8")
+        return warnings
+
+    with_fallback(project, manifest, fallback, describe)
+
+
+def with_fallback(project: Path, manifest: str, fallback: str, attempt: Callable[[str], list[str]]) -> None:
+    """`attempt` takes a manifest, and returns the warnings."""
+    sys.path.insert(0, str(TOOLS.get()))
+    try:
+        warnings = attempt(manifest)
+    except SystemExit as failure:
+        if not fallback or NO_FALLBACK.search(str(failure)) or indexes.has_declared_source(project):
+            raise
+        progress(f"{failure}\n  Installing the Python dependencies in {fallback} instead")
+        shutil.rmtree("out", ignore_errors=True)
+        warning = f"the versions in {manifest} could not be installed, so those of {fallback} are used"
+        warnings = [f"{warning}; `skep build --no-cache` tries again", *attempt(fallback)]
+    Path("out/warnings.txt").write_text("\n".join(warnings))
+
+
 def install(project: Path, manifest: str, deps: Path, imports: list[str]) -> list[str]:
     """Returns the warnings."""
     omitted, warnings = resolve(project, manifest, deps) if manifest else (wheels.Omitted(), [])
+    substitutes.offer(deps, omitted)
     warnings += supplement(deps, imports) + native.install(deps, omitted)
     return warnings + adaptations.apply(deps) + ignored_settings(project, manifest)
 
@@ -91,23 +115,14 @@ def resolve(project: Path, manifest: str, deps: Path) -> tuple[wheels.Omitted, l
         locked.write_text(for_node(exported), "utf-8")
     is_locked = manifest.endswith(".lock")
     own = indexes.of_project(project, manifest, locked if is_locked else None)
-    own.bound = {requirement: url for requirement, url in own.bound.items() if applies(requirement)}
+    own.bound = {requirement: url for requirement, url in own.bound.items() if older.applies(requirement)}
     uv_settings.configure(own, wheels.WITHOUT_DEPENDENCIES)
     announce(own)
     # pylock.toml has the address of each file.
     files = ["-r", locked if is_locked else manifest, *([] if manifest == "pylock.toml" else uv_settings.bindings(own))]
     # A lock for an older Python lacks what replaces a removed module. One with overrides does not resolve.
     omitted = install_manifest([*installer, *files], *([[*installer, "--no-deps", *files]] if manifest in EXPORTS else []))
-    return omitted, warnings + choose_sources(own, deps, omitted)
-
-
-def applies(requirement: str) -> bool:
-    """A package may have another index on each platform."""
-    from packaging.markers import Marker
-
-    marker = requirement.partition(";")[2]
-    node = {**LINUX, "python_version": PYTHON_VERSION, "python_full_version": f"{PYTHON_VERSION}.0"}
-    return not marker or Marker(marker).evaluate(node)
+    return omitted, warnings + choose_sources(own, deps, omitted) + substitutes.apply(installer, deps, omitted)
 
 
 def announce(own: Indexes) -> None:
@@ -118,9 +133,9 @@ def announce(own: Indexes) -> None:
 
 def choose_sources(own: Indexes, deps: Path, omitted: wheels.Omitted) -> list[str]:
     """Of the packages whose native code is built. Returns the warnings."""
-    installed, warnings = wheels.installed(deps), []
-    for recipe in RECIPES:
-        if (version := recipe.version_among({**installed, **omitted.versions})) and recipe.builds(version):
+    warnings = []
+    for recipe, version in native.needed(deps, omitted):
+        if recipe.builds(version):
             names = [recipe.source, *(name for name in recipe.aliases if name in omitted.versions)]
             warnings.append(sources.choose_own(own, names, version))
     return list(filter(None, warnings))
@@ -187,7 +202,7 @@ def for_node(requirements: str) -> str:
     named = [(int(minor), int(patch)) for minor, patch in re.findall(r'"3\.(\d+)\.(\d+)"', requirements)]
     latest = [(minor, 99) for minor in range(older.OLDEST_MINOR, newest + 1)]
     for minor, patch in sorted({*named, *latest}, reverse=True):
-        environment = {**LINUX, "python_version": f"3.{minor}", "python_full_version": f"3.{minor}.{patch}"}
+        environment = {**older.LINUX, "python_version": f"3.{minor}", "python_full_version": f"3.{minor}.{patch}"}
         if minor <= newest and any(marker.evaluate(environment) for marker in markers):
             first = {**environment, "python_full_version": f"{PYTHON_VERSION}.0"}
             if (minor, patch) == latest[-1] and all(it.evaluate(first) == it.evaluate(environment) for it in markers):

@@ -26,15 +26,9 @@ NARROW_INTEGERS = "NumPy's default integer has 32 bits on Skep, and overflows si
 
 def install(deps: Path, omitted: Omitted) -> list[str]:
     """Writes out/interpreter.wasm if the usual interpreter does not do. Returns the warnings."""
-    missing = remove_native_code(deps)
-    for name, module in UNBUILDABLE.items():
-        if name in omitted.versions and name not in NATIVE_IS_OPTIONAL:
-            missing[module] = NO_RECIPE.format(name, omitted.versions[name])
-    installed = wheels.installed(deps)
+    missing = without_recipe(deps, omitted)
     linked, entries = {}, []
-    for recipe in RECIPES:
-        if (version := recipe.version_among({**installed, **omitted.versions})) is None:
-            continue
+    for recipe, version in needed(deps, omitted):
         reason = direct_reference(recipe, omitted) or obstacle(recipe, version) or compile_failure(recipe, version)
         if reason := reason or unlisted_hash(recipe, version, omitted):
             missing[recipe.package] = reason
@@ -49,6 +43,21 @@ def install(deps: Path, omitted: Omitted) -> list[str]:
     if linked or failing:
         (deps / "skep-native.json").write_text(json.dumps({"linked": linked, "missing": failing}))
     return list(dict.fromkeys(missing.values())) + ([NARROW_INTEGERS] if NUMPY.modules[0] in linked else [])
+
+
+def needed(deps: Path, omitted: Omitted) -> list[tuple[Recipe, str]]:
+    """The project's recipes, each with its version."""
+    versions = {**wheels.installed(deps), **omitted.versions}
+    return [(recipe, version) for recipe in RECIPES if (version := recipe.version_among(versions)) is not None]
+
+
+def without_recipe(deps: Path, omitted: Omitted) -> dict[str, str]:
+    """Removes the wheels' native code, and returns the reason for each module that is then missing."""
+    missing = remove_native_code(deps)
+    for name, module in UNBUILDABLE.items():
+        if name in omitted.versions and name not in NATIVE_IS_OPTIONAL:
+            missing[module] = NO_RECIPE.format(name, omitted.versions[name])
+    return missing
 
 
 def has_source(deps: Path, module: str) -> bool:

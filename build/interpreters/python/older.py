@@ -16,7 +16,18 @@ from tools import PYTHON_VERSION
 
 # Wheels for Linux have the most packages, and a marker for Linux usually means "on the server".
 PLATFORM = ["--python-platform", "x86_64-manylinux_2_28"]
+# The markers of that platform that a lock file may have.
+LINUX = {"os_name": "posix", "platform_machine": "x86_64", "platform_system": "Linux", "sys_platform": "linux"}
 OLDEST_MINOR = 8
+
+
+def applies(requirement: str) -> bool:
+    """Whether its marker holds on a node."""
+    from packaging.markers import Marker
+
+    marker = requirement.partition(";")[2]
+    node = {**LINUX, "python_version": PYTHON_VERSION, "python_full_version": f"{PYTHON_VERSION}.0"}
+    return not marker or Marker(marker).evaluate(node)
 
 
 def install_each(command: list[str | Path], omitted: Path) -> None:

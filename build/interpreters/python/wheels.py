@@ -80,7 +80,7 @@ def installed(deps: Path) -> dict[str, str]:
 
 def resolve(command: list[str | Path]) -> dict[str, str]:
     changes = json.loads(uv([*command, "--dry-run", "--output-format=json"]))["changes"]
-    return {change["name"]: change.get("version") or "" for change in changes}
+    return {change["name"]: change.get("version") or "" for change in changes if change["action"] != "uninstalled"}
 
 
 def direct_references(command: list[str | Path]) -> list[str]:
@@ -89,12 +89,17 @@ def direct_references(command: list[str | Path]) -> list[str]:
     return re.findall(r"^ \+ ([\w-]+)(?: @ |==\S+ \(from )", listed, re.M)
 
 
+def shipped_pins(recipe: Recipe) -> dict[str, str]:
+    pins = {name: recipe.shipped for name in (recipe.source, *recipe.aliases)}
+    pins.update([recipe.parent[::2]] if recipe.parent else [])
+    return pins
+
+
 def prefer_shipped(
     recipe: Recipe, command: list[str | Path], versions: dict[str, str]
 ) -> tuple[list[str | Path], dict[str, str]] | None:
     """Takes the version that needs no compiler, or that is known to work, if no other package changes for it."""
-    pins = {name: recipe.shipped for name in (recipe.source, *recipe.aliases)}
-    pins.update([recipe.parent[::2]] if recipe.parent else [])
+    pins = shipped_pins(recipe)
     version = recipe.version_among(versions)
     if not version or version == recipe.shipped:
         return None

@@ -399,6 +399,7 @@ mod tests {
         let variables = BTreeMap::new();
         let job = Job {
             is_quiet: false,
+            may_ask: false,
             note: |_| {},
             services: &[],
             name: "web",

@@ -49,6 +49,8 @@ pub struct Job<'a> {
     /// Only other projects were edited. Cargo and Go still check their inputs, which may lie there,
     /// but say nothing unless they fail.
     pub is_quiet: bool,
+    /// A user at the terminal can answer a question.
+    pub may_ask: bool,
     pub note: Note,
 }
 
@@ -103,7 +105,8 @@ pub fn compose_file(directory: &Path, tenant: Option<&str>) -> Result<String> {
 }
 
 impl Job<'_> {
-    /// Fills `report` with the plan, as far as it can be made. Nothing is run or written.
+    /// Fills `report` with the plan, as far as it can be made. Nothing is compiled, but a Python app's
+    /// dependencies are downloaded.
     pub fn explain(&self, report: &mut Report) -> Result<()> {
         if self.context.extension() == Some("wasm".as_ref()) && !self.context.is_dir() {
             let name = self.context.file_name().unwrap_or_default().to_string_lossy();
@@ -112,8 +115,15 @@ impl Job<'_> {
         }
         let surveyed = self.survey()?;
         let request = self.request(&surveyed);
-        match plan::decide(&surveyed.facts, request, report)?.0 {
+        let (plan, _) = plan::decide(&surveyed.facts, request, report)?;
+        if let Plan::JavaScript(app, _) = &plan {
+            interpreted::explain::javascript_app(self, app, &surveyed.facts, report);
+        }
+        match plan {
             Plan::Site(site, None) => site::explain(self, &surveyed.facts, request, &site, report),
+            Plan::Python(app, _) => {
+                interpreted::explain::python_app(self, &app, &surveyed.facts, report)
+            }
             Plan::Site(..) | Plan::JavaScript(_, None) => {
                 report.choose("files", "chosen once the build script has run", &Origin::Default);
                 Ok(())

@@ -22,6 +22,7 @@ struct Builds {
     images: Vec<Image>,
     /// Also those of the services that are not built now.
     contexts: Vec<PathBuf>,
+    may_ask: bool,
 }
 
 struct Image {
@@ -86,7 +87,7 @@ fn requested(args: &args::Build) -> CliResult<(Builds, BuildFiles)> {
         let build = Build { target: args.target.clone().unwrap_or_default(), ..Build::default() };
         let image =
             Image { tag: tag.clone(), name: tag.clone(), context, build, services: Vec::new() };
-        return Ok((Builds { images: vec![image], contexts: Vec::new() }, files));
+        return Ok((Builds { images: vec![image], contexts: Vec::new(), may_ask: false }, files));
     }
     let (mut compose, mut selected) = (args.files.clone(), args.names.as_slice());
     // A single name may be the directory of a compose file instead of a service.
@@ -189,7 +190,7 @@ pub(super) async fn services(
 impl Builds {
     /// Names the images that have no name, and checks the `build:` of each selected service.
     fn of(found: &mut Found, stack: &str, selected: &[String]) -> CliResult<Self> {
-        let mut builds = Self { images: Vec::new(), contexts: Vec::new() };
+        let mut builds = Self { images: Vec::new(), contexts: Vec::new(), may_ask: found.may_ask };
         for (name, service) in &found.loaded.project.services.clone() {
             let Some(context) = context(&found.dir, &service.build) else { continue };
             builds.contexts.push(context.clone());
@@ -238,6 +239,7 @@ impl Builds {
             files,
             unchanged: Unchanged::Skip,
             is_quiet: false,
+            may_ask: self.may_ask,
             note: out::note,
         }
     }

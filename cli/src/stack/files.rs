@@ -74,6 +74,8 @@ pub(super) struct Found {
     pub(super) build_files: BuildFiles,
     /// Skep wrote the compose file for a project that has none, so its services have one image.
     pub(super) is_generated: bool,
+    /// A build may ask the user a question.
+    pub(super) may_ask: bool,
     /// The images that were just built, by tag. Another build may take a tag before the deploy.
     pub(super) built: BTreeMap<String, String>,
     /// What those builds have guessed, by tag.
@@ -199,8 +201,8 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let named = secrets.chain(env_files.map(|file| &file.path)).map(|file| working_dir.join(file));
     let private = given.chain(&args.env_files).map(PathBuf::from).chain(named).collect();
     let build_files = BuildFiles { private, ..BuildFiles::default() };
-    let (built, guesses) = Default::default();
-    Ok(Found { loaded, dir, compat, build_files, is_generated, built, guesses, texts })
+    let (may_ask, built, guesses) = Default::default();
+    Ok(Found { loaded, dir, compat, build_files, is_generated, may_ask, built, guesses, texts })
 }
 
 fn sources(texts: &[(String, String)]) -> Vec<SourceFile<'_>> {

@@ -18,6 +18,7 @@ mod status;
 mod watch;
 
 use std::fs::File;
+use std::io::{IsTerminal, stderr, stdin};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf, absolute};
 
@@ -215,6 +216,8 @@ impl Deployer<'_> {
     ) -> CliResult<(Vec<pb::Action>, FrontPages)> {
         let Self { client, stack, supplied, target, .. } = self;
         build::set_target(found, target, &[])?;
+        found.may_ask =
+            stdin().is_terminal() && stderr().is_terminal() && std::env::var_os("CI").is_none();
         found.build_files.private.extend(supplied.files().map(Path::to_owned));
         // Before the build, which may take minutes.
         supplied.apply(client, &found.loaded.project).await?;

@@ -103,6 +103,23 @@ fn only_the_first_deploy_reports_a_guessed_app_without_a_front_page() -> Result<
     Ok(())
 }
 
+#[test]
+fn a_plan_names_the_addons_that_the_app_reaches_in_its_lock_file() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let package = r#"{"dependencies": {"outer": "1"}}"#;
+    let lock = r#"{"packages": {"node_modules/outer": {"dependencies": {"inner": "1"}},
+        "node_modules/inner": {"dependencies": {"nan": "2"}},
+        "node_modules/unused": {"dependencies": {"nan": "2"}}}}"#;
+    write(
+        &daemon,
+        "shop",
+        &[("server.js", ""), ("package.json", package), ("package-lock.json", lock)],
+    )?;
+    let plan = shell(&daemon, "cd shop; skep build --plan")?;
+    ensure!(plan.contains("inner has a native addon") && !plan.contains("unused"), "{plan}");
+    Ok(())
+}
+
 const DJANGO: [(&str, &str); 8] = [
     ("Procfile", "web: python manage.py migrate && python manage.py collectstatic && shop"),
     // That MarkupSafe has no wheel for the node's Python.

@@ -45,3 +45,8 @@ fn each_edit_of_a_package_applies_or_warns() -> Result<()> {
 fn tools_are_pinned_and_downloads_trust_what_pip_trusts_with_openssl() -> Result<()> {
     check("check_tools.py", &[])
 }
+
+#[test]
+fn a_plan_names_native_packages_and_a_pin_is_replaced_only_on_request() -> Result<()> {
+    check("check_plan.py", &[])
+}

@@ -1,9 +1,9 @@
 //! JavaScript and TypeScript. `build/interpreters/javascript/` has the interpreter and the tools.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::{fs, io};
 
 use serde_json::json;
 
@@ -77,6 +77,18 @@ pub(super) fn pack(
     node.env_remove("NODE_EXTRA_CA_CERTS");
     node.arg("pack.mjs").arg(job.to_string()).stdout(Stdio::piped());
     Ok(run(&mut node, &format!("compile {}", built.entry))?.trim_end().into())
+}
+
+/// The rows of a plan about the app's native addons. This needs none of the interpreter's tools.
+pub(super) fn plan(project: &Path, app: &JavaScriptApp) -> Result<String> {
+    let work = tempfile::tempdir()?;
+    for (name, text) in SOURCES.iter().filter(|(name, _)| name.ends_with(".mjs")) {
+        let path = work.path().join(name);
+        fs::create_dir_all(path.with_file_name("")).and_then(|()| fs::write(&path, text))?;
+    }
+    let mut node = command("node", work.path());
+    node.arg("pack/plan.mjs").arg(project).arg(app.packages.lock.unwrap_or_default());
+    run(node.args(&app.dependencies).stdout(Stdio::piped()), "read the lock file")
 }
 
 fn command(program: &str, directory: &Path) -> Command {

@@ -16,10 +16,12 @@
 //! copied from `PREFIX/share/skep-interpreters` if a release has installed them there.
 
 pub(super) mod cache;
+pub(super) mod explain;
 mod javascript;
 mod project;
 mod python;
 mod requirements;
+mod versions;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,6 +31,7 @@ use skep_images::SourceImage;
 use tempfile::TempDir;
 
 use self::project::Steps;
+use self::versions::Versions;
 use super::tools::{cache_directory, read, remove_directory, write};
 use super::{Artifact, Job, Note, Unchanged, archive, npm, sources};
 use crate::diagnostics::{Error, Guesses, Result};
@@ -129,28 +132,25 @@ pub(super) async fn python(
     facts: &Facts,
     files: &Selection,
 ) -> Result<Artifact> {
-    if !job.variables.keys().all(|name| Steps::reads(&app, name)) {
+    if !job.variables.keys().all(|name| name == versions::SETTING || Steps::reads(&app, name)) {
         ignore_arguments(job);
     }
-    let steps = Steps::of(job, &app);
+    let (steps, versions) = (Steps::of(job, &app), Versions::of(job)?);
     let (locked, copy) = start(job, PYTHON, facts, files).await?;
     let (project, unchanged, note) = (facts.root.clone(), job.unchanged, job.note);
     blocking(move || {
         // This also restores what a release ships for the dependencies.
         let (usual, cache) = (PYTHON.component(&locked.directory, note)?, locked.cache.clone());
         drop(locked);
-        let (deps, _lock) = python::prepare(&project, &app, &cache, unchanged, note)?;
+        let (deps, _lock) = python::prepare(&project, &app, &cache, versions, unchanged, note)?;
         let component = python::own_interpreter(&deps).unwrap_or(usual);
         let untranslated = project::compile_translations(&app, copy.path(), note)?;
         let (deps, skipped) = match steps {
             Some(steps) => steps.run(&component, &deps, copy.path(), note)?,
             None => (deps, Vec::new()),
         };
-        let mut artifact = PYTHON.lock(note)?.assemble(&component, &deps, copy, unchanged)?;
-        if let Artifact::Interpreted(image) = &mut artifact {
-            image.guesses.skipped = [untranslated, skipped].concat();
-        }
-        Ok(artifact)
+        let artifact = PYTHON.lock(note)?.assemble(&component, &deps, copy, unchanged)?;
+        Ok(with_skipped(artifact, [untranslated, skipped].concat()))
     })
     .await
 }
@@ -189,9 +189,18 @@ pub(super) async fn javascript(
             remove_directory(&locked.cache.join(javascript::DEPENDENCIES))?;
         }
         let deps = javascript::pack(&app, &built, &installed, &locked.cache)?;
-        locked.assemble(&component, &deps, built.copy, unchanged)
+        let script = app.packages.unknown_script.filter(|_| installed.starts_with(&locked.cache));
+        let skipped = script.map(|name| format!("package.json: the script `{name}` does not run"));
+        Ok(with_skipped(locked.assemble(&component, &deps, built.copy, unchanged)?, skipped))
     })
     .await
+}
+
+fn with_skipped(mut artifact: Artifact, steps: impl IntoIterator<Item = String>) -> Artifact {
+    if let Artifact::Interpreted(image) = &mut artifact {
+        image.guesses.skipped.extend(steps);
+    }
+    artifact
 }
 
 /// Waits for the interpreter's directory, and copies the sources.
@@ -276,9 +285,12 @@ impl Interpreter {
         Some(directory.join(self.name() + ".wasm")).filter(|path| path.is_file())
     }
 
+    fn installed(&self) -> Option<PathBuf> {
+        self.installed_with(&std::env::current_exe().ok()?)
+    }
+
     fn component(&self, directory: &Path, note: Note) -> Result<PathBuf> {
-        let installed = std::env::current_exe().ok().and_then(|path| self.installed_with(&path));
-        self.component_from(installed.as_deref(), directory, note)
+        self.component_from(self.installed().as_deref(), directory, note)
     }
 
     /// Copies or builds the component, unless `directory` has it.

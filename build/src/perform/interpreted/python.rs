@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
+use super::versions::{SETTING, Versions};
 use super::{cache, requirements};
 use crate::diagnostics::{Error, Result};
+use crate::formats::digest_of;
 use crate::perform::{Note, Unchanged};
 use crate::plan::PythonApp;
 use crate::plan::python::Entry;
@@ -16,6 +18,8 @@ pub(super) const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/
 
 /// Beside the dependencies, what each build that uses them must say.
 pub(super) const WARNINGS: &str = "warnings.txt";
+/// The file with which the scripts report that the user has accepted the release's versions.
+const ACCEPTED: &str = "accepted";
 
 pub(super) fn build_interpreter(work: &Path, _: Note) -> Result<PathBuf> {
     run(&mut step(work, "interpreter"), "interpreter")?;
@@ -32,12 +36,13 @@ pub(super) fn fill_share(work: &Path) -> Result<()> {
 pub(super) fn prepare(
     project: &Path,
     app: &PythonApp,
-    cache: &Path,
+    caches: &Path,
+    versions: Versions,
     unchanged: Unchanged,
     note: Note,
 ) -> Result<(PathBuf, cache::Lock)> {
-    let Requirements { directory, manifest, fallback } = &app.requirements;
-    let project: PathBuf = project.join(directory).components().collect();
+    let Requirements { directory, manifest, .. } = &app.requirements;
+    let directory: PathBuf = project.join(directory).components().collect();
     let Entry { app: name, launcher, needs_launcher, root, server } = &app.entry;
     let name = name.as_ref().filter(|_| !needs_launcher);
     let settings = serde_json::json!({
@@ -45,8 +50,19 @@ pub(super) fn prepare(
         "workers": server.workers, "timeout": server.timeout_seconds,
     });
     let settings = settings.to_string();
-    let inputs = format!("{settings}{}", app.removed_imports.join(" "));
-    let cache = &cache.join(requirements::cache_key(&project, *manifest, &inputs)?);
+    let is_release = versions == Versions::Release;
+    let inputs = format!("{settings}{is_release}{}", app.removed_imports.join(" "));
+    let cache = &caches.join(requirements::cache_key(&directory, *manifest, &inputs)?);
+    // Other projects with the same dependencies share the directory, but not the user's answer.
+    let owner = digest_of(project.as_os_str().as_encoded_bytes()).hex();
+    let accepted = cache.join(format!("{ACCEPTED}-{owner:.16}"));
+    if versions == Versions::Ask && accepted.exists() {
+        note(&format!(
+            "  Taking the release's native packages, as you chose; other commands need \
+             {SETTING}=release for that, and {SETTING}=pinned keeps the pins"
+        ));
+        return prepare(project, app, caches, Versions::Release, unchanged, note);
+    }
     fs::create_dir_all(cache).map_err(|error| Error::io("create", cache, &error))?;
     let lock = cache::Lock::acquire(&cache.join("lock"), note)?;
     let installed = cache.join("installed");
@@ -56,12 +72,14 @@ pub(super) fn prepare(
             None => "  The project declares no Python dependencies".to_owned(),
         });
         let work = cache::draft(cache)?;
-        write_sources(work.path())?;
-        let mut python = step(work.path(), "dependencies");
-        python.arg(project).args([manifest, fallback].map(|name| name.unwrap_or_default()));
-        python.args(&app.removed_imports);
+        let mut python = resolving_step(work.path(), "dependencies", project, app, versions)?;
         python.envs((unchanged == Unchanged::Rebuild).then_some(("UV_NO_CACHE", "1")));
         run(&mut python, "dependencies")?;
+        if work.path().join(ACCEPTED).exists() {
+            write(&accepted, "")?;
+            drop((work, lock));
+            return prepare(project, app, caches, versions, unchanged, note);
+        }
         write(&work.path().join("out/deps/skep-app.json"), &settings)?;
         cache::commit(&work.path().join("out"), &installed)?;
     }
@@ -69,6 +87,39 @@ pub(super) fn prepare(
         note(&format!("WARNING: {warning}"));
     }
     Ok((installed.join("deps"), lock))
+}
+
+/// Resolves the dependencies, and returns the rows and warnings about their native code.
+pub(super) fn plan(
+    project: &Path,
+    app: &PythonApp,
+    caches: &Path,
+    versions: Versions,
+    note: Note,
+) -> Result<String> {
+    let cache = caches.join("plan");
+    fs::create_dir_all(&cache).map_err(|error| Error::io("create", &cache, &error))?;
+    let _lock = cache::Lock::acquire(&cache.join("lock"), note)?;
+    let work = cache::draft(&cache)?;
+    run(&mut resolving_step(work.path(), "plan", project, app, versions)?, "dependencies")?;
+    let read = |name: &str| fs::read_to_string(work.path().join("out").join(name));
+    Ok(format!("{}\n{}", read("plan.txt")?, read(WARNINGS)?))
+}
+
+fn resolving_step(
+    work: &Path,
+    name: &str,
+    project: &Path,
+    app: &PythonApp,
+    versions: Versions,
+) -> Result<Command> {
+    let Requirements { directory, manifest, fallback } = &app.requirements;
+    write_sources(work)?;
+    let mut python = step(work, name);
+    python.arg(PathBuf::from_iter(project.join(directory).components()));
+    python.args([manifest, fallback].map(|name| name.unwrap_or_default()));
+    python.args(&app.removed_imports).env(SETTING, versions.word());
+    Ok(python)
 }
 
 /// The interpreter that the dependencies in `deps` need instead of the usual one, with their native code.

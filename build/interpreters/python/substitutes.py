@@ -1,0 +1,116 @@
+"""Takes the release's versions of native packages in place of the project's, if the user asks for that.
+
+They are installed over the project's own resolution. uv's overrides would drop a requirement's extras and markers, and
+could not raise the pin of a package that the new version needs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from importlib import metadata
+from pathlib import Path
+
+import indexes
+import native
+import older
+import plan
+import sources
+import wheels
+from recipes.recipe import Recipe
+from tools import PYTHON_VERSION, progress
+from wheels import Omitted
+
+# Skep has checked its value: `pinned`, `release`, `ask` if a user can answer, or nothing.
+SETTING = "SKEP_NATIVE_VERSIONS"
+
+
+class Accepted(Exception):
+    """The user has accepted the offer. Skep starts again, because the result has another place in its cache."""
+
+
+def replaceable(deps: Path, omitted: Omitted) -> list[tuple[Recipe, str]]:
+    """A package from git, a path or the project's own index may be a fork, so it stays."""
+    found = native.needed(deps, omitted)
+    return [(it, version) for it, version in found if version not in ("", it.shipped) and (it.source, version) not in sources.OWN]
+
+
+def worthwhile(deps: Path, omitted: Omitted) -> list[tuple[Recipe, str]]:
+    """The replacements that would save a compilation or let a package run. It is empty once the user has chosen."""
+    if os.environ.get(SETTING) in ("pinned", "release"):
+        return []
+    missing = [(it, version) for it, version in replaceable(deps, omitted) if not it.entry(version).exists()]
+    return [(it, version) for it, version in missing if it.entry(it.shipped).exists() or not it.builds(version)]
+
+
+def offered(deps: Path, omitted: Omitted) -> str:
+    pins = [it.parent[::2] if it.parent else (it.source, it.shipped) for it, _ in replaceable(deps, omitted)]
+    return ", ".join(map(" ".join, pins))
+
+
+def advice(deps: Path, omitted: Omitted) -> str:
+    return f"{SETTING}=release takes {offered(deps, omitted)} instead"
+
+
+def offer(deps: Path, omitted: Omitted) -> None:
+    if not (found := worthwhile(deps, omitted)):
+        return
+    for recipe, version in found:
+        progress(plan.obstacle(recipe, version, omitted) or f"To compile: {plan.cost(recipe, version)}")
+    if os.environ.get(SETTING) == "ask" and confirms(f"Take the release's {offered(deps, omitted)} instead?"):
+        raise Accepted
+    progress(f"Keeping the project's versions; {advice(deps, omitted)}")
+
+
+def confirms(question: str) -> bool:
+    try:
+        with open("/dev/tty", errors="replace") as terminal:
+            # Reading would suspend a job in the background.
+            if os.tcgetpgrp(terminal.fileno()) != os.getpgrp():
+                return False
+            print(f"  {question} [y/N] ", end="", file=sys.stderr, flush=True)
+            return terminal.readline().strip().lower() in ("y", "yes")
+    except OSError:
+        return False
+    except KeyboardInterrupt:
+        # `SystemExit` would make the build try its next manifest.
+        os._exit(130)
+
+
+def apply(installer: list[str | Path], deps: Path, omitted: Omitted) -> list[str]:
+    """`installer` is `uv pip install` without requirements. Updates `omitted`, and returns a warning for each change."""
+    if os.environ.get(SETTING) != "release" or not (found := replaceable(deps, omitted)):
+        return []
+    before, pins = {**wheels.installed(deps), **omitted.versions}, dict[str, str]()
+    for recipe, _ in found:
+        pins.update((name, pin) for name, pin in wheels.shipped_pins(recipe).items() if before.get(name))
+    file = wheels.write("substitutes.txt", "\n".join(f"{name}=={pin}" for name, pin in pins.items()))
+    try:
+        added = wheels.install([*installer, "-r", file, "--python-version", PYTHON_VERSION, *older.PLATFORM], older.install_each)
+    except wheels.Failure as failure:
+        sys.exit(f"{failure}the release's {offered(deps, omitted)} cannot be installed; set {SETTING}=pinned")
+    for name, version in added.versions.items():
+        if name in pins or name not in before:
+            omitted.versions[name] = version
+    for recipe, _ in found:
+        # The recipe has the hash of that source.
+        omitted.hashes.pop(recipe.source, None)
+    after = {**wheels.installed(deps), **omitted.versions}
+    changed = {name: version for name, version in sorted(after.items()) if before.get(name, version) != version}
+    warnings = [f"{name} {version} replaces {before[name]}, because of {SETTING}=release" for name, version in changed.items()]
+    return warnings + conflicts(deps, changed)
+
+
+def conflicts(deps: Path, changed: dict[str, str]) -> list[str]:
+    from packaging.requirements import InvalidRequirement, Requirement
+
+    found = []
+    for package in metadata.distributions(path=[str(deps)]):
+        for text in package.requires or []:
+            with contextlib.suppress(InvalidRequirement):
+                wanted, version = Requirement(text), changed.get(indexes.name_of(text))
+                if version and version not in wanted.specifier and older.applies(text):
+                    user = f"{package.metadata['Name']} {package.version}"
+                    found.append(f"{user} requires `{wanted.name}{wanted.specifier}`, and may not work with {version}")
+    return sorted(found)

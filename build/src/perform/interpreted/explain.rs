@@ -1,0 +1,70 @@
+//! Adds to a plan what a build would compile, and the packages that cannot run.
+//!
+//! The rest of a plan needs no network and no tool, so a failure here is only a warning.
+
+use super::versions::Versions;
+use super::{Interpreter, JAVASCRIPT, Locked, PYTHON, javascript, python};
+use crate::diagnostics::{Origin, Report, Result};
+use crate::facts::Facts;
+use crate::formats::package::PACKAGE;
+use crate::perform::{Job, Note};
+use crate::plan::{JavaScriptApp, PythonApp};
+
+/// The measured time of each interpreter's build, as its manual page or its build's message gives it.
+const INTERPRETER_TIME: &str = "about two minutes";
+
+pub(in crate::perform) fn python_app(
+    job: &Job<'_>,
+    app: &PythonApp,
+    facts: &Facts,
+    report: &mut Report,
+) -> Result<()> {
+    let (versions, note) = (Versions::of(job)?, job.note);
+    let locked = interpreter(PYTHON, report, note);
+    let Some(manifest) = app.requirements.manifest else { return Ok(()) };
+    let rows = locked.and_then(|locked| {
+        if PYTHON.installed().is_some() {
+            // This restores the release's packages.
+            PYTHON.component(&locked.directory, note)?;
+        }
+        let caches = locked.cache.clone();
+        drop(locked);
+        python::plan(&facts.root, app, &caches, versions, note)
+    });
+    add(rows, &Origin::file(format!("{}{manifest}", app.requirements.directory)), report);
+    Ok(())
+}
+
+pub(in crate::perform) fn javascript_app(
+    job: &Job<'_>,
+    app: &JavaScriptApp,
+    facts: &Facts,
+    report: &mut Report,
+) {
+    let locked = interpreter(JAVASCRIPT, report, job.note).map(drop);
+    if !app.dependencies.is_empty() {
+        let rows = locked.and_then(|()| javascript::plan(&facts.root, app));
+        add(rows, &Origin::file(app.packages.lock.unwrap_or(PACKAGE)), report);
+    }
+}
+
+fn interpreter(interpreter: Interpreter, report: &mut Report, note: Note) -> Result<Locked> {
+    let locked = interpreter.lock(note)?;
+    if interpreter.installed().is_none() && !locked.directory.join("interpreter.wasm").is_file() {
+        let cost =
+            format!("the {} interpreter: {INTERPRETER_TIME}, with Zig", interpreter.language);
+        report.choose("compile", cost, &Origin::Default);
+    }
+    Ok(locked)
+}
+
+/// A row has a subject, a tab and a value. Any other line is a warning.
+fn add(rows: Result<String>, origin: &Origin, report: &mut Report) {
+    let rows = rows.unwrap_or_else(|error| format!("the plan lacks the native packages: {error}"));
+    for row in rows.lines().filter(|row| !row.is_empty()) {
+        match row.split_once('\t') {
+            Some((subject, value)) => report.choose(subject, value, origin),
+            None => report.warn(origin, row),
+        }
+    }
+}
