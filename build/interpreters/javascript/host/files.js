@@ -4,7 +4,7 @@ import { createWasiVfs } from "std:wasi-filesystem";
 import { getDirectories } from "wasi:filesystem/preopens@0.2.12";
 import { Descriptor } from "wasi:filesystem/types@0.2.12";
 
-import { seenPath, storedPath } from "../loader/image.js";
+import { forgetPackaged, seenPath, storedPath } from "../loader/image.js";
 import { ERRORS } from "../node/errno.js";
 import { coded, invalidArgValue } from "../node/errors.js";
 import path from "../node/path.js";
@@ -15,6 +15,8 @@ import { Port, ports } from "./serial.js";
 import { refuse } from "./unsupported.js";
 
 const COPYFILE_FICLONE = 2;
+/** The devices that are not serial ports. */
+const DEVICES = /^\/dev\/(null|zero|u?random|stdout|stderr)$/;
 /** The host copies what a call passes, and limits its size. */
 const WRITE_BYTES_MAX = 1 << 20;
 /** The host returns no more from one call. */
@@ -78,7 +80,7 @@ const operations = {
   ...backend,
   open(file, flags, mode) {
     const fd = backend.open(file, flags, mode);
-    if (backend.fstat(fd, {}).fileType === "character")
+    if (backend.fstat(fd, {}).fileType === "character" && !DEVICES.test(file.val))
       ports.set(fd, new Port(file.val, flags.val));
     opened.set(fd, file.val);
     return fd;
@@ -195,7 +197,9 @@ const CHANGES = {
 function reportChanges(name, args) {
   CHANGES[name]?.forEach((change, at) => {
     const file = given(args[at]) ?? opened.get(args[at].val ?? args[at]);
-    if (file) for (const watch of watches) watch.check(file, change);
+    if (!file) return;
+    if (file.startsWith("/deps/") && change) forgetPackaged(seenPath(file));
+    for (const watch of watches) watch.check(file, change);
   });
 }
 
@@ -204,7 +208,7 @@ for (const [name, operation] of Object.entries(operations)) {
     try {
       const stored = args.map((arg, at) => (name === "symlink" && at === 0 ? arg : absolute(arg)));
       const result = operation(...stored);
-      if (watches.size > 0) reportChanges(name, stored);
+      reportChanges(name, stored);
       return name === "readdir" ? listed(result, args[0]) : result;
     } catch (/** @type {any} */ error) {
       if (error.code === "ERR_JCO_UNSUPPORTED_NODE_API")

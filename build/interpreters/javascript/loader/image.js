@@ -28,7 +28,7 @@ export const realPath = (file) => (isPackaged(file) ? withoutLinks(file, setting
 
 /** Where the task's file system has it. @param {string} file an absolute path without `.` or `..` */
 export function storedPath(file) {
-  // The image is read-only, and a build may have stored the path that this had on its machine.
+  // The image may be read-only, and a build may have stored the path that this had on its machine.
   const cache = description?.cache;
   const at = cache ? `${file}/`.indexOf(`/${cache}/`) : -1;
   if (at >= 0) return CACHE + file.slice(at + 1 + cache.length);
@@ -100,10 +100,19 @@ function kindOf(path) {
 /** @param {string} file */
 export const isFile = (file) => kindOf(file) === "file";
 
-/** @type {Map<string, "file" | "directory" | undefined>} Only packages cannot change. */
+/** @type {Map<string, "file" | "directory" | undefined>} Only for packages, which rarely change. */
 const kinds = new Map();
 /** @type {Map<string, object>} */
 const manifests = new Map();
+
+/** @type {Set<string>} The files of packages whose compiled code is out of date. */
+const rewritten = new Set();
+
+/** @param {string} file of a package, which the program has changed */
+export function forgetPackaged(file) {
+  kinds.clear();
+  rewritten.add(file);
+}
 
 /** @type {Files} */
 export const files = {
@@ -183,6 +192,7 @@ export const withText = (file) =>
 
 /** What the build has compiled from `file`, unless that has changed since. @param {string} file */
 export function compiled(file) {
+  if (rewritten.has(file)) return undefined;
   if (isPackaged(file)) return (packaged ??= new Archive("/deps/.skep/code")).get(file);
   const found = isEdited() ? undefined : own?.get(file);
   const hash = () => require("../node/crypto.js").default.createHash("sha1").update(read(file));

@@ -21,6 +21,8 @@ const fs = () => process.getBuiltinModule("fs");
 
 /** @type {Map<string, string>} The file that each store stands for. */
 const claims = new Map();
+/** @type {Set<string>} The files that have been opened for writing. */
+const written = new Set();
 
 /** The absolute path, unless the database is in memory. @param {string} name a path or a URI */
 export function fileOf(name) {
@@ -60,23 +62,39 @@ function isProtected(file, flags) {
   }
 }
 
+/** Only a writable mount accepts such a name; the layer over the image does not. @param {string} file */
+function isOutsideWritableMounts(file) {
+  const probe = `${path.dirname(file)}/.skep-${crypto.getRandomValues(new Uint8Array(8)).toHex()}`;
+  try {
+    fs().mkdirSync(probe);
+    fs().rmdirSync(probe);
+    return false;
+  } catch (/** @type {any} */ error) {
+    return READ_ONLY.includes(error.code);
+  }
+}
+
 /** @param {string} file */
 const hasLog = (file) => Boolean(fs().statSync(`${file}-wal`, { throwIfNoEntry: false })?.size);
 
-/** It is in the image, or on a read-only volume. @param {string} file @param {string} name @param {Options} options */
-function openProtected(file, name, options) {
-  if (!options.readOnly) {
-    const ways = `mount a volume at its directory, set ${SETTING}=default to use the stack's store, or open it read-only`;
+/** @param {string} file */
+function checkReadable(file) {
+  if (!hasLog(file) || !isOutsideWritableMounts(file)) return;
+  const fix = "run `PRAGMA wal_checkpoint(TRUNCATE)` where it is writable";
+  throw failure("CANTOPEN", `cannot apply the log of ${file} in a read-only directory; ${fix}`);
+}
+
+/** @param {string} file @param {Options} options */
+function checkWritable(file, options) {
+  const ways = `mount a volume at its directory, set ${SETTING}=default to use the stack's store, or open it read-only`;
+  if (isProtected(file, options.mustExist ? "r+" : "a"))
     throw failure(
       "CANTOPEN",
       `cannot write to the database ${file}, because its directory is read-only; ${ways}`,
     );
-  }
-  if (hasLog(file)) {
-    const fix = "run `PRAGMA wal_checkpoint(TRUNCATE)` where it is writable";
-    throw failure("CANTOPEN", `cannot apply the log of ${file} in a read-only directory; ${fix}`);
-  }
-  return new LocalConnection(name, options);
+  if (!written.has(file) && isOutsideWritableMounts(file))
+    console.warn(`Warning: changes to the database ${file} are lost when the task ends; ${ways}`);
+  written.add(file);
 }
 
 /** @param {string} name @param {Options} options */
@@ -86,10 +104,8 @@ const isReadOnly = (name, options) =>
 /** @param {string} name @param {Options} options */
 export function openLocal(name, options) {
   const file = fileOf(name);
-  if (!file) return new LocalConnection(name, options);
-  const readOnly = isReadOnly(name, options);
-  if (isProtected(file, readOnly || options.mustExist ? "r+" : "a"))
-    return openProtected(file, name, { ...options, readOnly });
+  if (file && isReadOnly(name, options)) checkReadable(file);
+  else if (file) checkWritable(file, options);
   return new LocalConnection(name, options);
 }
 
