@@ -10,6 +10,7 @@ from pathlib import Path
 from cache import HOME, Entry, download
 from compilers import linker
 from cpython import COMPILED_VERSION, CPYTHON, LIBRARY_VERSION
+from recipes.compression import COMPRESSION
 from recipes.expat import EXPAT
 from recipes.sqlite import SQLITE
 from redirect import redirect
@@ -34,6 +35,7 @@ def zig_module(name: str, *more: str) -> Entry:
 
 TOOLS = download("tools", COMPONENTIZE, PACKAGING, UV, WIT)
 BUILT_IN = {
+    "_skep_compression": COMPRESSION,
     "_skep_expat": EXPAT,
     "_skep_fibers": zig_module("fibers"),
     "_skep_hashes": zig_module("hashes", "string_hash.zig"),
@@ -43,9 +45,12 @@ BUILT_IN = {
 PARTS = [CPYTHON, *BUILT_IN.values()]
 
 
+def entry_with(packages: Sequence[Entry]) -> Entry:
+    return Entry("interpreter", packages, lambda out: build_interpreter(packages, out), HOME / "cache")
+
+
 def with_packages(packages: Sequence[Entry]) -> Path:
-    entry = Entry("interpreter", packages, lambda out: build_interpreter(packages, out), HOME / "cache")
-    return entry.get() / "interpreter.wasm"
+    return entry_with(packages).get() / "interpreter.wasm"
 
 
 def library_of(package: Entry) -> str:

@@ -25,8 +25,10 @@ const CRATES: [(&str, &str); 5] = [
     ("turbojpeg-sys", source!("recipes/pillow.py")),
 ];
 /// The libraries that no current crate bundles: conda-forge's name, the recipe and its constant.
-const PACKAGES: [(&str, &str, &str); 4] = [
+const PACKAGES: [(&str, &str, &str); 6] = [
+    ("bzip2", source!("recipes/compression/__init__.py"), "BZIP2_VERSION"),
     ("libexpat", source!("recipes/expat/__init__.py"), "EXPAT_VERSION"),
+    ("liblzma", source!("recipes/compression/__init__.py"), "XZ_VERSION"),
     ("libxml2", source!("recipes/lxml/__init__.py"), "XML_VERSION"),
     ("libxslt", source!("recipes/lxml/__init__.py"), "XSLT_VERSION"),
     ("openssl", source!("recipes/cryptography.py"), "OPENSSL_VERSION"),

@@ -78,6 +78,13 @@ def avoid_faults() -> None:
         vars(module).update(methodcaller=portable["methodcaller"])
 
 
+def add_compression() -> None:
+    from skep import compression
+
+    compression.install()
+
+
 install()
+add_compression()
 announce_libraries()
 avoid_faults()
