@@ -1,4 +1,4 @@
-"""Adapts installed packages that expect an older Python, `ctypes`, or a native stack that they can switch."""
+"""Adapts installed packages that expect an older Python, native code, or a native stack that they can switch."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ REMOVED = {
 # An import that is not indented has no fallback.
 IMPORT = re.compile(rb"\n(?:import|from) (%b)\b" % "|".join(REMOVED).encode())
 NOT_IMPORTED = {"test", "tests", "testing", "setup.py", "_distutils_hack", "setuptools"}
-# The modules of `skep.deferred`. PyCryptodome, under both its names, loads its native code with ctypes.
-DEFERRED = ["ctypes", "Crypto", "Cryptodome"]
+# The packages of `skep.deferred`. PyCryptodome, under both its names, loads its native code with ctypes.
+DEFERRED = ["Crypto", "Cryptodome"]
 # Its older versions cannot create a `TypeVar` or `ParamSpec` since Python 3.13.
 TYPING_MIN, TYPING = (4, 12), "typing-extensions==4.15.0"
 DJANGO_MIN = (5, 2, 8)
@@ -95,6 +95,13 @@ EDITS = [
     ),
     # Its wait in Python lets other threads and SIGTERM's handler run, and that in C does not.
     Edit("psycopg>=3.2.2", "psycopg/waiting.py", r"\nelif _psycopg and ", r"\nelif False and "),
+    Edit("watchfiles>=0.18", "watchfiles/main.py", r"from \._rust_notify import", "from skep.watching import"),
+    Edit(
+        "watchfiles>=0.18",
+        "watchfiles/version.py",
+        r"from \._rust_notify import __version__",
+        '__version__ = __import__("importlib.metadata").metadata.version("watchfiles")',
+    ),
 ]
 
 
@@ -134,7 +141,9 @@ def versions_before(minimum: tuple[int, ...], name: str, deps: Path) -> list[str
 
 def defer_imports(deps: Path) -> None:
     """Only those without a fallback: they are not indented, or are the fallback themselves."""
-    names = "|".join(name for name in DEFERRED if name == "ctypes" or (deps / name).is_dir()).encode()
+    names = "|".join(name for name in DEFERRED if (deps / name).is_dir()).encode()
+    if not names:
+        return
     members = re.compile(rb"\nfrom (%b)(?:\.\w+)* import(?! \*)" % names)
     whole = re.compile(rb"\n(except .*\n +|)import (%b)(?:\.\w+)*(?=(?: as \w+)?[ \t]*[#\r\n])" % names)
     for file in deps.rglob("*.py"):

@@ -7,6 +7,7 @@ import functools
 import json
 import os
 import re
+import resource
 import subprocess
 import sys
 import time
@@ -22,6 +23,7 @@ SECONDS_MAX = 900
 # Winch compiles the interpreter in seconds, and Cranelift in a minute. The C API numbers them.
 WINCH, CRANELIFT = 2, 1
 WASI_0_2 = re.compile(r"wasi:(cli|clocks|filesystem|io|random|sockets)/.*@0\.2\.")
+VARIABLES = "fermyon:spin/variables@2.0.0"
 STACK_BYTES = 16 << 20
 RUNTIME = download("wasmtime", WASMTIME)
 
@@ -65,6 +67,13 @@ def load(path: Path, compiler: int) -> tuple[Any, Any]:
     return engine, Component.deserialize_file(engine, str(entry.get() / "code"))
 
 
+def usage(store: Any, name: str) -> str:
+    """What `skep.usage` asks a node for. Settings may read it as they load. The limit is that of 32-bit addresses."""
+    used = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+    memory = {"instance_bytes": used, "limit_bytes": 1 << 32, "free_bytes": (1 << 32) - used}
+    return json.dumps({"cpu_nanos": time.process_time_ns(), "load": os.getloadavg(), **memory})
+
+
 def define_traps(linker: Any, engine: Any, component: Any) -> None:
     """Defines the node's other interfaces. wasmtime's own function would also replace WASI 0.2, unless its patch
     version were the component's, so it gets only the asynchronous functions, which nothing else can define."""
@@ -90,7 +99,7 @@ def define_traps(linker: Any, engine: Any, component: Any) -> None:
             for name in own:
                 defined.add_resource(name, ResourceType.host(0), lambda *arguments: None)
             for name in functions.keys() - waiting:
-                defined.add_func(name, functools.partial(trap, interface))
+                defined.add_func(name, usage if interface == VARIABLES else functools.partial(trap, interface))
         exports = " ".join(f'(export "{name}" (func async))' for name in waiting)
         imports.append(f'(import "{interface}" (instance {exports}))')
     linker.define_unknown_imports_as_traps(Component(engine, f"(component {' '.join(imports)})"))

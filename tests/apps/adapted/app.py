@@ -4,6 +4,9 @@ import asyncio
 import contextvars
 import copy
 import imghdr
+import pathlib
+import queue
+import tempfile
 import unittest
 import warnings
 from distutils.version import LooseVersion
@@ -11,7 +14,9 @@ from typing import Optional
 
 import feedparser
 import greenlet
+import prometheus_client
 import typing_extensions
+import watchfiles
 from django.template import Context
 from django.test import runner
 from sqlalchemy import ForeignKey, func, select
@@ -20,6 +25,8 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship, selectinload
 from sqlalchemy.pool import AsyncAdaptedQueuePool
 from sqlalchemy.util import await_only, greenlet_spawn
+from watchdog.events import FileSystemEventHandler
+from watchdog.observers import Observer
 
 raises = unittest.TestCase().assertRaises
 variable = contextvars.ContextVar("variable")
@@ -51,6 +58,27 @@ def check_deferred_imports():
         runner.ctypes.c_int(0)
     raises(ImportError, bool, runner.ctypes.cdll.libc)
     raises(ImportError, __import__, "ctypes")
+
+
+def check_metrics():
+    prometheus_client.Counter("visits", "Visits").inc()
+    assert b"visits_total 1.0" in prometheus_client.generate_latest()
+
+
+def check_watchers():
+    file, events = pathlib.Path(tempfile.mkdtemp(), "new"), queue.Queue()
+    handler, observer = FileSystemEventHandler(), Observer(timeout=0.05)
+    handler.on_created = events.put
+    observer.schedule(handler, str(file.parent))
+    observer.start()
+    changes = watchfiles.watch(file.parent, rust_timeout=1, yield_on_timeout=True)
+    assert next(changes) == set()
+    file.write_text("a")
+    assert events.get(timeout=600).src_path == str(file)
+    observer.stop()
+    assert next(filter(None, changes)) == {(watchfiles.Change.added, str(file))}
+    file.write_text("ab")
+    assert next(filter(None, changes)) == {(watchfiles.Change.modified, str(file))}
 
 
 def check_older_packages():
@@ -112,6 +140,8 @@ if __name__ == "__main__":
     warnings.simplefilter("ignore", DeprecationWarning)
     check_older_packages()
     check_deferred_imports()
+    check_metrics()
+    check_watchers()
     check_greenlets()
     asyncio.run(check_sqlalchemy())
     print("ok")

@@ -8,20 +8,23 @@ import gc
 import importlib
 import os
 import pkgutil
+import re
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import _skep_hashes
 from skep_wit import exports
 
-from skep import command, compat, descriptors, handles, local_time, normalization, posix, server, sockets
-from skep import threads, tls, waits
+from skep import command, compat, deferred, descriptors, handles, local_time, normalization, posix, server, sockets
+from skep import threads, tls, usage, waits
 
 # These need a terminal or a display, serve only development, or act when imported.
 OMITTED = {"__main__", "_pyrepl", "antigravity", "curses", "ensurepip", "idlelib", "pydoc_data"}
 OMITTED |= {"test", "this", "tkinter", "turtle", "turtledemo", "venv"}
+# Private modules, and those of Windows. Importing one fails, as it can on Linux.
+NOT_DEFERRED = re.compile(r"(.*\.)?(_.*|mbcs|msvcrt|nt|oem|popen_spawn_win32|win.*)")
 # A gap of several pages is worth using.
 GAP_BYTES_MIN = 16 * 1024
 # Enough to use up the gaps beyond the heap's last object, which the allocator may choose first.
@@ -48,16 +51,18 @@ def seed_hashes() -> None:
     _skep_hashes.seed(os.urandom(32) if text == "random" else int(text).to_bytes(32, "little"))
 
 
-def preload(name: str) -> None:
-    """Imports a module and its submodules. The standard library's files do not exist at run time."""
+def preload(name: str) -> Iterator[str]:
+    """Imports a module and its submodules, whose files do not exist at run time. Yields those that it leaves out."""
     if name.rpartition(".")[2] in OMITTED:
+        yield name
         return
     try:
         module = importlib.import_module(name)
     except (ImportError, AttributeError):  # Not available on WASI.
+        yield name
         return
     for child in pkgutil.iter_modules(getattr(module, "__path__", [])):
-        preload(f"{name}.{child.name}")
+        yield from preload(f"{name}.{child.name}")
 
 
 def occupy(end: int, create: Callable[[], object]) -> list[object]:
@@ -83,12 +88,12 @@ def fill_gaps() -> object:
 if sys.version_info[:2] != (3, 14) or sys._jit.is_available():  # type: ignore[attr-defined]
     raise RuntimeError("fibers.zig needs CPython 3.14 without its JIT; adapt it to this interpreter")
 # The modules that are preloaded may keep references to what these replace.
-for part in (threads, waits, sockets, descriptors, local_time, normalization, posix, tls):
+for part in (threads, waits, sockets, descriptors, local_time, normalization, posix, tls, usage):
     part.install()
 with warnings.catch_warnings(action="ignore"):
-    for standard in sorted(sys.stdlib_module_names):
-        preload(standard)
+    absent = [name for standard in sorted(sys.stdlib_module_names) for name in preload(standard)]
 compat.install()
+deferred.install(name for name in absent if name not in sys.modules and not NOT_DEFERRED.fullmatch(name))
 handles.install()
 # Each instance would free these caches' entries, which lie all over the heap.
 sys.path_importer_cache.clear()

@@ -30,7 +30,7 @@ import uuid
 import zipfile
 import zoneinfo
 
-MODULES = "bz2 ctypes fcntl grp lzma mmap pwd resource termios".split()
+MODULES = "fcntl grp pwd resource termios".split()
 
 
 def with_file(work):
@@ -137,7 +137,6 @@ PROBES = {
     "os.getloadavg": lambda: len(os.getloadavg()),
     "os.system": lambda: os.system("true"),
     "os.pipe": lambda: len(os.pipe()),
-    "os.times": lambda: len(os.times()),
     "shutil.disk_usage": lambda: shutil.disk_usage(".").total > 0,
     "getpass.getuser": lambda: type(getpass.getuser()),
     "pathlib.Path.home": lambda: pathlib.Path.home().is_absolute(),
@@ -149,8 +148,6 @@ PROBES = {
     "socket.socketpair": lambda: len(socket.socketpair()),
     "a signal's handler": handler,
     "signal.alarm": lambda: signal.alarm(0),
-    "time.process_time": lambda: time.process_time() > 0,
-    "time.thread_time": lambda: time.thread_time() > 0,
     "the clocks": lambda: (time.time() > 1e9, time.perf_counter() <= time.perf_counter()),
     "zoneinfo": summer,
     "formatting a date": date_formats,

@@ -6,13 +6,14 @@ tests/tests/process/differences.rs compares the outcomes on CPython and on Skep.
 import databases
 import depth
 import library
+import surroundings
 import threads
 import unix
 import waits
 
 if __name__ == "__main__":
     probes = depth.PROBES | waits.PROBES | threads.PROBES | databases.PROBES | unix.PROBES | library.PROBES
-    for name, probe in probes.items():
+    for name, probe in (probes | surroundings.PROBES).items():
         try:
             outcome = ascii(probe())
         except Exception as error:

@@ -143,6 +143,5 @@ PROBES = {
     "termios on a pipe": lambda: termios.tcgetattr(os.pipe()[0]),
     "an unknown user": lambda: pwd.getpwnam("no such user"),
     "pwd.getpwall": lambda: bool(pwd.getpwall()),
-    "resource.getrusage": lambda: resource.getrusage(resource.RUSAGE_SELF).ru_maxrss > 0,
     "resource.getrlimit": lambda: len(resource.getrlimit(resource.RLIMIT_NOFILE)),
 }

@@ -18,7 +18,7 @@ import time
 import warnings
 from typing import Any
 
-from . import db, deferred, greenlets  # noqa: F401 (for the snapshot)
+from . import db, greenlets, watching  # noqa: F401 (for the snapshot)
 from . import handles, hashes, imports, relocations, sqlite_waits, system, terminal, wsgi
 from .loop import Loop
 
@@ -33,6 +33,8 @@ def install() -> None:
     warnings.filterwarnings("ignore", "urllib3 v2 only supports OpenSSL")
     for module in (asyncio, asyncio.events):
         vars(module).update(new_event_loop=Loop)
+    vars(asyncio).update(EventLoop=Loop, SelectorEventLoop=Loop)
+    setattr(type(vars(asyncio.events)["_get_event_loop_policy"]()), "_loop_factory", Loop)
     sqlite_waits.install()
     system.install()
     vars(_threading_local).update(current_thread=wsgi.owner_of_locals)

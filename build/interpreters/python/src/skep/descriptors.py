@@ -21,6 +21,8 @@ from .scheduler import Builtin
 
 # As much as the node buffers for a port.
 READ_AHEAD_BYTES_MAX = 64 * 1024
+# The devices that every task has. Any other is a serial port.
+DEVICES = {f"/dev/{name}" for name in ("null", "zero", "random", "urandom", "stdout", "stderr")}
 
 native_open, native_close, native_open_file, native_sync = os.open, os.close, io.open, os.fsync
 
@@ -41,17 +43,16 @@ owners: weakref.WeakValueDictionary[int, io.FileIO] = weakref.WeakValueDictionar
 
 
 def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
-    if is_null(path):
-        raise OSError(errno.ENOTSUP, "os.open of /dev/null is not supported on Skep; use open(os.devnull)")
     # Programs leave out `O_RDONLY`, which is 0 on other systems.
     fd = native_open(path, flags if flags & os.O_RDWR else flags | os.O_RDONLY, mode, dir_fd=dir_fd)
     forget(fd)
     paths[fd] = path
     if dir_fd is not None or flags & os.O_CREAT or not stat.S_ISCHR(os.fstat(fd).st_mode):
         return fd
+    if (name := os.path.abspath(os.fsdecode(path))) in DEVICES:
+        return fd
     # A port's file can only block, so it is replaced by the port's socket.
     native_close(fd)
-    name = os.path.abspath(os.fsdecode(path))
     host = re.sub("[^a-z0-9]", "-", os.path.basename(name).lower())
     with socket.create_connection((f"{host}.serial.internal", 1), None) as connection:
         connection.setblocking(not flags & os.O_NONBLOCK)

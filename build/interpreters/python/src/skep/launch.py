@@ -81,6 +81,16 @@ def replace_in(execute: Callable[[Any], None], module: Any) -> None:
         setattr(getattr(module, owner) if owner else module, name, function)
 
 
+def unless_for_metrics(replacement: Callable[..., Any], original: Callable[..., Any]) -> Callable[..., Any]:
+    """The server of `prometheus_client` runs in a thread beside the app's."""
+
+    def method(*arguments: Any, **options: Any) -> Any:
+        callers = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(sys._getframe()))
+        return (original if "prometheus_client.exposition" in callers else replacement)(*arguments, **options)
+
+    return method
+
+
 @contextlib.contextmanager
 def replaced_servers() -> Iterator[None]:
     # Before the snapshot, it must not be imported until `ssl` and `select` have been replaced.
@@ -89,11 +99,11 @@ def replaced_servers() -> Iterator[None]:
     listen, server = socket.socket.listen, wsgiref.simple_server.WSGIServer
 
     def refuse(self: socket.socket, *arguments: Any) -> None:
-        if "socketpair" not in sys._getframe(1).f_code.co_name:
+        if "socketpair" not in sys._getframe(2).f_code.co_name:
             raise Stop("it listens on a socket of its own; run it as a service's command")
         listen(self, *arguments)
 
-    replacements = [
+    replacements: list[tuple[type, str, Callable[..., Any]]] = [
         (socket.socket, "listen", refuse),
         (server, "server_bind", lambda self: None),
         (server, "server_activate", lambda self: None),
@@ -102,7 +112,7 @@ def replaced_servers() -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for owner, name, function in replacements:
             stack.callback(setattr, owner, name, getattr(owner, name))
-            setattr(owner, name, function)
+            setattr(owner, name, unless_for_metrics(function, getattr(owner, name)))
         sys.meta_path.insert(0, finder := Finder())
         stack.callback(sys.meta_path.remove, finder)
         yield

@@ -54,7 +54,8 @@ class Loop(asyncio.selector_events.BaseSelectorEventLoop):
     _selector: Selector
     _stopping: bool
 
-    def __init__(self) -> None:
+    def __init__(self, selector: object = None) -> None:
+        """Only its own selector can run the threads."""
         super().__init__(Selector())
         self.last_active = self.time()
 

@@ -62,6 +62,7 @@ class Fiber:
         self.greenlets = 0
         # The owner of the locks that it acquires. On the main thread, each WSGI request has its own.
         self.owner = object()
+        self.cpu_nanos = 0
 
 
 class Wait:
@@ -99,6 +100,8 @@ until_signal: list[Wait] = []
 check_signals: Callable[[], None] | None = None
 # Runs a server's event loop for a pinned thread, and returns the seconds until it is due again.
 advance_server: Callable[[], float | None] | None = None
+# Adds to the `cpu_nanos` of the current thread. Set once the program has asked for those.
+before_switch: Callable[[], object] | None = None
 
 
 def is_alone() -> bool:
@@ -248,10 +251,14 @@ def deadlock() -> BaseException:
 
 def run_in(fiber: Fiber, function: Callable[[], Any], *, resumes: bool) -> Any:
     global current
+    if before_switch:
+        before_switch()
     caller, current = current, fiber
     try:
         return fibers.run(fiber.state, function, resumes)
     finally:
+        if before_switch:
+            before_switch()
         current = caller
 
 

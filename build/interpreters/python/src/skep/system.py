@@ -1,4 +1,4 @@
-"""The parts of `os`, `time` and `locale` for which WASI's C library makes up a result, and processes."""
+"""The parts of `os` and `locale` for which WASI's C library makes up a result, and processes."""
 
 import _locale
 import concurrent.futures
@@ -7,9 +7,9 @@ import locale
 import multiprocessing.process
 import os
 import re
+import stat
 import subprocess
 import sys
-import time
 import types
 from collections.abc import Callable
 from typing import Any, NoReturn
@@ -18,6 +18,8 @@ from skep_wit.imports.wasi_cli_exit_0_3_0 import exit_with_code
 
 # A task has one user and one group, which own all its files.
 OWNER = 0
+# WASI reports no permissions, and an archive would store that.
+PERMISSIONS = {stat.S_IFREG: 0o644, stat.S_IFDIR: 0o755, stat.S_IFLNK: 0o777, stat.S_IFCHR: 0o666}
 set_any_locale = _locale.setlocale
 mask = 0o022
 
@@ -39,6 +41,11 @@ def setlocale(category: int, name: str | None = None) -> str:
     if name and not re.fullmatch(r"((LC_\w+=)?(C|POSIX)(\.UTF-?8)?(;|$))+", name, re.I):
         raise locale.Error(f"locale.setlocale with {name} is not supported on Skep; use a package such as Babel")
     return set_any_locale(category, name)
+
+
+def mode_of(found: Any) -> int:
+    mode = found[stat.ST_MODE]
+    return mode | PERMISSIONS[mode] if mode in PERMISSIONS else mode
 
 
 def chmod(path: Any, mode: int, **options: Any) -> None:
@@ -66,10 +73,7 @@ def umask(new: int) -> int:
 
 
 def install() -> None:
-    # The C library would report the time that has passed.
-    for module, names in ((time, ["process_time", "process_time_ns"]), (os, ["times"])):
-        for name in names:
-            setattr(module, name, refusal(f"{module.__name__}.{name}", "a task cannot read its CPU time"))
+    setattr(os.stat_result, "st_mode", property(mode_of))
     hint = "add replicas or another service"
     setattr(subprocess.Popen, "__init__", start_process)
     setattr(multiprocessing.process.BaseProcess, "start", refusal("multiprocessing", hint))

@@ -2,9 +2,9 @@
 
 import sys
 
-from . import fcntl, grp, pwd, resource, termios
+from . import fcntl, grp, mmap, pwd, resource, termios
 
 
 def install() -> None:
     """Runs before the standard library is preloaded, so that `tty` and `mailbox` find them."""
-    sys.modules.update(fcntl=fcntl, grp=grp, pwd=pwd, resource=resource, termios=termios)
+    sys.modules.update(fcntl=fcntl, grp=grp, mmap=mmap, pwd=pwd, resource=resource, termios=termios)

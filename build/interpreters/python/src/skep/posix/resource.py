@@ -1,7 +1,9 @@
-"""The limits that every task has. A task cannot read those of its service, or what it has used."""
+"""A task's limits, and what it has used."""
 
+import collections
 import errno
-from typing import NoReturn
+
+from .. import usage
 
 error = OSError
 RLIM_INFINITY = -1
@@ -9,22 +11,31 @@ RLIMIT_CPU, RLIMIT_FSIZE, RLIMIT_DATA, RLIMIT_STACK, RLIMIT_CORE = range(5)
 RLIMIT_RSS, RLIMIT_NPROC, RLIMIT_NOFILE, RLIMIT_MEMLOCK, RLIMIT_AS = range(5, 10)
 RUSAGE_CHILDREN, RUSAGE_SELF, RUSAGE_THREAD = range(-1, 2)
 LIMITS = {RLIMIT_CPU: RLIM_INFINITY, RLIMIT_STACK: 1 << 20, RLIMIT_CORE: 0, RLIMIT_NPROC: 0, RLIMIT_MEMLOCK: 0}
+FIELDS = "utime stime maxrss ixrss idrss isrss minflt majflt nswap inblock oublock msgsnd msgrcv nsignals nvcsw nivcsw"
+struct_rusage = collections.namedtuple("struct_rusage", [f"ru_{name}" for name in FIELDS.split()])  # type: ignore[misc]
 
 
 def getpagesize() -> int:
-    return 1 << 16
+    return usage.PAGESIZE
 
 
 def getrlimit(resource: int, /) -> tuple[int, int]:
+    if resource in (RLIMIT_AS, RLIMIT_DATA, RLIMIT_RSS):
+        return (usage.read("resource.getrlimit")["limit_bytes"],) * 2
     if resource not in LIMITS:
-        raise OSError(errno.ENOTSUP, "resource.getrlimit for memory and files is not supported on Skep")
+        raise OSError(errno.ENOTSUP, "resource.getrlimit for files is not supported on Skep")
     return LIMITS[resource], LIMITS[resource]
 
 
 def setrlimit(resource: int, limits: tuple[int, int], /) -> None:
-    if resource not in LIMITS or tuple(limits) != getrlimit(resource):
+    if resource in (RLIMIT_FSIZE, RLIMIT_NOFILE) or tuple(limits) != getrlimit(resource):
         raise ValueError("resource.setrlimit is not supported on Skep; set the service's resources")
 
 
-def getrusage(who: int, /) -> NoReturn:
-    raise OSError(errno.ENOTSUP, "resource.getrusage is not supported on Skep; use the task's metrics")
+def getrusage(who: int, /) -> struct_rusage:
+    """As on Linux, a field that the system does not count is zero."""
+    if who not in (RUSAGE_CHILDREN, RUSAGE_SELF, RUSAGE_THREAD):
+        raise ValueError(f"who must be RUSAGE_SELF, RUSAGE_THREAD or RUSAGE_CHILDREN, got {who!r}")
+    used = {"cpu_nanos": 0, "instance_bytes": 0} if who == RUSAGE_CHILDREN else usage.read("resource.getrusage")
+    nanos = usage.thread_time_ns() if who == RUSAGE_THREAD else used["cpu_nanos"]
+    return struct_rusage._make((nanos / 1e9, 0.0, used["instance_bytes"] // 1024, *[0] * 13))
