@@ -63,6 +63,14 @@ pub struct GrantExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<u32>,
+    /// The option `layer_mib`, if the service states it. Zero for a read-only service.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub layer_mib: Option<u32>,
+    /// The mount points of the volumes that are not filled from the image.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nocopy: Vec<String>,
     /// Whether the task can publish MQTT messages, and has no other replica to share client IDs with.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_only_publisher: bool,

@@ -183,6 +183,9 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 /// The volume label that sets a size limit: `skep.size: 1GB`.
 pub const VOLUME_SIZE_LABEL: &str = "skep.size";
+/// The label of a mount whose volume is not filled from the image. The volume does not get it.
+#[doc(hidden)]
+pub const VOLUME_NOCOPY_LABEL: &str = "skep.nocopy";
 /// The label of a config or secret whose content is a template. Its only value is `golang`.
 pub const TEMPLATE_DRIVER_LABEL: &str = "skep.template_driver";
 /// The label that holds, as JSON, the fields of Docker's API that have no effect but are read back.

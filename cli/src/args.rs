@@ -391,7 +391,7 @@ pub(crate) enum Image {
         /// Image name for a component, such as `web:1.0` (archives carry their own names)
         #[arg(short, long, value_name = "NAME")]
         tag: Option<String>,
-        /// Add a local directory or file to the image, read-only at this path
+        /// Add a local directory or file to the image, at this path
         #[arg(long, value_name = "DIR:/PATH", requires = "tag")]
         files: Vec<skep_images::FilesSource>,
         /// File to read, or `-` for standard input

@@ -137,6 +137,12 @@ pub(crate) fn mount(text: &str) -> CliResult<Mount> {
                 read_only = boolean(value)
                     .ok_or_else(|| bad(format!("invalid value for {key}: {value}")))?;
             }
+            ("volume-nocopy", value) => {
+                let value = value.unwrap_or("true");
+                if boolean(value).ok_or_else(|| bad(format!("invalid value for {key}: {value}")))? {
+                    labels.insert(skep_api::VOLUME_NOCOPY_LABEL.to_owned(), "true".to_owned());
+                }
+            }
             (_, None) => {
                 let message = format!("invalid field '{field}' must be a key=value pair");
                 return Err(cut_off(field, bad(message)));
@@ -152,8 +158,8 @@ pub(crate) fn mount(text: &str) -> CliResult<Mount> {
                 let (key, value) = value.split_once('=').unwrap_or((value, ""));
                 labels.insert(key.to_owned(), value.to_owned());
             }
-            // Both hold for every mount.
-            ("volume-nocopy" | "consistency", Some(_)) => {}
+            // It holds for every mount.
+            ("consistency", Some(_)) => {}
             ("tmpfs-mode" | "bind-propagation", Some(_)) => {
                 out::note(&format!("--mount: {key} has no effect on a component"));
             }

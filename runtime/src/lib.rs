@@ -53,6 +53,8 @@ pub use confined::{
 };
 pub use host::console::Console;
 pub use host::engine::capacity::ProcessLimits;
+#[doc(hidden)]
+pub use host::files::WritableLayer;
 pub use host::files::{
     FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, PathStat, Space, TaskFile,
 };

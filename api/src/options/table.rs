@@ -138,6 +138,16 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "layer_mib",
+        kind: Kind::Integer { min: 0, max: Some(1 << 20) },
+        default: Some("1024"),
+        example: "64",
+        help: "How many MiB a task may write outside its mounts. With `0`, the image's files are \
+               read-only. See [The writable layer](volume-reference.md#the-writable-layer).",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "llm",
         kind: Kind::Mapping {
             schema: r#"{"properties": {"url": {"type": "string"}, "token_secret": {"type": "string"},

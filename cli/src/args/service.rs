@@ -161,7 +161,7 @@ pub(crate) struct ServiceScalars {
     /// Host name of the tasks; accepts templates such as `{{.Node.Hostname}}`
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname: Option<String>,
-    /// Mount volumes and binds read-only, and omit `/tmp`
+    /// Make the image's files, volumes and binds read-only, and omit `/tmp`
     #[arg(long, num_args = 0..=1, require_equals = true)]
     pub(crate) read_only: Option<Option<bool>>,
     /// How the service's name resolves: vip or dnsrr (default vip)

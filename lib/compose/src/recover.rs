@@ -115,6 +115,7 @@ fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
             VERSION_OF_LABEL,
             TEMPLATE_DRIVER_LABEL,
             DOCKER_FIELDS_LABEL,
+            skep_api::VOLUME_NOCOPY_LABEL,
             skep_api::RestartPolicy::FIXED_DELAY_LABEL,
         ]
         .contains(&key)
@@ -236,6 +237,9 @@ impl Recovery<'_> {
         match &mount.kind {
             MountKind::Volume { source, labels } => {
                 "volume".clone_into(&mut out.kind);
+                if labels.contains_key(skep_api::VOLUME_NOCOPY_LABEL) {
+                    out.volume.get_or_insert_default().nocopy = true;
+                }
                 if let Some(name) = source {
                     out.source = self.key(name);
                     let volume = project.volumes.entry(out.source.clone()).or_default();

@@ -57,6 +57,7 @@ pub(crate) fn write_config(layers: &[Layer], findings: &Findings) -> Vec<u8> {
         architecture: "wasm".to_owned(),
         os: if is_module { MODULE_PLATFORM } else { PLATFORM }.to_owned(),
         layer_digests: layers.iter().map(|(_, blob, _)| blob.digest.to_string()).collect(),
+        fills_volumes: layers.len() > 1,
         component: has_interfaces.then(|| ConfigComponent {
             exports: findings.exports.clone(),
             imports: findings.imports.clone(),
@@ -136,6 +137,11 @@ pub(crate) fn read_config(bytes: &[u8], component: Digest) -> Result<Claims, Not
     Ok(Claims { imports, exports })
 }
 
+/// Whether a config asks for new volumes to be filled with the image's files.
+pub(crate) fn fills_volumes(config: &[u8]) -> bool {
+    serde_json::from_slice(config).is_ok_and(|config: Config| config.fills_volumes)
+}
+
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("strings, numbers and lists always become JSON")
 }
@@ -148,6 +154,9 @@ struct Config {
     layer_digests: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     component: Option<ConfigComponent>,
+    /// Up to 0.5.0, a new volume hid the image's files, and an app of that time may rely on it.
+    #[serde(rename = "skepFillsVolumes", default, skip_serializing_if = "std::ops::Not::not")]
+    fills_volumes: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -61,8 +61,8 @@ impl Inner {
             match self.has_files_at(&image, path.clone()).await {
                 Ok(false) => defaults.volumes.push(path.clone()),
                 found => {
-                    let hidden = "it would hide the image's files, which are never copied into a \
-                                  volume; mount one there to start empty";
+                    let hidden = "it would hide the image's files; mount a volume there to keep \
+                                  what the task writes";
                     let reason = found.err().unwrap_or_else(|| hidden.to_owned());
                     reasons.push(format!("VOLUME {} does not apply: {reason}", excerpt(path)));
                 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{
     Id, Node, NodeRole, NodeState, Notice, Secret, Service, ServiceSpec, Task, TaskState,
 };
+use skep_manager_core::problems::NodeFaults;
 use skep_manager_core::{Explanation, ServiceStatus, View, is_up_to_date, service_status, target};
 use skep_wire::pb;
 
@@ -145,7 +146,7 @@ pub(crate) fn task_row(view: &View, task: &Task) -> pb::TaskRow {
     }
 }
 
-/// A task's placement warning: its volume is new, or its node has a problem.
+/// A task's placement warning: its volume is new, its node has a problem, or its writes will be lost.
 fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
     let mut parts = Vec::from_iter(view.volume_warning(task.id).map(str::to_owned));
     let node = node.filter(|node| task.is_active() && node.status.state == NodeState::Ready);
@@ -157,6 +158,10 @@ fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
         } else if !message.is_empty() && Notice::of(message) != Some(Notice::Relayed) {
             parts.push(message.clone());
         }
+    }
+    let reported = node.and_then(|node| view.get::<NodeFaults>(&node.id.to_string()));
+    if reported.is_some_and(|it| it.written_layers.contains(&task.id)) {
+        parts.push("wrote outside its volumes; those files end with the task".to_owned());
     }
     parts.join("; ")
 }

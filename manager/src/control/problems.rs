@@ -184,6 +184,7 @@ impl Inner {
         let mut faults = NodeFaults::default();
         faults.failing_requests = tasks(&report.failing_requests);
         faults.failing_triggers = tasks(&report.failing_triggers);
+        faults.written_layers = tasks(&report.written_layers);
         faults.full_stores = report.full_stores.iter().filter_map(|id| id.parse().ok()).collect();
         let change = faults.admit(&self.group.reader().view(), node)?;
         if let Some(change) = change {

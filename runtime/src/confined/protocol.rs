@@ -95,6 +95,16 @@ pub(super) struct TaskSpec {
     pub(super) files: Vec<FileSpec>,
     pub(super) template_inputs: BTreeMap<usize, TemplateInputs>,
     pub(super) mounts: Vec<MountSpec>,
+    pub(super) layer: Option<LayerSpec>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct LayerSpec {
+    /// It holds all of the tenant's layers, so that its tasks can share a process.
+    pub(super) parent: Directory,
+    pub(super) name: String,
+    pub(super) size: u64,
+    pub(super) space: usize,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -176,6 +186,7 @@ pub(super) struct Status {
     #[serde(deserialize_with = "bounded")]
     latencies: Vec<u64>,
     waits_to_write: bool,
+    has_written_layer: bool,
     /// What is wrong with its event triggers.
     pub(super) trigger_notice: String,
     #[serde(deserialize_with = "bounded")]
@@ -213,6 +224,7 @@ impl Status {
             outcomes: stats.outcomes,
             latencies,
             waits_to_write: stats.waits_to_write,
+            has_written_layer: stats.has_written_layer,
             trigger_notice,
             cron_outcomes,
             idle_after,
@@ -232,6 +244,7 @@ impl Status {
             memory_limit: Bytes(limit),
             requests: crate::RequestCounts { served, failed, refused, waiting, took },
             waits_to_write: self.waits_to_write,
+            has_written_layer: self.has_written_layer,
             events,
             outcomes: self.outcomes,
         }

@@ -48,6 +48,11 @@ pub(crate) fn attach(wasi: &mut WasiCtxBuilder, console: &Arc<dyn Console>) {
     wasi.stderr(Writer::new(console, OutputStream::Stderr));
 }
 
+/// A further writer to one of the console's outputs.
+pub(crate) fn output(console: &Arc<dyn Console>, stream: OutputStream) -> Box<dyn StdoutStream> {
+    Box::new(Writer::new(console, stream))
+}
+
 /// Standard input. Clones share what has arrived, so a guest loses nothing by closing one.
 #[derive(Clone)]
 struct Reader {

@@ -46,6 +46,9 @@ pub struct PlanExtension {
     /// The standard streams of a command that a user is attached to, instead of the log.
     #[doc(hidden)]
     pub console: Option<Arc<dyn crate::Console>>,
+    /// Holds the task's writes outside its mounts. With `None`, those fail.
+    #[doc(hidden)]
+    pub layer: Option<Arc<crate::WritableLayer>>,
 }
 
 /// The values that a template read, and that its output may therefore reveal.

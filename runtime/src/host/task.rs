@@ -80,9 +80,11 @@ impl Task {
         let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
         let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
         tree.add_ports(&extension.grant.devices, &plan.network)?;
-        if let Some(files) = &extension.image_files {
-            tree = tree.with_image_files(files);
+        tree.set_layer(extension.layer.clone());
+        if extension.interpreter.is_some() {
+            tree.overlay_mount("deps");
         }
+        let tree = tree.with_image_files(extension.image_files.as_ref());
         tree.charge_to(&memory);
         let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
         let mut task = Self {
@@ -130,12 +132,7 @@ impl Task {
         view.env.retain(|(name, _)| !scope.hidden.env.contains(name));
         let is_unset = |(name, _): &(String, _)| !self.env.iter().any(|(set, _)| set == name);
         view.env.extend(scope.environment.clone().into_iter().filter(is_unset));
-        if !scope.hidden.files.is_empty() {
-            view.tree = Arc::new(view.tree.without_files(&scope.hidden.files));
-        }
-        if let Some(files) = files {
-            view.tree = Arc::new(view.tree.with_image_files(files));
-        }
+        view.tree = Arc::new(view.tree.without_files(&scope.hidden.files).with_image_files(files));
         view.network = scope.egress.clone();
         view.scope = Some(scope);
         view

@@ -66,6 +66,9 @@ pub struct SandboxStats {
     pub events: u64,
     /// How its requests and events have ended.
     pub outcomes: RequestOutcomes,
+    /// Whether it has written outside its mounts.
+    #[doc(hidden)]
+    pub has_written_layer: bool,
 }
 
 impl Sandbox {
@@ -241,6 +244,7 @@ impl Sandbox {
             waits_to_write: self.waits_to_write(),
             events: self.triggers.iter().map(|trigger| trigger.events_in_flight()).sum(),
             outcomes,
+            has_written_layer: self.task.extension.layer.as_ref().is_some_and(|it| it.is_written()),
         }
     }
 

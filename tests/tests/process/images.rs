@@ -9,7 +9,7 @@ use skep_tests::{
 };
 
 #[test]
-fn image_files_are_read_only_and_lie_beneath_mounts() -> Result<()> {
+fn image_files_are_writable_and_fill_new_volumes() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let site = daemon.dir().join("site");
     fs::create_dir(&site)?;
@@ -17,20 +17,32 @@ fn image_files_are_read_only_and_lie_beneath_mounts() -> Result<()> {
     let files = format!("{}:/srv", site.display());
     let wasm = guest("files")?.display().to_string();
     daemon.skep(&["image", "load", &wasm, "-t", "site:1", "--files", &files])?.ok()?;
-    for (name, target, expected) in [
-        ("inside", "/srv/data", ["ls /srv: data/ page", "cat /srv/page: hello", "write /x: error"]),
-        ("root", "/", ["ls /srv: error", "cat /srv/page: error", "write /x: 1 bytes"]),
+    let skep = |line: &str| daemon.skep(&Vec::from_iter(line.split_whitespace()))?.ok();
+    for (name, flags, expected) in [
+        ("layer", "--mount target=/srv/data", ["ls /srv: data/ page", "page: hello!\n"]),
+        ("fixed", "--read-only --mount type=tmpfs,target=/tmp", ["ReadOnly", "page: hello\n"]),
+        ("filled", "--mount source=a,target=/srv", ["ls /srv: page", "page: hello!\n"]),
+        ("again", "--mount source=a,target=/srv", ["ls /srv: page", "page: hello!!\n"]),
+        ("nocopy", "--mount source=b,target=/srv,volume-nocopy", ["1 bytes", "page: !\n"]),
+        ("root", "--mount target=/", ["ls /srv: error", "cat /srv/page: error"]),
     ] {
-        let create = format!(
-            "service create -d --name {name} --mount type=volume,target={target} site:1 \
-             ls /srv cat /srv/page write /x y wait"
-        );
-        daemon.skep(&create.split(' ').collect::<Vec<_>>())?.ok()?;
-        let logs = || daemon.skep(&["service", "logs", "--raw", name])?.ok();
+        skep(&format!(
+            "service create -d --name {name} {flags} site:1 \
+             ls /srv append /srv/page ! cat /srv/page write /dev/stdout logged wait"
+        ))?;
+        let logs = || skep(&format!("service logs --raw {name}"));
         let text = wait_for("its output", logs, |text| text.contains("waits"))?;
-        assert!(expected.iter().all(|line| text.contains(line)), "{text}");
+        assert!(expected.iter().chain(&["logged"]).all(|line| text.contains(line)), "{text}");
     }
-    Ok(())
+    wait_for("a note", || skep("service ps layer"), |text| text.contains("wrote outside"))?;
+    assert!(!skep("service ps filled")?.contains("wrote outside"));
+    let layers = || -> Result<usize> {
+        let files = files_below(daemon.dir())?;
+        Ok(files.iter().filter(|path| path.to_string_lossy().contains(".layer-")).count())
+    };
+    assert_eq!(layers()?, 1);
+    skep("service rm layer")?;
+    wait_for("the layer's removal", || Ok(layers().ok()), |count| *count == Some(0)).map(drop)
 }
 
 #[test]

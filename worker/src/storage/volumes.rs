@@ -9,7 +9,9 @@
 //! All tasks that mount a volume share one usage counter. Guests can nest directories to any depth, so
 //! deletion never descends more than one level.
 
+mod fill;
 mod inventory;
+mod layers;
 mod moves;
 mod owners;
 mod restore;
@@ -143,6 +145,8 @@ struct State {
     /// Whether managers have listed this node's tasks. Until then, any volume may be in use.
     tasks_known: bool,
     tenants: owners::Tenants,
+    /// Holds the descriptor that the layers of all tasks without a tenant share.
+    root_space: Option<Arc<Space>>,
 }
 
 /// A volume's directory and its usage counter.
@@ -162,13 +166,16 @@ struct Metadata {
     /// The id of the owning tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tenant: Option<String>,
+    /// Whether it has had content, so that no image fills it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_filled: bool,
 }
 
 impl Metadata {
     fn new(labels: BTreeMap<String, String>, anonymous_of: Option<Id<Task>>) -> Self {
         let created_secs = clock::now().as_nanos() / 1_000_000_000;
         let anonymous_of = anonymous_of.map(|task| task.to_string());
-        Self { labels, created_secs, anonymous_of, stack: None, tenant: None }
+        Self { labels, created_secs, anonymous_of, ..Self::default() }
     }
 }
 
@@ -474,6 +481,9 @@ fn read_all(root: &Path) -> io::Result<State> {
                 tracing::warn!(%error, name, "cannot remove the remains of a volume");
             }
         } else if is_name(&name) && entry.path().join(DATA).is_dir() {
+            if let Err(error) = fill::finish(&entry.path()) {
+                tracing::warn!(%error, name, "cannot finish filling a volume");
+            }
             state.volumes.insert(name, read_metadata(&entry.path()));
         }
     }

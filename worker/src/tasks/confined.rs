@@ -76,6 +76,10 @@ impl Sandboxes {
 }
 
 impl Ready for Prepared {
+    fn image(&self) -> Option<Arc<RunnableImage>> {
+        Some(self.image.clone())
+    }
+
     fn kind(&self) -> WorkloadKind {
         self.code.kind()
     }

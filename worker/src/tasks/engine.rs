@@ -83,6 +83,11 @@ pub(crate) trait Ready: Send + Sync {
     /// Its workload kind.
     fn kind(&self) -> WorkloadKind;
 
+    /// Its image; fakes have none.
+    fn image(&self) -> Option<Arc<RunnableImage>> {
+        None
+    }
+
     /// Whether it serves only after [`Running::loaded`].
     fn loads_app(&self) -> bool {
         false
@@ -324,6 +329,10 @@ struct Compiled {
 }
 
 impl Ready for Compiled {
+    fn image(&self) -> Option<Arc<RunnableImage>> {
+        Some(self.image.clone())
+    }
+
     fn kind(&self) -> WorkloadKind {
         match &self.image.app {
             Some(app) => app.workload_kind(),

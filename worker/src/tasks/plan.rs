@@ -4,17 +4,29 @@
 //! other tasks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use skep_api::{Assignment, Bytes, DirGrant, DirSource, Error, FileGrant, FileSource};
+use skep_api::{
+    Assignment, Bytes, DirGrant, DirSource, Error, FileGrant, FileSource, GrantExtension,
+};
 use skep_images::RunnableImage;
 use skep_runtime::{
     DiskReserve, FileData, Plan, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space,
-    TemplateInputs,
+    TemplateInputs, WritableLayer,
 };
 use skep_worker_core::WantedSet;
 
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
+
+/// The default of the option `layer_mib`.
+const LAYER_MIB_DEFAULT: u32 = 1024;
+
+/// A task's mounts and its writable layer.
+pub(super) struct Disk {
+    pub(super) dirs: Vec<PlanDir>,
+    pub(super) layer: Option<Arc<WritableLayer>>,
+}
 
 /// A task's secrets and configs, with its templates rendered.
 #[derive(Debug)]
@@ -84,6 +96,49 @@ fn plan_file(file: &FileGrant, set: &WantedSet) -> Result<PlanFile, Error> {
     Ok(PlanFile { path: file.path.clone(), mode: file.mode, data })
 }
 
+/// Claims, fills and opens a task's volumes, and provides its layer. Blocks.
+pub(super) fn disk(
+    task: &Assignment,
+    granted: GrantExtension,
+    image: Option<&RunnableImage>,
+    volumes: &Volumes,
+    binds: &Binds,
+) -> Result<Disk, Error> {
+    volumes.claim(task.task, &task.grant.dirs, &granted.storage)?;
+    let dirs = dirs(task, volumes, binds)?;
+    for dir in task.grant.dirs.iter().filter(|dir| !granted.nocopy.contains(&dir.path)) {
+        let (Some(image), DirSource::Volume(_) | DirSource::Anonymous) = (image, &dir.source)
+        else {
+            continue;
+        };
+        let content = image.volume_content(&dir.path).map_err(|error| {
+            Error::internal(format!("cannot open `{}` of the image: {error}", dir.path))
+        })?;
+        content.map_or(Ok(()), |content| volumes.fill(task.task, dir, &content))?;
+    }
+    // A static site has no component.
+    let runs_code = image.is_some_and(|image| !image.parts.is_empty());
+    let layer = layer_size(task, &granted).filter(|_| runs_code).and_then(|size| {
+        // A task also starts on a full or read-only disk.
+        let layer = volumes.layer(task.task, size, granted.storage.tenant.as_ref());
+        layer.inspect_err(|error| tracing::warn!(%error, "a task gets no writable layer")).ok()
+    });
+    granted
+        .volume_labels
+        .into_iter()
+        .try_for_each(|(name, labels)| volumes.label(&name, labels))?;
+    Ok(Disk { dirs, layer })
+}
+
+fn layer_size(task: &Assignment, granted: &GrantExtension) -> Option<Bytes> {
+    // Up to 0.5.0, managers showed `read_only` only by leaving this out.
+    let has_scratch = task.grant.dirs.iter().any(|dir| dir.path == "/tmp");
+    // A confined process gets the layer's parent, which must be its tenant's own.
+    let has_parent = granted.tenant.is_none() || granted.storage.tenant.is_some();
+    let mib = granted.layer_mib.unwrap_or(LAYER_MIB_DEFAULT);
+    (has_scratch && has_parent && mib > 0).then(|| Bytes::mib(mib.into()))
+}
+
 /// The directories of a task. Creates missing volumes, which blocks on the disk.
 pub(crate) fn dirs(
     task: &Assignment,
@@ -121,8 +176,6 @@ fn plan_dir(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use skep_api::{
         AssignmentItem, Assignments, AssignmentsKind, Grant, Id, SecretBytes, TaskState,
         TaskStatus, Time,

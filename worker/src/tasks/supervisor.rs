@@ -28,7 +28,7 @@ use skep_api::{
     HealthGrant, Id, Node, NodeConditions, Service, Task, TaskReport, TaskState, TaskStatus, Time,
     WorkloadKind,
 };
-use skep_runtime::{Outcome, PlanDir, lock_secret};
+use skep_runtime::{Outcome, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{
     Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, RecentRequests,
@@ -138,6 +138,7 @@ struct Entry {
     pressure: Pressure,
     held: String,
     requests: RecentRequests,
+    has_written_layer: bool,
     /// What is wrong with its event triggers; empty if nothing.
     trigger_notice: String,
     /// Why the run does not serve its published ports.
@@ -150,7 +151,7 @@ struct Entry {
 struct Prepared {
     ready: Box<dyn Ready>,
     files: plan::Files,
-    dirs: Vec<PlanDir>,
+    disk: plan::Disk,
     attachment: Option<super::attachment::Attachment>,
 }
 
@@ -507,6 +508,7 @@ impl Entry {
             pressure: Pressure::default(),
             held: String::new(),
             requests: RecentRequests::default(),
+            has_written_layer: false,
             trigger_notice: String::new(),
             mismatch: String::new(),
             serial_ports: None,
@@ -541,32 +543,29 @@ async fn prepare<E: Engine>(
     preparing: Arc<Preparing>,
     task: Assignment,
     files: plan::Files,
-    GrantExtension { volume_labels, tenant, storage, is_attached, .. }: GrantExtension,
+    granted: GrantExtension,
 ) -> Result<Prepared, Error> {
-    engine.fetch(&task, &storage).await?;
+    let GrantExtension { tenant, storage, is_attached, .. } = &granted;
+    engine.fetch(&task, storage).await?;
     let mut is_repaired = false;
     let (_turn, ready) = loop {
-        let (turn, ready) = match &tenant {
+        let (turn, ready) = match tenant {
             // Its quota bounds a tenant's tasks. With turns, its slow compilations would stall the node.
-            Some(tenant) => (None, engine.prepare_confined(&task, tenant, &storage).await),
+            Some(tenant) => (None, engine.prepare_confined(&task, tenant, storage).await),
             None => (Some(preparing.turn(&task.grant.image).await), engine.prepare(&task).await),
         };
-        if ready.is_ok() || is_repaired || !engine.repair(&task, &storage).await? {
+        if ready.is_ok() || is_repaired || !engine.repair(&task, storage).await? {
             break (turn, ready?);
         }
         is_repaired = true;
     };
-    let attachment = if is_attached { Some(engine.attach(&task).await?) } else { None };
+    let attachment = if *is_attached { Some(engine.attach(&task).await?) } else { None };
     let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
-    let dirs = tokio::task::spawn_blocking(move || {
-        volumes.claim(task.task, &task.grant.dirs, &storage)?;
-        let dirs = plan::dirs(&task, &volumes, &binds)?;
-        volume_labels.into_iter().try_for_each(|(name, labels)| volumes.label(&name, labels))?;
-        Ok::<_, Error>(dirs)
-    })
-    .await;
-    let dirs = dirs.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
-    Ok(Prepared { ready, files, dirs, attachment })
+    let image = ready.image();
+    let open = move || plan::disk(&task, granted, image.as_deref(), &volumes, &binds);
+    let disk = tokio::task::spawn_blocking(open).await;
+    let disk = disk.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
+    Ok(Prepared { ready, files, disk, attachment })
 }
 
 fn refused(error: Error, conditions: &NodeConditions) -> Run {

@@ -87,7 +87,13 @@ fn kind(
                 return Err(ComposeError::new("`volume.subpath` is not supported")
                     .hint("mount the whole volume"));
             }
-            volume(stack, &mount.source, volumes)
+            let mut kind = volume(stack, &mount.source, volumes)?;
+            if let MountKind::Volume { labels, .. } = &mut kind
+                && mount.volume.as_ref().is_some_and(|options| options.nocopy)
+            {
+                labels.insert(skep_api::VOLUME_NOCOPY_LABEL.to_owned(), "true".to_owned());
+            }
+            Ok(kind)
         }
         "bind" if mount.source.is_empty() => {
             Err(ComposeError::new("invalid bind source, source cannot be empty"))

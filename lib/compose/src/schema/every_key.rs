@@ -19,7 +19,6 @@ const SILENT: &[(&str, &str)] = &[
     ("cap_drop", "a component has no capabilities to drop"),
     ("init", "a component has no child processes to reap"),
     ("volumes.consistency", "mounts are always consistent"),
-    ("volumes.volume.nocopy", "an image's files are never copied into a volume"),
     ("volumes.bind.create_host_path", "`docker compose config` adds it to every bind mount"),
 ];
 

@@ -23,6 +23,7 @@ pub struct ProcessDefaults {
     healthcheck: Value,
     volumes: Vec<String>,
     is_interpreter: bool,
+    pub(crate) fills_volumes: bool,
 }
 
 impl ProcessDefaults {
@@ -171,6 +172,7 @@ pub(super) fn read_config(bytes: &[u8], program: Program) -> Result<ProcessDefau
         environment: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         directory: process.working_dir.unwrap_or_default(),
         is_interpreter: false,
+        fills_volumes: true,
         healthcheck: process.healthcheck.unwrap_or_default(),
         volumes: volumes.map(|path| format!("/{}", path.trim_start_matches('/'))).collect(),
     };

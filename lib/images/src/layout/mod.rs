@@ -245,7 +245,9 @@ impl Layout {
         match (self.config_kind, self.program) {
             (ConfigKind::Cncf, Program::Layer(component)) => {
                 let defaults = self.directory().map(|_| ProcessDefaults::of_interpreter());
-                Ok((artifact::read_config(bytes, component)?, defaults.unwrap_or_default()))
+                let mut defaults = defaults.unwrap_or_default();
+                defaults.fills_volumes = artifact::fills_volumes(bytes);
+                Ok((artifact::read_config(bytes, component)?, defaults))
             }
             (ConfigKind::Container, Program::Layer(_) | Program::Entrypoint) => {
                 Ok((Claims::default(), container::read_config(bytes, self.program)?))

@@ -115,6 +115,20 @@ impl RunnableImage {
         }
     }
 
+    /// The directory that fills a new volume at the absolute `path`. Blocks.
+    #[doc(hidden)]
+    pub fn volume_content(&self, path: &str) -> std::io::Result<Option<Dir>> {
+        let files = self.parts.first().and_then(|part| part.files.as_deref()).map(|it| ("/", it));
+        let mut roots = self.mount().into_iter().chain(files);
+        let found =
+            roots.find_map(|(at, root)| Some((root, Path::new(path).strip_prefix(at).ok()?)));
+        let Some((root, path)) = found.filter(|_| self.defaults.fills_volumes) else {
+            return Ok(None);
+        };
+        let root = Dir::open_ambient_dir(root, cap_std::ambient_authority())?;
+        (!path.as_os_str().is_empty() && root.is_dir(path)).then(|| root.open_dir(path)).transpose()
+    }
+
     /// The read-only directory with an app's dependencies or a site's files: its path in a task, and
     /// on this machine.
     pub fn mount(&self) -> Option<(&str, &Path)> {

@@ -32,6 +32,8 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.event_timeout = settings.event_timeout;
     extension.stall_timeout = settings.stall_timeout;
     extension.workers = settings.workers;
+    extension.layer_mib = if spec.task.component.read_only { Some(0) } else { settings.layer_mib };
+    extension.nocopy = super::grant::nocopy(view, task, spec);
     extension.reports_requests = crate::rollout::failed_requests::is_reported(view, task);
     extension.slot = crate::owned_slot::grant(view, task).map(Box::new);
     extension.is_attached = settings.command_of.is_some();

@@ -21,6 +21,9 @@ pub struct NodeFaults {
     pub failing_triggers: BTreeSet<Id<Task>>,
     /// The stores that refuse the tasks' writes for lack of space.
     pub full_stores: BTreeSet<Id<StoreRecord>>,
+    /// The tasks that have written outside their mounts. That is shown, but is not a problem.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub written_layers: BTreeSet<Id<Task>>,
 }
 
 impl Record for NodeFaults {
@@ -31,7 +34,9 @@ impl NodeFaults {
     /// The change that stores this report of `node`, if it has news. Only the node's own tasks and
     /// their stores count. After an error, the node repeats the report.
     pub fn admit(mut self, view: &View, node: Id<Node>) -> Result<Option<Change>> {
-        for tasks in [&mut self.failing_requests, &mut self.failing_triggers] {
+        for tasks in
+            [&mut self.failing_requests, &mut self.failing_triggers, &mut self.written_layers]
+        {
             tasks.retain(|id| view.task(*id).is_some_and(|task| task.node == Some(node)));
         }
         if !self.full_stores.is_empty() {

@@ -64,6 +64,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) message_attempts: u32,
     pub(crate) event_timeout: Option<std::time::Duration>,
     pub(crate) stall_timeout: Option<std::time::Duration>,
+    pub(crate) layer_mib: Option<u32>,
     pub(crate) workers: Option<u32>,
     /// Whether it runs again before each update of a service that waits for it to complete.
     pub(crate) runs_before_update: bool,
@@ -139,6 +140,7 @@ impl ServiceSettings {
             stall_timeout: labels
                 .get("skep.stall_timeout")
                 .and_then(|text| skep_api::parse_duration(text).ok()),
+            layer_mib: labels.get("skep.layer_mib").and_then(|text| text.parse().ok()),
             workers: labels.get("skep.workers").and_then(|text| text.parse().ok()),
             runs_before_update: spec.runs_before_update(),
             stages: RolloutStage::of(spec).unwrap_or_default(),

@@ -91,6 +91,9 @@ struct Mount {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct VolumeOptions {
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    no_copy: bool,
+    #[serde(skip_serializing_if = "Map::is_empty")]
     labels: Map,
 }
 
@@ -112,8 +115,13 @@ impl From<&skep_api::Mount> for Mount {
         };
         match &mount.kind {
             MountKind::Volume { source, labels } => Self {
-                volume_options: (!labels.is_empty())
-                    .then(|| VolumeOptions { labels: labels.clone() }),
+                volume_options: (!labels.is_empty()).then(|| {
+                    let mut labels = labels.clone();
+                    VolumeOptions {
+                        no_copy: labels.remove(skep_api::VOLUME_NOCOPY_LABEL).is_some(),
+                        labels,
+                    }
+                }),
                 ..bare("volume", source.clone().unwrap_or_default())
             },
             MountKind::Bind { source } => bare("bind", source.clone()),

@@ -15,7 +15,8 @@ use super::client::{Client, read_exact};
 use super::console::Proxy;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::{
-    Command, Directory, Ending, Event, MountSource, MountSpec, PartSpec, Status, TaskSpec,
+    Command, Directory, Ending, Event, LayerSpec, MountSource, MountSpec, PartSpec, Status,
+    TaskSpec,
 };
 use crate::confined::relay;
 use crate::host::backends::{Daemon, proxies};
@@ -24,7 +25,7 @@ use crate::trigger::component::{Received, load_received};
 use crate::trigger::http::plain;
 use crate::{
     AppPart, Component, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan,
-    PlanDir, PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit,
+    PlanDir, PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit, WritableLayer,
     give_back_memory, lock_secret,
 };
 
@@ -89,6 +90,7 @@ async fn start(
     let mut extension = PlanExtension {
         console: spec.terminals.map(console),
         grant: GrantExtension::decode(spec.extension.as_bytes())?,
+        layer: spec.layer.map(|spec| layer(client, spec)).transpose().map_err(cannot_mount)?,
         template_inputs: spec.template_inputs,
         interpreter: spec.interpreter_serves.map(kind),
         ..proxies(&daemon)
@@ -136,6 +138,12 @@ fn mount(client: Client, spec: MountSpec) -> std::io::Result<PlanDir> {
         }
     };
     Ok(PlanDir { path: spec.path, source, read_only: spec.read_only })
+}
+
+/// The daemon removes it.
+fn layer(client: Client, spec: LayerSpec) -> std::io::Result<Arc<WritableLayer>> {
+    let space = Space::leased(&directory(client, &spec.parent)?, client.lease(spec.space))?;
+    Ok(WritableLayer::new(space, spec.name, Bytes(spec.size), Box::new(())))
 }
 
 fn directory(client: Client, directory: &Directory) -> std::io::Result<Dir> {

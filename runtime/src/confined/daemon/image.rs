@@ -15,14 +15,16 @@ use super::process::{describe, open_directory};
 use super::{TenantRuntime, cannot_start};
 #[cfg(feature = "compiler")]
 use crate::code::{cache::tenant_layer, compiler::Owner};
-use crate::confined::protocol::{Directory, FileSpec, MountSource, MountSpec, PartSpec, TaskSpec};
+use crate::confined::protocol::{
+    Directory, FileSpec, LayerSpec, MountSource, MountSpec, PartSpec, TaskSpec,
+};
 use crate::host::files::Tree;
 use crate::os::channel::Stream;
 use crate::os::kernel::{Confinement, DirectoryAccess};
 use crate::sandbox::runtime::CodeSource;
 use crate::{
     CompileElsewhere, FileData, Output, Plan, PlanDir, PlanDirSource, PlanExtension, PrepareError,
-    Space, Tracer,
+    Space, Tracer, WritableLayer,
 };
 
 /// Sockets beyond a task's limit that the daemon tolerates, because it learns of closes later.
@@ -181,6 +183,7 @@ impl Launch {
         let Grant { args, env, cwd, limits, open_stdin, instance_reuse, .. } = grant;
         let mut spaces = Vec::new();
         let mounts = dirs.iter().map(|dir| mount(dir, &mut spaces)).collect::<Result<_, _>>();
+        let layer = extension.layer.as_ref().map(|it| layer(it, &mut spaces)).transpose();
         let file_specs = files.iter().map(|file| FileSpec {
             path: file.path.clone(),
             mode: file.mode,
@@ -202,6 +205,7 @@ impl Launch {
             files: file_specs.collect(),
             template_inputs: extension.template_inputs.clone(),
             mounts: mounts.map_err(cannot_start)?,
+            layer: layer.map_err(cannot_start)?,
         });
         let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);
         let host = Arc::new(Host {
@@ -245,6 +249,12 @@ fn mount(dir: &PlanDir, spaces: &mut Vec<Arc<Space>>) -> io::Result<MountSpec> {
     Ok(MountSpec { path: dir.path.clone(), read_only: dir.read_only, source })
 }
 
+fn layer(layer: &WritableLayer, spaces: &mut Vec<Arc<Space>>) -> io::Result<LayerSpec> {
+    let parent = describe(&layer.space.directory()?, DirectoryAccess::Write)?;
+    spaces.push(layer.space.clone());
+    Ok(LayerSpec { parent, name: layer.name.clone(), size: layer.size.0, space: spaces.len() - 1 })
+}
+
 fn directories(spec: &TaskSpec) -> Vec<Directory> {
     let mut all: Vec<_> = spec.parts.iter().filter_map(|part| part.files.clone()).collect();
     for mount in &spec.mounts {
@@ -252,6 +262,7 @@ fn directories(spec: &TaskSpec) -> Vec<Directory> {
             all.push(directory.clone());
         }
     }
+    all.extend(spec.layer.iter().map(|layer| layer.parent.clone()));
     all.sort();
     all.dedup();
     all

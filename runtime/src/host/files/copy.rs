@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cap_std::fs::OpenOptions;
 use skep_api::Error;
-use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags};
+use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags, PathFlags};
 
 use super::memory::Open;
 use super::space::{BLOCK_COST, Space};
@@ -50,10 +50,14 @@ impl Tree {
         let names = components(path)?.into_iter().map(str::to_owned).collect::<Vec<_>>();
         let refused = |why: &str| Error::invalid(format!("`{path}` {why}"));
         let MountPath { mount, path: names } = match self.find(&names) {
-            Found::MountPath(place) => place,
+            Found::MountPath(place)
+                if access == Access::Read || !self.mounts()[place.mount].is_image =>
+            {
+                place
+            }
             Found::File(_) => return Err(refused("is a config or a secret")),
             Found::Directory(..) => return Err(refused("is a directory")),
-            Found::Missing | Found::NotDirectory => {
+            Found::MountPath(_) | Found::Missing | Found::NotDirectory => {
                 return Err(refused("is not in any of the task's mounts")
                     .hint("mount a volume there: `skep service update --mount-add`"));
             }
@@ -64,6 +68,19 @@ impl Tree {
         }
         let place = match &mount.source {
             MountSource::Host(_, space) => open_host(names, space.clone(), access).await,
+            MountSource::Overlay(overlay) => {
+                let overlay = overlay.clone();
+                blocking(move || {
+                    let (root, path) =
+                        overlay.locate(&names.join("/"), PathFlags::SYMLINK_FOLLOW)?;
+                    if root.is_dir(&path) {
+                        return Err(io::ErrorKind::IsADirectory.into());
+                    }
+                    let file = Arc::new(root.open(path)?.into_std());
+                    Ok(Opened::Host(file, overlay.layer.space.clone()))
+                })
+                .await
+            }
             MountSource::Memory(fs) => {
                 let flags = match access {
                     Access::Read => OpenFlags::empty(),

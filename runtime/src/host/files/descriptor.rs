@@ -31,6 +31,9 @@ pub(super) enum Descriptor {
     Port(super::port::OpenPort),
     /// A file or directory in memory.
     Memory(Memory),
+    /// A directory of the image or the writable layer.
+    Overlay(super::overlay::OverlayDirectory),
+    Device(super::devices::OpenDevice),
 }
 
 /// An open file or directory in memory.
@@ -73,14 +76,19 @@ pub(super) fn virtual_stat(file: Option<&VirtualFile>, started: SystemTime) -> D
     }
 }
 
-/// A value that distinguishes this file or directory from the task's others.
-pub(super) fn identity(descriptor: &Descriptor) -> MetadataHashValue {
-    match descriptor {
-        Descriptor::Directory(path, _) => directory_identity(path),
-        Descriptor::File(file) => hash(2, file.number),
-        Descriptor::Port(port) => hash(2, port.file.number),
-        Descriptor::Memory(memory) => memory_identity(&memory.open, memory.open.inode),
-    }
+/// A value that distinguishes a virtual file from the task's other files and directories.
+pub(super) fn file_identity(file: &VirtualFile) -> MetadataHashValue {
+    hash(2, file.number)
+}
+
+/// The same for an entry of an overlay.
+pub(super) fn overlay_identity(inode: (u64, u64)) -> MetadataHashValue {
+    hash(5, inode)
+}
+
+/// The same for a device.
+pub(super) fn device_identity(device: super::devices::Device) -> MetadataHashValue {
+    hash(6, device)
 }
 
 /// The same for a virtual directory.

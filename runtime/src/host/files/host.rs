@@ -3,8 +3,10 @@
 //! Each call checks the kind of its descriptor. Ours are handled here, and the host's by
 //! wasmtime-wasi.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustix::fs::AtFlags;
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::bindings::filesystem::preopens;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
@@ -15,10 +17,8 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult, ReaddirIterator};
 
 use super::FilesView;
-use super::descriptor::{
-    Descriptor, Fd, Memory, directory_identity, identity, memory_identity, removed_identity,
-    virtual_stat,
-};
+use super::descriptor::{Descriptor, Fd, Memory, removed_identity, virtual_stat};
+use super::devices::Device;
 use super::listing::Listing;
 use super::memory_streams::MemoryReadStream;
 use super::read_stream::{READ_MAX, ReadStream, range};
@@ -79,6 +79,8 @@ impl HostDescriptor for FilesView<'_> {
         match self.ours(&fd) {
             Some(Descriptor::File(_)) => Ok(DescriptorFlags::READ),
             Some(Descriptor::Port(port)) => Ok(port.flags),
+            Some(Descriptor::Device(device)) => Ok(device.flags),
+            Some(Descriptor::Overlay(directory)) => Ok(directory.flags),
             Some(Descriptor::Directory(_, flags)) => Ok(flags),
             Some(Descriptor::Memory(memory)) => Ok(memory.flags),
             None => self.thread().run(self.wasi.get_flags(fd)).await,
@@ -88,8 +90,12 @@ impl HostDescriptor for FilesView<'_> {
     async fn get_type(&mut self, fd: Fd) -> FsResult<DescriptorType> {
         match self.ours(&fd) {
             Some(Descriptor::File(_)) => Ok(DescriptorType::RegularFile),
-            Some(Descriptor::Port(_)) => Ok(DescriptorType::CharacterDevice),
-            Some(Descriptor::Directory(..)) => Ok(DescriptorType::Directory),
+            Some(Descriptor::Port(_) | Descriptor::Device(_)) => {
+                Ok(DescriptorType::CharacterDevice)
+            }
+            Some(Descriptor::Directory(..) | Descriptor::Overlay(_)) => {
+                Ok(DescriptorType::Directory)
+            }
             Some(Descriptor::Memory(memory)) => Ok(memory.open.stat(&[])?.kind),
             None => self.thread().run(self.wasi.get_type(fd)).await,
         }
@@ -112,29 +118,36 @@ impl HostDescriptor for FilesView<'_> {
         accessed: NewTimestamp,
         modified: NewTimestamp,
     ) -> FsResult<()> {
-        match self.ours(&fd) {
-            Some(Descriptor::Memory(memory)) if !memory.read_only => {
-                Ok(memory.open.set_times(&[], time(accessed)?, time(modified)?)?)
+        self.follow_copy(&fd);
+        let target = match (self.ours(&fd), self.lower_target(&fd)) {
+            (Some(Descriptor::Memory(memory)), _) if !memory.read_only => {
+                return Ok(memory.open.set_times(&[], time(accessed)?, time(modified)?)?);
             }
-            Some(Descriptor::Directory(path, _)) => {
-                let target = self.resolve_absolute(path, true)?;
-                self.set_target_times(target, PathFlags::empty(), accessed, modified).await
+            (Some(Descriptor::Directory(path, _)), _) => self.resolve_absolute(path, true)?,
+            (Some(Descriptor::Overlay(directory)), _) => Target::Overlay(directory.target),
+            (Some(_), _) => return Err(READ_ONLY.into()),
+            (None, Some(target)) => Target::Overlay(target),
+            (None, None) => {
+                return self.thread().run(self.wasi.set_times(fd, accessed, modified)).await;
             }
-            Some(_) => Err(READ_ONLY.into()),
-            None => self.thread().run(self.wasi.set_times(fd, accessed, modified)).await,
-        }
+        };
+        self.set_target_times(target, PathFlags::empty(), accessed, modified).await
     }
 
     async fn read(&mut self, fd: Fd, len: u64, offset: u64) -> FsResult<(Vec<u8>, bool)> {
         check_offset(offset)?;
+        self.follow_copy(&fd);
         let len_max = usize::try_from(len).unwrap_or(usize::MAX).min(READ_MAX);
         let bytes = match self.ours(&fd) {
             None => return self.thread().run(self.wasi.read(fd, len, offset)).await,
-            Some(Descriptor::Directory(..)) => return Err(ErrorCode::IsDirectory.into()),
+            Some(Descriptor::Directory(..) | Descriptor::Overlay(_)) => {
+                return Err(ErrorCode::IsDirectory.into());
+            }
             Some(Descriptor::File(file)) => {
                 let offset = usize::try_from(offset).unwrap_or(usize::MAX);
                 file.data.bytes()[range(&file, offset, len_max)].to_vec()
             }
+            Some(Descriptor::Device(device)) => device.readable()?.bytes(len_max)?,
             Some(Descriptor::Port(port)) => port.read(len_max).await?,
             Some(Descriptor::Memory(memory)) => memory.readable()?.open.read(offset, len_max)?,
         };
@@ -147,6 +160,7 @@ impl HostDescriptor for FilesView<'_> {
             Some(Descriptor::Memory(memory)) => {
                 Ok(memory.writable()?.open.write(offset, &bytes)? as u64)
             }
+            Some(Descriptor::Device(device)) => device.write(bytes).await,
             Some(Descriptor::Port(port)) => port.write(bytes).await,
             Some(_) => Err(READ_ONLY.into()),
             None => {
@@ -164,19 +178,22 @@ impl HostDescriptor for FilesView<'_> {
 
     async fn create_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
         if let Some(file) = self.read_locked_file(&path) {
-            return self.take_read_lock(&fd, file).await;
+            return Box::pin(self.take_read_lock(&fd, file)).await;
         }
-        match self.resolve_new(&fd, &path)? {
-            Change::Memory(target) => Ok(target.base.create_directory(&target.path)?),
-            Change::Host(target) => {
-                self.reserve_space(&target.base, BLOCK_COST).await?;
-                self.create_host_directory(target).await
-            }
+        let target = self.resolve_new(&fd, &path)?;
+        match path.trim_end_matches('/').ends_with(".lock") {
+            true => Box::pin(self.create_lock_directory(target)).await,
+            false => self.create_directory(target).await,
         }
     }
 
     async fn stat(&mut self, fd: Fd) -> FsResult<DescriptorStat> {
+        self.follow_copy(&fd);
         match self.ours(&fd) {
+            Some(Descriptor::Device(_)) => Ok(Device::stat(self.files.tree.started())),
+            Some(Descriptor::Overlay(directory)) => {
+                Ok(self.stat_overlay(directory.target, PathFlags::empty()).await?.0)
+            }
             None => self.thread().run(self.wasi.stat(fd)).await,
             Some(Descriptor::Memory(memory)) => Ok(memory.open.stat(&[])?.for_guest()),
             Some(Descriptor::File(file)) => {
@@ -198,7 +215,7 @@ impl HostDescriptor for FilesView<'_> {
         flags: PathFlags,
         path: String,
     ) -> FsResult<DescriptorStat> {
-        let target = self.resolve(&fd, &path)?;
+        let target = self.resolve(&fd, self.files.locks.path_to_stat(&path))?;
         self.stat_target(target, lookup_flags(&path, flags)).await
     }
 
@@ -227,6 +244,12 @@ impl HostDescriptor for FilesView<'_> {
             (Change::Memory(old), Change::Memory(new)) if old.shares_fs(&new) => {
                 Ok(old.base.link(&old.followed(flags)?, &new.base, new.link_name()?)?)
             }
+            (Change::Overlay(old), Change::Overlay(new))
+                if Arc::ptr_eq(&old.overlay, &new.overlay) =>
+            {
+                self.in_overlay(old, move |overlay, path| overlay.link(path, flags, &new.path))
+                    .await
+            }
             (Change::Host(old), Change::Host(new)) if !self.may_cross_mounts(&old, &new) => {
                 self.reserve_space(&new.base, BLOCK_COST).await?;
                 self.thread()
@@ -254,6 +277,9 @@ impl HostDescriptor for FilesView<'_> {
             Target::Host(target) => {
                 self.thread().run(self.wasi.readlink_at(target.base, target.path)).await
             }
+            Target::Overlay(target) => {
+                self.in_overlay(target, |overlay, path| overlay.read_link(path)).await
+            }
             Target::Memory(target) => Ok(target.base.read_link(&target.path)?),
             _ => Err(ErrorCode::Invalid.into()),
         }
@@ -263,13 +289,20 @@ impl HostDescriptor for FilesView<'_> {
         if let Some(file) = self.read_locked_file(&path) {
             return self.release_read_lock(&fd, file);
         }
-        match self.resolve_entry(&fd, &path, ErrorCode::Invalid)? {
+        let target = self.resolve_entry(&fd, &path, ErrorCode::Invalid)?;
+        let lock = target.locked_file();
+        let removed = match target {
             Change::Memory(target) => Ok(target.base.remove_directory(&target.path)?),
+            Change::Overlay(target) => {
+                self.in_overlay(target, |overlay, path| overlay.remove(path, AtFlags::REMOVEDIR))
+                    .await
+            }
             Change::Host(target) => {
                 self.note_removal(&target.base);
-                self.remove_host_directory(target).await
+                self.thread().run(self.wasi.remove_directory_at(target.base, target.path)).await
             }
-        }
+        };
+        lock.map_or(Ok(()), |file| self.release_lock(&file)).and(removed)
     }
 
     async fn rename_at(
@@ -289,6 +322,11 @@ impl HostDescriptor for FilesView<'_> {
                 }
                 Ok(old.base.rename(&old.path, &new.base, &new.path)?)
             }
+            (Change::Overlay(old), Change::Overlay(new))
+                if Arc::ptr_eq(&old.overlay, &new.overlay) =>
+            {
+                self.in_overlay(old, move |overlay, path| overlay.rename(path, &new.path)).await
+            }
             (Change::Host(old), Change::Host(new)) if !self.may_cross_mounts(&old, &new) => {
                 // The rename may replace a file, which frees its space.
                 self.note_removal(&new.base);
@@ -303,6 +341,9 @@ impl HostDescriptor for FilesView<'_> {
             return Err(ErrorCode::NameTooLong.into());
         }
         match self.resolve_new(&fd, &path)? {
+            Change::Overlay(place) => {
+                self.in_overlay(place, move |overlay, path| overlay.symlink(&target, path)).await
+            }
             Change::Memory(place) => Ok(place.base.symlink(place.link_name()?, target)?),
             Change::Host(place) => {
                 self.reserve_space(&place.base, BLOCK_COST).await?;
@@ -313,6 +354,10 @@ impl HostDescriptor for FilesView<'_> {
 
     async fn unlink_file_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
         match self.resolve(&fd, &path)?.change(ErrorCode::IsDirectory)? {
+            Change::Overlay(target) => {
+                self.in_overlay(target, |overlay, path| overlay.remove(path, AtFlags::empty()))
+                    .await
+            }
             Change::Memory(target) => Ok(target.base.remove_file(&target.path)?),
             Change::Host(target) => {
                 self.note_removal(&target.base);
@@ -322,21 +367,13 @@ impl HostDescriptor for FilesView<'_> {
     }
 
     async fn is_same_object(&mut self, one: Fd, other: Fd) -> wasmtime::Result<bool> {
-        match (self.ours(&one), self.ours(&other)) {
-            (None, None) => self.thread().run(self.wasi.is_same_object(one, other)).await,
-            (Some(one), Some(other)) => {
-                let (one, other) = (identity(&one), identity(&other));
-                Ok((one.lower, one.upper) == (other.lower, other.upper))
-            }
-            _ => Ok(false),
-        }
+        let one = self.identity(one).await.ok().map(|hash| (hash.lower, hash.upper));
+        let other = self.identity(other).await.ok().map(|hash| (hash.lower, hash.upper));
+        Ok(one.is_some() && one == other)
     }
 
     async fn metadata_hash(&mut self, fd: Fd) -> FsResult<MetadataHashValue> {
-        match self.ours(&fd) {
-            Some(descriptor) => Ok(identity(&descriptor)),
-            None => self.thread().run(self.wasi.metadata_hash(fd)).await,
-        }
+        self.identity(fd).await
     }
 
     async fn metadata_hash_at(
@@ -359,10 +396,14 @@ impl HostDescriptor for FilesView<'_> {
 
     fn read_via_stream(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
         check_offset(offset)?;
+        self.follow_copy(&fd);
         let stream: DynInputStream = match self.ours(&fd) {
             None => return self.read_host(fd, offset),
-            Some(Descriptor::Directory(..)) => return Err(ErrorCode::IsDirectory.into()),
+            Some(Descriptor::Directory(..) | Descriptor::Overlay(_)) => {
+                return Err(ErrorCode::IsDirectory.into());
+            }
             Some(Descriptor::File(file)) => Box::new(ReadStream::new(file, offset)),
+            Some(Descriptor::Device(device)) => Box::new(device.readable()?),
             Some(Descriptor::Port(port)) => port.input(),
             Some(Descriptor::Memory(memory)) => {
                 let open = memory.readable()?.open;
@@ -436,6 +477,9 @@ impl FilesView<'_> {
             Some(Descriptor::Memory(memory)) if memory.open.is_directory() => {
                 Ok(Listing::over_memory(Vec::new(), memory.open, Vec::new()))
             }
+            Some(Descriptor::Overlay(directory)) => {
+                self.list_overlay(directory.target, Vec::new()).await
+            }
             Some(Descriptor::Directory(path, _)) => self.list_directory(path).await,
             Some(_) => Err(ErrorCode::NotDirectory.into()),
         }
@@ -443,22 +487,16 @@ impl FilesView<'_> {
 }
 
 impl FilesView<'_> {
-    async fn identity_at(
-        &mut self,
-        fd: Fd,
-        flags: PathFlags,
-        path: &str,
-    ) -> FsResult<MetadataHashValue> {
-        match self.resolve(&fd, path)?.existing()? {
-            Target::Host(target) => {
-                self.thread().run(self.wasi.metadata_hash_at(target.base, flags, target.path)).await
+    pub(super) async fn create_directory(&mut self, target: Change) -> FsResult<()> {
+        match target {
+            Change::Memory(target) => Ok(target.base.create_directory(&target.path)?),
+            Change::Overlay(target) => {
+                self.in_overlay(target, |overlay, path| overlay.create_directory(path)).await
             }
-            Target::Memory(target) => {
-                Ok(memory_identity(&target.base, target.base.number(&target.followed(flags)?)?))
+            Change::Host(target) => {
+                self.reserve_space(&target.base, BLOCK_COST).await?;
+                self.thread().run(self.wasi.create_directory_at(target.base, target.path)).await
             }
-            Target::File(file) => Ok(identity(&Descriptor::File(file))),
-            Target::Directory(path, _) => Ok(directory_identity(&path)),
-            Target::Missing => Err(ErrorCode::NoEntry.into()),
         }
     }
 
@@ -473,6 +511,11 @@ impl FilesView<'_> {
             Change::Memory(target) => {
                 let path = target.followed(flags)?;
                 Ok(target.base.set_times(&path, time(accessed)?, time(modified)?)?)
+            }
+            Change::Overlay(target) => {
+                let times = [time(accessed)?, time(modified)?];
+                self.in_overlay(target, move |overlay, path| overlay.set_times(path, flags, times))
+                    .await
             }
             Change::Host(HostTarget { base, path, .. }) => {
                 self.thread()

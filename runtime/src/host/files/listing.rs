@@ -30,7 +30,7 @@ pub(crate) struct Listing {
 
 /// The rest of a directory.
 enum More {
-    Host(Dir, ListingPermit),
+    Host(Reader, ListingPermit),
     /// A directory in memory, and the name after which to continue.
     Memory(Arc<Open>, Vec<String>, Option<String>),
 }
@@ -58,13 +58,21 @@ impl Listing {
         directory: impl AsFd,
         permit: ListingPermit,
     ) -> FsResult<Self> {
-        let upper = names.iter().map(|(name, _)| name.clone()).collect();
         // A new descriptor, so that listings of one directory do not share their position.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let directory = rustix::fs::openat(directory, ".", flags, Mode::empty())
+        let mut directory = rustix::fs::openat(directory, ".", flags, Mode::empty())
             .and_then(Dir::new)
             .map_err(std::io::Error::from)?;
-        Ok(Self { more: Some(More::Host(directory, permit)), upper, ..Self::of(names) })
+        Ok(Self::over_reader(names, Box::new(move || read(&mut directory)), permit))
+    }
+
+    pub(super) fn over_reader(
+        names: Vec<(String, DescriptorType)>,
+        reader: Reader,
+        permit: ListingPermit,
+    ) -> Self {
+        let upper = names.iter().map(|(name, _)| name.clone()).collect();
+        Self { more: Some(More::Host(reader, permit)), upper, ..Self::of(names) }
     }
 
     pub(crate) async fn next(&mut self) -> FsResult<Option<DirectoryEntry>> {
@@ -74,15 +82,15 @@ impl Listing {
             }
             let entries = match self.more.take() {
                 None => return Ok(None),
-                Some(More::Host(directory, permit)) => {
+                Some(More::Host(mut reader, permit)) => {
                     let lease = permit.0.threads.lease();
                     // The permit stays with the operation, which a cancelled call leaves queued.
-                    let work = move || (read(directory), permit);
+                    let work = move || (reader(), reader, permit);
                     let batch = lease.enter(|| tokio::task::spawn_blocking(work)).await;
-                    let ((directory, entries), permit) = batch.map_err(|_| ErrorCode::Io)?;
-                    let entries = entries.map_err(std::io::Error::from)?;
+                    let (entries, reader, permit) = batch.map_err(|_| ErrorCode::Io)?;
+                    let entries = entries?;
                     if !entries.is_empty() {
-                        self.more = Some(More::Host(directory, permit));
+                        self.more = Some(More::Host(reader, permit));
                     }
                     entries
                 }
@@ -102,18 +110,16 @@ impl Listing {
     }
 }
 
-type Batch = Result<Vec<Option<DirectoryEntry>>, rustix::io::Errno>;
+type Batch = std::io::Result<Vec<Option<DirectoryEntry>>>;
+/// Returns a directory's next batch. Blocks.
+pub(super) type Reader = Box<dyn FnMut() -> Batch + Send + Sync>;
 
 /// The next batch; empty at the end. A name that is not UTF-8 cannot be passed to the guest, and is
 /// skipped.
-fn read(mut directory: Dir) -> (Dir, Batch) {
+pub(super) fn read(directory: &mut Dir) -> Batch {
     let mut entries = Vec::new();
     while entries.len() < BATCH {
-        let entry = match directory.next() {
-            None => break,
-            Some(Ok(entry)) => entry,
-            Some(Err(error)) => return (directory, Err(error)),
-        };
+        let Some(entry) = directory.next().transpose()? else { break };
         let Ok(name) = entry.file_name().to_str() else {
             entries.push(None);
             continue;
@@ -131,10 +137,10 @@ fn read(mut directory: Dir) -> (Dir, Batch) {
         };
         entries.push(Some(DirectoryEntry { type_: for_guest(kind), name: name.to_owned() }));
     }
-    (directory, Ok(entries))
+    Ok(entries)
 }
 
-fn for_guest(kind: FileType) -> DescriptorType {
+pub(super) fn for_guest(kind: FileType) -> DescriptorType {
     match kind {
         FileType::RegularFile => DescriptorType::RegularFile,
         FileType::Directory => DescriptorType::Directory,

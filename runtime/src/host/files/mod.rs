@@ -6,6 +6,8 @@
 //! open directory, so that neither `..` nor a link leads out of it. The upper layer wins: a config
 //! placed inside a volume hides the volume's own file, and listings show both layers.
 //!
+//! Beneath all of these lie the image's files, with the task's changes to them ([`overlay`]).
+//!
 //! Writes to the host's directories count against their [`Space`], and open files there against
 //! [`OPEN_FILES_MAX`].
 //!
@@ -17,6 +19,7 @@ mod archive;
 mod copy;
 mod database_locks;
 mod descriptor;
+mod devices;
 mod host;
 mod host_files;
 mod image;
@@ -26,14 +29,17 @@ mod memory;
 mod memory_streams;
 mod open;
 mod open_files;
+mod overlay;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod port;
+mod range_locks;
 mod read_stream;
 mod resolve;
 mod space;
 mod threads;
 mod tree;
+mod writable;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,6 +59,8 @@ pub use resolve::PATH_MAX;
 pub use space::Space;
 pub(crate) use space::SpaceLease;
 pub(crate) use tree::Tree;
+#[doc(hidden)]
+pub use writable::WritableLayer;
 
 /// One instance's files.
 pub(crate) struct Files {
@@ -61,11 +69,9 @@ pub(crate) struct Files {
     roots: Vec<Option<u32>>,
     /// The accounting of each open host file and directory, including those roots, by handle.
     opened: BTreeMap<u32, Arc<open_files::Opened>>,
+    task: Option<Arc<super::task::Task>>,
     guards_databases: bool,
-    /// The databases that it has locked, by the base and the path of their lock directories.
-    database_locks: BTreeMap<(u32, String), Fd>,
-    /// The shared locks, by the base and the path of the file. Each connection has its own.
-    read_locks: BTreeMap<(u32, String), Vec<Fd>>,
+    locks: database_locks::Locks,
     /// The name that a listing has just returned, until the guest asks for an identity.
     listed: Option<String>,
     #[cfg(feature = "wasi-0-3")]
@@ -78,8 +84,8 @@ impl Files {
             roots: vec![None; tree.mounts().len()],
             opened: BTreeMap::new(),
             guards_databases: false,
-            database_locks: BTreeMap::new(),
-            read_locks: BTreeMap::new(),
+            task: None,
+            locks: database_locks::Locks::default(),
             listed: None,
             #[cfg(feature = "wasi-0-3")]
             call_permits: p3::CallPermits::default(),
@@ -87,8 +93,9 @@ impl Files {
         }
     }
 
-    pub(crate) fn of_task(task: &super::task::Task) -> Self {
+    pub(crate) fn of_task(task: &Arc<super::task::Task>) -> Self {
         Self {
+            task: Some(task.clone()),
             guards_databases: task.extension.interpreter.is_some(),
             ..Self::new(task.tree.clone())
         }

@@ -26,12 +26,12 @@ impl FilesView<'_> {
         match target {
             Target::Missing if creates => Err(ErrorCode::ReadOnly.into()),
             Target::Missing => Err(ErrorCode::NoEntry.into()),
-            Target::File(_) | Target::Directory(..)
+            Target::File(_) | Target::Device(_) | Target::Directory(..)
                 if creates && open.contains(OpenFlags::EXCLUSIVE) =>
             {
                 Err(ErrorCode::Exist.into())
             }
-            Target::File(_) if open.contains(OpenFlags::DIRECTORY) => {
+            Target::File(_) | Target::Device(_) if open.contains(OpenFlags::DIRECTORY) => {
                 Err(ErrorCode::NotDirectory.into())
             }
             Target::File(file) => match &file.port {
@@ -46,6 +46,10 @@ impl FilesView<'_> {
             Target::Directory(..) if changes || creates => Err(ErrorCode::IsDirectory.into()),
             Target::Directory(path, _) => {
                 self.push(Descriptor::Directory(path, granted(open, flags)))
+            }
+            Target::Device(device) => self.open_device(device, granted(open, flags)),
+            Target::Overlay(target) => {
+                self.open_overlay(target, links, open, granted(open, flags)).await
             }
             Target::Memory(target) => {
                 let memory = target.open(links, open, granted(open, flags))?;

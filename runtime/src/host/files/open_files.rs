@@ -69,29 +69,33 @@ impl FileQuota {
     }
 
     pub(super) fn listing(&self) -> Option<ListingPermit> {
-        Some((self.stream()?, self.descriptors.try_acquire()?))
+        Some((self.stream()?, self.descriptor()?))
+    }
+
+    pub(super) fn descriptor(&self) -> Option<Slot> {
+        self.descriptors.try_acquire()
     }
 }
 
 /// The accounting of an open host file or directory. It lives as long as its last stream.
-#[derive(Debug)]
 pub(super) struct Opened {
     /// The space of its mount.
     pub(super) space: Arc<Space>,
+    pub(super) in_overlay: OnceLock<Arc<super::overlay::OpenFile>>,
     /// `None` for the root of a mount: there are few, and the task has them from its start.
     _permit: Option<FilePermit>,
 }
 
 impl Opened {
     pub(super) fn root(space: Arc<Space>) -> Arc<Self> {
-        Arc::new(Self { space, _permit: None })
+        Arc::new(Self { space, in_overlay: OnceLock::new(), _permit: None })
     }
 
     /// Counts one more open file. `None` at the task's limit.
     pub(super) fn new(space: Arc<Space>, quota: &Arc<FileQuota>) -> Option<Arc<Self>> {
         let permit =
             (quota.files.clone().try_acquire_owned().ok()?, quota.descriptors.try_acquire()?);
-        Some(Arc::new(Self { space, _permit: Some(permit) }))
+        Some(Arc::new(Self { space, in_overlay: OnceLock::new(), _permit: Some(permit) }))
     }
 }
 

@@ -73,7 +73,7 @@ impl Call {
 impl FilesView<'_> {
     /// A call on copies of these descriptors.
     fn call<const N: usize>(&self, fds: [Fd; N]) -> FsResult<(Call, [Fd; N])> {
-        let files = Files::new(self.files.tree.clone());
+        let files = Files { task: self.files.task.clone(), ..Files::new(self.files.tree.clone()) };
         let (table, wasi) = (ResourceTable::new(), WasiFilesystemCtx::default());
         let mut call = Call { table, wasi, files, _permit: None };
         let mut copies = fds.each_ref().map(|fd| Resource::new_borrow(fd.rep()));

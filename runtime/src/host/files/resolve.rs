@@ -9,8 +9,10 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 
 use super::FilesView;
 use super::descriptor::{Descriptor, Fd};
+use super::devices::{self, Device};
 use super::memory::Open;
 use super::open_files::Opened;
+use super::overlay::OverlayTarget;
 use super::tree::{Found, MountPath, MountSource, VirtualFile};
 
 /// The longest path, as on Linux.
@@ -26,6 +28,9 @@ pub(super) enum Target {
     Memory(MemoryTarget),
     /// A path beneath a directory of the host.
     Host(HostTarget),
+    /// A path in the image or the writable layer.
+    Overlay(OverlayTarget),
+    Device(Device),
     /// A path that does not exist and cannot be created.
     Missing,
 }
@@ -51,6 +56,7 @@ pub(super) struct HostTarget {
 pub(super) enum Change {
     Memory(MemoryTarget),
     Host(HostTarget),
+    Overlay(OverlayTarget),
 }
 
 impl FilesView<'_> {
@@ -76,10 +82,14 @@ impl FilesView<'_> {
                 let path = path.to_owned();
                 return Ok(Target::Host(HostTarget { base, path, read_only, mount: None }));
             }
-            Some(Descriptor::File(_) | Descriptor::Port(_)) => {
+            Some(Descriptor::File(_) | Descriptor::Port(_) | Descriptor::Device(_)) => {
                 return Err(ErrorCode::NotDirectory.into());
             }
             Some(Descriptor::Directory(base, _)) => base,
+            Some(Descriptor::Overlay(directory)) => {
+                let names = join(Vec::new(), path)?;
+                return Ok(Target::Overlay(directory.target.join(&names, names_directory(path))));
+            }
             Some(Descriptor::Memory(memory)) => {
                 if !memory.open.is_directory() {
                     return Err(ErrorCode::NotDirectory.into());
@@ -101,7 +111,24 @@ impl FilesView<'_> {
         wants_directory: bool,
     ) -> FsResult<Target> {
         let tree = self.files.tree.clone();
-        Ok(match tree.find(&path) {
+        let found = tree.find(&path);
+        // A mount or a file of the task wins over a device, unless it is the mount at `/`.
+        let may_be_device = path.first().is_some_and(|name| name == devices::DIRECTORY)
+            && match &found {
+                Found::MountPath(place) => place.path.len() == path.len(),
+                other => matches!(other, Found::Missing),
+            };
+        if may_be_device && let Some(device) = path.get(1).and_then(|name| Device::named(name)) {
+            return match wants_directory || path.len() > 2 {
+                true => Err(ErrorCode::NotDirectory.into()),
+                false => Ok(Target::Device(device)),
+            };
+        }
+        Ok(match found {
+            Found::Missing if may_be_device && path.len() == 1 => Target::Directory(path, None),
+            Found::MountPath(place) if may_be_device && path.len() == 1 => {
+                Target::Directory(path, self.place(place, true).ok().map(Box::new))
+            }
             Found::Missing => Target::Missing,
             Found::NotDirectory => return Err(ErrorCode::NotDirectory.into()),
             Found::File(_) if wants_directory => return Err(ErrorCode::NotDirectory.into()),
@@ -118,7 +145,7 @@ impl FilesView<'_> {
     /// The same for a call that creates a name. An existing one fails with `Exist`, in any layer.
     pub(super) fn resolve_new(&mut self, fd: &Fd, path: &str) -> FsResult<Change> {
         match self.resolve(fd, path)? {
-            Target::File(_) => Err(ErrorCode::Exist.into()),
+            Target::File(_) | Target::Device(_) => Err(ErrorCode::Exist.into()),
             target => target.change(ErrorCode::Exist),
         }
     }
@@ -144,6 +171,10 @@ impl FilesView<'_> {
         let mount = &tree.mounts()[place.mount];
         let read_only = mount.read_only;
         Ok(match &mount.source {
+            MountSource::Overlay(overlay) => {
+                let root = OverlayTarget { overlay: overlay.clone(), path: ".".to_owned() };
+                Target::Overlay(root.join(&place.path, wants_directory))
+            }
             MountSource::Memory(fs) => {
                 MemoryTarget { base: fs.root(), path: place.path, read_only, wants_directory }
                     .resolve()?
@@ -198,6 +229,7 @@ impl Target {
             Self::Directory(_, Some(below)) => below.writable(),
             Self::Memory(target) if !target.read_only => Ok(Change::Memory(target)),
             Self::Host(target) if !target.read_only => Ok(Change::Host(target)),
+            Self::Overlay(target) => Ok(Change::Overlay(target)),
             _ => Err(ErrorCode::ReadOnly.into()),
         }
     }

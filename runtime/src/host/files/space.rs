@@ -43,7 +43,7 @@ const BACKUP_POLL: Duration = Duration::from_millis(5);
 /// How much guests may write to one directory of the host. Shared by all tasks that mount it.
 #[derive(Debug)]
 pub struct Space {
-    directory: OwnedFd,
+    directory: Arc<OwnedFd>,
     reserve: DiskReserve,
     state: Mutex<State>,
     /// Whether a measurement is queued or running. All writers wait for the same one.
@@ -119,7 +119,7 @@ impl Space {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let directory = rustix::fs::openat(directory, ".", flags, Mode::empty())?;
         Ok(Arc::new(Self {
-            directory,
+            directory: Arc::new(directory),
             reserve,
             state: Mutex::new(State { limit, ..State::default() }),
             is_measuring: watch::Sender::new(false),
@@ -136,8 +136,30 @@ impl Space {
         Ok(space)
     }
 
+    /// The space of a subdirectory at `path` that does not exist yet. It takes no descriptor.
+    #[doc(hidden)]
+    pub fn of_subdirectory(&self, path: PathBuf, limit: Bytes) -> Arc<Self> {
+        let (limit, directories) = (Some(limit), Some(vec![path]));
+        Arc::new(Self {
+            directory: self.directory.clone(),
+            reserve: self.reserve,
+            state: Mutex::new(State { limit, directories, used: Some(0), ..State::default() }),
+            is_measuring: watch::Sender::new(false),
+        })
+    }
+
+    /// Reserves the room for a new entry with that much content.
+    #[doc(hidden)]
+    pub async fn reserve_entry(self: &Arc<Self>, bytes: u64) -> std::io::Result<()> {
+        Ok(self.take(bytes.saturating_add(BLOCK_COST)).await?)
+    }
+
+    pub(super) fn descriptor(&self) -> &OwnedFd {
+        &self.directory
+    }
+
     /// Opens the directory again.
-    pub(super) fn directory(&self) -> std::io::Result<cap_std::fs::Dir> {
+    pub(crate) fn directory(&self) -> std::io::Result<cap_std::fs::Dir> {
         cap_std::fs::Dir::reopen_dir(&self.directory)
     }
 

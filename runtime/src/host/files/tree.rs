@@ -11,8 +11,10 @@ use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 
 use super::memory::MemoryFs;
 use super::open_files::FileQuota;
+use super::overlay::{Cover, Overlay};
 use super::port::Port;
 use super::space::Space;
+use super::writable::WritableLayer;
 use crate::limits::memory::MemoryBudget;
 use crate::{FileData, ImageFiles, Network, PlanDir, PlanDirSource, PlanFile, StartError};
 
@@ -25,6 +27,7 @@ pub(crate) struct Tree {
     open_files: Arc<FileQuota>,
     /// Keeps the mounted files of the image on disk.
     _image: Option<ImageFiles>,
+    layer: Option<Arc<WritableLayer>>,
 }
 
 /// A read-only file, or a serial port.
@@ -59,6 +62,8 @@ pub(crate) struct Mount {
 pub(crate) enum MountSource {
     Host(Dir, Arc<Space>),
     Memory(Arc<MemoryFs>),
+    /// Its mount is read-only, because only the task itself writes there.
+    Overlay(Arc<Overlay>),
 }
 
 /// A virtual directory. A mount at its path is visible beneath it.
@@ -107,6 +112,7 @@ impl Tree {
             started: SystemTime::now(),
             open_files: Arc::default(),
             _image: None,
+            layer: None,
         };
         tree.directory(&components(cwd)?, cwd)?.is_working_directory = true;
         for dir in dirs {
@@ -162,15 +168,34 @@ impl Tree {
         }
     }
 
-    /// The same tree, with the same mounts and quota, on top of an image's files. Like any mount,
-    /// one at `/` hides what the image has there.
-    pub(crate) fn with_image_files(&self, files: &ImageFiles) -> Self {
-        let mut tree = Self { _image: Some(files.clone()), ..self.clone() };
-        if tree.root.mount.is_none() {
-            tree.root.mount = Some(tree.mounts.len());
-            tree.mounts.push(files.mount.clone());
+    /// Lets the task write over the image's files that are added from now on.
+    pub(crate) fn set_layer(&mut self, layer: Option<Arc<WritableLayer>>) {
+        self.layer = layer;
+    }
+
+    /// Lets the task write over the image's directory that is mounted at the top-level `name`.
+    pub(crate) fn overlay_mount(&mut self, name: &str) {
+        if let Some(layer) = &self.layer
+            && let Some(Node::Directory(directory)) = self.root.entries.get(name)
+            && let Some(mount) = directory.mount
+        {
+            self.mounts[mount] = directory.overlay(layer, Some(&self.mounts[mount]));
         }
-        tree
+    }
+
+    /// The same tree, with the same mounts and quota, on top of an image's files and with its own
+    /// changes to them. Like any mount, one at `/` hides what the image has there.
+    pub(crate) fn with_image_files(mut self, files: Option<&ImageFiles>) -> Self {
+        let lower = files.map(|files| &files.mount);
+        let overlay = self.layer.as_ref().map(|layer| self.root.overlay(layer, lower));
+        if let Some(mount) = overlay.or_else(|| lower.cloned())
+            && self.root.mount.is_none_or(|mount| self.mounts[mount].is_image)
+        {
+            self.root.mount = Some(self.mounts.len());
+            self.mounts.push(mount);
+            self._image = files.cloned();
+        }
+        self
     }
 
     /// The same tree without the files at these indices of the plan, and without the directories
@@ -223,9 +248,13 @@ impl Tree {
         Err(std::io::ErrorKind::NotFound.into())
     }
 
-    /// Whether any in-memory mount has content.
+    /// Whether any in-memory mount has content, or the layer, whose state is partly in memory.
     pub(crate) fn has_data_in_memory(&self) -> bool {
-        self.mounts.iter().any(|it| matches!(&it.source, MountSource::Memory(fs) if !fs.is_empty()))
+        self.layer.as_ref().is_some_and(|layer| layer.is_used())
+            || self
+                .mounts
+                .iter()
+                .any(|it| matches!(&it.source, MountSource::Memory(fs) if !fs.is_empty()))
     }
 
     /// Counts the host's files that the task's instances have open.
@@ -291,6 +320,29 @@ impl Tree {
 }
 
 impl Directory {
+    /// The mount for this directory that keeps the changes to `lower` in `layer`.
+    fn overlay(&self, layer: &Arc<WritableLayer>, lower: Option<&Mount>) -> Mount {
+        let lower = match lower.map(|mount| &mount.source) {
+            Some(MountSource::Host(directory, _)) => Some(directory.dir.clone()),
+            _ => None,
+        };
+        let (mut covered, mut pending) = (Vec::new(), vec![(".".to_owned(), self)]);
+        while let Some((parent, directory)) = pending.pop() {
+            for (name, node) in &directory.entries {
+                let path = format!("{parent}/{name}");
+                match node {
+                    Node::Directory(inner) if inner.mount.is_none() => {
+                        covered.push((path.clone(), Cover::Directory));
+                        pending.push((path, inner));
+                    }
+                    _ => covered.push((path, Cover::Mount)),
+                }
+            }
+        }
+        let source = MountSource::Overlay(Overlay::new(layer.clone(), lower, covered));
+        Mount { source, read_only: true, is_image: true }
+    }
+
     fn remove_files(&mut self, hidden: &BTreeSet<usize>) {
         self.entries.retain(|_, node| match node {
             Node::File(file) => !hidden.contains(&(file.number as usize)),
@@ -324,6 +376,7 @@ impl Mount {
     fn create_directory(&self, path: &[String]) {
         match &self.source {
             _ if self.read_only || path.is_empty() => {}
+            MountSource::Overlay(_) => {}
             MountSource::Host(_, space) => {
                 let _ = space.directory().and_then(|root| root.create_dir(path.join("/")));
             }

@@ -58,8 +58,11 @@ const WRITE_TREES: &[c_long] =
 const RENAMEAT: c_long = if cfg!(target_arch = "x86_64") { 264 } else { 38 };
 
 /// `F_SETOWN` and `F_SETSIG` are absent: they would have the kernel signal another process.
-const FCNTL: &[c_int] =
-    &[F_GETFD, F_SETFD, F_GETFL, F_SETFL, F_DUPFD_CLOEXEC, F_GETLK, F_SETLK, F_ADD_SEALS];
+#[rustfmt::skip]
+const FCNTL: &[c_int] = &[
+    F_GETFD, F_SETFD, F_GETFL, F_SETFL, F_DUPFD_CLOEXEC, F_GETLK, F_SETLK, F_OFD_GETLK, F_OFD_SETLK,
+    F_ADD_SEALS,
+];
 
 #[expect(unsafe_code, reason = "seccompiler has no probe")]
 pub(super) fn is_available() -> bool {

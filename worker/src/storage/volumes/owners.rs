@@ -92,6 +92,7 @@ impl Volumes {
         state.tenants.quotas.remove(&tombstone.tenant);
         state.tenants.copies.remove(&tombstone.tenant);
         drop(state);
+        self.remove_layers_of(&tombstone.tenant);
         self.remove_where(|volume| volume.is_of(&tombstone.tenant));
     }
 
@@ -139,7 +140,11 @@ impl Volumes {
     }
 
     /// A tenant's quota, covering the volumes that it has now.
-    fn refresh_quota(&self, state: &mut State, id: &str) -> Result<Arc<Space>, VolumeError> {
+    pub(super) fn refresh_quota(
+        &self,
+        state: &mut State,
+        id: &str,
+    ) -> Result<Arc<Space>, VolumeError> {
         let root = &self.0.root;
         if !state.tenants.quotas.contains_key(id) {
             let quota = Space::shared(root, self.0.reserve);
@@ -251,7 +256,8 @@ impl State {
         let stores = self.tenants.quotas.get(id).into_iter().flat_map(|(_, stores)| stores);
         let stores = stores.chain(self.tenants.copies.get(id).into_iter().flatten());
         let own = self.volumes.iter().filter(|(_, volume)| volume.is_of(id));
-        own.map(|(name, _)| root.join(name)).chain(stores.cloned()).collect()
+        let layers = super::layers::of_tenant(root, id);
+        own.map(|(name, _)| root.join(name)).chain(stores.cloned()).chain([layers]).collect()
     }
 
     /// The quota that writes to a volume are charged to.

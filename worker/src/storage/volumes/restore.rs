@@ -150,6 +150,7 @@ impl Volumes {
         let mode =
             (fs::metadata(staged).map_err(io_error("replace", name))?.mode() & 0o777) | special;
         set_mode(staged, mode | 0o200).map_err(io_error("replace", name))?;
+        self.set_filled(&mut state, name).map_err(io_error("replace", name))?;
         // A plain rename replaces only an empty directory.
         let swapped = match fs::rename(staged, &data) {
             Err(_) if grant.replaces_files => {

@@ -34,7 +34,12 @@ impl<E: Engine> Supervisor<E> {
             }
             let was_failing = entry.requests.are_failing();
             if is_new || are_all_due {
-                entry.requests.sample(running.stats().unwrap_or_default().outcomes);
+                let stats = running.stats().unwrap_or_default();
+                entry.requests.sample(stats.outcomes);
+                entry.has_written_layer = stats.has_written_layer;
+            }
+            if entry.has_written_layer {
+                report.written_layers.push(id.to_string());
             }
             if entry.requests.are_failing() != was_failing {
                 entry.set_notice(self.parts.publisher.notice_for(task));
@@ -50,6 +55,7 @@ impl<E: Engine> Supervisor<E> {
         report.full_stores.extend(self.parts.stores.full().iter().map(ToString::to_string));
         report.failing_requests.truncate(REPORTED_MAX);
         report.failing_triggers.truncate(REPORTED_MAX);
+        report.written_layers.truncate(REPORTED_MAX);
         report.full_stores.truncate(REPORTED_MAX);
         self.parts.reports.set_faults(report);
         changed.into_iter().for_each(|id| self.advance(id));

@@ -80,7 +80,7 @@ impl<E: Engine> Supervisor<E> {
         let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
             return;
         };
-        let Some(Prepared { ready, files, dirs, attachment }) = entry.prepared.take() else {
+        let Some(Prepared { ready, files, disk, attachment }) = entry.prepared.take() else {
             return;
         };
         let kind = ready.kind();
@@ -105,11 +105,11 @@ impl<E: Engine> Supervisor<E> {
         let (network, serial_ports) = claims.serve(network, &output);
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
-        let plan::Files { files, template_inputs } = files;
+        let (plan::Files { files, template_inputs }, plan::Disk { dirs, layer }) = (files, disk);
         let plan = Plan { grant: task.grant.clone(), files, dirs, network, output, tracer };
         let extension =
             plan::extension(task, &self.wanted, template_inputs).map(|mut extension| {
-                extension.telemetry = telemetry;
+                (extension.telemetry, extension.layer) = (telemetry, layer);
                 extension.console = attachment.as_ref().map(|user| user.console());
                 self.parts.stores.grant(task, &plan.output, extension)
             });

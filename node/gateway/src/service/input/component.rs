@@ -137,6 +137,7 @@ struct Mount {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct VolumeOptions {
+    no_copy: bool,
     labels: Map,
     driver_config: DriverConfig,
     subpath: String,
@@ -163,7 +164,11 @@ impl Mount {
         };
         let kind = match self.kind.as_str() {
             "volume" => {
-                let VolumeOptions { labels, driver_config, subpath } = self.volume_options;
+                let VolumeOptions { no_copy, mut labels, driver_config, subpath } =
+                    self.volume_options;
+                if no_copy {
+                    labels.insert(skep_api::VOLUME_NOCOPY_LABEL.to_owned(), "true".to_owned());
+                }
                 if !["", "local"].contains(&driver_config.name.as_str())
                     || !driver_config.options.is_empty()
                 {

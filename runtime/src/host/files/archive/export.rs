@@ -76,7 +76,11 @@ impl Export<'_> {
                     self.enqueue(path, name.into())?;
                 }
                 if let Some(place) = below {
-                    Location::new(tree, place)?.list(|name| self.enqueue(path, name))?;
+                    match Location::new(tree, place) {
+                        // The image need not have this directory.
+                        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                        location => location?.list(|name| self.enqueue(path, name))?,
+                    }
                 }
             }
             Found::MountPath(place) => {

@@ -237,7 +237,7 @@ impl Import<'_> {
                 }
                 Found::Directory(_, None) => continue,
                 Found::Directory(_, Some(place)) | Found::MountPath(place) => {
-                    Location::new(self.tree, place)?.stat().ok()
+                    Location::new(self.tree, place).and_then(|it| it.stat()).ok()
                 }
                 _ => None,
             };
@@ -260,7 +260,9 @@ impl Import<'_> {
 
     fn writable(&self, path: &str) -> io::Result<Location> {
         let reason = match self.tree.find(&split(path)) {
-            Found::MountPath(place) | Found::Directory(_, Some(place)) => {
+            Found::MountPath(place) | Found::Directory(_, Some(place))
+                if !self.tree.mounts()[place.mount].is_image =>
+            {
                 if !self.tree.mounts()[place.mount].read_only {
                     return Location::new(self.tree, place);
                 }

@@ -9,10 +9,11 @@ use std::time::SystemTime;
 
 use cap_std::fs::{Dir, DirBuilder, DirBuilderExt, MetadataExt, OpenOptions, OpenOptionsExt};
 use tokio::runtime::Handle;
-use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, OpenFlags};
+use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, OpenFlags, PathFlags};
 
 use crate::host::files::copy::{in_memory, write_memory};
 use crate::host::files::memory::Open;
+use crate::host::files::overlay::Overlay;
 use crate::host::files::space::{BLOCK_COST, Space};
 use crate::host::files::tree::{MountPath, MountSource, Tree};
 
@@ -28,6 +29,8 @@ pub(super) enum Location {
         root: Dir,
         path: PathBuf,
         space: Arc<Space>,
+        /// Set if `root` is only one of an overlay's two directories.
+        overlay: Option<Arc<Overlay>>,
     },
     Memory {
         root: Arc<Open>,
@@ -75,7 +78,12 @@ impl Location {
         Ok(match &tree.mounts()[place.mount].source {
             MountSource::Host(_, space) => {
                 let path = Path::new(".").join(place.path.join("/"));
-                Self::Host { root: space.directory()?, path, space: space.clone() }
+                Self::Host { root: space.directory()?, path, space: space.clone(), overlay: None }
+            }
+            MountSource::Overlay(overlay) => {
+                let (root, path) = overlay.locate(&place.path.join("/"), PathFlags::empty())?;
+                let space = overlay.layer.space.clone();
+                Self::Host { root, path: path.into(), space, overlay: Some(overlay.clone()) }
             }
             MountSource::Memory(fs) => Self::Memory { root: fs.root(), path: place.path },
         })
@@ -112,6 +120,13 @@ impl Location {
 
     pub(super) fn list(&self, mut each: impl FnMut(OsString) -> io::Result<()>) -> io::Result<()> {
         match self {
+            Self::Host { path, overlay: Some(overlay), .. } => {
+                let mut read = overlay.list(&path.to_string_lossy())?;
+                while let Some(batch) = Some(read()?).filter(|batch| !batch.is_empty()) {
+                    batch.into_iter().flatten().try_for_each(|entry| each(entry.name.into()))?;
+                }
+                Ok(())
+            }
             Self::Host { root, path, .. } => {
                 root.read_dir(path)?.try_for_each(|entry| each(entry?.file_name()))
             }
@@ -167,7 +182,7 @@ impl Location {
         tokio: &Handle,
     ) -> io::Result<()> {
         match self {
-            Self::Host { root, path, space } => {
+            Self::Host { root, path, space, .. } => {
                 let mut options = OpenOptions::new();
                 options.write(true).create_new(true).mode(0o600);
                 let file = root.open_with(path, &options)?.into_std();
@@ -235,7 +250,7 @@ impl Location {
     /// Renames the entry within its directory.
     pub(super) fn rename(&self, name: &str) -> io::Result<()> {
         match self {
-            Self::Host { root, path, space } => {
+            Self::Host { root, path, space, .. } => {
                 root.rename(path, root, path.with_file_name(name)).inspect(|()| space.removed())
             }
             Self::Memory { root, path } => {
@@ -250,7 +265,7 @@ impl Location {
     /// Removes a file, a link or an empty directory.
     pub(super) fn remove(&self) -> io::Result<()> {
         match self {
-            Self::Host { root, path, space } => root
+            Self::Host { root, path, space, .. } => root
                 .remove_file(path)
                 .or_else(|_| root.remove_dir(path))
                 .inspect(|()| space.removed()),

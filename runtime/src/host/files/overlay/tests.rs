@@ -1,0 +1,239 @@
+//! Compares an overlay with a real directory, through a guest's calls.
+
+use std::fs;
+use std::path::Path;
+
+use proptest::prelude::*;
+use skep_api::Bytes;
+use wasmtime::component::ResourceTable;
+use wasmtime_wasi::filesystem::{WasiFilesystemCtx, WasiFilesystemCtxView};
+use wasmtime_wasi::p2::FsResult;
+use wasmtime_wasi::p2::bindings::filesystem::preopens::Host as _;
+use wasmtime_wasi::p2::bindings::filesystem::types::{
+    DescriptorFlags, DescriptorType, ErrorCode, HostDescriptor, OpenFlags,
+};
+
+use super::{Arc, PathFlags, WritableLayer};
+use crate::host::files::{Fd, Files, FilesView, Tree};
+use crate::{DiskReserve, FileData, FileTree, ImageFiles, PlanDir, PlanDirSource, PlanFile, Space};
+
+const FOLLOW: PathFlags = PathFlags::SYMLINK_FOLLOW;
+const CALLS: &[&str] = &[
+    "read", "write", "patch", "create", "mkdir", "rmdir", "unlink", "rename", "rename", "link",
+    "symlink", "stat", "hold", "reread",
+];
+
+struct Guest {
+    wasi: WasiFilesystemCtx,
+    table: ResourceTable,
+    files: Files,
+    /// The file that it keeps open.
+    held: Option<u32>,
+}
+
+fn image(path: &Path) {
+    for directory in ["a/a", "a/c", "b"] {
+        fs::create_dir_all(path.join(directory)).unwrap();
+    }
+    for file in ["a/a/a", "a/b", "b/a", "c"] {
+        fs::write(path.join(file), format!("image's {file}")).unwrap();
+    }
+    for (link, target) in [("b/b", "../a"), ("b/c", "a"), ("a/a/b", "../../tmp")] {
+        std::os::unix::fs::symlink(target, path.join(link)).unwrap();
+    }
+}
+
+fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
+}
+
+impl Guest {
+    fn new(tree: Arc<Tree>) -> Self {
+        let (wasi, table) = Default::default();
+        Self { wasi, table, files: Files::new(tree), held: None }
+    }
+
+    fn on_layer(root: &Path, mut tree: Tree) -> Self {
+        image(&root.join("image"));
+        let size = Bytes::mib(1);
+        let space = Space::shared(root, DiskReserve::Bytes(Bytes(0))).unwrap();
+        let space = space.of_subdirectory(root.join("layer"), size);
+        tree.set_layer(Some(WritableLayer::new(space, "layer".into(), size, Box::new(()))));
+        let files = ImageFiles::open(&root.join("image"), Arc::new(())).unwrap();
+        Self::new(Arc::new(tree.with_image_files(Some(&files))))
+    }
+
+    async fn call(&mut self, call: &str, path: &str, other: &str) -> Result<String, ErrorCode> {
+        let result = Box::pin(self.try_call(call, path.into(), other.into())).await;
+        result.map_err(|error| error.downcast().unwrap())
+    }
+
+    async fn try_call(&mut self, call: &str, path: String, other: String) -> FsResult<String> {
+        let wasi = WasiFilesystemCtxView { ctx: &mut self.wasi, table: &mut self.table };
+        let mut view = FilesView { wasi, files: &mut self.files };
+        let root = view.get_directories().unwrap()[0].0.rep();
+        let (root, done) = (|| Fd::new_borrow(root), |()| String::new());
+        let (open, flags) = match call {
+            "mkdir" => return view.create_directory_at(root(), path).await.map(done),
+            "rmdir" => return view.remove_directory_at(root(), path).await.map(done),
+            "unlink" => return view.unlink_file_at(root(), path).await.map(done),
+            "rename" => return view.rename_at(root(), path, root(), other).await.map(done),
+            "link" => {
+                return view
+                    .link_at(root(), PathFlags::empty(), path, root(), other)
+                    .await
+                    .map(done);
+            }
+            "symlink" => return view.symlink_at(root(), other, path).await.map(done),
+            "inode" => {
+                return Ok(view.metadata_hash_at(root(), FOLLOW, path).await?.lower.to_string());
+            }
+            "stat" => {
+                let stat = view.stat_at(root(), PathFlags::empty(), path).await?;
+                let is_file = stat.type_ != DescriptorType::Directory;
+                return Ok(format!(
+                    "{:?}",
+                    is_file.then_some((stat.type_, stat.size, stat.link_count))
+                ));
+            }
+            "reread" => return read(&mut view, self.held.ok_or(ErrorCode::BadDescriptor)?).await,
+            "write" => (OpenFlags::CREATE | OpenFlags::TRUNCATE, DescriptorFlags::WRITE),
+            "create" => (OpenFlags::CREATE | OpenFlags::EXCLUSIVE, DescriptorFlags::WRITE),
+            "patch" => (OpenFlags::empty(), DescriptorFlags::WRITE),
+            _ => (OpenFlags::empty(), DescriptorFlags::READ),
+        };
+        let handle = view.open_at(root(), FOLLOW, path, open, flags).await?.rep();
+        let result = match call {
+            "read" | "hold" => read(&mut view, handle).await,
+            _ => view.write(Fd::new_borrow(handle), other.into(), 0).await.map(|_| String::new()),
+        };
+        let is_file = view.get_type(Fd::new_borrow(handle)).await? == DescriptorType::RegularFile;
+        let closed =
+            if call == "hold" && is_file { self.held.replace(handle) } else { Some(handle) };
+        if let Some(handle) = closed {
+            HostDescriptor::drop(&mut view, Fd::new_own(handle)).unwrap();
+        }
+        result
+    }
+}
+
+/// The start of a file, or the names in a directory.
+async fn read(view: &mut FilesView<'_>, handle: u32) -> FsResult<String> {
+    let Ok(mut listing) = view.listing(Fd::new_borrow(handle)).await else {
+        return Ok(
+            String::from_utf8_lossy(&view.read(Fd::new_borrow(handle), 16, 0).await?.0).into()
+        );
+    };
+    let mut names = Vec::new();
+    while let Some(entry) = listing.next().await? {
+        names.push(entry.name + if entry.type_ == DescriptorType::Directory { "/" } else { "" });
+    }
+    names.sort();
+    Ok(names.join(" "))
+}
+
+/// Every entry, as `skep cp` copies it.
+fn exported(tree: &Arc<Tree>) -> Vec<String> {
+    let mut archive = Vec::<u8>::new();
+    FileTree(tree.clone()).export("/", &mut archive, &mut |_| ()).unwrap();
+    let (mut archive, mut all) = (tar::Archive::new(&archive[..]), Vec::new());
+    for mut entry in archive.entries().unwrap().map(Result::unwrap) {
+        let content = std::io::read_to_string(&mut entry).unwrap();
+        all.push(format!("{:?} {:?} {content}", entry.path(), entry.link_name()));
+    }
+    all
+}
+
+proptest! {
+    #[test]
+    fn random_calls_have_the_results_of_a_real_directory(
+        calls in proptest::collection::vec(
+            (proptest::sample::select(CALLS), "[a-d](/[a-d]){0,2}", "[a-d](/[a-d])?"),
+            1..50,
+        ),
+    ) {
+        let (root, runtime) = (tempfile::tempdir().unwrap(), runtime());
+        let tree_of = |name: &str| FileTree::of_path(&root.path().join(name)).unwrap().0;
+        let mut ours = Guest::on_layer(root.path(), Tree::new(vec![], vec![], "/").unwrap());
+        image(&root.path().join("real"));
+        let mut real = Guest::new(tree_of("real"));
+        let original = exported(&real.files.tree);
+        for (call, path, other) in &calls {
+            let found = runtime.block_on(ours.call(call, path, other));
+            let expected = runtime.block_on(real.call(call, path, other));
+            // If both of its paths are wrong, a link may report either.
+            if !(*call == "link" && found.is_err() && expected.is_err()) {
+                prop_assert_eq!(found, expected, "{} {} {}", call, path, other);
+            }
+        }
+        prop_assert_eq!(exported(&ours.files.tree), exported(&real.files.tree));
+        prop_assert_eq!(exported(&tree_of("image")), original);
+    }
+}
+
+#[tokio::test]
+async fn the_layer_begins_with_the_first_write_and_lies_beneath_everything_else() {
+    let root = tempfile::tempdir().unwrap();
+    let data = FileData::Public(Arc::default());
+    let config = PlanFile { path: "/etc/app/config".into(), mode: 0o444, data };
+    let tmp =
+        PlanDir { path: "/tmp".into(), source: PlanDirSource::Memory(Bytes(0)), read_only: false };
+    let mut guest = Guest::on_layer(root.path(), Tree::new(vec![config], vec![tmp], "/").unwrap());
+    let inode = guest.call("inode", "c", "").await;
+    for (call, path, other, expected, exists) in [
+        ("hold", "c", "", Ok("image's c"), false),
+        ("mkdir", "a", "", Err(ErrorCode::Exist), false),
+        ("mkdir", "a/.skep-0123456789abcdef", "", Err(ErrorCode::ReadOnly), false),
+        ("write", "etc/app/config", "x", Err(ErrorCode::ReadOnly), false),
+        ("rename", "c", "etc/app/config", Err(ErrorCode::ReadOnly), false),
+        ("rename", "c", "tmp/c", Err(ErrorCode::CrossDevice), false),
+        ("write", "a/a/b", "a link to a mount", Err(ErrorCode::ReadOnly), false),
+        ("write", "dev/null", "x", Ok(""), false),
+        ("read", "dev/null", "", Ok(""), false),
+        ("read", "dev", "", Ok("null random stderr stdout urandom zero"), false),
+        ("write", "etc/app/new", "x", Ok(""), true),
+        ("read", "etc/app", "", Ok("config new"), true),
+        ("patch", "c", "layer", Ok(""), true),
+        ("reread", "", "", Ok("layer's c"), true),
+        ("symlink", "out", "../image", Ok(""), true),
+        ("read", "out/c", "", Err(ErrorCode::NotPermitted), true),
+    ] {
+        assert_eq!(
+            guest.call(call, path, other).await,
+            expected.map(str::to_owned),
+            "{call} {path}"
+        );
+        assert_eq!(root.path().join("layer").exists(), exists, "{call} {path}");
+    }
+    assert_eq!(guest.call("inode", "c", "").await, inode);
+    assert_ne!(
+        guest.call("read", "dev/urandom", "").await,
+        guest.call("read", "dev/urandom", "").await
+    );
+}
+
+#[tokio::test]
+async fn the_limit_counts_bytes_names_and_removed_files_that_are_open() {
+    let root = tempfile::tempdir().unwrap();
+    let mut guest = Guest::on_layer(root.path(), Tree::new(vec![], vec![], "/").unwrap());
+    let (large, full) = ("x".repeat(600 << 10), Some(ErrorCode::InsufficientSpace));
+    fs::write(root.path().join("image/large"), &large).unwrap();
+    for (call, path, error) in [
+        ("write", "one", None),
+        ("patch", "large", full),
+        ("hold", "one", None),
+        ("unlink", "one", None),
+        ("write", "two", full),
+        ("hold", "c", None),
+        ("write", "two", None),
+    ] {
+        assert_eq!(guest.call(call, path, &large).await.err(), error, "{call} {path}");
+    }
+    // The root and `two` are the first of 64 names.
+    for number in 3..=65 {
+        let created = guest.call("create", &number.to_string(), "").await;
+        assert_eq!(created.err(), full.filter(|_| number == 65), "{number}");
+    }
+    guest.call("unlink", "3", "").await.unwrap();
+    guest.call("mkdir", "65", "").await.unwrap();
+}

@@ -1,0 +1,105 @@
+//! A task's writable layer: the directory, and the limits that its overlays share.
+
+use std::any::Any;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use rustix::fs::{Mode, OFlags, mkdirat, openat};
+use rustix::io::Errno;
+use skep_api::Bytes;
+
+use super::space::{BLOCK_COST, Space};
+
+/// A layer may have one name for this much of its size. By default, ext4 has one inode for as much.
+const BYTES_PER_NAME: u64 = 16 << 10;
+/// The names that even the smallest layer may have.
+const NAMES_MIN: u64 = 64;
+
+/// Holds what a task writes outside its mounts. Its first write creates the directory.
+#[doc(hidden)]
+pub struct WritableLayer {
+    /// Its directory is the parent of the layer's.
+    pub(crate) space: Arc<Space>,
+    pub(crate) name: String,
+    pub(crate) size: Bytes,
+    names: AtomicU64,
+    directories: AtomicU64,
+    is_written: AtomicBool,
+    _owner: Box<dyn Any + Send + Sync>,
+}
+
+// Part of types that were released as unwind safe.
+impl std::panic::UnwindSafe for WritableLayer {}
+impl std::panic::RefUnwindSafe for WritableLayer {}
+
+/// A blocking call must not wait for a measurement. Its caller does, and then repeats it.
+#[derive(Debug, thiserror::Error)]
+#[error("the room for {0} bytes is not measured yet")]
+pub(super) struct Unmeasured(pub(super) u64);
+
+impl WritableLayer {
+    /// The layer `name` in the directory of `space`. `owner` is dropped when the task has ended.
+    pub fn new(
+        space: Arc<Space>,
+        name: String,
+        size: Bytes,
+        owner: Box<dyn Any + Send + Sync>,
+    ) -> Arc<Self> {
+        let (names, directories, is_written) = Default::default();
+        Arc::new(Self { space, name, size, names, directories, is_written, _owner: owner })
+    }
+
+    /// Whether the task has changed a file.
+    pub(crate) fn is_written(&self) -> bool {
+        self.is_written.load(Relaxed)
+    }
+
+    /// Whether it holds anything, even if only a database's locks.
+    pub(super) fn is_used(&self) -> bool {
+        self.is_written() || self.directories.load(Relaxed) > 0
+    }
+
+    pub(super) fn note_write(&self) {
+        self.is_written.store(true, Relaxed);
+    }
+
+    /// Creates the upper directory of an overlay.
+    pub(super) fn create_directory(&self) -> io::Result<OwnedFd> {
+        self.add_name(BLOCK_COST, || {
+            let path = format!("{}/{}", self.name, self.directories.fetch_add(1, Relaxed));
+            match mkdirat(self.space.descriptor(), &self.name, Mode::RWXU) {
+                Ok(()) | Err(Errno::EXIST) => mkdirat(self.space.descriptor(), &path, Mode::RWXU)?,
+                Err(error) => return Err(error.into()),
+            }
+            let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            Ok(openat(self.space.descriptor(), &path, flags, Mode::empty())?)
+        })
+    }
+
+    /// Runs `create` if there is room for one more name with that much content.
+    pub(super) fn add_name<T>(
+        &self,
+        bytes: u64,
+        create: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let bytes = bytes.saturating_add(BLOCK_COST);
+        if self.names.load(Relaxed) >= NAMES_MIN.max(self.size.0 / BYTES_PER_NAME) {
+            return Err(Errno::NOSPC.into());
+        }
+        if !self.space.is_known(bytes) {
+            return Err(io::Error::other(Unmeasured(bytes)));
+        }
+        self.space.take_now(bytes)?;
+        let created = create()?;
+        self.names.fetch_add(1, Relaxed);
+        Ok(created)
+    }
+
+    pub(super) fn remove_name(&self) {
+        self.names.fetch_sub(1, Relaxed);
+        self.space.removed();
+    }
+}
