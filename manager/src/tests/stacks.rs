@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
-use skep_api::{Healthcheck, Mode, NetworkAttachment, PortConfig};
-use skep_manager_core::{Object, RECORDS_LEVEL};
+use skep_api::{Healthcheck, Mode, NetworkAttachment, PortConfig, SwarmSettings};
+use skep_manager_core::{FEATURE_LEVEL, Object, RECORDS_LEVEL};
 use skep_wire::pb::stacks_client::StacksClient;
 
 use super::*;
@@ -63,6 +63,15 @@ fn written(world: &World) -> Vec<String> {
     world.manager.view().snapshot().objects.into_iter().filter_map(describe).collect()
 }
 
+/// Otherwise the leader's loop removes the oldest ones in the background.
+async fn keep_all_revisions(world: &World) {
+    world.wait_for("the feature level", |view| view.level() == FEATURE_LEVEL).await;
+    let mut settings = SwarmSettings::default();
+    settings.revision_history_limit = Some(100);
+    let change = world.manager.view().put_record(SwarmSettings::KEY, "", &settings);
+    world.manager.group.propose(vec![change]).await.expect("stored");
+}
+
 /// The actions and warnings, or the error, without the ids of new objects.
 async fn outcome(
     world: &World,
@@ -83,6 +92,7 @@ fn a_dry_run_agrees_with_the_deploy_and_a_refused_deploy_changes_nothing() {
     let result = TestRunner::new(config).run(&prop::collection::vec(requests(), 1..24), |all| {
         runtime.block_on(async {
             let world = World::new().await;
+            keep_all_revisions(&world).await;
             for request in all {
                 let before = written(&world);
                 let dry = pb::DeployStackRequest { dry_run: true, ..request.clone() };
