@@ -227,6 +227,24 @@ fn is_abandoned(view: &View, service: &Service, task: &Task) -> bool {
         && !target::is_own_release(view, service, task)
 }
 
+/// Whether `task` waited for the migration of its release, and that of a later deploy has opened the gate.
+pub(super) fn is_overtaken(view: &View, task: &Task) -> bool {
+    // An update creates tasks only behind an open gate.
+    let has_waited = !was_let_in(task)
+        && task.origin != Origin::Update
+        && view.task_settings(task).is_some_and(|settings| settings.has_migrations());
+    let service = view.service(task.service).filter(|it| has_waited && it.job.is_none());
+    let Some((service, own)) = service.zip(view.spec_of(task)) else { return false };
+    let is_same_release =
+        |version| view.spec(service.id, version).is_some_and(|it| !migration::is_release(own, it));
+    view.compat() == Compat::Skep
+        && !is_same_release(service.spec_version)
+        && !is_same_release(target::after(view, service, task.slot, Some(task)).version)
+        && !rollout::is_previous(view, task)
+        && !Gates::default().hold(view, task)
+        && !view.tasks_of(service.id).any(|it| was_let_in(it) && is_same_release(it.spec_version))
+}
+
 #[cfg(test)]
 mod tests {
     use skep_api::Tenant;

@@ -13,6 +13,7 @@
 //! | a held task is due, and the tasks told to stop ended, or are on lost nodes, or a minute passed | desired RUNNING, COMPLETE for a job |
 //! | ... and it fetched its image beside the old task ([`super::prefetch`]) | the old task is told to stop first |
 //! | ... and the service waits for others ([`super::gate`]) | nothing until then |
+//! | ... and a later deploy has overtaken its migration | it is replaced, and never starts |
 //! | an up-to-date task runs, or finished as a one-shot, beside older or out-of-date wanted ones | these are told to stop: start-first |
 //! | a task's node has rolled it back | a task of the version before, at once: see [`crate::owned_slot`] |
 //! | a paused update has left a slot only a task without a node | a task of the version before: see [`unplaced`] |
@@ -70,7 +71,10 @@ pub(crate) fn reconcile(
     let wanted = view
         .tasks_in(service.id, slot)
         .filter(|task| task.is_wanted() && task.job_iteration == iteration);
-    let (mut lost, mut live): (Vec<_>, Vec<_>) = wanted.partition(|task| is_lost(view, task, now));
+    let (mut lost, mut live): (Vec<_>, Vec<_>) = wanted.partition(|task| {
+        let is_due = held_until(task).is_some_and(|time| time <= now);
+        is_lost(view, task, now) || (is_due && gate::is_overtaken(view, task))
+    });
     if live.iter().all(|task| unplaced::gives_way(view, service, task, now)) {
         lost.append(&mut live);
     }

@@ -89,6 +89,16 @@ fn no_task_of_the_new_spec_starts_during_the_migration() {
 }
 
 #[test]
+fn a_later_migration_starts_no_task_of_the_release_that_it_overtook() {
+    let mut swarm = deployed("restart=none", "migrate.1", "");
+    swarm.run(&format!("{UPDATE}\nupdate web replicas=5\nrun"));
+    swarm.run("update migrate image=migrate:3\nupdate web image=web:3 update.delay=600\nrun");
+    swarm.run(&format!("{LATER}\nstate migrate.1 complete\n{LATER}"));
+    let images = running(&swarm);
+    assert!(images.len() == 5 && !images.contains(&"web:2".to_owned()), "{images:?}");
+}
+
+#[test]
 fn no_rollback_leads_to_a_spec_that_never_got_past_its_migration() {
     for end in ["state migrate.1 failed", "rollback web", "rollback web 1"] {
         let mut swarm = deployed("restart=none", "migrate.1", "");
