@@ -72,7 +72,8 @@ fn with_configs(old: &ServiceSpec, new: &ServiceSpec, kept: &ServiceSpec) -> Ser
 }
 
 /// The status that outlasts a write of `spec`, because some node has yet to get the version that
-/// the service has finished with. Without it, that node's return would begin an update.
+/// the service has finished with. Without it, that node's return would begin an update. In a stack, a
+/// pin to a revision can take a node back at any later time.
 pub(crate) fn lasting_status(
     view: &View,
     service: &Service,
@@ -89,7 +90,7 @@ pub(crate) fn lasting_status(
         && spec.mode == Mode::Global
         && spec.task.placement == service.spec.task.placement
         && !replaces_tasks(&service.spec, spec)
-        && view.tasks_of(service.id).any(lags);
+        && (!service.meta.stack.is_empty() || view.tasks_of(service.id).any(lags));
     let message = "update completed".to_owned();
     lasts.then(|| UpdateStatus { state: UpdateState::Completed, message, ..status.clone() })
 }

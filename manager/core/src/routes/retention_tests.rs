@@ -273,6 +273,19 @@ fn a_task_on_an_offline_node_keeps_its_protection_if_it_can_serve_again() {
 }
 
 #[test]
+fn a_pin_conflicts_with_the_decision_that_forgets_its_versions_password() {
+    let mut swarm = deployed_at(FEATURE_LEVEL, "a+s", "mode=global");
+    update(&mut swarm, "image=web:2", "a");
+    let view = swarm.view();
+    let pin = crate::admit_pin_node(&view, view.find_node("n2").unwrap().id, None).unwrap();
+    finish(&mut swarm);
+    assert_eq!(in_force(&swarm), "a");
+    let entry = crate::Entry { time: swarm.view().time(), changes: pin.changes };
+    assert!(Store::restore(view.snapshot()).unwrap().apply(view.version() + 1, &entry).is_ok());
+    assert!(swarm.store.apply(swarm.view().version() + 1, &entry).is_err());
+}
+
+#[test]
 fn a_previous_version_without_tasks_keeps_its_routes_and_their_secret() {
     for (new, meanwhile) in [("b", "b+s a+s"), ("a+t", "a+t")] {
         let mut swarm = deployed("a+s");

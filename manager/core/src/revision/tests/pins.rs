@@ -177,3 +177,16 @@ fn a_pinned_node_that_the_placement_excludes_gets_a_rotated_secret() {
     let used = view.spec_of(&task).unwrap().task.component.secrets[0].id;
     assert_eq!(view.secret(used).unwrap().spec.data.expose(), b"fresh");
 }
+
+#[test]
+fn unpinning_begins_no_update_after_an_unchanged_deploy() {
+    let mut swarm = fleet(0, "", "");
+    deploy(&mut swarm, &["web image=web:3 mode=global secret=s_key"]);
+    pin(&mut swarm, "3").unwrap();
+    assert_eq!(images(&mut swarm, ""), "web:1 web:3");
+    let status = |it: &Cluster| it.view().service_named("s_web").unwrap().update_status.clone();
+    let before = status(&swarm);
+    unpin(&mut swarm);
+    assert_eq!(images(&mut swarm, ""), "web:3 web:3");
+    assert_eq!(status(&swarm), before);
+}
