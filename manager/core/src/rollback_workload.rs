@@ -32,16 +32,14 @@ pub fn note_rollback_workloads(view: &View, changes: &mut Vec<Change>) {
         let action = next.spec.update.as_ref().map(|update| update.failure_action);
         let may_roll_back = action == Some(UpdateFailureAction::Rollback)
             || view.service_settings(next).has_migrations();
-        // The record of a held update already describes the spec that is in effect.
-        let is_recorded = gate::holds_update(view, stored)
-            && stored
-                .previous
-                .as_ref()
-                .zip(view.get::<RollbackWorkload>(&next.id.to_string()))
-                .is_some_and(|(spec, record)| spec.task.component.image == record.image);
+        // Behind a held update, the previous spec is in effect. Without a record, it has the same workload.
+        let earlier = stored.previous.as_ref().filter(|_| gate::holds_update(view, stored));
+        let image = &earlier.unwrap_or(&stored.spec).task.component.image;
+        let known = view.get::<RollbackWorkload>(&next.id.to_string());
+        let is_recorded = earlier.and(known).is_some_and(|record| record.image == *image);
         let workload = stored.workload.as_ref().filter(|_| may_roll_back && !is_recorded)?;
         let record = RollbackWorkload {
-            image: stored.spec.task.component.image.clone(),
+            image: image.clone(),
             is_http: workload.kind.takes_requests(),
             platform: workload.platform.clone(),
             needs: workload.needs.iter().map(|need| need.interface().to_owned()).collect(),
@@ -104,5 +102,24 @@ mod tests {
         assert_eq!(swarm.view().service(id).unwrap().workload, before);
         swarm.run("rm web\nrun");
         assert_eq!(swarm.view().services_with::<RollbackWorkload>().count(), 0);
+    }
+
+    #[test]
+    fn a_second_update_behind_a_migration_records_the_image_that_runs() {
+        let mut swarm = cluster("node n1\nsvc job restart=none\nrun\nstate job.1 complete");
+        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
+        swarm.run("svc web label=skep.depends_on:job:completed_successfully\nrun");
+        swarm.run("update job image=job:2\nupdate web image=web:2\nrun");
+        let web = |it: &View| it.service_named("web").unwrap().clone();
+        let http = Workload { kind: WorkloadKind::Http, platform: String::new(), needs: vec![] };
+        let held = Service { workload: Some(http.clone()), ..web(&swarm.view()) };
+        swarm.apply(vec![Change::Update(Object::Service(held))]);
+
+        let next = Service { workload: None, ..web(&swarm.view()) };
+        let mut changes = vec![Change::Update(Object::Service(next))];
+        note_rollback_workloads(&swarm.view(), &mut changes);
+        swarm.apply(changes);
+        swarm.run("state job.1 failed\nrun");
+        assert_eq!(web(&swarm.view()).workload, Some(http));
     }
 }
