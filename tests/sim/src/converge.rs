@@ -36,7 +36,12 @@ impl Unmet {
 }
 
 /// A remaining deviation, if there is one.
-pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) -> Option<Unmet> {
+pub(crate) fn unmet(
+    view: &View,
+    now: Time,
+    agents: &BTreeMap<Id<Node>, Agent>,
+    was_restored: bool,
+) -> Option<Unmet> {
     for node in view.nodes() {
         if node.status.state != NodeState::Ready {
             let name = &node.description.hostname;
@@ -51,8 +56,11 @@ pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) 
     if let Err(what) = crate::invariants::routes_converged(view, agents) {
         return Some(Unmet { invariant: "routes", what });
     }
+    let can_start = |it: &&Service| !was_restored || !awaits_failed_migration(view, it);
     nodes_run_what_is_wanted(view, agents)
-        .or_else(|| view.services().find_map(|service| service_unmet(view, service)))
+        .or_else(|| {
+            view.services().filter(can_start).find_map(|service| service_unmet(view, service))
+        })
         .or_else(|| view.services().find_map(|service| scale_unmet(service, agents)))
         .or_else(|| {
             let mut scalable = view.services().filter(|s| s.scale_to_zero().is_some());
@@ -221,15 +229,16 @@ fn runs(view: &View, service: &Service, task: &Task) -> bool {
         && is_up_to_date(view, service, task)
 }
 
-/// Whether the user can see why a slot is not in its desired state.
-fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
-    // The first start, as after a restore, waits for a migration that shows its failure.
-    let awaited = skep_manager_core::unmet_dependencies(view, service);
+/// Whether the first start after a restore waits for a migration that shows its failure.
+fn awaits_failed_migration(view: &View, service: &Service) -> bool {
+    let awaited = unmet_dependencies(view, service);
     let awaited = awaited.iter().filter_map(|name| view.service_named(name));
     let mut runs = awaited.flat_map(|job| view.tasks_of(job.id));
-    if service.previous.is_none() && runs.any(|task| task.status.state == TaskState::Failed) {
-        return true;
-    }
+    service.previous.is_none() && runs.any(|task| task.status.state == TaskState::Failed)
+}
+
+/// Whether the user can see why a slot is not in its desired state.
+fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
     let paused = service.update_status.as_ref().is_some_and(|status| {
         let paused = matches!(status.state, UpdateState::Paused | UpdateState::RollbackPaused);
         paused && !status.message.is_empty()

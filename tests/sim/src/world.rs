@@ -562,7 +562,11 @@ impl World {
                 let view = self.group.view();
                 let broken = self.check_promises(|model| promises::settled(model, &view)).err();
                 let broken = broken.map(|Violation { invariant, what }| Unmet { invariant, what });
-                match broken.or_else(|| converge::unmet(&view, self.now, &self.agents)) {
+                let was_restored =
+                    self.operator.as_ref().is_some_and(|it| it.model.restores.has_begun());
+                match broken
+                    .or_else(|| converge::unmet(&view, self.now, &self.agents, was_restored))
+                {
                     None => return Ok(()),
                     some => unmet = some,
                 }

@@ -39,7 +39,6 @@ pub(crate) struct Policy {
     pub(super) stages: Option<&'static str>,
     pub(super) stays_on_disconnect: bool,
     has_migrations: bool,
-    pub(super) restores: bool,
     pub(super) fleet: FleetPolicy,
     /// The images that releases are drawn from.
     images: Vec<Image>,
@@ -61,7 +60,7 @@ impl Policy {
     pub(super) fn draw(chance: &mut Chance, scope: Scope) -> Self {
         let mut policy = Self::draw_basic(chance);
         if scope == Scope::Restores {
-            return Self { has_migrations: chance.permille(700), restores: true, ..policy };
+            return Self { has_migrations: chance.permille(700), ..policy };
         }
         if scope == Scope::Basic {
             return policy;
@@ -100,7 +99,6 @@ impl Policy {
             stages: has_stages.then(|| chance.pick(&stages)),
             stays_on_disconnect: chance.permille(300),
             has_migrations: chance.permille(250),
-            restores: false,
             fleet: FleetPolicy::default(),
             images: bad.into_iter().filter(|_| chance.toss()).chain([Image::Good; 2]).collect(),
         }

@@ -47,6 +47,13 @@ pub(crate) struct Restores {
     pub(super) is_untouched: bool,
 }
 
+impl Restores {
+    /// Whether the operator has asked for any restore.
+    pub(crate) const fn has_begun(&self) -> bool {
+        self.chosen.is_some()
+    }
+}
+
 impl Model {
     /// The releases whose migrations the data has.
     pub(super) fn migrated(&self) -> BTreeSet<usize> {

@@ -40,7 +40,7 @@ pub(crate) fn commanded(model: &Model, view: &View) -> Verdicts {
 /// After an entry was applied.
 pub(crate) fn applied(model: &Model, applied: &Applied) -> Verdicts {
     // A restore stops healthy tasks on purpose, and takes back what these promises remember.
-    if model.policy.restores {
+    if model.restores.has_begun() {
         return Vec::new();
     }
     vec![
