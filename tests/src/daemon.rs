@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::{self, Finished, free_port};
-use crate::{guest, http, wait_for};
+use crate::{RUN, guest, http, shared_code, wait_for};
 
 /// No client command takes longer, unless something is broken.
 const CLIENT_LIMIT: Duration = Duration::from_secs(240);
@@ -207,8 +207,18 @@ impl Daemon {
         }
     }
 
-    /// Puts a built guest into the node's store.
+    /// Puts a built guest into the node's store. Under `cargo xtask test`, an ordinary single node
+    /// also gets its compiled code.
     pub fn load(&self, name: &str, tag: &str) -> Result<()> {
+        let is_ordinary = self.setup.launcher.is_empty() && self.setup.data.is_none();
+        if is_ordinary && std::env::var_os(RUN).is_some() && self.binary == binary()? {
+            shared_code::copy(name, &self.data())?;
+        }
+        self.load_uncompiled(name, tag)
+    }
+
+    /// The same, but the node always has to compile it.
+    pub fn load_uncompiled(&self, name: &str, tag: &str) -> Result<()> {
         let path = guest(name)?;
         let path = path.to_string_lossy();
         // On a busy machine an election may be in progress; the call then had no effect.

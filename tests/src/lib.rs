@@ -21,6 +21,7 @@ mod registry;
 mod sample;
 mod serial;
 pub mod servers;
+mod shared_code;
 pub mod swarm;
 mod tenant;
 pub mod todo;

@@ -33,6 +33,8 @@ pub(crate) fn ignored_tests(target: &str, filter: &str) -> Result<std::process::
     crate::guests::build()?;
     let mut tests = test::workspace_cargo("test");
     tests.env("SKEP_BIN", build()?).args(["--test", target]);
+    // Thousands of its agents share two cores with the managers that they measure.
+    tests.args(["--config", "profile.dev.package.skep-fleet.opt-level=2"]);
     tests.args(["--", "--ignored", "--nocapture", filter]);
     Ok(tests)
 }

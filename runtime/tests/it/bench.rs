@@ -35,7 +35,17 @@ impl Bench {
 
     pub(crate) async fn component(&self, guest: &str) -> Component {
         let (digest, path) = guest_file(guest);
-        self.runtime.prepare(digest, &path).await.unwrap()
+        let (own, shared) = (self.runtime.code_path(&digest), shared_code(guest));
+        if let Some(shared) = shared.as_ref().filter(|it| it.exists() && !own.exists()) {
+            std::fs::copy(shared, &own).unwrap();
+        }
+        let component = self.runtime.prepare(digest, &path).await.unwrap();
+        if let Some(shared) = shared.filter(|it| !it.exists() && own.exists()) {
+            let draft = tempfile::NamedTempFile::new_in(shared.parent().unwrap()).unwrap();
+            std::fs::copy(own, &draft).unwrap();
+            draft.persist(shared).unwrap();
+        }
+        component
     }
 
     pub(crate) async fn start(&self, guest: &str, plan: Plan) -> Sandbox {
@@ -65,6 +75,18 @@ impl Bench {
         let outcome = outcome.unwrap_or_else(|_| panic!("no end after:\n{}", output.text()));
         (outcome, output.text())
     }
+}
+
+/// Where the tests of one `cargo xtask test` share a guest's compiled code.
+fn shared_code(guest: &str) -> Option<PathBuf> {
+    let all = Path::new(env!("CARGO_TARGET_TMPDIR")).join("guest-code");
+    let run = all.join(std::env::var_os("SKEP_TEST_RUN")?);
+    std::fs::create_dir_all(&run).unwrap();
+    for earlier in std::fs::read_dir(all).unwrap().flatten().filter(|it| it.path() != run) {
+        // Another test may be removing it too.
+        let _ = std::fs::remove_dir_all(earlier.path());
+    }
+    Some(run.join(guest))
 }
 
 pub(crate) fn runtime(cache_dir: &Path) -> Runtime {

@@ -250,7 +250,7 @@ fn a_component_that_takes_too_much_to_compile_is_refused_by_the_limit() -> Resul
     let args = ["--compile-memory", "14m"].map(str::to_owned).into();
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
-    daemon.load("todo-web", "web:1")?;
+    daemon.load_uncompiled("todo-web", "web:1")?;
     daemon.skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
     let output = || daemon.skep(&["service", "ps", "--no-trunc", "web"])?.ok();
     let why = "compilation needs more than 14 MiB of memory";

@@ -52,7 +52,7 @@ fn a_loaded_image_is_compiled_once_before_any_task_needs_it() -> Result<()> {
         let metrics = http::get_unix(&daemon.socket(), "/metrics")?.body;
         Ok(metrics.contains("skep_start_duration_seconds_count{phase=\"compile\"} 1\n"))
     };
-    daemon.load("hello-http", "web:1")?;
+    daemon.load_uncompiled("hello-http", "web:1")?;
     wait_for("a compilation", compiled_once, |compiled| *compiled)?;
     daemon.skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
     daemon.wait_running("web", 1)?;

@@ -36,7 +36,7 @@ fn a_node_reports_every_metric_and_promtool_finds_no_fault() -> Result<()> {
     ensure!(outside.contains("skep_build_info") && !outside.contains("skep_raft"), "{outside}");
 
     daemon.init_swarm()?;
-    daemon.load("hello-http", "web:1")?;
+    daemon.load_uncompiled("hello-http", "web:1")?;
     let published = free_port()?;
     let publish = format!("{published}:80");
     daemon.skep(&["service", "create", "--name", "web", "-p", &publish, "web:1"])?.ok()?;

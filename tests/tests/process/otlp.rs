@@ -167,7 +167,7 @@ fn a_collector_sees_starts_requests_from_service_to_service_and_lines() -> Resul
     let mut daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
     for (guest, tag) in [("numbers-api", "api:1"), ("numbers-web", "web:1"), ("echo", "echo:1")] {
-        daemon.load(guest, tag)?;
+        daemon.load_uncompiled(guest, tag)?;
     }
     let port = free_port()?;
     daemon.skep(&["network", "create", "net"])?.ok()?;
