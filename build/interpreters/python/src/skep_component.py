@@ -23,8 +23,8 @@ from skep import threads, tls, usage, waits
 # These need a terminal or a display, serve only development, or act when imported.
 OMITTED = {"__main__", "_pyrepl", "antigravity", "curses", "ensurepip", "idlelib", "pydoc_data"}
 OMITTED |= {"test", "this", "tkinter", "turtle", "turtledemo", "venv"}
-# Private modules, and those of Windows. Importing one fails, as it can on Linux.
-NOT_DEFERRED = re.compile(r"(.*\.)?(_.*|mbcs|msvcrt|nt|oem|popen_spawn_win32|win.*)")
+# The modules of Windows, and the private ones that packages do not take for granted. Importing one always fails.
+NOT_DEFERRED = re.compile(r"(.*\.)?(_(?!ctypes|curses|multiprocessing|posix).*|mbcs|msvcrt|nt|oem|popen_spawn_win32|win.*)")
 # A gap of several pages is worth using.
 GAP_BYTES_MIN = 16 * 1024
 # Enough to use up the gaps beyond the heap's last object, which the allocator may choose first.

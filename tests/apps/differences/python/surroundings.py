@@ -112,6 +112,14 @@ def live_buffer(file):
         return file.read_bytes()
 
 
+def large_calls(file):
+    with open(file, "w+b", 0) as raw:
+        fd = raw.fileno()
+        written = raw.write(TEXT), os.write(fd, TEXT), os.pwrite(fd, TEXT, raw.tell()), raw.seek(0)
+        read = raw.read(len(TEXT)), os.read(fd, len(TEXT)), os.pread(fd, 1 << 20, raw.tell())
+        return written, {*read} == {TEXT}, raw.readinto(bytearray(1 << 20))
+
+
 def devices():
     with open(os.open("/dev/urandom", os.O_RDONLY), "rb") as source, open("/dev/stdout", "a") as log:
         return len(source.read(9)), log.write("a line in /dev/stdout\tarrives\n")
@@ -158,6 +166,7 @@ PROBES = {
     "a mapping of a file that is open for reading": with_file(lambda file: mapping(file, "rb")),
     "a write beyond a mapping": with_file(lambda file: mapping(file).write(b"abcd")),
     "mmap": with_file(live_buffer),
+    "large reads and writes": with_file(large_calls),
     "devices": devices,
     "importing every module": every_module,
     "imports without a use": unused_imports,

@@ -186,6 +186,18 @@ async def back_to_the_loop():
     return await asyncio.to_thread(lambda: asyncio.run_coroutine_threadsafe(asyncio.sleep(0, 5), loop).result(LIMIT))
 
 
+async def blocking_coroutine(meet):
+    async def child():
+        await asyncio.sleep(0)
+        return meet() is None, isinstance(asyncio.current_task(), asyncio.Task)
+
+    try:
+        await asyncio.wait_for(asyncio.Event().wait(), 0.01)
+    except TimeoutError:
+        meet()
+    return await asyncio.gather(child(), child())
+
+
 def polled():
     (worker := threading.Timer(0.01, (event := threading.Event()).set)).start()
     while not event.is_set() or worker.is_alive():
@@ -235,6 +247,7 @@ PROBES = {
     "a wait below 700 calls": both(recursive),
     "endless recursion in a thread": lambda: len(both(endless)()),
     "a loop in each thread": both(lambda meet: asyncio.run(asyncio.to_thread(meet)) is None),
+    "a wait in a coroutine": both(lambda meet: asyncio.run(blocking_coroutine(meet))),
     "thread-local values": own_values,
     "an RLock in another thread": excluded,
     "a lock that is always in use": contended,

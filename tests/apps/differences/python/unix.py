@@ -140,8 +140,10 @@ PROBES = {
     "reading and writing /dev/null": null,
     "os.open": lambda: os.close(os.open(os.devnull, os.O_RDONLY)),
     "a refused socket's address": refused,
+    "a host name that is not text": lambda: socket.getaddrinfo(b"\xff", 1, flags=socket.AI_NUMERICHOST),
     "termios on a pipe": lambda: termios.tcgetattr(os.pipe()[0]),
     "an unknown user": lambda: pwd.getpwnam("no such user"),
     "pwd.getpwall": lambda: bool(pwd.getpwall()),
     "resource.getrlimit": lambda: len(resource.getrlimit(resource.RLIMIT_NOFILE)),
+    "resource.setrlimit": lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (200, 200)),
 }

@@ -4,8 +4,10 @@ import io
 import os
 from typing import Any
 
+from . import transfers
 
-class Appending(io.FileIO):
+
+class Appending(transfers.FileIO):
     """Keeps the position itself, and gives the C library only absolute ones."""
 
     def __init__(self, file: Any, closefd: bool, opener: Any) -> None:

@@ -16,7 +16,7 @@ from componentize_py_types import Err
 from skep_wit.imports import wasi_filesystem_preopens_0_2_6 as preopens
 from skep_wit.imports import wasi_filesystem_types_0_2_6 as files
 
-from . import appending, sockets, waits
+from . import appending, sockets, transfers, waits
 from .scheduler import Builtin
 
 # As much as the node buffers for a port.
@@ -205,6 +205,8 @@ def open_file(
         options = buffering, encoding, errors, newline
         if appending.applies(mode, *options):
             opened = appending.layer(appending.Appending(file, closefd, opener), mode, *options)
+        elif options == (0, None, None, None) and isinstance(mode, str) and mode.count("b") == 1:
+            opened = transfers.FileIO(file if hasattr(file, "__index__") else os.fspath(file), mode, closefd, opener)
         else:
             opened = native_open_file(file, mode, *options, closefd, opener)
         if closefd and (opener or isinstance(file, int)):
@@ -229,6 +231,7 @@ def is_null(path: Any) -> bool:
 def install() -> None:
     vars(os).update(open=Builtin(open_descriptor, os.open), close=Builtin(close, os.close), pipe=pipe)
     vars(os).update(fsync=Builtin(sync, os.fsync))
+    vars(os).update(pread=Builtin(transfers.pread, os.pread), pwrite=Builtin(transfers.pwrite, os.pwrite))
     os.supports_dir_fd.add(os.open)
     opener = Builtin(open_file, builtins.open)
     # Pickle looks for it there.

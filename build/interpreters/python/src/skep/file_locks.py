@@ -15,7 +15,7 @@ import io
 import os
 from typing import Any
 
-from . import descriptors, waits
+from . import descriptors, transfers, waits
 from .appending import Appending
 
 RETRY_SECONDS = 0.01
@@ -109,7 +109,7 @@ def raw_file(file: Any, fd: int) -> io.FileIO | None:
     # A descriptor from `os.open` usually has none, so the old objects are not searched for it.
     for generation in range(2 if is_file(fd, descriptors.paths.get(fd)) else 3):
         for found in gc.get_objects(generation):
-            if type(found) in (io.FileIO, Appending) and not found.closed and found.fileno() == fd:
+            if type(found) in (io.FileIO, transfers.FileIO, Appending) and not found.closed and found.fileno() == fd:
                 return found
     return None
 

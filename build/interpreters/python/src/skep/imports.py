@@ -71,10 +71,7 @@ class Loader(machinery.SourceFileLoader):
         if self.path not in index:
             return super().get_code(fullname)
         size, offset = index[self.path]
-        data = b""
-        while len(data) < size and (part := os.pread(archive, size - len(data), offset + len(data))):
-            data += part
-        return marshal.loads(data)
+        return marshal.loads(os.pread(archive, size, offset))
 
 
 class Finder(machinery.FileFinder):

@@ -8,7 +8,7 @@ import signal
 import socket
 from typing import Any
 
-from . import scheduler
+from . import scheduler, thread_tasks
 
 # WASI 0.3 cannot wait for the sockets of WASI 0.2, so a server polls them.
 POLL_SECONDS = 0.002
@@ -107,6 +107,11 @@ class Loop(asyncio.selector_events.BaseSelectorEventLoop):
             # The iteration that was interrupted has counted its callbacks.
             self._ready.extend([asyncio.Handle(lambda: None, (), self)] * max(outer[2] - len(self._ready), 0))
         return future.result()
+
+    def create_task(self, coro: Any, **options: Any) -> Any:  # type: ignore[override]
+        if scheduler.current is scheduler.main or self.get_task_factory() or self.is_closed():
+            return super().create_task(coro, **options)
+        return thread_tasks.Task(coro, loop=self, **options)
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:  # type: ignore[override]
         """A thread would not help, because the C library blocks the instance."""

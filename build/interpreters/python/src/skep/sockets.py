@@ -114,6 +114,9 @@ def bind(sock: Any, address: Any, /) -> None:
 
 
 def getaddrinfo(host: Any, port: Any, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0) -> Any:
+    # The host would stop the instance for a name that is not UTF-8.
+    if isinstance(host, bytes) and not host.isascii():
+        raise socket.gaierror(socket.EAI_NONAME, f"a host name in bytes must be ASCII, got {host!r}")
     if host is None and flags & socket.AI_PASSIVE:
         host = wildcard(family)
     return resolve(host, port, family, type, proto, flags)

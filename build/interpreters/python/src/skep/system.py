@@ -78,7 +78,7 @@ def install() -> None:
     setattr(subprocess.Popen, "__init__", start_process)
     setattr(multiprocessing.process.BaseProcess, "start", refusal("multiprocessing", hint))
     setattr(concurrent.futures.ProcessPoolExecutor, "__init__", refusal("ProcessPoolExecutor", hint))
-    vars(os).update(chmod=chmod, umask=umask, _exit=lambda status: exit_with_code(status % 256))
+    vars(os).update(chmod=chmod, fchmod=chmod, umask=umask, _exit=lambda status: exit_with_code(status % 256))
     for name in ("uid", "euid", "gid", "egid"):
         vars(os).update({f"get{name}": lambda: OWNER, f"set{name}": become(f"set{name}")})
     vars(os).update(chown=chown, fchown=chown, getgroups=lambda: [OWNER])

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from . import scheduler
+from . import scheduler, transfers
 from .scheduler import Builtin
 
 # What a pipe takes without blocking once it is writable.
@@ -119,12 +119,12 @@ def read(fd: int, length: int, /) -> bytes:
         return b""
     if length > 0 and would_block(fd):
         select_files([fd], (), ())
-    return native_read(fd, length)
+    return transfers.read_all(fd, length, lambda left, _: native_read(fd, left))
 
 
 def write(fd: int, data: Any, /) -> int:
     if not would_block(fd):
-        return native_write(fd, data)
+        return transfers.move_all(fd, data, lambda part, _: native_write(fd, part))
     with memoryview(data) as view, view.cast("B") as source:
         count = 0
         while count < len(source):

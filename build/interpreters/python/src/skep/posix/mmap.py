@@ -80,18 +80,14 @@ class _Region:
         return not self.is_private and self.has_file()
 
     def read_file(self, start: int, end: int) -> bytes:
-        parts = []
-        while start < end:
-            parts.append(part := os.pread(self.fd, end - start, self.offset + start))
-            if not part:
-                raise OSError(errno.EIO, "the file has become shorter than its mmap")
-            start += len(part)
-        return b"".join(parts)
+        if len(data := os.pread(self.fd, end - start, self.offset + start)) < end - start:
+            raise OSError(errno.EIO, "the file has become shorter than its mmap")
+        return data
 
     def write_file(self, start: int, data: bytes) -> None:
         done = 0
         while done < len(data):
-            done += os.pwrite(self.fd, data[done : done + _CHUNK_BYTES], self.offset + start + done)
+            done += os.pwrite(self.fd, data[done:], self.offset + start + done)
 
     def read(self, start: int, end: int) -> bytes:
         if self.memory is not None and not self.is_shared():
@@ -297,8 +293,10 @@ class mmap:
 
     def __search(self, sub: bytes, start: int | None, end: int | None, direction: int) -> int:
         first, last, _ = slice(self.__position if start is None else start, end).indices(len(self))
-        for at in range(first, last + 1, _CHUNK_BYTES)[::direction]:
-            part = self[at : min(at + _CHUNK_BYTES + len(sub), last)]
+        # A line is usually short.
+        step = PAGESIZE if sub == b"\n" else _CHUNK_BYTES // 2
+        for at in range(first, last + 1, step)[::direction]:
+            part = self[at : min(at + step + len(sub), last)]
             if (found := part.find(sub) if direction > 0 else part.rfind(sub)) >= 0:
                 return at + found
         return -1

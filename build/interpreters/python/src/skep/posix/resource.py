@@ -1,7 +1,6 @@
 """A task's limits, and what it has used."""
 
 import collections
-import errno
 
 from .. import usage
 
@@ -11,6 +10,8 @@ RLIMIT_CPU, RLIMIT_FSIZE, RLIMIT_DATA, RLIMIT_STACK, RLIMIT_CORE = range(5)
 RLIMIT_RSS, RLIMIT_NPROC, RLIMIT_NOFILE, RLIMIT_MEMLOCK, RLIMIT_AS = range(5, 10)
 RUSAGE_CHILDREN, RUSAGE_SELF, RUSAGE_THREAD = range(-1, 2)
 LIMITS = {RLIMIT_CPU: RLIM_INFINITY, RLIMIT_STACK: 1 << 20, RLIMIT_CORE: 0, RLIMIT_NPROC: 0, RLIMIT_MEMLOCK: 0}
+# The second is the host's `OPEN_FILES_MAX`.
+LIMITS |= {RLIMIT_FSIZE: RLIM_INFINITY, RLIMIT_NOFILE: 1024}
 FIELDS = "utime stime maxrss ixrss idrss isrss minflt majflt nswap inblock oublock msgsnd msgrcv nsignals nvcsw nivcsw"
 struct_rusage = collections.namedtuple("struct_rusage", [f"ru_{name}" for name in FIELDS.split()])  # type: ignore[misc]
 
@@ -23,12 +24,12 @@ def getrlimit(resource: int, /) -> tuple[int, int]:
     if resource in (RLIMIT_AS, RLIMIT_DATA, RLIMIT_RSS):
         return (usage.read("resource.getrlimit")["limit_bytes"],) * 2
     if resource not in LIMITS:
-        raise OSError(errno.ENOTSUP, "resource.getrlimit for files is not supported on Skep")
+        raise ValueError(f"resource must be one of the constants RLIMIT_*, got {resource!r}")
     return LIMITS[resource], LIMITS[resource]
 
 
 def setrlimit(resource: int, limits: tuple[int, int], /) -> None:
-    if resource in (RLIMIT_FSIZE, RLIMIT_NOFILE) or tuple(limits) != getrlimit(resource):
+    if tuple(limits) != getrlimit(resource):
         raise ValueError("resource.setrlimit is not supported on Skep; set the service's resources")
 
 
