@@ -26,6 +26,8 @@ const TIMEOUTS = { keepAliveTimeout: 5000, headersTimeout: 60_000, requestTimeou
 const EMPTY = { read: async () => undefined, cancel() {} };
 const FAIL = Symbol("fail");
 export const OPTIONS = Symbol("options");
+/** On a request: takes the error of a server's asynchronous listener. */
+const REJECTED = Symbol("rejected");
 
 /** @type {Server | undefined} the one that gets the task's requests */
 export let serving;
@@ -188,6 +190,15 @@ export class Server extends SocketServer {
     this.on("connection", (socket) => require("./connection.js").serve(this, socket));
   }
 
+  /** @param {string | symbol} event @param {any[]} args */
+  emit(event, ...args) {
+    const fail = args[0]?.[REJECTED];
+    if (!fail) return super.emit(event, ...args);
+    const listeners = this.rawListeners(event);
+    for (const listener of listeners) listener.apply(this, args)?.catch?.(fail);
+    return listeners.length > 0;
+  }
+
   /** @param {string | number} name @param {string} host */
   [BIND](name, host) {
     const port = (typeof name === "number" && name) || 80;
@@ -243,6 +254,8 @@ export class Server extends SocketServer {
 
 /** The node terminates TLS, so it can only be the task's handler. */
 export class SecureServer extends Server {}
+// A library that wraps the method of both classes must see each request once.
+Object.assign(SecureServer.prototype, { emit: Server.prototype.emit });
 
 /** @param {string} host */
 const isLocal = (host) => host !== "0.0.0.0" && LOOPBACK.test(host);
@@ -310,11 +323,13 @@ function requestOf(socket, { method, path: url, scheme }, headers, body) {
 
 /**
  * Calls an event's listeners. An error fails only their request, where Node.js would exit.
- * @param {Server} server @param {string} event @param {unknown[]} args @param {(error: unknown) => void} fail
+ * @param {Server} server @param {string} event @param {any[]} args @param {(error: unknown) => void} fail
  */
 export function emit(server, event, args, fail) {
   try {
-    for (const listener of server.rawListeners(event)) listener.apply(server, args)?.catch?.(fail);
+    args[0][REJECTED] = fail;
+    // Tracing libraries replace this method.
+    server.emit(event, ...args);
   } catch (error) {
     fail(error);
   }

@@ -8,7 +8,15 @@ let count = 0;
 const leaked = [];
 setTimeout(() => console.log("timer ran"), 100).unref();
 
+// As OpenTelemetry does.
+const { emit } = http.Server.prototype;
+http.Server.prototype.emit = function (event, ...args) {
+  if (event === "request") args[0].isTraced = true;
+  return emit.call(this, event, ...args);
+};
+
 const server = http.createServer(async (request, response) => {
+  if (!request.isTraced) throw new Error("the request has bypassed `emit`");
   switch (request.url) {
     case "/count":
       for (const end = Date.now() + 20; Date.now() < end; );
