@@ -3,7 +3,7 @@
 import library from "std:util/index";
 
 import { ERRORS } from "./errno.js";
-import { outOfRange, requireType } from "./errors.js";
+import { outOfRange, requireInteger, requireType } from "./errors.js";
 import types from "./types.js";
 
 /** @param {number} errno */
@@ -33,10 +33,31 @@ const deprecatedChecks = {
   isUndefined: (it) => it === undefined,
 };
 
+/** The library's skips the caller, because a trace's text hides its own frame. @param {any} count */
+function getCallSites(count = 10) {
+  const limit = typeof count === "object" ? 10 : requireInteger(count, "frameCount", 1, 200);
+  const { prepareStackTrace, stackTraceLimit } = Error;
+  const trace = { stack: /** @type {NodeJS.CallSite[]} */ ([]) };
+  Error.prepareStackTrace = (_, sites) => sites;
+  Error.stackTraceLimit = limit;
+  Error.captureStackTrace(trace, getCallSites);
+  Object.assign(Error, { prepareStackTrace, stackTraceLimit });
+  return trace.stack.map((site) => ({
+    __proto__: null,
+    functionName: site.getFunctionName() ?? "",
+    scriptId: "",
+    scriptName: site.getFileName() ?? "",
+    lineNumber: site.getLineNumber(),
+    columnNumber: site.getColumnNumber(),
+    column: site.getColumnNumber(),
+  }));
+}
+
 /** @type {Record<string, any>} */
 const util = {
   ...library,
   ...deprecatedChecks,
+  getCallSites,
   types: { ...types },
   getSystemErrorName: (/** @type {number} */ errno) => errorOf(errno)[0],
   getSystemErrorMessage: (/** @type {number} */ errno) => errorOf(errno)[1],
