@@ -45,7 +45,7 @@ uint8_t *encode_utf8(JSContext *ctx, JSValueConst text, size_t *length) {
   JSValue string = JS_ToString(ctx, text);
   if (JS_IsException(string)) return NULL;
   *length = write_utf8(string, NULL);
-  uint8_t *bytes = js_malloc(ctx, *length + 1);
+  uint8_t *bytes = allocate_data(ctx, *length + 1);
   if (bytes) write_utf8(string, bytes);
   JS_FreeValue(ctx, string);
   return bytes;
@@ -75,7 +75,7 @@ static bool is_valid(const uint8_t *bytes, size_t length) {
 }
 
 static JSValue decode_malformed(JSContext *ctx, const uint8_t *bytes, size_t length) {
-  uint16_t *units = js_calloc(ctx, length, sizeof *units);
+  uint16_t *units = allocate_data(ctx, (uint64_t)length * sizeof *units);
   if (!units) return JS_EXCEPTION;
   size_t count = 0;
   for (size_t at = 0; at < length;) {
@@ -123,7 +123,7 @@ FUNCTION(from_latin1) {
   size_t length;
   bool is_wide;
   const uint16_t *characters = engine_characters(string, &length, &is_wide);
-  uint8_t *bytes = js_malloc(ctx, length + 1);
+  uint8_t *bytes = allocate_data(ctx, length + 1);
   uint16_t all = 0;
   if (bytes && !is_wide) memcpy(bytes, characters, length);
   for (size_t at = 0; bytes && is_wide && at < length; at++) {

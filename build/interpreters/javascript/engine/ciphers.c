@@ -57,7 +57,7 @@ FUNCTION(update) {
   ARGUMENTS("ob", cipher_class, &cipher, &data);
   bool is_ecb = mbedtls_cipher_get_cipher_mode(cipher) == MBEDTLS_MODE_ECB;
   size_t step = is_ecb ? mbedtls_cipher_get_block_size(cipher) : data.length, length = 0, written;
-  uint8_t *out = js_malloc(ctx, data.length + BLOCK_BYTES_MAX);
+  uint8_t *out = allocate_data(ctx, data.length + BLOCK_BYTES_MAX);
   if (!out) return JS_EXCEPTION;
   int status = 0;
   for (size_t at = 0; step && at + step <= data.length && !status; at += step, length += written)
@@ -87,7 +87,7 @@ FUNCTION(wrap_key) {
   Bytes key, data;
   ARGUMENTS("ibb", &encrypts, &key, &data);
   size_t room = data.length + BLOCK_BYTES_MAX, length = 0;
-  uint8_t *out = js_malloc(ctx, room);
+  uint8_t *out = allocate_data(ctx, room);
   if (!out) return JS_EXCEPTION;
   mbedtls_nist_kw_context state;
   mbedtls_nist_kw_init(&state);
@@ -108,7 +108,7 @@ FUNCTION(pbes2) {
   mbedtls_asn1_buf parameters = {MBEDTLS_ASN1_CONSTRUCTED | MBEDTLS_ASN1_SEQUENCE, content.length,
                                  content.start};
   size_t room = data.length + BLOCK_BYTES_MAX, length = 0;
-  uint8_t *out = js_malloc(ctx, room);
+  uint8_t *out = allocate_data(ctx, room);
   if (!out) return JS_EXCEPTION;
   int status = mbedtls_pkcs5_pbes2_ext(
       &parameters, encrypts ? MBEDTLS_PKCS5_ENCRYPT : MBEDTLS_PKCS5_DECRYPT, password.start,

@@ -82,7 +82,7 @@ FUNCTION(scrypt) {
   Derivation job;
   uint32_t log_n, r, p, memory;
   ARGUMENTS("bbbiiii", &job.key, &job.password, &job.salt, &log_n, &r, &p, &memory);
-  if (!(job.scratch.start = js_malloc(ctx, job.scratch.length = memory + PADDING)))
+  if (!(job.scratch.start = allocate_data(ctx, job.scratch.length = memory + PADDING)))
     return JS_EXCEPTION;
   bool is_valid = hash_scrypt(&job, log_n, r, p);
   js_free(ctx, job.scratch.start);
@@ -95,7 +95,7 @@ FUNCTION(argon2) {
   uint32_t mode, passes, kib, lanes;
   ARGUMENTS("bbbbbiiii", &job.key, &job.password, &job.salt, &job.secret, &job.associated, &mode,
             &passes, &kib, &lanes);
-  if (!(job.scratch.start = js_malloc(ctx, job.scratch.length = kib * 1024 + PADDING)))
+  if (!(job.scratch.start = allocate_data(ctx, job.scratch.length = kib * 1024 + PADDING)))
     return JS_EXCEPTION;
   bool is_valid = hash_argon2(&job, mode, passes, kib, lanes);
   js_free(ctx, job.scratch.start);

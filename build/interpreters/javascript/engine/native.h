@@ -37,6 +37,8 @@ JSClassID define_class(const JSClassDef *definition);
 
 // Counts towards the next garbage collection, and ends the instance if memory is full.
 void *resize(void *block, size_t size);
+// For a size that the program chooses. Throws a RangeError and returns NULL if it does not fit.
+void *allocate_data(JSContext *ctx, uint64_t size);
 // A Uint8Array that owns `block`, which comes from `resize`.
 JSValue adopt_bytes(JSContext *ctx, uint8_t *block, size_t length);
 

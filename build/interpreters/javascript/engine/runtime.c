@@ -72,6 +72,13 @@ void *resize(void *block, size_t size) {
   return resized;
 }
 
+void *allocate_data(JSContext *ctx, uint64_t size) {
+  void *block = size <= INT32_MAX ? js_malloc_rt(runtime, size ? size : 1) : NULL;
+  if (!block)
+    JS_ThrowRangeError(ctx, "cannot allocate %llu bytes; raise the service's memory limit", size);
+  return block;
+}
+
 static void *resize_bytes(JSRuntime *rt, UNUSED void *opaque, void *block, size_t size) {
   if (size) return js_realloc_rt(rt, block, size);
   js_free_rt(rt, block);

@@ -35,12 +35,22 @@ module.exports = {
     const sizes = [rss, arrayBuffers, status[1] * 1024, os.totalmem() - os.freemem()];
     return [sizes.map((size) => size >= buffer.length), heapUsed <= heapTotal];
   },
-  "a buffer that may not fit"() {
-    try {
-      return Buffer.alloc(2 ** 31 - 1).length > 0;
-    } catch (error) {
-      return error instanceof RangeError;
-    }
+  "data that may not fit": () =>
+    [
+      () => Buffer.alloc(2 ** 31 - 1),
+      () => "x".repeat(2 ** 30 - 1),
+      () => new ArrayBuffer(1, { maxByteLength: 2 ** 30 }).resize(2 ** 30),
+    ].forEach((create) => {
+      try {
+        create();
+      } catch (error) {
+        if (!(error instanceof RangeError)) throw error;
+      }
+    }),
+  // pino finds its transports with it. Node.js 20 has none.
+  "util.getCallSites": function caller() {
+    const [site] = require("node:util").getCallSites?.() ?? [];
+    return !site || (site.functionName === "caller" && site.scriptName === __filename);
   },
   async "the event loop's work and waiting"() {
     const first = performance.eventLoopUtilization();
