@@ -7,7 +7,7 @@
                                             out/interpreter.wasm; either manifest may be empty; the modules
                                             are the removed ones that the project's own code imports; if the user
                                             accepts the release's versions, it writes only `accepted`
-    build.py plan PROJECT MANIFEST FALLBACK writes out/plan.txt and out/warnings.txt, and compiles nothing
+    build.py plan PROJECT MANIFEST          writes out/plan.txt, and runs none of the project's code
     build.py project                        runs the steps that request.json describes
 """
 
@@ -17,9 +17,10 @@ import sys
 from pathlib import Path
 
 import native
-from dependencies import build_dependencies, plan_dependencies
+from dependencies import build_dependencies
 from interpreter import build_interpreter
 from project import build_project
+from survey import write_plan
 
 SCRATCH = ("drafts", "zig", "zstd")
 
@@ -34,7 +35,7 @@ if __name__ == "__main__":
     elif sys.argv[1] == "project":
         build_project(json.loads(Path("request.json").read_text("utf-8")))
     elif sys.argv[1] == "plan":
-        plan_dependencies(Path(sys.argv[2]), sys.argv[3], sys.argv[4])
+        write_plan(Path(sys.argv[2]), sys.argv[3])
     else:
         build_dependencies(Path(sys.argv[2]), sys.argv[3], sys.argv[4], sys.argv[5:])
     for name in SCRATCH:

@@ -10,7 +10,6 @@ import subprocess
 import sys
 import sysconfig
 import venv
-from collections.abc import Callable
 from pathlib import Path
 
 import adaptations
@@ -19,7 +18,6 @@ import indexes
 import native
 import network
 import older
-import plan
 import sources
 import substitutes
 import uv_settings
@@ -46,7 +44,7 @@ def build_dependencies(project: Path, manifest: str, fallback: str, imports: lis
     """`imports` are the removed modules that the project's own code needs."""
     deps = Path("out/deps").resolve()
     try:
-        with_fallback(project, manifest, fallback, lambda name: install(project, name, deps, imports))
+        install_either(project, manifest, fallback, deps, imports)
     except substitutes.Accepted:
         Path("accepted").touch()
         return
@@ -56,32 +54,17 @@ def build_dependencies(project: Path, manifest: str, fallback: str, imports: lis
     bytecode.compile_all(deps)
 
 
-def plan_dependencies(project: Path, manifest: str, fallback: str) -> None:
-    deps = Path("out/deps").resolve()
-
-    def describe(name: str) -> list[str]:
-        deps.mkdir(parents=True)
-        omitted, warnings = resolve(project, name, deps)
-        rows = plan.rows(deps, omitted)
-        rows += [("alternative", substitutes.advice(deps, omitted))] if substitutes.worthwhile(deps, omitted) else []
-        Path("out/plan.txt").write_text("\n".join(map("\t".join, rows)), "utf-8")
-        return warnings
-
-    with_fallback(project, manifest, fallback, describe)
-
-
-def with_fallback(project: Path, manifest: str, fallback: str, attempt: Callable[[str], list[str]]) -> None:
-    """`attempt` takes a manifest, and returns the warnings."""
+def install_either(project: Path, manifest: str, fallback: str, deps: Path, imports: list[str]) -> None:
     sys.path.insert(0, str(TOOLS.get()))
     try:
-        warnings = attempt(manifest)
+        warnings = install(project, manifest, deps, imports)
     except SystemExit as failure:
         if not fallback or NO_FALLBACK.search(str(failure)) or indexes.has_declared_source(project):
             raise
         progress(f"{failure}\n  Installing the Python dependencies in {fallback} instead")
         shutil.rmtree("out", ignore_errors=True)
         warning = f"the versions in {manifest} could not be installed, so those of {fallback} are used"
-        warnings = [f"{warning}; `skep build --no-cache` tries again", *attempt(fallback)]
+        warnings = [f"{warning}; `skep build --no-cache` tries again", *install(project, fallback, deps, imports)]
     Path("out/warnings.txt").write_text("\n".join(warnings))
 
 

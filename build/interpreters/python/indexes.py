@@ -169,8 +169,9 @@ def add_options(found: Indexes, manifest: Path, project: Path) -> None:
             network.TRUSTED_BY_PROJECT.extend(options.trusted_host)
 
 
-def lines_of(file: str, outer: tuple[str, ...] = ()) -> Iterator[tuple[Path, str]]:
-    """The lines of a requirements file and its includes, in order, each with its directory. uv reports a missing file."""
+def lines_of(file: str, outer: tuple[str, ...] = (), *, is_literal: bool = False) -> Iterator[tuple[Path, str]]:
+    """The lines of a requirements file and its includes, in order, each with its directory. uv reports a missing file.
+    With `is_literal`, variables, constraints and remote includes stay as they are written."""
     file = file.removeprefix("file://")
     file = file if "://" in file else os.path.realpath(file)
     if file in outer or not ("://" in file or os.path.isfile(file)):
@@ -178,11 +179,12 @@ def lines_of(file: str, outer: tuple[str, ...] = ()) -> Iterator[tuple[Path, str
     data = network.fetch(file) if "://" in file else Path(file).read_bytes()
     text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig", "replace")
     for line in re.sub(r"\\\r?\n", "", re.sub(r"(?m)(^|[ \t])#.*", "", text)).splitlines():
-        line = re.sub(r"\$\{([A-Z0-9_]+)\}", lambda it: os.environ.get(it[1]) or it[0], line.strip())
-        if include := re.fullmatch(r"(?:-[rc]|--requirement|--constraint)[\s=]*(.+)", line):
+        line = re.sub(r"\$\{([A-Z0-9_]+)\}", lambda it: it[0] if is_literal else os.environ.get(it[1]) or it[0], line.strip())
+        include = re.fullmatch(r"(?:-[rc]|--requirement|--constraint)[\s=]*(.+)", line)
+        if include and not (is_literal and re.match("--?c|.*://", line)):
             name = include[1].strip("'\"")
             path = urljoin(file, name) if "://" in file + name else os.path.join(os.path.dirname(file), name)
-            yield from lines_of(path, (*outer, file))
+            yield from lines_of(path, (*outer, file), is_literal=is_literal)
         elif line:
             yield Path(file).parent, line
 

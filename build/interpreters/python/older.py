@@ -21,13 +21,13 @@ LINUX = {"os_name": "posix", "platform_machine": "x86_64", "platform_system": "L
 OLDEST_MINOR = 8
 
 
-def applies(requirement: str) -> bool:
+def applies(requirement: str, extra: str = "") -> bool:
     """Whether its marker holds on a node."""
     from packaging.markers import Marker
 
     marker = requirement.partition(";")[2]
     node = {**LINUX, "python_version": PYTHON_VERSION, "python_full_version": f"{PYTHON_VERSION}.0"}
-    return not marker or Marker(marker).evaluate(node)
+    return not marker or Marker(marker).evaluate({**node, "extra": extra})
 
 
 def install_each(command: list[str | Path], omitted: Path) -> None:

@@ -9,8 +9,10 @@ import native
 from recipes.recipe import Recipe
 from wheels import Omitted
 
-# Measured figures, which docs/python-reference.md gives too. The first is that of the costliest recipe.
-COMPILE_TIME = "up to 8 CPU minutes"
+# Measured figures, which docs/python-reference.md gives too. Each includes the recipe's libraries.
+COMPILE_SECONDS = {"cffi": 8, "pillow": 100, "psycopg2": 30}
+# That of the costliest recipe, for those that have no figure of their own.
+COMPILE_TIME_MAX = "up to 8 CPU minutes"
 LINK_TIME = "half a minute"
 
 
@@ -42,4 +44,6 @@ def obstacle(recipe: Recipe, version: str, omitted: Omitted) -> str | None:
 
 def cost(recipe: Recipe, version: str) -> str:
     tools = ", ".join(["Zig", *(tool.name for tool in recipe.needs)])
-    return f"{recipe.source} {version}: {COMPILE_TIME}, with {tools}"
+    seconds = COMPILE_SECONDS.get(recipe.source)
+    time = f"about {seconds} CPU seconds" if seconds else COMPILE_TIME_MAX
+    return f"{recipe.source} {version}: {time}, with {tools}"

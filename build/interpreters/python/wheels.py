@@ -19,6 +19,8 @@ from tools import progress
 
 # These have only a source, whose build script fails without a real compiler. Each has its module.
 UNBUILDABLE = {"mysqlclient": "MySQLdb", "uwsgi": "uwsgi"}
+# uv does not install these.
+OMITTED = [*UNBUILDABLE, *(name for recipe in RECIPES for name in (recipe.source, *recipe.aliases))]
 # Asking these for their dependencies would run that script. They have none.
 WITHOUT_DEPENDENCIES = ["psycopg2", *UNBUILDABLE]
 # It only creates the output, so the package's Python files are installed, and its native code is then found missing.
@@ -49,8 +51,7 @@ def install(command: list[str | Path], install_each: Callable[[list[str | Path],
     for recipe in RECIPES:
         if found := prefer_shipped(recipe, command, versions):
             command, versions = found
-    names = [*UNBUILDABLE, *(name for recipe in RECIPES for name in (recipe.source, *recipe.aliases))]
-    omitted = {name: versions[name] for name in names if name in versions}
+    omitted = {name: versions[name] for name in OMITTED if name in versions}
     if omitted:
         omitted.update((name, "") for name in direct_references(command) if name in omitted)
     excluded = write("omitted.txt", "\n".join(omitted))

@@ -105,8 +105,8 @@ pub fn compose_file(directory: &Path, tenant: Option<&str>) -> Result<String> {
 }
 
 impl Job<'_> {
-    /// Fills `report` with the plan, as far as it can be made. Nothing is compiled, but a Python app's
-    /// dependencies are downloaded.
+    /// Fills `report` with the plan, as far as it can be made. None of the project's code runs,
+    /// but a Python app's wheels are downloaded.
     pub fn explain(&self, report: &mut Report) -> Result<()> {
         if self.context.extension() == Some("wasm".as_ref()) && !self.context.is_dir() {
             let name = self.context.file_name().unwrap_or_default().to_string_lossy();

@@ -124,7 +124,7 @@ impl Processes {
             } else if step.texts().iter().any(|it| ["collectstatic", "makemigrations"].contains(it))
             {
                 skipped.push(format!(
-                    "`{shown}` does not run, because a task cannot change its image"
+                    "`{shown}` does not run, because its files would end with its task"
                 ));
             } else if line.name != RELEASE && at < last {
                 skipped.push(format!(

@@ -5,16 +5,23 @@ import scripts
 import hashlib
 import os
 import shutil
+import tarfile
 import zipfile
 from pathlib import Path
 
 import cache
 import dependencies
+import indexes
+import network
 import substitutes
+import survey
 from recipes import MSGSPEC, PSYCOPG
 
 PROJECT = scripts.ROOT / "project"
 PROJECT.mkdir()
+os.environ.update(PIP_NO_INDEX="1", PIP_FIND_LINKS=str(PROJECT))
+network.pip_settings.cache_clear()
+indexes.of_machine.cache_clear()
 
 
 def wheel(name: str, version: str, needs: str = "", suffix: str = "py") -> str:
@@ -33,8 +40,13 @@ def wheel(name: str, version: str, needs: str = "", suffix: str = "py") -> str:
 def plan(setting: str) -> str:
     os.environ[substitutes.SETTING] = setting
     shutil.rmtree("out", ignore_errors=True)
-    dependencies.plan_dependencies(PROJECT, "requirements.txt", "")
-    return Path("out/plan.txt").read_text() + Path("out/warnings.txt").read_text()
+    survey.write_plan(PROJECT, "requirements.txt")
+    return Path("out/plan.txt").read_text()
+
+
+def install() -> str:
+    shutil.rmtree("out")
+    return "\n".join(dependencies.resolve(PROJECT, "requirements.txt", Path("out/deps").resolve())[1])
 
 
 def expect(text: str, *parts: str) -> None:
@@ -42,7 +54,7 @@ def expect(text: str, *parts: str) -> None:
 
 
 pins = [wheel("msgspec", "0.20.99"), wheel("psycopg", "3.0"), wheel("helper", "1"), wheel("fast", "1", "msgspec<0.21", "so")]
-(PROJECT / "requirements.txt").write_text("\n".join(["--no-index", "-f .", *pins]))
+(PROJECT / "requirements.txt").write_text("\n".join(pins))
 for release in [("msgspec", MSGSPEC.shipped), ("psycopg", PSYCOPG.shipped, "helper>=2"), ("helper", "2"), ("fast", "2")]:
     wheel(*release)
 (shipped := cache.SHARE / MSGSPEC.entry(MSGSPEC.shipped).name).mkdir(parents=True)
@@ -50,9 +62,19 @@ for release in [("msgspec", MSGSPEC.shipped), ("psycopg", PSYCOPG.shipped, "help
 
 text = plan("")
 expect(text, "compile\tmsgspec 0.20.99: ", "with Zig", "cannot run\tpsycopg-c 3.0 ", "cannot run\tfast 1 ", "alternative\t")
-assert "replaces" not in text and Path("out/deps/psycopg.py").read_text() == "3.0", text
+assert not install() and Path("out/deps/psycopg.py").read_text() == "3.0"
 
-text = plan("release")
-expect(text, f"native\tmsgspec {MSGSPEC.shipped}, from the release", "helper 2 replaces 1", "fast 1 requires `msgspec<0.21`")
-assert "alternative" not in text and Path("out/deps/psycopg.py").read_text() == PSYCOPG.shipped, text
+expect(plan("release"), f"native\tmsgspec {MSGSPEC.shipped}, from the release", "replaced\tpsycopg==3.0")
+expect(install(), f"msgspec {MSGSPEC.shipped} replaces 0.20.99", "helper 2 replaces 1", "fast 1 requires `msgspec<0.21`")
+assert Path("out/deps/psycopg.py").read_text() == PSYCOPG.shipped
+
+# A plan runs no build script, of the project or of a dependency.
+(source := PROJECT / "local").mkdir()
+(source / "pyproject.toml").write_text("[build-system]\nrequires = []\nbuild-backend = 'backend'\nbackend-path = ['.']")
+(source / "backend.py").write_text(f"open({str(PROJECT / 'ran')!r}, 'w')")
+with tarfile.open(PROJECT / "plain-1.tar.gz", "w:gz") as packed:
+    packed.add(source, "plain-1")
+(PROJECT / "requirements.txt").write_text("./local\nplain\nfast==1")
+expect(plan(""), "not judged\t./local: ", "not judged\tplain: ", "compile\tmsgspec 0.20.99")
+assert not (PROJECT / "ran").exists()
 print("ok")

@@ -10,9 +10,6 @@ use crate::formats::package::PACKAGE;
 use crate::perform::{Job, Note};
 use crate::plan::{JavaScriptApp, PythonApp};
 
-/// The measured time of each interpreter's build, as its manual page or its build's message gives it.
-const INTERPRETER_TIME: &str = "about two minutes";
-
 pub(in crate::perform) fn python_app(
     job: &Job<'_>,
     app: &PythonApp,
@@ -51,20 +48,20 @@ pub(in crate::perform) fn javascript_app(
 fn interpreter(interpreter: Interpreter, report: &mut Report, note: Note) -> Result<Locked> {
     let locked = interpreter.lock(note)?;
     if interpreter.installed().is_none() && !locked.directory.join("interpreter.wasm").is_file() {
+        let Interpreter { language, build_minutes, .. } = interpreter;
         let cost =
-            format!("the {} interpreter: {INTERPRETER_TIME}, with Zig", interpreter.language);
+            format!("the {language} interpreter: about {build_minutes} CPU minutes, with Zig");
         report.choose("compile", cost, &Origin::Default);
     }
     Ok(locked)
 }
 
-/// A row has a subject, a tab and a value. Any other line is a warning.
+/// A row has a subject, a tab and a value.
 fn add(rows: Result<String>, origin: &Origin, report: &mut Report) {
-    let rows = rows.unwrap_or_else(|error| format!("the plan lacks the native packages: {error}"));
-    for row in rows.lines().filter(|row| !row.is_empty()) {
-        match row.split_once('\t') {
-            Some((subject, value)) => report.choose(subject, value, origin),
-            None => report.warn(origin, row),
-        }
+    if let Err(error) = &rows {
+        report.warn(origin, format!("the plan lacks the native packages: {error}"));
+    }
+    for (subject, value) in rows.unwrap_or_default().lines().filter_map(|it| it.split_once('\t')) {
+        report.choose(subject, value, origin);
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn build_interpreter(work: &Path, note: Note) -> Result<PathBuf> {
     let mut npm = command("npm", work);
     npm.args(["install", "--include=dev", "--no-save", "--prefer-offline"]).args(NPM_FLAGS);
     run(&mut npm, "download the interpreter's locale data")?;
-    note("Compiling the JavaScript interpreter, which takes about two minutes, once");
+    note("Compiling the JavaScript interpreter, which takes about four CPU minutes, once");
     run(command("node", work).arg("build.mjs"), "build the JavaScript interpreter")?;
     Ok(work.join("interpreter.wasm"))
 }

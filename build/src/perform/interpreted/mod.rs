@@ -68,6 +68,8 @@ impl Image {
 #[derive(Clone, Copy)]
 struct Interpreter {
     language: &'static str,
+    /// The CPU time of `build` on a 2.0 GHz Xeon.
+    build_minutes: f32,
     sources: &'static [(&'static str, &'static str)],
     /// Installs the tools that projects need in `work`.
     install_tools: fn(&Path, Note) -> Result<()>,
@@ -78,6 +80,7 @@ struct Interpreter {
 
 const PYTHON: Interpreter = Interpreter {
     language: "Python",
+    build_minutes: 2.5,
     sources: python::SOURCES,
     // They come with the first project's dependencies.
     install_tools: |_, _| Ok(()),
@@ -86,6 +89,7 @@ const PYTHON: Interpreter = Interpreter {
 };
 const JAVASCRIPT: Interpreter = Interpreter {
     language: "JavaScript",
+    build_minutes: 4.0,
     sources: javascript::SOURCES,
     install_tools: javascript::install_tools,
     build: javascript::build_interpreter,

@@ -89,7 +89,7 @@ pub(super) fn prepare(
     Ok((installed.join("deps"), lock))
 }
 
-/// Resolves the dependencies, and returns the rows and warnings about their native code.
+/// The rows of a plan about the dependencies' native code.
 pub(super) fn plan(
     project: &Path,
     app: &PythonApp,
@@ -101,9 +101,8 @@ pub(super) fn plan(
     fs::create_dir_all(&cache).map_err(|error| Error::io("create", &cache, &error))?;
     let _lock = cache::Lock::acquire(&cache.join("lock"), note)?;
     let work = cache::draft(&cache)?;
-    run(&mut resolving_step(work.path(), "plan", project, app, versions)?, "dependencies")?;
-    let read = |name: &str| fs::read_to_string(work.path().join("out").join(name));
-    Ok(format!("{}\n{}", read("plan.txt")?, read(WARNINGS)?))
+    run(&mut resolving_step(work.path(), "plan", project, app, versions)?, "plan")?;
+    Ok(fs::read_to_string(work.path().join("out/plan.txt"))?)
 }
 
 fn resolving_step(
