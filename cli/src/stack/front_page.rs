@@ -5,7 +5,7 @@
 //! no front page. Requests go to the daemon's own machine, wherever the app redirects them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use skep_api::{Node, Notice, Protocol, PublishMode, RoutePorts, Service, Task, TaskState};
@@ -136,25 +136,41 @@ async fn locate(
         return Err(CliError::new(task.status.err.clone()));
     }
     let unreachable = || CliError::new("it is not published at the daemon's address");
-    let own = client.node().info(pb::InfoRequest {}).await.ok();
-    let own = own.and_then(|info| info.into_inner().node_id);
+    let info = client.node().info(pb::InfoRequest {}).await.map(tonic::Response::into_inner);
+    let pb::InfoResponse { node_id: own, node_addr, .. } = info.unwrap_or_default();
+    let is_local = matches!(client.address(), Address::Unix(_));
+    let address = |bound: Option<IpAddr>, port: u16| {
+        let bound = bound.or(ingress).or_else(|| is_local.then(|| listener(&node_addr, port))?);
+        Some(format!("{}:{port}", machine(client.address(), bound)?))
+    };
     let mut ports = task.ports.iter().chain(&service.endpoint.ports);
     if let Some(port) = ports.find(|it| it.protocol == Protocol::Tcp && it.published != 0) {
         let is_there = port.mode != PublishMode::Host || task.node.map(|id| id.to_string()) == own;
-        let host = machine(client.address(), port.host_ip().or(ingress)).filter(|_| is_there);
-        let address = format!("{}:{}", host.ok_or_else(unreachable)?, port.published);
-        return Ok(Some(Page { host: address.clone(), address, path: "/".to_owned() }));
+        let address = is_there.then(|| address(port.host_ip(), port.published)).flatten();
+        let address = address.ok_or_else(unreachable)?;
+        // Django refuses other names by default.
+        let host = if is_local { format!("localhost:{}", port.published) } else { address.clone() };
+        return Ok(Some(Page { address, host, path: "/".to_owned() }));
     }
     let Some(route) = first_route(client, service).await? else { return Ok(None) };
     if let Some(error) = route.errors.first() {
         return Err(CliError::new(error.clone()));
     }
-    let host = machine(client.address(), ingress).ok_or_else(unreachable)?;
     let port = http_port(client, own).await.ok_or_else(|| {
         CliError::new("the node's HTTP port is off, or this credential cannot read it")
     })?;
     let path = format!("{}/", route.path.trim_end_matches('/'));
-    Ok(Some(Page { address: format!("{host}:{port}"), host: route.host.replace('*', "www"), path }))
+    let address = address(None, port).ok_or_else(unreachable)?;
+    Ok(Some(Page { address, host: route.host.replace('*', "www"), path }))
+}
+
+/// A local node's own address, if the port is open there. A node does not report its
+/// `--ingress-addr`, which is often that address.
+fn listener(node_addr: &str, port: u16) -> Option<IpAddr> {
+    let ip: IpAddr = node_addr.parse().ok()?;
+    // Behind NAT, it is another machine's.
+    UdpSocket::bind((ip, 0)).ok()?;
+    TcpStream::connect_timeout(&(ip, port).into(), CONNECT_TIME_MAX).ok().map(|_| ip)
 }
 
 async fn first_route(client: &Client, service: &Service) -> CliResult<Option<pb::RouteStatus>> {
