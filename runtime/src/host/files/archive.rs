@@ -22,7 +22,7 @@ use skep_api::{Bytes, Error, ErrorKind};
 use tokio::runtime::Handle;
 
 use self::import::Method;
-use self::journals::Journals;
+pub(super) use self::journals::Journals;
 use self::location::{Kind, Location};
 pub use self::stat::PathStat;
 use super::copy::blocking;
@@ -64,12 +64,9 @@ impl FileTree {
     /// Creates or replaces a file. Does not block.
     pub async fn create_file(&self, path: &str) -> Result<TaskFile, Error> {
         let (tree, old) = (self.0.clone(), normalize(path)?);
-        let stale = blocking(move || Journals::find(&tree, &old, &old)).await;
-        let stale = stale.map_err(|error| failed("replace", path, &error))?;
-        let file = self.0.open_outside(path, Access::Write).await?;
-        if let Some(stale) = stale {
-            blocking(move || stale.remove()).await.map_err(|it| failed("replace", path, &it))?;
-        }
+        let mut file = self.0.open_outside(path, Access::Write).await?;
+        let journals = blocking(move || Ok(Journals::find(&tree, &old))).await;
+        file.journals = journals.map_err(|error| failed("replace", path, &error))?;
         Ok(file)
     }
 

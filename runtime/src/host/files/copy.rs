@@ -12,6 +12,8 @@ use cap_std::fs::OpenOptions;
 use skep_api::Error;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags, PathFlags};
 
+use super::archive::Journals;
+use super::database_locks::MAGIC;
 use super::memory::Open;
 use super::space::{BLOCK_COST, Space};
 use super::tree::{Found, MountPath, MountSource, Tree, components};
@@ -33,6 +35,8 @@ pub struct TaskFile {
     path: String,
     at: u64,
     place: Opened,
+    /// Those of the file that it replaces, until its first bytes show whether it is a database.
+    pub(super) journals: Option<Journals>,
 }
 
 // Released as unwind safe, which parking_lot's locks do not imply.
@@ -90,7 +94,7 @@ impl Tree {
             }
         };
         let place = place.map_err(|error| failed(path, &error))?;
-        Ok(TaskFile { path: path.to_owned(), at: 0, place })
+        Ok(TaskFile { path: path.to_owned(), at: 0, place, journals: None })
     }
 }
 
@@ -129,6 +133,13 @@ async fn open_host(names: Vec<String>, space: Arc<Space>, access: Access) -> io:
 impl TaskFile {
     /// Writes the next bytes.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
+        let rest = MAGIC.get(self.at as usize..).unwrap_or_default();
+        let is_undecided = bytes.len() < rest.len() && rest.starts_with(&bytes);
+        if let Some(stale) = self.journals.take_if(|_| !is_undecided)
+            && bytes.starts_with(rest)
+        {
+            blocking(move || stale.remove()).await.map_err(|error| failed(&self.path, &error))?;
+        }
         let len = bytes.len() as u64;
         let written = match &self.place {
             Opened::Host(file, space) => match space.take(len).await {

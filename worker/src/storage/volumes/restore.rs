@@ -146,11 +146,13 @@ impl Volumes {
         let mut state = self.lock_unused(name, patience)?;
         let data = self.0.root.join(name).join(DATA);
         // No archive has setgid or sticky bits, and only a writable directory can change its parent.
-        let special = fs::metadata(&data).map_or(0, |old| old.mode() & 0o7000);
+        let old = fs::metadata(&data).map_or(0, |old| old.mode());
+        let special = old & 0o7000;
         let mode =
             (fs::metadata(staged).map_err(io_error("replace", name))?.mode() & 0o777) | special;
         set_mode(staged, mode | 0o200).map_err(io_error("replace", name))?;
         self.set_filled(&mut state, name).map_err(io_error("replace", name))?;
+        let is_unlocked = old & 0o200 == 0 && set_mode(&data, old | 0o200).is_ok();
         // A plain rename replaces only an empty directory.
         let swapped = match fs::rename(staged, &data) {
             Err(_) if grant.replaces_files => {
@@ -159,6 +161,9 @@ impl Volumes {
             }
             renamed => renamed,
         };
+        if swapped.is_err() && is_unlocked {
+            set_mode(&data, old).map_err(io_error("replace", name))?;
+        }
         swapped.map_err(io_error("replace", name))?;
         state.spaces.remove(name);
         if let Some(quota) = state.quota_of(name) {

@@ -275,11 +275,8 @@ impl Import<'_> {
     }
 
     fn temporary(&self, path: &str, number: u64) -> io::Result<Location> {
-        self.writable(&self.temporary_path(path, number))
-    }
-
-    fn temporary_path(&self, path: &str, number: u64) -> String {
-        format!("{}/.skep-import-{:x}-{number}", parent_and_name(path).0, self.nonce)
+        let parent = parent_and_name(path).0;
+        self.writable(&format!("{parent}/.skep-import-{:x}-{number}", self.nonce))
     }
 
     fn commit(mut self) -> Result<(), Error> {
@@ -288,9 +285,12 @@ impl Import<'_> {
         }
         // A database sorts before its journals, so those of the archive are still staged.
         for (path, number) in &self.staged {
-            Journals::find(self.tree, path, &self.temporary_path(path, *number))
-                .and_then(|stale| stale.map_or(Ok(()), Journals::remove))
-                .and_then(|()| self.temporary(path, *number)?.rename(parent_and_name(path).1))
+            self.temporary(path, *number)
+                .and_then(|temporary| {
+                    Journals::find(self.tree, path)
+                        .map_or(Ok(()), |it| it.remove_for(&temporary))?;
+                    temporary.rename(parent_and_name(path).1)
+                })
                 .map_err(|error| {
                     failed("replace", path, &error).hint("the import is incomplete; repeat it")
                 })?;

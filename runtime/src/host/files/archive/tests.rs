@@ -136,10 +136,14 @@ fn an_imported_database_gets_no_journal_of_the_one_that_it_replaces() {
             assert_eq!(fixture.import(root, &archive(entries)).is_ok(), is_valid);
             assert_eq!(fixture.export(root)[1..].join(" "), expected, "{root}");
         }
-        let both = [(Regular, "db", DATABASE), (Regular, "db-wal", "old")];
-        fixture.import(root, &archive(&both)).unwrap();
-        fixture.tokio.block_on(fixture.tree.create_file(&format!("{root}/db"))).unwrap();
-        assert_eq!(fixture.export(root), ["db="]);
+        for (end, expected) in [("notes", kept), ("format 3\0", "")] {
+            let path = format!("{root}/db");
+            let mut file = fixture.tokio.block_on(fixture.tree.create_file(&path)).unwrap();
+            for piece in ["SQLite ", end] {
+                fixture.tokio.block_on(file.write(piece.into())).unwrap();
+            }
+            assert_eq!(fixture.export(root)[1..].join(" "), expected, "{root}");
+        }
     }
 }
 
