@@ -96,10 +96,18 @@ impl History<'_> {
 
     /// Attributes the newest entry, which no request has stored, to an announced rollback.
     pub(super) fn note_cut_rollback(&mut self) {
-        let announced = self.entries().nth(1).and_then(|it| it.left_by.as_ref());
-        let provenance = announced.and_then(|Rollback { to, unconfirmed }| {
-            Some(self.rollback_provenance(self.find(to).ok()?, unconfirmed.as_deref()?))
-        });
+        let provenance =
+            self.entries().zip(self.entries().skip(1)).next().and_then(|(new, old)| {
+                let Rollback { to, unconfirmed } = old.left_by.as_ref()?;
+                let (target, name) = (self.find(to).ok()?, unconfirmed.as_deref()?);
+                // The rollback may have written nothing, and a later deploy been cut.
+                let has_begun = new.changed_since(Some(old)).into_iter().any(|service| {
+                    new.services
+                        .get(service)
+                        .is_none_or(|it| target.services.get(service) == Some(it))
+                });
+                has_begun.then(|| self.rollback_provenance(target, name))
+            });
         let newest = self.entries.values_mut().next_back().filter(|it| !it.is_automatic_rollback);
         if let Some((newest, provenance)) = newest.zip(provenance) {
             newest.provenance = provenance;

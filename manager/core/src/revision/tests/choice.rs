@@ -164,6 +164,15 @@ fn a_rollback_that_is_cut_after_any_change_is_repeated_to_the_same_revision() {
 }
 
 #[test]
+fn a_cut_deploy_does_not_count_as_a_rollback_that_wrote_nothing() {
+    let mut swarm = swarm();
+    outcome(&mut swarm, "1, 2");
+    swarm.apply(history(&swarm.view()).announce_rollback(&ids(&swarm)[1], ""));
+    swarm.run("update s_web image=web:3");
+    assert_eq!(outcome(&mut swarm, "later, back"), "web:2 x1");
+}
+
+#[test]
 fn the_history_marks_the_revisions_that_failed_or_were_rolled_back() {
     let mut swarm = swarm();
     outcome(&mut swarm, "1, 2 pauses, 3, back");
