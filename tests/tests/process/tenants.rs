@@ -276,7 +276,8 @@ fn a_tenants_task_writes_to_a_layer_of_its_own() -> Result<()> {
     let class = Class::start("")?;
     fs::copy(guest("files")?, class.daemon.dir().join("files.wasm"))?;
     class.ann("image load files.wasm -t ann/files:1")?.ok()?;
-    let service = "{image: 'ann/files:1', command: append /x a cat /x wait, deploy: {replicas: 2}}";
+    let service = "{image: 'ann/files:1', command: append /x a cat /x wait, volumes: [/v], \
+                   deploy: {replicas: 2}}";
     class.write("files.yml", &format!("services: {{web: {service}}}"))?;
     class.ann("stack deploy -c files.yml ann")?.ok()?;
     for (command, text) in [("logs --raw", "cat /x: a\n"), ("ps", "wrote outside")] {

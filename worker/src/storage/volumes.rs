@@ -166,16 +166,16 @@ struct Metadata {
     /// The id of the owning tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tenant: Option<String>,
-    /// Whether it has had content, so that no image fills it.
+    /// Whether an image may still fill it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_filled: bool,
+    awaits_fill: bool,
 }
 
 impl Metadata {
     fn new(labels: BTreeMap<String, String>, anonymous_of: Option<Id<Task>>) -> Self {
         let created_secs = clock::now().as_nanos() / 1_000_000_000;
         let anonymous_of = anonymous_of.map(|task| task.to_string());
-        Self { labels, created_secs, anonymous_of, ..Self::default() }
+        Self { labels, created_secs, anonymous_of, awaits_fill: true, ..Self::default() }
     }
 }
 

@@ -117,16 +117,18 @@ pub(super) fn disk(
         content.map_or(Ok(()), |content| volumes.fill(task.task, dir, &content))?;
     }
     // A static site has no component.
-    let runs_code = image.is_some_and(|image| !image.parts.is_empty());
-    let layer = layer_size(task, &granted).filter(|_| runs_code).and_then(|size| {
+    let image = image.filter(|image| !image.parts.is_empty());
+    let is_wanted =
+        image.is_some_and(|it| granted.layer_mib.is_some() || !it.defaults.predates_layers());
+    let layer = layer_size(task, &granted).filter(|_| is_wanted).and_then(|size| {
         // A task also starts on a full or read-only disk.
         let layer = volumes.layer(task.task, size, granted.storage.tenant.as_ref());
         layer.inspect_err(|error| tracing::warn!(%error, "a task gets no writable layer")).ok()
     });
-    granted
-        .volume_labels
-        .into_iter()
-        .try_for_each(|(name, labels)| volumes.label(&name, labels))?;
+    for (name, mut labels) in granted.volume_labels {
+        labels.remove(skep_api::VOLUME_NOCOPY_LABEL);
+        volumes.label(&name, labels)?;
+    }
     Ok(Disk { dirs, layer })
 }
 
@@ -134,9 +136,20 @@ fn layer_size(task: &Assignment, granted: &GrantExtension) -> Option<Bytes> {
     // Up to 0.5.0, managers showed `read_only` only by leaving this out.
     let has_scratch = task.grant.dirs.iter().any(|dir| dir.path == "/tmp");
     // A confined process gets the layer's parent, which must be its tenant's own.
-    let has_parent = granted.tenant.is_none() || granted.storage.tenant.is_some();
+    let is_safe =
+        granted.tenant.is_none() || (granted.storage.tenant.is_some() && can_confine_layer(task));
     let mib = granted.layer_mib.unwrap_or(LAYER_MIB_DEFAULT);
-    (has_scratch && has_parent && mib > 0).then(|| Bytes::mib(mib.into()))
+    (has_scratch && is_safe && mib > 0).then(|| Bytes::mib(mib.into()))
+}
+
+/// Without Landlock, a layer must not be the reason that a process may change paths. Its first
+/// version cannot move a file between directories.
+fn can_confine_layer(task: &Assignment) -> bool {
+    let writes = |dir: &DirGrant| !dir.read_only && !matches!(dir.source, DirSource::Memory(_));
+    match skep_runtime::Confinement::available().landlock {
+        Some(version) => version >= 2,
+        None => task.grant.dirs.iter().any(writes),
+    }
 }
 
 /// The directories of a task. Creates missing volumes, which blocks on the disk.

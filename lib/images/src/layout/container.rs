@@ -43,6 +43,12 @@ impl ProcessDefaults {
         self.is_interpreter
     }
 
+    /// Whether it has an interpreter of 0.5.0 or earlier, which relies on a read-only image.
+    #[doc(hidden)]
+    pub fn predates_layers(&self) -> bool {
+        self.is_interpreter && !self.fills_volumes
+    }
+
     /// What the image's interpreter is to a task: a command if the service states one, and otherwise
     /// an HTTP handler. `None` for other images.
     pub fn interpreter_kind(&self, grant: &Grant) -> Option<WorkloadKind> {

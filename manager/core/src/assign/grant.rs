@@ -65,10 +65,8 @@ pub(super) fn volume_labels(
 ) -> BTreeMap<String, BTreeMap<String, String>> {
     let expander = Expander { view, task, spec };
     let labelled = spec.task.component.mounts.iter().filter_map(|mount| match &mount.kind {
-        MountKind::Volume { source: Some(name), labels } => {
-            let mut labels = labels.clone();
-            labels.remove(skep_api::VOLUME_NOCOPY_LABEL);
-            (!labels.is_empty()).then(|| (expander.expand(name), labels))
+        MountKind::Volume { source: Some(name), labels } if !labels.is_empty() => {
+            Some((expander.expand(name), labels.clone()))
         }
         _ => None,
     });
@@ -78,13 +76,8 @@ pub(super) fn volume_labels(
 /// The mount points of the volumes that are not filled from the image.
 pub(super) fn nocopy(view: &View, task: &Task, spec: &ServiceSpec) -> Vec<String> {
     let expander = Expander { view, task, spec };
-    let paths = spec.task.component.mounts.iter().filter_map(|mount| match &mount.kind {
-        MountKind::Volume { labels, .. } if labels.contains_key(skep_api::VOLUME_NOCOPY_LABEL) => {
-            path::mount_point(&expander.expand(&mount.target)).ok()
-        }
-        _ => None,
-    });
-    paths.collect()
+    let Some(settings) = view.task_settings(task) else { return Vec::new() };
+    settings.nocopy.iter().filter_map(|it| path::mount_point(&expander.expand(it)).ok()).collect()
 }
 
 /// The command line. Its first word is the image's name, unless the spec sets a command.

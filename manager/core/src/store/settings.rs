@@ -64,6 +64,8 @@ pub(crate) struct ServiceSettings {
     pub(crate) message_attempts: u32,
     pub(crate) event_timeout: Option<std::time::Duration>,
     pub(crate) stall_timeout: Option<std::time::Duration>,
+    /// The targets of the mounts whose volumes are not filled from the image.
+    pub(crate) nocopy: Vec<String>,
     pub(crate) layer_mib: Option<u32>,
     pub(crate) workers: Option<u32>,
     /// Whether it runs again before each update of a service that waits for it to complete.
@@ -140,6 +142,7 @@ impl ServiceSettings {
             stall_timeout: labels
                 .get("skep.stall_timeout")
                 .and_then(|text| skep_api::parse_duration(text).ok()),
+            nocopy: spec.task.component.mounts.iter().filter_map(nocopy_target).collect(),
             layer_mib: labels.get("skep.layer_mib").and_then(|text| text.parse().ok()),
             workers: labels.get("skep.workers").and_then(|text| text.parse().ok()),
             runs_before_update: spec.runs_before_update(),
@@ -219,6 +222,11 @@ impl View {
         };
         labels.is_some_and(|labels| labels.contains_key(TEMPLATE_DRIVER_LABEL))
     }
+}
+
+fn nocopy_target(mount: &Mount) -> Option<String> {
+    let MountKind::Volume { labels, .. } = &mount.kind else { return None };
+    labels.contains_key(skep_api::VOLUME_NOCOPY_LABEL).then(|| mount.target.clone())
 }
 
 fn volume_size(mount: &Mount) -> Option<Bytes> {

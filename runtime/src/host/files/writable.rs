@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use rustix::fs::{Mode, OFlags, mkdirat, openat};
+use rustix::fs::{FlockOperation, Mode, OFlags, flock, mkdirat, openat};
 use rustix::io::Errno;
 use skep_api::Bytes;
 
@@ -41,6 +41,9 @@ impl std::panic::RefUnwindSafe for WritableLayer {}
 pub(super) struct Unmeasured(pub(super) u64);
 
 impl WritableLayer {
+    /// How the name of a layer begins, and that of a directory of layers.
+    pub const PREFIX: &str = ".new-.layer";
+
     /// The layer `name` in the directory of `space`. `owner` is dropped when the task has ended.
     pub fn new(
         space: Arc<Space>,
@@ -96,6 +99,19 @@ impl WritableLayer {
         let created = create()?;
         self.names.fetch_add(1, Relaxed);
         Ok(created)
+    }
+
+    /// A measurement would miss a file that moves meanwhile, and so grant its room again. These
+    /// locks reach the daemon from a confined process too.
+    pub(super) fn exclude_measurements(&self) -> io::Result<[OwnedFd; 2]> {
+        let lock = |path: &str| -> io::Result<OwnedFd> {
+            let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+            let directory = openat(self.space.descriptor(), path, flags, Mode::empty())?;
+            // The file system may have no locks.
+            while flock(&directory, FlockOperation::LockShared) == Err(Errno::INTR) {}
+            Ok(directory)
+        };
+        Ok([lock(".")?, lock(&self.name)?])
     }
 
     pub(super) fn remove_name(&self) {

@@ -2,7 +2,7 @@
 //!
 //! | the volume | result |
 //! |---|---|
-//! | was filled or restored before, on any node | unchanged, even if it is empty now |
+//! | was filled or restored before, or was created by 0.5.0 or earlier | unchanged, even if it is empty now |
 //! | has files | unchanged, and never filled later |
 //! | has no room for the files | the task is refused, and the volume stays empty |
 //! | is empty otherwise | filled |
@@ -47,15 +47,15 @@ impl Volumes {
     pub(super) fn set_filled(&self, state: &mut State, name: &str) -> io::Result<()> {
         let volume = self.0.root.join(name);
         finish(&volume)?;
-        if let Some(stored) = state.volumes.get_mut(name).filter(|it| !it.is_filled) {
-            write_metadata(&volume, &Metadata { is_filled: true, ..stored.clone() })?;
-            stored.is_filled = true;
+        if let Some(stored) = state.volumes.get_mut(name).filter(|it| it.awaits_fill) {
+            write_metadata(&volume, &Metadata { awaits_fill: false, ..stored.clone() })?;
+            stored.awaits_fill = false;
         }
         Ok(())
     }
 
     fn fill_once(&self, name: &str, mount: &DirGrant, source: &Dir) -> io::Result<()> {
-        let is_due = || self.0.state.lock().volumes.get(name).is_some_and(|it| !it.is_filled);
+        let is_due = || self.0.state.lock().volumes.get(name).is_some_and(|it| it.awaits_fill);
         if !is_due() || source.entries()?.next().is_none() {
             return Ok(());
         }
@@ -144,9 +144,11 @@ mod tests {
         };
         let (volumes, path) = (open(root.path()), |path: &str| root.path().join(path));
         assert_eq!(fill(&volumes, "v", Some(Bytes::kib(32))), (false, 0));
+        assert!(
+            fs::read_to_string(path("v/volume.json")).unwrap().contains(r#""awaits_fill":true"#)
+        );
         assert_eq!(fill(&volumes, "v", None), (true, 2));
         assert_eq!(fs::read(path("v/_data/link")).unwrap().len(), 50_000);
-        assert!(fs::read_to_string(path("v/volume.json")).unwrap().contains(r#""is_filled":true"#));
 
         remove_all(&path("v/_data")).and_then(|()| fs::create_dir(path("v/_data"))).unwrap();
         assert_eq!(fill(&volumes, "v", None), (true, 0), "emptied");
@@ -158,11 +160,13 @@ mod tests {
         volumes.restore_files("r", &grant, &mut empty, &mut || Ok(())).unwrap();
         assert_eq!(fill(&volumes, "r", None), (true, 0), "restored");
 
-        for left in ["early/_data", "early/.copying/x", "late/_data/x", "late/.copied/y"] {
+        volumes.open_named("early", None).unwrap();
+        for left in ["released/_data", "early/.copying/x", "late/_data/x", "late/.copied/y"] {
             fs::create_dir_all(path(left)).unwrap();
         }
         let restarted = open(root.path());
         assert!(path("late/_data/y").exists() && !path("early/.copying").exists());
+        assert_eq!(fill(&restarted, "released", None), (true, 0));
         assert_eq!(["early", "late"].map(|name| fill(&restarted, name, None)), [(true, 2); 2]);
     }
 }

@@ -13,7 +13,10 @@ use skep_api::{Bytes, Id, Task, TenantStorage};
 use skep_runtime::{Space, WritableLayer};
 use tokio::runtime::Handle;
 
-use super::{MAKING, Volumes, remove_all};
+use super::{Volumes, remove_all};
+
+/// It begins with [`MAKING`](super::MAKING).
+const PREFIX: &str = WritableLayer::PREFIX;
 
 /// Dropping it deletes a directory in the background.
 pub(super) struct Removal {
@@ -48,7 +51,7 @@ impl Volumes {
             }
         };
         // The layer of the previous run may not be deleted yet.
-        let name = format!("{MAKING}.layer-{task}-{}", crate::clock::now().as_nanos());
+        let name = format!("{PREFIX}-{task}-{}", crate::clock::now().as_nanos());
         let path = parent.join(&name);
         let space = of_parent.of_subdirectory(path.clone(), size);
         match &quota {
@@ -65,7 +68,7 @@ impl Volumes {
 
 /// The parent of a tenant's layers.
 pub(super) fn of_tenant(root: &Path, id: &str) -> PathBuf {
-    root.join(format!("{MAKING}.layers-{}", skep_api::Digest(Sha256::digest(id).into()).hex()))
+    root.join(format!("{PREFIX}s-{}", skep_api::Digest(Sha256::digest(id).into()).hex()))
 }
 
 impl Drop for Removal {

@@ -106,6 +106,14 @@ static int create(const char *path) {
 
 static void read_changes(sqlite3_file *file, char *changes) { plain->xRead(file, changes, 4, CHANGE_COUNTER); }
 
+static void begin_read(sqlite3_file *file, Locks *locks) {
+  read_changes(file, locks->changes);
+  /* A program outside Skep may have written in WAL mode, which does not count its changes. */
+  char version = 0;
+  plain->xRead(file, &version, 1, FORMAT_VERSIONS);
+  locks->is_stale |= version == WAL_FORMAT;
+}
+
 static int is_denied(int error) { return error == EROFS || error == EACCES || error == EPERM; }
 
 static int is_protected(Locks *locks) {
@@ -143,11 +151,7 @@ static int lock_protected(sqlite3_file *file, Locks *locks) {
   if ((locks->is_constant = error == ENOTSUP)) return SQLITE_OK;
   if (error == EEXIST) return SQLITE_BUSY;
   if (error && (status = is_denied(error) ? lock_on_older_node(locks) : SQLITE_IOERR_RDLOCK)) return status;
-  read_changes(file, locks->changes);
-  /* A program outside Skep may have written in WAL mode, which does not count its changes. */
-  char version = 0;
-  plain->xRead(file, &version, 1, FORMAT_VERSIONS);
-  locks->is_stale |= version == WAL_FORMAT;
+  begin_read(file, locks);
   return SQLITE_OK;
 }
 
@@ -171,7 +175,7 @@ static int lock_shared(sqlite3_file *file, Locks *locks) {
   if ((status = check_free(name(locks, "-locks/pending.lock", 0))))
     rmdir(name(locks, "-locks/%d.lock", locks->slot));
   else
-    read_changes(file, locks->changes);
+    begin_read(file, locks);
   return status;
 }
 

@@ -28,7 +28,7 @@ VARIABLE = "SKEP_SQLITE_DIRECTORY"
 ORIGIN = "-origin"
 # Beside a database, the transactions that it lacks, and the pages that undo an unfinished one.
 LOGS = ("-wal", "-journal")
-PATH_FUNCTIONS = ("access", "listdir", "lstat", "open", "remove", "stat", "unlink")
+PATH_FUNCTIONS = ("access", "listdir", "lstat", "mkdir", "open", "remove", "rmdir", "stat", "unlink")
 
 # Each is empty if it does not apply.
 static_root = volume = ""
@@ -64,7 +64,7 @@ def install() -> None:
         setattr(os, name, relocating(function))
         for functions in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
             functions.update([getattr(os, name)] if function in functions else [])
-    vars(os).update(scandir=Builtin(scandir, os.scandir))
+    vars(os).update(scandir=Builtin(scandir, os.scandir), rename=renaming(os.rename), replace=renaming(os.replace))
     vars(io).update(open=relocating(io.open))
     vars(builtins).update(open=io.open)
 
@@ -92,6 +92,16 @@ def relocating(function: Callable[..., Any]) -> Any:
         if arguments and options.get("dir_fd") is None:
             return function(locate(arguments[0]), *arguments[1:], **options)
         return function(*arguments, **options)
+
+    return Builtin(call, function)
+
+
+def renaming(function: Callable[..., Any]) -> Any:
+    """Otherwise a file that replaces a database would stay in the task's layer, unused."""
+
+    def call(src: Any, dst: Any, *, src_dir_fd: int | None = None, dst_dir_fd: int | None = None) -> None:
+        src, dst = (locate(path) if base is None else path for path, base in ((src, src_dir_fd), (dst, dst_dir_fd)))
+        function(src, dst, src_dir_fd=src_dir_fd, dst_dir_fd=dst_dir_fd)
 
     return Builtin(call, function)
 

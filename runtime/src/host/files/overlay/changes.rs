@@ -24,9 +24,17 @@ impl Overlay {
         }
         let state = &mut *self.state.write();
         let mut walk = self.walk_to_new(state, path.trim_end_matches('/'))?;
-        self.create(state, &mut walk, |state, path| {
+        let created = self.create(state, &mut walk, |state, path| {
             Ok(mkdirat(state.upper()?, path, DIRECTORY_MODE)?)
-        })
+        });
+        // With this error, the interpreters' SQLite reads an image's database without locks.
+        if created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
+            && let Some(database) = path.strip_suffix("-locks")
+            && self.walk(state, database, PathFlags::SYMLINK_FOLLOW)?.last.upper.is_none()
+        {
+            return Err(Errno::ROFS.into());
+        }
+        created
     }
 
     pub(crate) fn symlink(&self, target: &str, path: &str) -> io::Result<()> {
@@ -48,6 +56,7 @@ impl Overlay {
         let mut old = self.walk_to_change(state, path, links)?;
         self.copy_up(state, &mut old, u64::MAX)?;
         let mut new = self.walk_to_new(state, new)?;
+        let _held = self.layer.exclude_measurements()?;
         self.create(state, &mut new, |state, path| {
             Ok(linkat(state.upper()?, &old.last.path, state.upper()?, path, AtFlags::empty())?)
         })
@@ -232,6 +241,7 @@ impl Overlay {
         place: &Place,
         remove: impl FnOnce(&State) -> io::Result<()>,
     ) -> io::Result<()> {
+        let _held = self.layer.exclude_measurements()?;
         let Some(found) = place.upper else { return remove(state) };
         if found.has_one_name() {
             self.keep_if_open(state, &place.path, &found)?;

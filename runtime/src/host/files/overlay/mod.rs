@@ -220,7 +220,9 @@ impl Overlay {
             place.upper = Metadata::at(state.upper()?, &place.path)?;
         }
         if parent.lower.is_some() && !state.is_hidden(&place.path) {
-            place.lower = Metadata::at(self.lower()?, &place.path)?;
+            // Their kinds can differ on a disk that ignores case.
+            let is_alike = |lower: &Metadata| place.upper.is_none_or(|it| it.kind == lower.kind);
+            place.lower = Metadata::at(self.lower()?, &place.path)?.filter(is_alike);
         }
         Ok(place)
     }

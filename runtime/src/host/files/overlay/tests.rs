@@ -234,6 +234,7 @@ async fn the_limit_counts_bytes_names_and_removed_files_that_are_open() {
         let created = guest.call("create", &number.to_string(), "").await;
         assert_eq!(created.err(), full.filter(|_| number == 65), "{number}");
     }
+    assert_eq!(guest.call("mkdir", "c-locks", "").await, Err(ErrorCode::ReadOnly));
     guest.call("unlink", "3", "").await.unwrap();
     guest.call("mkdir", "65", "").await.unwrap();
 }

@@ -1,14 +1,20 @@
 //! A limit that several directories share: a tenant's disk quota.
 
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use cap_std::fs::Dir;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 use skep_api::Bytes;
 
 use super::{DiskReserve, FULL_PERIOD, Space, measure};
+use crate::WritableLayer;
+
+/// How long a measurement waits for a layer's renames. After that, the estimate stays.
+const RENAME_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Space {
     /// A quota for directories on the disk of `root`. It starts without directories or a limit.
@@ -79,7 +85,21 @@ pub(super) fn measure_all(directories: &[PathBuf]) -> Result<u64, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let one = |path: &PathBuf| match rustix::fs::open(path, flags, Mode::empty()) {
         Err(Errno::NOENT) => Ok(0),
-        opened => measure(&opened?),
+        opened => measure(&at_rest(path, opened?)?),
     };
     directories.iter().map(one).sum()
+}
+
+/// If the directory holds layers, keeps their files from moving until it is closed.
+fn at_rest(path: &Path, directory: OwnedFd) -> Result<OwnedFd, Errno> {
+    let (name, began) = (path.file_name().unwrap_or_default().to_string_lossy(), Instant::now());
+    while name.starts_with(WritableLayer::PREFIX)
+        && flock(&directory, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
+    {
+        if began.elapsed() > RENAME_WAIT_MAX {
+            return Err(Errno::WOULDBLOCK);
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    Ok(directory)
 }
