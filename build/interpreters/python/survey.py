@@ -70,7 +70,7 @@ def declared(project: Path, manifest: str) -> list[str]:
         return list(indexes.read_toml(file).get("project", {}).get("dependencies", [f"./{manifest}"]))
     elif file.suffix in (".lock", ".toml"):
         lock = indexes.read_toml(file)
-        listed = [it for it in lock.get("package", lock.get("packages", [])) if not it.get("optional")]
+        listed = [it for it in lock.get("package") or lock.get("packages") or [] if not it.get("optional")]
         return [locked(it) for it in listed if {"main", "default"} & set(it.get("groups", [it.get("category", "main")]))]
     elif file.stem == "setup":
         return [f"./{manifest}"]
