@@ -146,7 +146,22 @@ pub(crate) fn task_row(view: &View, task: &Task) -> pb::TaskRow {
     }
 }
 
-/// A task's placement warning: its volume is new, its node has a problem, or its writes will be lost.
+/// Marks the running tasks that have written to their layers. A stack's view has no reports of
+/// nodes, so this takes the swarm's.
+pub(crate) fn note_written_layers(swarm: &View, rows: &mut [pb::TaskRow]) {
+    let reported = swarm.all::<NodeFaults>().flat_map(|(_, faults)| &faults.written_layers);
+    let running = reported.filter_map(|id| swarm.task(*id)).filter(|task| task.is_active());
+    let written = BTreeSet::from_iter(running.map(|task| task.id.to_string()));
+    for row in rows {
+        if row.spec.is_some() && row.task.as_ref().is_some_and(|it| written.contains(&it.id)) {
+            let separator = if row.node_trouble.is_empty() { "" } else { "; " };
+            row.node_trouble += separator;
+            row.node_trouble += "wrote outside its volumes; those files end with the task";
+        }
+    }
+}
+
+/// A task's placement warning: its volume is new, or its node has a problem.
 fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
     let mut parts = Vec::from_iter(view.volume_warning(task.id).map(str::to_owned));
     let node = node.filter(|node| task.is_active() && node.status.state == NodeState::Ready);
@@ -158,10 +173,6 @@ fn trouble(view: &View, task: &Task, node: Option<&Node>) -> String {
         } else if !message.is_empty() && Notice::of(message) != Some(Notice::Relayed) {
             parts.push(message.clone());
         }
-    }
-    let reported = node.and_then(|node| view.get::<NodeFaults>(&node.id.to_string()));
-    if reported.is_some_and(|it| it.written_layers.contains(&task.id)) {
-        parts.push("wrote outside its volumes; those files end with the task".to_owned());
     }
     parts.join("; ")
 }

@@ -359,9 +359,9 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::ListTasksRequest>,
     ) -> RpcResult<pb::ListTasksResponse> {
-        self.dated(Ok(pb::ListTasksResponse {
-            tasks: list::tasks(&self.view(), request.get_ref()),
-        }))
+        let mut tasks = list::tasks(&self.view(), request.get_ref());
+        list::note_written_layers(&self.0.group.reader().view(), &mut tasks);
+        self.dated(Ok(pb::ListTasksResponse { tasks }))
     }
 
     async fn kill_task(
