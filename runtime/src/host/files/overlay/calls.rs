@@ -55,6 +55,10 @@ impl FilesView<'_> {
             let running = lease.enter(|| wasmtime_wasi::runtime::spawn_blocking(move || call()));
             let error = match running.await {
                 Ok(result) => return Ok(result),
+                // wasmtime-wasi would report an I/O error.
+                Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
+                    return Err(ErrorCode::ReadOnly.into());
+                }
                 Err(error) => error,
             };
             drop(lease);
