@@ -52,6 +52,9 @@ const CLIENT_BUILD: [&str; 7] = [
 const WORKSPACE_FEATURES: [&str; 3] =
     ["--package=skep-cli", "--package=xtask", "--features=xtask/workspace-features"];
 
+/// Compiles and lints the workspace's crates.
+const COMPILER: &str = "xtask/compiler.sh";
+
 /// Makes clippy's warnings errors.
 const DENY: [&str; 3] = ["--", "-D", "warnings"];
 
@@ -311,7 +314,8 @@ fn doc_tests(workspace: &Metadata, counts: &mut Counts) -> Result<()> {
         return Ok(());
     }
     let mut cargo = tool();
-    cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").args(["test", "--quiet", "--doc"]);
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", repository().join(COMPILER));
+    cargo.args(["test", "--quiet", "--doc"]);
     counts.run(cargo.args(selection).args(WORKSPACE_FEATURES))
 }
 
@@ -387,11 +391,11 @@ fn run_in(cargo: &mut Command, args: &[&str], last: &[&str]) -> Result<()> {
 
 /// A cargo command that shares the build of the tests.
 ///
-/// Clippy is that build's compiler, so no crate is analysed a second time for its lints. The
+/// With [`COMPILER`], no crate is analysed a second time for its lints. The
 /// simulator's planted bugs are part of it too: each is off until a test's thread switches it on.
 pub(crate) fn workspace_cargo(subcommand: &str) -> Command {
     let mut command = tool();
-    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    command.env("RUSTC_WORKSPACE_WRAPPER", repository().join(COMPILER));
     command.args([subcommand, "--quiet", "--workspace", "--features", "sim/planted-bugs"]);
     command
 }
