@@ -62,7 +62,7 @@ fn a_volume_and_a_removed_stack_are_restored_and_files_need_no_swarm() -> Result
     skep(&daemon, "backup now")?.ok()?;
     daemon.kill()?;
     let (target, file) = (vault.path("target"), vault.path("file"));
-    for (what, start) in [("store shop/default", "SQLite format 3"), ("volume shop_data", "note")] {
+    for (what, start) in [("store shop/default", "SQLite format 3"), ("volume shop_data", ".\0")] {
         let restore = format!("restore {what} --from {target} {key} -f -o {file}");
         skep(&daemon, &restore)?.ok()?;
         assert!(fs::read(&file)?.starts_with(start.as_bytes()), "{what}");
