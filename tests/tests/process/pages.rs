@@ -24,7 +24,7 @@ const COMPILERS: &str = "target/sdk";
 
 /// A page takes seconds, except those that compile a whole interpreter, which is slow on a busy
 /// machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(600);
+pub(crate) const LIMIT: Duration = Duration::from_secs(25 * 60);
 
 /// Commands, and what they print.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -39,14 +39,14 @@ struct Outcome {
 }
 
 impl<'a> Queue<'a> {
-    /// Four tests per core unless the user chose otherwise: a test with real processes waits for
-    /// them about two thirds of the time, and some wait minutes for another's interpreter.
+    /// Three tests per core unless the user chose otherwise: a test with real processes waits for
+    /// them about two thirds of the time.
     pub(super) fn new(arguments: &'a [&'a str]) -> Result<Self> {
         let slots = match std::env::var("RUST_TEST_THREADS") {
             Ok(text) => text.parse().ok().filter(|slots| *slots > 0).with_context(|| {
                 format!("RUST_TEST_THREADS must be a number above 0, got `{text}`")
             })?,
-            Err(_) => 4 * std::thread::available_parallelism().map_or(1, usize::from),
+            Err(_) => 3 * std::thread::available_parallelism().map_or(1, usize::from),
         };
         let run = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos().to_string();
         Ok(Self { slots, limit: TEST_TIME_MAX, arguments, run })
