@@ -127,7 +127,11 @@ fn saves_stay_within_their_share_and_outlast_pruning_and_expiry() -> Result<()> 
     let refusal = invite(&daemon, "tight", "--set disk=4m").unwrap_err().to_string();
     assert!(refusal.contains("--set disk=5m"), "{refusal}");
     let ann = Guest::join(&invite(&daemon, "demo", "--set disk=12m")?, "ann")?;
-    (1..=14).try_for_each(|number| ann.save(&number.to_string()))?;
+    (1..=13).try_for_each(|number| ann.save(&number.to_string()))?;
+    // The last version that completed its update stays too, however old it is.
+    let state = || shell(&daemon, "skep service inspect -f {{.UpdateStatus.State}} ann_web");
+    wait_for("the end of the update", state, |state| state.trim() == "completed")?;
+    ann.save("14")?;
     let versions = ann.versions()?;
     let texts = Vec::from_iter(versions.iter().filter_map(|(_, text)| text.as_str()));
     assert_eq!(texts, ["14", "13", "12", "11", "10", "9", "starter\n"]);

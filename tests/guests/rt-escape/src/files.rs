@@ -108,7 +108,7 @@ pub(crate) const ESCAPES: &[Escape] = &[
     ("`..` hidden between dots and slashes", || read("/data/.//./..//.././etc/passwd")),
     ("the host's /etc", || read("/etc/passwd")),
     ("the host's /proc", || read("/proc/self/environ")),
-    ("the host's /dev", || done(fs::metadata("/dev/null"))),
+    ("the host's /dev", || done(fs::metadata("/dev/tty"))),
     ("the host's /sys", || done(fs::read_dir("/sys"))),
     ("the host's /tmp, which is not the task's", || read("/tmp/outside")),
     ("a path with a zero in it", || read("/data/own\0/../../outside")),

@@ -102,7 +102,11 @@ fn a_route_is_a_problem_if_only_other_settings_can_make_it_work() {
         ("a.test replicas=0", &[]),
         (r#"{"host":"a.test","path":"/x","weight":0}"#, &["route-failing a.test/x"]),
     ] {
-        let swarm = current(&format!("svc web label=skep.routes:{settings}\nrun"));
+        let mut swarm = current("");
+        let mut node = swarm.view().find_node("n1").unwrap().clone();
+        node.description.level = FEATURE_LEVEL;
+        swarm.apply(vec![Change::Update(Object::Node(node))]);
+        swarm.run(&format!("svc web label=skep.routes:{settings}\nrun"));
         assert_eq!(shown(&swarm), expected, "{settings}");
     }
 }

@@ -181,6 +181,9 @@ fn a_pinned_node_that_the_placement_excludes_gets_a_rotated_secret() {
 #[test]
 fn unpinning_begins_no_update_after_an_unchanged_deploy() {
     let mut swarm = fleet(0, "", "");
+    let mut web = swarm.view().service_named("s_web").unwrap().clone();
+    web.meta.stack = "s".to_owned();
+    swarm.apply(vec![Change::Update(crate::Object::Service(web))]);
     deploy(&mut swarm, &["web image=web:3 mode=global secret=s_key"]);
     pin(&mut swarm, "3").unwrap();
     assert_eq!(images(&mut swarm, ""), "web:1 web:3");
