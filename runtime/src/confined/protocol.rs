@@ -167,6 +167,10 @@ pub(crate) enum Call {
         space: usize,
         change: crate::host::files::ModeChange,
     },
+    /// The response is an optional `Capacity`.
+    Capacity {
+        space: usize,
+    },
     Backend(BackendCall),
     /// The next piece of the console's input.
     ReadInput,

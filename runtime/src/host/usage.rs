@@ -15,6 +15,7 @@ pub(super) fn report(state: &State) -> String {
     let (used, limit) = (task.memory.used().0, task.memory.limit().0);
     let cpu = task.account.cpu_nanos_in_poll();
     let kernel = task.account.kernel_usage(cpu);
+    let [blocks_read, blocks_written] = task.tree.open_files().blocks();
     let figures = serde_json::json!({
         "cpu_nanos": cpu,
         "user_nanos": kernel.user_nanos,
@@ -23,6 +24,8 @@ pub(super) fn report(state: &State) -> String {
         "major_faults": kernel.counters.major_faults,
         "voluntary_switches": kernel.waits,
         "involuntary_switches": kernel.preemptions,
+        "blocks_read": blocks_read,
+        "blocks_written": blocks_written,
         "open_files": task.tree.open_files().count(),
         "open_files_max": OPEN_FILES_MAX,
         "instance_bytes": state.memory.size(),

@@ -81,7 +81,8 @@ def check_stand_ins():
     with raises(NotImplementedError):
         grpc.insecure_channel("127.0.0.1:1")
     with raises(ImportError):
-        psutil.disk_usage("/")
+        psutil.disk_partitions()
+    assert psutil.disk_usage("/tmp").free > 0
 
 
 def check_watchers():

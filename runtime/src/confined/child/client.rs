@@ -13,7 +13,7 @@ use rustls::pki_types::CertificateDer;
 use super::{CHILD, Child};
 use crate::confined::protocol::{Call, RunId, ToDaemon};
 use crate::host::backends::{BackendCall, Daemon};
-use crate::host::files::{ModeChange, SpaceLease};
+use crate::host::files::{Capacity, ModeChange, SpaceLease};
 use crate::os::channel::{Blob, FRAME_BYTES_MAX, Frame, ITEMS_MAX, Stream};
 
 /// Disk space that is requested ahead of need, so that most writes need no call.
@@ -71,6 +71,12 @@ impl SpaceLease for Lease {
         }
         *unused -= bytes;
         true
+    }
+
+    fn capacity(&self) -> Option<Capacity> {
+        let stream = self.client.open(Call::Capacity { space: self.space });
+        let response: Option<Option<Capacity>> = block_on(stream.receive());
+        response.flatten()
     }
 
     fn set_mode(&self, change: ModeChange) -> io::Result<()> {

@@ -100,6 +100,11 @@ impl Run {
                 space.removed();
                 stream.send(&space.take(bytes).await.is_ok());
             }
+            Call::Capacity { space } => {
+                let (space, _) = self.host.spaces.get(space)?;
+                space.removed();
+                stream.send(&space.capacity_of_limits().await);
+            }
             Call::SetMode { space, change } => {
                 let (space, DirectoryAccess::Write) = self.host.spaces.get(space)?.clone() else {
                     return None;

@@ -112,6 +112,7 @@ fn launch(
         Ok(child) => child,
         Err(error) => return process.end(Outcome::Failed(super::cannot_start(error).message)),
     };
+    process.id.get_or_init(|| child.id());
     let (cpu, is_paused, is_busy, anonymous_bytes, announced, charge) = Default::default();
     let stderr = Stderr::of(&mut child);
     let member = Member {

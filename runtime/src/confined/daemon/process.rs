@@ -28,6 +28,8 @@ use crate::os::kernel::{Confinement, DirectoryAccess};
 const LINGER: Duration = Duration::from_secs(5);
 
 pub(super) struct Process {
+    /// Set once it has started.
+    pub(super) id: Arc<OnceLock<u32>>,
     pub(super) channel: Arc<Channel>,
     pub(super) runs: Mutex<BTreeMap<RunId, Weak<Run>>>,
     /// The number of leases, and when one was last released.
@@ -103,6 +105,7 @@ impl TenantRuntime {
 impl Process {
     pub(super) fn new() -> Self {
         Self {
+            id: Arc::default(),
             channel: Channel::new(Side::Daemon),
             runs: Mutex::default(),
             leases: Mutex::new((0, Instant::now())),

@@ -196,6 +196,7 @@ impl Task {
             ended: CancellationToken::new(),
             backends: Servers::new(&self.launch.extension),
         });
+        run.host.spaces.iter().for_each(|(space, _)| space.add_process(&run.process.id));
         run.process.runs.lock().insert(id, Arc::downgrade(&run));
         let control = run.process.channel.open(&ToChild::Start(id, self.launch.spec.clone()));
         (state.run, state.commands, state.last_used) = (Some(run.clone()), 0, Some(Instant::now()));

@@ -15,7 +15,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags, PathF
 use super::archive::Journals;
 use super::database_locks::MAGIC;
 use super::memory::Open;
-use super::space::{BLOCK_COST, Space};
+use super::space::Space;
 use super::tree::{Found, MountPath, MountSource, Tree, components};
 
 /// The size of one read.
@@ -111,7 +111,7 @@ impl Tree {
 
 async fn open_host(names: Vec<String>, space: Arc<Space>, access: Access) -> io::Result<Opened> {
     if access == Access::Write {
-        space.take(BLOCK_COST).await?;
+        space.reserve_entry(0).await?;
     }
     let root = space.clone();
     let opened = blocking(move || {

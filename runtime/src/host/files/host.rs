@@ -23,7 +23,7 @@ use super::listing::Listing;
 use super::memory_streams::MemoryReadStream;
 use super::read_stream::{READ_MAX, ReadStream, range};
 use super::resolve::{Change, HostTarget, PATH_MAX, Target, lookup_flags};
-use super::space::{BLOCK_COST, SEEK_COST};
+use super::space::SEEK_COST;
 
 /// The error for any change to a virtual file or directory.
 const READ_ONLY: ErrorCode = ErrorCode::ReadOnly;
@@ -150,7 +150,11 @@ impl HostDescriptor for FilesView<'_> {
         self.follow_copy(&fd);
         let len_max = usize::try_from(len).unwrap_or(usize::MAX).min(READ_MAX);
         let bytes = match self.ours(&fd) {
-            None => return self.thread().run(self.wasi.read(fd, len, offset)).await,
+            None => {
+                let read = self.thread().run(self.wasi.read(fd, len, offset)).await?;
+                self.files.tree.open_files().traffic.add_read(read.0.len());
+                return Ok(read);
+            }
             Some(Descriptor::Directory(..) | Descriptor::Overlay(_)) => {
                 return Err(ErrorCode::IsDirectory.into());
             }
@@ -176,7 +180,9 @@ impl HostDescriptor for FilesView<'_> {
             Some(_) => Err(READ_ONLY.into()),
             None => {
                 self.reserve_space(&fd, bytes.len() as u64 + SEEK_COST).await?;
-                self.thread().run(self.wasi.write(fd, bytes, offset)).await
+                let written = self.thread().run(self.wasi.write(fd, bytes, offset)).await?;
+                self.files.tree.open_files().traffic.add_written(written);
+                Ok(written)
             }
         }
     }
@@ -258,7 +264,7 @@ impl HostDescriptor for FilesView<'_> {
                     .await
             }
             (Change::Host(old), Change::Host(new)) if !self.may_cross_mounts(&old, &new) => {
-                self.reserve_space(&new.base, BLOCK_COST).await?;
+                self.reserve_name(&new.base).await?;
                 self.thread()
                     .run(self.wasi.link_at(old.base, flags, old.path, new.base, new.path))
                     .await
@@ -283,6 +289,9 @@ impl HostDescriptor for FilesView<'_> {
         if path == super::modes::SWITCH {
             self.files.has_modes = true;
             return Ok(path);
+        }
+        if let Some(path) = path.strip_prefix(super::statfs::PREFIX) {
+            return Box::pin(self.files.tree.describe_mount(path)).await;
         }
         match self.resolve(&fd, &path)?.existing()? {
             Target::Host(target) => {
@@ -360,7 +369,7 @@ impl HostDescriptor for FilesView<'_> {
             }
             Change::Memory(place) => Ok(place.base.symlink(place.link_name()?, target)?),
             Change::Host(place) => {
-                self.reserve_space(&place.base, BLOCK_COST).await?;
+                self.reserve_name(&place.base).await?;
                 self.thread().run(self.wasi.symlink_at(place.base, target, place.path)).await
             }
         }
@@ -508,7 +517,7 @@ impl FilesView<'_> {
                 self.in_overlay(target, |overlay, path| overlay.create_directory(path)).await
             }
             Change::Host(target) => {
-                self.reserve_space(&target.base, BLOCK_COST).await?;
+                self.reserve_name(&target.base).await?;
                 self.thread().run(self.wasi.create_directory_at(target.base, target.path)).await
             }
         }

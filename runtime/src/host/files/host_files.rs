@@ -14,7 +14,6 @@ use super::descriptor::Fd;
 use super::listing::Listing;
 use super::open_files::{HostReadStream, HostWriteStream, Opened};
 use super::resolve::HostTarget;
-use super::space::BLOCK_COST;
 use super::threads::ThreadLease;
 
 impl FilesView<'_> {
@@ -32,7 +31,7 @@ impl FilesView<'_> {
         flags: DescriptorFlags,
     ) -> FsResult<Fd> {
         if open.contains(OpenFlags::CREATE) {
-            self.reserve_space(&target.base, BLOCK_COST).await?;
+            self.reserve_name(&target.base).await?;
         }
         let space = self.opened(&target.base)?.space.clone();
         // WASI has no code for "too many open files".
@@ -100,6 +99,12 @@ impl FilesView<'_> {
     pub(super) async fn reserve_space(&mut self, fd: &Fd, bytes: u64) -> FsResult<()> {
         let space = self.opened(fd)?.space.clone();
         Ok(space.take(bytes).await.map_err(std::io::Error::from)?)
+    }
+
+    /// Reserves space for a new name beneath that directory.
+    pub(super) async fn reserve_name(&mut self, fd: &Fd) -> FsResult<()> {
+        let space = self.opened(fd)?.space.clone();
+        Ok(space.reserve_entry(0).await?)
     }
 
     /// Records that something in the file's mount was removed.

@@ -96,6 +96,11 @@ impl MemoryFs {
         self.lock().node_charge = memory.charge_node(0).ok();
     }
 
+    pub(super) fn capacity(&self) -> super::Capacity {
+        let state = self.lock();
+        super::Capacity::of_limit(state.limit, state.used)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.lock().inodes.len() == 1
     }

@@ -38,6 +38,7 @@ mod range_locks;
 mod read_stream;
 mod resolve;
 mod space;
+mod statfs;
 mod threads;
 mod tree;
 mod writable;
@@ -58,7 +59,7 @@ pub use memory::MEMORY_ENTRY_COST;
 pub use open_files::OPEN_FILES_MAX;
 pub use resolve::PATH_MAX;
 pub use space::Space;
-pub(crate) use space::{ModeChange, SpaceLease};
+pub(crate) use space::{Capacity, ModeChange, SpaceLease};
 pub(crate) use tree::Tree;
 #[doc(hidden)]
 pub use writable::WritableLayer;

@@ -1,5 +1,7 @@
 //! Accounts for the host files and directories that a task has open, and for its writes to them.
 
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -30,6 +32,25 @@ pub(crate) struct FileQuota {
     descriptors: Arc<SlotShare>,
     memory: OnceLock<Arc<MemoryBudget>>,
     pub(super) threads: ThreadShare,
+    pub(super) traffic: Arc<Traffic>,
+}
+
+/// The bytes that a task has read from the host's files, and written to them. The kernel's figures
+/// would reveal what other tasks have brought into its cache.
+#[derive(Default)]
+pub(super) struct Traffic {
+    read: AtomicU64,
+    written: AtomicU64,
+}
+
+impl Traffic {
+    pub(super) fn add_read(&self, bytes: usize) {
+        self.read.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(super) fn add_written(&self, bytes: u64) {
+        self.written.fetch_add(bytes, Relaxed);
+    }
 }
 
 /// The right to one open file.
@@ -40,6 +61,7 @@ pub(super) type ListingPermit = (StreamPermit, Slot);
 /// The right to one stream and its buffer.
 pub(super) struct StreamPermit {
     pub(super) threads: ThreadShare,
+    traffic: Arc<Traffic>,
     _stream: OwnedSemaphorePermit,
     _buffer: Option<Charge>,
 }
@@ -52,6 +74,7 @@ impl Default for FileQuota {
             descriptors: FILE_SLOTS.share(),
             memory: OnceLock::new(),
             threads: ThreadShare::default(),
+            traffic: Arc::default(),
         }
     }
 }
@@ -62,6 +85,11 @@ impl FileQuota {
         OPEN_FILES_MAX as usize - self.files.available_permits()
     }
 
+    /// The blocks of 512 bytes that were read, and those that were written.
+    pub(crate) fn blocks(&self) -> [u64; 2] {
+        [&self.traffic.read, &self.traffic.written].map(|bytes| bytes.load(Relaxed).div_ceil(512))
+    }
+
     pub(super) fn charge_to(&self, memory: &Arc<MemoryBudget>) {
         self.memory.get_or_init(|| memory.clone());
     }
@@ -70,7 +98,8 @@ impl FileQuota {
         let permit = self.streams.clone().try_acquire_owned().ok()?;
         let buffer = self.memory.get().map(|memory| memory.charge_node(WRITE_MAX as u64));
         let buffer = buffer.transpose().ok()?;
-        Some(StreamPermit { threads: self.threads.clone(), _stream: permit, _buffer: buffer })
+        let (threads, traffic) = (self.threads.clone(), self.traffic.clone());
+        Some(StreamPermit { threads, traffic, _stream: permit, _buffer: buffer })
     }
 
     pub(super) fn listing(&self) -> Option<ListingPermit> {
@@ -134,14 +163,14 @@ impl InputStream for HostReadStream {
         let lease = self.lease.take().unwrap_or_else(|| self.permit.threads.lease());
         let read = lease.enter(|| self.inner.read(size));
         self.lease = read.as_ref().is_ok_and(Bytes::is_empty).then_some(lease);
-        read
+        read.inspect(|bytes| self.permit.traffic.add_read(bytes.len()))
     }
 
     async fn blocking_read(&mut self, size: usize) -> StreamResult<Bytes> {
         let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
         let read = lease.run(self.inner.blocking_read(size)).await;
         self.lease = None;
-        read
+        read.inspect(|bytes| self.permit.traffic.add_read(bytes.len()))
     }
 
     async fn cancel(&mut self) {
@@ -193,6 +222,7 @@ impl OutputStream for HostWriteStream {
         }
         self.opened.space.take_now(self.cost(bytes.len())).map_err(no_space)?;
         self.has_written = true;
+        self.permit.traffic.add_written(bytes.len() as u64);
         let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
         lease.enter(|| self.inner.write(bytes))
     }

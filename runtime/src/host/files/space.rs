@@ -7,12 +7,14 @@
 //! time, because writers wait for it. Querying the disk's free space costs a microsecond, and is
 //! not done for each write.
 
+mod capacity;
 mod modes;
 mod shared;
+mod unlinked;
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -21,7 +23,9 @@ use rustix::io::Errno;
 use skep_api::Bytes;
 use tokio::sync::watch;
 
+pub(crate) use self::capacity::Capacity;
 pub(crate) use self::modes::ModeChange;
+use super::writable::BYTES_PER_NAME;
 use crate::DiskReserve;
 
 /// The minimum charge for a name: an inode and a directory entry.
@@ -75,6 +79,10 @@ struct State {
     quota: Option<Arc<Space>>,
     /// If this space is a quota: what it measures instead of its own directory.
     directories: Option<Vec<PathBuf>>,
+    /// A quota's directories beneath this path are those in which tasks create names.
+    root: Option<PathBuf>,
+    /// The IDs of the confined processes that may have its files open.
+    processes: Vec<Weak<OnceLock<u32>>>,
     /// In a tenant's process, this decides instead.
     lease: Option<Arc<dyn SpaceLease>>,
     /// An upper bound on the directory's usage; `None` before the first measurement.
@@ -113,6 +121,9 @@ pub(crate) trait SpaceLease: std::fmt::Debug + Send + Sync {
 
     /// Has that process make the change. Blocks.
     fn set_mode(&self, change: ModeChange) -> std::io::Result<()>;
+
+    /// Asks that process for [`Space::capacity_of_limits`]. Blocks.
+    fn capacity(&self) -> Option<Capacity>;
 }
 
 impl Space {
@@ -159,7 +170,8 @@ impl Space {
     /// Reserves the room for a new entry with that much content.
     #[doc(hidden)]
     pub async fn reserve_entry(self: &Arc<Self>, bytes: u64) -> std::io::Result<()> {
-        Ok(self.take(bytes.saturating_add(BLOCK_COST)).await?)
+        let of_name = if self.has_quota() { BYTES_PER_NAME } else { BLOCK_COST };
+        Ok(self.take(bytes.saturating_add(of_name)).await?)
     }
 
     /// Whether a tenant's quota applies.
@@ -277,14 +289,7 @@ impl Space {
         let is_old = state.free_at.is_none_or(|at| at.elapsed() > DISK_PERIOD);
         if is_old || state.free < bytes {
             match rustix::fs::fstatvfs(&self.directory) {
-                Ok(disk) => {
-                    let reserve = self.reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize));
-                    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-                    // A disk can also run out of inodes; some file systems do not count them.
-                    let few = disk.f_files / 100;
-                    let inodes = disk.f_files == 0 || disk.f_favail > few;
-                    state.free = if inodes { free.saturating_sub(reserve) } else { 0 };
-                }
+                Ok(disk) => state.free = self.room_on(&disk),
                 Err(error) => {
                     tracing::warn!(%error, "cannot read a disk's free space");
                     state.free = 0;
@@ -293,6 +298,14 @@ impl Space {
             state.free_at = Some(Instant::now());
         }
         state.free >= bytes
+    }
+
+    fn room_on(&self, disk: &rustix::fs::StatVfs) -> u64 {
+        let reserve = self.reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize));
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        // A disk can also run out of inodes; some file systems do not count them.
+        let has_inodes = disk.f_files == 0 || disk.f_favail > disk.f_files / 100;
+        if has_inodes { free.saturating_sub(reserve) } else { 0 }
     }
 
     async fn measure_after(self: &Arc<Self>, after: Duration) {
@@ -322,8 +335,13 @@ impl Space {
         }
         let before = self.state.lock().used.unwrap_or(0);
         let directories = self.state.lock().directories.clone();
-        let found = directories
-            .map_or_else(|| measure(&self.directory, 0), |all| shared::measure_all(&all));
+        let root = self.state.lock().root.clone();
+        let found = directories.map_or_else(
+            || measure(&self.directory, 0),
+            |all| shared::measure_all(&all, root.as_deref()),
+        );
+        // After the walk, so that a file that is removed meanwhile is not missed.
+        let found = found.map(|found| found.saturating_add(self.unlinked_bytes()));
         let mut state = self.state.lock();
         let written = state.used.unwrap_or(0).saturating_sub(before);
         match found {
@@ -340,8 +358,8 @@ impl Space {
     }
 }
 
-/// The disk usage of a directory tree. A file with several links counts a share for each, and each
-/// name at least `name_bytes_min`.
+/// The disk usage of a directory tree. A file with several links counts a share for each. The
+/// total is at least `name_bytes_min` for each name.
 fn measure(directory: &OwnedFd, name_bytes_min: u64) -> Result<u64, Errno> {
     let (mut used, mut entries) = (0_u64, 0_u64);
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
@@ -369,7 +387,7 @@ fn measure(directory: &OwnedFd, name_bytes_min: u64) -> Result<u64, Errno> {
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         #[allow(clippy::useless_conversion, reason = "the count has 32 bits on ARM")]
         let names = if is_directory { 1 } else { u64::from(stat.st_nlink.max(1)) };
-        used = used.saturating_add(name_bytes_min.max(ENTRY_COST + blocks / names));
+        used = used.saturating_add(ENTRY_COST + blocks / names);
         if !is_directory {
             continue;
         }
@@ -383,7 +401,7 @@ fn measure(directory: &OwnedFd, name_bytes_min: u64) -> Result<u64, Errno> {
             Err(error) => return Err(error),
         }
     }
-    Ok(used)
+    Ok(used.max(entries.saturating_mul(name_bytes_min)))
 }
 
 #[cfg(test)]
@@ -449,6 +467,41 @@ mod tests {
         assert_eq!(quota.available().await / (100 << 10), 8);
         std::fs::remove_file(first.path().join("big")).unwrap();
         assert_eq!(space.take(2000 << 10).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_quota_allows_one_name_for_each_16_kib() {
+        let (path, dir) = directory();
+        let quota = Space::shared(path.path(), NO_RESERVE).unwrap();
+        quota.cover(vec![path.path().into()]);
+        quota.set_limit(Bytes::mib(1));
+        let space = Space::new(&dir, None, NO_RESERVE).unwrap();
+        space.share(quota);
+        let mut names = 0;
+        while space.reserve_entry(0).await.is_ok() {
+            dir.write(names.to_string(), "").unwrap();
+            names += 1;
+        }
+        assert_eq!(names, 64);
+    }
+
+    #[tokio::test]
+    async fn a_removed_file_counts_until_it_is_closed() {
+        let (path, dir) = directory();
+        let quota = Space::shared(path.path(), NO_RESERVE).unwrap();
+        quota.cover(vec![path.path().into()]);
+        quota.set_limit(Bytes::mib(1));
+        let process = Arc::new(OnceLock::from(std::process::id()));
+        quota.add_process(&process);
+        for space in [quota, Space::new(&dir, Some(Bytes::mib(1)), NO_RESERVE).unwrap()] {
+            dir.write("big", vec![1; 600 << 10]).unwrap();
+            let held = dir.open("big").unwrap();
+            dir.remove_file("big").unwrap();
+            assert_eq!(space.take(500 << 10).await, Err(Errno::NOSPC));
+            drop(held);
+            space.removed();
+            assert_eq!(space.take(500 << 10).await, Ok(()));
+        }
     }
 
     #[tokio::test]

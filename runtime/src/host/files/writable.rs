@@ -13,7 +13,8 @@ use skep_api::Bytes;
 
 use super::space::{BLOCK_COST, SEEK_COST, Space};
 
-/// A layer may have one name for this much of its size. By default, ext4 has one inode for as much.
+/// A layer or a quota allows one name for this much of its size. By default, ext4 has one inode
+/// for as much.
 pub(super) const BYTES_PER_NAME: u64 = 16 << 10;
 /// The names that even the smallest layer may have.
 const NAMES_MIN: u64 = 64;

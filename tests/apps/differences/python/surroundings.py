@@ -56,6 +56,13 @@ def memory():
     return len(held) < resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 < total
 
 
+def disk_space():
+    with tempfile.NamedTemporaryFile() as file:
+        file.write(bytes(1 << 20))
+        found, (total, used, free) = os.fstatvfs(file.fileno()), shutil.disk_usage(file.name)
+    return found.f_blocks * found.f_frsize == total, 1 << 20 <= used <= total - free, found.f_flag & os.ST_RDONLY
+
+
 def in_pieces(decompressor, data):
     parts = [decompressor.decompress(data[:9], 0), decompressor.decompress(bytearray(data[9:] + b"rest"), 5)]
     while not decompressor.eof and not decompressor.needs_input:
@@ -178,6 +185,8 @@ PROBES = {
     "os.times": counts_only_work(lambda: sum(os.times()[:4])),
     "resource.getrusage": counts_only_work(lambda: sum(resource.getrusage(resource.RUSAGE_SELF)[:2])),
     "time.thread_time": time_of_threads,
+    "os.fstatvfs": disk_space,
+    "os.statvfs of a missing file": lambda: os.statvfs("/missing"),
     "the memory in use": memory,
     "bz2": lambda: in_pieces(bz2.BZ2Decompressor(), bz2.compress(TEXT)),
     "bz2 with other data": lambda: bz2.decompress(TEXT),

@@ -19,7 +19,8 @@ import warnings
 from typing import Any
 
 from . import db, watching  # noqa: F401 (for the snapshot)
-from . import docker_socket, greenlets, handles, hashes, imports, modes, relocations, sqlite_waits, system, terminal, wsgi
+from . import disk_space, docker_socket, greenlets, handles, hashes, imports, modes
+from . import relocations, sqlite_waits, system, terminal, wsgi
 from .loop import Loop
 
 
@@ -38,6 +39,7 @@ def install() -> None:
     sqlite_waits.install()
     system.install()
     modes.install()
+    disk_space.install()
     vars(_threading_local).update(current_thread=wsgi.owner_of_locals)
     vars(threading).update(local=_threading_local.local)
     vars(getpass).update(getpass=terminal.getpass)

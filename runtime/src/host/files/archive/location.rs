@@ -15,7 +15,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, OpenFlags, 
 use crate::host::files::copy::{in_memory, write_memory};
 use crate::host::files::memory::Open;
 use crate::host::files::overlay::Overlay;
-use crate::host::files::space::{BLOCK_COST, Space};
+use crate::host::files::space::Space;
 use crate::host::files::tree::{MountPath, MountSource, Tree};
 
 const COPY_BUFFER_BYTES: usize = 64 << 10;
@@ -173,7 +173,7 @@ impl Location {
     /// Charges a new entry to the mount. Memory mounts and layers charge as they are written.
     pub(super) fn reserve(&self, tokio: &Handle) -> io::Result<()> {
         if let Self::Host { space, .. } = self {
-            tokio.block_on(space.take(BLOCK_COST))?;
+            tokio.block_on(space.reserve_entry(0))?;
         }
         Ok(())
     }

@@ -323,3 +323,23 @@ async fn a_rename_from_memory_happens_completely_or_not_at_all() {
         );
     }
 }
+
+#[tokio::test]
+async fn each_mount_reports_its_own_size_and_only_the_disks_blocks_are_counted() {
+    let root = tempfile::tempdir().unwrap();
+    let mut guest = with_mounts(root.path());
+    for path in ["x", "tmp/x"] {
+        guest.call("write", path, &"x".repeat(1024)).await.unwrap();
+    }
+    guest.call("read", "c", "").await.unwrap();
+    assert_eq!(guest.files.tree.open_files().blocks(), [1, 2]);
+    let disk = rustix::fs::statvfs(root.path()).unwrap();
+    let (disk, scratch) = (disk.f_blocks * disk.f_frsize, skep_api::SCRATCH_DEFAULT.0);
+    for (path, total) in [(".", 1 << 20), ("tmp/x", scratch), ("data", disk), ("ro", disk)] {
+        let text = guest.call("readlink", &format!(".skep-space/{path}"), "").await.unwrap();
+        let found: serde_json::Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(found["total_bytes"], total, "{path}");
+        assert_eq!(found["read_only"], path == "ro", "{path}");
+        assert!((1..total).contains(&found["available_bytes"].as_u64().unwrap()), "{text}");
+    }
+}

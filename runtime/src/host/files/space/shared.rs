@@ -23,6 +23,7 @@ impl Space {
         let quota =
             Self::new(&Dir::open_ambient_dir(root, cap_std::ambient_authority())?, None, reserve)?;
         quota.cover(Vec::new());
+        quota.state.lock().root = Some(root.to_owned());
         Ok(quota)
     }
 
@@ -82,19 +83,18 @@ impl Space {
     }
 }
 
-pub(super) fn measure_all(directories: &[PathBuf]) -> Result<u64, Errno> {
+pub(super) fn measure_all(directories: &[PathBuf], root: Option<&Path>) -> Result<u64, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let one = |path: &PathBuf| match rustix::fs::open(path, flags, Mode::empty()) {
         Err(Errno::NOENT) => Ok(0),
-        opened => measure(&at_rest(path, opened?)?, name_bytes_min(path)),
+        opened => measure(&at_rest(path, opened?)?, name_bytes_min(path, root)),
     };
     directories.iter().map(one).sum()
 }
 
-/// A tenant chooses the size and number of its layers, so its quota must bound their inodes too.
-fn name_bytes_min(path: &Path) -> u64 {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if name.starts_with(WritableLayer::TENANT_PREFIX) { BYTES_PER_NAME } else { 0 }
+/// A quota must also bound the inodes of volumes and layers. A store has only a few files.
+fn name_bytes_min(path: &Path, root: Option<&Path>) -> u64 {
+    if root.is_some_and(|root| path.starts_with(root)) { BYTES_PER_NAME } else { 0 }
 }
 
 /// If the directory holds layers, keeps their files from moving until it is closed.

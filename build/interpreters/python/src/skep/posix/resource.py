@@ -18,6 +18,7 @@ LIMITS = {RLIMIT_CPU: RLIM_INFINITY, RLIMIT_STACK: 1 << 20, RLIMIT_CORE: 0, RLIM
 LIMITS |= {RLIMIT_FSIZE: RLIM_INFINITY, RLIMIT_NOFILE: 1024}
 FIELDS = "utime stime maxrss ixrss idrss isrss minflt majflt nswap inblock oublock msgsnd msgrcv nsignals nvcsw nivcsw"
 COUNTERS = {"minflt": "minor_faults", "majflt": "major_faults", "nvcsw": "voluntary_switches", "nivcsw": "involuntary_switches"}
+COUNTERS |= {"inblock": "blocks_read", "oublock": "blocks_written"}
 struct_rusage = collections.namedtuple("struct_rusage", [f"ru_{name}" for name in FIELDS.split()])  # type: ignore[misc]
 
 

@@ -4,6 +4,7 @@ import contextlib
 import functools
 import importlib.metadata
 import os
+import shutil
 import threading
 import time
 from collections import namedtuple
@@ -21,6 +22,7 @@ __getattr__ = functools.partial(deferred.member, "psutil")
 
 pcputimes = namedtuple("pcputimes", "user system children_user children_system")
 pmem = namedtuple("pmem", "rss vms")
+sdiskusage = namedtuple("sdiskusage", "total used free percent")
 svmem = namedtuple("svmem", "total available percent used free")
 
 
@@ -86,6 +88,11 @@ def cpu_count(logical: bool = True) -> int | None:
 def cpu_percent(interval: float | None = None, percpu: bool = False) -> Any:
     percent = _task.cpu_percent(interval)
     return [percent] if percpu else percent
+
+
+def disk_usage(path: str) -> sdiskusage:
+    total, used, free = shutil.disk_usage(path)
+    return sdiskusage(total, used, free, round(100 * used / max(used + free, 1), 1))
 
 
 def virtual_memory() -> svmem:
