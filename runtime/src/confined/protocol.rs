@@ -71,6 +71,7 @@ pub(super) enum Command {
     Request(Box<RequestHead>, SocketAddr),
     Serve { peer: SocketAddr, is_health_check: bool, is_forwarded: bool },
     RunAgain(Vec<String>),
+    Copy(crate::host::files::Transfer, String),
     Stop(Duration),
     UpdateTriggers(Box<TriggerGrant>),
 }

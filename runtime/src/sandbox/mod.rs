@@ -184,7 +184,7 @@ impl Sandbox {
 
     /// The task's files, for copying directories in and out.
     pub fn files(&self) -> crate::FileTree {
-        crate::FileTree(self.task.tree.clone())
+        crate::FileTree(self.task.tree.clone(), None)
     }
 
     /// Opens a file in one of its mounts, by the path that its guests use.

@@ -214,6 +214,10 @@ fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
                 }
             });
         }
+        Command::Copy(transfer, path) => {
+            let (tree, tokio) = (sandbox.files(), tokio::runtime::Handle::current());
+            tokio::task::spawn_blocking(move || transfer.serve(&tree, &path, &stream, &tokio));
+        }
         Command::UpdateTriggers(grant) => sandbox.update_triggers(&grant),
         Command::Stop(grace) => {
             tokio::spawn(async move { stream.while_open(sandbox.stop(grace)).await });

@@ -17,6 +17,7 @@ use super::image::Launch;
 use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
 use crate::confined::protocol::{Command, Ending, Event, Status, ToChild, shorten};
 use crate::host::backends::Servers;
+use crate::host::files::{Exchange, Transfer};
 use crate::os::channel::{Blob, Stream};
 use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError, trigger};
 
@@ -52,6 +53,7 @@ pub(super) struct State {
     /// The counters of earlier runs, and of requests that the daemon refused.
     pub(super) past: SandboxStats,
     pub(super) visits: usize,
+    transfers: usize,
     pub(super) last_used: Option<Instant>,
 }
 
@@ -152,9 +154,18 @@ impl ConfinedSandbox {
         self.0.state.lock().status.cron_outcomes.clone()
     }
 
-    /// The task's files, except its in-memory mounts, which only its process holds.
+    /// The task's files. Its process copies those outside its volumes.
     pub fn files(&self) -> FileTree {
-        FileTree(self.0.launch.tree.clone())
+        let (task, tokio) = (self.0.clone(), tokio::runtime::Handle::try_current().ok());
+        let start = move |transfer: Transfer, path: String| -> Option<Exchange> {
+            let tokio = tokio.as_ref()?;
+            let _entered = tokio.enter();
+            task.state.lock().transfers += 1;
+            let _guard = Box::new(TransferGuard(task.clone()));
+            let (_, stream) = task.send(Command::Copy(transfer, path))?;
+            Some(Exchange { stream, tokio: tokio.clone(), _guard })
+        };
+        FileTree(self.0.launch.tree.clone(), Some(std::panic::AssertUnwindSafe(Arc::new(start))))
     }
 
     /// Its counters, as its process last reported them.
@@ -162,6 +173,17 @@ impl ConfinedSandbox {
         let mut stats = self.0.state.lock().stats();
         stats.memory_limit = stats.memory_limit.min(Bytes(self.0.runtime.tenant.memory_quota()));
         stats
+    }
+}
+
+struct TransferGuard(Arc<Task>);
+
+impl Drop for TransferGuard {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.transfers -= 1;
+        // The process has yet to report that the task has data now.
+        state.last_used = Some(Instant::now());
     }
 }
 
@@ -256,6 +278,7 @@ impl Task {
         let limit =
             self.launch.extension.interpreter.map_or(IDLE_TIME_MAX, |_| INTERPRETER_IDLE_TIME_MAX);
         let is_idle = state.visits == 0
+            && state.transfers == 0
             && !self.unsent.is_closed()
             && state.status.idle_after == Some(state.commands)
             && state.last_used.is_some_and(|at| at.elapsed() > limit);

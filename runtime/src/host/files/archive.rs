@@ -9,11 +9,13 @@ mod export;
 mod import;
 mod journals;
 mod location;
+mod remote;
 mod stat;
 #[cfg(test)]
 mod tests;
 
 use std::io::{self, Read, Write};
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -24,10 +26,12 @@ use tokio::runtime::Handle;
 use self::import::Method;
 pub(super) use self::journals::Journals;
 use self::location::{Kind, Location};
+use self::remote::Remote;
+pub(crate) use self::remote::{Exchange, Transfer};
 pub use self::stat::PathStat;
 use super::copy::blocking;
 use super::space::Space;
-use super::tree::{Found, Tree, components};
+use super::tree::{Found, MountSource, Tree, components};
 use super::{Access, TaskFile};
 use crate::{DiskReserve, PlanDir, PlanDirSource};
 
@@ -37,14 +41,14 @@ const PATH_MEMORY_MAX: usize = 64 << 20;
 const PATH_OVERHEAD: usize = 64;
 
 /// The files of a task or a volume, accessed from outside the sandbox.
-pub struct FileTree(pub(crate) Arc<Tree>);
+pub struct FileTree(pub(crate) Arc<Tree>, pub(crate) Option<AssertUnwindSafe<Remote>>);
 
 impl FileTree {
     /// A host directory, mounted at `/`.
     pub fn of_directory(directory: cap_std::fs::Dir, space: Arc<Space>) -> Result<Self, Error> {
         let source = PlanDirSource::HostDir(directory, space);
         let root = PlanDir { path: "/".to_owned(), source, read_only: false };
-        Ok(Self(Arc::new(Tree::new(Vec::new(), vec![root], "/")?)))
+        Ok(Self(Arc::new(Tree::new(Vec::new(), vec![root], "/")?), None))
     }
 
     /// Like [`Self::of_directory`], without a size limit.
@@ -58,11 +62,17 @@ impl FileTree {
 
     /// Opens a file for reading. Does not block.
     pub async fn open_file(&self, path: &str) -> Result<TaskFile, Error> {
+        if let Some(exchange) = self.delegate(Transfer::Read, path)? {
+            return TaskFile::remote(path, exchange).await;
+        }
         self.0.open_outside(path, Access::Read).await
     }
 
     /// Creates or replaces a file. Does not block.
     pub async fn create_file(&self, path: &str) -> Result<TaskFile, Error> {
+        if let Some(exchange) = self.delegate(Transfer::Write, path)? {
+            return TaskFile::remote(path, exchange).await;
+        }
         let (tree, old) = (self.0.clone(), normalize(path)?);
         let mut file = self.0.open_outside(path, Access::Write).await?;
         let journals = blocking(move || Ok(Journals::find(&tree, &old))).await;
@@ -72,6 +82,12 @@ impl FileTree {
 
     /// Whether the absolute `path` is a directory. Symbolic links are not followed.
     pub fn is_directory(&self, path: &str) -> Result<bool, Error> {
+        if let Some(exchange) = self.delegate(Transfer::Stat, &normalize(path)?)? {
+            return match exchange.stat() {
+                Err(error) if error.kind == ErrorKind::Unavailable => Err(error),
+                stat => Ok(stat.is_ok_and(|it| it.is_directory)),
+            };
+        }
         Ok(match self.0.find(&split(&normalize(path)?)) {
             Found::Directory(..) => true,
             Found::MountPath(place) => Location::new(&self.0, place)
@@ -92,11 +108,14 @@ impl FileTree {
         if !self.is_directory(path)? {
             return Err(Error::invalid(format!("{path:?} is not a directory")));
         }
-        export::run(&self.0, &normalize(path)?, None, archive, warn)
+        self.export_entry(path, None, archive, warn)
     }
 
     /// Describes `path`. Symbolic links are followed, except a last name without a slash after it.
     pub fn stat(&self, path: &str) -> Result<PathStat, Error> {
+        if let Some(exchange) = self.delegate(Transfer::Stat, path)? {
+            return exchange.stat();
+        }
         stat::run(&self.0, path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Error::not_found(format!("{path:?} does not exist")),
             _ => failed("copy", path, &error),
@@ -111,7 +130,7 @@ impl FileTree {
         archive: &mut dyn Write,
         warn: &mut dyn FnMut(String),
     ) -> Result<(), Error> {
-        export::run(&self.0, &normalize(path)?, Some(name), archive, warn)
+        self.export_entry(path, Some(name), archive, warn)
     }
 
     /// Exports a whole volume, and stores a file with several names only once.
@@ -142,6 +161,9 @@ impl FileTree {
     /// Extracts a tar archive into the directory `path`, which is created if necessary. An archive
     /// that is invalid, incomplete or too large changes nothing.
     pub fn import(&self, path: &str, archive: &mut dyn Read, tokio: &Handle) -> Result<(), Error> {
+        if let Some(exchange) = self.delegate(Transfer::Import, path)? {
+            return exchange.import(archive);
+        }
         import::run(&self.0, &normalize(path)?, archive, Method::Staged, tokio)
     }
 
@@ -160,6 +182,31 @@ impl FileTree {
             Some((stat.st_dev, stat.st_ino))
         };
         identity(self).is_some_and(|own| Some(own) == identity(other))
+    }
+
+    fn export_entry(
+        &self,
+        path: &str,
+        name: Option<&str>,
+        archive: &mut dyn Write,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<(), Error> {
+        match self.delegate(Transfer::Export(name.map(str::to_owned)), path)? {
+            Some(exchange) => exchange.export(archive, warn),
+            None => export::run(&self.0, &normalize(path)?, name, archive, warn),
+        }
+    }
+
+    /// Starts the transfer in the task's confined process, if it has one and the path is in no volume.
+    fn delegate(&self, transfer: Transfer, path: &str) -> Result<Option<Exchange>, Error> {
+        let Some(AssertUnwindSafe(start)) = &self.1 else { return Ok(None) };
+        match self.0.find(&split(&normalize(path).unwrap_or_default())) {
+            Found::Missing | Found::Directory(_, None) => {}
+            Found::MountPath(place) | Found::Directory(_, Some(place))
+                if matches!(self.0.mounts()[place.mount].source, MountSource::Memory(_)) => {}
+            _ => return Ok(None),
+        }
+        start(transfer, path.to_owned()).map(Some).ok_or_else(remote::interrupted)
     }
 
     fn root(&self) -> io::Result<cap_std::fs::Dir> {

@@ -12,7 +12,7 @@ use cap_std::fs::OpenOptions;
 use skep_api::Error;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags, PathFlags};
 
-use super::archive::Journals;
+use super::archive::{Exchange, Journals};
 use super::database_locks::MAGIC;
 use super::memory::Open;
 use super::space::Space;
@@ -46,6 +46,8 @@ impl std::panic::RefUnwindSafe for TaskFile {}
 enum Opened {
     Host(Arc<std::fs::File>, Arc<Space>),
     Memory(Arc<Open>),
+    /// In a confined process.
+    Remote(Exchange),
 }
 
 impl Tree {
@@ -142,6 +144,12 @@ async fn open_host(names: Vec<String>, space: Arc<Space>, access: Access) -> io:
 }
 
 impl TaskFile {
+    /// Waits until the process has opened it.
+    pub(super) async fn remote(path: &str, exchange: Exchange) -> Result<Self, Error> {
+        exchange.read().await?;
+        Ok(Self { path: path.to_owned(), at: 0, place: Opened::Remote(exchange), journals: None })
+    }
+
     /// Writes the next bytes.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         let rest = MAGIC.get(self.at as usize..).unwrap_or_default();
@@ -161,6 +169,10 @@ impl TaskFile {
                 }
             },
             Opened::Memory(open) => write_memory(open, self.at, &bytes),
+            Opened::Remote(exchange) => {
+                exchange.write(bytes).await?;
+                return exchange.flush().await;
+            }
         };
         written.map_err(|error| failed(&self.path, &error))?;
         self.at += len;
@@ -188,6 +200,7 @@ impl TaskFile {
                 .await
             }
             Opened::Memory(open) => open.read(self.at, CHUNK_MAX).map_err(in_memory),
+            Opened::Remote(exchange) => return exchange.read().await,
         };
         let piece = read.map_err(|error| failed(&self.path, &error))?;
         self.at += piece.len() as u64;

@@ -49,6 +49,7 @@ use std::sync::Arc;
 use wasmtime::component::HasData;
 use wasmtime_wasi::filesystem::WasiFilesystemCtxView;
 
+pub(crate) use archive::{Exchange, Transfer};
 pub use archive::{FileTree, PathStat};
 pub(crate) use copy::Access;
 pub use copy::TaskFile;

@@ -19,7 +19,7 @@ use super::journals::Journals;
 use super::location::{Kind, Location, Stat, Zeros};
 use super::{PathBudget, failed, normalize, split};
 use crate::host::files::PATH_MAX;
-use crate::host::files::tree::{Found, Tree};
+use crate::host::files::tree::{Found, MountSource, Tree};
 
 /// Bytes of headers per entry. The tar crate holds long names and PAX records in memory.
 const HEADER_BYTES_MAX: u64 = 1 << 20;
@@ -312,7 +312,11 @@ impl Import<'_> {
     }
 
     fn is_small(&self) -> bool {
-        self.method == Method::Staged && self.staged.len() + self.created.len() <= SYNCED_SINGLY_MAX
+        // A confined process may not sync a file system.
+        let mut sources = self.tree.mounts().iter().map(|mount| &mount.source);
+        self.method == Method::Staged
+            && (self.staged.len() + self.created.len() <= SYNCED_SINGLY_MAX
+                || sources.any(|it| matches!(it, MountSource::Host(_, space) if space.is_leased())))
     }
 
     fn sync_directories(&self) -> io::Result<()> {

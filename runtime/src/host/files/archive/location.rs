@@ -190,10 +190,9 @@ impl Location {
 
     /// Sets a directory's mode and time. The daemon must remain able to list it.
     pub(super) fn set_directory(&self, mode: u32, modified: SystemTime) -> io::Result<()> {
-        let Self::Host { root, path, .. } = self else { return Ok(()) };
+        let Self::Host { root, path, space, .. } = self else { return Ok(()) };
         let directory = root.open_dir(path)?.open(".")?.into_std();
-        directory
-            .set_permissions(std::fs::Permissions::from_mode(mode & PERMISSION_BITS | 0o500))?;
+        set_mode(space, &directory, mode & PERMISSION_BITS | 0o500)?;
         directory.set_modified(modified)
     }
 
@@ -212,7 +211,7 @@ impl Location {
                     file.write_all_at(bytes, offset)
                 })?;
                 let mode = stat.mode & PERMISSION_BITS | 0o600;
-                file.set_permissions(std::fs::Permissions::from_mode(mode))?;
+                set_mode(&overlay.layer.space, &file, mode)?;
                 file.set_modified(stat.modified)
             }
             Self::Host { root, path, space, .. } => {
@@ -235,7 +234,7 @@ impl Location {
                     Ok(())
                 })?;
                 let mode = stat.mode & PERMISSION_BITS | 0o400;
-                file.set_permissions(std::fs::Permissions::from_mode(mode))?;
+                set_mode(space, &file, mode)?;
                 file.set_modified(stat.modified)
             }
             Self::Memory { root, path } => {
@@ -345,5 +344,12 @@ impl Read for MemoryReader {
         buffer[..bytes.len()].copy_from_slice(&bytes);
         self.offset += bytes.len() as u64;
         Ok(bytes.len())
+    }
+}
+
+fn set_mode(space: &Space, file: &std::fs::File, mode: u32) -> io::Result<()> {
+    match space.is_leased() {
+        true => space.set_mode(file, mode),
+        false => file.set_permissions(std::fs::Permissions::from_mode(mode)),
     }
 }

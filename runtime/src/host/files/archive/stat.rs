@@ -13,7 +13,7 @@ const LINKS_MAX: usize = 40;
 const NAMES_MAX: usize = PATH_MAX / 2;
 
 /// A file, directory or symbolic link of a task.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct PathStat {
     /// Its absolute path, without links among its parents.

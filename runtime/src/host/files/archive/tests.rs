@@ -31,7 +31,7 @@ impl Fixture {
         ];
         let data = FileData::Public(Arc::new(b"private".to_vec()));
         let files = vec![PlanFile { path: "/data/app.conf".into(), mode: 0o444, data }];
-        let tree = FileTree(Arc::new(Tree::new(files, mounts, "/").unwrap()));
+        let tree = FileTree(Arc::new(Tree::new(files, mounts, "/").unwrap()), None);
         Self { host, tree, tokio: tokio::runtime::Runtime::new().unwrap() }
     }
 

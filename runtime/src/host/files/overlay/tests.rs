@@ -151,7 +151,7 @@ async fn read(view: &mut FilesView<'_>, handle: u32) -> FsResult<String> {
 /// Every entry, as `skep cp` copies it.
 fn exported(tree: &Arc<Tree>) -> Vec<String> {
     let mut archive = Vec::<u8>::new();
-    FileTree(tree.clone()).export("/", &mut archive, &mut |_| ()).unwrap();
+    FileTree(tree.clone(), None).export("/", &mut archive, &mut |_| ()).unwrap();
     let (mut archive, mut all) = (tar::Archive::new(&archive[..]), Vec::new());
     for mut entry in archive.entries().unwrap().map(Result::unwrap) {
         let content = std::io::read_to_string(&mut entry).unwrap();

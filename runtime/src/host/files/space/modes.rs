@@ -24,6 +24,11 @@ pub(crate) struct ModeChange {
 }
 
 impl Space {
+    /// Whether this is a confined process.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.state.lock().lease.is_some()
+    }
+
     /// Sets the mode of one of its open files. Blocks.
     pub(crate) fn set_mode(&self, file: &File, mode: u32) -> io::Result<()> {
         let Some(lease) = self.state.lock().lease.clone() else { return apply(file, mode) };
