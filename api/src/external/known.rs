@@ -20,6 +20,7 @@ pub struct KnownServer {
 const SERVERS: &[KnownServer] = &[
     server("PostgreSQL", &[5432], Postgres, "postgres postgresql postgis pgvector pgautoupgrade"),
     server("TimescaleDB", &[5432], Postgres, "timescaledb timescaledb-ha"),
+    server("CockroachDB", &[26257], Postgres, "cockroach cockroachdb"),
     server("MySQL", &[3306], MySql, "mysql mysql-server percona percona-server"),
     server("MariaDB", &[3306], MySql, "mariadb"),
     server("Redis", &[6379], Redis, "redis redis-stack redis-stack-server redismod"),
@@ -36,6 +37,9 @@ const SERVERS: &[KnownServer] = &[
     server("OpenSearch", &[9200], Tcp, "opensearch"),
     server("Meilisearch", &[7700], Tcp, "meilisearch"),
     server("InfluxDB", &[8086], Tcp, "influxdb"),
+    server("ClickHouse", &[8123, 9000], Tcp, "clickhouse clickhouse-server"),
+    server("Neo4j", &[7687, 7474], Tcp, "neo4j"),
+    server("MailDev", &[1025, 1080], Tcp, "maildev"),
     server("MailHog", &[1025, 8025], Tcp, "mailhog"),
     server("Mailpit", &[1025, 8025], Tcp, "mailpit"),
 ];

@@ -133,7 +133,7 @@ pub(crate) trait Running: Send + Sync {
     /// Gives its event triggers a changed grant.
     fn update_triggers(&self, _: &TriggerGrant) {}
 
-    /// What is wrong with its event triggers; empty if nothing.
+    /// What is wrong with its event triggers or its external server; empty if nothing.
     fn trigger_notice(&self) -> String {
         String::new()
     }

@@ -2,6 +2,9 @@
 //!
 //! It runs no guest code, so it stays in the daemon for a tenant too. It is starting until the server
 //! first responds. During an outage, one task after another waits for that and fails.
+//!
+//! A task's end resets its connections. So a failed probe does not count while the server still sends
+//! on a connection from before its last good probe, as an overloaded or draining server does.
 
 mod probe;
 
@@ -11,6 +14,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_api::{
     Assignment, Error, ExternalServer, Id, ServerAddress, Task, WorkloadKind, format_duration,
 };
@@ -18,6 +22,7 @@ use skep_runtime::{Listener, Outcome, OutputStream, Pipe, Plan, PlanExtension, S
 use skep_worker_core::Usage;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -77,18 +82,58 @@ impl Ready for Permitted {
         }
         let (stopping, ended) = (CancellationToken::new(), CancellationToken::new());
         let clients_max = plan.grant.limits.sockets as usize;
-        let serving = serve(listeners, exit.clone(), clients_max, stopping.clone());
+        let activity = Arc::<Mutex<Activity>>::default();
+        let serving =
+            serve(listeners, exit.clone(), activity.clone(), clients_max, stopping.clone());
         let guard = ended.clone().drop_guard();
         let serving = AbortOnDropHandle::new(tokio::spawn(async move {
             let _guard = guard;
             serving.await;
         }));
         let (server, responded) = (self.server.clone(), CancellationToken::new());
-        Ok(Arc::new(Forwarder { server, exit, plan, responded, stopping, ended, serving }))
+        Ok(Arc::new(Forwarder {
+            server,
+            exit,
+            activity,
+            plan,
+            responded,
+            stopping,
+            ended,
+            serving,
+        }))
+    }
+}
+
+#[derive(Default)]
+struct Activity {
+    /// The number of good probes.
+    passes: u64,
+    /// Since the last probe, the server has sent on a connection from before a good one.
+    is_serving: bool,
+    /// Why the last probe failed, if that did not count.
+    notice: String,
+}
+
+impl Activity {
+    /// `opened` is the number of good probes before that connection.
+    fn receive(&mut self, opened: u64, data: &[u8]) {
+        self.is_serving |= opened < self.passes && !data.is_empty();
+    }
+
+    /// The result of the health check that had this `probe`.
+    fn judge(&mut self, probe: Result<(), String>) -> Result<(), String> {
+        self.notice.clear();
+        match (probe, std::mem::take(&mut self.is_serving)) {
+            (Ok(()), _) => self.passes += 1,
+            (Err(text), true) => self.notice = format!("{text}; it still serves open connections"),
+            (Err(text), false) => return Err(text),
+        }
+        Ok(())
     }
 }
 
 struct Forwarder {
+    activity: Arc<Mutex<Activity>>,
     server: ExternalServer,
     exit: Arc<TaskEgress>,
     plan: Plan,
@@ -101,7 +146,13 @@ struct Forwarder {
 impl Forwarder {
     async fn probe(&self) -> Result<(), String> {
         let address = self.server.addresses.first().ok_or("it has no address")?;
-        probe::run(self.server.protocol, self.exit.connect_server(address).await?).await
+        let Some(health) = &self.plan.grant.health else { return Ok(()) };
+        let exchange = async {
+            probe::run(self.server.protocol, self.exit.connect_server(address).await?).await
+        };
+        // It must end before the health check's own timeout.
+        let outcome = timeout(health.timeout - health.timeout / 20, exchange).await;
+        outcome.map_err(|_| format!("no response within {}", format_duration(health.timeout)))?
     }
 
     /// Probes until the server responds, unless the health check is disabled.
@@ -109,11 +160,7 @@ impl Forwarder {
         let Some(health) = &self.plan.grant.health else { return Ok(()) };
         let began = Instant::now();
         loop {
-            let reason = match timeout(health.timeout, self.probe()).await {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(reason)) => reason,
-                Err(_) => format!("no response within {}", format_duration(health.timeout)),
-            };
+            let Err(reason) = self.probe().await else { return Ok(()) };
             if began.elapsed() >= health.start_period.max(START_MAX) {
                 return Err(reason);
             }
@@ -153,7 +200,12 @@ impl Running for Forwarder {
     }
 
     async fn check(&self, _arguments: Vec<String>) -> Result<(), String> {
-        self.probe().await.map_err(|reason| self.report(&reason))
+        let probe = self.probe().await.map_err(|reason| self.report(&reason));
+        self.activity.lock().judge(probe)
+    }
+
+    fn trigger_notice(&self) -> String {
+        self.activity.lock().notice.clone()
     }
 
     fn enter(&self) -> Option<Box<dyn RequestPermit>> {
@@ -173,6 +225,7 @@ impl Running for Forwarder {
 async fn serve(
     mut listeners: Vec<(Listener, ServerAddress)>,
     exit: Arc<TaskEgress>,
+    activity: Arc<Mutex<Activity>>,
     clients_max: usize,
     stopping: CancellationToken,
 ) {
@@ -190,7 +243,7 @@ async fn serve(
         while clients.try_join_next().is_some() {}
         // One socket stays free for the probe.
         if clients.len() + 1 < clients_max {
-            clients.spawn(client.forward(exit.clone(), address));
+            clients.spawn(client.forward(exit.clone(), address, activity.clone()));
         }
     }
     while clients.join_next().await.is_some() {}
@@ -200,10 +253,17 @@ async fn serve(
 struct Client(Option<Pipe>);
 
 impl Client {
-    async fn forward(mut self, exit: Arc<TaskEgress>, address: ServerAddress) {
-        if let Ok(Ok(mut server)) = timeout(CONNECT_MAX, exit.connect_server(&address)).await
+    async fn forward(
+        mut self,
+        exit: Arc<TaskEgress>,
+        address: ServerAddress,
+        activity: Arc<Mutex<Activity>>,
+    ) {
+        let opened = activity.lock().passes;
+        let observe = move |data: &[u8]| activity.lock().receive(opened, data);
+        if let Ok(Ok(server)) = timeout(CONNECT_MAX, exit.connect_server(&address)).await
             && let Some(client) = &mut self.0
-            && copy_both(client, &mut server).await.is_ok()
+            && copy_both(client, InspectReader::new(server, observe)).await.is_ok()
         {
             drop(self.0.take());
         }
@@ -214,6 +274,23 @@ impl Drop for Client {
     fn drop(&mut self) {
         if let Some(pipe) = self.0.take() {
             pipe.reset();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_probe_counts_unless_an_earlier_connection_is_served() {
+        for (opened, data, passes) in [(0, "row", true), (0, "", false), (1, "starting", false)] {
+            let mut activity = Activity::default();
+            activity.judge(Ok(())).unwrap();
+            activity.receive(opened, data.as_bytes());
+            assert_eq!(activity.judge(Err("refused".to_owned())).is_ok(), passes, "{data}");
+            assert_eq!(activity.notice.contains("refused"), passes);
+            assert!(activity.judge(Err("refused".to_owned())).is_err());
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn run(protocol: ServerProtocol, mut server: Pipe) -> Result<()
     })
 }
 
-/// Sends a startup message of protocol 3.0. Only the error `cannot_connect_now` is a failure.
+/// Sends a startup message of protocol 3.0. Of the errors with a code, only `cannot_connect_now` fails.
 async fn postgres(server: &mut Pipe) -> io::Result<()> {
     server.write_all(b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0").await?;
     let (kind, body) = postgres_message(server).await?;
@@ -52,7 +52,8 @@ async fn postgres(server: &mut Pipe) -> io::Result<()> {
             while postgres_message(server).await.is_ok_and(|(kind, _)| kind != b'Z') {}
             server.write_all(b"X\0\0\0\x04").await.or(Ok(()))
         }
-        kind => expect(matches!(kind, b'R' | b'E')),
+        b'E' => expect(field(b'C').is_some_and(|code| code.len() == 5)),
+        kind => expect(kind == b'R'),
     }
 }
 
@@ -105,8 +106,8 @@ async fn redis(server: &mut Pipe) -> io::Result<()> {
     expect(matches!(kind, b'+' | b'-'))?;
     let mut line = Vec::new();
     BufReader::new(server.take(MESSAGE_MAX as u64)).read_until(b'\n', &mut line).await?;
-    // `DENIED` is protected mode, which refuses every client from this host.
-    if line.starts_with(b"LOADING") || line.starts_with(b"DENIED") {
+    // `DENIED` is protected mode, which refuses every client from this host. `MASTERDOWN` is a stale replica.
+    if ["LOADING", "DENIED", "MASTERDOWN"].iter().any(|it| line.starts_with(it.as_bytes())) {
         return Err(not_ready(&line));
     }
     expect(kind == b'-' || line == b"PONG\r\n")
@@ -182,6 +183,8 @@ mod tests {
             (Redis, b"+PONG\r\n", "passes"),
             (Redis, b"-NOAUTH\r\n", "passes"),
             (Redis, b"-LOADING\r\n", "not ready: LOADING"),
+            (Redis, b"-MASTERDOWN\r\n", "not ready: MASTERDOWN"),
+            (Postgres, b"E\0\0\0\x05\0", "PostgreSQL protocol"),
             (MongoDb, pong, "passes"),
             (Mqtt, b"\x20\x02\0\x05", "passes"),
             (Mqtt, b"\x20\x02\0\x03", "not ready: server unavailable"),

@@ -32,9 +32,10 @@ struct Sampled {
 }
 
 impl<E: Engine> Supervisor<E> {
-    /// Starts to sample a task that has just started, if it has event triggers.
+    /// Starts to sample a task that has just started, if it has event triggers or an external server.
     pub(super) fn watch_triggers(&mut self, id: Id<Task>) {
-        if let Some(grant) = self.wanted.extension(id).ok().and_then(|it| it.triggers) {
+        let Ok(extension) = self.wanted.extension(id) else { return };
+        if let Some(grant) = extension.triggers.or(extension.external.map(|_| Box::default())) {
             self.triggers.tasks.insert(id, Sampled { grant: *grant, ..Sampled::default() });
             self.triggers.sample_at.get_or_insert_with(|| clock::steady().after(SAMPLE_EVERY));
         }
