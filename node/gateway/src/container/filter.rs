@@ -118,7 +118,7 @@ impl Wanted {
     fn accepts(&self, task: &Task, spec: &ServiceSpec, networks: &Networks) -> bool {
         let (id, name) = (id_of(task, spec), format!("/{}", name_of(task, spec)));
         let (phase, health) = (phase(task), health(task, spec));
-        let code = task.status.exit.map_or(0, |exit| exit.code);
+        let code = super::exit_code(&task.status);
         // In Docker, a container already runs while its health is `starting`.
         let runs = phase == Phase::Running || (health == "starting" && !self.healths.is_empty());
         self.lists_tasks

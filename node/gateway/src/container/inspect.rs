@@ -16,7 +16,7 @@ pub(super) fn human(task: &Task, now: Time) -> String {
         Phase::Created => "Created".to_owned(),
         Phase::Running => format!("Up {}", skep_api::human_duration(now.since(started(task)))),
         Phase::Exited => {
-            let code = task.status.exit.map_or(0, |exit| exit.code);
+            let code = super::exit_code(&task.status);
             format!("Exited ({code}) {since} ago")
         }
     }
@@ -321,7 +321,7 @@ impl State {
             dead: false,
             // A sandbox has no process but the node's.
             pid: 0,
-            exit_code: task.status.exit.map_or(0, |exit| exit.code),
+            exit_code: super::exit_code(&task.status),
             error: task.status.err.clone(),
             started_at: moment(if task.status.state < TaskState::Running {
                 Time::ZERO

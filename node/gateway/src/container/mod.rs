@@ -135,5 +135,11 @@ fn phase(task: &Task) -> Phase {
     }
 }
 
+/// A task that failed without a code of its own gets Docker's for a failed start.
+fn exit_code(status: &skep_api::TaskStatus) -> i32 {
+    let has_failed = matches!(status.state, TaskState::Rejected | TaskState::Failed);
+    status.exit.map_or(if has_failed { 128 } else { 0 }, |exit| exit.code)
+}
+
 #[cfg(test)]
 mod tests;

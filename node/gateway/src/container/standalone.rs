@@ -162,8 +162,7 @@ pub(super) async fn next_exit(
             let is_old = |old: &Task| old.id == task.id && old.status.state.is_terminal();
             task.status.state.is_terminal() && !earlier.iter().flatten().any(is_old)
         });
-        code =
-            standalone::current(&exited).and_then(|it| it.status.exit).map_or(code, |it| it.code);
+        code = standalone::current(&exited).map_or(code, |it| super::exit_code(&it.status));
         if earlier.is_some() && !exited.is_empty() {
             return Ok(code);
         }

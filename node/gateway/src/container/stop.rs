@@ -148,7 +148,7 @@ pub(crate) async fn wait(
         return Ok(crate::stream::body("application/json", exit));
     }
     let task = ended(&api, &task, None).await?;
-    let code = task.status.exit.map_or(0, |exit| exit.code);
+    let code = super::exit_code(&task.status);
     Ok(Json(json!({ "StatusCode": code })).into_response())
 }
 
