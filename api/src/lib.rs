@@ -42,6 +42,7 @@ mod grant;
 mod health;
 mod host;
 mod id;
+mod image_settings;
 mod item;
 mod llm;
 mod logging;
@@ -134,6 +135,8 @@ pub use host::{
     EXTRA_HOSTS_LABEL, HOST_GATEWAY, HOST_GATEWAY_NAME, is_loopback_host, parse_extra_hosts,
 };
 pub use id::{Id, IdGen, IdParseError};
+#[doc(hidden)]
+pub use image_settings::ImageSettings;
 pub use item::{Item, ItemKey, ItemUpdate};
 pub use llm::LlmEndpoint;
 pub use logging::{LogFiles, LogGrant};

@@ -209,11 +209,24 @@ impl NodeControl for Service {
 
     async fn get_image(&self, request: Request<pb::ImageByName>) -> Reply<pb::Image> {
         let name = &request.get_ref().name;
-        if let Some(tenant) = self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
-            return Ok(Response::new((&tenant.image(name).map_err(status)?).into()));
+        let images = self.swarm.images();
+        let image: pb::Image =
+            match self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
+                Some(tenant) => (&tenant.image(name).map_err(status)?).into(),
+                None => (&images.inspect(name).map_err(status)?).into(),
+            };
+        let has_dockerfile = match Box::pin(images.defaults(&image.digest)).await {
+            Some(defaults) => defaults.has_dockerfile(),
+            None => images.inspect(&image.digest).is_ok().then_some(false),
+        };
+        let (mut response, mut records) = (Response::new(image), skep_api::Records::default());
+        if let Some(has_dockerfile) = has_dockerfile {
+            let mut settings = skep_api::ImageSettings::default();
+            settings.has_dockerfile = has_dockerfile;
+            records.put(&settings);
         }
-        let image = self.swarm.images().inspect(name).map_err(status)?;
-        Ok(Response::new((&image).into()))
+        skep_wire::attach_records(response.metadata_mut(), &records).map_err(status)?;
+        Ok(response)
     }
 
     async fn remove_image(

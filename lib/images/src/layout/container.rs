@@ -23,6 +23,7 @@ pub struct ProcessDefaults {
     healthcheck: Value,
     volumes: Vec<String>,
     is_interpreter: bool,
+    has_config: bool,
     pub(crate) fills_volumes: bool,
 }
 
@@ -45,6 +46,12 @@ impl ProcessDefaults {
     #[doc(hidden)]
     pub fn has_sources_in(&self, directory: &str) -> bool {
         self.is_interpreter && std::path::Path::new(&self.directory).starts_with(directory)
+    }
+
+    /// Whether a Dockerfile gave the image its settings. `None` for a site or an app, which have none.
+    #[doc(hidden)]
+    pub fn has_dockerfile(&self) -> Option<bool> {
+        (self.is_interpreter || self.has_config).then_some(self.has_config)
     }
 
     /// Whether it has an interpreter of 0.5.0 or earlier, which relies on a read-only image.
@@ -173,7 +180,7 @@ struct HealthConfig {
 pub(super) fn read_config(bytes: &[u8], program: Program) -> Result<ProcessDefaults, NotRunnable> {
     let ConfigFile { architecture, os, config } =
         serde_json::from_slice(bytes).map_err(|error| invalid("config", &error))?;
-    let process = config.unwrap_or_default();
+    let (has_config, process) = (config.is_some(), config.unwrap_or_default());
     let pairs = process.env.iter().flatten().filter_map(|line| line.split_once('='));
     let volumes = process.volumes.iter().filter_map(Value::as_object).flat_map(|set| set.keys());
     let mut defaults = ProcessDefaults {
@@ -182,6 +189,7 @@ pub(super) fn read_config(bytes: &[u8], program: Program) -> Result<ProcessDefau
         environment: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         directory: process.working_dir.unwrap_or_default(),
         is_interpreter: false,
+        has_config,
         fills_volumes: true,
         healthcheck: process.healthcheck.unwrap_or_default(),
         volumes: volumes.map(|path| format!("/{}", path.trim_start_matches('/'))).collect(),
