@@ -35,6 +35,9 @@ pub const IDLE_STOP: &str = "idle-stop";
 pub const INBOUND_HTTP: &str = "inbound-http";
 /// The node runs images that have an interpreter and an app's sources.
 pub const INTERPRETERS: &str = "interpreters";
+/// The node loads components that only export functions, and calls a function for a user.
+#[doc(hidden)]
+pub const INVOKE: &str = "invoke";
 /// The node gives tasks writable layers, and fills new volumes from their images.
 #[doc(hidden)]
 pub const LAYERS: &str = "layers";
@@ -114,6 +117,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (EVENT_TIMEOUT, 7),
     (EXTERNAL_SERVERS, 9),
     (INBOUND_HTTP, 6),
+    (INVOKE, 9),
     (LAYERS, 9),
     (LLM, 6),
     (LOCAL_TRAFFIC, 8),

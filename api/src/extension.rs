@@ -100,6 +100,10 @@ pub struct GrantExtension {
     /// Whether the task is a command that runs only while its user is connected to it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_attached: bool,
+    /// The function call that such a task makes instead of running its command.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub invoke: Option<String>,
 }
 
 /// The files of a task that its node renders as Go templates.

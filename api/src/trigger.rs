@@ -89,6 +89,16 @@ impl TriggerKind {
         }
     }
 
+    /// Whether a component has exports, and none is any version of a trigger's interface.
+    #[doc(hidden)]
+    pub fn is_library(exports: &[String]) -> bool {
+        let is_entry = |export: &String| {
+            let mut known = Self::ALL.iter().flat_map(|trigger| trigger.interfaces());
+            export == "_start" || known.any(|it| it.split('@').next() == export.split('@').next())
+        };
+        !exports.is_empty() && !exports.iter().any(is_entry)
+    }
+
     /// The triggers that can invoke a component with these exports, in order of precedence, each with
     /// the export that it calls.
     pub fn of_exports(exports: &[String]) -> Vec<(Self, &str)> {

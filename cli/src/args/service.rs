@@ -92,11 +92,14 @@ pub(crate) struct ServiceRun {
     /// Set an additional environment variable (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) env: Vec<String>,
+    /// Call an exported function instead of a command, such as 'add(1, 2)', and print its result
+    #[arg(long, value_name = "CALL")]
+    pub(crate) invoke: Option<String>,
     /// Node to run on (default: that of the service's first task, or of its volumes)
     #[arg(long)]
     pub(crate) node: Option<String>,
     /// The service, then the command and its arguments. Options for Skep go before the service
-    #[arg(required = true, trailing_var_arg = true, num_args = 2.., value_names = ["SERVICE", "COMMAND"])]
+    #[arg(required = true, trailing_var_arg = true, num_args = 1.., value_names = ["SERVICE", "COMMAND"])]
     pub(crate) words: Vec<String>,
 }
 

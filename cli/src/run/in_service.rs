@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use futures_util::stream;
-use skep_api::Task;
+use skep_api::{Task, capability};
 use skep_wire::pb;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -58,16 +58,31 @@ async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, Stri
     let mut words = args.words.into_iter();
     start.service = words.next().unwrap_or_default();
     start.args = words.skip_while(|word| word == "--").collect();
+    if args.invoke.is_some() != start.args.is_empty() {
+        return Err(CliError::new("`skep service run` needs either a command or --invoke")
+            .hint("write `SERVICE COMMAND`, or `--invoke 'NAME(ARGUMENTS)' SERVICE`"));
+    }
     start.env = args.env.iter().map(|line| flags::variable(line)).collect::<CliResult<_>>()?;
     start.node = args.node.unwrap_or_default();
     start.stdin_is_terminal = io::stdin().is_terminal();
     start.stdout_is_terminal = io::stdout().is_terminal();
     start.stderr_is_terminal = io::stderr().is_terminal();
+    let call = args.invoke.clone().map(String::into_bytes);
     let (to, mut queued) = mpsc::unbounded_channel();
-    send(&to, |first| first.start = Some(start));
+    send(&to, |first| (first.start, first.data) = (Some(start), call));
     let sent = stream::poll_fn(move |context| queued.poll_recv(context));
     let mut from = match client.commands().run_command(sent).await {
-        Err(status) if skep_wire::is_unknown_call(&status) => return Err(outdated(client).await),
+        Err(status) if skep_wire::is_unknown_call(&status) => {
+            let subject = outdated_managers(client, capability::COMMANDS).await;
+            return Err(lacks(subject.as_deref().unwrap_or("a manager runs"), "skep service run"));
+        }
+        // 0.5.0 sees an empty command.
+        Err(status) if args.invoke.is_some() && status.code() == tonic::Code::InvalidArgument => {
+            return Err(match outdated_managers(client, capability::INVOKE).await {
+                Some(subject) => lacks(&subject, "skep service run --invoke"),
+                None => status.into(),
+            });
+        }
         response => response?.into_inner(),
     };
     let created = from.message().await?.ok_or_else(disconnected)?;
@@ -77,21 +92,23 @@ async fn begin(client: &Client, args: args::ServiceRun) -> CliResult<(Call, Stri
     Ok((Call { to, from }, created.id))
 }
 
-/// The error that names the managers which do not know the call.
-async fn outdated(client: &Client) -> CliError {
+/// The start of a sentence about the managers that lack a capability.
+async fn outdated_managers(client: &Client, capability: &str) -> Option<String> {
     let listed = client.control().list_nodes(pb::ListRequest::default()).await;
     let nodes = listed.map(|listed| listed.into_inner().nodes).unwrap_or_default();
     let nodes = nodes.into_iter().filter_map(|node| skep_api::Node::try_from(node).ok());
     let old = nodes.filter(|node| {
-        node.role == skep_api::NodeRole::Manager
-            && !node.description.has(skep_api::capability::COMMANDS)
+        node.role == skep_api::NodeRole::Manager && !node.description.has(capability)
     });
-    let subject = match Vec::from_iter(old.map(|node| node.description.hostname)).as_slice() {
-        [] => "a manager runs".to_owned(),
-        [one] => format!("node {one} runs"),
-        several => format!("nodes {} run", several.join(", ")),
-    };
-    CliError::new(format!("{subject} a release of Skep that lacks `skep service run`"))
+    match Vec::from_iter(old.map(|node| node.description.hostname)).as_slice() {
+        [] => None,
+        [one] => Some(format!("node {one} runs")),
+        several => Some(format!("nodes {} run", several.join(", "))),
+    }
+}
+
+fn lacks(subject: &str, command: &str) -> CliError {
+    CliError::new(format!("{subject} a release of Skep that lacks `{command}`"))
         .hint("upgrade every manager; `skep node ls` shows the versions")
 }
 

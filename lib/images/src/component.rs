@@ -73,7 +73,8 @@ pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, Analysi
             note_once(&mut imports, PREVIEW1)?;
         }
     }
-    let kind = kind_of(&exports).ok_or_else(|| {
+    let of_library = TriggerKind::is_library(&exports).then_some(WorkloadKind::Command);
+    let kind = kind_of(&exports).or(of_library).ok_or_else(|| {
         let listed = if exports.is_empty() {
             "it exports nothing".to_owned()
         } else {
@@ -378,6 +379,7 @@ mod tests {
             (&["wasi:http/incoming-handler@0.2.3"], WorkloadKind::Http),
             (&["wasi:cli/run@0.2.0", "wasi:http/incoming-handler@0.2.0"], WorkloadKind::Http),
             (&["wasi:http/handler@0.3.0-rc-2026-03-15"], WorkloadKind::Http),
+            (&["a:b/c@1.0.0"], WorkloadKind::Command),
             (&["wasi:cli/run@0.3.0"], WorkloadKind::Command),
             (&["wasi:cli/run@0.2.0", "wasi:http/handler@0.3.1"], WorkloadKind::Http),
         ] {

@@ -98,7 +98,7 @@ pub use admit::{
     admit_workload, closed_ports, missing_imports_warning, note_action, note_deed,
     note_scoped_deed, refuse_predefined, rotation_warnings, unapplied_network_changes,
 };
-pub use admit::{CommandJob, CommandRequest, admit_command, is_command_job};
+pub use admit::{CommandJob, CommandRequest, admit_command, admit_library, is_command_job};
 pub use admit::{
     admit_abort_rollout, check_exposure, check_exposure_with_templates, may_expose_files,
     secret_templates, subscriber_updates, subscription_warnings, updated_template_users,

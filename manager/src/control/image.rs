@@ -245,6 +245,9 @@ impl Found {
                 let serves = component.command.is_empty() && component.args.is_empty();
                 workload.kind = if serves { WorkloadKind::Http } else { WorkloadKind::Command };
             }
+            if images.needs(image).iter().any(|name| name == skep_api::capability::INVOKE) {
+                skep_manager_core::admit_library(&service.spec)?;
+            }
             admit_workload(service)?;
         }
         Ok(())

@@ -49,7 +49,7 @@ pub(crate) struct Loaded<'a> {
     /// Whether it runs in the engine for interpreters.
     pub(super) has_deep_stack: bool,
     reload: &'a dyn Fn(&Host) -> wasmtime::Result<Artifact>,
-    /// The export that the trigger calls.
+    /// The export that the trigger calls; empty for a library.
     export: &'a str,
     /// The imports that trap, once it is linked.
     missing: &'a mut Vec<String>,
@@ -261,6 +261,7 @@ fn link(
     let has_deep_stack =
         run.is_some() && code.resources_required().is_some_and(|it| it.num_memories <= 3);
     entries.extend(run);
+    entries.extend(TriggerKind::is_library(&exports).then_some((TriggerKind::Command, "")));
     // Each copy of an interpreter's metadata takes megabytes, so its entry points share one.
     let (host, code) = if has_deep_stack {
         let host = engines.for_interpreters().map_err(PrepareError::Engine)?;

@@ -38,6 +38,11 @@ impl EntryPoint {
         Ok(Self { linked, function })
     }
 
+    #[cfg(feature = "wasi-0-3")]
+    pub(crate) fn instance_pre(&self) -> &InstancePre<State> {
+        &self.linked
+    }
+
     pub(crate) fn engine(&self) -> &Engine {
         self.linked.engine()
     }

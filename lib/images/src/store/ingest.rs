@@ -295,7 +295,9 @@ impl Inner {
             let mut needed = invoking.map(|(trigger, _)| component.export_for(*trigger));
             if let Some(trigger) = needed.find(|trigger| !possible.contains(trigger)) {
                 let kind = trigger.workload_kind();
-                let reason = if trigger.is_for_events() || possible[0].is_for_events() {
+                let reason = if trigger.is_for_events()
+                    || possible.iter().all(|it| it.is_for_events())
+                {
                     format!("it does not export the handler of its `{}` trigger", trigger.name())
                 } else {
                     format!("it is a {}, but its trigger needs a {kind}", findings.kind)

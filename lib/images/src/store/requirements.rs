@@ -1,6 +1,6 @@
 //! What an image needs of a node, for admission and scheduling.
 
-use skep_api::{TriggerSummary, capability};
+use skep_api::{TriggerKind, TriggerSummary, capability};
 
 use super::ingest::Offer;
 use super::{ImageStore, Inner};
@@ -38,6 +38,9 @@ impl Requirements {
         let runs_0_3 = entry_of(exports).is_some_and(|run| run.starts_with("wasi:cli/run@0.3."));
         if runs_0_3 && exports.iter().any(|name| name.starts_with("wasi:cli/run@0.2.")) {
             needs.push(capability::RUN_0_3_FIRST.to_owned());
+        }
+        if TriggerKind::is_library(exports) {
+            needs.push(capability::INVOKE.to_owned());
         }
         let needs_new_node = is_library || !needs.is_empty();
         Self { imports: imports.to_vec(), needs_new_node, needs, ..Self::default() }

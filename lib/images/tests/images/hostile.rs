@@ -104,7 +104,7 @@ async fn the_component_is_checked_even_if_the_config_hides_its_needs() {
         (b"#!/bin/sh\nexit 1".to_vec(), "is not WebAssembly: it does not begin with `\\0asm`"),
         (module, "is neither a component nor a module with a `_start` function"),
         (foreign.clone(), "imports `wasi:nn/graph@0.2.0`, which this host does not provide"),
-        (component("", &[], "a:b/c"), "exports neither"),
+        (component("", &[], "wasi:cli/run@0.4.0"), "exports neither"),
     ] {
         let artifact = Artifact::of(&bytes);
         refused(move |request| artifact.answer(request), reason).await;

@@ -126,7 +126,7 @@ async fn unrunnable_images_are_refused_and_leave_nothing() {
             component("", &["wasi:cli/stdin@0.2.0", "wasi:nn/graph@0.2.0"], handler),
             "`web:1` imports `wasi:nn/graph@0.2.0`, which this host does not provide",
         ),
-        ("web:1", component("", &[], "a:b/c@1.0.0"), "exports neither"),
+        ("web:1", component("", &[], "wasi:cli/run@0.4.0"), "exports neither"),
         ("Web:1", command(""), "InvalidArgument: invalid reference format: `Web:1`"),
         (&format!("web@sha256:{}", "0".repeat(64)), command(""), "load an image under a tag"),
     ] {

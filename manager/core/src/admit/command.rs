@@ -25,7 +25,7 @@ use crate::decide::constraint::all_hold;
 use crate::live::connectivity::Connectivity;
 use crate::query::nodes::is_ready;
 use crate::store::View;
-use crate::store::labels::RunOf;
+use crate::store::labels::{INVOKE_LABEL, RunOf};
 use crate::tenancy::allowed::policy_allows;
 use crate::triggers::ServiceTriggers;
 use crate::volumes::mounts::{Mounts, has_volumes};
@@ -37,6 +37,10 @@ const KEPT_OPTIONS: [&str; 7] =
     ["connections", "docker_api", "egress", "expose_files", "extra_hosts", "llm", "stores"];
 /// The directory in which an interpreter's tasks have a volume for temporary files.
 const TEMPORARY_VOLUME: &str = "/var/tmp";
+/// The longest function call. It is stored with the job.
+const CALL_BYTES_MAX: usize = 64 << 10;
+/// The feature level from which every leader tells nodes about a function call.
+const INVOKE_LEVEL: u32 = 9;
 
 /// What a user wants to run.
 #[doc(hidden)]
@@ -47,6 +51,8 @@ pub struct CommandRequest {
     /// `KEY=value` lines, which override the service's.
     pub env: Vec<String>,
     pub node: Option<String>,
+    /// A function call, instead of `args`.
+    pub invoke: Option<String>,
 }
 
 /// The job of a command.
@@ -80,15 +86,17 @@ pub fn admit_command(
 ) -> Result<(Vec<Change>, CommandJob)> {
     let origin = view.find_service(&request.service)?;
     expect_no_command(&origin.spec)?;
-    if request.args.is_empty() {
+    if request.args.is_empty() && request.invoke.is_none() {
         return Err(Error::invalid("the command is empty").hint("name it after the service"));
     }
+    let feature = if request.invoke.is_some() { Feature::INVOKE } else { Feature::RUN };
     // Another manager that became the leader would leave the job in place.
-    swarm.nodes().filter(|node| node.role == NodeRole::Manager).try_for_each(expect_support)?;
+    let mut managers = swarm.nodes().filter(|node| node.role == NodeRole::Manager);
+    managers.try_for_each(|node| feature.expect_on(node))?;
     let volumes = crate::volumes::claims::mounted(swarm, origin);
     volumes.iter().try_for_each(|(name, _)| swarm.check_volume_at_rest(name))?;
     let wanted = request.node.as_deref().map(|name| view.find_node(name)).transpose()?;
-    let place = Places::new(swarm, origin).choose(wanted)?;
+    let place = Places::new(swarm, origin, feature).choose(wanted)?;
     let earlier = place.node.and_then(|node| earlier_version(swarm, origin, node));
     let lag = earlier.as_ref().zip(place.node).map(|(earlier, node)| {
         let (host, image) = (&node.description.hostname, &earlier.spec.task.component.image);
@@ -97,6 +105,9 @@ pub fn admit_command(
         format!("the command uses the earlier version that node {host} has: {shown}")
     });
     let origin = earlier.as_ref().unwrap_or(origin);
+    if let Some(call) = &request.invoke {
+        check_call(swarm, origin, call)?;
+    }
     let workload = workload(swarm, origin)?;
     let mut spec = job_spec(&origin.spec, request, id);
     spec.task.placement.constraints.extend(place.node.map(|node| format!("node.id=={}", node.id)));
@@ -105,12 +116,50 @@ pub fn admit_command(
         let mut spec = ServiceSpec::clone(&job.spec);
         let slot = &place.slot.to_string();
         RunOf { service: origin.id, name: &origin.spec.name, slot }.mark(&mut spec);
+        spec.labels.extend(request.invoke.clone().map(|call| (INVOKE_LABEL.to_owned(), call)));
         *job = Service { workload, ..Service::new(id, spec) };
         job.meta.stack.clone_from(&origin.meta.stack);
     }
     let warnings =
         place.warning.into_iter().chain(lag).chain(unshared_volumes(swarm, origin)).collect();
     Ok((changes, CommandJob { id, warnings }))
+}
+
+/// Refuses tasks for a service whose image only exports functions.
+#[doc(hidden)]
+pub fn admit_library(spec: &ServiceSpec) -> Result<()> {
+    if matches!(spec.mode, Mode::Replicated { replicas: 0 }) && spec.autoscale().is_none() {
+        return Ok(());
+    }
+    let name = &spec.name;
+    Err(Error::invalid(format!(
+        "the image of service {name} exports neither a command nor a handler, so it cannot have tasks"
+    ))
+    .hint(format!(
+        "give it 0 replicas, and call its functions with `skep service run --invoke 'NAME()' {name}`"
+    )))
+}
+
+/// Only the node knows the function's type, so it checks the call's text.
+fn check_call(view: &View, service: &Service, call: &str) -> Result<()> {
+    crate::capabilities::check_level(view, "--invoke", INVOKE_LEVEL)?;
+    if call.len() > CALL_BYTES_MAX {
+        let size = call.len();
+        return Err(Error::invalid(format!(
+            "the call has {size} bytes; the limit is {CALL_BYTES_MAX}"
+        ))
+        .hint("pass large values through standard input or a volume"));
+    }
+    let is_app =
+        |it: &Workload| it.is_handler() || it.capabilities().contains(&capability::INTERPRETERS);
+    if service.workload.as_ref().is_some_and(is_app) {
+        let name = &service.spec.name;
+        return Err(refused(format!(
+            "the image of service {name} is a handler or an interpreted app"
+        ))
+        .hint("use --invoke with a command, or with a component that only exports functions"));
+    }
+    Ok(())
 }
 
 /// `service` with the version that `node` runs or is held at, unless that is up to date.
@@ -214,10 +263,11 @@ struct Places<'a> {
     /// Running tasks first, by slot; then the others that have started, the newest first.
     tasks: Vec<(&'a Task, &'a Node)>,
     has_local_data: bool,
+    feature: Feature,
 }
 
 impl<'a> Places<'a> {
-    fn new(view: &'a View, service: &'a Service) -> Self {
+    fn new(view: &'a View, service: &'a Service, feature: Feature) -> Self {
         let started = view.tasks_of(service.id).filter(|task| {
             task.status.started_at.is_some() || task.status.state == TaskState::Complete
         });
@@ -230,7 +280,7 @@ impl<'a> Places<'a> {
         let has_local_data = has_volumes(&service.spec)
             || settings.mounts.iter().any(|(it, _)| matches!(it.kind, MountKind::Bind { .. }))
             || settings.stores.values().any(|store| store.scope == Some(StoreScope::Node));
-        Self { view, service, tasks, has_local_data }
+        Self { view, service, tasks, has_local_data, feature }
     }
 
     fn choose(&self, wanted: Option<&'a Node>) -> Result<Place<'a>> {
@@ -312,7 +362,7 @@ impl<'a> Places<'a> {
         } else if !self.suits(node) {
             ("the service may not be placed there", "change the constraints")
         } else {
-            return expect_support(node);
+            return self.feature.expect_on(node);
         };
         Err(refused(format!("a command of {name} cannot run on node {host}: {fault}"))
             .hint(format!("{fix}, or choose another with `--node`")))
@@ -321,9 +371,9 @@ impl<'a> Places<'a> {
     /// Refuses a command that would wait only because its nodes are outdated.
     fn check_any(&self) -> Result<()> {
         let mut nodes = self.view.nodes().filter(|node| is_ready(node) && self.suits(node));
-        match nodes.clone().any(|node| expect_support(node).is_ok()) {
+        match nodes.clone().any(|node| self.feature.expect_on(node).is_ok()) {
             true => Ok(()),
-            false => nodes.try_for_each(expect_support),
+            false => nodes.try_for_each(|node| self.feature.expect_on(node)),
         }
     }
 }
@@ -332,13 +382,26 @@ fn runs(task: &Task) -> bool {
     task.is_wanted() && task.status.state == TaskState::Running
 }
 
-fn expect_support(node: &Node) -> Result<()> {
-    if node.description.has(capability::COMMANDS) {
-        return Ok(());
+/// The capability that a form of the command needs.
+#[derive(Clone, Copy)]
+struct Feature {
+    capability: &'static str,
+    command: &'static str,
+}
+
+impl Feature {
+    const RUN: Self = Self { capability: capability::COMMANDS, command: "skep service run" };
+    const INVOKE: Self =
+        Self { capability: capability::INVOKE, command: "skep service run --invoke" };
+
+    fn expect_on(self, node: &Node) -> Result<()> {
+        if node.description.has(self.capability) {
+            return Ok(());
+        }
+        let (host, command) = (&node.description.hostname, self.command);
+        Err(refused(format!("node {host} runs a release of Skep that lacks `{command}`"))
+            .hint("upgrade that node; `skep node ls` shows the versions"))
     }
-    let host = &node.description.hostname;
-    Err(refused(format!("node {host} runs a release of Skep that lacks `skep service run`"))
-        .hint("upgrade that node; `skep node ls` shows the versions"))
 }
 
 fn refused(message: String) -> Error {

@@ -56,7 +56,7 @@ pub use self::audit::{note_action, note_deed, note_scoped_deed};
 pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
-pub use self::command::{CommandJob, CommandRequest, admit_command, is_command_job};
+pub use self::command::{CommandJob, CommandRequest, admit_command, admit_library, is_command_job};
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
 pub use self::current_version::rotation_warnings;
 pub use self::exposure::{

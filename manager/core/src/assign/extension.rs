@@ -39,6 +39,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.reports_requests = crate::rollout::failed_requests::is_reported(view, task);
     extension.slot = crate::owned_slot::grant(view, task).map(Box::new);
     extension.is_attached = settings.command_of.is_some();
+    extension.invoke.clone_from(&settings.invoke);
     let swarm = view.swarm_settings();
     extension.strict_imports = swarm.strict_imports;
     let workload = crate::rollout::workload(view, task);

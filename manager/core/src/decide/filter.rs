@@ -63,6 +63,7 @@ impl Filter {
             (capability::TENANTS, view.tenant_of_service(task.service).is_some()),
             (capability::EVENT_TIMEOUT, settings.is_some_and(|it| it.event_timeout.is_some())),
             (capability::COMMANDS, settings.is_some_and(|it| it.command_of.is_some())),
+            (capability::INVOKE, settings.is_some_and(|it| it.invoke.is_some())),
             (capability::CPU_LOAD, scales_on_cpu),
             (capability::DOCKER_API, settings.is_some_and(|it| it.docker_api.is_some())),
             (capability::EXTERNAL_SERVERS, settings.is_some_and(|it| it.external.is_some())),

@@ -26,6 +26,9 @@ impl<'a> RunOf<'a> {
     }
 }
 
+/// The function call of a command's job. Admission refuses this label from users too.
+pub(crate) const INVOKE_LABEL: &str = "skep.invoke";
+
 pub(crate) fn is_local(spec: &ServiceSpec) -> bool {
     spec.labels.get(TRAFFIC_LABEL).is_some_and(|value| value == "local")
 }

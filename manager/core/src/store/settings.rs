@@ -17,7 +17,7 @@ use skep_api::{
 };
 
 use super::{Tables, View};
-use crate::store::labels::{RunOf, volumes_of};
+use crate::store::labels::{INVOKE_LABEL, RunOf, volumes_of};
 
 /// What the labels of one spec mean. Routes have their own index, in [`super::routes`].
 #[derive(Clone, Debug, PartialEq)]
@@ -79,6 +79,8 @@ pub(crate) struct ServiceSettings {
     pub(crate) stages: Vec<RolloutStage>,
     /// Set for the job of a command: the service that it runs in.
     pub(crate) command_of: Option<Id<Service>>,
+    /// The function call that such a job makes.
+    pub(crate) invoke: Option<String>,
     /// The values of the options that a running task cannot change.
     task_options: Vec<Option<String>>,
 }
@@ -161,6 +163,7 @@ impl ServiceSettings {
             runs_before_update: spec.runs_before_update(),
             stages: RolloutStage::of(spec).unwrap_or_default(),
             command_of: RunOf::of(spec).map(|origin| origin.service),
+            invoke: labels.get(INVOKE_LABEL).cloned(),
             task_options: task_options.map(|o| o.value(labels).map(str::to_owned)).collect(),
         }
     }

@@ -1,5 +1,7 @@
 //! The command trigger: runs one instance until it returns.
 
+mod invoke;
+
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -19,6 +21,9 @@ use crate::host::task::Task;
 use crate::limits::executor::Executor;
 use crate::{Outcome, Output, PrepareError, RequestCounts};
 
+const NO_COMMAND: &str =
+    "the component only exports functions; call one with `skep service run --invoke`";
+
 pub(super) struct CommandTrigger;
 
 struct Command {
@@ -34,6 +39,8 @@ pub(super) enum Export {
     /// Of WASI 0.3.
     #[cfg(feature = "wasi-0-3")]
     V3(EntryPoint),
+    /// It has only functions for `--invoke`.
+    Library(wasmtime::component::InstancePre<State>),
 }
 
 /// An instance that has not run yet.
@@ -63,6 +70,9 @@ impl Trigger for CommandTrigger {
     }
 
     fn link(&self, loaded: &mut Loaded<'_>) -> Result<Linked, PrepareError> {
+        if loaded.export().is_empty() {
+            return Ok(Box::new(Export::Library(loaded.link(Ok)?)));
+        }
         #[cfg(feature = "wasi-0-3")]
         if loaded.is_wasi_0_3() {
             let entry = loaded.link(|pre| EntryPoint::new(pre, "wasi:cli/run", "run"))?;
@@ -143,6 +153,12 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
     let mut store = store(command.engine(), task);
     // Declared after the store, so that it is dropped first.
     let _bodies = store.data().client.bodies.settle_on_drop();
+    if let Some(call) = &task.extension.grant.invoke {
+        return Box::pin(invoke::run(command, &mut store, task, call)).await;
+    }
+    if matches!(command, Export::Library(_)) {
+        return Outcome::Failed(NO_COMMAND.to_owned());
+    }
     let guest = command.instantiate(&mut store).await;
     instantiations.add(began.elapsed());
     match guest {
@@ -158,6 +174,7 @@ impl Export {
             Self::V2(command) => command.engine(),
             #[cfg(feature = "wasi-0-3")]
             Self::V3(command) => command.engine(),
+            Self::Library(library) => library.engine(),
         }
     }
 
@@ -170,6 +187,7 @@ impl Export {
             Self::V2(command) => command.instantiate_async(store).await.map(Guest::V2),
             #[cfg(feature = "wasi-0-3")]
             Self::V3(command) => command.instantiate_async(store).await.map(Guest::V3),
+            Self::Library(_) => Err(wasmtime::format_err!("{NO_COMMAND}")),
         }
     }
 }

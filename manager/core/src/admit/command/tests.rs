@@ -28,6 +28,7 @@ fn run(swarm: &mut Cluster, node: Option<&str>) -> Result<(Task, Vec<String>)> {
         args: vec!["migrate".to_owned()],
         env: vec!["B=2".to_owned()],
         node: node.map(str::to_owned),
+        invoke: None,
     };
     let (view, id) = (swarm.view(), swarm.ids.next());
     let (changes, job) = admit_command((&view, &view), &request, id, &mut swarm.ids)?;

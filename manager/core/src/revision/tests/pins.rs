@@ -142,7 +142,7 @@ fn a_command_has_the_version_of_its_node() {
         pin(&mut swarm, "3").unwrap();
         swarm.run(script);
         let (service, args, node) = ("s_web".into(), vec!["ls".into()], node.map(str::to_owned));
-        let request = CommandRequest { service, args, node, env: Vec::new() };
+        let request = CommandRequest { service, args, node, ..CommandRequest::default() };
         let (view, id) = (swarm.view(), swarm.ids.next());
         let (changes, job) = admit_command((&view, &view), &request, id, &mut swarm.ids).unwrap();
         write(&mut swarm, changes);
