@@ -23,11 +23,12 @@ const DEVICES = /^\/dev\/(null|zero|u?random|stdout|stderr)$/;
 const WRITE_BYTES_MAX = 1 << 20;
 /** The host returns no more from one call. */
 const READ_BYTES_MAX = 64 * 1024;
+const BLOCK_BYTES = 4096;
 
 const writeOnce = Descriptor.prototype.write;
 /** @param {Uint8Array} bytes @param {bigint} offset */
 Descriptor.prototype.write = function (bytes, offset) {
-  for (let done = 0; ;) {
+  for (let done = 0; ; ) {
     const part = bytes.subarray(done, done + WRITE_BYTES_MAX);
     const count = Number(writeOnce.call(this, part, offset + BigInt(done)));
     done += count;
@@ -89,11 +90,29 @@ function copyFile(from, to, mode) {
     // A file of the same size may be the source under another name, so it is not truncated.
     const flag = mode & COPYFILE_EXCL ? "wx" : own.size.val === other?.size.val ? "r+" : "w";
     target = plain.open(to, { tag: "symbolic", val: flag });
-    for (let part; (part = plain.read(source, READ_BYTES_MAX)).bytesRead > 0;)
+    for (let part; (part = plain.read(source, READ_BYTES_MAX)).bytesRead > 0; )
       plain.writeFile({ tag: "descriptor", val: target }, part.data, {});
   } finally {
     for (const fd of [source, target]) if (fd) plain.close(fd);
   }
+}
+
+/** The room that the task's limits leave (runtime/src/host/files/statfs.rs). @param {any} file @param {boolean} isBig */
+function statfs(file, isBig) {
+  const query = text(`/.skep-space${backend.realpath(file)}/.`);
+  let space;
+  try {
+    space = JSON.parse(plain.readlink(query));
+  } catch (/** @type {any} */ error) {
+    if (error.code === "ENOENT") refuse("fs.statfs", "it needs a node that is newer than 0.5.0");
+    throw error;
+  }
+  const [blocks, bfree, bavail] = ["total", "free", "available"].map((name) =>
+    Math.floor(space[`${name}_bytes`] / BLOCK_BYTES),
+  );
+  const { inodes: files, free_inodes: ffree } = space;
+  const all = Object.entries({ type: 0, bsize: BLOCK_BYTES, blocks, bfree, bavail, files, ffree });
+  return Object.fromEntries(all.map(([name, it]) => [name, { val: isBig ? BigInt(it) : it }]));
 }
 
 /** Extends a call to standard output and error. @param {Function} write @returns {(...args: any[]) => any} */
@@ -108,6 +127,7 @@ const orOutput = (write) => (file, data, options) => {
 /** @type {Record<string, (...args: any[]) => any>} */
 const operations = {
   ...backend,
+  statfs,
   open(file, flags, mode) {
     const fd = backend.open(file, flags, mode);
     if (backend.fstat(fd, {}).fileType === "character" && !DEVICES.test(file.val))

@@ -74,8 +74,7 @@ export const ofProcess = {
       // Linux leaves each of the zeros here at 0 too.
       ...{ sharedMemorySize: 0, unsharedDataSize: 0, unsharedStackSize: 0 },
       ...{ minorPageFault: usage.minor_faults, majorPageFault: usage.major_faults, swappedOut: 0 },
-      // The host does not know which task a disk has worked for.
-      ...{ fsRead: NaN, fsWrite: NaN },
+      ...{ fsRead: usage.blocks_read, fsWrite: usage.blocks_written },
       ...{ ipcSent: 0, ipcReceived: 0, signalsCount: 0 },
       voluntaryContextSwitches: usage.voluntary_switches,
       involuntaryContextSwitches: usage.involuntary_switches,

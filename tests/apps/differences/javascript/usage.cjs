@@ -28,7 +28,7 @@ module.exports = {
       Object.keys(it),
     ),
   "page faults": () => process.resourceUsage().minorPageFault > 0,
-  "resourceUsage().fsRead": () => Number.isNaN(process.resourceUsage().fsRead),
+  "resourceUsage().fsRead": () => Number.isInteger(process.resourceUsage().fsRead),
   "open files and their limit"() {
     const count = () => fs.readdirSync("/proc/self/fd").length;
     const file = `${os.tmpdir()}/probe-${Math.random()}`;
