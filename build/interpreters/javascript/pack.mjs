@@ -6,10 +6,11 @@
 import fs from "node:fs";
 
 import { deployed } from "./cloudflare/deployed.mjs";
-import { home, setHome } from "./loader/paths.mjs";
+import { ENV_FILE, home, setHome } from "./loader/paths.mjs";
 import { resolve } from "./loader/resolve.mjs";
 import { writeArchive } from "./pack/archive.mjs";
 import { dependencies } from "./pack/dependencies.mjs";
+import { askFor, generate } from "./pack/development.mjs";
 import { findPackage } from "./pack/packages.mjs";
 import { addNames, CERTAIN, POSSIBLE, Sources } from "./pack/sources.mjs";
 import { Tree } from "./pack/tree.mjs";
@@ -25,8 +26,17 @@ import { Tree } from "./pack/tree.mjs";
  * @property {string[]} dependencies
  * @property {string[]} outputs the directories that the build script has written
  * @property {boolean} isComplete they have all that the app needs
+ * @property {boolean} isDevelopment the app may load any of its `devDependencies`
+ * @property {boolean} mayAsk Skep can still install those
+ * @property {{command: string, words: string[], variables: [string, string][]}[]} generators
  * @property {Record<string, any>} settings further fields for the interpreter
  */
+
+/** The names of the scripts that a service or a migration runs. */
+const IS_DEPLOYED = /^(Dockerfile|Procfile):/;
+/** The files that such a tool loads without being told. */
+const FOR_MIGRATION_TOOLS =
+  /^\.sequelizerc$|(^|\/)(knexfile|(migrations|seeds|seeders)\/[^/]+)(?<!\.d)\.[cm]?[jt]s$/;
 
 /** @type {Job} */
 const job = JSON.parse(process.argv[2]);
@@ -47,6 +57,7 @@ const sources = new Sources(job, tree);
 function linkCommands() {
   for (const name of job.dependencies) {
     const directory = findPackage(tree, name, home);
+    if (!directory) askFor(job, tree, name);
     const bin = (directory && tree.manifest(directory)?.bin) ?? {};
     const commands = typeof bin === "string" ? { [name.replace(/.*\//, "")]: bin } : bin;
     for (const [command, file] of Object.entries(commands)) {
@@ -70,34 +81,55 @@ async function addPrograms() {
   const { file, arguments: words, preloads } = job.entry;
   const entry = find(`${home}/${file}`, "require");
   const command = file.split("/.bin/")[1];
+  if (job.isDevelopment) sources.askingFrom = POSSIBLE;
   if (entry) await sources.add(entry, CERTAIN);
   else if (command)
     sources.errors.add(`no package in \`dependencies\` has the command \`${command}\``);
   else sources.errors.add(`the entry point ${file} is ignored; check .dockerignore and .gitignore`);
   job.entry.preloads = preloads.filter((specifier) => {
-    const isFound = find(specifier, "import");
+    const isFound = ENV_FILE.test(specifier) || find(specifier, "import");
+    if (!isFound) askFor(job, tree, specifier);
     if (!isFound)
       sources.warnings.add(
         `${specifier} is not loaded before the app, because it is not installed`,
       );
     return isFound;
   });
-  for (const specifier of job.entry.preloads)
+  for (const specifier of job.entry.preloads.filter((it) => !ENV_FILE.test(it)))
     await sources.add(find(specifier, "import") ?? "", CERTAIN);
-  // A script may be meant for the developer's machine, so it fails only when a task runs it.
-  const scripts = Object.values(job.scripts).map(
-    (words) => words[words.lastIndexOf("--import") + (words[0] === "--import" ? 2 : 1)],
-  );
-  for (const name of [
-    ...(command ? words.filter((it) => /\.[cm]?[jt]s$/.test(it)) : []),
-    ...scripts,
-  ]) {
+  sources.askingFrom = POSSIBLE;
+  if (command) await addCommand([file, ...words]);
+  for (const [name, script] of Object.entries(job.scripts))
+    if (IS_DEPLOYED.test(name)) await addCommand(script);
+  // Any other may be meant for the developer's machine, so it fails only when a task runs it.
+  sources.askingFrom = CERTAIN;
+  for (const script of Object.values(job.scripts)) await addCommand(script);
+}
+
+/** @param {string[]} words any `--import NAME`, a program, and its arguments @returns {Promise<void>} */
+async function addCommand([first, ...rest]) {
+  if (first === "--import") {
+    const found = find(rest[0], "import");
+    if (found?.[0] === "/") await sources.add(found, POSSIBLE);
+    else if (sources.askingFrom === POSSIBLE) askFor(job, tree, rest[0]);
+    return addCommand(rest.slice(1));
+  }
+  const names = [first];
+  if (first.startsWith("node_modules/")) {
+    names.push(
+      ...rest.map((it) => it.replace(/^-.*=/, "")).filter((it) => /\.[cm]?[jt]s$/.test(it)),
+    );
+    const all = fs.readdirSync(tree.sources, { recursive: true, encoding: "utf8" });
+    names.push(...all.filter((it) => FOR_MIGRATION_TOOLS.test(it)).sort());
+  }
+  for (const name of names) {
     const found = find(`${home}/${name}`, "require");
     if (found) await sources.add(found, POSSIBLE);
   }
 }
 
 linkCommands();
+for (const warning of generate(job, tree)) sources.warnings.add(warning);
 await addPrograms();
 for (const error of sources.errors) console.error(`error: ${error}`);
 if (sources.errors.size > 0) process.exit(1);

@@ -7,8 +7,10 @@ mod manager;
 
 use std::path::PathBuf;
 
-pub(super) use self::app::{Built, build_app};
-pub(super) use self::install::for_app as install_for_app;
+pub(super) use self::app::{Built, build_app, copy_again};
+pub(super) use self::install::{
+    for_app as install_for_app, for_development as install_for_development,
+};
 use self::manager::{INSTALL, Runner};
 use super::inputs::Step;
 use super::tools::execute;

@@ -18,10 +18,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::framework;
 use super::kind::App;
 use super::launch::{self, Server, Step};
 use super::project::Project;
+use super::{framework, tools};
 use crate::diagnostics::{Error, Origin, Result};
 use crate::facts::Facts;
 use crate::formats::names::INDEX;
@@ -41,20 +41,9 @@ const HARMLESS_PRELOADS: [&str; 6] =
 const OUTPUT_DIRECTORIES: [&str; 6] = [".next", ".output", "build", "dist", "lib", "out"];
 /// Where a package manager links the commands of packages.
 const COMMANDS: &str = "node_modules/.bin/";
-/// The commands that work without further processes, with their packages.
-const PACKAGE_COMMANDS: [(&str, &str); 11] = [
-    ("db-migrate", "db-migrate"),
-    ("fastify", "fastify-cli"),
-    ("knex", "knex"),
-    ("micro", "micro"),
-    ("migrate-mongo", "migrate-mongo"),
-    ("node-pg-migrate", "node-pg-migrate"),
-    ("react-router-serve", "@react-router/serve"),
-    ("remix-serve", "@remix-run/serve"),
-    ("sequelize", "sequelize-cli"),
-    ("sequelize-cli", "sequelize-cli"),
-    ("typeorm", "typeorm"),
-];
+/// With these before its path, a preload is an env file. The second replaces the service's values.
+const ENV_FILE: &str = "env-file:";
+const ENV_OVERRIDE: &str = "env-override:";
 /// They ask for what Skep does anyway, or concern only development.
 const HARMLESS_OPTIONS: [&str; 7] = [
     "run",
@@ -71,8 +60,10 @@ const TOOL_SCRIPTS: [&str; 6] = ["build", "dev", "lint", "postinstall", "prepare
 #[derive(Clone, Default)]
 pub(crate) struct Options {
     pub(crate) arguments: Vec<String>,
-    /// The modules that run before the program.
+    /// The modules and env files that are loaded before the program.
     pub(crate) preloads: Vec<String>,
+    /// The commands before it that the build runs.
+    pub(crate) generators: Vec<serde_json::Value>,
 }
 
 /// A script that a runner such as `node` starts.
@@ -128,21 +119,13 @@ fn program_of(facts: &Facts, name: &str) -> Option<String> {
         return None;
     }
     let has_extension = name.rsplit_once('.').is_some_and(|(_, end)| EXTENSIONS.contains(&end));
-    if let Some(path) = name.strip_prefix("node_modules/") {
-        let is_in = |package: &str| path.starts_with(&format!("{package}/"));
-        let is_known = |(command, package): &(&str, &str)| {
-            depends_on(facts, package) && (is_in(package) || path == format!(".bin/{command}"))
-        };
-        return PACKAGE_COMMANDS.iter().any(is_known).then(|| name.to_owned());
+    if name.starts_with("node_modules/") {
+        return tools::package_of(facts, name).map(|_| name.to_owned());
     }
     let file = if has_extension { name.to_owned() } else { format!("{name}.js") };
     let is_script = has_extension || Path::new(name).extension().is_none();
     let is_built = is_script && !facts.has_directory(name) && is_output(facts, &file);
     if is_built { Some(file) } else { source_of(facts, name) }
-}
-
-fn depends_on(facts: &Facts, package: &str) -> bool {
-    facts.package.dependencies().any(|(name, _)| name == package)
 }
 
 /// What a script of package.json serves.
@@ -200,11 +183,35 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
 
 /// `None` if the step is not JavaScript.
 pub(super) fn program(facts: &Facts, step: &Step) -> Option<Result<Program, String>> {
+    let after = |length: usize| Step { words: step.words[length..].to_vec(), ..step.clone() };
+    let (file, length) = match (step.program(), &step.texts()[1..]) {
+        ("env-cmd", ["-f" | "--file", file, _, ..]) => (*file, 3),
+        ("env-cmd", [_, ..]) => (".env", 1),
+        // Without a script of that name, they run a package's command.
+        ("yarn" | "pnpm", ["run", _, ..]) => return direct_program(facts, &after(2)),
+        ("yarn" | "pnpm", [_, ..]) => return direct_program(facts, &after(1)),
+        _ => return direct_program(facts, step),
+    };
+    let inner = launch::unwrapped(after(length));
+    let is_code = file.ends_with("js") || file.ends_with(".json");
+    if is_code || inner.words.is_empty() || inner.variables.len() > step.variables.len() {
+        return None;
+    }
+    Some(direct_program(facts, &inner)?.map(|mut found| {
+        found.options.preloads.insert(0, format!("{ENV_OVERRIDE}{}{file}", step.directory));
+        found
+    }))
+}
+
+fn direct_program(facts: &Facts, step: &Step) -> Option<Result<Program, String>> {
     let (directory, mut words) = (step.directory.as_str(), step.texts());
     let own = source_of(facts, &launch::in_project(directory, words[0]));
     let has_node =
         |file: &String| facts.text(file).is_some_and(|it| it.lines().take(1).any(is_node));
-    let command = format!("{COMMANDS}{}", step.program());
+    // TypeORM's variants only start its own command again, with a loader for TypeScript.
+    let name =
+        if step.program().starts_with("typeorm-ts-node-") { "typeorm" } else { step.program() };
+    let command = format!("{COMMANDS}{name}");
     if own.as_ref().is_some_and(has_node) {
         words.insert(0, "node");
     } else if directory.is_empty() && program_of(facts, &command).is_some() {
@@ -229,7 +236,11 @@ pub(super) fn program(facts: &Facts, step: &Step) -> Option<Result<Program, Stri
     let mut unused = launch::option_names(others);
     unused.extend((!directory.is_empty()).then(|| format!("cd {directory}")));
     let arguments = words[at + 1..].iter().map(|word| (*word).to_owned()).collect();
-    Some(Ok(Program { file, options: Options { arguments, preloads }, unused }))
+    Some(Ok(Program {
+        file,
+        options: Options { arguments, preloads, generators: Vec::new() },
+        unused,
+    }))
 }
 
 /// The modules that a runner's options load first, and the options that have no effect.
@@ -241,6 +252,8 @@ fn split_preloads<'a>(options: &[&'a str]) -> (Vec<String>, Vec<&'a str>) {
             let is_needed =
                 |it: &&str| !HARMLESS_PRELOADS.contains(&it.split('/').next().unwrap_or(it));
             preloads.extend(value.or_else(|| words.next()).filter(is_needed).map(str::to_owned));
+        } else if ["--env-file", "--env-file-if-exists"].contains(&flag) {
+            preloads.extend(value.or_else(|| words.next()).map(|it| format!("{ENV_FILE}{it}")));
         } else if !HARMLESS_OPTIONS.contains(&word) {
             others.push(word);
         }

@@ -208,7 +208,7 @@ fn script_arguments(manager: &str, words: &[Word]) -> Result<Vec<Word>, String> 
 }
 
 /// Removes assignments, and programs that only start the next word.
-fn unwrapped(mut step: Step) -> Step {
+pub(super) fn unwrapped(mut step: Step) -> Step {
     loop {
         let length = match step.texts().as_slice() {
             ["npx", "-y" | "--yes", ..] | ["pnpm" | "yarn" | "npm", "exec", ..] => 2,

@@ -7,6 +7,7 @@
 
 pub(crate) mod build_script;
 pub(crate) mod dockerfile;
+pub(crate) mod env_templates;
 pub(crate) mod files;
 mod framework;
 mod guesses;
@@ -30,6 +31,7 @@ mod sqlite;
 pub(crate) mod stack;
 #[cfg(test)]
 mod tests;
+mod tools;
 mod translations;
 mod worker;
 mod wrangler;
@@ -101,6 +103,8 @@ pub(crate) struct PythonApp {
     pub(crate) has_metadata: bool,
     /// The modules that its code imports and Python no longer has.
     pub(crate) removed_imports: Vec<&'static str>,
+    /// The minor version of Python that it declares, if the interpreter's is newer.
+    pub(crate) older_python: Option<u8>,
     /// The `.po` files to compile, by their names in the image.
     pub(crate) translations: Vec<PathBuf>,
     /// Those that the Procfile sets for the server.
@@ -114,6 +118,8 @@ pub(crate) struct JavaScriptApp {
     /// The file and arguments of each script or process that a task can run.
     pub(crate) scripts: BTreeMap<String, Vec<String>>,
     pub(crate) dependencies: Vec<String>,
+    /// It is written for a container that has its `devDependencies`, and may load any of them.
+    pub(crate) is_development: bool,
     /// The bindings and assets in Wrangler's settings, for the interpreter.
     pub(crate) worker: Option<serde_json::Value>,
     pub(crate) packages: Packages,
@@ -165,6 +171,7 @@ pub(crate) fn decide(
                 has_static_root: python::has_static_root(facts, &entry.root),
                 has_metadata: requirements::has_metadata(facts, &entry.root),
                 removed_imports: python::removed_imports(facts, &entry.root),
+                older_python: settings::declared_python(facts, &entry.root),
                 translations: translations::find(facts, &files, report),
                 variables: variables.collect(),
                 entry,
@@ -173,22 +180,43 @@ pub(crate) fn decide(
             Plan::Python(app, files)
         }
         Kind::App(App::JavaScript(entry)) => {
-            let mut scripts = javascript::scripts(facts);
-            scripts.extend(processes.scripts());
-            scripts.extend(request.start.into_iter().flat_map(|start| start.scripts()));
-            let listed = facts.package.dependencies().chain(facts.package.optional_dependencies());
-            let dependencies = listed.map(|it| it.0.to_owned()).collect();
-            let packages = Packages::checked(facts, Needs::App, report)?;
-            let (options, build) = (processes.options, BuildScript::of(&project, &entry, report));
+            let app = javascript_app(&project, entry, processes, report)?;
             let files =
-                build.is_none().then(|| sources(facts, request, &[], report)).transpose()?;
-            let worker = processes.worker.map(|it| it.settings.into());
-            let app =
-                JavaScriptApp { entry, worker, options, build, scripts, dependencies, packages };
+                app.build.is_none().then(|| sources(facts, request, &[], report)).transpose()?;
             Plan::JavaScript(Box::new(app), files)
         }
     };
     Ok((plan, description))
+}
+
+fn javascript_app(
+    project: &Project<'_>,
+    entry: String,
+    processes: Processes,
+    report: &mut Report,
+) -> Result<JavaScriptApp> {
+    let (facts, start) = (project.facts, project.request.start);
+    let mut scripts = javascript::scripts(facts);
+    scripts.extend(processes.scripts());
+    scripts.extend(start.into_iter().flat_map(|start| start.scripts()));
+    let is_development = start.is_some_and(|it| {
+        it.launch.variables.get("NODE_ENV").is_none_or(|mode| !mode.starts_with("prod"))
+    });
+    let words = scripts.values().flatten().chain([&entry]);
+    let dependencies = tools::dependencies(facts, words, is_development);
+    env_templates::warn(facts, &entry, project.request.private, report);
+    let mut options = processes.options;
+    options.generators.extend(start.into_iter().flat_map(|start| start.generators.clone()));
+    Ok(JavaScriptApp {
+        packages: Packages::checked(facts, Needs::App, report)?,
+        build: BuildScript::of(project, &entry, report),
+        worker: processes.worker.map(|it| it.settings.into()),
+        entry,
+        options,
+        scripts,
+        dependencies,
+        is_development,
+    })
 }
 
 /// The project's files, without the directories in `outputs`.

@@ -89,6 +89,8 @@ pub(crate) struct Packages {
     pub(crate) record: String,
     /// An install script that the app may need, and that does not run for the `portable` files.
     pub(crate) unknown_script: Option<&'static str>,
+    /// The project's install scripts change packages.
+    pub(crate) is_patched: bool,
 }
 
 impl Manager {
@@ -178,7 +180,8 @@ impl Packages {
             .and_then(|name| usable_npm_lock(facts, &text, member, &origin(name), report));
         let optional = Vec::from_iter(facts.package.optional_dependencies());
         let is_empty = wanted(facts, needs).is_empty() && optional.is_empty();
-        let is_in_doubt = !has_all(facts, &optional) || install_scripts::write_packages(facts);
+        let is_patched = install_scripts::write_packages(facts);
+        let is_in_doubt = !has_all(facts, &optional) || is_patched;
         let state = match locked {
             _ if !has_all(facts, &wanted(facts, needs)) => State::Missing,
             Some(locked) if !has_locked(facts, needs, &directory, &locked) => State::Different,
@@ -195,7 +198,18 @@ impl Packages {
             check_yarn_member(facts, &text, &origin(lock), report);
         }
         let unknown_script = install_scripts::unknown(facts);
-        Self { needs, is_empty, manager, lock, directory, state, portable, record, unknown_script }
+        Self {
+            needs,
+            is_empty,
+            manager,
+            lock,
+            directory,
+            state,
+            portable,
+            record,
+            unknown_script,
+            is_patched,
+        }
     }
 
     /// Like [`Self::of`], but fails if a lock file cannot be read, since nothing would be locked.

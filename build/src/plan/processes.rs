@@ -14,7 +14,7 @@ use super::launch::{self, Server, Step};
 use super::project::{COMMAND, Project, WEB};
 use super::python::Entry;
 use super::worker::Worker;
-use super::{Service, javascript, python, python_command, translations};
+use super::{Service, javascript, python, python_command, tools, translations};
 use crate::diagnostics::{Origin, Report};
 use crate::facts::Facts;
 
@@ -286,7 +286,7 @@ pub(super) fn javascript_command(
 ) -> Result<(Vec<String>, Vec<String>), String> {
     let cannot = || Err(format!("Skep cannot run `{}` in a JavaScript image", step.shown()));
     let program = javascript::program(facts, step).unwrap_or_else(cannot)?;
-    let Options { arguments, preloads } = program.options;
+    let Options { arguments, preloads, .. } = program.options;
     let preloads = preloads.into_iter().flat_map(|name| ["--import".to_owned(), name]);
     let words = ["node".to_owned()].into_iter().chain(preloads).chain([program.file]);
     Ok((words.chain(arguments).collect(), program.unused))
@@ -351,6 +351,9 @@ fn web_settings(
                 variables
                     .extend(with_origin(&server.variables, origin).into_iter().filter(|_| !is_set));
                 options.clone_from(&server.options);
+                options
+                    .generators
+                    .extend(server.earlier.iter().filter_map(|it| tools::generator(facts, it)));
             }
             _ if project.target().is_some() => {
                 report.choose("replaced by the target", name, origin)
@@ -383,7 +386,13 @@ fn explain(
         is_done_by_build(project.facts, &server.app, step)
             || (name == WEB && migration(&line, step).is_some())
     };
-    let earlier = server.earlier.iter().filter(|step| !runs(step));
+    let is_generator = |step: &Step| {
+        matches!(server.app, App::JavaScript(_)) && tools::generator(project.facts, step).is_some()
+    };
+    for step in server.earlier.iter().filter(|step| is_generator(step)) {
+        report.choose("run by the build", step.shown(), origin);
+    }
+    let earlier = server.earlier.iter().filter(|step| !runs(step) && !is_generator(step));
     for skipped in earlier.map(|it| format!("`{}`", it.shown())).chain(server.skipped.clone()) {
         report.skip(origin, format!(
             "{skipped} does not run; if it is a migration, move it to a `{RELEASE}` line of a Procfile"

@@ -8,6 +8,7 @@ mod kinds;
 mod packages;
 mod processes;
 mod settings;
+mod tools;
 
 use std::fs;
 

@@ -109,3 +109,18 @@ fn the_build_script_runs_when_its_inputs_change_in_javascript() -> Result<()> {
     assert_eq!(run()?, "3\n");
     Ok(())
 }
+
+#[test]
+fn an_image_has_what_the_projects_tools_provide_in_javascript() -> Result<()> {
+    let daemon = with_projects()?;
+    // Its versions of React conflict.
+    let built = shell(&daemon, "skep build -t app:1 tools 2>&1; test ! -e tools/a.css")?;
+    ensure!(built.contains("installing with `--legacy-peer-deps`"), "{built}");
+    assert_eq!(
+        shell(&daemon, "skep run --rm -e WORD=service app:1 npm run job")?,
+        "String\n1000 file a{top:3;} WORD=\ndotenv,dotenv-safe,ms main.ts:13\n"
+    );
+    let prepared = "skep build -t app:2 prepared >&2; skep run --rm app:2 index.js";
+    assert_eq!(shell(&daemon, prepared)?, "written\n");
+    Ok(())
+}

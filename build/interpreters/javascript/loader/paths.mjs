@@ -66,3 +66,6 @@ export function searchPaths(directory) {
   }
   return [...paths, "/node_modules"];
 }
+
+/** A preload that is an env file: `env-file:` for Node's option, and `env-override:` for env-cmd. */
+export const ENV_FILE = /^env-(file|override):(.+)$/;

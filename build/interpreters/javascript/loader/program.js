@@ -4,8 +4,8 @@ import { evaluateScript } from "skep:engine";
 
 import { Module } from "./commonjs.js";
 import { runProgram } from "./esm.js";
-import { CACHE, isEdited, isFile, settings } from "./image.js";
-import { home } from "./paths.mjs";
+import { CACHE, isEdited, isFile, readText, settings } from "./image.js";
+import { ENV_FILE, home, joined } from "./paths.mjs";
 
 /** @typedef {{file: string, arguments: string[], preloads: string[]}} Program */
 
@@ -25,16 +25,35 @@ function preloadsOfEnvironment() {
   return [...found].map((it) => it[1] ?? it[2]);
 }
 
+/** A later file replaces the values of an earlier one. @param {string[]} preloads */
+function loadEnvFiles(preloads) {
+  const defaults = {};
+  for (const preload of preloads) {
+    const [, kind, name] = ENV_FILE.exec(preload) ?? [];
+    if (!name) continue;
+    const file = joined(home, name);
+    if (isFile(file)) {
+      const values = require("std:util/parse-env").parseEnv(readText(file));
+      Object.assign(kind === "override" ? process.env : defaults, values);
+    } else console.warn(`Warning: the task has no ${file}, so only the service's variables apply`);
+  }
+  for (const [name, value] of Object.entries(defaults)) process.env[name] ??= value;
+}
+
 /** @param {Program} program @returns {Promise<any>} its exports */
 function start(program) {
   const { outputs, environment, runsSources } = settings();
+  loadEnvFiles(program.preloads);
   for (const name in environment) process.env[name] ??= environment[name];
   const isOutdated = outputs.length > 0 && isEdited();
   const hasSource = runsSources && (isOutdated || !isFile(`${home}/${program.file}`));
   const source = hasSource ? sourceOf(program.file) : undefined;
   if (isOutdated && !source)
     console.warn("Warning: the editor runs no build script, so only edits of its output apply");
-  const preloads = [...preloadsOfEnvironment(), ...program.preloads];
+  const preloads = [
+    ...preloadsOfEnvironment(),
+    ...program.preloads.filter((it) => !ENV_FILE.test(it)),
+  ];
   return runProgram({ ...program, file: source ?? program.file, preloads });
 }
 
@@ -78,13 +97,16 @@ export async function startCommand(command) {
   const words = expanded(command);
   const preloads = [];
   while (words[0]?.startsWith("-")) {
+    words.splice(0, 1, ...words[0].split(/(?<=^--[\w-]+)=/));
     const [option, value] = words.splice(0, 2);
+    if (["-e", "--eval", "-p", "--print"].includes(option)) loadEnvFiles(preloads);
     if (value !== undefined && ["-e", "--eval"].includes(option)) return evaluate(value, words);
     if (value !== undefined && ["-p", "--print"].includes(option))
       return console.log(evaluate(value, words));
-    if (value === undefined || !["-r", "--require", "--import"].includes(option))
-      throw `the option ${option} is not supported on Skep; use -e, -p, -r or --import, each with a value`;
-    preloads.push(value);
+    const isEnvFile = /^--env-file(-if-exists)?$/.test(option);
+    if (value === undefined || !(isEnvFile || ["-r", "--require", "--import"].includes(option)))
+      throw `the option ${option} is not supported on Skep; use -e, -p, -r, --import or --env-file, each with a value`;
+    preloads.push(isEnvFile ? `env-file:${value}` : value);
   }
   const [file = settings().entry, ...rest] = words;
   return start({ file, arguments: rest, preloads });

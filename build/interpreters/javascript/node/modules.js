@@ -34,6 +34,9 @@ export const MODULES = {
   bcrypt: () => require("../crypto/passwords.js").bcrypt,
   bcryptjs: () => load("bcrypt"),
   "thread-stream": () => script("transport").ThreadStream,
+  // The loader translates TypeScript without it.
+  "ts-node/register": () => ({}),
+  "ts-node/register/transpile-only": () => ({}),
   _http_agent: () => partOf("http", ["Agent", "globalAgent"]),
   _http_client: () => partOf("http", ["ClientRequest"]),
   _http_common: () => ({

@@ -16,6 +16,7 @@ import { translate } from "./typescript.mjs";
 
 /** @import { Kind } from "../loader/resolve.mjs" */
 /** @import { Description } from "../loader/syntax.mjs" */
+/** @import { Decorators } from "./decorators.mjs" */
 /** @import { Tree } from "./tree.mjs" */
 /**
  * `isCertain`: the module cannot load without it.
@@ -47,13 +48,16 @@ function callsIn(source, original) {
 /**
  * @param {Tree} tree @param {string} file
  * @param {boolean} isSource it is the project's own, and not a build's output
+ * @param {Decorators} [decorators]
  * @returns {Promise<Compiled>}
  */
-export async function compileFile(tree, file, isSource) {
+export async function compileFile(tree, file, isSource, decorators) {
   const text = withoutPreamble(tree.read(file).toString());
   const declared = declaresModule(tree, file);
   const sourceAs = async (/** @type {boolean} */ isModule) =>
-    needsTranslation(file) ? translate(tree.real(file), isModule) : text;
+    needsTranslation(file)
+      ? translate(tree.real(file), isModule, decorators?.translate(tree.real(file), isModule))
+      : text;
   let failure;
   if (!declared) {
     try {

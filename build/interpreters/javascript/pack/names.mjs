@@ -6,7 +6,7 @@ import { extensionOf } from "../loader/paths.mjs";
 
 /** The interpreter has these modules besides those of the Node.js that runs the build. */
 const PROVIDED =
-  /^(skep|bcrypt|bcryptjs|bindings|node-gyp-build|thread-stream|node:(sea|sqlite|test)|cloudflare:(workers|node))$/;
+  /^(skep|bcrypt|bcryptjs|bindings|node-gyp-build|thread-stream|ts-node\/register(\/transpile-only)?|node:(sea|sqlite|test)|cloudflare:(workers|node))$/;
 /** Types, source maps, manuals and code for this machine's processor. */
 const UNUSED =
   /\.(d\.[cm]?ts|[cm]?[jt]s\.map|tsbuildinfo|flow|node|so(\.\d+)*|dylib|dll|exe|[oa])$|\/(readme|changelog|history)\.md$/i;
@@ -30,8 +30,8 @@ export const ALTERNATIVES = new Map([
 const OWN_ADDONS = /^(bcrypt|@node-rs\/(argon2|bcrypt)|(better-|@[^/]+\/)?sqlite3)$/;
 /** Their users do without them. */
 const OPTIONAL_ADDONS = new Set(
-  `@mongodb-js/zstd bufferutil cbor-extract cpu-features dtrace-provider fsevents kerberos msgpackr-extract
-   pg-native snappy ssh2 unix-dgram utf-8-validate`.split(/\s+/),
+  `@mongodb-js/zstd bufferutil cbor-extract chokidar cpu-features dtrace-provider fsevents kerberos msgpackr-extract
+   oracledb pg-native snappy ssh2 unix-dgram utf-8-validate`.split(/\s+/),
 );
 
 /** @param {string} specifier */

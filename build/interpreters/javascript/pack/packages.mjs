@@ -136,7 +136,7 @@ export class Packages {
   /** Compiles a file and those that it names. @param {string} first */
   async #visit(first) {
     const { tree } = this;
-    for (const pending = [first]; pending.length > 0;) {
+    for (const pending = [first]; pending.length > 0; ) {
       const file = /** @type {string} */ (pending.pop());
       if (this.#visited.has(file) || !isPackaged(file)) continue;
       this.#visited.add(file);

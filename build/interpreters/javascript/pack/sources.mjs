@@ -7,8 +7,10 @@ import path from "node:path";
 import { home, isPackaged } from "../loader/paths.mjs";
 import { isPath, resolve } from "../loader/resolve.mjs";
 import { exportedNames, withoutPreamble } from "../loader/syntax.mjs";
+import { Decorators } from "./decorators.mjs";
+import { askFor } from "./development.mjs";
 import { compileFile, parseCommonJs } from "./module.mjs";
-import { isProvided, isScript } from "./names.mjs";
+import { isProvided, isScript, isTool } from "./names.mjs";
 import { aliasOf, esbuild } from "./typescript.mjs";
 
 /** @import { Compiled, Import } from "./module.mjs" */
@@ -38,11 +40,19 @@ export class Sources {
   #reached = new Map();
   /** @type {string[] | undefined} */
   #directories;
+  /** An import that is reached at least like this has its development package installed. */
+  askingFrom = CERTAIN;
 
   /** @param {Job} job @param {Tree} tree */
   constructor(job, tree) {
     this.job = job;
     this.tree = tree;
+    this.decorators = new Decorators(tree, () => {
+      askFor(job, tree, "typescript");
+      this.warnings.add(
+        "`emitDecoratorMetadata` has no effect; add typescript 6 or earlier to `devDependencies` in package.json",
+      );
+    });
   }
 
   /** @param {string} file */
@@ -58,8 +68,9 @@ export class Sources {
       (this.job.outputs.length > 0 && isPackaged(`/${this.job.entry.file}`));
     for (const file of names.sort().map((name) => `${home}/${name}`)) {
       const isCandidate = /\.[cm]?[jt]sx?$/.test(file) && !NOT_FOR_SERVERS.test(file);
-      if (isCandidate && this.#isOutput(file) === isBuilt && this.tree.kind(file) === "file")
-        await this.add(file, UNKNOWN);
+      // The interpreter cannot translate decorators itself.
+      const isLoaded = this.#isOutput(file) ? isBuilt : !isBuilt || this.decorators.isUsed;
+      if (isCandidate && isLoaded && this.tree.kind(file) === "file") await this.add(file, UNKNOWN);
     }
   }
 
@@ -71,7 +82,7 @@ export class Sources {
     this.#reached.set(file, reach);
     let module = this.modules.get(file);
     try {
-      module ??= await compileFile(this.tree, file, !this.#isOutput(file));
+      module ??= await compileFile(this.tree, file, !this.#isOutput(file), this.decorators);
     } catch (error) {
       return this.#report(reach, await describe(error, file));
     }
@@ -95,8 +106,11 @@ export class Sources {
       if (isSearched && (await this.#addFromSearchPath(specifier, file, reach))) return;
       // A build's output names optional packages of its framework.
       const isTelling = reach === CERTAIN || (reach === POSSIBLE && !this.#isOutput(file));
-      if (!found && isTelling && (await isInCode(specifier, module.source)))
+      if (!found && isTelling && (await isInCode(specifier, module.source))) {
+        if (reach === CERTAIN || (reach >= this.askingFrom && !isTool(specifier)))
+          askFor(this.job, this.tree, specifier);
         this.#report(reach, this.#missing(specifier, file, error));
+      }
     }
     if (found?.[0] !== "/") return;
     if (specifier.endsWith("/jsx-runtime")) this.translation.jsx = path.dirname(specifier);
@@ -153,7 +167,7 @@ export class Sources {
     if (!/MODULE_NOT_FOUND/.test(error.code)) return `${start}: ${error.message}`;
     if (/^[a-z]+:/.test(specifier)) return `${start}, which Skep does not provide`;
     if (Object.hasOwn(this.tree.manifest(home)?.devDependencies ?? {}, specifier))
-      return `${start}, which is not installed; move it to \`dependencies\` in package.json, or run \`npm install\` and use the build target js:${this.job.entry.file}`;
+      return `${start}, which is not installed; move it to \`dependencies\` in package.json`;
     if (!isPath(specifier))
       return `${start}, which is not installed; add it to \`dependencies\` in package.json`;
     return `${start}, which is missing, ignored or outside the project; check its name and .dockerignore`;

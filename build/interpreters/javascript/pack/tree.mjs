@@ -34,7 +34,7 @@ export class Tree {
     /** @type {string[]} */
     this.above = [];
     const last = fs.realpathSync(top);
-    for (let at = this.installed; at !== last && at !== "/";) {
+    for (let at = this.installed; at !== last && at !== "/"; ) {
       at = path.dirname(at);
       this.above.push(path.join(at, "node_modules"));
     }

@@ -8,10 +8,16 @@ import { eachMapping, TraceMap } from "@jridgewell/trace-mapping";
 // It starts a process, which a project in plain JavaScript does not need.
 export const esbuild = () => createRequire(import.meta.url)("esbuild");
 
-/** @param {string} file on this machine @param {boolean} isModule or else CommonJS @returns {Promise<string>} */
-export async function translate(file, isModule) {
+/**
+ * @param {string} file on this machine @param {boolean} isModule or else CommonJS
+ * @param {string} [contents] what TypeScript itself has made of it
+ * @returns {Promise<string>}
+ */
+export async function translate(file, isModule, contents) {
   const { outputFiles } = await esbuild().build({
-    entryPoints: [file],
+    ...(contents
+      ? { stdin: { contents, sourcefile: path.basename(file) } }
+      : { entryPoints: [file] }),
     absWorkingDir: path.dirname(file),
     outfile: "translated.js",
     platform: "node",

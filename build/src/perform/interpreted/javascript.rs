@@ -8,9 +8,12 @@ use std::{fs, io};
 use serde_json::json;
 
 use crate::diagnostics::{Error, Result};
+use crate::formats::decode;
 use crate::perform::Note;
 use crate::perform::npm::Built;
+use crate::perform::tools::read;
 use crate::plan::JavaScriptApp;
+use crate::plan::env_templates::{EXAMPLE, only_names};
 
 /// `build/build.rs` lists them.
 pub(super) const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/javascript.rs"));
@@ -41,14 +44,28 @@ pub(super) fn build_interpreter(work: &Path, note: Note) -> Result<PathBuf> {
     Ok(work.join("interpreter.wasm"))
 }
 
-/// Compiles the app's modules, and returns the directory of its packages, which resolve from `installed`.
+/// dotenv-safe stops an app without the file that lists its variables.
+pub(super) fn add_variable_names(app: &JavaScriptApp, project: &Path, copy: &Path) -> Result<()> {
+    let (from, to) = (project.join(EXAMPLE), copy.join(EXAMPLE));
+    if !app.dependencies.iter().any(|it| it == "dotenv-safe")
+        || !from.is_file()
+        || from.is_symlink()
+    {
+        return Ok(());
+    }
+    fs::write(&to, only_names(&decode(&read(&from)?))).map_err(|it| Error::io("write", &to, &it))
+}
+
+/// A function that compiles the app, and returns the directory of its packages, which resolve from `installed`.
+/// With `may_ask`, the result is `None` if the app needs `devDependencies` that are not there.
 pub(super) fn pack(
     app: &JavaScriptApp,
     built: &Built,
     home: Option<&str>,
     installed: &Path,
     cache: &Path,
-) -> Result<PathBuf> {
+    may_ask: bool,
+) -> impl FnOnce() -> Result<Option<PathBuf>> + use<> {
     let script = app.build.as_ref();
     let environment = script.and_then(|it| it.framework).map_or(&[][..], |it| it.environment);
     let is_complete = built.complete.is_some();
@@ -66,6 +83,9 @@ pub(super) fn pack(
         "dependencies": if is_complete { &[][..] } else { &app.dependencies },
         "outputs": built.outputs,
         "isComplete": is_complete,
+        "isDevelopment": app.is_development,
+        "mayAsk": may_ask,
+        "generators": app.options.generators,
         "settings": {
             "home": home,
             "worker": app.worker,
@@ -78,7 +98,8 @@ pub(super) fn pack(
     // It makes no connection, and parsing certificates can double the start of Node.js.
     node.env_remove("NODE_EXTRA_CA_CERTS");
     node.arg("pack.mjs").arg(job.to_string()).stdout(Stdio::piped());
-    Ok(run(&mut node, &format!("compile {}", built.entry))?.trim_end().into())
+    let purpose = format!("compile {}", built.entry);
+    move || Ok(run(&mut node, &purpose)?.lines().next_back().map(PathBuf::from))
 }
 
 /// The rows of a plan about the app's native addons. This needs none of the interpreter's tools.

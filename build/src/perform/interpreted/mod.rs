@@ -142,8 +142,9 @@ pub(super) async fn python(
         ignore_arguments(job);
     }
     let placement = job.docker.placement.cloned();
-    if let Some(Placement { home, .. }) = &placement {
+    if let Some(Placement { home, older_python, .. }) = &placement {
         relocate(&mut app.entry.launcher, home);
+        app.older_python = older_python.or(app.older_python);
         app.home = Some(home.clone());
     }
     let (steps, versions) = (Steps::of(job, &app), Versions::of(job)?);
@@ -175,7 +176,7 @@ pub(super) async fn javascript(
     files: Option<Selection>,
 ) -> Result<Artifact> {
     let (unchanged, note, placement) = (job.unchanged, job.note, job.docker.placement.cloned());
-    let (locked, built) = match (&app.build, files) {
+    let (locked, mut built) = match (&app.build, files) {
         (Some(script), _) => {
             // It can take minutes, and needs no interpreter.
             let built = Box::pin(npm::build_app(job, request, &app, script)).await?;
@@ -190,18 +191,34 @@ pub(super) async fn javascript(
             (locked, npm::Built::of_sources(copy, &app.entry))
         }
     };
-    let installed = match &built.installed {
+    let mut installed = match &built.installed {
         Some(installed) => installed.clone(),
         None => Box::pin(npm::install_for_app(job, &app.packages, &locked.cache)).await?,
     };
-    blocking(move || {
-        // This also installs the tools.
-        let component = JAVASCRIPT.component(&locked.directory, note)?;
-        if unchanged == Unchanged::Rebuild {
-            remove_directory(&locked.cache.join(javascript::DEPENDENCIES))?;
-        }
+    let has_scripts = app.packages.is_patched || app.packages.unknown_script.is_some();
+    if has_scripts && built.installed.is_none() && installed == job.context {
+        built.copy = npm::copy_again(job, request)?;
+    }
+    javascript::add_variable_names(&app, job.context, built.copy.path())?;
+    let directory = locked.directory.clone();
+    // This also installs the tools.
+    let component = blocking(move || JAVASCRIPT.component(&directory, note)).await?;
+    if unchanged == Unchanged::Rebuild {
+        remove_directory(&locked.cache.join(javascript::DEPENDENCIES))?;
+    }
+    let mut may_ask = built.installed.is_none();
+    let deps = loop {
         let home = placement.as_ref().map(|it| it.home.as_str());
-        let deps = javascript::pack(&app, &built, home, &installed, &locked.cache)?;
+        let packing = javascript::pack(&app, &built, home, &installed, &locked.cache, may_ask);
+        match blocking(packing).await? {
+            Some(deps) => break deps,
+            None if may_ask => may_ask = false,
+            None => return Err(Error::new(format!("cannot compile {}: no result", built.entry))),
+        }
+        let whole = Box::pin(npm::install_for_development(job, facts, &locked.cache)).await;
+        installed = whole.unwrap_or(installed);
+    };
+    blocking(move || {
         let script = app.packages.unknown_script.filter(|_| installed.starts_with(&locked.cache));
         let skipped = script.map(|name| format!("package.json: the script `{name}` does not run"));
         Ok(with_skipped(

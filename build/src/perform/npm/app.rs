@@ -190,6 +190,12 @@ fn collect(
     Ok(Built { copy, entry, outputs, installed: Some(facts.root.clone()), complete: None })
 }
 
+/// The sources with what the project's install scripts have written since the plan.
+pub(crate) fn copy_again(job: &Job<'_>, request: Request<'_>) -> Result<TempDir> {
+    let facts = Facts::read(job.context, Purpose::Build, &scope::of_project(job.target))?;
+    copy_sources(job, request, &facts, &[])
+}
+
 fn copy_sources(
     job: &Job<'_>,
     request: Request<'_>,

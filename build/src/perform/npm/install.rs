@@ -18,7 +18,7 @@ use crate::formats::digest_of;
 use crate::perform::interpreted::cache;
 use crate::perform::tools::remove_directory;
 use crate::perform::{Job, Unchanged};
-use crate::plan::packages::{Packages, SETTINGS, State, Tool};
+use crate::plan::packages::{Needs, Packages, SETTINGS, State, Tool};
 use crate::plan::scope;
 
 /// Where `--no-cache` keeps `node_modules` until the new one is complete. No image takes such a name.
@@ -61,6 +61,13 @@ pub(crate) async fn for_app(job: &Job<'_>, packages: &Packages, cache: &Path) ->
         },
     };
     installed.or_else(|error| keep_installed(job, packages, error).map(|()| job.context.to_owned()))
+}
+
+/// The same with its `devDependencies`. After a failure, the app may still work without them.
+pub(crate) async fn for_development(job: &Job<'_>, facts: &Facts, cache: &Path) -> Option<PathBuf> {
+    let packages = Packages::of(facts, Needs::BuiltApp, &mut Report::default());
+    let warn = |error: &Error| (job.note)(&format!("Warning: no `devDependencies`: {error}"));
+    for_app(job, &packages, cache).await.inspect_err(warn).ok()
 }
 
 fn unavailable(packages: &Packages) -> Error {
@@ -135,7 +142,8 @@ async fn in_cache(
     cache: &Path,
 ) -> Result<PathBuf> {
     let digests = Vec::from_iter(files.iter().map(|(name, content)| (name, digest_of(content))));
-    let installed = cache.join(digest_of(format!("{digests:?}").as_bytes()).hex());
+    let key = format!("{digests:?}{}", packages.needs == Needs::App);
+    let installed = cache.join(digest_of(key.as_bytes()).hex());
     if !installed.exists() || job.unchanged == Unchanged::Rebuild {
         let draft = cache::draft(cache)?;
         let failed = |error: std::io::Error| Error::io("cannot write", cache, &error);
@@ -145,7 +153,8 @@ async fn in_cache(
         let runner = Runner::find(job, &packages.manager, job.context).await;
         let runner = runner.ok_or_else(|| unavailable(packages))?;
         (job.note)(&format!(
-            "Installing the dependencies in {}",
+            "Installing the {} in {}",
+            if packages.needs == Needs::App { "dependencies" } else { "devDependencies" },
             packages.lock.unwrap_or("package.json")
         ));
         let warning = runner.install(job, packages, (draft.path(), Place::Cache)).await;
@@ -159,7 +168,7 @@ async fn in_cache(
     }
     let warning = fs::read_to_string(installed.join(WARNING)).unwrap_or_default();
     warning.lines().for_each(job.note);
-    if let Some(script) = packages.unknown_script {
+    if let Some(script) = packages.unknown_script.filter(|_| packages.needs == Needs::App) {
         (job.note)(&format!(
             "Warning: package.json: the script `{script}` does not run; if the app needs it, run \
              `{} install` before the build",

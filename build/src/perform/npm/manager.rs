@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use tokio::process::Command;
 
@@ -22,6 +22,14 @@ const OUTDATED: [&str; 5] = [
     "YN0028",
     "lockfile had changes",
 ];
+const NO_SCRIPTS: &str = "--ignore-scripts";
+/// Failures of projects that an older Node.js installs: the manager's words, the option that avoids
+/// the failure, and its cause.
+const REMEDIES: [(&str, &str, &str); 3] = [
+    ("code ERESOLVE", "--legacy-peer-deps", "peer dependencies conflict"),
+    ("engine \"node\" is incompatible", "--ignore-engines", "a package asks for another Node.js"),
+    ("gyp ERR!", NO_SCRIPTS, "a native addon does not compile on this machine"),
+];
 
 pub(super) struct Runner {
     pub(super) manager: Manager,
@@ -34,7 +42,7 @@ pub(super) struct Runner {
 pub(super) enum Place {
     /// As the user would, with development dependencies and install scripts.
     Project,
-    /// Without both. Install scripts would only build native code, which a task cannot run.
+    /// Without install scripts, which would only build native code, which a task cannot run.
     Cache,
 }
 
@@ -101,14 +109,8 @@ impl Runner {
         (directory, place): (&Path, Place),
     ) -> Result<Option<String>, Failure> {
         let program = self.manager.program();
-        let attempt = async |flag: &str| {
-            let mut command = self.installation(job, packages.needs, place);
-            command.current_dir(directory).arg(flag).stdout(Stdio::piped()).stderr(Stdio::piped());
-            let output = execute(&mut command, INSTALL).await?;
-            let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat())
-                .into_owned();
-            Result::<_>::Ok((output, text))
-        };
+        let attempt =
+            async |flag: &str| self.attempt(job, packages, (directory, place), flag).await;
         let (frozen, open) = match self.manager.tool {
             Tool::Npm => ("--no-save", "--no-save"),
             Tool::Pnpm if packages.lock.is_none() => ("", "--no-lockfile"),
@@ -140,25 +142,60 @@ impl Runner {
         }))
     }
 
+    /// Runs the manager, and again with each of the [`REMEDIES`] that applies. Also returns what it printed.
+    async fn attempt(
+        &self,
+        job: &Job<'_>,
+        packages: &Packages,
+        (directory, place): (&Path, Place),
+        flag: &str,
+    ) -> Result<(Output, String)> {
+        let mut flags = vec![flag];
+        loop {
+            let mut command = self.installation(job, packages.needs, place);
+            command
+                .current_dir(directory)
+                .args(&flags)
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped());
+            let output = execute(&mut command, INSTALL).await?;
+            let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat())
+                .into_owned();
+            let has_scripts = packages.is_patched || packages.unknown_script.is_some();
+            let remedy = REMEDIES.into_iter().find(|(words, option, _)| {
+                text.contains(words)
+                    && !flags.contains(option)
+                    && !(has_scripts && *option == NO_SCRIPTS)
+            });
+            let has_failed = output.status.code().is_some_and(|code| code != 0);
+            let Some((_, option, cause)) = remedy.filter(|_| has_failed) else {
+                return Ok((output, text));
+            };
+            (job.note)(&format!("Warning: {cause}; installing with `{option}`"));
+            flags.push(option);
+        }
+    }
+
     fn installation(&self, job: &Job<'_>, needs: Needs, place: Place) -> Command {
-        let (always, in_cache): (&[&str], &[&str]) = match self.manager.tool {
-            Tool::Npm if place == Place::Project => {
-                (&["--no-audit", "--no-fund", "--include=dev"], &[])
-            }
+        let is_whole = place == Place::Project || needs != Needs::App;
+        let (always, in_cache, partial): (&[&str], &[&str], _) = match self.manager.tool {
             Tool::Npm => {
-                (&["--no-audit", "--no-fund"], &["--omit=dev", "--ignore-scripts", "--prefix=."])
+                (&["--no-audit", "--no-fund"], &[NO_SCRIPTS, "--prefix=."], Some("--omit=dev"))
             }
             Tool::Pnpm => (
                 &["--config.confirm-modules-purge=false", "--config.strict-dep-builds=false"],
-                &["--prod", "--ignore-scripts"],
+                &[NO_SCRIPTS],
+                Some("--prod"),
             ),
-            Tool::YarnClassic => (&["--non-interactive"], &["--production", "--ignore-scripts"]),
-            Tool::Yarn => (&[], &["--mode=skip-build"]),
-            Tool::Bun => (&[], &["--omit=dev", "--ignore-scripts"]),
+            Tool::YarnClassic => (&["--non-interactive"], &[NO_SCRIPTS], Some("--production")),
+            Tool::Yarn => (&[], &["--mode=skip-build"], None),
+            Tool::Bun => (&[], &[NO_SCRIPTS], Some("--omit=dev")),
         };
+        let whole = (self.manager.tool == Tool::Npm).then_some("--include=dev");
         let mut command = self.command(job);
         // It would leave out the development dependencies.
         command.env_remove("NODE_ENV").arg("install").args(always);
+        command.args(if is_whole { whole } else { partial });
         if place == Place::Cache {
             command.args(in_cache).env("YARN_IGNORE_PATH", "1");
         }

@@ -67,6 +67,8 @@ pub(crate) struct Start {
     /// In the form of a Procfile's `web` line.
     pub(crate) line: Option<(String, Origin)>,
     pub(in crate::plan) app: Option<(App, Origin)>,
+    /// The commands before a JavaScript server that the build runs.
+    pub(in crate::plan) generators: Vec<serde_json::Value>,
     /// The build script that a Dockerfile runs, which is empty if it runs none.
     pub(crate) script: Option<String>,
 }
@@ -304,6 +306,9 @@ impl Planner<'_> {
             _ => start.line = Some((line, origin.clone())),
         }
         let app = app.or_else(|| self.usual_app());
+        if let Some(App::JavaScript(_)) = app {
+            start.generators = self.take_generators(&mut commands, report);
+        }
         if let Some(app) = &app {
             start.launch.migrations = self.migrations(app, &commands, &inherited, report);
         } else {
@@ -316,6 +321,18 @@ impl Planner<'_> {
         }
         start.app = app.map(|app| (app, origin));
         Ok(())
+    }
+
+    fn take_generators(
+        &self,
+        all: &mut Vec<Command>,
+        report: &mut Report,
+    ) -> Vec<serde_json::Value> {
+        let generator = |it: &Command| crate::plan::tools::generator(self.facts, &it.step);
+        all.extract_if(.., |it| generator(it).is_some())
+            .inspect(|it| report.choose("run by the build", it.step.shown(), &it.origin))
+            .filter_map(|it| generator(&it))
+            .collect()
     }
 
     /// Gives a plan what `flask run` and `runserver` would find out by themselves.

@@ -1,0 +1,84 @@
+//! The packages whose commands a JavaScript app runs, and the `devDependencies` that its image has.
+//!
+//! `pack/development.mjs` adds those that the app imports.
+
+use serde_json::{Value, json};
+
+use super::launch::{self, Step};
+use crate::facts::Facts;
+
+/// The commands that work without further processes, with their packages.
+const COMMANDS: [(&str, &str); 11] = [
+    ("db-migrate", "db-migrate"),
+    ("fastify", "fastify-cli"),
+    ("knex", "knex"),
+    ("micro", "micro"),
+    ("migrate-mongo", "migrate-mongo"),
+    ("node-pg-migrate", "node-pg-migrate"),
+    ("react-router-serve", "@react-router/serve"),
+    ("remix-serve", "@remix-run/serve"),
+    ("sequelize", "sequelize-cli"),
+    ("sequelize-cli", "sequelize-cli"),
+    ("typeorm", "typeorm"),
+];
+/// The commands that only turn the project's files into others, with their packages.
+const GENERATORS: [(&str, &str); 10] = [
+    ("apidoc", "apidoc"),
+    ("browserify", "browserify"),
+    ("esbuild", "esbuild"),
+    ("lessc", "less"),
+    ("postcss", "postcss-cli"),
+    ("rollup", "rollup"),
+    ("sass", "sass"),
+    ("stylus", "stylus"),
+    ("tailwindcss", "tailwindcss"),
+    ("webpack", "webpack"),
+];
+/// Another package loads each of these by a name in the app's settings, so no import shows the need.
+const PLUGINS: &str = "better-sqlite3 db-migrate-mysql db-migrate-pg ejs hbs mariadb mysql mysql2 pg \
+    pg-hstore pino-pretty pug sqlite3 tedious";
+
+fn lists(facts: &Facts, package: &str) -> bool {
+    facts.package.build_dependencies().any(|(name, _)| name == package)
+}
+
+/// The project's package with this program, if a task can run it.
+pub(super) fn package_of(facts: &Facts, file: &str) -> Option<&'static str> {
+    let path = file.strip_prefix("node_modules/")?;
+    let has = |(command, package): &(&str, &str)| {
+        lists(facts, package)
+            && (path.starts_with(&format!("{package}/")) || path == format!(".bin/{command}"))
+    };
+    COMMANDS.into_iter().find(has).map(|(_, package)| package)
+}
+
+/// A step before the server as `pack/development.mjs` runs it, if it only writes the server's files.
+pub(super) fn generator(facts: &Facts, step: &Step) -> Option<Value> {
+    let (command, package) = GENERATORS.into_iter().find(|it| it.0 == step.program())?;
+    let (words, (variables, open)) = (step.texts(), step.split_variables());
+    let stays =
+        |it: &&str| ["-w", "-cw", "serve", "watch"].contains(it) || it.starts_with("--watch");
+    let is_fixed = open.is_empty() && !step.words.iter().any(|word| word.is_expanded);
+    let is_plain = is_fixed && step.directory.is_empty() && !words.iter().any(stays);
+    let build = facts.package.script("build").and_then(|it| launch::steps(facts, "", it).ok());
+    let is_built = build.iter().flatten().any(|it| it.texts() == words);
+    (is_plain && !is_built && lists(facts, package))
+        .then(|| json!({ "command": command, "words": words[1..], "variables": variables }))
+}
+
+/// The packages that an image has whether or not they are imported. `words` are those of its commands.
+pub(super) fn dependencies<'a>(
+    facts: &Facts,
+    words: impl Iterator<Item = &'a String>,
+    is_development: bool,
+) -> Vec<String> {
+    let listed = facts.package.dependencies().chain(facts.package.optional_dependencies());
+    let mut all = Vec::from_iter(listed.map(|it| it.0.to_owned()));
+    let plugins = PLUGINS.split_whitespace().filter(|it| is_development && lists(facts, it));
+    for name in words.filter_map(|word| package_of(facts, word)).chain(plugins) {
+        if !all.iter().any(|it| it == name) {
+            all.push(name.to_owned());
+        }
+    }
+    all
+}
