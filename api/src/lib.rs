@@ -16,11 +16,13 @@ mod assignment;
 mod authority;
 mod autoscale;
 mod backup;
+mod blobs;
 mod caller;
 pub mod capability;
 mod certificate;
 mod codec;
 mod component;
+mod composition;
 mod condition;
 mod connections;
 mod demand;
@@ -50,6 +52,8 @@ pub mod membership;
 mod object;
 mod option_fields;
 mod options;
+#[doc(hidden)]
+pub mod profile;
 mod provenance;
 mod record;
 mod recovery;
@@ -96,6 +100,8 @@ pub use assignment::{
 pub use authority::{Authority, RootCa, RootRotation};
 pub use autoscale::{Autoscale, LoadMetric};
 pub use backup::BackupPlan;
+#[doc(hidden)]
+pub use blobs::{BLOBS_DIRECTORY, BLOBS_PACKAGE, BlobBucket};
 pub use caller::{Caller, Peer, Remote};
 pub use certificate::{
     AcmeDns, AcmeSettings, CertificateSource, CertificateStatus, DnsProvider, ExternalAccount,
@@ -103,6 +109,8 @@ pub use certificate::{
 };
 pub use codec::{Detail, FrozenLabels, ItemDecoder, Notice, Provisioner, Subject, TaskCause};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
+#[doc(hidden)]
+pub use composition::{ComposedPart, PartRole};
 pub use condition::{NodeCondition, NodeConditions, RaisedCondition};
 pub use connections::ConnectionSettings;
 pub use demand::{Demand, ScaleToZero};

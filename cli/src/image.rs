@@ -79,7 +79,7 @@ async fn share(client: &Client, names: &[String], shared: bool) -> CliResult<()>
     .await
 }
 
-fn auth(image: &str) -> CliResult<Option<Vec<u8>>> {
+pub(crate) fn auth(image: &str) -> CliResult<Option<Vec<u8>>> {
     Ok(registry_auth::for_image(image)?.map(|auth: SecretBytes| auth.expose().to_vec()))
 }
 

@@ -41,6 +41,21 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "blobs",
+        kind: Kind::Mapping {
+            schema: r#"{"properties": {"bucket": {"type": "string"}, "endpoint": {"type": "string"},
+                                       "region": {"type": "string"},
+                                       "credentials_secret": {"type": "string"}},
+                        "required": ["bucket", "credentials_secret"], "additionalProperties": false}"#,
+            check: |value| crate::BlobBucket::parse(value).map(drop),
+        },
+        example: r#"{"bucket": "s3://media", "credentials_secret": "s3"}"#,
+        help: "The `bucket` that serves `wasi:blobstore` instead of a volume, its `credentials_secret`, \
+               and optionally its `endpoint` and `region`. See [Blobs](blobs.md#use-a-bucket).",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "connections",
         kind: Kind::Mapping {
             schema: r#"{"additionalProperties": {"type": "object",
@@ -170,6 +185,14 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "libraries",
+        kind: Kind::List(crate::ComposedPart::check_list),
+        example: r#"["./markdown"]"#,
+        help: "The components whose exports fill the service's imports, each a path or an image. \
+               See [Composition](composition.md).",
+        ..ROW
+    },
+    ServiceOption {
         name: "llm",
         kind: Kind::Mapping {
             schema: r#"{"properties": {"url": {"type": "string"}, "token_secret": {"type": "string"},
@@ -216,6 +239,15 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "Whether `one` task handles each message of a Redis or MQTT trigger, or `all` tasks \
                do. See [Triggers](triggers.md).",
         change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
+        name: "middleware",
+        kind: Kind::List(crate::ComposedPart::check_list),
+        example: r#"["./auth", "example.com/cors:1"]"#,
+        help: "The components that get each HTTP request before the service's own, in this order, \
+               each a path or an image. See [Composition](composition.md).",
+        restricts: true,
         ..ROW
     },
     ServiceOption {

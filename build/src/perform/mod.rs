@@ -3,6 +3,7 @@
 mod build_files;
 mod cargo;
 mod componentize;
+mod composition;
 mod dockerfile;
 mod go;
 mod inputs;
@@ -21,6 +22,7 @@ use skep_api::Digest;
 use skep_images::SourceImage;
 
 pub use self::build_files::BuildFiles;
+pub use self::composition::compose;
 pub use self::dockerfile::Docker;
 pub use self::interpreted::{Image as InterpretedImage, export_interpreters};
 pub use self::spin::Image as SpinImage;

@@ -3,7 +3,9 @@
 
 mod check;
 mod commands;
+mod fetch;
 mod load;
+mod parts;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,8 +17,11 @@ use skep_compose::{Build, Interpolation, Warning, discover};
 
 pub(super) use self::check::{FailedPlan, failed_plans, instructions};
 pub(super) use self::commands::{adapt, check_new_steps};
+use self::fetch::Images;
 use self::load::load_all;
 pub(super) use self::load::{Purpose, remove_trial_images};
+pub(super) use self::parts::parts_of;
+use self::parts::{Composer, Part, Paths, compose_ready_made};
 use super::files::{self, Files, Found};
 use super::push::{self, Registries};
 use crate::client::Client;
@@ -40,6 +45,7 @@ struct Image {
     /// The services that may run it.
     services: Vec<Service>,
     invocation: Option<Invocation>,
+    parts: Vec<Part>,
 }
 
 /// `skep build`.
@@ -48,17 +54,22 @@ pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
         files::detect_tenant(client).await;
     }
     let (builds, files) = requested(args)?;
-    let images = Box::pin(builds.run(&files, unchanged(args), &[])).await?;
+    let images = Box::pin(builds.run(Images::Daemon(client), &files, unchanged(args), &[])).await?;
     load_all(client, images, unchanged(args), Purpose::Any).await.map(drop)
 }
 
 /// `skep build --push`.
 pub(crate) fn and_push(args: &args::Build) -> CliResult<()> {
-    let registries = Registries::new(args)?;
+    let registries = Registries::new(&args.insecure_registry, &args.registry_ca)?;
     let (builds, files) = requested(args)?;
     builds.images.iter().try_for_each(|image| push::check_name(&image.tag))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let images = runtime.block_on(builds.run(&files, unchanged(args), &[]))?;
+    let images = runtime.block_on(builds.run(
+        Images::Registries(&registries),
+        &files,
+        unchanged(args),
+        &[],
+    ))?;
     runtime.block_on(registries.push(images))
 }
 
@@ -159,6 +170,7 @@ fn single(args: &args::Build, tag: &str) -> CliResult<(Builds, BuildFiles)> {
         build,
         services: Vec::new(),
         invocation: None,
+        parts: Vec::new(),
     };
     Ok((Builds { images: vec![image], contexts: Vec::new(), may_ask: false }, files))
 }
@@ -224,12 +236,27 @@ pub(super) async fn services(
         keys.retain(|key| key != "build");
         !keys.is_empty()
     });
-    let images = builds.run(&found.build_files, Unchanged::Skip, edited).await?;
+    let from = Images::Daemon(client);
+    let mut images = builds.run(from, &found.build_files, Unchanged::Skip, edited).await?;
+    Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Build, &mut images)).await?;
     for (tag, artifact) in &images {
         if let Artifact::Interpreted(app) = artifact {
             found.guesses.insert(tag.clone(), app.guesses.clone());
         }
     }
+    found.built = load_all(client, images, Unchanged::Skip, purpose).await?;
+    Ok(())
+}
+
+/// Composes and loads the services that consist of images, for a deploy without `--build`.
+pub(super) async fn compose_images(
+    client: &Client,
+    found: &mut Found,
+    stack: &str,
+    purpose: Purpose<'_>,
+) -> CliResult<()> {
+    let (from, mut images) = (Images::Daemon(client), BTreeMap::new());
+    Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Skip, &mut images)).await?;
     found.built = load_all(client, images, Unchanged::Skip, purpose).await?;
     Ok(())
 }
@@ -242,6 +269,8 @@ impl Builds {
         for (name, service) in &found.loaded.project.services.clone() {
             let Some(context) = context(&found.dir, &service.build) else { continue };
             builds.contexts.push(context.clone());
+            let parts = parts_of(&found.dir, service);
+            builds.contexts.extend(parts.iter().filter_map(|part| part.path.clone()));
             if !is_selected(selected, name) || service.is_external() {
                 continue;
             }
@@ -259,7 +288,7 @@ impl Builds {
                 .entry(name.clone())
                 .and_modify(|it| it.image.clone_from(&tag));
             match builds.images.iter().find(|image| image.tag == tag) {
-                Some(earlier) if earlier.build == service.build => {}
+                Some(earlier) if earlier.build == service.build && earlier.parts == parts => {}
                 Some(_) => {
                     return Err(CliError::new(format!(
                         "two different builds produce the image {tag}"
@@ -276,6 +305,7 @@ impl Builds {
                         build,
                         services,
                         invocation,
+                        parts,
                     });
                 }
             }
@@ -302,6 +332,7 @@ impl Builds {
 
     async fn run(
         &self,
+        images: Images<'_>,
         files: &BuildFiles,
         unchanged: Unchanged,
         edited: &[PathBuf],
@@ -311,7 +342,10 @@ impl Builds {
             warn_of_docker_options(&image.name, &image.build);
             let is_quiet = are_in_other_contexts(edited, &image.context, &self.contexts);
             let job = Job { unchanged, is_quiet, ..self.job(image, files) };
-            built.insert(image.tag.clone(), job.run().await.map_err(skep_api::Error::from)?);
+            let artifact = job.run().await.map_err(skep_api::Error::from)?;
+            let composer = Composer { images, contexts: &self.contexts, files, unchanged };
+            let artifact = Box::pin(composer.complete(&image.name, artifact, &image.parts)).await?;
+            built.insert(image.tag.clone(), artifact);
         }
         Ok(built)
     }

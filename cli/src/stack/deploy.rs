@@ -45,20 +45,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     build::adapt(&mut found, &stack);
     let survey = survey(client, args, &stack);
     Box::pin(survey.check(&mut found)).await?;
-    let mut services = found.loaded.project.services.values();
-    if args.build {
-        // Fails before the build if the node is not a manager.
-        list_services(client, &stack).await?;
-        let purpose = if args.dry_run { Purpose::DryRun(&stack) } else { Purpose::Deploy(&stack) };
-        Box::pin(build::services(client, &mut found, &stack, &[], purpose)).await?;
-    } else if services.any(|service| !service.build.context.is_empty()) {
-        out::note("Using existing images; pass --build to build them first");
-        found.loaded.warnings.retain_mut(|warning| {
-            let Warning::Unsupported(keys) = warning else { return true };
-            keys.retain(|key| key != "build");
-            !keys.is_empty()
-        });
-    }
+    Box::pin(prepare_images(client, args, &mut found, &stack)).await?;
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
@@ -83,6 +70,29 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         Box::pin(pages.changed_by(&done.actions).check(client, None)).await;
     }
     Ok(())
+}
+
+async fn prepare_images(
+    client: &Client,
+    args: &StackDeploy,
+    found: &mut Found,
+    stack: &str,
+) -> CliResult<()> {
+    let purpose = if args.dry_run { Purpose::DryRun(stack) } else { Purpose::Deploy(stack) };
+    if args.build {
+        // Fails before the build if the node is not a manager.
+        list_services(client, stack).await?;
+        return Box::pin(build::services(client, found, stack, &[], purpose)).await;
+    }
+    if found.loaded.project.services.values().any(|service| !service.build.context.is_empty()) {
+        out::note("Using existing images; pass --build to build them first");
+        found.loaded.warnings.retain_mut(|warning| {
+            let Warning::Unsupported(keys) = warning else { return true };
+            keys.retain(|key| key != "build");
+            !keys.is_empty()
+        });
+    }
+    Box::pin(build::compose_images(client, found, stack, purpose)).await
 }
 
 fn survey<'a>(client: &'a Client, args: &StackDeploy, stack: &'a str) -> Survey<'a> {

@@ -130,7 +130,13 @@ impl Found {
         let built = self.loaded.project.services.values().filter(|_| builds);
         let contexts = built.filter_map(|it| super::build::context(&self.dir, &it.build));
         let files = self.before_build(&Vec::from_iter(contexts));
-        let spec = self.convert(stack, project, &files)?;
+        let mut spec = self.convert(stack, project, &files)?;
+        // The images are not composed yet.
+        for (_, option) in skep_api::PartRole::OPTIONS {
+            spec.services
+                .iter_mut()
+                .for_each(|it| drop(it.labels.remove(&format!("skep.{option}"))));
+        }
         Ok(files.replaced.take().is_empty().then(|| as_request(stack, spec)))
     }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use skep_build::Artifact;
 use skep_images::{
@@ -15,7 +15,7 @@ use skep_images::{
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{CliError, CliResult};
-use crate::{args, out};
+use crate::out;
 
 const DISK_HINT: &str = "set TMPDIR to a writable directory with room for the images";
 
@@ -26,13 +26,13 @@ pub(super) struct Registries {
 }
 
 impl Registries {
-    pub(super) fn new(args: &args::Build) -> CliResult<Self> {
+    pub(super) fn new(insecure: &[String], ca_files: &[PathBuf]) -> CliResult<Self> {
         let config = ImagesConfig {
             // Only the nodes that pull an image know which imports they offer.
             host_offers: |_| true,
             default_registry: None,
-            insecure_registries: args.insecure_registry.clone(),
-            ca_files: args.registry_ca.clone(),
+            insecure_registries: insecure.to_vec(),
+            ca_files: ca_files.to_vec(),
             docker_config: default_docker_config(),
         };
         let options = RegistryOptions::with_standard_certificate_dirs();
@@ -45,11 +45,7 @@ impl Registries {
         // Caught so that the directory is removed.
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
-        let directory =
-            tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir();
-        let directory = directory.map_err(|error| {
-            CliError::io("write to", &std::env::temp_dir(), &error).hint(DISK_HINT)
-        })?;
+        let directory = private_directory()?;
         tokio::select! {
             pushed = Box::pin(self.push_through(directory.path(), images)) => pushed,
             _ = interrupt.recv() => Err(CliError::silent(130)),
@@ -57,13 +53,12 @@ impl Registries {
         }
     }
 
+    pub(super) fn open_store(&self, root: &Path) -> CliResult<ImageStore> {
+        ImageStore::open_with(root, self.config.clone(), &self.options).map_err(not_stored)
+    }
+
     async fn push_through(&self, root: &Path, images: BTreeMap<String, Artifact>) -> CliResult<()> {
-        let not_stored = |error: ImageError| match error {
-            ImageError::Io { .. } => failed(error).hint(DISK_HINT),
-            _ => failed(error),
-        };
-        let store = ImageStore::open_with(root, self.config.clone(), &self.options);
-        let store = store.map_err(not_stored)?;
+        let store = self.open_store(root)?;
         let tags: Vec<String> = images.keys().cloned().collect();
         for (tag, artifact) in images {
             let content = match artifact {
@@ -90,6 +85,19 @@ pub(super) fn check_name(image: &str) -> CliResult<()> {
         )),
         _ => failed(error),
     })
+}
+
+pub(super) fn private_directory() -> CliResult<tempfile::TempDir> {
+    let directory = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir();
+    directory
+        .map_err(|error| CliError::io("write to", &std::env::temp_dir(), &error).hint(DISK_HINT))
+}
+
+pub(super) fn not_stored(error: ImageError) -> CliError {
+    match error {
+        ImageError::Io { .. } => failed(error).hint(DISK_HINT),
+        _ => failed(error),
+    }
 }
 
 fn failed(error: ImageError) -> CliError {

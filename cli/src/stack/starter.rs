@@ -33,6 +33,11 @@ pub(crate) async fn build(
     for (name, service) in names.iter().zip(found.loaded.project.services.values_mut()) {
         if service.build != Build::default() {
             service.image = format!("{}{name}:latest", image_prefix(invitation));
+        } else if !super::build::parts_of(&found.dir, service).is_empty() {
+            return Err(CliError::new(format!(
+                "a starter cannot compose service {name} from `image:`"
+            ))
+            .hint("name its directory or its `.wasm` file with `build:`"));
         }
     }
     let (stack, purpose) = (Tenant::NAME_PLACEHOLDER, super::build::Purpose::Starter);

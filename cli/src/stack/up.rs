@@ -333,6 +333,10 @@ async fn load_when_valid(compose: &args::ComposeFiles, watcher: &mut Watcher) ->
     for context in services().filter_map(|service| build::context(&found.dir, &service.build)) {
         watcher.add(context);
     }
+    let parts = services().flat_map(|service| build::parts_of(&found.dir, service));
+    for path in parts.filter_map(|part| part.path) {
+        watcher.add(path);
+    }
     // These are often hidden or git-ignored.
     let secrets = project.secrets.values().map(|secret| &secret.file);
     let configs = project.configs.values().map(|config| &config.file);

@@ -281,6 +281,17 @@ pub(crate) fn hash_file(path: &Path) -> std::io::Result<(Digest, u64)> {
     hash_open_file(&File::open(path)?)
 }
 
+/// The digest of what `source` has left. Blocks.
+pub(crate) fn hash_reader(mut source: impl std::io::Read) -> std::io::Result<Digest> {
+    let (mut hasher, mut piece) = (Context::new(&SHA256), [0; 16 << 10]);
+    loop {
+        match source.read(&mut piece)? {
+            0 => return Ok(finish(hasher)),
+            size => hasher.update(&piece[..size]),
+        }
+    }
+}
+
 /// Like [`hash_file`], from the start of an open file.
 pub(crate) fn hash_open_file(file: &File) -> std::io::Result<(Digest, u64)> {
     hash_all(file).map(|(hasher, size)| (finish(hasher), size))

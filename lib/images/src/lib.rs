@@ -44,10 +44,10 @@ pub use layout::ProcessDefaults;
 pub use progress::{Progress, ProgressStep, Silent, Transfer};
 pub use proxy::Proxies;
 pub use registry::RegistryOptions;
-#[doc(hidden)]
-pub use store::ImageInterpreters;
 pub use store::{
     BlobSource, Downloader, Force, ImageSources, ImageStore, ImagesConfig, LocalComponent, Outbox,
     Pieces, Prune, Pruned, Removed, Requirements, Resolution, Resolved, RunnableImage,
     RunnablePart, Saved, SourceImage, Tidy,
 };
+#[doc(hidden)]
+pub use store::{Composition, ImageInterpreters};

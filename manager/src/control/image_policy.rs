@@ -4,7 +4,9 @@
 //! |---|---|
 //! | of a tenant | The image is shared, the tenant loaded it or runs it already, or an allowed registry serves it to the service's own login. A cached copy proves nothing. |
 //! | written with another stack-scoped credential | The image is loaded, the stack has run it, or its registry serves it to the service's login or else the daemon's. |
-//! | under signing keys | The pinned digest has a signature: one for the swarm's keys, and one for the tenant's. |
+//! | under signing keys | The pinned digest has a signature: one for the swarm's keys, and one for the tenant's. `parts` has the rules for a composed image. |
+
+mod parts;
 
 use skep_api::{
     Error, ErrorKind, ImageInfo, Result, STACK_LABEL, SecretBytes, Service, ServiceSpec,
@@ -15,6 +17,7 @@ use skep_manager_core::{Change, Object, admit_tenant_image, pinned_digest};
 use skep_wire::pb::transfers_client::TransfersClient;
 use skep_wire::{from_status, pb};
 
+use self::parts::Policy;
 use super::Inner;
 use super::image::{Found, Lookup, deployed, kept, pin};
 use crate::images::{credentials, fetch_listed, fetch_unnamed, hold_by_most, loaded, tenant_store};
@@ -53,6 +56,7 @@ impl Inner {
                 }
             }
         }
+        Box::pin(self.record_parts(&stack, spec, had)).await?;
         let pinned = &spec.task.component.image;
         if had.is_none_or(|had| had.task.component.image != *pinned) {
             self.check_signatures(&stack, (&requested, pinned), login.as_ref()).await?;
@@ -95,17 +99,8 @@ impl Inner {
 
     /// Downloads a pinned image, because a manifest does not prove that its layers exist.
     async fn prove_available(&self, stack: &str, spec: &ServiceSpec, found: &mut Found) {
-        let (view, image) = (self.group.reader().view(), &spec.task.component.image);
-        let pull = async {
-            let store = match view.tenant_of_stack(stack) {
-                Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
-                None => self.store.clone(),
-            };
-            let login = store.bound_login(image, spec.task.component.registry_auth.as_ref());
-            Result::Ok(store.pull(image, &credentials(login)?, &Silent).await?)
-        };
-        let pulled: Result<ImageInfo> = pull.await;
-        if let Err(error) = pulled {
+        let image = &spec.task.component.image;
+        if let Err(error) = self.pull_for(stack, spec).await {
             found.forget(image);
             found.warn(format!("image {image} cannot be downloaded: {}", error.message));
             // During an outage, nodes may still have their copies.
@@ -113,6 +108,16 @@ impl Inner {
                 found.lost = Some((image.clone(), error));
             }
         }
+    }
+
+    async fn pull_for(&self, stack: &str, spec: &ServiceSpec) -> Result<ImageInfo> {
+        let (view, image) = (self.group.reader().view(), &spec.task.component.image);
+        let store = match view.tenant_of_stack(stack) {
+            Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
+            None => self.store.clone(),
+        };
+        let login = store.bound_login(image, spec.task.component.registry_auth.as_ref());
+        Ok(Box::pin(store.pull(image, &credentials(login)?, &Silent)).await?)
     }
 
     /// Gives `spec` the login for its image's registry: its own, or one that the service has stored.
@@ -158,6 +163,7 @@ impl Inner {
                 let owner = Some(&service.meta.stack).filter(|stack| !stack.is_empty());
                 let stack =
                     owner.or(service.spec.labels.get(STACK_LABEL)).map_or("", String::as_str);
+                Box::pin(self.fetch_composed(&service.spec)).await;
                 self.check_signatures(stack, (image, image), login).await?;
                 // The core remembers what the image of a live version is.
                 let is_live = |now| view.live_images_of(now).contains(image.as_str());
@@ -245,20 +251,9 @@ impl Inner {
         }
         policies.retain(|(_, keys)| !keys.is_empty());
         for (owner, keys) in policies {
-            let refused = |reason: &str| {
-                let message = format!("{owner} requires signed images, and {pinned} {reason}");
-                Error::new(ErrorKind::FailedPrecondition, message)
-            };
-            let digest = pinned_digest(pinned).ok_or_else(|| {
-                refused("was not resolved to a digest")
-                    .hint("check the name and the login, and leave image resolution on")
-            })?;
             let keys = SigningKey::parse_all(&keys.concat())?;
-            let signed = store.is_signed(requested, digest, &credentials(login)?, &keys).await;
-            if !signed.map_err(|error| refused(&format!("cannot be verified: {error}")))? {
-                return Err(refused("has no signature by a trusted key")
-                    .hint("push it to a registry, then run `cosign sign --key cosign.key IMAGE`"));
-            }
+            let policy = Policy { owner, keys, store: &store, image: pinned, login };
+            Box::pin(policy.check(requested)).await?;
         }
         Ok(())
     }

@@ -1,29 +1,18 @@
 //! Links a component with its dependencies and middleware into one component.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::path::Path;
 
-use wac_graph::types::Package;
-use wac_graph::{CompositionGraph, EncodeOptions, NodeId};
-use wasi_preview1_component_adapter_provider::{
-    WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME as ADAPTER_NAME,
-    WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER as COMMAND_ADAPTER,
-    WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER as REACTOR_ADAPTER,
-};
-use wit_component::{ComponentEncoder, DecodedWasm, OutputToString, WitPrinter};
+use wit_component::{DecodedWasm, OutputToString, WitPrinter};
 use wit_parser::{Resolve, WorldId, WorldKey};
 
 use super::{Project, deny};
 use crate::diagnostics::{self, Result};
 use crate::formats::spin::app::{Component, Dependency};
+use crate::perform::composition::graph::{Fallible, Graph, Instance, componentize, explain};
 
-/// The interface that middleware imports and exports, without its version.
-const HANDLER: &str = "wasi:http/handler";
 /// Spin's SDKs generate bindings from this file.
 const DEPENDENCIES_FILE: &str = "spin-dependencies.wit";
-
-pub(super) type Fallible<T> = Result<T, Box<dyn Error>>;
 
 impl Project<'_> {
     pub(super) async fn compose(&self, component: &Component, wasm: Vec<u8>) -> Result<Vec<u8>> {
@@ -82,32 +71,14 @@ fn link(
     }
     for (index, (dependency, wasm)) in middleware.into_iter().enumerate().rev() {
         outer = graph
-            .wrap(&outer, dependency, wasm)
+            .add_confined(dependency, wasm)
+            .and_then(|next| graph.wrap(&outer, &next).map(|()| next))
             .map_err(|error| format!("middleware {}: {}", index + 1, explain(&*error)))?;
     }
     graph.finish(&outer)
 }
 
-#[derive(Default)]
-struct Graph(CompositionGraph);
-
-struct Instance {
-    node: NodeId,
-    imports: Vec<String>,
-    exports: Vec<String>,
-}
-
 impl Graph {
-    fn add(&mut self, wasm: Vec<u8>) -> Fallible<Instance> {
-        let name = format!("part{}", self.0.packages().count());
-        let package = Package::from_bytes(&name, None, wasm, self.0.types_mut())?;
-        let world = &self.0.types()[package.ty()];
-        let imports = world.imports.keys().cloned().collect();
-        let exports = world.exports.keys().cloned().collect();
-        let package = self.0.register_package(package)?;
-        Ok(Instance { node: self.0.instantiate(package), imports, exports })
-    }
-
     /// Adds a dependency. Stubs replace the interfaces that it does not inherit.
     fn add_confined(&mut self, dependency: &Dependency, wasm: Vec<u8>) -> Fallible<Instance> {
         let wasm = componentize(wasm)?;
@@ -142,43 +113,6 @@ impl Graph {
         }
         Ok(())
     }
-
-    /// Puts middleware in front of `inner`.
-    fn wrap(&mut self, inner: &Instance, of: &Dependency, wasm: Vec<u8>) -> Fallible<Instance> {
-        let outer = self.add_confined(of, wasm)?;
-        let handler = |names: &[String]| names.iter().find(|name| covers(HANDLER, name)).cloned();
-        let (Some(import), Some(_)) = (handler(&outer.imports), handler(&outer.exports)) else {
-            return Err(format!("it must import and export `{HANDLER}`").into());
-        };
-        let export = handler(&inner.exports).ok_or_else(|| {
-            format!("the component behind it must export `{HANDLER}` of WASI 0.3")
-        })?;
-        self.connect(inner, &export, &outer, &import)?;
-        Ok(outer)
-    }
-
-    fn connect(
-        &mut self,
-        from: &Instance,
-        export: &str,
-        to: &Instance,
-        import: &str,
-    ) -> Fallible<()> {
-        if !from.exports.iter().any(|name| name == export) {
-            return Err(format!("it exports {:?}, but not `{export}`", from.exports).into());
-        }
-        let argument = self.0.alias_instance_export(from.node, export)?;
-        Ok(self.0.set_instantiation_argument(to.node, import, argument)?)
-    }
-
-    /// Encodes a component that has the exports of `outer`, and all imports that are still open.
-    fn finish(mut self, outer: &Instance) -> Fallible<Vec<u8>> {
-        for name in &outer.exports {
-            let export = self.0.alias_instance_export(outer.node, name)?;
-            self.0.export(export, name)?;
-        }
-        Ok(self.0.encode(EncodeOptions::default())?)
-    }
 }
 
 /// Whether a dependency's name selects an import. It may leave out the interface and the version.
@@ -194,18 +128,6 @@ fn split_name(name: &str) -> (&str, Option<&str>, Option<&str>) {
     let (path, version) = name.split_once('@').map_or((name, None), |(path, v)| (path, Some(v)));
     let (package, interface) = path.split_once('/').map_or((path, None), |(p, i)| (p, Some(i)));
     (package, interface, version)
-}
-
-/// Turns a preview 1 module into a component.
-fn componentize(wasm: Vec<u8>) -> Fallible<Vec<u8>> {
-    if !wasm.starts_with(b"\0asm\x01\0\0\0") {
-        return Ok(wasm);
-    }
-    let encode = |adapter| {
-        ComponentEncoder::default().module(&wasm)?.adapter(ADAPTER_NAME, adapter)?.encode()
-    };
-    // The command adapter accepts only a module that exports `_start`.
-    Ok(encode(COMMAND_ADAPTER).or_else(|_| encode(REACTOR_ADAPTER))?)
 }
 
 pub(super) fn decode(wasm: &[u8]) -> Fallible<(Resolve, WorldId)> {
@@ -245,12 +167,6 @@ fn describe(dependencies: Vec<Loaded<'_>>) -> Fallible<String> {
     let packages = Vec::from_iter(packages.into_values()).join("\n");
     let header = "// Generated by `skep build` from spin.toml.\npackage root:component;";
     Ok(format!("{header}\n\nworld root {{\n{imports}}}\n\n{packages}"))
-}
-
-/// An error with its causes.
-fn explain(error: &(dyn Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 #[cfg(test)]

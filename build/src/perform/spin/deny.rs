@@ -20,7 +20,8 @@ use wit_parser::{
     Int, Resolve, Result_, SizeAlign, Type, TypeDefKind, WorldId, WorldItem, WorldKey,
 };
 
-use super::compose::{Fallible, decode};
+use super::compose::decode;
+use crate::perform::composition::graph::Fallible;
 
 /// For each setting, the interfaces that give access to it. A name with `/` at its end is a package.
 const INTERFACES: [(&str, &[&str]); 7] = [

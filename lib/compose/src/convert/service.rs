@@ -188,6 +188,14 @@ fn own_labels(
     let labels = map.iter().map(|(key, value)| {
         let named = match key.as_str() {
             "routes" => Some(routes::with_secret_names(stack, value, project)),
+            "libraries" | "middleware" => {
+                let list = ServiceOption::label_value(value);
+                Some(
+                    skep_api::ComposedPart::entries(&list)
+                        .map(skep_api::ComposedPart::name_of)
+                        .collect(),
+                )
+            }
             "backup_volumes" => Some(volumes::with_names(stack, value, &project.volumes)),
             _ => None,
         };

@@ -1,6 +1,7 @@
 //! Makes a file's paths absolute before it is merged with files from other directories.
 
 use serde_json::{Map, Value};
+use skep_api::{ComposedPart, PartRole};
 
 use crate::path;
 
@@ -19,6 +20,9 @@ pub(crate) fn resolve(mut root: Value, dir: &str) -> Value {
         each(service.get_mut("env_file"), dir);
         each(service.get_mut("label_file"), dir);
         volumes(service.get_mut("volumes"), dir);
+        for (_, option) in PartRole::OPTIONS {
+            parts(service.get_mut("x-skep").and_then(|all| all.get_mut(option)), dir);
+        }
     }
     root
 }
@@ -57,6 +61,17 @@ fn build_context(value: Option<&mut Value>, dir: &str) {
         if !elsewhere {
             *text = path::absolute(dir, text);
         }
+    }
+}
+
+/// The paths among the parts of a composition.
+fn parts(value: Option<&mut Value>, dir: &str) {
+    match value {
+        Some(Value::Array(items)) => items.iter_mut().for_each(|item| parts(Some(item), dir)),
+        Some(Value::String(text)) if ComposedPart::is_path(text) && !text.contains(',') => {
+            *text = path::absolute(dir, text);
+        }
+        _ => {}
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod archive;
 mod assemble;
+mod composition;
 mod edit;
 mod garbage_collection;
 mod ingest;
@@ -40,6 +41,7 @@ use crate::registry::client::Settings;
 use crate::{ImageError, RegistryOptions, blobs};
 
 pub use self::archive::Saved;
+pub use self::composition::Composition;
 pub use self::edit::ImageSources;
 pub use self::garbage_collection::Tidy;
 pub use self::interpreters::ImageInterpreters;

@@ -24,14 +24,20 @@ const ROLLOUTS_LEVEL: u32 = 6;
 const EVENT_TIMEOUT_LEVEL: u32 = 7;
 /// The feature level from which managers schedule serial ports.
 const DEVICES_LEVEL: u32 = 6;
+/// The feature level from which every leader checks the parts of a composed image.
+const PARTS_LEVEL: u32 = 9;
 const BEFORE_UPDATE: &str = "skep.before_update";
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     crate::node_labels::LabelReads::of_spec(spec).check_supported(view)?;
+    super::blobs::check(view, spec)?;
     super::connections::check(view, spec)?;
     crate::local_traffic::check(view, spec)?;
     crate::docker_api::check_spec(view, spec)?;
     super::external::check(view, spec)?;
+    if !skep_api::ComposedPart::declared(spec).is_empty() {
+        check_level(view, "a service with `libraries` or `middleware`", PARTS_LEVEL)?;
+    }
     if let Some(text) = spec.labels.get(Schedule::LABEL) {
         check_level(view, Schedule::LABEL, RECORDS_LEVEL)?;
         check_schedule(view, spec, &Schedule::parse(text)?)?;

@@ -1,0 +1,91 @@
+//! Decides which part fills which import.
+//!
+//! | an import that other libraries export | result |
+//! |---|---|
+//! | one in a compatible version | it is connected, if the types agree |
+//! | several do | an error |
+//! | only in other versions | an error |
+//! | none does | the host provides it |
+
+use std::collections::BTreeSet;
+
+use skep_api::{ComposedPart, PartRole};
+use wac_graph::types::are_semver_compatible;
+use wasm_encoder::{ComponentSection, CustomSection};
+
+use super::graph::{
+    Fallible, Graph, Instance, componentize, explain, is_handler, quoted, unversioned,
+};
+
+struct Part {
+    role: PartRole,
+    /// For messages.
+    title: String,
+    instance: Instance,
+}
+
+pub(super) fn link(inputs: Vec<(ComposedPart, Vec<u8>)>) -> Fallible<Vec<u8>> {
+    let list = serde_json::to_vec(&Vec::from_iter(inputs.iter().map(|(part, _)| part)))?;
+    let (mut graph, mut parts) = (Graph::default(), Vec::new());
+    for (ComposedPart { role, name, .. }, wasm) in inputs {
+        let title = match role {
+            PartRole::Main => "the service's component".to_owned(),
+            _ => format!("{} {name}", role.name()),
+        };
+        let added = componentize(wasm).and_then(|wasm| graph.add(wasm));
+        let instance = added.map_err(|error| format!("{title}: {}", explain(&*error)))?;
+        parts.push(Part { role, title, instance });
+    }
+    fill_imports(&mut graph, &parts)?;
+    let mut outer = &parts[0].instance;
+    for Part { title, instance, .. } in
+        parts.iter().rev().filter(|it| it.role == PartRole::Middleware)
+    {
+        graph.wrap(outer, instance).map_err(|error| format!("{title}: {error}"))?;
+        outer = instance;
+    }
+    let mut wasm = graph.finish(outer)?;
+    CustomSection { name: ComposedPart::SECTION.into(), data: list.into() }
+        .append_to_component(&mut wasm);
+    Ok(wasm)
+}
+
+fn fill_imports(graph: &mut Graph, parts: &[Part]) -> Fallible<()> {
+    let libraries = || parts.iter().filter(|part| part.role == PartRole::Library);
+    let mut used = BTreeSet::new();
+    for part in parts {
+        let is_chained = |import: &str| part.role == PartRole::Middleware && is_handler(import);
+        for import in part.instance.imports.iter().filter(|it| !is_chained(it)) {
+            let others = libraries().filter(|it| !std::ptr::eq(*it, part));
+            let (fitting, unfit): (Vec<_>, Vec<_>) = others
+                .flat_map(|it| it.instance.exports.iter().map(move |export| (it, export)))
+                .filter(|(_, export)| unversioned(export) == unversioned(import))
+                .partition(|(_, export)| are_semver_compatible(export, import));
+            let fault = match (&fitting[..], &unfit[..]) {
+                ([], []) => continue,
+                ([], [(library, export), ..]) => format!("{} exports `{export}`", library.title),
+                ([(one, _), (other, _), ..], _) => {
+                    format!("both {} and {} export it", one.title, other.title)
+                }
+                ([(library, export)], _) => {
+                    used.insert(std::ptr::from_ref::<Part>(library));
+                    let connected =
+                        graph.connect(&library.instance, export, &part.instance, import);
+                    let Err(error) = connected else { continue };
+                    format!(
+                        "{} exports a different `{export}`: {}",
+                        library.title,
+                        explain(&*error)
+                    )
+                }
+            };
+            return Err(format!("{} imports `{import}`, but {fault}", part.title).into());
+        }
+    }
+    match libraries().find(|it| !used.contains(&std::ptr::from_ref::<Part>(it))) {
+        Some(Part { title, instance, .. }) => {
+            Err(format!("{title} fills no import; it exports {}", quoted(&instance.exports)).into())
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,175 @@
+//! Composes the services that have the options `libraries` or `middleware`.
+//!
+//! | the service | is composed | as |
+//! |---|---|---|
+//! | has `build:` | by its build | its own image |
+//! | has only `image:` | by each deploy; with a path among its parts, only under `--build` | `STACK-SERVICE-composed` |
+//! | ... which is already composed | never | |
+//!
+//! Managers refuse an image that lacks the service's parts.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use skep_api::{ComposedPart, PartRole, ServiceOption};
+use skep_build::{Artifact, BuildFiles, Docker, Job, Unchanged, digest_of};
+use skep_compose::{Build, Service};
+use skep_images::Composition;
+
+use super::fetch::{Images, not_a_component};
+use crate::error::{CliError, CliResult};
+use crate::out;
+use crate::stack::files::Found;
+
+/// The name of a main component that is built.
+const BUILT: &str = "build";
+
+/// An entry of one of the options.
+#[derive(Clone, PartialEq, Eq)]
+pub(in crate::stack) struct Part {
+    role: PartRole,
+    name: String,
+    /// `None` for an image.
+    pub(in crate::stack) path: Option<PathBuf>,
+}
+
+/// What the builds and downloads of parts need.
+#[derive(Clone, Copy)]
+pub(super) struct Composer<'a> {
+    pub(super) images: Images<'a>,
+    pub(super) contexts: &'a [PathBuf],
+    pub(super) files: &'a BuildFiles,
+    pub(super) unchanged: Unchanged,
+}
+
+/// Whether a command may run the builds of paths.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Paths {
+    Build,
+    Skip,
+}
+
+type Loaded = (ComposedPart, Vec<u8>);
+
+/// The parts of a service whose relative paths start at `directory`.
+pub(in crate::stack) fn parts_of(directory: &str, service: &Service) -> Vec<Part> {
+    let mut parts = Vec::new();
+    for (role, option) in PartRole::OPTIONS {
+        let value = service.extensions.0.get("x-skep").and_then(|all| all.get(option));
+        let list = value.map(ServiceOption::label_value).unwrap_or_default();
+        parts.extend(ComposedPart::entries(&list).map(|entry| {
+            Part {
+                role,
+                name: ComposedPart::name_of(entry),
+                path: ComposedPart::is_path(entry)
+                    .then(|| Path::new(directory).join(entry).components().collect()),
+            }
+        }));
+    }
+    parts
+}
+
+/// Composes the services without `build:`, adds the results to `built`, and makes them the
+/// services' images.
+pub(super) async fn compose_ready_made(
+    images: Images<'_>,
+    (found, stack): (&mut Found, &str),
+    paths: Paths,
+    built: &mut BTreeMap<String, Artifact>,
+) -> CliResult<()> {
+    let (files, unchanged) = (&found.build_files, Unchanged::Skip);
+    let composer = Composer { images, contexts: &[], files, unchanged };
+    for (name, service) in &mut found.loaded.project.services {
+        let parts = parts_of(&found.dir, service);
+        let waits = paths == Paths::Skip && parts.iter().any(|part| part.path.is_some());
+        if parts.is_empty() || waits || service.build != Build::default() || service.is_external() {
+            continue;
+        }
+        let main = Part { role: PartRole::Main, name: service.image.clone(), path: None };
+        let main = match built.get(&service.image) {
+            Some(Artifact::Component(wasm)) => {
+                Ok(loaded(PartRole::Main, BUILT, None, wasm.clone()))
+            }
+            Some(_) => Err(not_a_component()),
+            None => Box::pin(composer.load(&main)).await,
+        };
+        let main =
+            main.map_err(|error| failed(name, &format!("image {}: ", service.image), error))?;
+        if Composition::read(std::io::Cursor::new(&main.1))?.parts.is_empty() {
+            service.image = format!("{stack}-{name}-composed:latest").to_lowercase();
+            built.insert(service.image.clone(), composer.compose(name, main, &parts).await?);
+        }
+    }
+    Ok(())
+}
+
+impl Composer<'_> {
+    /// The result of a service's build with its `parts`, if it has any.
+    pub(super) async fn complete(
+        self,
+        service: &str,
+        built: Artifact,
+        parts: &[Part],
+    ) -> CliResult<Artifact> {
+        match built {
+            built if parts.is_empty() => Ok(built),
+            Artifact::Component(wasm) => {
+                self.compose(service, loaded(PartRole::Main, BUILT, None, wasm), parts).await
+            }
+            _ => Err(failed(service, "", not_a_component())),
+        }
+    }
+
+    async fn compose(self, service: &str, main: Loaded, parts: &[Part]) -> CliResult<Artifact> {
+        let mut all = vec![main];
+        for part in parts {
+            let place = format!("{} {}: ", part.role.name(), part.name);
+            all.push(
+                Box::pin(self.load(part)).await.map_err(|error| failed(service, &place, error))?,
+            );
+        }
+        let composed = skep_build::compose(all).map_err(skep_api::Error::from);
+        composed.map(Artifact::Component).map_err(|error| failed(service, "", error.into()))
+    }
+
+    async fn load(self, part: &Part) -> CliResult<Loaded> {
+        let Some(context) = &part.path else {
+            ComposedPart::check_list(&part.name)?;
+            let fetched = Box::pin(self.images.component(&part.name)).await;
+            let (pinned, wasm) = fetched.map_err(|error| match Path::new(&part.name).is_dir() {
+                true => error.hint(format!("for the directory, write `./{}`", part.name)),
+                false => error,
+            })?;
+            return Ok(loaded(part.role, &part.name, Some(pinned), wasm));
+        };
+        let job = Job {
+            name: part.name.trim_start_matches("./"),
+            context,
+            target: "",
+            variables: &BTreeMap::new(),
+            docker: Docker::new("", None),
+            contexts: self.contexts,
+            services: &[],
+            files: self.files,
+            unchanged: self.unchanged,
+            is_quiet: false,
+            may_ask: false,
+            note: out::note,
+        };
+        match Box::pin(job.run()).await.map_err(skep_api::Error::from)? {
+            Artifact::Component(wasm) => Ok(loaded(part.role, &part.name, None, wasm)),
+            _ => Err(not_a_component()),
+        }
+    }
+}
+
+fn loaded(role: PartRole, name: &str, image: Option<String>, wasm: Vec<u8>) -> Loaded {
+    (ComposedPart { role, name: name.to_owned(), image, component: digest_of(&wasm) }, wasm)
+}
+
+fn failed(service: &str, place: &str, error: CliError) -> CliError {
+    CliError {
+        message: format!("cannot compose service {service}: {place}{}", error.message),
+        ..error
+    }
+}
