@@ -10,6 +10,7 @@ pub(crate) mod released;
 pub(crate) mod settings;
 #[cfg(feature = "compiler")]
 mod spin_abi;
+pub(crate) mod symbols;
 pub(crate) mod target;
 
 /// The module from which a WASI preview1 module imports all its functions.

@@ -12,8 +12,8 @@ use wasmtime::{Config, WasmBacktraceDetails};
 use super::target::Target;
 use crate::limits::instance::{GUEST_STACK_MAX, STACK_SIZE};
 
-/// How many frames a trap records: enough to get past a language's panic handling.
-const BACKTRACE_FRAMES_MAX: usize = 64;
+/// How many frames a trap or a profile's sample records: enough for a web framework.
+pub(crate) const BACKTRACE_FRAMES_MAX: usize = 256;
 
 /// An engine that only compiles for a target.
 #[cfg(test)]
@@ -34,7 +34,7 @@ pub(crate) fn config(target: &Target) -> Config {
         // Also off by default in wasmtime: a shared memory grows without consulting the limiter.
         .shared_memory(false)
         .wasm_backtrace_max_frames(NonZeroUsize::new(BACKTRACE_FRAMES_MAX))
-        // Names of functions are enough for a trap's text; line tables would double the code's size.
+        // The compiler adds both in its own way, if a component has debug information (`symbols`).
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
         .generate_address_map(false)
         .native_unwind_info(false);

@@ -1,17 +1,14 @@
 //! Describes why a guest failed.
 
-use std::fmt::{self, Write};
-
 use wasmtime::{PoolConcurrencyLimitError, Trap, WasmBacktrace};
 use wasmtime_wasi::I32Exit;
 
 use crate::Outcome;
+use crate::code::symbols::{self, Symbol, demangle, is_library_path};
 use crate::host::state::State;
 
 /// How many functions a reason names.
 const FRAMES_MAX: usize = 12;
-/// How many bytes of a function's name are shown: generic ones can be pages long.
-const NAME_MAX: usize = 120;
 /// Prefixes of standard library functions. A panic passes through a dozen of them, which would hide
 /// the function that caused it.
 const RUNTIME_PREFIXES: &[&str] =
@@ -40,49 +37,28 @@ pub(crate) fn outcome(state: &State, error: &wasmtime::Error) -> Outcome {
 fn reason(what: &str, error: &wasmtime::Error) -> String {
     let what = what.strip_prefix("wasm trap: ").unwrap_or(what);
     let frames = error.downcast_ref::<WasmBacktrace>().map_or(&[][..], WasmBacktrace::frames);
-    let names = call_chain(frames.iter().filter_map(|frame| frame.func_name()));
+    let names = call_chain(frames.iter().flat_map(symbols::of_frame));
     if names.is_empty() { what.to_owned() } else { format!("{what}, in {}", names.join(" < ")) }
 }
 
 /// The innermost functions, without recursion and, if there are others, without the standard library.
-fn call_chain<'a>(symbols: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let mut names: Vec<_> = symbols.map(demangle).collect();
-    if !names.iter().all(|name| is_runtime(name)) {
-        names.retain(|name| !is_runtime(name));
+fn call_chain<'a>(symbols: impl Iterator<Item = Symbol<'a>>) -> Vec<String> {
+    let mut symbols = Vec::from_iter(symbols.filter(|symbol| !symbol.function.is_empty()));
+    if !symbols.iter().all(is_runtime) {
+        symbols.retain(|symbol| !is_runtime(symbol));
     }
+    let mut names = Vec::from_iter(symbols.iter().map(Symbol::to_string));
     names.dedup();
     names.truncate(FRAMES_MAX);
     names
 }
 
-fn is_runtime(name: &str) -> bool {
+fn is_runtime(symbol: &Symbol<'_>) -> bool {
+    let name = demangle(symbol.function);
     let path = name.trim_start_matches(['<', '&']);
-    RUNTIME_FUNCTIONS.contains(&name)
+    is_library_path(symbol.file)
+        || RUNTIME_FUNCTIONS.contains(&name.as_str())
         || RUNTIME_PREFIXES.iter().any(|start| path.starts_with(start))
-}
-
-/// Only Rust needs this: the linker has already demangled C++ names.
-fn demangle(symbol: &str) -> String {
-    let mut name = BoundedName(String::new());
-    if write!(name, "{:#}", rustc_demangle::demangle(symbol)).is_err() {
-        name.0.push('…');
-    }
-    name.0
-}
-
-/// Stops the demangler at [`NAME_MAX`], since a short symbol can expand exponentially.
-struct BoundedName(String);
-
-impl Write for BoundedName {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        for letter in text.chars() {
-            if self.0.len() >= NAME_MAX {
-                return Err(fmt::Error);
-            }
-            self.0.push(if letter.is_control() { char::REPLACEMENT_CHARACTER } else { letter });
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
@@ -93,14 +69,12 @@ mod tests {
     fn a_panic_is_traced_to_the_components_own_functions() {
         let runtime = ["abort", "_ZN4core9panicking9panic_fmt17h0123456789abcdefE"];
         let own = ["_RNvCs1234_3web5parse", "_RNvCs1234_3web5parse", "abort_order", "main"];
-        let symbols = runtime.into_iter().cycle().take(30).chain(own);
+        let named = |function| Symbol { function, ..Symbol::default() };
+        let symbols = runtime.into_iter().cycle().take(30).chain(own).map(named);
         assert_eq!(call_chain(symbols), ["web::parse", "abort_order", "main"]);
-        assert_eq!(call_chain(runtime.into_iter()), ["abort", "core::panicking::panic_fmt"]);
-    }
-
-    #[test]
-    fn names_are_short_and_printable() {
-        assert_eq!(demangle(&"é".repeat(500)), "é".repeat(NAME_MAX / 2) + "…");
-        assert_eq!(demangle("a\nb"), "a\u{fffd}b");
+        assert_eq!(
+            call_chain(runtime.into_iter().map(named)),
+            ["abort", "core::panicking::panic_fmt"]
+        );
     }
 }

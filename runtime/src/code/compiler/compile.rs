@@ -8,8 +8,8 @@ use sha2::{Digest as _, Sha256};
 use skep_api::Digest;
 use wasmtime::Engine;
 
-use super::footprint;
 use super::pack::Packs;
+use super::{footprint, lines};
 use crate::PrepareError;
 use crate::code::cache::write_entry;
 use crate::code::preview1;
@@ -53,12 +53,15 @@ impl OpenJob {
             return Err(PrepareError::Digest { expected, found });
         }
         let component = |bytes: &[u8]| {
-            footprint::check(engine, bytes).and_then(|()| engine.precompile_component(bytes))
+            footprint::check(engine, bytes)?;
+            engine.precompile_component(bytes).map(|code| lines::append(bytes, code))
         };
         let code = if !preview1::is_module(&bytes) {
             component(&bytes)
         } else if preview1::is_plain_command(&bytes) {
-            footprint::check_module(engine, &bytes).and_then(|()| engine.precompile_module(&bytes))
+            footprint::check_module(engine, &bytes)
+                .and_then(|()| engine.precompile_module(&bytes))
+                .map(|code| lines::append(&bytes, code))
         } else {
             component(&preview1::adapt(engine, &bytes).map_err(PrepareError::Module)?)
         };
@@ -71,6 +74,8 @@ impl OpenJob {
 
     fn engine(&self, target: &Target) -> wasmtime::Result<Engine> {
         let mut config = config(target);
+        // An engine without this setting loads the code too.
+        config.generate_address_map(lines::are_present(&self.bytes));
         // Computing the key of each function takes time.
         if !self.packs.is_empty() {
             config.enable_incremental_compilation(self.packs.clone())?;

@@ -13,6 +13,8 @@ mod limit;
 #[cfg(feature = "compiler")]
 mod limits;
 #[cfg(feature = "compiler")]
+mod lines;
+#[cfg(feature = "compiler")]
 mod pack;
 mod precompiled;
 #[cfg(feature = "compiler")]
