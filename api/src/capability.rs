@@ -11,6 +11,9 @@
 
 /// The node runs images with several components, with files, or with imports beyond core WASI.
 pub const APPS: &str = "apps";
+/// The node keeps a service's blobs in a bucket, and its credentials from the task.
+#[doc(hidden)]
+pub const BLOB_BUCKETS: &str = "blob-buckets";
 /// The node connects a command in the context of a service to its user.
 #[doc(hidden)]
 pub const COMMANDS: &str = "commands";
@@ -54,6 +57,9 @@ pub const NODE_REPORTS: &str = "node-reports";
 pub const OWNED_SLOTS: &str = "owned-slots";
 /// The node reads assignment items that are sent as compressed deltas.
 pub const PACKED_ITEMS: &str = "packed-items";
+/// The node samples the stacks of a running task.
+#[doc(hidden)]
+pub const PROFILES: &str = "profiles";
 /// The node encrypts its connections to a store with a `rediss://` URL.
 pub const REDIS_TLS: &str = "redis-tls";
 /// The node can hold copies of replicated stores, and finds their leader without managers.
@@ -109,10 +115,12 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (STANDBY, 6),
     (TEMPLATES, 4),
     (CPU_LOAD, 4),
+    (BLOB_BUCKETS, 9),
     (COMMANDS, 7),
     (CONNECTIONS, 7),
     (DOCKER_API, 9),
     (PACKED_ITEMS, 4),
+    (PROFILES, 9),
     (IDLE_STOP, 6),
     (EVENT_TIMEOUT, 7),
     (EXTERNAL_SERVERS, 9),

@@ -1,6 +1,7 @@
 //! `skep service`.
 
 mod history;
+mod profile;
 mod rollout;
 mod scale;
 
@@ -37,6 +38,9 @@ pub(crate) async fn run(client: &Client, verb: args::Service) -> CliResult<()> {
         args::Service::Inspect(inspect) => show(client, &inspect).await,
         args::Service::Logs { logs, nodes } => logs::run(client, &logs, &nodes).await,
         args::Service::Run(command) => Box::pin(crate::run::in_service::run(client, command)).await,
+        args::Service::Profile { duration, output, name } => {
+            Box::pin(profile::run(client, &name, duration, output)).await
+        }
         args::Service::Scale { waiting, scales } => scale::run(client, waiting, &scales).await,
         args::Service::Update(update) => self::update(client, &update).await,
         args::Service::Restart { waiting, services } => restart(client, &services, waiting).await,

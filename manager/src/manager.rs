@@ -251,11 +251,9 @@ impl Manager {
             .add_service(self.dispatcher.relay().server())
             .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))
+            .add_service(pb::profiles_server::ProfilesServer::new(self.logs.clone()))
             .add_service(pb::retained_logs_server::RetainedLogsServer::new(self.logs.clone()))
-            .add_service(
-                pb::log_broker_server::LogBrokerServer::new(self.logs.clone())
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX),
-            )
+            .add_service(self.logs.broker_server().max_decoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(pb::raft_membership_server::RaftMembershipServer::new(membership))
             .into_axum_router()
             .merge(self.dispatcher.assign_route())

@@ -215,7 +215,7 @@ impl Worker {
         let addr = follow_address(&config.addr, &options, &fabric, &standing);
         let (engine, identity) = (Arc::new(engine), (node, AdvertisedAddress { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
-        let sources = Sources::new(&logs, &volumes, links.as_ref(), &history, &stores);
+        let sources = Sources::new(&logs, &volumes, links.as_ref(), &history, &stores, &present);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone())
             .routing(options.route_ports, options.access_log)
             .serving_web_ui(options.web_ui);

@@ -16,6 +16,9 @@ pub enum LogSource {
     AllTasks = 1,
     /// The node's daemon.
     Daemon = 2,
+    /// The samples of one task's stacks.
+    #[doc(hidden)]
+    Profile = 3,
 }
 
 impl LogSource {
@@ -29,6 +32,7 @@ impl LogSource {
         match subscription >> SHIFT {
             1 => Self::AllTasks,
             2 => Self::Daemon,
+            3 => Self::Profile,
             _ => Self::ListedTasks,
         }
     }

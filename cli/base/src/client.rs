@@ -23,6 +23,7 @@ use skep_wire::pb::local_stores_client::LocalStoresClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::problems_client::ProblemsClient;
+use skep_wire::pb::profiles_client::ProfilesClient;
 use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::rebuild_client::RebuildClient;
 use skep_wire::pb::restores_client::RestoresClient;
@@ -175,6 +176,10 @@ impl Client {
 
     pub fn logs(&self) -> LogsClient<Way> {
         LogsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub fn profiles(&self) -> ProfilesClient<Way> {
+        ProfilesClient::new(self.way())
     }
 
     pub fn retained_logs(&self) -> RetainedLogsClient<Way> {

@@ -42,6 +42,18 @@ pub(crate) enum Service {
     /// The command gets standard input, and its exit code is returned. It publishes no ports, and
     /// is removed when it ends or is interrupted.
     Run(ServiceRun),
+    /// Sample a running task, and write a file for the Firefox Profiler
+    Profile {
+        /// How long to sample, in whole seconds up to 5m
+        #[arg(short, long, default_value = "10s", value_parser = skep_api::parse_duration)]
+        duration: Duration,
+        /// File to write (default: SERVICE.profile.json)
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+        /// A service, for its first running task, or the name or ID of a task
+        #[arg(value_name = "SERVICE|TASK")]
+        name: String,
+    },
     /// Set the number of replicas of services
     Scale {
         #[command(flatten)]

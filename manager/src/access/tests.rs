@@ -99,7 +99,7 @@ fn each_method_admits_exactly_its_callers() {
             ("Restores", _) => &[User],
             ("BackupPeers", _) => &[Manager],
             ("RetainedLogs", "HoldLogs") => &[Manager, Worker],
-            ("RetainedLogs", _) => &[User],
+            ("RetainedLogs" | "Profiles", _) => &[User],
             ("Commands", "AttachCommand") => &[Manager, Worker],
             ("Commands", _) => &[User],
             ("Targets", "ReportCronOutcomes" | "ReportResuming") => &[Manager, Worker],

@@ -6,6 +6,7 @@
 //! publishers.
 
 mod broker;
+mod profiles;
 mod retained;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
 use skep_api::{Caller, Error, ErrorKind, Id, LogGrant, Node, Result, ServiceSpec};
 use skep_manager_core::{Key, View};
-use skep_wire::{LOG_REFUSAL_KEY, pb, to_status};
+use skep_wire::{LOG_REFUSAL_KEY, LogSource, pb, to_status};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -44,6 +45,10 @@ impl Logs {
         Self(Arc::new(Inner { group, broker, store_jobs, stop }))
     }
 
+    pub(crate) fn broker_server(&self) -> pb::log_broker_server::LogBrokerServer<Self> {
+        pb::log_broker_server::LogBrokerServer::new(self.clone())
+    }
+
     /// The store jobs that nodes receive through their subscriptions.
     pub(crate) fn store_jobs(&self) -> StoreJobs {
         self.0.store_jobs.clone()
@@ -65,7 +70,10 @@ impl Logs {
         let stack = access::stack_of(&view, reader.expiry_time(), caller);
         let opened = stack.and_then(|stack| {
             stack.as_ref().map_or(Ok(()), |stack| is_of(&view, stack, request.get_ref()))?;
-            is_kept(&view, request.get_ref())?;
+            match (scope.source, &request.get_ref().tasks[..]) {
+                (LogSource::Profile, [task]) => profiles::check(&view, task)?,
+                _ => is_kept(&view, request.get_ref())?,
+            }
             let tenant = stack.as_ref().and_then(|stack| view.tenant_of_stack(stack));
             Ok((self.0.broker.open_for(&view, tenant, request.into_inner(), scope)?, stack))
         });

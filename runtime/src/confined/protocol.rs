@@ -74,6 +74,8 @@ pub(super) enum Command {
     Copy(crate::host::files::Transfer, String),
     Stop(Duration),
     UpdateTriggers(Box<TriggerGrant>),
+    // The process responds to each further message with a batch of samples.
+    Profile,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

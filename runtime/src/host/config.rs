@@ -7,6 +7,7 @@ use wasmtime::Result;
 use wasmtime::component::{ComponentType, Lower};
 
 use super::define::{Blocking, Convention, call};
+use super::profile::{self, VariableName};
 use super::{Definitions, Interface, usage};
 use crate::host::task::Task;
 use crate::host::variables::{Lookup, Variables};
@@ -81,10 +82,14 @@ fn wasi(to: &mut Definitions<'_>) -> Result<()> {
 }
 
 fn spin<C: Convention>(to: &mut Definitions<'_>) -> Result<()> {
-    C::define(to, "get", |state, (name,): (String,)| {
-        call(std::future::ready(match name.as_str() {
-            usage::VARIABLE => Ok(usage::report(state)),
-            name => get_spin(state.task(), name),
+    C::define(to, "get", |state, (name,): (VariableName,)| {
+        call(std::future::ready(match name {
+            VariableName::Plain(name) if name == usage::VARIABLE => Ok(usage::report(state)),
+            VariableName::Plain(name) => get_spin(state.task(), &name),
+            VariableName::Declaration(interpreter) => {
+                profile::declare(state, interpreter);
+                Ok(String::new())
+            }
         }))
     })
 }

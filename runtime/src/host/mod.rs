@@ -10,6 +10,7 @@
 //! interface share their code. Wasmtime checks the types against each component that it links.
 
 pub(crate) mod backends;
+pub(crate) mod blobs;
 mod config;
 pub(crate) mod console;
 mod define;
@@ -37,6 +38,7 @@ mod postgres;
 pub(crate) mod preview1;
 #[cfg(feature = "wasi-0-3")]
 pub(crate) mod process;
+pub(crate) mod profile;
 pub(crate) mod redis;
 pub(crate) mod scope;
 pub(crate) mod sockets;
@@ -62,6 +64,7 @@ pub(crate) use missing::link_with_traps;
 use crate::host::state::State;
 
 const MODULES: &[&[Interface]] = &[
+    blobs::INTERFACES,
     config::INTERFACES,
     llm::INTERFACES,
     logging::INTERFACES,

@@ -16,6 +16,7 @@ use crate::host::files::{Files, FilesView};
 use crate::host::http::{Client, EarlyBody};
 use crate::host::lifecycle::{self, OpenStdin, StopSignals};
 use crate::host::preview1::Descriptors;
+use crate::host::profile::{self, Interpreter};
 use crate::host::sockets::SocketsView;
 use crate::host::stdio::LineWriter;
 use crate::host::task::Task;
@@ -37,6 +38,8 @@ pub(crate) struct State {
     files: Files,
     pub(super) descriptors: Descriptors,
     pub(crate) memory: MemoryMeter,
+    /// Set once an interpreter has declared its frames.
+    pub(super) interpreter: Option<Arc<Interpreter>>,
     #[cfg(feature = "wasi-0-3")]
     pub(crate) process: Option<Box<super::process::Process>>,
 }
@@ -69,6 +72,7 @@ impl State {
             files: Files::of_task(task),
             descriptors: Descriptors::default(),
             memory: MemoryMeter::new(task.memory.clone()),
+            interpreter: None,
             #[cfg(feature = "wasi-0-3")]
             process: None,
         }
@@ -130,6 +134,7 @@ pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<State> {
     let limit = usize::try_from(task.memory.limit().0).unwrap_or(usize::MAX);
     store.set_hostcall_fuel(store.hostcall_fuel().min(limit));
     store.epoch_deadline_callback(|mut store| {
+        profile::sample(&mut store);
         let state = store.data_mut();
         state.memory.set_handle_bytes(handle_bytes(&mut state.table))?;
         #[cfg(feature = "wasi-0-3")]

@@ -14,6 +14,7 @@ use crate::host::http::AppHandler;
 use crate::host::lifecycle::StopSignals;
 use crate::host::network::listener::ListenerCloser;
 use crate::host::outbound::{Destinations, Pool};
+use crate::host::profile::Profiler;
 use crate::host::scope::Scope;
 use crate::host::sockets::SocketQuota;
 use crate::host::stdio::LogThrottle;
@@ -46,6 +47,7 @@ pub(crate) struct Task {
     pub(crate) has_client_id_notice: Arc<AtomicBool>,
     #[cfg(feature = "mqtt")]
     pub(crate) client_ids: Arc<crate::host::mqtt::ClientIds>,
+    pub(crate) profiler: Arc<Profiler>,
     pub(crate) throttle: LogThrottle,
     pub(crate) stops: StopSignals,
     /// Cancelled once an instance of its interpreter has loaded the app.
@@ -106,6 +108,7 @@ impl Task {
             has_client_id_notice: Arc::default(),
             #[cfg(feature = "mqtt")]
             client_ids: Arc::default(),
+            profiler: Arc::default(),
             throttle: LogThrottle::new(),
             stops,
             loaded: CancellationToken::new(),

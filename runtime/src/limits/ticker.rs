@@ -3,6 +3,7 @@
 //! A thread increments the engines' epochs while guests run, and sleeps soon after the last one has
 //! stopped, so idle guests cost nothing.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,10 +13,15 @@ use wasmtime::Engine;
 
 /// How long a guest runs before it yields, unless it is preempted. The overhead is too small to
 /// measure. This is also the precision of a CPU quota.
-const TICK: Duration = Duration::from_millis(5);
+pub(crate) const TICK: Duration = Duration::from_millis(5);
 /// The ticks without a running guest after which the thread sleeps: a tenth of a second, so that a
 /// trickle of requests does not wake it each time.
 const IDLE_TICKS_MAX: u32 = 20;
+
+thread_local! {
+    /// The periods that had passed when this thread began its poll, or last took their number.
+    static PERIODS_SEEN: Cell<usize> = const { Cell::new(0) };
+}
 
 /// Increments the epochs of engines. Cheap to clone.
 #[derive(Clone, Default)]
@@ -26,6 +32,8 @@ struct Inner {
     engines: Mutex<Vec<Engine>>,
     /// The number of guests that are being polled.
     running: AtomicUsize,
+    /// The timer's ticks, without those that preempt a guest.
+    periods: AtomicUsize,
     is_asleep: AtomicBool,
     has_ended: AtomicBool,
     /// Only for the condition variable.
@@ -61,6 +69,7 @@ impl Ticker {
 
     /// Called before a guest is polled.
     pub(crate) fn begin(&self) {
+        PERIODS_SEEN.set(self.0.periods.load(Ordering::Relaxed));
         self.0.running.fetch_add(1, Ordering::SeqCst);
         if self.0.is_asleep.load(Ordering::SeqCst) {
             self.wake();
@@ -72,6 +81,12 @@ impl Ticker {
         self.0.running.fetch_sub(1, Ordering::SeqCst);
     }
 
+    /// The periods that have ended during this thread's poll, since the last call.
+    pub(crate) fn take_periods(&self) -> usize {
+        let periods = self.0.periods.load(Ordering::SeqCst);
+        periods.wrapping_sub(PERIODS_SEEN.replace(periods))
+    }
+
     fn wake(&self) {
         drop(self.0.lock.lock());
         self.0.wanted.notify_one();
@@ -81,6 +96,7 @@ impl Ticker {
         let mut idle_ticks = 0;
         while !self.0.has_ended.load(Ordering::SeqCst) {
             std::thread::sleep(TICK);
+            self.0.periods.fetch_add(1, Ordering::SeqCst);
             self.tick();
             let is_idle = self.0.running.load(Ordering::SeqCst) == 0;
             idle_ticks = if is_idle { idle_ticks + 1 } else { 0 };

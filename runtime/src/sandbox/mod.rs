@@ -7,7 +7,9 @@ pub(crate) mod runtime;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{self, BoxStream};
 use parking_lot::Mutex;
+use skep_api::profile::BATCH_PERIOD;
 use skep_api::{
     Bytes, CronOutcome, Probe, RequestOutcomes, TriggerGrant, TriggerKind, WorkloadKind,
 };
@@ -18,6 +20,7 @@ use self::lifecycle::kill;
 use crate::host::engine::Engines;
 use crate::host::files::TaskFile;
 use crate::host::lifecycle::StopSignals;
+use crate::host::profile::Recording;
 use crate::host::task::Task;
 use crate::limits::executor::Share;
 use crate::os::panic::PANICKED;
@@ -263,6 +266,18 @@ impl Sandbox {
     #[doc(hidden)]
     pub fn cron_outcomes(&self) -> Vec<CronOutcome> {
         self.triggers.iter().flat_map(|trigger| trigger.cron_outcomes()).collect()
+    }
+
+    /// Samples its stacks until it ends or the stream is dropped. Each item is the JSON of a batch.
+    #[doc(hidden)]
+    pub fn profile(&self) -> BoxStream<'static, Vec<u8>> {
+        let recording = Recording::start(&self.task, self.engines.ticker.clone());
+        Box::pin(stream::unfold(Some((recording, self.outcome.clone())), |state| async move {
+            let (recording, mut outcome) = state?;
+            let ended = async { drop(outcome.wait_for(Option::is_some).await) };
+            let runs = tokio::time::timeout(BATCH_PERIOD, ended).await.is_err();
+            Some((recording.take(), runs.then_some((recording, outcome))))
+        }))
     }
 
     /// Whether it is an HTTP task that a restart would cost only its cached instances.

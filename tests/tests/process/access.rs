@@ -48,6 +48,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Operator, "Sources", &["GetSources", "SaveSources"]),
     (Viewer, "Logs", &["Read"]),
     (Viewer, "RetainedLogs", &["ReadServiceLogs"]),
+    (Operator, "Profiles", &["ReadProfile"]),
     (Admin, "RetainedLogs", &["ReadDaemonLog"]),
     (Viewer, "NodeControl", &[
         "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::BoxStream;
 use hyper::{Request, Response};
 use skep_api::{
     Assignment, CronOutcome, Error, Probe, StorageGrant, TenantGrant, TriggerGrant, WorkloadKind,
@@ -110,6 +111,10 @@ impl Running for ConfinedSandbox {
 
     async fn stop(&self, grace: Duration) -> Outcome {
         ConfinedSandbox::stop(self, grace).await
+    }
+
+    fn profile(&self) -> Option<BoxStream<'static, Vec<u8>>> {
+        Some(ConfinedSandbox::profile(self))
     }
 
     async fn check(&self, args: Vec<String>) -> Result<(), String> {

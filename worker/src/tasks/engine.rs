@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use futures_util::stream::BoxStream;
 use hyper::{Request, Response};
 use skep_api::{
     Assignment, CronOutcome, Digest, Durations, Error, Probe, StorageGrant, TaskState, TenantGrant,
@@ -145,6 +146,11 @@ pub(crate) trait Running: Send + Sync {
 
     /// Its counters; fakes have none.
     fn stats(&self) -> Option<SandboxStats> {
+        None
+    }
+
+    /// The batches of a new profile, if it has a sandbox.
+    fn profile(&self) -> Option<BoxStream<'static, Vec<u8>>> {
         None
     }
 
@@ -377,6 +383,10 @@ impl Running for Sandbox {
 
     async fn stop(&self, grace: Duration) -> Outcome {
         Sandbox::stop(self, grace).await
+    }
+
+    fn profile(&self) -> Option<BoxStream<'static, Vec<u8>>> {
+        Some(Sandbox::profile(self))
     }
 
     async fn check(&self, args: Vec<String>) -> Result<(), String> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cap_std::fs::Dir;
+use futures_util::StreamExt;
 use http::StatusCode;
 use skep_api::{Bytes, Error, Grant, GrantExtension, SecretBytes, WorkloadKind};
 use tokio::sync::mpsc;
@@ -219,6 +220,16 @@ fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
             tokio::task::spawn_blocking(move || transfer.serve(&tree, &path, &stream, &tokio));
         }
         Command::UpdateTriggers(grant) => sandbox.update_triggers(&grant),
+        Command::Profile => {
+            let mut batches = sandbox.profile();
+            tokio::spawn(async move {
+                while stream.receive::<bool>().await.is_some()
+                    && let Some(Some(batch)) = stream.while_open(batches.next()).await
+                {
+                    stream.send(&Blob(batch));
+                }
+            });
+        }
         Command::Stop(grace) => {
             tokio::spawn(async move { stream.while_open(sandbox.stop(grace)).await });
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::stream::{BoxStream, unfold};
 use parking_lot::Mutex;
 use skep_api::{Bytes, CronOutcome, Error, Probe, TriggerGrant, WorkloadKind};
 use tokio::sync::watch;
@@ -18,6 +19,7 @@ use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
 use crate::confined::protocol::{Command, Ending, Event, Status, ToChild, shorten};
 use crate::host::backends::Servers;
 use crate::host::files::{Exchange, Transfer};
+use crate::host::profile::BATCH_BYTES_MAX;
 use crate::os::channel::{Blob, Stream};
 use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError, trigger};
 
@@ -166,6 +168,20 @@ impl ConfinedSandbox {
             Some(Exchange { stream, tokio: tokio.clone(), _guard })
         };
         FileTree(self.0.launch.tree.clone(), Some(std::panic::AssertUnwindSafe(Arc::new(start))))
+    }
+
+    /// See [`Sandbox::profile`](crate::Sandbox::profile). The daemon does not parse the batches.
+    #[doc(hidden)]
+    pub fn profile(&self) -> BoxStream<'static, Vec<u8>> {
+        let opened = self.0.send(Command::Profile).map(|(_, it)| (Arc::downgrade(&self.0), it));
+        Box::pin(unfold(opened, |opened| async move {
+            let (task, stream) = opened?;
+            // Unloading an idle task would end its profile.
+            task.upgrade()?.state.lock().last_used = Some(Instant::now());
+            stream.send(&true);
+            let Blob(batch) = stream.receive().await?;
+            (batch.len() <= BATCH_BYTES_MAX).then_some((batch, Some((task, stream))))
+        }))
     }
 
     /// Its counters, as its process last reported them.

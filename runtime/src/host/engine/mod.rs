@@ -79,7 +79,7 @@ pub(crate) struct Engines {
     /// Dropped first, because its jobs use the other fields.
     executor: OnceLock<Result<Executor, String>>,
     resources: GuestResources,
-    ticker: Ticker,
+    pub(crate) ticker: Ticker,
     memory: Arc<NodeMemory>,
     /// The slots of requests' instances on this node, pooled or not.
     pub(crate) request_slots: Arc<SlotPool>,

@@ -82,6 +82,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Readmission", "ReadmitNode Reissue"),
     (Closed, "Rebuild", "RebuildSwarm"),
     (Closed, "Relay", "Listen CallBack Tunnel"),
+    (Owned, "Profiles", "ReadProfile"),
     (Closed, "RetainedLogs", "ReadDaemonLog HoldLogs"),
     (Owned, "RetainedLogs", "ReadServiceLogs"),
     (Owned, "Revisions", "RestoreRevision ConfirmRollback RecordBuild"),

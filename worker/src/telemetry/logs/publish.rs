@@ -1,5 +1,5 @@
-//! Serves the managers' session requests for this node's logs, volumes, reachability of peers and
-//! usage.
+//! Serves the managers' session requests for this node's logs, volumes, reachability of peers,
+//! usage and profiles.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -7,9 +7,12 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use skep_api::PeerNode;
+use skep_api::profile::{BATCH_PERIOD, PROFILE_TIME_MAX};
 use skep_store::NodeStores;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
 use skep_wire::{LOG_REFUSAL_KEY, LogSource, from_status, pb};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::transport::Channel;
@@ -18,6 +21,7 @@ use tonic::{Code, Request, Status};
 use super::{DaemonLog, Logs, hold, server};
 use crate::mesh::Links;
 use crate::storage::volumes::Volumes;
+use crate::tasks::inventory::Present;
 use crate::telemetry::history::History;
 
 /// How many subscriptions one node serves at once: all that the leader admits, so that tenants
@@ -35,6 +39,7 @@ pub(crate) struct Sources {
     pub(crate) links: Option<Links>,
     history: History,
     stores: Arc<NodeStores>,
+    present: Arc<Present>,
 }
 
 impl Sources {
@@ -44,10 +49,11 @@ impl Sources {
         links: Option<&Links>,
         history: &History,
         stores: &Arc<NodeStores>,
+        present: &Arc<Present>,
     ) -> Self {
         let history = history.clone().with_disk(volumes);
-        let (logs, volumes) = (logs.clone(), volumes.clone());
-        Self { logs, volumes, links: links.cloned(), history, stores: stores.clone() }
+        let (logs, volumes, present) = (logs.clone(), volumes.clone(), present.clone());
+        Self { logs, volumes, links: links.cloned(), history, stores: stores.clone(), present }
     }
 }
 
@@ -76,6 +82,9 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
             let reading = tokio::spawn(async move {
                 let request = request.unwrap_or_default();
                 let published = match (request.volumes, request.ways, request.usage()) {
+                    _ if LogSource::of(id) == LogSource::Profile => {
+                        publish_profile(&sources, broker, id, request).await
+                    }
                     (true, ..) => publish_volumes(&sources.volumes, broker, id).await,
                     (_, true, _) => {
                         publish_reachability(sources.links, broker, id, request.others).await
@@ -99,6 +108,31 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
         }
     }
     Err(Status::new(Code::Unavailable, "the manager closed the stream"))
+}
+
+/// Publishes nothing for a task that has ended. This future owns the recording, so that the sampling
+/// stops with the subscription or at its time limit, even if the connection is stalled.
+async fn publish_profile(
+    sources: &Sources,
+    mut broker: LogBrokerClient<Channel>,
+    id: u64,
+    request: pb::LogsRequest,
+) -> Result<(), Status> {
+    let batches =
+        request.tasks.first().and_then(|it| sources.present.get(it.parse().ok()?)?.profile());
+    let message = move |lines| pb::PublishRequest { subscription: id, lines, ..Default::default() };
+    let ((sender, messages), node) = (mpsc::channel(1), sources.logs.0.node);
+    let sampling = async move {
+        sender.send(message(Vec::new())).await.ok()?;
+        let mut batches = batches?;
+        while let Some(text) = batches.next().await {
+            let line = pb::LogLine { node: node.to_string(), text, ..Default::default() };
+            sender.send(message(vec![line])).await.ok()?;
+        }
+        Some(())
+    };
+    let sampling = tokio::time::timeout(PROFILE_TIME_MAX + 5 * BATCH_PERIOD, sampling);
+    tokio::join!(broker.publish(ReceiverStream::new(messages)), sampling).0.map(drop)
 }
 
 async fn publish(
