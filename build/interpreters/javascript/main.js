@@ -6,6 +6,7 @@ import { adaptWorker, isWorker, runScheduled } from "./cloudflare/worker.js";
 import { captureAll, withCaptured } from "./host/context.js";
 import { IncomingRequest, respond } from "./host/http.js";
 import { becomeProcess, exitWhenIdle, watchStop } from "./host/life.js";
+import { declareFrames } from "./host/profile.js";
 import { logRejection, throwRejection, watchRejections } from "./host/rejections.js";
 import { env } from "./host/skep.js";
 import { inThisTask } from "./host/tasks.js";
@@ -59,6 +60,7 @@ const contextOf = (request) => ({
 
 /** @returns {Promise<App>} */
 function loadApp() {
+  declareFrames();
   startProcess();
   const { promise, resolve, reject } = Promise.withResolvers();
   watchRejections(reject);
@@ -135,6 +137,7 @@ export const handler = {
 };
 
 async function runCommand() {
+  declareFrames();
   const words = startProcess().slice(1);
   const shown = words.slice(0, 3).join(" ");
   const isScheduled = words[0] === "scheduled" && settings().worker;

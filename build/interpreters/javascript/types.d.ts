@@ -86,6 +86,7 @@ declare module "skep:engine" {
 
 /** engine/usage.c */
 declare module "skep:usage" {
+  export function describeFrames(): string;
   /** The milliseconds that the instance has waited for events. */
   export function idleTime(): number;
   /** Visits every object. `allocated` includes `buffers`. */

@@ -94,6 +94,8 @@ var operands: Object = null;
 var was_collecting = false;
 /// The innermost frame of the thread that `run` resumes.
 var resumed: ?*Frame = null;
+/// The running thread, which the node's profiler reads.
+var running: ?*State = null;
 
 /// `create() -> state`
 fn create(_: Object, _: Object) callconv(.c) Object {
@@ -109,6 +111,12 @@ fn limits(state: *State) *[3]usize {
 /// `current() -> state`
 fn current(_: Object, _: Object) callconv(.c) Object {
     return PyLong_FromVoidPtr(PyThreadState_Get());
+}
+
+/// `locate() -> address` of a pointer that always leads to the running thread.
+fn locate(_: Object, _: Object) callconv(.c) Object {
+    running = PyThreadState_Get();
+    return Py_BuildValue("k", @as(c_ulong, @intFromPtr(&running)));
 }
 
 /// `destroy(state)`, once its function has returned.
@@ -127,6 +135,7 @@ fn run(_: Object, args: Object) callconv(.c) Object {
     if (PyArg_ParseTuple(args, "OOp", &number, &function, &resumes) == 0) return null;
     const state = PyLong_AsVoidPtr(number) orelse return null;
     const caller = PyThreadState_Swap(state);
+    running = state;
     if (resumes != 0) {
         resumed = state.frame;
         state.frame = null;
@@ -135,6 +144,7 @@ fn run(_: Object, args: Object) callconv(.c) Object {
     const failure = PyErr_GetRaisedException();
     const kept = if (exit_count > 0) join(state) else null;
     _ = PyThreadState_Swap(caller);
+    running = caller;
     Py_DecRef(kept);
     PyErr_SetRaisedException(failure);
     return result;
@@ -306,7 +316,8 @@ var methods = [_]Method{
     .{ .name = "destroy", .call = destroy },       .{ .name = "run", .call = run },
     .{ .name = "suspend", .call = suspendThread }, .{ .name = "link", .call = link },
     .{ .name = "enter", .call = enter },           .{ .name = "leave", .call = leave },
-    .{ .name = "define", .call = define },         .{},
+    .{ .name = "define", .call = define },         .{ .name = "locate", .call = locate },
+    .{},
 };
 var module = Module{ .name = "_skep_fibers", .methods = &methods };
 

@@ -40,6 +40,8 @@ const void *engine_characters(JSValueConst string, size_t *length, bool *is_wide
 JSValue engine_new_latin1(JSContext *ctx, const uint8_t *bytes, size_t length);
 // The name of an object's internal class.
 JSValue engine_class_name(JSContext *ctx, JSValueConst object);
+// JSON that tells the node's profiler where the running functions are.
+JSValue engine_describe_frames(JSContext *ctx);
 
 // In bytes, except `realms`. `allocated` includes `buffers`, the content of the ArrayBuffers.
 typedef struct {

@@ -183,3 +183,21 @@ static void build_backtrace(JSContext *ctx, JSValueConst error, JSValueConst abo
   rt->stack_limit += TRACE_RESERVE;
   rt->in_build_stack_trace = false;
 }
+
+// runtime/src/host/profile/frames.rs reads this, and assumes the rest.
+_Static_assert(sizeof(JSValue) == 8 && JS_TAG_OBJECT == -1 && JS_TAG_STRING == -7, "values");
+JSValue engine_describe_frames(JSContext *ctx) {
+  char text[512];
+  snprintf(text, sizeof text,
+           "{\"quickjs\":{\"frame\":%zu,\"atoms\":%zu,\"previous\":%zu,\"function\":%zu,"
+           "\"class\":%zu,\"properties\":%zu,\"bytecode\":%zu,\"name\":%zu,\"file\":%zu,"
+           "\"line\":%zu,\"characters\":%zu,\"bytecode_classes\":[%d,%d,%d,%d]}}",
+           (size_t)&ctx->rt->current_stack_frame, (size_t)&ctx->rt->atom_array,
+           offsetof(JSStackFrame, prev_frame), offsetof(JSStackFrame, cur_func),
+           offsetof(JSObject, class_id), offsetof(JSObject, prop),
+           offsetof(JSObject, u.func.function_bytecode), offsetof(JSFunctionBytecode, func_name),
+           offsetof(JSFunctionBytecode, filename), offsetof(JSFunctionBytecode, line_num),
+           sizeof(JSString), JS_CLASS_BYTECODE_FUNCTION, JS_CLASS_GENERATOR_FUNCTION,
+           JS_CLASS_ASYNC_FUNCTION, JS_CLASS_ASYNC_GENERATOR_FUNCTION);
+  return JS_NewString(ctx, text);
+}

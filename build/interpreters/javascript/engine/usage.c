@@ -32,7 +32,10 @@ FUNCTION(measure_heap) {
               JS_NewUint32(ctx, heap.realms));
 }
 
+FUNCTION(describe_frames) { return engine_describe_frames(ctx); }
+
 static const JSCFunctionListEntry FUNCTIONS[] = {
+    JS_CFUNC_DEF("describeFrames", 0, describe_frames),
     JS_CFUNC_DEF("idleTime", 0, idle_time),
     JS_CFUNC_DEF("measureHeap", 0, measure_heap),
     JS_CFUNC_DEF("memorySize", 0, memory_size),

@@ -33,17 +33,22 @@ PROBE_BYTES = 256 * 1024
 
 class Handler(exports.Handler):
     async def handle(self, request: Any) -> None:
-        seed_hashes()
+        start_instance()
         await server.handle(request)
 
 
 class Run(exports.Run):
     async def run(self) -> None:
-        seed_hashes()
+        start_instance()
         command.run()
 
 
 @functools.cache
+def start_instance() -> None:
+    seed_hashes()
+    usage.declare_frames()
+
+
 def seed_hashes() -> None:
     text = os.environ.get("PYTHONHASHSEED") or "random"
     if text != "random" and not (text.isascii() and text.isdigit() and int(text) < 2**32):

@@ -3,6 +3,7 @@
 WASI's C library would report the time that has passed.
 """
 
+import contextlib
 import errno
 import json
 import os
@@ -10,6 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+import _skep_fibers as fibers
 from componentize_py_types import Err
 from skep_wit.imports import fermyon_spin_variables_2_0_0 as variables
 
@@ -29,6 +31,12 @@ def read(caller: str) -> dict[str, Any]:
         return json.loads(variables.get("skep:usage"))
     except Err:
         raise OSError(errno.ENOTSUP, f"{caller} needs a node that is newer than Skep 0.5.0") from None
+
+
+def declare_frames() -> None:
+    """Lets the node's profiler find the app's functions (runtime/src/host/profile/frames.rs). A node of 0.5.0 has none."""
+    with contextlib.suppress(Err):
+        variables.get(f'skep:frames {{"cpython-3.14":{{"thread":{fibers.locate()}}}}}')
 
 
 def process_time_ns() -> int:

@@ -1,0 +1,15 @@
+// Lets the node's profiler find the app's functions (runtime/src/host/profile/frames.rs).
+
+import { get } from "fermyon:spin/variables@2.0.0";
+import { describeFrames } from "skep:usage";
+
+const DECLARATION = `skep:frames ${describeFrames()}`;
+
+/** Each instance calls this once. */
+export function declareFrames() {
+  try {
+    get(DECLARATION);
+  } catch {
+    // A node of 0.5.0 has no profiler.
+  }
+}
