@@ -51,7 +51,6 @@ pub(crate) enum Service {
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
         /// A service, for its first running task, or the name or ID of a task
-        #[arg(value_name = "SERVICE|TASK")]
         name: String,
     },
     /// Set the number of replicas of services
