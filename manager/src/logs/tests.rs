@@ -308,3 +308,15 @@ async fn a_follower_resumes_after_the_last_line_of_a_node_that_returns() {
         assert_eq!(broker.news(&view, node, &mut session), None, "once in a session");
     }
 }
+
+#[test]
+fn the_profile_of_a_task_on_a_released_or_absent_node_is_an_error() {
+    let mut swarm = Swarm::new();
+    swarm.run_on(2, 2);
+    swarm.lose(2);
+    for (task, words) in [(201, "n1 runs a release"), (202, "n2 is not"), (203, "not found")] {
+        let task = Id::<Task>::from_u128(task).to_string();
+        let error = super::profiles::check(&swarm.view(), &task).unwrap_err();
+        assert!(error.message.contains(words), "{error}");
+    }
+}

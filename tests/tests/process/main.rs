@@ -49,6 +49,7 @@ mod otlp;
 mod page;
 mod pages;
 mod problems;
+mod profiles;
 mod projects;
 mod python_build;
 mod python_meter;
