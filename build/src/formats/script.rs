@@ -103,12 +103,15 @@ fn word_length(text: &str, operators: &str) -> usize {
     for (at, next) in text.char_indices() {
         match (next, closers.last().copied()) {
             (_, Some('\'')) => _ = closers.pop_if(|_| next == '\''),
+            (_, Some('\n')) => _ = closers.pop_if(|_| next == '\n'),
             _ if previous == '\\' => {
                 previous = ' ';
                 continue;
             }
             (_, Some(closer)) if next == closer => _ = closers.pop(),
             ('(', open) if previous == '$' || open == Some(')') => closers.push(')'),
+            ('(', None) if previous == '=' && !operators.is_empty() => closers.push(')'),
+            ('#', Some(')')) if previous.is_whitespace() => closers.push('\n'),
             ('{', _) if previous == '$' => closers.push('}'),
             ('\'', Some('"')) => {}
             ('\'' | '"' | '`', _) => closers.push(next),
@@ -131,6 +134,20 @@ pub(crate) fn fields(word: &str, variables: &Variables) -> Option<Vec<String>> {
     let all =
         text.split(SEPARATOR).filter(|it| !it.is_empty() || (may_be_empty && !word.contains('@')));
     Some(all.map(str::to_owned).collect())
+}
+
+/// For Bash's `NAME=(...)` and `NAME+=(...)`: the variable `NAME[@]`, and its value if that is known.
+pub(crate) fn array(word: &str, variables: &Variables) -> Option<(String, Option<String>)> {
+    let (target, items) = word.split_once('=')?;
+    let items = statements(items.strip_prefix('(')?.strip_suffix(')')?);
+    let name = format!("{}[@]", target.trim_end_matches('+'));
+    let earlier = target.ends_with('+').then(|| format!("\"${{{name}}}\""));
+    let mut words = earlier.into_iter().chain(items.into_iter().flat_map(|it| it.words));
+    let value = words.try_fold(String::new(), |all, word| {
+        let all = all + &fields(&word, variables)?.join(SEPARATOR) + SEPARATOR;
+        (all.len() <= VALUE_BYTES_MAX).then_some(all)
+    });
+    Some((name, value.map(|all| all.trim_matches('\0').to_owned())))
 }
 
 /// Replaces the variables of a text in which quotes mean nothing.
@@ -176,6 +193,9 @@ fn parameter(chars: &mut Peekable<Chars<'_>>, variables: &Variables) -> Option<S
         let next = chars.next()?;
         depth += i32::from(next == '{') - i32::from(next == '}');
         modifier.extend((depth > 0).then_some(next));
+    }
+    if modifier == "[@]" {
+        return variables.get(&format!("{name}[@]")).cloned();
     }
     let set =
         variables.get(&name).filter(|it| !it.is_empty() || !modifier.starts_with(':')).cloned();

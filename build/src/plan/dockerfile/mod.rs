@@ -5,6 +5,7 @@
 //! other project, with the entry point that `start` finds in the command.
 
 pub(crate) mod files;
+mod pyproject;
 mod run;
 mod shell;
 mod stage;
@@ -24,7 +25,7 @@ pub(crate) use self::stage::Base;
 use self::stage::Stage;
 use self::start::Invocation;
 use super::project::Project;
-use super::requirements::OF_DOCKERFILE;
+use super::requirements::{LOCKS, OF_DOCKERFILE};
 use super::{Request, kind};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
@@ -300,16 +301,23 @@ impl Layout {
         for (path, source) in files::moved(&wanted, Path::new("/"), &self.root) {
             self.files.entry(path).or_insert(source);
         }
+        for word in &installs.omitted {
+            let fix = "if the app needs them, add them to its main dependencies";
+            report.skip(&self.origin, format!("the packages of `{word}` are not installed; {fix}"));
+        }
         let usual =
             context.text(&self.files, &self.root.join("requirements.txt")).unwrap_or_default().1;
         if installs.requirements.iter().all(|line| usual.lines().any(|it| it == line)) {
             return;
         }
-        if installs.manifests.is_empty() {
-            self.files.insert(
-                self.root.join(OF_DOCKERFILE),
-                Source::Text(installs.requirements.join("\n")),
-            );
+        let has = |name: &&str| installs.manifests.contains_key(&Path::new("/").join(name));
+        let own = context
+            .text(&installs.package, Path::new("/pyproject.toml"))
+            .filter(|(_, text)| !text.contains("[tool.uv") && !LOCKS.iter().any(has))
+            .and_then(|it| pyproject::requirements(&it.1, vec![pyproject::DEPENDENCIES.into()]));
+        if own.is_some() || installs.manifests.is_empty() {
+            let lines = [own.unwrap_or_default(), installs.requirements.clone()].concat();
+            self.files.insert(self.root.join(OF_DOCKERFILE), Source::Text(lines.join("\n")));
         } else {
             report.skip(
                 &self.origin,
@@ -406,6 +414,11 @@ impl Layout {
             .mounts
             .iter()
             .find(|it| is_unused && it.starts_with("/app/") && !it.contains("node_modules"))
+    }
+
+    /// The minor version of the image's Python, if the interpreter's is newer.
+    pub(crate) fn older_python(&self) -> Option<u8> {
+        super::settings::older_python(&self.stage.image)
     }
 
     /// The image's files beside the project.

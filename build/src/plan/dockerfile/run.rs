@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::files::{self, Context, Files, Source};
+use super::pyproject;
 use super::shell::{self, Command, is_among};
 use super::stage::{Base, Stage};
 use crate::diagnostics::{Origin, Report};
@@ -27,6 +28,8 @@ const PIP_OPTIONS: &str = "-t --target --prefix -w --wheel-dir -f --find-links -
     --default-timeout --retries --trusted-host --cache-dir --root-user-action --python";
 /// A script of package.json with one of these in its name writes files.
 const BUILD_WORDS: &str = "build bundle compile dist export generate prod production tsc webpack";
+/// With these, uv, Poetry and PDM install more than a project's main dependencies.
+const LIST_OPTIONS: &str = "--extra --extras --all-extras -E --group --all-groups --with -G";
 /// Requirements files can include each other.
 const INCLUDES_MAX: usize = 32;
 
@@ -35,6 +38,8 @@ const INCLUDES_MAX: usize = 32;
 pub(super) struct Installs {
     /// The lines of a requirements file with all that pip installs.
     pub(super) requirements: Vec<String>,
+    /// The arguments that ask for extras or groups which are not installed.
+    pub(super) omitted: Vec<String>,
     /// The manifests from which another tool installs, below the root.
     pub(super) manifests: Files,
     /// The files of the directory that `pip install .` installs, likewise.
@@ -181,6 +186,8 @@ impl Run<'_> {
                 ..,
             ] => {
                 self.take_manifests(directory);
+                let names = launch::option_names(words.iter().copied()).into_iter();
+                self.installs.omitted.extend(names.filter(|it| is_among(LIST_OPTIONS, it)));
             }
             ["python", "setup.py", "install" | "develop"] => self.take_manifests(directory),
             ["node" | "python" | "pip"]
@@ -299,6 +306,10 @@ impl Run<'_> {
                 _ if is_among("--index-url --extra-index-url", name) => {
                     self.installs.requirements.push(word.to_owned())
                 }
+                _ if name == "--group" => {
+                    let group = word.strip_prefix("--group=").or_else(|| words.next())?;
+                    self.take_lists(directory, vec![pyproject::group(group)])?;
+                }
                 _ if is_among(PIP_OPTIONS, word) => _ = words.next(),
                 _ if word.starts_with('-')
                     || is_among(PYTHON_TOOLS, name)
@@ -311,10 +322,21 @@ impl Run<'_> {
                         Path::new("/"),
                     ));
                     self.take_manifests(&package);
+                    let extras = pyproject::extras(word);
+                    if !extras.is_empty() && self.take_lists(&package, extras).is_none() {
+                        self.installs.omitted.push(word.to_owned());
+                    }
                 }
                 _ => self.installs.requirements.push(word.to_owned()),
             }
         }
+        Some(())
+    }
+
+    fn take_lists(&mut self, directory: &Path, lists: Vec<String>) -> Option<()> {
+        let (all, file) = ([&self.mounted, &self.stage.files], directory.join("pyproject.toml"));
+        let (_, text) = all.iter().find_map(|it| self.context.text(it, &file))?;
+        self.installs.requirements.extend(pyproject::requirements(&text, lists)?);
         Some(())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | construct | result |
 //! |---|---|
-//! | variables, `cd`, `source`, functions, `exec "$@"` | followed |
+//! | variables, arrays, `cd`, `source`, functions, `exec "$@"` | followed |
 //! | `if`, `case`, `&&` and `\|\|` that compare texts | decided with the known variables |
 //! | a loop with `sleep`, `wait-for-it` and the like | left to `depends_on`; a migration in it runs once |
 //! | any other condition or loop, a pipe, a redirection, `&` | named, and does not run |
@@ -216,6 +216,14 @@ impl Shell<'_> {
     }
 
     fn simple(&mut self, statement: &Statement) -> Option<bool> {
+        let variables = &mut self.state.variables;
+        if (statement.words.len() == 1 || is_among("declare local readonly", &statement.words[0]))
+            && let Some((name, value)) = script::array(statement.words.last()?, variables)
+        {
+            variables.remove(&name);
+            variables.extend(value.map(|value| (name, value)));
+            return Some(true);
+        }
         let mut words = Vec::new();
         for word in &statement.words {
             let fields = match assignment(word) {

@@ -27,6 +27,8 @@ const INDIRECT: &str = "sh bash ash dash npm yarn pnpm nodemon poetry pipenv uv"
 
 /// With these, a Python program listens on a socket of its own.
 const OWN_SERVERS: [&str; 4] = ["run_app(", "TCPSite(", "tornado", "serve_forever("];
+/// The directories that a Python task creates at its start, separated by colons.
+const DIRECTORIES: &str = "SKEP_CREATE_DIRECTORIES";
 const MODE: &str = "NODE_ENV";
 
 /// How a compose file starts a service.
@@ -153,7 +155,10 @@ pub(crate) fn decide(
         shell::commands((&words, &origin), &directory, &environment, &scripts, report);
     start.launch.variables = environment;
     if let Base::Node | Base::Python = layout.base {
-        commands.iter_mut().for_each(|command| supervisor::remove(command, &scripts, report));
+        for command in &mut commands {
+            supervisor::remove(command, &start.launch.variables, &scripts, report);
+        }
+        start.launch.variables.extend(planner.take_directories(&mut commands));
         let steps = commands.into_iter().flat_map(|command| planner.in_project(command));
         planner.interpreted(steps.collect(), &mut start, report)?;
         start.launch.env_file = start.app.as_ref().and_then(|_| planner.env_file(context, report));
@@ -333,6 +338,29 @@ impl Planner<'_> {
             .inspect(|it| report.choose("run by the build", it.step.shown(), &it.origin))
             .filter_map(|it| generator(&it))
             .collect()
+    }
+
+    /// Replaces each `mkdir` with an entry of [`DIRECTORIES`].
+    fn take_directories(&self, all: &mut Vec<Command>) -> Option<(String, String)> {
+        let Layout { base, root, home, .. } = self.layout;
+        let is_plain = |it: &Word| {
+            let is_special = it.text.starts_with('-') || it.text.contains([':', '{', '~']);
+            it.text == "-p" || !(it.is_expanded || is_special)
+        };
+        let creates = |it: &mut Command| {
+            *base == Base::Python
+                && it.step.program() == "mkdir"
+                && it.step.words.iter().all(is_plain)
+        };
+        let mut paths = Vec::new();
+        for command in all.extract_if(..all.len().saturating_sub(1), creates) {
+            for word in command.step.words[1..].iter().filter(|it| it.text != "-p") {
+                let path = files::absolute(&command.directory, &word.text);
+                let inner = path.strip_prefix(root).ok().filter(|_| !word.text.starts_with('/'));
+                paths.push(Path::new(home).join(inner.unwrap_or(&path)).display().to_string());
+            }
+        }
+        (!paths.is_empty()).then(|| (DIRECTORIES.to_owned(), paths.join(":")))
     }
 
     /// Gives a plan what `flask run` and `runserver` would find out by themselves.

@@ -1,59 +1,105 @@
 //! Replaces the command line of a process manager with one that a plan understands.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::shell::Command;
+use super::shell::{Command, is_among};
 use super::{files, run};
 use crate::diagnostics::Report;
+use crate::formats::script::Variables;
 use crate::formats::shell::Word;
+
+/// The settings that `skep.static_files` applies, as JSON.
+const STATIC: &str = "SKEP_UWSGI_STATIC";
+/// uWSGI's settings that apply, or that concern only its own processes and sockets.
+const REPLACED: &str = "module wsgi callable env ini http http-socket socket chmod-socket master \
+    enable-threads die-on-term vacuum pidfile uid gid strict thunder-lock auto-procname \
+    buffer-size max-fd need-app lazy-apps single-interpreter plugin plugins";
+
+type Setting = (String, String);
 
 /// `read` gives the name and text of one of the image's files.
 pub(super) fn remove(
     Command { step, directory, origin, .. }: &mut Command,
+    environment: &Variables,
     read: &dyn Fn(&Path) -> Option<(String, String)>,
     report: &mut Report,
 ) {
-    let words = step.texts();
-    let ini = words.iter().find(|it| step.program() == "uwsgi" && it.ends_with(".ini"));
-    let ini = ini.and_then(|it| read(&files::absolute(directory, it.trim_start_matches("--ini="))));
-    let settings = ini.as_ref().map(|(_, text)| uwsgi_settings(text)).unwrap_or_default();
-    let module = settings.iter().rfind(|it| matches!(it.0, "module" | "wsgi")).map(|it| it.1);
-    let (program, app) = match step.program() {
-        "uwsgi" => ("gunicorn", run::option(&words, "--module -w --wsgi").or(module)),
-        "pm2" | "pm2-runtime" | "forever" => (
-            "node",
-            words[1..].iter().copied().find(|it| it.ends_with("js") && !it.contains("config.")),
-        ),
-        _ => return,
+    let (words, mut settings) = (step.texts(), Vec::new());
+    let app = match step.program() {
+        "uwsgi" => {
+            let mut environment = environment.clone();
+            environment.extend(step.split_variables().0);
+            let name = words.iter().find(|it| it.ends_with(".ini"));
+            let path = name.map(|it| files::absolute(directory, it.trim_start_matches("--ini=")));
+            let (_, text) = path.and_then(|path| read(&path)).unwrap_or_default();
+            settings.extend(of_file(&text, &environment));
+            settings.extend(of_arguments(&words));
+            uwsgi_app(&words, &settings).map(|app| ("gunicorn", app))
+        }
+        "pm2" | "pm2-runtime" | "forever" => {
+            let file = words[1..].iter().find(|it| it.ends_with("js") && !it.contains("config."));
+            file.map(|file| ("node", (*file).to_owned()))
+        }
+        _ => None,
     };
-    let callable = settings.iter().rfind(|it| it.0 == "callable").map(|it| it.1);
-    let app = match (app, run::option(&words, "--callable").or(callable)) {
-        (Some(app), Some(name)) if !app.contains(':') => format!("{app}:{name}"),
-        (Some(app), _) => app.to_owned(),
-        (None, _) => return,
-    };
+    let Some((program, app)) = app else { return };
     let word = |text: &str| Word { text: text.to_owned(), is_expanded: false };
     step.words = vec![word(program), word(&app)];
     let variables =
         settings.iter().filter(|it| it.0 == "env").filter_map(|it| it.1.split_once('='));
     step.variables.extend(variables.map(|(name, value)| (name.to_owned(), word(value))));
-    if let Some((name, _)) = &ini {
-        report
-            .skip(origin, format!("of {name}, only a fixed `module`, `callable` and `env` apply"));
+    let (served, others): (Vec<&Setting>, Vec<_>) = settings.iter().partition(|(key, value)| {
+        is_among("static-map check-static", key)
+            || (key == "route" && value.contains(" addheader:"))
+    });
+    if !served.is_empty() {
+        step.variables.push((STATIC.to_owned(), word(&serde_json::json!(served).to_string())));
+    }
+    let unused = others.iter().filter(|it| !is_among(REPLACED, &it.0));
+    let unused = Vec::from_iter(BTreeSet::from_iter(unused.map(|it| skep_api::excerpt(&it.0))));
+    if !unused.is_empty() {
+        report.skip(origin, format!("Skep does not apply uWSGI's `{}`", unused.join("`, `")));
     }
 }
 
-/// The settings of the section `uwsgi` that have no condition and no placeholder.
-fn uwsgi_settings(text: &str) -> Vec<(&str, &str)> {
+fn uwsgi_app(words: &[&str], settings: &[Setting]) -> Option<String> {
+    let last = |keys: &str| settings.iter().rfind(|it| is_among(keys, &it.0)).map(|it| &*it.1);
+    let app = run::option(words, "-w").or(last("module wsgi"))?;
+    let name = last("callable").filter(|_| !app.contains(':'));
+    Some(name.map_or_else(|| app.to_owned(), |name| format!("{app}:{name}")))
+}
+
+fn of_arguments(words: &[&str]) -> Vec<Setting> {
+    let setting = |at: usize| {
+        let (option, next) = (words[at].strip_prefix("--")?, words.get(at + 1).copied());
+        let (key, value) = option.split_once('=').unwrap_or((option, next.unwrap_or_default()));
+        Some((key.to_owned(), value.to_owned()))
+    };
+    (1..words.len()).filter_map(setting).collect()
+}
+
+/// The section `uwsgi`. If only uWSGI knows a value or its condition, the key is `KEY = ...`.
+fn of_file(text: &str, environment: &Variables) -> Vec<Setting> {
     let lines = text.lines().map(str::trim).skip_while(|line| *line != "[uwsgi]").skip(1);
-    let (mut settings, mut is_conditional) = (Vec::new(), false);
+    let (mut settings, mut holds, mut subject) = (Vec::new(), Some(true), "");
     for line in lines.take_while(|line| !line.starts_with('[')) {
         let (key, value) = line.split_once('=').unwrap_or((line, ""));
-        match key.trim() {
-            "endif" | "end-if" | "endfor" | "end-for" => is_conditional = false,
-            key if matches!(key.split('-').next(), Some("if" | "for")) => is_conditional = true,
-            _ if is_conditional || value.contains(['%', '(']) => {}
-            key => settings.push((key, value.trim())),
+        let (key, value) = (key.trim(), value.trim().replace("%(_)", subject));
+        let is_open = value.contains('%') || value.contains("$(") || value.contains("@(");
+        match key {
+            _ if key.is_empty() || key.starts_with(['#', ';']) => {}
+            "endif" | "end-if" | "endfor" | "end-for" => holds = Some(true),
+            "if-env" | "if-not-env" => {
+                let mut parts = value.splitn(2, '=');
+                let found = parts.next().and_then(|name| environment.get(name)).map(String::as_str);
+                let fits = found.is_some() && parts.all(|wanted| found == Some(wanted));
+                (holds, subject) = (Some(fits == (key == "if-env")), found.unwrap_or_default());
+            }
+            _ if matches!(key.split('-').next(), Some("if" | "for")) => holds = None,
+            _ if holds == Some(false) => {}
+            _ if holds.is_none() || is_open => settings.push((format!("{key} = ..."), value)),
+            _ => settings.push((key.to_owned(), value)),
         }
     }
     settings

@@ -74,6 +74,8 @@ fn an_entry_scripts_steps_become_migrations_or_are_named() {
         ("python manage.py flush\nmake", "", "go.sh:2 go.sh:3"),
         ("python <<END\npython a.py\nEND\npython b.py &", "", "go.sh:2 go.sh:5"),
         ("if [ ! -f /data/done ]; then python a.py; fi", "", "go.sh:2"),
+        ("A=(python # it's\n a.py)\nA+=(\"$MODE\")\n\"${A[@]}\"", "python a.py live", ""),
+        ("A=($(date))\npython a.py \"${A[@]}\"", "", "go.sh:3"),
         ("f() { f; }; f", "", "go.sh:2"),
     ] {
         let files = format!("{PYTHON}|go.sh>set -e\n{script}\nexec \"$@\"");
@@ -93,7 +95,39 @@ fn uwsgis_file_gives_the_app_and_its_fixed_variables() {
     let (_, launch, report) = follow(&format!("{PYTHON}|site.ini>{ini}"), text, "");
     let variables = ["A", "B"].map(|name| launch.variables.get(name).map(String::as_str));
     assert_eq!((variables, launch.command.len()), ([Some("1"), None], 0));
-    assert!(report.guesses.skipped[0].contains("of site.ini, only"));
+    assert!(report.guesses.skipped.is_empty());
+}
+
+#[test]
+fn uwsgis_static_files_are_served_and_its_other_settings_are_named() {
+    let ini =
+        "[uwsgi]\nif-env = MODE\nstatic-map = /%(_)=s\nendif =\nattach-daemon = x\nenv = A=%d";
+    let text = "FROM python\nWORKDIR /w\nCOPY . .\n\
+                CMD mkdir -p s /t && uwsgi -w app:app --check-static /t site.ini";
+    let (_, launch, report) = follow(&format!("{PYTHON}|site.ini>{ini}"), text, "");
+    let served = r#"[["static-map","/live=s"],["check-static","/t"]]"#;
+    assert_eq!(launch.variables["SKEP_UWSGI_STATIC"], served);
+    assert_eq!(launch.variables["SKEP_CREATE_DIRECTORIES"], "/w/s:/t");
+    assert!(report.guesses.skipped[0].ends_with("uWSGI's `attach-daemon`, `env = ...`"));
+}
+
+#[test]
+fn groups_and_extras_are_installed_or_named() {
+    let files = "app.py>app = 1|pyproject.toml>[project]\nname = 'own'\ndependencies = ['a']\n\
+                 optional-dependencies = {x = ['b'], all = ['Own[x]']}\n\
+                 [dependency-groups]\ng = ['c', {include-group = 'h'}]\nh = ['d']";
+    for (command, expected) in [
+        ("pip install --group g && pip install .", Some("a\nc\nd")),
+        ("pip install '.[all]' e", Some("a\nb\ne")),
+        ("pip install '.[missing]'", None),
+        ("uv sync --group g", None),
+    ] {
+        let text = format!("FROM python\nWORKDIR /w\nCOPY . .\nRUN {command}");
+        let (layout, _, report) = follow(files, &text, "");
+        let found = layout.files.get(Path::new("/w/Dockerfile.requirements.txt"));
+        assert!(found == expected.map(|it| Source::Text(it.to_owned())).as_ref(), "{command}");
+        assert_eq!(report.guesses.skipped.is_empty(), expected.is_some(), "{command}");
+    }
 }
 
 #[test]

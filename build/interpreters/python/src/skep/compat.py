@@ -70,6 +70,15 @@ def home() -> str:
     return str(settings().get("home", "/app"))
 
 
+def create_directories() -> None:
+    """Stands for the `mkdir` commands of an entry script."""
+    for path in filter(None, os.environ.get("SKEP_CREATE_DIRECTORIES", "").split(":")):
+        try:
+            os.makedirs(path, exist_ok=True)
+        except OSError as error:
+            print(f"Warning: the entry script's `mkdir` failed: {error}", file=sys.stderr)
+
+
 @functools.cache
 def start() -> None:
     """Runs in each instance, before the app."""
@@ -86,6 +95,7 @@ def start() -> None:
     paths = dict.fromkeys(map(os.path.abspath, (".", *extra, "src", home(), "/deps")))
     sys.path[:] = filter(os.path.isdir, paths)
     sys.path_importer_cache.clear()
+    create_directories()
     imports.install()
     relocations.install(home())
     sys.modules["skep"].__path__ = ["/deps/skep"]

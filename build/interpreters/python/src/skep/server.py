@@ -9,7 +9,7 @@ import sys
 import traceback
 from typing import Any
 
-from . import asgi, calls, compat, launch, life, wsgi
+from . import asgi, calls, compat, launch, life, static_files, wsgi
 from .exchange import Exchange
 from .loop import Loop
 
@@ -87,6 +87,6 @@ def load() -> Any:
     if not callable(loaded):
         raise TypeError(f"{entry} is not a WSGI or ASGI app; set the build target to MODULE:NAME")
     if (asynchronous := asgi.adapt(loaded)) is None:
-        return loaded
+        return static_files.around(loaded)
     calls.loop = loop
     return asgi.Server(asynchronous, loop)

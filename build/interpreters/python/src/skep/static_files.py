@@ -1,0 +1,57 @@
+"""Serves files before a WSGI app, as uWSGI's `static-map`, `check-static` and routes with `addheader` do."""
+
+import email.utils
+import json
+import mimetypes
+import os
+import re
+import wsgiref.util
+from typing import Any
+
+# `build/src/plan/dockerfile/supervisor.rs` sets it.
+VARIABLE = "SKEP_UWSGI_STATIC"
+CHUNK_BYTES = 64 << 10
+
+
+def around(app: Any) -> Any:
+    if not (settings := json.loads(os.environ.get(VARIABLE, "[]"))):
+        return app
+    pairs = [value.split("=", 1) if key == "static-map" else ["/", value] for key, value in settings if key != "route"]
+    mounts = [(prefix.rstrip("/"), os.path.realpath(root)) for prefix, root in pairs]
+    routes = [value.split(" addheader:", 1) for key, value in settings if key == "route"]
+    rules = [(re.compile(pattern.strip()), tuple(map(str.strip, header.split(":", 1)))) for pattern, header in routes]
+
+    def serve(environ: dict[str, Any], start_response: Any) -> Any:
+        path = environ["PATH_INFO"]
+        added = [header for pattern, header in rules if pattern.search(path)]
+
+        def start(status: str, headers: Any, *failure: Any, **options: Any) -> Any:
+            return start_response(status, [*headers, *added], *failure, **options)
+
+        file = environ["REQUEST_METHOD"] in ("GET", "HEAD") and find(path.encode("latin-1").decode(errors="replace"), mounts)
+        return send(file, environ, start) if file else app(environ, start)
+
+    return serve
+
+
+def find(path: str, mounts: list[tuple[str, str]]) -> str | None:
+    """Each file has one path, so that no other spelling avoids its headers. A link cannot leave its directory."""
+    if "\0" in path or {"", ".", ".."} & {*path.split("/")[1:]}:
+        return None
+    for prefix, root in mounts:
+        if f"{path}/".startswith(f"{prefix}/") and os.path.isfile(file := root + path.removeprefix(prefix)):
+            if f"{os.path.realpath(file)}/".startswith(f"{root}/"):
+                return file
+    return None
+
+
+def send(file: str, environ: dict[str, Any], start: Any) -> Any:
+    found = os.stat(file)
+    headers = [("Last-Modified", modified := email.utils.formatdate(found.st_mtime, usegmt=True))]
+    if environ.get("HTTP_IF_MODIFIED_SINCE") == modified:
+        start("304 Not Modified", headers)
+        return []
+    kind, encoding = mimetypes.guess_type(file)
+    headers.append(("Content-Type", kind if kind and not encoding else "application/octet-stream"))
+    start("200 OK", [*headers, ("Content-Length", str(found.st_size))])
+    return [] if environ["REQUEST_METHOD"] == "HEAD" else wsgiref.util.FileWrapper(open(file, "rb"), CHUNK_BYTES)
