@@ -76,6 +76,8 @@ def run_steps(app: Path, installed: Path, component: Path, settings: dict[str, A
         sys.exit("the static files contain a link, which an image cannot have; set DISABLE_COLLECTSTATIC=1 or remove it")
     report = out / "report.json"
     found = json.loads(report.read_text()) if report.is_file() else {"paths": ["."], "warnings": [], "failure": ""}
+    if found.get("is_fatal"):
+        sys.exit(f"the app cannot start: {found['failure']}. The build argument DISABLE_COLLECTSTATIC=1 skips this check")
     if (failure := found["failure"]) is not None:
         lines = output.strip().splitlines()[-SHOWN_LINES_MAX:]
         print(*(f"    {line}" for line in lines), sep="\n", file=sys.stderr)

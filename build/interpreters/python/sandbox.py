@@ -73,6 +73,7 @@ def usage(store: Any, name: str) -> str:
     counters = {"user_nanos": int(own.ru_utime * 1e9), "system_nanos": int(own.ru_stime * 1e9)}
     counters.update(minor_faults=own.ru_minflt, major_faults=own.ru_majflt)
     counters.update(voluntary_switches=own.ru_nvcsw, involuntary_switches=own.ru_nivcsw)
+    counters.update(blocks_read=own.ru_inblock, blocks_written=own.ru_oublock)
     used = own.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
     memory = {"instance_bytes": used, "limit_bytes": 1 << 32, "free_bytes": (1 << 32) - used}
     return json.dumps({"cpu_nanos": time.process_time_ns(), "load": os.getloadavg(), **memory, **counters})
