@@ -16,6 +16,7 @@ mod member;
 mod names;
 mod remote;
 mod routed;
+mod sidecar;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -525,7 +526,7 @@ impl skep_runtime::Network for TaskNetwork {
 
     async fn connect(&self, to: SocketAddr) -> Result<Connection, NetworkError> {
         if self.is_own(to.ip()) {
-            return self.connect_own(to);
+            return Box::pin(self.connect_own_or_sidecar(to)).await;
         }
         if let Some((network, names)) = self.find(to.ip())
             && let Some(targets) = names.targets(to.ip())

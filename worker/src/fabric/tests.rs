@@ -172,6 +172,27 @@ async fn connections_reach_shared_networks_and_nothing_else() {
 }
 
 #[tokio::test]
+async fn a_free_loopback_port_leads_to_the_sidecar_of_the_same_stack() {
+    let (fabric, tasks) = world();
+    fabric.set_names(&table(FRONT, vec![named(FRONT, "localhost", Some(20), &[(21, NODE)])]));
+    let [own, other, none] = [(12, "todo"), (13, "shop"), (14, "")].map(|(last, stack)| {
+        let mut task = assignment(last, &[FRONT]);
+        task.grant.stack = stack.to_owned();
+        fabric.join(&task)
+    });
+    let to = SocketAddr::from(([127, 0, 0, 1], 7777));
+    let mut sidecar = tasks[1].listen(SocketAddr::from(([0, 0, 0, 0], 7777))).expect("listens");
+    let _first = own.connect(to).await.expect("connects");
+    assert_eq!(accept(&mut sidecar).await.peer.ip(), ip(FRONT, 12));
+    for task in [other, none] {
+        assert_eq!(task.connect(to).await.expect_err("refused"), NetworkError::ConnectionRefused);
+    }
+    let mut itself = own.listen(to).expect("listens");
+    let second = own.connect(to).await.expect("connects");
+    assert_eq!(accept(&mut itself).await.peer, second.local);
+}
+
+#[tokio::test]
 async fn connections_to_a_service_go_to_its_listening_tasks_in_turn() {
     let (fabric, tasks) = world();
     let web = &tasks[0];
