@@ -125,7 +125,13 @@ fn run(cli: Cli) -> CliResult<()> {
             return daemon::run(skep_node::EDITION, &connect, *args);
         }
         #[cfg(feature = "node")]
-        Verb::Up(args) => return stack::up::run(&connect, &args),
+        Verb::Up(mut args) => {
+            let is_file =
+                |name: &mut String| name.ends_with(".wasm") && args.files.files.is_empty();
+            let component = args.stack.take_if(is_file);
+            args.files.files.extend(component);
+            return stack::up::run(&connect, &args);
+        }
         #[cfg(feature = "node")]
         Verb::Down(args) => return stack::up::down::run(&args),
         #[cfg(not(feature = "node"))]

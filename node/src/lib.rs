@@ -28,6 +28,8 @@ pub use skep_daemon::{
     default_socket, generic_resources, pack_store, reload, start_anew, stop_signal,
     use_built_in_resolvers,
 };
+#[doc(hidden)]
+pub use skep_runtime::host_offers;
 
 /// The edition that [`run`] runs.
 pub const EDITION: Edition = Edition::Full(plugin::install);

@@ -28,10 +28,11 @@ const LOCK_BYTES_MAX: u64 = 64 << 20;
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// Reaches `api/src/index.js` in a site at `apps/web/dist`. Of deeper files, only Python's are kept.
 const TEXT_DEPTH_MAX: usize = 6;
-const TEXT_EXTENSIONS: [&str; 19] = [
+const TEXT_EXTENSIONS: [&str; 20] = [
     "cfg", "cjs", "cts", "in", "js", "json", "jsonc", "jsx", "lock", "lockb", "mjs", "mts", "rb",
-    "sh", "toml", "ts", "tsx", "txt", "yaml",
+    "sh", "toml", "ts", "tsx", "txt", "wit", "yaml",
 ];
+const TEXT_NAMES: [&str; 3] = [".yarnrc.yml", "config.yml", "go.mod"];
 /// A compose file is often above its projects, as with `services/web`.
 const COMPOSE_LEVELS: usize = 3;
 
@@ -242,7 +243,7 @@ fn is_text(path: &Path, name: &str) -> bool {
         _ if skep_api::site_rules::is_rule_file(name) => true,
         Some("py") => true,
         Some(extension) => {
-            is_near && (TEXT_EXTENSIONS.contains(&extension) || name == ".yarnrc.yml")
+            is_near && (TEXT_EXTENSIONS.contains(&extension) || TEXT_NAMES.contains(&name))
         }
         None => is_near,
     }

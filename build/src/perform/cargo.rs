@@ -4,28 +4,103 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use serde_json::Value;
+use tokio::process::Command;
 
+use super::component::{self, toolchain};
 use super::tools::{execute, read};
 use super::{INSTALL_RUST_TARGET, Job, Unchanged};
 use crate::diagnostics::{Error, Result};
+use crate::facts::Facts;
+use crate::plan::component::CARGO;
+use crate::plan::component::wash::Wash;
 
-const TARGET: &str = "wasm32-wasip2";
+const PLAIN: &str = "build --release --target wasm32-wasip2";
+const WITH_BINDINGS: &str = "component build --release";
 
-/// A Cargo target and its `.wasm` file.
+/// A Cargo target that can be a component.
 #[derive(Clone)]
 struct Built {
     name: String,
     is_library: bool,
+    /// Its `.wasm` file or, before the build, its package's manifest.
     file: PathBuf,
 }
 
-pub(super) async fn build(job: &Job<'_>) -> Result<Vec<u8>> {
-    let mut cargo = job.command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo
-        .args(["build", "--release", "--target", TARGET])
-        .args(["--message-format", "json-render-diagnostics"])
-        .args(job.is_quiet.then_some("--quiet"))
-        .stdout(Stdio::piped());
+pub(super) async fn build(job: &Job<'_>, facts: &Facts) -> Result<Vec<u8>> {
+    let manifest = facts.text(CARGO).unwrap_or_default();
+    let manifest: Value = toml::from_str(&manifest).unwrap_or_default();
+    let is_workspace = manifest["workspace"]["members"].is_array();
+    // The services of a compose file share one build of the workspace, with its features.
+    let is_alone = job.docker.service.is_some_and(|service| service.is_generated);
+    if is_workspace && is_alone {
+        return build_member(job, facts, members(job).await).await;
+    }
+    match build_package(job, facts, None).await {
+        // The other members may be native programs.
+        Err(error) if is_workspace && error.hint.is_none() => {
+            let all = members(job).await;
+            if all.len() < 2 || preferred(job.name, job.target, &all).is_none() {
+                return Err(error);
+            }
+            (job.note)("Trying again without the workspace's other members");
+            build_member(job, facts, all).await
+        }
+        built => built,
+    }
+}
+
+/// Has Cargo write the tables from which a trap gets its lines, unless the user decides that.
+pub(super) fn keep_lines(job: &Job<'_>, command: &mut Command) {
+    let settings = [
+        ("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only"),
+        ("CARGO_PROFILE_RELEASE_STRIP", "none"),
+    ];
+    if job.keeps_lines && settings.iter().all(|(name, _)| job.variable(name).is_none()) {
+        command.envs(settings);
+    }
+}
+
+async fn build_member(job: &Job<'_>, facts: &Facts, all: Vec<Built>) -> Result<Vec<u8>> {
+    // The build reports why there are none.
+    if all.is_empty() {
+        return build_package(job, facts, None).await;
+    }
+    let Built { name, file, .. } = choose(job, facts, all).await?;
+    build_package(&Job { target: &name, ..*job }, facts, Some(&file)).await
+}
+
+/// cargo-component is needed only if the bindings that it writes are missing or outdated.
+async fn build_package(job: &Job<'_>, facts: &Facts, member: Option<&Path>) -> Result<Vec<u8>> {
+    let manifest = member.map_or_else(|| job.context.join(CARGO), Path::to_owned);
+    let has = |name: &str, needle: &str| {
+        std::fs::read_to_string(manifest.with_file_name(name)).is_ok_and(|it| it.contains(needle))
+    };
+    let has_bindings = has(CARGO, "metadata.component")
+        && ["src/lib.rs", "src/main.rs"].iter().any(|name| has(name, "mod bindings;"));
+    if !has_bindings {
+        toolchain::fetch_wit(job, facts).await;
+    }
+    match Box::pin(run(job, facts, PLAIN, member)).await {
+        Err(_) if has_bindings && toolchain::is_installed(job, "cargo-component") => {
+            (job.note)("Trying again with cargo-component, which writes the bindings");
+            Box::pin(run(job, facts, WITH_BINDINGS, member)).await
+        }
+        Err(error) if has_bindings && !has("src/bindings.rs", "") => Err(error.hint(
+            "cargo-component writes src/bindings.rs; install it with \
+             `cargo install --locked cargo-component`",
+        )),
+        built => built,
+    }
+}
+
+async fn run(job: &Job<'_>, facts: &Facts, line: &str, member: Option<&Path>) -> Result<Vec<u8>> {
+    let mut cargo = command(job, line);
+    cargo.args(["--message-format", "json-render-diagnostics"]);
+    cargo.args(job.is_quiet.then_some("--quiet"));
+    if let Some(manifest) = member {
+        cargo.arg("--manifest-path").arg(manifest);
+    }
+    keep_lines(job, &mut cargo);
     // `cargo clean` would also delete what other projects keep in a shared directory.
     let fresh = (job.unchanged == Unchanged::Rebuild).then(tempfile::tempdir).transpose()?;
     if let Some(directory) = &fresh {
@@ -37,52 +112,89 @@ pub(super) async fn build(job: &Job<'_>) -> Result<Vec<u8>> {
     let install = format!("install Rust from https://rustup.rs, then run `{INSTALL_RUST_TARGET}`");
     let output = execute(&mut cargo, &install).await?;
     if !output.status.success() {
-        let hint = lacks_target(job).await.then(|| job.install_hint(INSTALL_RUST_TARGET));
+        let hint = toolchain::hint(job, facts, line).await;
         return Err(Error { hint, ..job.failure("cargo", &output) });
     }
-    let messages = String::from_utf8_lossy(&output.stdout);
-    read(&choose(job.name, job.target, messages.lines().filter_map(built).collect())?)
+    let all = String::from_utf8_lossy(&output.stdout).lines().filter_map(built).collect();
+    read(&choose(job, facts, all).await?.file)
 }
 
-async fn lacks_target(job: &Job<'_>) -> bool {
+fn command(job: &Job<'_>, line: &str) -> Command {
+    let mut cargo = job.command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(line.split(' ')).stdout(Stdio::piped());
+    cargo
+}
+
+/// The targets of a workspace. Empty if Cargo cannot list them.
+async fn members(job: &Job<'_>) -> Vec<Built> {
+    let output = command(job, "metadata --no-deps --format-version 1").output().await;
+    let bytes = output.map(|output| output.stdout).unwrap_or_default();
+    let metadata: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let mut all = Vec::new();
+    for package in metadata["packages"].as_array().into_iter().flatten() {
+        let targets = package["targets"].as_array().into_iter().flatten();
+        all.extend(targets.filter_map(|it| candidate(it, package["manifest_path"].as_str()?)));
+    }
+    all
+}
+
+pub(super) async fn lacks_target(job: &Job<'_>, target: &str) -> bool {
     let mut rustc = job.command(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
-    let output = rustc.args(["--print", "target-libdir", "--target", TARGET]).output().await;
+    let output = rustc.args(["--print", "target-libdir", "--target", target]).output().await;
     output.is_ok_and(|output| !Path::new(String::from_utf8_lossy(&output.stdout).trim()).is_dir())
 }
 
 /// Parses one of Cargo's JSON messages.
 fn built(line: &str) -> Option<Built> {
     let message: Value = serde_json::from_str(line).ok()?;
-    let kinds = message["target"]["kind"].as_array()?;
-    if !kinds.iter().any(|kind| kind == "bin" || kind == "cdylib") {
-        return None;
-    }
-    let files = message["filenames"].as_array()?.iter().filter_map(Value::as_str);
-    let wasm = files.into_iter().find(|file| file.ends_with(".wasm"))?;
+    let mut files = message["filenames"].as_array()?.iter().filter_map(Value::as_str);
+    candidate(&message["target"], files.find(|file| file.ends_with(".wasm"))?)
+}
+
+fn candidate(target: &Value, file: &str) -> Option<Built> {
+    let kinds = target["kind"].as_array()?;
+    let is = |name: &str| kinds.iter().any(|kind| kind == name);
     // A library's name has underscores where its package's has hyphens.
-    let name = message["target"]["name"].as_str()?.replace('_', "-");
-    Some(Built { name, is_library: kinds.iter().any(|kind| kind == "cdylib"), file: wasm.into() })
+    let name = target["name"].as_str()?.replace('_', "-");
+    (is("bin") || is("cdylib")).then(|| Built { name, is_library: is("cdylib"), file: file.into() })
 }
 
 /// The component that `build.target` names. Without one: the one named after the service, the only
 /// one, or the only library.
-fn choose(service: &str, target: &str, mut all: Vec<Built>) -> Result<PathBuf> {
+fn preferred(service: &str, target: &str, all: &[Built]) -> Option<usize> {
     let wanted = if target.is_empty() { service } else { target }.replace('_', "-");
     let libraries = all.iter().filter(|built| built.is_library).count();
     let is_default = |built: &Built| {
         target.is_empty() && (all.len() == 1 || (libraries == 1 && built.is_library))
     };
-    let named = all.iter().position(|built| built.name == wanted);
-    if let Some(at) = named.or_else(|| all.iter().position(is_default)) {
-        return Ok(all.swap_remove(at).file);
-    }
+    all.iter().position(|built| built.name == wanted).or_else(|| all.iter().position(is_default))
+}
+
+async fn choose(job: &Job<'_>, facts: &Facts, mut all: Vec<Built>) -> Result<Built> {
+    let (service, target) = (job.name, job.target);
     if all.is_empty() {
         return Err(Error::new(format!("cannot build {service}: Cargo produced no component"))
             .hint("add a binary target or a library with `crate-type = [\"cdylib\"]`"));
     }
-    let names: Vec<_> = all.into_iter().map(|built| built.name).collect();
-    Err(Error::new(format!("cannot build {service}: no Cargo target is named `{wanted}`"))
-        .hint(format!("select one with `build.target` or --target: {}", names.join(", "))))
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    let names = Vec::from_iter(all.iter().map(|built| built.name.clone()));
+    let of_wash = || {
+        let file = PathBuf::from(Wash::find(facts).ok()??.output(facts)?);
+        preferred(file.file_stem()?.to_str()?, target, &all)
+    };
+    let at = match preferred(service, target, &all).or_else(of_wash) {
+        Some(at) => at,
+        None if target.is_empty() => component::choose(job, "Cargo targets", &names).await?,
+        None => {
+            let text = format!("cannot build {service}: no Cargo target is named `{target}`");
+            let hint = format!("select one with `build.target` or --target: {}", names.join(", "));
+            return Err(Error::new(text).hint(hint));
+        }
+    };
+    if target.is_empty() && names.len() > 1 && names[at] != service && !job.is_quiet {
+        (job.note)(&format!("Using {} of the Cargo targets {}", names[at], names.join(", ")));
+    }
+    Ok(all.swap_remove(at))
 }
 
 #[cfg(test)]
@@ -105,13 +217,13 @@ mod tests {
         ];
         let all = || lines.iter().filter_map(|line| built(line)).collect::<Vec<_>>();
         assert_eq!(all().len(), 2);
-        let chosen = |service, target| choose(service, target, all()).ok();
+        let chosen =
+            |service, target| Some(all()[preferred(service, target, &all())?].file.clone());
         assert_eq!(chosen("web", ""), Some("/t/web.wasm".into()));
         assert_eq!(chosen("front", "my_db"), Some("/t/my_db.wasm".into()));
         assert_eq!(chosen("front", ""), Some("/t/my_db.wasm".into()));
-        assert!(choose("front", "", [all(), all()].concat()).is_err());
-        assert_eq!(choose("front", "", all()[..1].to_vec()).ok(), Some("/t/web.wasm".into()));
-        assert!(choose("front", "other", all()[..1].to_vec()).is_err());
-        assert!(choose("front", "", Vec::new()).is_err());
+        assert_eq!(preferred("front", "", &[all(), all()].concat()), None);
+        assert_eq!(preferred("front", "", &all()[..1]), Some(0));
+        assert_eq!(preferred("front", "other", &all()[..1]), None);
     }
 }

@@ -400,6 +400,7 @@ mod tests {
             docker: crate::Docker::default(),
             is_quiet: false,
             may_ask: false,
+            keeps_lines: false,
             note: |_| {},
             services: &[],
             name: "web",

@@ -2,6 +2,7 @@
 
 mod build_files;
 mod cargo;
+mod component;
 mod componentize;
 mod composition;
 mod dockerfile;
@@ -56,6 +57,8 @@ pub struct Job<'a> {
     pub is_quiet: bool,
     /// A user at the terminal can answer a question.
     pub may_ask: bool,
+    /// Rust code gets debug information, whatever its profile says.
+    pub keeps_lines: bool,
     pub note: Note,
 }
 
@@ -103,8 +106,13 @@ pub fn project_marker(directory: &Path) -> Option<String> {
     marker::find(&Facts::read(&directory.join("."), Purpose::Survey, &marker::wants).ok()?)
 }
 
-/// The compose file that runs the project in `directory`. All its services have the same build.
-pub fn compose_file(directory: &Path, tenant: Option<&str>) -> Result<String> {
+/// The compose file that runs a `.wasm` file, or the project that has this `marker`.
+pub fn compose_file(marker: &Path, tenant: Option<&str>) -> Result<String> {
+    let name = marker.file_name().unwrap_or_default().to_string_lossy();
+    if name.ends_with(".wasm") {
+        return Ok(plan::stack::of_component(&name, tenant));
+    }
+    let directory = marker.with_file_name("");
     let facts = Facts::read(&directory.join("."), Purpose::Build, &scope::of_project(""))?;
     plan::stack::compose_file(&facts, tenant)
 }
@@ -209,10 +217,13 @@ impl Job<'_> {
                 return interpreted::javascript(self, app, facts, request, files).await;
             }
             Plan::PythonComponent => read(&componentize::build(self).await?)?,
-            Plan::NpmComponent(packages) => read(&npm::component(self, facts, &packages).await?)?,
+            Plan::NpmComponent(packages) => npm::component(self, facts, &packages).await?,
+            Plan::Commands(commands, packages) => {
+                Box::pin(component::build(self, facts, &commands, packages.as_ref())).await?
+            }
             Plan::Rust => {
                 self.announce();
-                cargo::build(self).await?
+                Box::pin(cargo::build(self, facts)).await?
             }
             Plan::Go => {
                 self.announce();

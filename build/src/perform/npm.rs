@@ -5,43 +5,64 @@ mod download;
 mod install;
 mod manager;
 
-use std::path::PathBuf;
+use std::ffi::OsString;
 
 pub(super) use self::app::{Built, build_app, copy_again};
 pub(super) use self::install::{
     for_app as install_for_app, for_development as install_for_development,
 };
 use self::manager::{INSTALL, Runner};
-use super::inputs::Step;
+use super::component::{build_and_find, toolchain};
 use super::tools::execute;
 use super::{Job, Unchanged};
 use crate::diagnostics::{Error, Result};
 use crate::facts::Facts;
 use crate::plan::packages::Packages;
 
+/// The package manager's arguments that run a script, with those that a Dockerfile gives it.
+fn script_words(job: &Job<'_>, runner: &Runner, name: &str) -> Vec<String> {
+    let own = job.docker.arguments;
+    let separator = (!own.is_empty() && runner.manager.program() == "npm").then_some("--");
+    ["run", name]
+        .into_iter()
+        .chain(separator)
+        .map(str::to_owned)
+        .chain(own.iter().cloned())
+        .collect()
+}
+
 /// Installs the packages unless they are current, and runs the build script.
 pub(super) async fn build(job: &Job<'_>, name: &str, packages: &Packages) -> Result<()> {
     let runner = install::for_build(job, packages).await?;
-    let output = execute(runner.command(job).args(["run", name]), INSTALL).await?;
+    let output =
+        execute(runner.command(job).args(script_words(job, &runner, name)), INSTALL).await?;
     let script = format!("`{} run {name}`", runner.manager.program());
     if output.status.success() { Ok(()) } else { Err(job.failure(&script, &output)) }
 }
 
-/// Builds a project whose script writes a component, and returns its path.
+/// Installs the packages unless they are current. Returns the `PATH` of a downloaded manager.
+pub(super) async fn for_commands(job: &Job<'_>, packages: &Packages) -> Result<Option<OsString>> {
+    Ok(install::for_build(job, packages).await?.path)
+}
+
+/// Builds a project whose script writes a component.
 pub(super) async fn component(
     job: &Job<'_>,
     facts: &Facts,
     packages: &Packages,
-) -> Result<PathBuf> {
+) -> Result<Vec<u8>> {
     let is_module = !job.target.is_empty() && facts.has_file(format!("{}.js", job.target));
     let file = match is_module {
         true => format!("{}.wasm", job.target),
         false => job.target_or("app.wasm").to_owned(),
     };
+    let lacks_jco = facts.package.build_dependencies().any(|(name, _)| is_jco(name))
+        && !facts.has("node_modules")
+        && !toolchain::is_installed(job, "jco");
     // Without a lock file, the script may use tools from anywhere.
     let runner = match packages.lock {
         Some(_) => install::for_build(job, packages).await?,
-        None if job.unchanged == Unchanged::Rebuild && facts.has("node_modules") => {
+        None if lacks_jco || (job.unchanged == Unchanged::Rebuild && facts.has("node_modules")) => {
             install::for_build(job, packages).await?
         }
         None => {
@@ -49,15 +70,18 @@ pub(super) async fn component(
             found.unwrap_or_else(Runner::npm)
         }
     };
-    let component = job.context.join(&file);
-    let step = Step::new(job, "npm run build", job.context, &component);
-    step.run(job.name, job.files, write_component(job, facts, &runner, &file)).await?;
-    Ok(component)
+    toolchain::fetch_wit(job, facts).await;
+    let named = (!job.target.is_empty()).then_some(file.as_str());
+    let build = Box::pin(write_component(job, facts, &runner, &file));
+    Box::pin(build_and_find(job, "npm run build", named, build)).await
+}
+
+fn is_jco(package: &str) -> bool {
+    package.ends_with("/componentize-js") || package.ends_with("/jco")
 }
 
 async fn write_component(job: &Job<'_>, facts: &Facts, runner: &Runner, file: &str) -> Result<()> {
-    let is_affected = |name: &str| name.ends_with("/componentize-js") || name.ends_with("/jco");
-    if facts.package.build_dependencies().any(|(name, _)| is_affected(name)) {
+    if facts.package.build_dependencies().any(|(name, _)| is_jco(name)) {
         (job.note)(
             "Warning: with componentize-js, `request.formData()` corrupts uploaded files, a \
              module's top level runs at build time, and every edit compiles the engine again. To \
@@ -66,19 +90,11 @@ async fn write_component(job: &Job<'_>, facts: &Facts, runner: &Runner, file: &s
     }
     let (mut command, program) = (runner.command(job), runner.manager.program());
     let output = execute(command.args(["run", "build"]).env("SKEP_OUTPUT", file), INSTALL).await?;
-    let component = job.context.join(file);
-    match output.status.code() {
-        Some(0) if component.is_file() => Ok(()),
-        Some(0) => Err(Error::new(format!(
-            "`{program} run build` did not write {}",
-            component.display()
-        ))
-        .hint(
-            "set `build.target` or --target to the script's output file, or to `static:DIRECTORY`",
-        )),
-        _ if !job.context.join("node_modules").exists() => {
-            Err(job.failure(program, &output).hint(job.install_hint(&format!("{program} install"))))
-        }
-        _ => Err(job.failure(program, &output)),
+    if output.status.success() {
+        return Ok(());
     }
+    let lacks_packages = !job.context.join("node_modules").exists();
+    let install = lacks_packages.then(|| job.install_hint(&format!("{program} install")));
+    let hint = toolchain::hint(job, facts, "prebuild build postbuild").await.or(install);
+    Err(Error { hint, ..job.failure(program, &output) })
 }

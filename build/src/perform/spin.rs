@@ -145,6 +145,7 @@ impl Project<'_> {
 async fn run_shell(job: &Job<'_>, name: &str, directory: &Path, commands: &[String]) -> Result<()> {
     for line in commands {
         let mut shell = job.command("/bin/sh");
+        super::cargo::keep_lines(job, &mut shell);
         shell.current_dir(directory).arg("-c").arg(line);
         componentize::activate(&mut shell, directory);
         let status = execute(&mut shell, "build commands run in /bin/sh").await?.status;

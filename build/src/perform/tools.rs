@@ -22,6 +22,11 @@ impl Job<'_> {
         command
     }
 
+    /// The value that the tools get.
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
+        self.variables.get(name).cloned().flatten().or_else(|| std::env::var(name).ok())
+    }
+
     pub(super) fn install_hint(&self, command: &str) -> String {
         format!("install the build tools: run `{command}` in {}", self.context.display())
     }

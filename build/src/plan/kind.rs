@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::component::{self, CARGO, Commands};
 use super::project::Project;
 use super::site::{DIRECTORIES, Fallback, Site};
 use super::{framework, javascript, processes, python};
@@ -14,13 +15,16 @@ use crate::formats::spin;
 
 type Found = Result<Option<(Kind, Origin)>>;
 
-const RULES: [fn(&Project<'_>) -> Found; 20] = [
+const RULES: [fn(&Project<'_>) -> Found; 23] = [
     started_program,
     spin_manifest,
     target_with_prefix,
+    wash_command,
     cargo_manifest,
     module_for_componentize,
+    other_script_for_jco,
     script_that_writes_a_component,
+    go_component,
     go_module,
     invalid_package,
     wrangler_assets,
@@ -57,6 +61,7 @@ pub(super) enum Kind {
     Go,
     PythonComponent,
     NpmComponent,
+    Commands(Box<Commands>),
     App(App),
     Site(Site),
 }
@@ -86,6 +91,8 @@ pub(super) fn has_own_manifest(project: &Project<'_>) -> bool {
         spin_manifest(project),
         module_for_componentize(project),
         script_that_writes_a_component(project),
+        wash_command(project),
+        go_component(project),
     ];
     project.wrangler.is_some() || found.iter().any(|found| !matches!(found, Ok(None)))
 }
@@ -143,8 +150,24 @@ fn target_with_prefix(project: &Project<'_>) -> Found {
     })
 }
 
+fn wash_command(project: &Project<'_>) -> Found {
+    let target = project.request.target;
+    if target.is_empty() && module_for_componentize(project)?.is_some() {
+        return Ok(None);
+    }
+    Ok(component::of_wash(project.facts, target)?.map(commands_kind))
+}
+
+fn other_script_for_jco(project: &Project<'_>) -> Found {
+    Ok(component::of_other_script(project.facts, project.request.target).map(commands_kind))
+}
+
+fn go_component(project: &Project<'_>) -> Found {
+    Ok(component::go::find(project.facts, project.request.target).map(commands_kind))
+}
+
 fn cargo_manifest(project: &Project<'_>) -> Found {
-    Ok(by_file(project.facts, "Cargo.toml", Kind::Rust))
+    Ok(by_file(project.facts, CARGO, Kind::Rust))
 }
 
 fn module_for_componentize(project: &Project<'_>) -> Found {
@@ -287,6 +310,10 @@ fn by_file(facts: &Facts, name: &str, kind: Kind) -> Option<(Kind, Origin)> {
     facts.has_file(name).then(|| (kind, Origin::file(name)))
 }
 
+fn commands_kind((commands, origin): (Commands, Origin)) -> (Kind, Origin) {
+    (Kind::Commands(Box::new(commands)), origin)
+}
+
 fn python_kind((entry, origin): (python::Entry, Origin)) -> (Kind, Origin) {
     (Kind::App(App::Python(entry)), origin)
 }
@@ -337,6 +364,7 @@ impl fmt::Display for Kind {
             Self::Go => f.write_str("Go module"),
             Self::PythonComponent => f.write_str("component from componentize-py"),
             Self::NpmComponent => f.write_str("component from the build script"),
+            Self::Commands(commands) => write!(f, "component from {}", commands.tool),
             Self::Site(site) => write!(f, "{site}"),
             Self::App(App::Python(entry)) => write!(f, "{entry}"),
             Self::App(App::JavaScript(file)) => {

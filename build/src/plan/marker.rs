@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use super::component::wash::{self, Wash};
+use super::component::{self, CARGO};
 use super::kind::{PYTHON_FILES, SERVER_FILES, site_directory};
 use super::project::Project;
 use super::{Request, javascript, python, wrangler};
@@ -24,12 +26,27 @@ pub(crate) fn find(facts: &Facts) -> Option<String> {
         .or_else(|| entry_marker(facts))
         // It may hold a server's sources, so only a target publishes it.
         .or_else(|| facts.has_file(format!("www/{INDEX}")).then(|| "www".to_owned()))
+        .or_else(|| component_marker(facts).map(str::to_owned))
+}
+
+fn component_marker(facts: &Facts) -> Option<&str> {
+    let manifest = [CARGO, "go.mod", wash::EARLIER].into_iter().find(|name| facts.has_file(name));
+    // A home directory has wash's own `.wash`.
+    let has_command = Wash::find(facts).ok().flatten().is_some_and(|it| it.command().is_some());
+    let prebuilt = component::prebuilt(facts);
+    manifest
+        .or(has_command.then_some(wash::DIRECTORY))
+        .or(component::go::exports(facts))
+        .or(prebuilt.first().copied().filter(|_| prebuilt.len() == 1))
 }
 
 /// What [`find`] needs to be read. Any directory is looked at, including a home directory.
 pub(crate) fn wants(facts: &Facts, path: &Path) -> bool {
     let parts = Vec::from_iter(path.iter().map(|part| part.to_str().unwrap_or(".")));
     let Some((name, parents)) = parts.split_last() else { return true };
+    if path.starts_with(wash::DIRECTORY) {
+        return parents.is_empty() || name.starts_with("config.");
+    }
     let is_django = parents.first().is_some_and(|it| facts.has_file(format!("{it}/manage.py")));
     let parents = &parents[usize::from(is_django)..];
     if facts.has_directory(path) {
@@ -67,6 +84,7 @@ fn is_part(facts: &Facts, name: &str) -> bool {
 /// What to do about a directory in which no project was recognised.
 pub(super) fn hint(facts: &Facts, target: &str) -> String {
     match find(facts) {
+        Some(marker) if marker.ends_with(".wasm") => format!("name {marker} as the build context"),
         Some(_) if !target.is_empty() => {
             format!("the target `{target}` is not an entry point or a Dockerfile's stage")
         }

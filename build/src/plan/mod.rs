@@ -6,6 +6,7 @@
 //! A lock file or Wrangler's settings that cannot be read do, because it is unknown what they require.
 
 pub(crate) mod build_script;
+pub(crate) mod component;
 pub(crate) mod dockerfile;
 pub(crate) mod env_templates;
 pub(crate) mod files;
@@ -40,6 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use self::build_script::BuildScript;
+use self::component::Commands;
 use self::dockerfile::start::Start;
 use self::files::{Content, Selection, Selector};
 use self::javascript::Options;
@@ -85,6 +87,8 @@ pub(crate) enum Plan {
     Go,
     PythonComponent,
     NpmComponent(Packages),
+    /// With the packages that they need.
+    Commands(Box<Commands>, Option<Packages>),
     /// With its packages if it has a build script.
     Site(Site, Option<Packages>),
     Python(PythonApp, Selection),
@@ -152,6 +156,7 @@ pub(crate) fn decide(
         Kind::Go => Plan::Go,
         Kind::PythonComponent => Plan::PythonComponent,
         Kind::NpmComponent => Plan::NpmComponent(Packages::checked(facts, Needs::Build, report)?),
+        Kind::Commands(commands) => commands.plan(facts, &origin, report)?,
         Kind::Site(site) => {
             let script = facts.package.script(facts.package.build_name());
             if let Some(script) = script {

@@ -4,9 +4,9 @@ use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
 use super::files::{Content, Selector};
-use super::instance;
 use super::site::DIRECTORIES;
 use super::wrangler::Wrangler;
+use super::{component, instance};
 use crate::facts::Facts;
 use crate::formats::names::{self, INDEX};
 use crate::formats::{normalized, spin};
@@ -20,9 +20,9 @@ pub(crate) fn of_project(target: &str) -> impl Fn(&Facts, &Path) -> bool {
     move |facts, path| {
         // Their own tools read their sources.
         let has_own_tool = [spin::MANIFEST, "Cargo.toml"].iter().any(|name| facts.has_file(name));
-        if !facts.has_directory(path) {
+        if !facts.has_directory(path) || component::has_settings(path) {
             return true;
-        } else if has_own_tool && target.is_empty() {
+        } else if has_own_tool && (target.is_empty() || target.ends_with(".wasm")) {
             return false;
         }
         let named: &Vec<PathBuf> = named_sites.get_or_init(|| named(facts, target));

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use skep_api::site_rules;
 
+use super::component::wash::Wash;
 use super::kind::{App, Kind};
 use super::project::Project;
 use super::worker::Worker;
@@ -29,6 +30,12 @@ pub(super) fn check(
     let facts = project.facts;
     if let Some(wrangler) = &project.wrangler {
         wrangler.check(facts, kind, report);
+    }
+    if let Ok(Some(wash)) = Wash::find(facts) {
+        wash.check(report);
+        if matches!(kind, Kind::Rust) {
+            wash.check_cargo(facts, report);
+        }
     }
     let is_misnamed = |name: &&str| name.trim_end_matches(".txt").eq_ignore_ascii_case(PROCFILE);
     for name in facts.names("").into_iter().filter(is_misnamed).filter(|_| !facts.has(PROCFILE)) {

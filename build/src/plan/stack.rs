@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::component::wash::Wash;
 use super::kind::{self, App, Kind};
 use super::processes::{Process, Processes, Variable};
 use super::project::{Project, WEB};
@@ -40,7 +41,22 @@ pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String
     for service in services.filter(|service| !service["volumes"].is_null()) {
         service["x-skep"]["volume_affinity"] = "required".into();
     }
+    if matches!(kind, Some(Kind::Rust | Kind::Go | Kind::Commands(_)))
+        && let Some(wash) = Wash::find(facts)?
+    {
+        wash.configure(facts, &mut compose["services"])?;
+    }
     Ok(format!("{compose:#}"))
+}
+
+/// The compose file for a component beside it.
+pub(crate) fn of_component(file: &str, tenant: Option<&str>) -> String {
+    let mut compose = json!({ "services": services(&Processes::only_web(), tenant) });
+    compose["services"][WEB]["build"] = literal(&format!("./{file}")).into();
+    if let Some(name) = tenant {
+        compose["name"] = name.into();
+    }
+    format!("{compose:#}")
 }
 
 fn services(processes: &Processes, tenant: Option<&str>) -> Map<String, Value> {

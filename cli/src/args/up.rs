@@ -37,7 +37,7 @@ pub(crate) struct Up {
     /// Run the node whose state is in this directory; `skep up` starts itself this way
     #[arg(long, hide = true, value_name = "DIR")]
     pub(crate) serve: Option<PathBuf>,
-    /// Stack name (default: `name:` in the compose file, or the directory name)
+    /// Stack name (default: `name:` in the compose file, or the directory name), or a `.wasm` file to run
     pub(crate) stack: Option<String>,
     #[command(flatten, next_help_heading = "Node options")]
     pub(crate) node: NodeFlags,

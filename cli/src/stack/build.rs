@@ -3,7 +3,10 @@
 
 mod check;
 mod commands;
+mod earlier;
+mod exports;
 mod fetch;
+mod imports;
 mod load;
 mod parts;
 
@@ -16,7 +19,9 @@ use skep_build::{
 use skep_compose::{Build, Interpolation, Warning, discover};
 
 pub(super) use self::check::{FailedPlan, failed_plans, instructions};
-pub(super) use self::commands::{adapt, check_new_steps};
+pub(super) use self::commands::adapt;
+pub(super) use self::earlier::keep_builds;
+pub(super) use self::exports::follow_exports;
 use self::fetch::Images;
 use self::load::load_all;
 pub(super) use self::load::{Purpose, remove_trial_images};
@@ -34,6 +39,7 @@ struct Builds {
     /// Also those of the services that are not built now.
     contexts: Vec<PathBuf>,
     may_ask: bool,
+    keeps_lines: bool,
 }
 
 struct Image {
@@ -50,10 +56,16 @@ struct Image {
 
 /// `skep build`.
 pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
-    if args.tag.is_none() {
+    let (builds, files) = if let Some(tag) = &args.tag {
+        let (mut builds, files) = single(args, tag)?;
+        Box::pin(earlier::keep_single(client, &mut builds.images[0])).await?;
+        (builds, files)
+    } else {
         files::detect_tenant(client).await;
-    }
-    let (builds, files) = requested(args)?;
+        let (mut found, stack, selected) = requested_stack(args)?;
+        Box::pin(keep_builds(client, &mut found, &stack, true)).await?;
+        (Builds::of(&mut found, &stack, selected)?, found.build_files)
+    };
     let images = Box::pin(builds.run(Images::Daemon(client), &files, unchanged(args), &[])).await?;
     load_all(client, images, unchanged(args), Purpose::Any).await.map(drop)
 }
@@ -99,6 +111,12 @@ fn requested(args: &args::Build) -> CliResult<(Builds, BuildFiles)> {
     if let Some(tag) = &args.tag {
         return single(args, tag);
     }
+    let (mut found, stack, selected) = requested_stack(args)?;
+    Ok((Builds::of(&mut found, &stack, selected)?, found.build_files))
+}
+
+/// Its compose files, the stack's name and the selected services.
+fn requested_stack(args: &args::Build) -> CliResult<(Found, String, &[String])> {
     let (mut compose, mut selected) = (args.files.clone(), args.names.as_slice());
     // A single name may be the directory of a compose file instead of a service.
     if let ([directory], []) = (selected, compose.files.as_slice()) {
@@ -142,7 +160,7 @@ fn requested(args: &args::Build) -> CliResult<(Builds, BuildFiles)> {
     {
         service.build.args.extend(arguments(args)?);
     }
-    Ok((Builds::of(&mut found, &stack, selected)?, found.build_files))
+    Ok((found, stack, selected))
 }
 
 /// The image of `--tag`.
@@ -172,7 +190,10 @@ fn single(args: &args::Build, tag: &str) -> CliResult<(Builds, BuildFiles)> {
         invocation: None,
         parts: Vec::new(),
     };
-    Ok((Builds { images: vec![image], contexts: Vec::new(), may_ask: false }, files))
+    Ok((
+        Builds { images: vec![image], contexts: Vec::new(), may_ask: false, keeps_lines: false },
+        files,
+    ))
 }
 
 /// The values of `--build-arg`. One without a value is inherited.
@@ -203,7 +224,11 @@ pub(super) fn set_target(
     selected: &[String],
 ) -> CliResult<()> {
     let Some(target) = target else { return Ok(()) };
+    let web = found.loaded.project.services.get("web").filter(|_| found.is_generated);
+    let shared = web.map(|web| web.build.clone());
     let services = found.loaded.project.services.iter_mut();
+    let services =
+        services.filter(|(_, it)| shared.as_ref().is_none_or(|build| it.build == *build));
     let built =
         services.filter(|(name, it)| it.build != Build::default() && is_selected(selected, name));
     let built = Vec::from_iter(built);
@@ -244,6 +269,7 @@ pub(super) async fn services(
             found.guesses.insert(tag.clone(), app.guesses.clone());
         }
     }
+    Box::pin(follow_exports(client, found, stack, &images)).await?;
     found.built = load_all(client, images, Unchanged::Skip, purpose).await?;
     Ok(())
 }
@@ -265,7 +291,12 @@ impl Builds {
     /// Names the images that have no name, and checks the `build:` of each selected service.
     fn of(found: &mut Found, stack: &str, selected: &[String]) -> CliResult<Self> {
         adapt(found, stack);
-        let mut builds = Self { images: Vec::new(), contexts: Vec::new(), may_ask: found.may_ask };
+        let mut builds = Self {
+            images: Vec::new(),
+            contexts: Vec::new(),
+            may_ask: found.may_ask,
+            keeps_lines: found.keeps_lines,
+        };
         for (name, service) in &found.loaded.project.services.clone() {
             let Some(context) = context(&found.dir, &service.build) else { continue };
             builds.contexts.push(context.clone());
@@ -279,8 +310,7 @@ impl Builds {
                 context_metadata(name, &context).map_err(skep_api::Error::from)?;
             }
             let owner = found.image_owner(name).to_owned();
-            let default = || format!("{stack}-{owner}:latest").to_lowercase();
-            let tag = if service.image.is_empty() { default() } else { service.image.clone() };
+            let tag = tag_of(found, stack, name);
             found
                 .loaded
                 .project
@@ -326,6 +356,7 @@ impl Builds {
             unchanged: Unchanged::Skip,
             is_quiet: false,
             may_ask: self.may_ask,
+            keeps_lines: self.keeps_lines,
             note: out::note,
         }
     }
@@ -343,11 +374,21 @@ impl Builds {
             let is_quiet = are_in_other_contexts(edited, &image.context, &self.contexts);
             let job = Job { unchanged, is_quiet, ..self.job(image, files) };
             let artifact = job.run().await.map_err(skep_api::Error::from)?;
-            let composer = Composer { images, contexts: &self.contexts, files, unchanged };
+            let (contexts, keeps_lines) = (&self.contexts, self.keeps_lines);
+            let composer = Composer { images, contexts, files, unchanged, keeps_lines };
             let artifact = Box::pin(composer.complete(&image.name, artifact, &image.parts)).await?;
             built.insert(image.tag.clone(), artifact);
         }
+        built.iter().for_each(|(tag, artifact)| imports::warn_of_missing(tag, artifact));
         Ok(built)
+    }
+}
+
+/// The image that the service `name` builds.
+fn tag_of(found: &Found, stack: &str, name: &str) -> String {
+    match found.loaded.project.services[name].image.as_str() {
+        "" => format!("{stack}-{}:latest", found.image_owner(name)).to_lowercase(),
+        image => image.to_owned(),
     }
 }
 

@@ -42,7 +42,6 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     {
         out::note("Ignoring --message: it needs feature level 8; upgrade every manager");
     }
-    build::adapt(&mut found, &stack);
     let survey = survey(client, args, &stack);
     Box::pin(survey.check(&mut found)).await?;
     Box::pin(prepare_images(client, args, &mut found, &stack)).await?;
@@ -86,6 +85,7 @@ async fn prepare_images(
     }
     if found.loaded.project.services.values().any(|service| !service.build.context.is_empty()) {
         out::note("Using existing images; pass --build to build them first");
+        Box::pin(build::follow_exports(client, &mut found, &stack, &Default::default())).await?;
         found.loaded.warnings.retain_mut(|warning| {
             let Warning::Unsupported(keys) = warning else { return true };
             keys.retain(|key| key != "build");

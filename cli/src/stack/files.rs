@@ -81,14 +81,14 @@ pub(super) struct Found {
     pub(super) is_generated: bool,
     /// A build may ask the user a question.
     pub(super) may_ask: bool,
+    /// Builds keep debug information.
+    pub(super) keeps_lines: bool,
     /// The images that were just built, by tag. Another build may take a tag before the deploy.
     pub(super) built: BTreeMap<String, String>,
     /// What those builds have guessed, by tag.
     pub(super) guesses: BTreeMap<String, Guesses>,
     /// How the file starts each service with a built image, from before its command was adapted.
     pub(super) invocations: BTreeMap<String, Invocation>,
-    /// The steps before those services' commands, which may change their data.
-    pub(super) steps: BTreeMap<String, Vec<String>>,
     /// The name and text of each file, to find the lines of later errors.
     texts: Vec<(String, String)>,
 }
@@ -105,8 +105,9 @@ impl Found {
 
     /// The service after which the image of `service` is named, if it has no `image:`.
     pub(super) fn image_owner<'a>(&self, service: &'a str) -> &'a str {
-        let has_several = self.loaded.project.services.len() > 1;
-        if self.is_generated && has_several { "web" } else { service }
+        let all = &self.loaded.project.services;
+        let differs = all.get("web").zip(all.get(service)).is_some_and(|(a, b)| a.build != b.build);
+        if self.is_generated && all.len() > 1 && !differs { "web" } else { service }
     }
 
     /// Finds the mistakes that [`Self::request`] would, before the `contexts` are built. A config's
@@ -144,6 +145,11 @@ impl Found {
     pub(super) fn locate(&self, error: skep_api::Error, path: &[&str]) -> CliError {
         let path = Vec::from_iter(path.iter().map(|key| (*key).to_owned()));
         skep_compose::locate_at(error, &path, &sources(&self.texts)).into()
+    }
+
+    /// Whether the files set this key of a service to nothing.
+    pub(super) fn is_cleared(&self, service: &str, key: &str) -> bool {
+        skep_compose::is_cleared(service, key, &sources(&self.texts))
     }
 
     fn before_build(&self, contexts: &[PathBuf]) -> BeforeBuild {
@@ -212,7 +218,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
         "-" => current,
         file => current.join(Path::new(file).parent().unwrap_or(Path::new(""))),
     };
-    let is_generated = files.iter().all(|file| is_marker(file));
+    let is_generated = is_marker(&files[0]) && files[1..].iter().all(|file| is_override(file));
     let texts = files.iter().map(|file| source_text(file)).collect::<CliResult<Vec<_>>>()?;
     let texts: Vec<_> = files.into_iter().zip(texts).collect();
     let sources = sources(&texts);
@@ -238,7 +244,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let named = secrets.chain(env_files.map(|file| &file.path)).map(|file| working_dir.join(file));
     let private = given.chain(&args.env_files).map(PathBuf::from).chain(named).collect();
     let build_files = BuildFiles { private, ..BuildFiles::default() };
-    let (may_ask, built, guesses, invocations, steps) = Default::default();
+    let (may_ask, built, guesses, invocations) = Default::default();
     Ok(Found {
         loaded,
         dir,
@@ -246,10 +252,10 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
         build_files,
         is_generated,
         may_ask,
+        keeps_lines: false,
         built,
         guesses,
         invocations,
-        steps,
         texts,
     })
 }
@@ -286,10 +292,20 @@ pub(super) fn paths(args: &ComposeFiles) -> CliResult<Vec<String>> {
     }
     match found.is_empty() {
         false => Ok(found),
-        true => Err(CliError::new("Specify a Compose file (with --compose-file)").hint(
-            "run this in the directory that has compose.yaml, or name a file with `-c FILE`",
-        )),
+        true => Err(CliError::new("Specify a Compose file (with --compose-file)").hint(advice())),
     }
+}
+
+/// What to do in a directory that is not a project.
+fn advice() -> String {
+    let entries = std::fs::read_dir(".").into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let mut components = Vec::from_iter(names.filter(|name| name.ends_with(".wasm")));
+    components.sort();
+    if components.len() > 1 {
+        return format!("select a component with `-c FILE`: {}", components.join(", "));
+    }
+    "run this in the directory that has compose.yaml, or name a file with `-c FILE`".to_owned()
 }
 
 /// The name of a project's file that stands in for a compose file, such as `spin.toml`.
@@ -302,6 +318,9 @@ pub(super) fn is_override(file: &str) -> bool {
 }
 
 pub(super) fn is_marker(file: &str) -> bool {
+    if file.ends_with(".wasm") {
+        return Path::new(file).is_file();
+    }
     let file = Path::new(file);
     // This spares the usual compose file a look at its directory.
     let is_yaml = file.extension().is_some_and(|it| it == "yml" || it == "yaml");
@@ -339,8 +358,7 @@ fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
 fn source_text(file: &str) -> CliResult<String> {
     if is_marker(file) {
         let tenant = TENANT_VARIABLES.get().and_then(|variables| variables.get("SKEP_TENANT"));
-        let directory = Path::new(file).with_file_name("");
-        let text = skep_build::compose_file(&directory, tenant.map(String::as_str));
+        let text = skep_build::compose_file(Path::new(file), tenant.map(String::as_str));
         return Ok(text.map_err(skep_api::Error::from)?);
     }
     let read = match file {

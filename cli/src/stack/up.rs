@@ -244,7 +244,7 @@ impl Deployer<'_> {
     ) -> CliResult<(Vec<pb::Action>, FrontPages)> {
         let Self { client, stack, supplied, target, .. } = self;
         build::set_target(found, target, &[])?;
-        found.may_ask = may_ask();
+        (found.may_ask, found.keeps_lines) = (may_ask(), true);
         found.build_files.private.extend(supplied.files().map(Path::to_owned));
         // Before the build, which may take minutes.
         Box::pin(survey(client, stack).check(found)).await?;

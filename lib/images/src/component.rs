@@ -85,6 +85,14 @@ pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, Analysi
     Ok(Findings { kind, imports, exports })
 }
 
+/// The imports and exports of a component or module, whether or not it can run.
+#[doc(hidden)]
+pub fn interfaces_of(bytes: &[u8]) -> Option<(Vec<String>, Vec<String>)> {
+    let mut file = std::io::Cursor::new(bytes);
+    let form = check_header(&mut file).ok()?;
+    Walk::new(&mut file, form).run().ok()
+}
+
 /// Rejects imports that the host does not provide.
 pub(crate) fn check_imports(
     imports: &[String],

@@ -37,6 +37,8 @@ mod registry;
 mod store;
 
 pub use auth::{Auth, CredentialHelper, StoredCredentials, default_docker_config};
+#[doc(hidden)]
+pub use component::interfaces_of;
 pub use error::{ImageError, NotRunnable};
 pub use files::{FilesSource, SourceFiles, pack_files};
 pub use http_client::{HttpOptions, Redirects, Roots, http_error_cause};

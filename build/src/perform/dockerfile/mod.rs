@@ -34,10 +34,12 @@ const IMAGE: &str = "image";
 #[derive(Clone, Copy, Default)]
 pub struct Docker<'a> {
     file: &'a str,
-    service: Option<&'a Invocation>,
-    /// These two are set for the build of the project that the Dockerfile has led to.
+    pub(super) service: Option<&'a Invocation>,
+    /// These three are set for the build of the project that the Dockerfile has led to.
     pub(super) start: Option<&'a Start>,
     pub(super) placement: Option<&'a Placement>,
+    /// Those of the build script.
+    pub(super) arguments: &'a [String],
 }
 
 impl<'a> Docker<'a> {

@@ -34,7 +34,7 @@ const REMEDIES: [(&str, &str, &str); 3] = [
 pub(super) struct Runner {
     pub(super) manager: Manager,
     /// A `PATH` that starts with the downloaded manager, so that scripts find it too.
-    path: Option<OsString>,
+    pub(super) path: Option<OsString>,
 }
 
 /// Where packages are installed.

@@ -40,6 +40,7 @@ pub(super) struct Composer<'a> {
     pub(super) contexts: &'a [PathBuf],
     pub(super) files: &'a BuildFiles,
     pub(super) unchanged: Unchanged,
+    pub(super) keeps_lines: bool,
 }
 
 /// Whether a command may run the builds of paths.
@@ -78,7 +79,8 @@ pub(super) async fn compose_ready_made(
     built: &mut BTreeMap<String, Artifact>,
 ) -> CliResult<()> {
     let (files, unchanged) = (&found.build_files, Unchanged::Skip);
-    let composer = Composer { images, contexts: &[], files, unchanged };
+    let composer =
+        Composer { images, contexts: &[], files, unchanged, keeps_lines: found.keeps_lines };
     for (name, service) in &mut found.loaded.project.services {
         let parts = parts_of(&found.dir, service);
         let waits = paths == Paths::Skip && parts.iter().any(|part| part.path.is_some());
@@ -154,6 +156,7 @@ impl Composer<'_> {
             unchanged: self.unchanged,
             is_quiet: false,
             may_ask: false,
+            keeps_lines: self.keeps_lines,
             note: out::note,
         };
         match Box::pin(job.run()).await.map_err(skep_api::Error::from)? {

@@ -7,13 +7,14 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use skep_api::ServiceOption;
-use skep_compose::{Project, Service};
+use skep_compose::{Project, Service, VolumeMount};
 
 use crate::args::{self, ComposeFiles};
 use crate::error::{CliError, CliResult};
 use crate::stack::build;
 use crate::stack::files::{self, Found, OVERRIDE_EXTENSION};
-use crate::stack::obstacles::{Depth, Remedy, Survey};
+use crate::stack::obstacles::proxies::{self, Rule};
+use crate::stack::obstacles::{Depth, Remedy, Survey, mounts};
 use crate::{out, system};
 
 const HOST: &str = "host.docker.internal";
@@ -77,6 +78,7 @@ pub(super) async fn offer(
         return Ok(false);
     }
     build::set_target(found, args.target.as_deref(), &[])?;
+    Box::pin(build::keep_builds(survey.client, found, survey.stack, true)).await?;
     // The survey adds services of its own, which Docker does not know.
     let project = found.loaded.project.clone();
     let mut all = Box::pin(survey.obstacles(found, Depth::Full)).await;
@@ -92,6 +94,11 @@ pub(super) async fn offer(
         if !args.write_override && !system::confirmed(&question)? {
             return Err(CliError::silent(1));
         }
+        for (_, remedy) in &remedies {
+            let Remedy::Create(path) = remedy else { continue };
+            std::fs::create_dir_all(path).map_err(|error| CliError::io("create", path, &error))?;
+            out::note(&format!("Created {}", path.display()));
+        }
         let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
         let services = Draft::new(&project, &found.dir, &remedies, is_free).text();
         save(&name, command(&args.files, &name, &remedies)?, &services)?;
@@ -106,7 +113,7 @@ fn save(name: &str, command: Option<String>, services: &str) -> CliResult<()> {
         text +=
             &format!("# Docker Compose 2.24.4 or later starts the rest:\n{COMMAND_PREFIX}{rest}\n");
     }
-    text += services;
+    text += if services.is_empty() { "services: {}\n" } else { services };
     let failed = |error: std::io::Error| CliError::io("write", name.as_ref(), &error);
     let mut file = std::fs::File::create_new(name).map_err(failed)?;
     let written = file.write_all(text.as_bytes());
@@ -126,7 +133,12 @@ fn name(given: &ComposeFiles) -> Option<String> {
         return Some(own.clone());
     }
     let base = given.files.last().or(paths.first())?;
-    (Path::new(base).is_file() && !files::is_marker(base))
+    if files::is_marker(base) {
+        let own = Path::new(base).with_file_name(format!("compose.{OVERRIDE_EXTENSION}"));
+        return own.is_file().then(|| own.display().to_string());
+    }
+    Path::new(base)
+        .is_file()
         .then(|| Path::new(base).with_extension(OVERRIDE_EXTENSION).display().to_string())
 }
 
@@ -161,6 +173,9 @@ struct Draft<'a> {
     is_free: fn(u16) -> bool,
     /// The host ports that services publish.
     taken: BTreeSet<u64>,
+    /// Those of the proxies that Skep replaces.
+    rules: Vec<Rule>,
+    secrets: String,
 }
 
 impl<'a> Draft<'a> {
@@ -171,7 +186,29 @@ impl<'a> Draft<'a> {
         is_free: fn(u16) -> bool,
     ) -> Self {
         let ports = project.services.values().flat_map(|it| &it.ports);
+        let mut rules = Vec::<Rule>::new();
+        for (name, remedy) in
+            remedies.iter().filter(|it| matches!(it.1, Remedy::OmitProxy | Remedy::Route))
+        {
+            let Some(proxy) = project.services.get(name) else { continue };
+            let own = (*remedy == Remedy::Route).then(|| Rule::new("", name, false));
+            for mut new in [proxies::rules(directory, project, proxy), Vec::from_iter(own)] {
+                new.retain(|rule| {
+                    rules.iter().all(|it| (&it.host, &it.path) != (&rule.host, &rule.path))
+                        && !remedies.iter().any(|it| {
+                            it.0 == rule.service
+                                && matches!(
+                                    it.1,
+                                    Remedy::Bind(_) | Remedy::LeaveToDocker | Remedy::OmitProxy
+                                )
+                        })
+                });
+                rules.append(&mut new);
+            }
+        }
         Self {
+            rules,
+            secrets: String::new(),
             project,
             directory,
             remedies,
@@ -190,7 +227,11 @@ impl<'a> Draft<'a> {
         }
         let networks = self.remedies.iter().filter(|it| it.1 == Remedy::DefaultDriver);
         let networks = networks.map(|(name, _)| format!("  {name:?}:\n    driver: !reset null\n"));
-        let sections = [("services:\n", text), ("networks:\n", networks.collect::<String>())];
+        let sections = [
+            ("services:\n", text),
+            ("networks:\n", networks.collect::<String>()),
+            ("secrets:\n", self.secrets.replace('$', "$$")),
+        ];
         sections.iter().filter(|it| !it.1.is_empty()).flat_map(|it| [it.0, it.1.as_str()]).collect()
     }
 
@@ -200,21 +241,12 @@ impl<'a> Draft<'a> {
             [Remedy::OmitProxy, ..] => return vec!["profiles: !override [unused]".to_owned()],
             [Remedy::LeaveToDocker, ..] => vec!["profiles: !override [docker]".to_owned()],
             [Remedy::Bind(ports), ..] => self.binding(service, ports),
-            _ => Vec::from_iter(self.port_behind_proxy(service)),
+            _ => self.behind_proxy(name, service),
         };
         if own.contains(&&Remedy::DisableHealthCheck) {
             lines.push("healthcheck: !override {disable: true}".to_owned());
         }
-        let mut mounts = service.volumes.clone();
-        mounts.retain(|it| !own.contains(&&Remedy::Unmount(it.target.clone())));
-        if mounts.len() < service.volumes.len() {
-            for mount in &mut mounts {
-                if let Ok(inside) = Path::new(&mount.source).strip_prefix(self.directory) {
-                    mount.source = format!("./{}", inside.display());
-                }
-            }
-            lines.push(format!("volumes: !override {}", json!(mounts)));
-        }
+        lines.extend(self.mounts(name, service, &own));
         let is_gone = |other: &str| {
             self.remedies.iter().filter(|it| it.0 == other).any(|(_, remedy)| match remedy {
                 Remedy::LeaveToDocker => !own.contains(&remedy),
@@ -239,6 +271,113 @@ impl<'a> Draft<'a> {
         }
         if !own.contains(&&Remedy::LeaveToDocker) {
             lines.extend(self.aliases(name, service));
+        }
+        lines
+    }
+
+    fn relative(&self, path: &str) -> String {
+        let inside = Path::new(path).strip_prefix(self.directory);
+        inside.map_or_else(|_| path.to_owned(), |it| format!("./{}", it.display()))
+    }
+
+    /// Removes mounts, and provides their files in another way.
+    fn mounts(&mut self, name: &str, service: &Service, own: &[&Remedy]) -> Vec<String> {
+        let (mut lines, mut kept, mut secrets) = (Vec::new(), Vec::new(), Vec::new());
+        let code = mounts::of_source(service).filter(|_| own.contains(&&Remedy::BuildMounted));
+        for mount in &service.volumes {
+            let (source, target) = (self.relative(&mount.source), &mount.target);
+            if code == Some(mount) {
+                let text = format!("FROM {}\nWORKDIR {target}\nCOPY . .\n", service.image);
+                lines.push("image: !reset null".to_owned());
+                lines.push(format!(
+                    "build: {}",
+                    json!({ "context": source, "dockerfile_inline": text })
+                ));
+            } else if own.contains(&&Remedy::PassFile(target.clone())) {
+                let key = format!("{name}-file-{}", secrets.len() + 1);
+                self.secrets += &format!("  {key:?}: {}\n", json!({ "file": source }));
+                secrets.push(json!({ "source": key, "target": target }));
+            } else if !own.contains(&&Remedy::Unmount(target.clone()))
+                && (code.is_none() || !target.contains("node_modules"))
+            {
+                kept.push(VolumeMount { source, ..mount.clone() });
+            }
+        }
+        if kept.len() < service.volumes.len() {
+            lines.push(format!("volumes: !override {}", json!(kept)));
+        }
+        lines.extend((!secrets.is_empty()).then(|| format!("secrets: {}", json!(secrets))));
+        lines.extend(self.copies(name, service));
+        lines
+    }
+
+    /// Has the build copy the source that was mounted. Services with one image need the same build.
+    fn copies(&self, name: &str, service: &Service) -> Option<String> {
+        let context = build::context(self.directory, &service.build)?.canonicalize().ok()?;
+        build::instructions(self.directory, &service.build, "FROM").pop()?;
+        let mut all = BTreeSet::new();
+        for (other, remedy) in self.remedies {
+            if let (Remedy::Unmount(target), Some(user)) =
+                (remedy, self.project.services.get(other))
+                && (other == name || (!user.image.is_empty() && user.image == service.image))
+                && let Some(mount) =
+                    user.volumes.iter().find(|it| it.target == *target && it.kind == "bind")
+                && let Ok(source) = Path::new(self.directory).join(&mount.source).canonicalize()
+                && let Ok(inside) = source.strip_prefix(&context)
+            {
+                all.insert(format!("./{}:{target}", inside.display()));
+            }
+        }
+        let (key, list) = (skep_build::MOUNTS_ARGUMENT, Vec::from_iter(all).join(","));
+        (!list.is_empty()).then(|| format!("build: {{args: {{{key}: {}}}}}", json!(list)))
+    }
+
+    /// A proxy's only service takes its port. Several get routes.
+    fn behind_proxy(&mut self, name: &str, service: &Service) -> Vec<String> {
+        let Some(Rule { service: first, port, .. }) = self.rules.first().cloned() else {
+            return Vec::from_iter(self.port_behind_proxy(service));
+        };
+        if self.rules.iter().all(|it| it.service == first && it.port == port && !it.strips_path) {
+            let proxies =
+                self.remedies.iter().filter(|it| it.1 == Remedy::OmitProxy && first == name);
+            let ports =
+                proxies.filter_map(|it| self.project.services.get(&it.0)).flat_map(|it| &it.ports);
+            let mut plain = ports
+                .filter(|it| it.target != 443)
+                .filter_map(|it| u16::try_from(it.published).ok());
+            let Some(wanted) = plain.next() else { return Vec::new() };
+            let host = if wanted > 0 && (self.is_free)(wanted) {
+                u64::from(wanted)
+            } else {
+                self.free_port(wanted)
+            };
+            return vec![format!("ports: [\"127.0.0.1:{host}:{port}\"]")];
+        }
+        let mut routes = Vec::new();
+        for Rule { host, path, port, strips_path, .. } in
+            self.rules.iter().filter(|it| it.service == name)
+        {
+            let shown = if path.is_empty() { "/" } else { path.as_str() };
+            let mut route = json!({ "host": host, "path": shown, "port": port, "tls": "off" });
+            if *strips_path {
+                route["strip_prefix"] = json!(true);
+            }
+            if self.rules.iter().filter(|it| it.host == *host && it.path == *path).count() > 1 {
+                route["weight"] = json!(1);
+            }
+            routes.push(route);
+        }
+        let mut lines = Vec::from_iter(
+            (!routes.is_empty()).then(|| format!("x-skep: {{routes: {}}}", json!(routes))),
+        );
+        // Routes need these ports, and a site's own port would lack the other service's paths.
+        let is_site = self.remedies.iter().any(|it| it.0 == name && it.1 == Remedy::Route);
+        if is_site || service.ports.iter().any(|it| [80, 443].contains(&it.published)) {
+            let targets = service.ports.iter().filter_map(|it| u16::try_from(it.target).ok());
+            let ports = targets
+                .filter(|_| routes.is_empty())
+                .map(|it| format!("127.0.0.1:{}:{it}", self.free_port(it)));
+            lines.push(format!("ports: !override {}", Value::from_iter(ports)));
         }
         lines
     }

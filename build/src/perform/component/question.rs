@@ -1,0 +1,39 @@
+//! Lets the user choose among several candidates for the build target.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use crate::diagnostics::{Error, Result};
+use crate::perform::Job;
+
+thread_local! {
+    /// By service and candidates, so that `skep up --watch` asks only once.
+    static ANSWERS: RefCell<BTreeMap<(String, String), usize>> =
+        const { RefCell::new(BTreeMap::new()) };
+}
+
+/// The index of the only candidate, or of the user's choice. `what` is their plural noun.
+pub(in crate::perform) async fn choose(job: &Job<'_>, what: &str, all: &[String]) -> Result<usize> {
+    let (name, key) = (job.name, (job.name.to_owned(), all.join(", ")));
+    let earlier = ANSWERS.with_borrow(|answers| answers.get(&key).copied());
+    if let Some(index) = earlier.or((all.len() == 1).then_some(0)) {
+        return Ok(index);
+    }
+    let open = Error::new(format!("cannot build {name}: the project has several {what}"))
+        .hint(format!("select one with `build.target` or --target: {}", key.1));
+    if !job.may_ask {
+        return Err(open);
+    }
+    (job.note)(&format!("The project has several {what}:"));
+    (1..).zip(all).for_each(|(number, it)| (job.note)(&format!("  {number}  {it}")));
+    (job.note)(&format!("Which one is {name}? [1-{}]", all.len()));
+    // A blocking task of the runtime would delay the exit after Ctrl-C.
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || drop(sender.send(std::io::stdin().lines().next())));
+    let answer = receiver.await.ok().flatten().transpose()?.unwrap_or_default();
+    let is_meant = |at: &usize| all[*at] == answer.trim() || answer.trim().parse() == Ok(at + 1);
+    let index = (0..all.len()).find(is_meant).ok_or(open)?;
+    (job.note)(&format!("`--target {}` skips this question", all[index]));
+    ANSWERS.with_borrow_mut(|answers| answers.insert(key, index));
+    Ok(index)
+}

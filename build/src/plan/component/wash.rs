@@ -1,0 +1,219 @@
+//! The project files of wasmCloud's `wash`: `.wash/config.*`, and the earlier `wasmcloud.toml`.
+
+use serde_json::{Value, json};
+
+use super::CARGO;
+use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::facts::Facts;
+use crate::plan::project::WEB;
+use crate::plan::stack::literal;
+
+pub(in crate::plan) const DIRECTORY: &str = ".wash";
+pub(in crate::plan) const EARLIER: &str = "wasmcloud.toml";
+const FILES: [&str; 5] =
+    [".wash/config.yaml", ".wash/config.yml", ".wash/config.json", ".wash/config.toml", EARLIER];
+/// It sorts after `web`, whose build writes its file.
+const SIDECAR: &str = "web-service";
+/// The keys of `dev` and `workload` that a generated compose file has, or that Skep does not need.
+const FOLLOWED: &str = "dev.address dev.service dev.service_file dev.service_image dev.volumes \
+    dev.wasi_keyvalue_path dev.wasi_blobstore_path dev.wasi_otel workload.environment \
+    workload.config workload.allowedHosts";
+
+pub(crate) struct Wash {
+    name: &'static str,
+    value: Value,
+}
+
+impl Wash {
+    pub(crate) fn find(facts: &Facts) -> Result<Option<Self>> {
+        let Some(name) = FILES.into_iter().find(|it| facts.has_file(it)) else { return Ok(None) };
+        let text = facts.required_text(name)?.unwrap_or_default();
+        let value: Result<Value, String> = match name.ends_with(".toml") {
+            true => toml::from_str(&text).map_err(|error| error.message().to_owned()),
+            false => serde_yaml::from_str(&text).map_err(|error| error.to_string()),
+        };
+        let invalid =
+            |reason| Error::new(format!("{name} is not valid: {reason}")).hint("correct the file");
+        Ok(Some(Self { name, value: value.map_err(invalid)? }))
+    }
+
+    /// The file that the command writes.
+    pub(crate) fn output(&self, facts: &Facts) -> Option<String> {
+        let keys = ["/build/component_path", "/build/artifact_path", "/component/build_artifact"];
+        let directory = facts.root.file_name().filter(|_| self.name != EARLIER);
+        let default = directory.map(|name| format!("{}.wasm", name.display()));
+        self.text(&keys).map(str::to_owned).or(default)
+    }
+
+    pub(in crate::plan) fn command(&self) -> Option<&str> {
+        self.text(&["/build/command", "/component/build_command"])
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        Origin::file(self.name)
+    }
+
+    pub(super) fn get(&self, pointer: &str) -> &Value {
+        self.value.pointer(pointer).unwrap_or(&Value::Null)
+    }
+
+    pub(super) fn build_variables(&self, facts: &Facts) -> Vec<(String, String)> {
+        let output = self.output(facts).map(|path| ("WASH_COMPONENT_PATH".to_owned(), path));
+        pairs(self.get("/build/env")).chain(output).collect()
+    }
+
+    pub(super) fn world(&self) -> Option<String> {
+        self.text(&["/build/tinygo/wit_world", "/component/wit_world"]).map(str::to_owned)
+    }
+
+    pub(super) fn uses_tinygo(&self) -> bool {
+        self.get("/build/tinygo").is_object() || self.get("/language") == "tinygo"
+    }
+
+    pub(super) fn tinygo(&self, key: &str) -> &Value {
+        &self.get(if self.name == EARLIER { "/tinygo" } else { "/build/tinygo" })[key]
+    }
+
+    pub(super) fn tinygo_flags(&self) -> Vec<String> {
+        let flag = |key: &str| {
+            let name = key.replace("garbage_collector", "gc").replace('_', "-");
+            Some(format!("-{name}={}", self.tinygo(key).as_str()?))
+        };
+        let keys = ["scheduler", "gc", "garbage_collector", "opt", "panic", "stack_size"];
+        let tags = Vec::from_iter(texts(self.tinygo("tags"))).join(" ");
+        let tags = (!tags.is_empty()).then(|| format!("-tags={tags}"));
+        let others = texts(self.tinygo("build_flags")).map(str::to_owned);
+        keys.into_iter().filter_map(flag).chain(tags).chain(others).collect()
+    }
+
+    /// Names the settings that Skep does not follow.
+    pub(in crate::plan) fn check(&self, report: &mut Report) {
+        let keys = |section: &'static str| {
+            let all = self.value[section].as_object().into_iter().flatten();
+            all.map(move |(key, _)| format!("{section}.{key}"))
+        };
+        let directories =
+            self.sources().filter(|it| !it["dir"].is_null()).map(|_| "dir".to_owned());
+        for key in keys("dev").chain(keys("workload")).chain(directories) {
+            let advice = match key.as_str() {
+                _ if FOLLOWED.split(' ').any(|it| it == key) => continue,
+                "dev.components" => "; add them to a compose file, as services or as parts of one",
+                _ => "",
+            };
+            report.warn(&self.origin(), format!("`{key}` has no effect{advice}"));
+        }
+    }
+
+    /// Warns if a plain `cargo build` replaces a command that does more.
+    pub(in crate::plan) fn check_cargo(&self, facts: &Facts, report: &mut Report) {
+        let plain = "cargo build --release --locked --workspace --target wasm32-wasip2";
+        let differs =
+            |line: &&str| line.split(' ').any(|word| !plain.split(' ').any(|it| it == word));
+        if let Some((line, output)) = self.command().filter(differs).zip(self.output(facts)) {
+            let text = format!("`{line}` runs only with the build target `{output}`");
+            report.warn(&self.origin(), text);
+        }
+    }
+
+    /// Gives the generated `services` what `wash dev` gives the component.
+    pub(in crate::plan) fn configure(&self, facts: &Facts, services: &mut Value) -> Result<()> {
+        let manifest = facts.text(CARGO).or_else(|| facts.text("go.mod")).unwrap_or_default();
+        if ["wasmbus-rpc", "wasmcloud/actor-tinygo"].iter().any(|name| manifest.contains(name)) {
+            return Err(Error::new(format!("{}: a wasmbus actor is not a component", self.name))
+                .hint("port it to `wasi:http`, as wasmCloud 1.0 also requires"));
+        }
+        if self.get("/type") == "provider" {
+            return Err(Error::new(format!("{}: a provider is a Linux program", self.name))
+                .hint("run the component that uses it; Skep has HTTP and stores built in"));
+        }
+        let web = &mut services[WEB];
+        self.add_environment(web);
+        if self.get("/workload/allowedHosts").is_array() {
+            let hosts = texts(self.get("/workload/allowedHosts"));
+            web["x-skep"]["egress"] = hosts.map(destination).collect();
+        }
+        if let Some(volumes) = self.get("/dev/volumes").as_array() {
+            let path = |value: &Value| literal(value.as_str().unwrap_or_default());
+            let mount = |it: &Value| {
+                let (source, target) = (path(&it["host_path"]), path(&it["guest_path"]));
+                json!({"type": "bind", "source": source, "target": target})
+            };
+            web["volumes"] = volumes.iter().map(mount).collect();
+        }
+        let port = self.text(&["/dev/address"]).and_then(|it| it.rsplit_once(':'));
+        if let Some((_, port)) = port.filter(|_| web["ports"][0] != "0:80") {
+            web["ports"] = json!([format!("{port}:80")]);
+        }
+        let is_cargo = facts.has_file(CARGO) && self.command().is_some();
+        let by_target = |file: &str| json!({"context": ".", "target": literal(file)});
+        if let Some(output) = self.output(facts).filter(|_| is_cargo) {
+            web["build"] = by_target(&output);
+        }
+        let mut sidecar =
+            match (self.text(&["/dev/service_file"]), self.text(&["/dev/service_image"])) {
+                (Some(file), _) if is_cargo => json!({"build": by_target(file)}),
+                (Some(file), _) => json!({"build": literal(file)}),
+                (None, Some(image)) => json!({"image": literal(image)}),
+                (None, None) => return Ok(()),
+            };
+        for key in ["environment", "env_file", "volumes", "x-skep"] {
+            if let Some(value) = web.get(key) {
+                sidecar[key] = value.clone();
+            }
+        }
+        sidecar["networks"] = json!({"default": {"aliases": ["localhost"]}});
+        services[SIDECAR] = sidecar;
+        Ok(())
+    }
+
+    fn add_environment(&self, service: &mut Value) {
+        let tables = [self.get("/workload/config"), self.get("/workload/environment/config")];
+        let tables = tables.into_iter().chain(self.sources().map(|source| &source["inline"]));
+        for (name, value) in tables.flat_map(pairs) {
+            service["environment"][name] = literal(&value).into();
+        }
+        for name in self.sources().flat_map(|source| texts(&source["fromEnv"])) {
+            service["environment"][name] = Value::Null;
+        }
+        let files =
+            Vec::from_iter(self.sources().filter_map(|it| it["file"].as_str().map(literal)));
+        if !files.is_empty() {
+            service["env_file"] = files.into();
+        }
+    }
+
+    /// The configs and secrets from which the workload takes variables.
+    fn sources(&self) -> impl Iterator<Item = &Value> {
+        let lists = [("configFrom", "configs"), ("secretFrom", "secrets")].into_iter();
+        lists.flat_map(move |(list, table)| {
+            texts(&self.get("/workload/environment")[list]).map(move |it| &self.value[table][it])
+        })
+    }
+
+    /// The first of these settings that is set.
+    fn text(&self, pointers: &[&str]) -> Option<&str> {
+        pointers.iter().find_map(|pointer| self.get(pointer).as_str())
+    }
+}
+
+/// An allowed host as an egress rule.
+fn destination(host: &str) -> String {
+    let (scheme, host) = host.trim_end_matches('/').split_once("://").unwrap_or(("", host));
+    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    match scheme {
+        _ if has_port => host.to_owned(),
+        "https" => format!("{host}:443"),
+        "http" => format!("{host}:80"),
+        _ => format!("{host}:*"),
+    }
+}
+
+fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn pairs(table: &Value) -> impl Iterator<Item = (String, String)> {
+    table.as_object().into_iter().flatten().map(|(name, value)| {
+        (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    })
+}

@@ -1,0 +1,39 @@
+//! A project's `wit` directory. It is not parsed, because its dependencies are often missing.
+
+use super::wash::Wash;
+use crate::facts::Facts;
+
+pub(super) const DIRECTORY: &str = "wit";
+
+/// The names of the project's own worlds.
+pub(super) fn worlds(facts: &Facts) -> Vec<String> {
+    operands(facts, &["world"])
+}
+
+/// The commands that can download the missing `wit/deps`, best first. Empty if nothing is missing.
+pub(crate) fn fetchers(facts: &Facts) -> &'static [&'static str] {
+    let names = operands(facts, &["import", "export", "include", "use"]);
+    if facts.has("wit/deps") || !names.iter().any(|name| name.contains('/')) {
+        return &[];
+    }
+    match Wash::find(facts).ok().flatten() {
+        Some(wash) if wash.get("/wit/skip_fetch") == true => &[],
+        _ if facts.has_file("wit/deps.toml") => &["wit-deps"],
+        Some(_) => &["wash wit fetch", "wkg wit fetch"],
+        None => &["wkg wit fetch", "wash wit fetch"],
+    }
+}
+
+/// The word after each of the `keywords`.
+fn operands(facts: &Facts, keywords: &[&str]) -> Vec<String> {
+    let files = facts.names(DIRECTORY).into_iter().filter(|name| name.ends_with(".wit"));
+    let mut found = Vec::new();
+    for text in files.filter_map(|name| facts.text(format!("{DIRECTORY}/{name}"))) {
+        let code = text.lines().filter_map(|line| line.split("//").next());
+        let words = code.flat_map(|line| line.split([' ', '\t', '{', '}', ';']));
+        let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+        let pairs = words.windows(2).filter(|pair| keywords.contains(&pair[0]));
+        found.extend(pairs.map(|pair| pair[1].to_owned()));
+    }
+    found
+}
