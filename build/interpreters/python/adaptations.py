@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from importlib import metadata
@@ -18,7 +19,9 @@ REMOVED = {
     "asyncore": "pyasyncore==1.0.4",
     "cgi": "legacy-cgi==2.6.4",
     "imghdr": "standard-imghdr==3.13.0",
+    "imp": "zombie-imp==0.0.4",
     "pipes": "standard-pipes==3.13.0",
+    "telnetlib": "standard-telnetlib==3.13.0",
     "distutils": "setuptools==80.9.0",
     "pkg_resources": "setuptools==80.9.0",
 }
@@ -30,12 +33,17 @@ DEFERRED = ["Crypto", "Cryptodome"]
 # Its older versions cannot create a `TypeVar` or `ParamSpec` since Python 3.13.
 TYPING_MIN, TYPING = (4, 12), "typing-extensions==4.15.0"
 DJANGO_MIN = (5, 2, 8)
+# Skep sets it to the minor version of Python that the project declares, if that is an older one.
+DECLARED = "SKEP_DECLARED_PYTHON"
+# For a project that declares none: a package, its version, and the newest Python for its earlier versions.
+WRITTEN_FOR = [("celery", (5, 3), 11), ("django", (2, 2), 7), ("django", (3, 2), 9), ("flask", (2, 3), 11)]
+WRITTEN_FOR += [("jinja2", (2, 11), 9), ("pydantic", (2,), 11), ("werkzeug", (3,), 11)]
 # For each file of src/skep/stand_ins, its place in the package of that name.
 STAND_INS = {"grpcio": "grpc/_cython/cygrpc.py", "psutil": "psutil/__init__.py", "uvloop": "uvloop/loop.py"}
 # The warnings of the packages that work only in part, for their name and version.
 LIMITS = {
     "grpcio": '{} {} loads on Skep, but makes no connections; give a client of Google Cloud `transport="rest"`',
-    "psutil": "{} {} reports only the task's CPU time and memory on Skep; its other functions raise an error",
+    "psutil": "{} {} reports only the task's CPU time, memory and disk space on Skep; its other functions raise an error",
 }
 
 
@@ -47,6 +55,8 @@ class Edit(NamedTuple):
     path: str
     pattern: str
     text: str
+    # For a change that the user can notice.
+    warning: str = ""
 
 
 def unavailable(feature: str) -> tuple[str, str]:
@@ -62,6 +72,11 @@ EDITS = [
         r"duplicate = copy\(super\(\)\)",
         "duplicate = object.__new__(type(self)); vars(duplicate).update(vars(self))",
     ),
+    # The next three are for a release's native packages in place of older pins. psycopg2 2.9 passes a `timedelta`.
+    Edit("django>=1.11,<3.1", "django/db/backends/postgresql/utils.py", r"if offset != 0:", "if offset:"),
+    # bcrypt 4.1 has no `__about__`, and bcrypt 5 refuses the bytes that earlier versions ignored.
+    Edit("passlib>=1.7", "passlib/handlers/bcrypt.py", r"_bcrypt\.__about__\.", "_bcrypt."),
+    Edit("passlib>=1.7", "passlib/handlers/bcrypt.py", r"\b_bcrypt\.hashpw\(secret,", "_bcrypt.hashpw(secret[:72],"),
     # Since Python 3.13, every class has these attributes, and since 3.14, `Union` is a class.
     Edit(
         "sqlalchemy>=2,<2.0.30",
@@ -78,6 +93,15 @@ EDITS = [
     Edit("sqlalchemy>=2,<2.0.37", "sqlalchemy/util/typing.py", r"cast\(Any, Union\)\.__getitem__\(types\)", "Union[types]"),
     Edit("greenlet>=1", "greenlet/__init__.py", r"(?s).*?\n(__version__ = .*?\n).*", r"from skep.greenlets import *\n\1"),
     Edit("eventlet>=0.25", "eventlet/__init__.py", *unavailable("eventlet")),
+    # Code that is written for processes may not be safe in threads.
+    Edit(
+        "celery>=4.4",
+        "celery/concurrency/__init__.py",
+        r"\.prefork:TaskPool",
+        ".solo:TaskPool",
+        "Celery cannot fork on Skep, so a worker uses the `solo` pool: one job at a time, with no time limits; add replicas",
+    ),
+    Edit("celery>=4.4", "celery/beat.py", r"\n    ensure_multiprocessing\(\)", r"\n    raise NotImplementedError"),
     # An app that embeds it imports this class.
     Edit("gunicorn>=20", "gunicorn/sock.py", r"FAMILY = socket\.AF_UNIX", "FAMILY = None"),
     # These clients use `ssl` instead. pyOpenSSL can be imported, but its connections need callbacks.
@@ -118,11 +142,25 @@ EDITS = [
 
 def apply(deps: Path) -> list[str]:
     """Returns the warnings."""
-    warnings = [warning for edit in EDITS for warning in apply_edit(edit, deps)]
+    warnings = restore_older(deps) + [warning for edit in EDITS for warning in apply_edit(edit, deps)]
     defer_imports(deps)
     warning = "Django {} does not support Python {}; Skep corrects its templates, but other parts can fail; require `{}`"
     wanted = f"django>={'.'.join(map(str, DJANGO_MIN))}"
     return warnings + [warning.format(it, PYTHON_VERSION, wanted) for it in versions_before(DJANGO_MIN, "django", deps)]
+
+
+def restore_older(deps: Path) -> list[str]:
+    """Installs `skep.older` if the project needs it, and returns the warning."""
+    found = [(minor, f"{name} {it}") for name, end, minor in WRITTEN_FOR for it in versions_before(end, name, deps)]
+    if declared := os.environ.get(DECLARED):
+        found = [(int(declared), "the project")]
+    if not found:
+        return []
+    minor, subject = min(found)
+    shutil.copytree("src/skep/older", deps / "skep/older")
+    # These files run in the order of their names.
+    (deps / "0-skep.pth").write_text(f"import skep.older; skep.older.install({minor})\n")
+    return [f"{subject} is for Python 3.{minor}, and runs on {PYTHON_VERSION} with the common features of 3.{minor} restored"]
 
 
 def add_stand_ins(deps: Path) -> None:
@@ -132,14 +170,14 @@ def add_stand_ins(deps: Path) -> None:
 
 
 def apply_edit(edit: Edit, deps: Path) -> list[str]:
-    """Returns a warning if the installed version needs the edit, and it does not match."""
+    """Returns its warning, or another if the installed version needs the edit, and it does not match."""
     from packaging.requirements import Requirement
 
     file = deps / edit.path
     text, count = re.subn(edit.pattern, edit.text, file.read_text("utf-8") if file.is_file() else "")
     if count:
         file.write_text(text, "utf-8")
-        return []
+        return [edit.warning] if edit.warning else []
     package = Requirement(edit.needed_by)
     return [
         f"{package.name} {found.version} may fail on Skep, because Skep's correction of {edit.path} does not fit "
@@ -178,5 +216,8 @@ def removed_modules(deps: Path, of_project: list[str]) -> dict[str, str]:
             imported.update(name.decode() for name in IMPORT.findall(b"\n" + file.read_bytes()))
     # A project's own version of a package stays.
     installed = wheels.installed(deps)
+    # The image of an older Python had a setuptools with pkg_resources, so pip did not install the newest.
+    if "pkg_resources" in imported and not (deps / "pkg_resources").exists():
+        installed.pop("setuptools", None)
     missing = [name for name in sorted(imported) if not (deps / f"{name}.py").exists() and not (deps / name).exists()]
     return {name: REMOVED[name] for name in missing if REMOVED[name].partition("=")[0] not in installed}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import marshal
+import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -40,6 +41,8 @@ def compile_part(deps: Path, number: int, names: list[str]) -> Path:
     # In one file, because each file operation in the sandbox waits for a thread.
     sources = {f"/deps/{name}": (deps / name).read_bytes() for name in names if (deps / name).is_file()}
     (part / "sources").write_bytes(marshal.dumps(sources, MARSHAL_VERSION))
+    if (eager := deps / "skep/older/eager.py").exists():
+        shutil.copy(eager, part)
     output = sandbox.run(HOME / "interpreter.wasm", "skep_bytecode.py", {"/app": part, "/deps": part}, {})
     if not (part / "index.json").exists():
         sys.exit(output)

@@ -137,16 +137,18 @@ def supplement(deps: Path, imports: list[str]) -> list[str]:
         if not try_to_add(package, deps):
             progress(f"{package.split()[0]} could not be added, so importing `{module}` will fail")
     for old in adaptations.versions_before(adaptations.TYPING_MIN, "typing_extensions", deps):
-        if is_added := try_to_add(adaptations.TYPING, deps):
-            shutil.rmtree(deps / f"typing_extensions-{old}.dist-info")
-        advice = "it is replaced with" if is_added else "require"
+        advice = "it is replaced with" if try_to_add(adaptations.TYPING, deps) else "require"
         return [f"typing-extensions {old} does not work on Python {PYTHON_VERSION}; {advice} `{adaptations.TYPING}`"]
     return []
 
 
 def add(requirement: str, deps: Path) -> None:
     """Like a tool, it comes from the machine's index, because the project's may lack it."""
-    shutil.copytree(download(indexes.name_of(requirement), requirement).get(), deps, dirs_exist_ok=True)
+    files = download(name := indexes.name_of(requirement), requirement).get()
+    for replaced in deps.glob(f"{name.replace('-', '_')}-*.dist-info"):
+        shutil.rmtree(replaced)
+        shutil.rmtree(deps / name, ignore_errors=True)
+    shutil.copytree(files, deps, dirs_exist_ok=True)
 
 
 def try_to_add(requirement: str, deps: Path) -> bool:

@@ -28,8 +28,7 @@ const NAMES: [&str; 4] = ["application", "app", "create_app()", "make_app()"];
 const ROOTS: [&str; 2] = ["", "src/"];
 const EXTRAS: [&str; 4] = ["docs", "examples", "test", "tests"];
 /// The modules that Python no longer has, and for which `adaptations.py` knows a package.
-const REMOVED: [&str; 7] =
-    ["asynchat", "asyncore", "cgi", "distutils", "imghdr", "pipes", "pkg_resources"];
+const REMOVED: &str = "asynchat asyncore cgi distutils imghdr imp pipes pkg_resources telnetlib";
 /// With these, a program starts a server that `skep/launch.py` replaces.
 const SERVER_CALLS: [&str; 9] = [
     "app().run(",
@@ -148,7 +147,7 @@ pub(super) fn removed_imports(facts: &Facts, root: &str) -> Vec<&'static str> {
     let imported: Vec<&str> =
         texts.iter().flat_map(|text| text.lines()).filter_map(imported_package).collect();
     let is_missing = |name: &str| module_file(facts, root, name).is_none();
-    REMOVED.into_iter().filter(|name| imported.contains(name) && is_missing(name)).collect()
+    REMOVED.split(' ').filter(|name| imported.contains(name) && is_missing(name)).collect()
 }
 
 fn imported_package(line: &str) -> Option<&str> {

@@ -11,8 +11,7 @@ use crate::facts::Facts;
 const SERVERS: [&str; 6] =
     ["daphne", "granian", "gunicorn", "hypercorn", "uvicorn", "waitress-serve"];
 /// Programs and Django commands that need child processes or parallel threads.
-const NEED_THREADS: [&str; 10] = [
-    "celery",
+const NEED_THREADS: [&str; 9] = [
     "dramatiq",
     "huey_consumer",
     "huey_consumer.py",

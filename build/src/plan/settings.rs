@@ -90,6 +90,28 @@ pub(super) fn exposure(facts: &Facts, name: &str) -> &'static str {
     if protects { ", so the paths that it protects are PUBLIC" } else { "" }
 }
 
+/// The older Python that a version manager's file names, or else a Dockerfile that is not followed.
+pub(super) fn declared_python(facts: &Facts, root: &str) -> Option<u8> {
+    let others = [("Pipfile", "python_"), ("Dockerfile", "python:")];
+    let mut files = PYTHON_FILES.map(|name| (name, "3.")).into_iter().chain(others);
+    let line = files.find_map(|(name, sign)| {
+        let text = facts.text(format!("{root}{name}")).or_else(|| facts.text(name))?;
+        // In a Pipfile, a dependency's marker also has `python_version`.
+        let mut lines = text.lines().filter(|it| !it.starts_with('#') && !it.contains("markers"));
+        lines.find_map(|line| Some(line[line.find(sign)?..].to_owned()))
+    })?;
+    older_python(&line)
+}
+
+/// The minor version in `3.9.7`, `python:3.9-alpine3.13` or `uv:0.3.1-python3.12`, if it is older.
+pub(super) fn older_python(text: &str) -> Option<u8> {
+    let text = text.rsplit("python").next()?.trim_start_matches("_full");
+    let text = text.trim_start_matches("_version").trim_start_matches([':', ' ', '=', '"', '\'']);
+    let minor = text.strip_prefix("3.")?.split(|it: char| !it.is_ascii_digit()).next()?;
+    let (minor, own) = (minor.parse::<u8>().ok()?, PYTHON[1].parse::<u8>().ok()?);
+    (minor < own).then_some(minor)
+}
+
 fn check_python(facts: &Facts, name: &str, report: &mut Report) {
     let Some(text) = facts.text(name) else { return };
     let mut lines = (1..).zip(text.lines().map(str::trim));

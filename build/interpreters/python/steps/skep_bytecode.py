@@ -1,5 +1,6 @@
 """Compiles one part for bytecode.py. It runs in the sandbox, which has the right version of Python."""
 
+import functools
 import gc
 import json
 import marshal
@@ -8,10 +9,13 @@ from pathlib import Path
 
 warnings.simplefilter("ignore")
 gc.disable()
+compile_module = functools.partial(compile, mode="exec", dont_inherit=True)
+if Path("eager.py").exists():
+    compile_module = __import__("eager").compile_module
 archive, index = bytearray(), {}
 for name, source in marshal.loads(Path("sources").read_bytes()).items():
     try:
-        code = marshal.dumps(compile(source, name, "exec", dont_inherit=True))
+        code = marshal.dumps(compile_module(source, name))
     except Exception:  # It fails again if the app imports it.
         continue
     index[name] = len(code), len(archive)

@@ -23,7 +23,10 @@ use crate::formats::dockerignore::Rules;
 use crate::formats::names::DOCKERIGNORE;
 use crate::plan::dockerfile::files::{self, Context, Source};
 use crate::plan::dockerfile::start::{self, Invocation, Launch, Start};
-use crate::plan::dockerfile::{Base, Layout, Output, for_tools, is_final, is_project, precedence};
+use crate::plan::dockerfile::{
+    Base, DOCKERFILE_ARGUMENT, KEEP_BUILD, Layout, Output, for_tools, is_final, is_project,
+    precedence,
+};
 use crate::plan::packages::{Needs, Packages};
 use crate::plan::scope;
 
@@ -53,6 +56,7 @@ impl<'a> Docker<'a> {
 #[derive(Clone)]
 pub(super) struct Placement {
     pub(super) home: String,
+    pub(super) older_python: Option<u8>,
     outside: Arc<TempDir>,
     process: Value,
 }
@@ -87,7 +91,8 @@ impl Job<'_> {
             _ if file.contains('\n') => "dockerfile_inline",
             _ => file.trim_start_matches("./"),
         };
-        let has_file = !file.is_empty() || self.context.join(name).is_file();
+        let has_file =
+            (!file.is_empty() || self.context.join(name).is_file()) && self.may_follow(report)?;
         let is_indirect = self.target.is_empty()
             && service.is_some_and(|it| !it.is_generated && it.is_indirect());
         if !self.context.is_dir() || !(has_file || is_indirect) {
@@ -122,6 +127,29 @@ impl Job<'_> {
         Ok(Some(Prepared { layout, start, directory, variables, trees: None }))
     }
 
+    fn dockerfile_argument(&self) -> Option<&str> {
+        self.variables.get(DOCKERFILE_ARGUMENT)?.as_deref()
+    }
+
+    fn may_follow(&self, report: &mut Report) -> Result<bool> {
+        match self.dockerfile_argument() {
+            Some("ignore") => Ok(false),
+            Some(KEEP_BUILD) if self.check_project().is_ok() => {
+                report.note(format!(
+                    "Building {} without its Dockerfile, like its last image, because other paths and \
+                     variables could hide its data. To choose, set the build argument \
+                     {DOCKERFILE_ARGUMENT} to `follow` or `ignore`",
+                    self.name
+                ));
+                Ok(false)
+            }
+            None | Some("follow" | KEEP_BUILD) => Ok(true),
+            Some(other) => Err(Error::new(format!(
+                "the build argument {DOCKERFILE_ARGUMENT} must be `follow` or `ignore`, got `{other}`"
+            ))),
+        }
+    }
+
     /// `NAME.dockerignore` beside the Dockerfile replaces the context's rules.
     fn survey_context(&self, name: &str) -> Result<Surveyed> {
         let rules = self.context.join(format!("{name}{DOCKERIGNORE}"));
@@ -144,6 +172,8 @@ impl Job<'_> {
         let (Docker { file, service, .. }, name, target) = (self.docker, context.name, self.target);
         if file.is_empty()
             && target.is_empty()
+            && self.dockerfile_argument() != Some("follow")
+            && !self.variables.contains_key(crate::plan::dockerfile::MOUNTS_ARGUMENT)
             && let Some(reason) = precedence(facts, service)
         {
             return Err(Error::new(format!("{reason}; `build.dockerfile` or -f selects it")));
@@ -238,7 +268,15 @@ impl Prepared {
             } else {
                 outer.files
             },
-            docker: Docker { start: Some(&self.start), ..outer.docker },
+            docker: Docker {
+                start: Some(&self.start),
+                arguments: self
+                    .layout
+                    .script
+                    .as_ref()
+                    .map_or(&[][..], |it| it.arguments.as_slice()),
+                ..outer.docker
+            },
             ..*outer
         }
     }
@@ -279,8 +317,9 @@ impl Prepared {
         let outside = Arc::new(TempDir::with_prefix("skep-build-")?);
         tree::write(outer.context, &layout.outside(), outside.path())?;
         Box::pin(self.add_outputs(&Job { files: &files, ..job }, trees, outside.path())).await?;
-        let process = layout.process(&self.start.launch, outer.docker.service);
-        let placement = Placement { home: layout.home.clone(), outside, process };
+        let process = layout.process(&self.start, outer.docker.service);
+        let older_python = layout.older_python();
+        let placement = Placement { home: layout.home.clone(), older_python, outside, process };
         job.docker.placement = Some(&placement);
         match Box::pin(job.run_project()).await.map_err(|it| self.located(it))? {
             Artifact::Component(bytes) => {
@@ -309,7 +348,8 @@ impl Prepared {
             if !outputs[..index].iter().any(|it| std::rc::Rc::ptr_eq(&it.script, script)) {
                 trees.update(&name, &script.files)?;
                 let variables = for_tools(&script.variables);
-                let job = Job { context: &directory, variables: &variables, ..*job };
+                let docker = Docker { arguments: &script.arguments, ..job.docker };
+                let job = Job { context: &directory, variables: &variables, docker, ..*job };
                 let facts = Facts::read(&directory, Purpose::Build, &scope::of_project(""))?;
                 let packages =
                     job.reported(|report| Packages::checked(&facts, Needs::Build, report))?;
@@ -326,7 +366,7 @@ impl Prepared {
             let beside = trees.written_beside(&name, &script.files, &script.directory)?;
             if *to == script.directory {
                 beside.iter().try_for_each(|it| tree::copy(&trees.path(&name, it), &place(it)))?;
-            } else if let Some(first) = beside.first() {
+            } else if let Some(first) = beside.first().filter(|_| !from.starts_with("..")) {
                 (job.note)(&format!(
                     "Warning: {}: the image lacks what `{}` wrote outside its project, such as {}",
                     script.origin,

@@ -20,6 +20,8 @@ pub(super) const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/
 pub(super) const WARNINGS: &str = "warnings.txt";
 /// The file with which the scripts report that the user has accepted the release's versions.
 const ACCEPTED: &str = "accepted";
+/// Tells `adaptations.py` for which older Python the project is written.
+const DECLARED: &str = "SKEP_DECLARED_PYTHON";
 
 pub(super) fn build_interpreter(work: &Path, _: Note) -> Result<PathBuf> {
     run(&mut step(work, "interpreter"), "interpreter")?;
@@ -54,7 +56,7 @@ pub(super) fn prepare(
     }
     let settings = settings.to_string();
     let is_release = versions == Versions::Release;
-    let inputs = format!("{settings}{is_release}{}", app.removed_imports.join(" "));
+    let inputs = format!("{settings}{is_release}{:?}{:?}", app.older_python, app.removed_imports);
     let cache = &caches.join(requirements::cache_key(&directory, *manifest, &inputs)?);
     // Other projects with the same dependencies share the directory, but not the user's answer.
     let owner = digest_of(project.as_os_str().as_encoded_bytes()).hex();
@@ -121,6 +123,7 @@ fn resolving_step(
     python.arg(PathBuf::from_iter(project.join(directory).components()));
     python.args([manifest, fallback].map(|name| name.unwrap_or_default()));
     python.args(&app.removed_imports).env(SETTING, versions.word());
+    python.env(DECLARED, app.older_python.map(|minor| minor.to_string()).unwrap_or_default());
     Ok(python)
 }
 

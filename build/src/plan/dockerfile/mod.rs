@@ -5,6 +5,8 @@
 //! other project, with the entry point that `start` finds in the command.
 
 pub(crate) mod files;
+mod health;
+mod native;
 mod pyproject;
 mod run;
 mod shell;
@@ -36,6 +38,12 @@ use crate::formats::script::{Variables, substitute};
 
 /// Where a project is unless a Dockerfile says otherwise.
 pub(crate) const HOME: &str = "/app";
+/// The build argument that says whether the Dockerfile applies: `follow`, `ignore` or [`KEEP_BUILD`].
+pub const DOCKERFILE_ARGUMENT: &str = "SKEP_DOCKERFILE";
+/// The project was built without its Dockerfile before, and still is if that is possible.
+pub const KEEP_BUILD: &str = "keep";
+/// The build argument with the `SOURCE:TARGET` of each mount that the image replaces, between commas.
+pub const MOUNTS_ARGUMENT: &str = "SKEP_COPY";
 /// A task has its own directories at these paths.
 const RESERVED: [&str; 7] = ["/deps", "/dev", "/proc", "/run", "/tmp", "/var/tmp", "/node_modules"];
 /// These describe the container's own tools, and would mislead those of this machine.
@@ -154,6 +162,7 @@ impl Layout {
                     .insert("PWD".to_owned(), layout.root.display().to_string());
             }
             Base::Node | Base::Python => {
+                layout.add_mounts(context, report);
                 layout.add_mounted_code(context, report);
                 layout.find_app(report)?;
                 match base {
@@ -179,6 +188,34 @@ impl Layout {
             target,
             origin: Origin::Default,
             stage,
+        }
+    }
+
+    /// Copies what the mounts of the source would have shown, since a Dockerfile may rely on them.
+    fn add_mounts(&mut self, context: &Context<'_>, report: &mut Report) {
+        let (root, origin) = (Path::new("/"), Origin::file(MOUNTS_ARGUMENT));
+        for mount in context.arguments.get(MOUNTS_ARGUMENT).into_iter().flat_map(|it| it.split(','))
+        {
+            let Some((from, to)) = mount.split_once(":/") else {
+                report.warn(
+                    &origin,
+                    format!("`{mount}` is not copied: write it like `src:/app/src`"),
+                );
+                continue;
+            };
+            let (from, to) = (files::absolute(root, from), files::absolute(root, to));
+            let mut copied = files::moved(&context.files, &from, &to);
+            // A mount shows it in spite of .dockerignore.
+            let env_file = from.strip_prefix(root).unwrap_or(&from).join(".env");
+            if (context.read)(&env_file).is_some() {
+                copied.insert(to.join(".env"), Source::File(env_file));
+            }
+            match copied.is_empty() {
+                true => report.warn(&origin, format!("`{mount}` is missing, ignored or private")),
+                false => report.choose("copied", mount, &origin),
+            }
+            self.stage.files.extend(copied.clone());
+            self.files.extend(copied);
         }
     }
 
@@ -347,7 +384,7 @@ impl Layout {
                             kind = "spa"
                         }
                         [name @ ("proxy_pass" | "uwsgi_pass" | "fastcgi_pass"), ..] => {
-                            let fix = "give the other service a route in `x-skep.routes`";
+                            let fix = "`x-skep.routes` replaces it";
                             report.skip(&origin, format!("`{name}` does not apply; {fix}"));
                         }
 
@@ -451,12 +488,15 @@ impl Layout {
     }
 
     /// The `config` of a container's image. Of a service's own values, it may have only a port.
-    pub(crate) fn process(&self, launch: &start::Launch, service: Option<&Invocation>) -> Value {
+    pub(crate) fn process(&self, start: &start::Start, service: Option<&Invocation>) -> Value {
+        let launch = &start.launch;
         let mut known = self.stage.environment.clone();
         known.extend(launch.variables.clone().into_iter().filter(|it| it.0.ends_with("PORT")));
         let (mut healthcheck, launch) =
             (self.stage.healthcheck.clone(), service.is_none().then_some(launch));
-        if healthcheck["Test"][0] == "CMD-SHELL"
+        if let Some(test) = &start.health {
+            healthcheck["Test"] = json!(test);
+        } else if healthcheck["Test"][0] == "CMD-SHELL"
             && let Some(line) =
                 healthcheck["Test"][1].as_str().and_then(|it| substitute(it, &known))
         {

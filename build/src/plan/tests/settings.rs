@@ -95,6 +95,25 @@ fn another_version_of_python_is_named() {
 }
 
 #[test]
+fn the_older_python_that_a_project_declares_is_found() {
+    for (files, expected) in [
+        ("runtime.txt>python-3.11.4", Some(11)),
+        (".python-version># Not 3.7\ncpython@3.13", Some(13)),
+        (".python-version>3.14|runtime.txt>python-3.8", None),
+        ("Pipfile.lock>|Pipfile>requires.python_full_version = '3.9.1'", Some(9)),
+        ("Dockerfile>FROM python:3.9-alpine3.13", Some(9)),
+        ("Dockerfile>FROM python:3-alpine3.13", None),
+    ] {
+        let project = project(&format!("app.py>app = 1|{files}"));
+        let (Ok(Plan::Python(app, _)), _) = plan_in(project.path(), "") else { panic!("{files}") };
+        assert_eq!(app.older_python, expected, "{files}");
+    }
+    for (image, expected) in [("uv:0.3.1-python3.12-alpine", Some(12)), ("alpine:3.9", None)] {
+        assert_eq!(crate::plan::settings::older_python(image), expected, "{image}");
+    }
+}
+
+#[test]
 fn files_that_do_not_apply_are_named() {
     for (files, named) in [
         ("index.js>|procfile>", "procfile"),

@@ -87,7 +87,8 @@ def run_script(path: str) -> None:
         runpy.run_path(path, run_name="__main__")
         return
     names = vars(sys.modules["__main__"])
-    names.update(__file__=path, __cached__=None, __loader__=importlib.machinery.SourceFileLoader("__main__", path))
+    loader = importlib.machinery.SourceFileLoader("__main__", path)
+    names.update(__file__=path, __cached__=None, __loader__=loader)
     with open(path, "rb") as file:
-        code = compile(file.read(), path, "exec", dont_inherit=True)
+        code = loader.source_to_code(file.read(), path)
     exec(code, names)
