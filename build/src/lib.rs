@@ -29,3 +29,4 @@ pub use perform::{
 };
 pub use plan::Service;
 pub use plan::dockerfile::start::{Invocation, Launch};
+pub use plan::dockerfile::{DOCKERFILE_ARGUMENT, KEEP_BUILD, MOUNTS_ARGUMENT};

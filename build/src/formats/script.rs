@@ -15,6 +15,8 @@ pub(crate) const SEPARATOR: &str = "\0";
 const KEYWORDS: [&str; 9] = ["if", "then", "elif", "else", "while", "until", "do", "{", "!"];
 /// Bounds a variable that doubles itself in each line.
 const VALUE_BYTES_MAX: usize = 128 << 10;
+/// A pattern is tried on each part of a value.
+const MATCHED_BYTES_MAX: usize = 1024;
 /// Bounds the nesting of `${A:-${B}}`.
 const DEFAULTS_MAX: usize = 32;
 
@@ -206,6 +208,25 @@ fn parameter(chars: &mut Peekable<Chars<'_>>, variables: &Variables) -> Option<S
         "-" | "=" => set.or_else(|| value(word, variables)),
         "+" => value(if set.is_some() { word } else { "" }, variables),
         "?" => set,
+        "#" | "%" => trimmed(&set.unwrap_or_default(), operator, &value(word, variables)?),
         _ => None,
     }
+}
+
+/// Removes a match from the start (`#`) or the end (`%`): the longest if `word` repeats the operator.
+fn trimmed(text: &str, operator: &str, word: &str) -> Option<String> {
+    if text.len().max(word.len()) > MATCHED_BYTES_MAX {
+        return None;
+    }
+    let pattern = glob::Pattern::new(word.strip_prefix(operator).unwrap_or(word)).ok()?;
+    let splits = (0..=text.len()).filter_map(|at| text.split_at_checked(at));
+    let rests = splits.filter_map(|(start, end)| match operator {
+        "#" => pattern.matches(start).then_some(end),
+        _ => pattern.matches(end).then_some(start),
+    });
+    let rest = match word.starts_with(operator) {
+        true => rests.min_by_key(|it| it.len()),
+        false => rests.max_by_key(|it| it.len()),
+    };
+    Some(rest.unwrap_or(text).to_owned())
 }

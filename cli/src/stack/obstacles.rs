@@ -7,7 +7,8 @@
 //! Those stop no deploy, and are listed only beside a certain one.
 
 mod containers;
-mod mounts;
+pub(super) mod mounts;
+pub(super) mod proxies;
 
 use skep_api::Error;
 use skep_compose::{Compat, Project, Service};
@@ -39,8 +40,16 @@ pub(super) enum Remedy {
     Bind(Vec<u16>),
     /// Docker runs the service, and no task needs it.
     LeaveToDocker,
-    /// The services behind this proxy publish their own ports.
+    /// The services behind this proxy get its ports, or routes.
     OmitProxy,
+    /// Routes replace the rules with which this site passes requests on.
+    Route,
+    /// The source that the service mounts into a language's image is built.
+    BuildMounted,
+    /// The single file that is mounted at this target becomes a secret.
+    PassFile(String),
+    /// A mount's missing source is created, as Docker does.
+    Create(std::path::PathBuf),
     /// The mount with this target is removed.
     Unmount(String),
     DisableHealthCheck,
@@ -63,12 +72,13 @@ pub(super) struct Survey<'a> {
 impl Survey<'_> {
     /// Fails with all obstacles if one is certain.
     pub(super) async fn check(self, found: &mut Found) -> CliResult<()> {
+        Box::pin(build::keep_builds(self.client, found, self.stack, self.builds)).await?;
+        build::adapt(found, self.stack);
         let all = Box::pin(self.obstacles(found, Depth::AsNeeded)).await;
         if all.iter().any(|it| it.is_certain) {
             return Err(self.answer(&all));
         }
-        build::adapt(found, self.stack);
-        build::check_new_steps(self.client, found, self.stack).await
+        Ok(())
     }
 
     /// The managers' `refusal` of the deploy, with any further obstacles.
@@ -89,7 +99,7 @@ impl Survey<'_> {
         }
         let plans = if self.builds { build::failed_plans(found, self.stack) } else { Vec::new() };
         let found = &*found;
-        let mut all = Vec::from_iter(plans.into_iter().map(|it| containers::of_plan(found, it)));
+        let mut all = containers::of_plans(found, plans);
         let is_thorough = self.builds || depth == Depth::Full;
         if self.resolves_images {
             all.extend(containers::of_images(self, found, is_thorough).await);
@@ -103,6 +113,7 @@ impl Survey<'_> {
         }
         if self.builds {
             all.extend(mounts::find(found, &project, self.local.is_some()));
+            all.extend(proxies::of_sites(found, &project));
             let unnamed = project.services.values_mut().filter(|it| it.image.is_empty());
             for service in unnamed.filter(|it| !it.build.context.is_empty()) {
                 STAND_IN_IMAGE.clone_into(&mut service.image);

@@ -64,7 +64,7 @@ pub use error::{ComposeError, Warning};
 pub use load::{Compat, Dialect, Interpolation, Loaded, Options, ReadFile, SourceFile, load};
 pub use locate::{convert_files, locate_refusal};
 #[doc(hidden)]
-pub use locate::{locate_at, refusal_path};
+pub use locate::{is_cleared, locate_at, refusal_path};
 pub use model::{
     AccessMode, BlockVolume, Build, CapacityRange, ClusterSpec, Condition, Config, CredentialSpec,
     Dependencies, Dependency, Deploy, DiscreteResource, EnvFile, Extensions, FileReference,

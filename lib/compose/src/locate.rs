@@ -39,6 +39,20 @@ pub fn locate_at(refusal: Error, path: &[String], files: &[SourceFile<'_>]) -> E
     Error { hint: Error::from(locate(error, files)).hint, ..refusal }
 }
 
+/// Whether the last of the `files` with this key of a service sets it to `[]` or `""`. A project
+/// cannot tell that from a missing key.
+#[doc(hidden)]
+pub fn is_cleared(service: &str, key: &str, files: &[SourceFile<'_>]) -> bool {
+    let path = ["services", service, key].map(str::to_owned);
+    let last = files.iter().rev().filter(|file| file.text.contains(key)).find_map(|file| {
+        let tree = parse::parse(file.text).ok()?;
+        let value = tree.value()["services"][service].get(key)?.clone();
+        let is_empty = value.as_str() == Some("") || value.as_array().is_some_and(Vec::is_empty);
+        Some(is_empty && !matches!(tree.marks().get(&path[..]), Some(parse::Mark::Reset)))
+    });
+    last == Some(true)
+}
+
 /// Places an error in the last file that has most of its path, and at least the object's name.
 fn locate(error: ComposeError, files: &[SourceFile<'_>]) -> ComposeError {
     let found = files.iter().filter_map(|file| {

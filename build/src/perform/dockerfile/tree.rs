@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
@@ -11,6 +12,8 @@ use crate::perform::tools::cache_directory;
 use crate::plan::dockerfile::files::{Files, Source};
 
 const PACKAGES: &str = "node_modules";
+/// A project that was not built for this long has to install its packages again.
+const UNUSED_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// The directories of one build, which no other uses meanwhile.
 pub(super) struct Trees {
@@ -32,6 +35,7 @@ impl Trees {
         let file = created.and_then(|()| File::create(directory.join("lock")));
         let locked = file.and_then(|file| file.lock().map(|()| file));
         let _lock = locked.map_err(|error| Error::io("lock", &directory, &error))?;
+        prune(&cache.join("stages"));
         Ok(Self { directory, context: context.to_owned(), _lock })
     }
 
@@ -98,6 +102,20 @@ impl Trees {
     }
 }
 
+/// Deletes the trees of old builds. Each build renews the time of its lock file, and tries again.
+fn prune(stages: &Path) {
+    for directory in stages.read_dir().into_iter().flatten().flatten().map(|it| it.path()) {
+        let Ok(lock) = File::open(directory.join("lock")) else { continue };
+        let age =
+            lock.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
+        if age.is_some_and(|it| it > UNUSED_MAX) && lock.try_lock().is_ok() {
+            // A partly deleted tree must not pass for a current one.
+            let unused = directory.with_extension("old");
+            let _ = fs::rename(&directory, &unused).and_then(|()| fs::remove_dir_all(&unused));
+        }
+    }
+}
+
 pub(super) fn within(root: &Path, path: &Path) -> PathBuf {
     root.components().chain(path.components().skip(1)).collect()
 }
@@ -159,6 +177,21 @@ fn clear(directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_old_trees_that_no_build_holds_are_pruned() -> io::Result<()> {
+        let (stages, mut locks) = (tempfile::tempdir()?, Vec::new());
+        let paths = ["old", "held", "new"].map(|name| stages.path().join(name));
+        for path in &paths {
+            fs::create_dir(path)?;
+            locks.push(File::create(path.join("lock"))?);
+        }
+        locks[..2].iter().try_for_each(|it| it.set_modified(std::time::UNIX_EPOCH))?;
+        locks[1].lock()?;
+        prune(stages.path());
+        assert_eq!(paths.map(|it| it.exists()), [false, true, true]);
+        Ok(())
+    }
 
     #[test]
     fn only_new_and_changed_files_outside_the_scripts_project_are_found() -> io::Result<()> {

@@ -73,7 +73,11 @@ async fn run(
     has_run: &Cell<bool>,
 ) -> Result<()> {
     let runner = install::for_build(job, &script.packages).await?;
-    let shown = format!("`{} run {}`", runner.manager.program(), script.name);
+    let shown = format!(
+        "`{} {}`",
+        runner.manager.program(),
+        super::script_words(job, &runner, &script.name).join(" ")
+    );
     let written = || {
         let facts = Facts::read(job.context, Purpose::Build, &scope::top_level);
         facts.map(|facts| written_files(&facts, &app.entry)).unwrap_or_default()
@@ -105,7 +109,7 @@ async fn keeping_manifests(
     let kept = kept.collect::<Result<Vec<_>>>()?;
     let mut command = runner.command(job);
     runner.use_node_modules(&mut command);
-    command.args(["run", script.name.as_str()]).envs(variables.iter().copied());
+    command.args(super::script_words(job, runner, &script.name)).envs(variables.iter().copied());
     let output = execute(&mut command, INSTALL).await;
     for (content, path) in kept {
         if fs::read(&path).ok().as_ref() != Some(&content) {

@@ -101,7 +101,7 @@ pub(super) fn moved(files: &Files, from: &Path, to: &Path) -> Files {
 /// The entries that `COPY from to` adds to `existing`. Of a directory, only the content is copied.
 pub(super) fn copied(files: &Files, from: &Path, to: &Path, existing: &Files) -> Files {
     let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
-    let text = from.to_string_lossy().replace("**", "*");
+    let text = from.to_string_lossy().replace("**", "*").replace("[^", "[!");
     let pattern = Pattern::new(&text).ok().filter(|_| text.contains(['*', '?', '[']));
     let matches = match pattern.filter(|_| !files.contains_key(from)) {
         Some(it) => files

@@ -22,7 +22,8 @@ const SYSTEM: &str = "apt apt-get apk yum dnf addgroup adduser groupadd useradd 
 const PYTHON_TOOLS: &str =
     "pip wheel setuptools poetry poetry-plugin-export pipenv uv pdm virtualenv flake8";
 /// Skep does their work, or fetches them itself.
-const NODE_TOOLS: &str = "npm pnpm yarn nodemon pm2 serve ts-node tsx typescript";
+const NODE_TOOLS: &str = "npm pnpm yarn nodemon pm2 serve ts-node tsx typescript forever \
+    knex sequelize-cli typeorm @angular/cli @nestjs/cli @vue/cli";
 /// pip's options with a value that only says where the result goes.
 const PIP_OPTIONS: &str = "-t --target --prefix -w --wheel-dir -f --find-links --timeout \
     --default-timeout --retries --trusted-host --cache-dir --root-user-action --python";
@@ -53,6 +54,7 @@ pub(super) struct Installs {
 /// A run of a script of package.json.
 pub(crate) struct Script {
     pub(crate) name: String,
+    pub(crate) arguments: Vec<String>,
     pub(crate) directory: PathBuf,
     pub(crate) files: Files,
     pub(crate) variables: Variables,
@@ -71,6 +73,17 @@ pub(crate) struct Output {
 }
 
 impl Output {
+    /// A directory next to the script's, which nothing else can have written.
+    pub(super) fn beside(&self, from: &Path, to: &Path) -> Option<Self> {
+        let parent = self.script.directory.parent().filter(|it| it.parent().is_some())?;
+        let rest = from.strip_prefix(parent).ok()?.to_str()?;
+        (!rest.contains(['*', '.']) && !rest.contains("node_modules")).then(|| Self {
+            from: Path::new("..").join(rest),
+            to: to.to_owned(),
+            ..self.clone()
+        })
+    }
+
     /// The part of it that `COPY from to` takes.
     pub(super) fn copied(&self, from: &Path, to: &Path) -> Option<Self> {
         let is_spread = from.ends_with("*");
@@ -95,6 +108,8 @@ struct Run<'a> {
     /// What `--mount` shows of the context.
     mounted: Files,
     installs: &'a mut Installs,
+    /// The last command stands for a script that differs from it.
+    loses_options: bool,
 }
 
 pub(super) fn follow(
@@ -125,7 +140,7 @@ pub(super) fn follow(
             ));
         }
     }
-    let mut run = Run { context, stage, mounted, installs };
+    let mut run = Run { context, stage, mounted, installs, loses_options: false };
     for command in &commands {
         let Command { step, origin, .. } = command;
         let fixes_line_ends = step.program() == "sed" && step.texts().concat().contains("\\r");
@@ -134,10 +149,10 @@ pub(super) fn follow(
         } else if step.words.iter().all(|word| !word.is_expanded) && run.command(command).is_some()
         {
             report.choose("followed", step.shown(), origin);
+            let loses_all = std::mem::take(&mut run.loses_options);
             let names = launch::option_names(step.texts());
-            for name in names
-                .iter()
-                .filter(|it| is_among("-- --mode --configuration --features -tags -ldflags", it))
+            for name in
+                names.iter().filter(|it| loses_all || is_among("--features -tags -ldflags", it))
             {
                 report.warn(origin, format!("`{name}` and its values do not reach the build"));
             }
@@ -195,7 +210,8 @@ impl Run<'_> {
             ["venv", ..] | ["uv" | "poetry" | "pip", "venv" | "config" | "cache", ..] => {}
             ["npm" | "yarn" | "pnpm" | "bun", ..] => self.package_manager(command, words)?,
             ["tsc" | "webpack" | "babel", ..] | ["ng" | "vite" | "nest" | "next", "build", ..] => {
-                self.script(command, directory, "build")
+                let rest = self.beyond_build_script(directory, words);
+                self.script(command, directory, "build", rest);
             }
             ["go", "mod" | "get", ..] | ["cargo", "fetch" | "chef" | "init" | "new", ..] => {}
             ["go", "build", ..] | ["cargo", "build" | "install", ..] => {
@@ -237,30 +253,50 @@ impl Run<'_> {
         let manifests =
             self.mounted.iter().filter(|(path, _)| path.parent() == Some(directory.as_path()));
         self.stage.files.extend(manifests.map(|(path, source)| (path.clone(), source.clone())));
-        match Vec::from_iter(
-            words[1..].iter().copied().take_while(|it| *it != "--").filter(is_plain),
-        )[..]
-        {
+        // npm keeps the options before `--`. The others pass on all that follows the script's name.
+        let end = words.iter().position(|it| *it == "--").or_else(|| {
+            let at =
+                words.iter().position(|it| it.starts_with("build") && Some(*it) != elsewhere)?;
+            (words[0] != "npm").then_some(at + 1)
+        });
+        let (words, rest) = words.split_at(end.unwrap_or(words.len()));
+        match Vec::from_iter(words[1..].iter().copied().filter(is_plain))[..] {
             [] | ["install" | "i" | "clean-install"] | ["ci" | "cache" | "prune" | "fetch", ..] => {
             }
             ["install" | "i", ref tools @ ..] | ["global", "add", ref tools @ ..]
-                if tools
-                    .iter()
-                    .all(|it| is_among(NODE_TOOLS, it.split('@').next().unwrap_or(it))) => {}
+                if tools.iter().all(|it| {
+                    is_among(
+                        NODE_TOOLS,
+                        it.rsplit_once('@').filter(|it| !it.0.is_empty()).map_or(*it, |it| it.0),
+                    )
+                }) => {}
             ["run" | "run-script", name] | [name]
                 if name.split([':', '-', '_']).any(|it| is_among(BUILD_WORDS, it))
                     && !["prisma", "start", "migrat", "test"]
                         .iter()
                         .any(|it| name.contains(it)) =>
             {
-                self.script(command, &directory, name);
+                self.script(command, &directory, name, rest.strip_prefix(&["--"]).unwrap_or(rest));
             }
             _ => return None,
         }
         Some(())
     }
 
-    fn script(&mut self, command: &Command, directory: &Path, name: &str) {
+    /// The arguments that make the script `build` end with this command.
+    fn beyond_build_script<'a>(&mut self, directory: &Path, words: &'a [&'a str]) -> &'a [&'a str] {
+        let text =
+            self.context.text(&self.stage.files, &directory.join(PACKAGE)).unwrap_or_default().1;
+        let package = serde_json::from_str::<serde_json::Value>(&text).unwrap_or_default();
+        let last = package["scripts"]["build"].as_str().and_then(|it| it.rsplit("&&").next());
+        let own = Vec::from_iter(last.unwrap_or_default().split_whitespace());
+        let is_start = !own.is_empty() && words.get(..own.len()).is_some_and(|it| *it == own[..]);
+        self.loses_options = !is_start;
+        &words[if is_start { own.len() } else { words.len() }..]
+    }
+
+    fn script(&mut self, command: &Command, directory: &Path, name: &str, arguments: &[&str]) {
+        let arguments = Vec::from_iter(arguments.iter().map(|it| (*it).to_owned()));
         let mut variables = self.stage.variables();
         // The bundlers of that time use a hash function that Node.js 17 has turned off.
         let version =
@@ -274,8 +310,14 @@ impl Run<'_> {
         variables.extend(command.step.split_variables().0);
         let (name, files, origin) =
             (name.to_owned(), self.stage.files.clone(), command.origin.clone());
-        let script =
-            Rc::new(Script { name, directory: directory.to_owned(), files, variables, origin });
+        let script = Rc::new(Script {
+            name,
+            arguments,
+            directory: directory.to_owned(),
+            files,
+            variables,
+            origin,
+        });
         if script.files.contains_key(&directory.join(PACKAGE)) {
             self.stage.outputs.push(Output {
                 script,

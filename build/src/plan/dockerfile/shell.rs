@@ -55,6 +55,13 @@ struct State {
     has_ended: bool,
 }
 
+impl State {
+    fn enter(&mut self, directory: PathBuf) {
+        self.variables.insert("PWD".to_owned(), directory.display().to_string());
+        self.directory = directory;
+    }
+}
+
 struct Shell<'a> {
     scripts: Scripts<'a>,
     environment: &'a Variables,
@@ -78,7 +85,8 @@ pub(super) fn commands(
     report: &mut Report,
 ) -> Vec<Command> {
     let (variables, exported) = (environment.clone(), environment.keys().cloned().collect());
-    let state = State { directory: directory.to_owned(), variables, exported, ..State::default() };
+    let mut state = State { variables, exported, ..State::default() };
+    state.enter(directory.to_owned());
     let (origin, commands) = (origin.clone(), Vec::new());
     let mut shell =
         Shell { scripts, environment, report, state, origin, commands, depth: 0, count: 0 };
@@ -112,7 +120,7 @@ impl Shell<'_> {
             match (first.words[0].as_str(), joint, status) {
                 (_, "&&", Some(false)) | (_, "||", Some(true)) | ("!", ..) => {}
                 ("(", ..) => outer.push(self.state.directory.clone()),
-                (")", ..) => outer.pop().into_iter().for_each(|it| self.state.directory = it),
+                (")", ..) => outer.pop().into_iter().for_each(|it| self.state.enter(it)),
                 (_, "&&" | "||", None) => self.skip(&shown(first), "its condition needs a shell"),
                 ("function", ..) => {
                     let body = units.next().unwrap_or_default().to_vec();
@@ -204,14 +212,17 @@ impl Shell<'_> {
         }
         self.report.choose("left to depends_on", "a loop that waits", &self.origin);
         self.state.may_fail = false;
+        // In `until WAIT && PROGRAM`, the program runs once the wait is over.
+        let mut is_after_wait = false;
         for statement in unit {
-            if statement
-                .words
-                .iter()
-                .any(|it| it.contains("migrate") || is_among("upgrade deploy", it))
+            let (program, mut words) = (&statement.words[0], statement.words.iter());
+            if (is_after_wait && is_among(STARTERS, program))
+                || words.any(|it| it.contains("migrate") || is_among("upgrade deploy", it))
             {
                 self.simple(statement);
             }
+            is_after_wait =
+                statement.joint == "&&" && (is_after_wait || is_among(WAITING, program));
         }
     }
 
@@ -250,7 +261,13 @@ impl Shell<'_> {
                 let all = self.state.variables.get("@").cloned().unwrap_or_default();
                 self.set_arguments(&Vec::from_iter(all.split(SEPARATOR).skip(1)));
             }
-            ["cd", path] if !words[1].is_expanded => self.state.directory = self.path(path),
+            ["cd", path] if !words[1].is_expanded => self.state.enter(self.path(path)),
+            // A task cannot lose a variable of its service or image.
+            ["unset", ref names @ ..]
+                if names.iter().all(|it| !self.environment.contains_key(*it)) =>
+            {
+                self.state.variables.retain(|name, _| !names.contains(&name.as_str()));
+            }
             ["export", ..] => words[1..].iter().for_each(|word| self.export(word)),
             ["local" | "readonly", ..] => words[1..].iter().for_each(|word| self.assign(word)),
             ["." | "source", path, ..] if path.ends_with("/activate") => {}

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::files::{self, Context, Files, Source};
 use super::run::{self, Installs, Output};
-use super::shell::is_among;
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::normalized;
@@ -83,6 +82,12 @@ pub(super) fn read(
     let (globals, done, installs) = Default::default();
     let mut reader = Reader { context, stages, globals, done, installs, report };
     let mut outer = Stage::default();
+    // A Dockerfile chooses among its stages with these, and has none for WebAssembly.
+    for (name, value) in [("PLATFORM", "linux/amd64"), ("OS", "linux"), ("ARCH", "amd64")] {
+        outer
+            .arguments
+            .extend(["BUILD", "TARGET"].map(|it| (format!("{it}{name}"), value.to_owned())));
+    }
     before.iter().for_each(|instruction| reader.apply(0, &mut outer, instruction));
     reader.globals = outer.arguments;
     let stage = reader.stage(reader.find(target, count).unwrap_or(count - 1));
@@ -224,19 +229,7 @@ impl Reader<'_> {
             };
             other = Some(self.stage(found));
         }
-        for (name, _) in copy
-            .options
-            .iter()
-            .filter(|it| !is_among("from chown chmod link exclude parents", &it.0))
-        {
-            self.report.warn(&origin, format!("`--{name}` has no effect in Skep"));
-        }
-        let excluded = copy
-            .options
-            .iter()
-            .filter(|it| it.0 == "exclude")
-            .map(|it| glob::Pattern::new(&it.1).ok());
-        let excluded: Vec<_> = excluded.collect::<Option<_>>()?;
+        let excluded = self.excluded(copy)?;
         for source in sources {
             let from = files::absolute(Path::new("/"), source);
             let all = other.as_ref().map_or(&self.context.files, |other| &other.files);
@@ -250,7 +243,9 @@ impl Reader<'_> {
             });
             let outputs =
                 other.iter().flat_map(|it| &it.outputs).filter_map(|it| it.copied(&from, &to));
-            let outputs = Vec::from_iter(outputs.filter(|_| !files::is_file(all, &from)));
+            let mut outputs = Vec::from_iter(outputs.filter(|_| !files::is_file(all, &from)));
+            let last = other.as_ref().filter(|_| copied.is_empty() && outputs.is_empty());
+            outputs.extend(last.and_then(|it| it.outputs.last()?.beside(&from, &to)));
             if copied.is_empty() && outputs.is_empty() {
                 self.note_missing(source, other.is_some(), &origin);
             } else if copy.name == "ADD" && (source.contains(".tar") || source.ends_with(".tgz")) {
@@ -262,6 +257,19 @@ impl Reader<'_> {
         stage.base =
             stage.base.or(other.and_then(|other| other.base).filter(|it| *it == Base::Compiled));
         Some(())
+    }
+
+    /// The patterns of `--exclude`. Warns of the options that have no effect.
+    fn excluded(&mut self, copy: &Instruction) -> Option<Vec<glob::Pattern>> {
+        let (origin, mut all) = (self.context.origin(copy.line), Vec::new());
+        for (name, value) in &copy.options {
+            match name.as_str() {
+                "exclude" => all.push(glob::Pattern::new(value).ok()?),
+                "from" | "chown" | "chmod" | "link" | "parents" => {}
+                _ => self.report.warn(&origin, format!("`--{name}` has no effect in Skep")),
+            }
+        }
+        Some(all)
     }
 
     fn note_missing(&mut self, source: &str, is_of_stage: bool, origin: &Origin) {

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use super::files::{self, Context};
 use super::shell::{self, Command, is_among};
-use super::{Base, HOME, Layout, run, supervisor};
+use super::{Base, HOME, Layout, health, native, run, supervisor};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
 use crate::formats::shell::Word;
@@ -37,6 +37,11 @@ pub struct Invocation {
     pub name: String,
     pub entrypoint: Vec<String>,
     pub command: Vec<String>,
+    /// The file sets these two to nothing, which discards the image's.
+    pub clears_entrypoint: bool,
+    pub clears_command: bool,
+    /// The `test` of its health check.
+    pub health: Vec<String>,
     pub directory: String,
     pub variables: BTreeMap<String, String>,
     /// The targets of its volumes, configs and secrets.
@@ -60,12 +65,17 @@ pub struct Launch {
     pub shared: Option<&'static str>,
     /// The `.env` that the Dockerfile copies, which becomes a secret: its path in the context, and in a task.
     pub env_file: Option<(String, String)>,
+    /// What replaces the `test` of the service's health check.
+    pub health: Option<Vec<String>>,
+    pub has_dockerfile: bool,
 }
 
 /// What the plan of the project takes from the command.
 #[derive(Default)]
 pub(crate) struct Start {
     pub(crate) launch: Launch,
+    /// What replaces the test of `HEALTHCHECK`.
+    pub(super) health: Option<Vec<String>>,
     /// In the form of a Procfile's `web` line.
     pub(crate) line: Option<(String, Origin)>,
     pub(in crate::plan) app: Option<(App, Origin)>,
@@ -127,13 +137,8 @@ pub(crate) fn decide(
     report: &mut Report,
 ) -> Result<Start> {
     let (stage, planner) = (&layout.stage, Planner { layout, facts, service });
-    let own = Origin::file(format!("the command of {}", service.name));
-    let (first, rest, origin) = match (service.entrypoint.is_empty(), service.command.is_empty()) {
-        (true, true) => (&stage.entrypoint, &stage.command, context.origin(stage.command_line)),
-        (true, false) => (&stage.entrypoint, &service.command, own),
-        (false, _) => (&service.entrypoint, &service.command, own),
-    };
-    let (words, mut start) = ([first.as_slice(), rest].concat(), Start::default());
+    let ((words, origin), mut start) = (planner.words(context), Start::default());
+    start.launch.has_dockerfile = layout.origin != Origin::Default;
     start.script = (layout.origin != Origin::Default)
         .then(|| layout.script.iter().map(|it| it.name.as_str()).collect());
     let mut environment = stage.environment.clone();
@@ -160,36 +165,25 @@ pub(crate) fn decide(
         }
         start.launch.variables.extend(planner.take_directories(&mut commands));
         let steps = commands.into_iter().flat_map(|command| planner.in_project(command));
-        planner.interpreted(steps.collect(), &mut start, report)?;
-        start.launch.env_file = start.app.as_ref().and_then(|_| planner.env_file(context, report));
+        let mut steps = Vec::from_iter(steps);
+        // A script of package.json may start one too.
+        for step in &mut steps {
+            supervisor::remove(step, &start.launch.variables, &scripts, report);
+        }
+        planner.interpreted(steps, &mut start, report)?;
+        if start.app.is_some() || planner.usual_app().is_some() {
+            start.launch.env_file = planner.env_file(context, report);
+        }
+        health::adapt(context, layout, service, &mut start, report);
         return Ok(start);
+    }
+    if layout.base == Base::Compiled {
+        native::check(context, &layout.target.0, service.is_reached || stage.is_exposed)?;
     }
     if service.is_reached && facts.has_file(layout.target.0.join("go.mod")) {
         report.warn(&origin, "Go builds a WASI preview 1 module, which cannot listen on a port");
     }
-    let is_site = layout.base != Base::Compiled;
-    let last =
-        commands.pop_if(|it| !is_site || is_among("nginx httpd-foreground", it.step.program()));
-    if let Some(Command { step, .. }) = last.filter(|_| !is_site) {
-        let words = Vec::from_iter(step.words.iter().map(|word| word.text.clone()));
-        start.launch.variables.extend(step.split_variables().0);
-        start.launch.command = match step.program() {
-            "cargo" | "go" | "air" => {
-                words.into_iter().skip_while(|it| it != "--").skip(1).collect()
-            }
-            // A file that was written for Skep has only the arguments.
-            _ if words == service.command
-                && !words[0].contains('/')
-                && stage.command.first() != words.first() =>
-            {
-                words
-            }
-            _ => words[1..].to_vec(),
-        };
-    }
-    commands
-        .iter()
-        .for_each(|it| report.skip(&it.origin, format!("`{}` does not run", it.step.shown())));
+    native::take_arguments(layout, service, commands, &mut start.launch, report);
     Ok(start)
 }
 
@@ -203,6 +197,20 @@ fn default_mode(facts: &Facts) -> Option<Origin> {
 }
 
 impl Planner<'_> {
+    /// The container's entry point and command.
+    fn words(&self, context: &Context<'_>) -> (Vec<String>, Origin) {
+        let (stage, service) = (&self.layout.stage, self.service);
+        let own = Origin::file(format!("the command of {}", service.name));
+        let (first, rest, origin) = if service.clears_entrypoint || !service.entrypoint.is_empty() {
+            (&service.entrypoint, &service.command, own)
+        } else if service.clears_command || !service.command.is_empty() {
+            (&stage.entrypoint, &service.command, own)
+        } else {
+            (&stage.entrypoint, &stage.command, context.origin(stage.command_line))
+        };
+        (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
+    }
+
     /// Replaces the image's paths with the project's, and follows the scripts of package.json.
     fn in_project(&self, mut command: Command) -> Vec<Command> {
         let Layout { root, stage, script, files: all, .. } = self.layout;

@@ -37,7 +37,7 @@ pub(super) fn remove(
             settings.extend(of_arguments(&words));
             uwsgi_app(&words, &settings).map(|app| ("gunicorn", app))
         }
-        "pm2" | "pm2-runtime" | "forever" => {
+        "pm2" | "pm2-runtime" | "pm2-docker" | "pm2-dev" | "forever" => {
             let file = words[1..].iter().find(|it| it.ends_with("js") && !it.contains("config."));
             file.map(|file| ("node", (*file).to_owned()))
         }

@@ -22,7 +22,6 @@ pub(in crate::stack) fn failed_plans(found: &mut Found, stack: &str) -> Vec<Fail
         let Some(own) = context(&found.dir, &service.build) else { continue };
         match plan(found, stack, &name) {
             Ok(()) => earlier.push(own),
-            Err(error) if failed.iter().any(|it| it.error.message == error.message) => {}
             Err(error) => {
                 let is_certain = !earlier.iter().any(|it| own != *it && own.starts_with(it));
                 failed.push(FailedPlan { service: name, error, is_certain });

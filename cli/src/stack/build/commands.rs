@@ -10,18 +10,22 @@ use skep_compose::{
 };
 
 use super::context;
-use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
 use crate::stack::files::Found;
 
-/// Marks a service whose command was adapted, or whose operator has accepted its steps.
-const STEPS_LABEL: &str = "io.skep.start-steps";
-const MODE: &str = "NODE_ENV";
 const OPTIONS: &str = "x-skep";
 /// The options that a migration takes from its service. The others concern serving.
-const SHARED_OPTIONS: [&str; 7] =
-    ["connections", "egress", "extra_hosts", "layer_mib", "llm", "stores", "volume_affinity"];
+const SHARED_OPTIONS: [&str; 8] = [
+    "blobs",
+    "connections",
+    "egress",
+    "extra_hosts",
+    "layer_mib",
+    "llm",
+    "stores",
+    "volume_affinity",
+];
 
 /// Adapts each service that runs a built image, once. A service whose build cannot be planned stays as
 /// it is, because that build reports the reason.
@@ -63,13 +67,6 @@ pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
         };
         match job.launch() {
             Ok(Some(launch)) => {
-                // The interpreter's default is production, and the mode often selects the database.
-                let mode = launch.variables.get(MODE).filter(|it| *it != "production");
-                let mode = mode.filter(|_| !service.environment.contains_key(MODE));
-                let steps = launch.migrations.iter().map(|step| step.command.join(" "));
-                for step in steps.chain(mode.map(|mode| format!("{MODE}={mode}"))) {
-                    found.steps.entry(name.clone()).or_default().push(step);
-                }
                 apply(&mut found.loaded.project, stack, name, &context, launch);
             }
             Err(error) if service.build == Build::default() => {
@@ -79,34 +76,6 @@ pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
         }
         found.invocations.insert(name.clone(), invocation);
     }
-}
-
-/// Refuses steps for a service that has run without them, as under 0.5.0, which ignored Dockerfiles.
-/// An entry script may reset the database that the service has filled since.
-pub(in crate::stack) async fn check_new_steps(
-    client: &Client,
-    found: &Found,
-    stack: &str,
-) -> CliResult<()> {
-    if found.steps.is_empty() {
-        return Ok(());
-    }
-    for service in crate::stack::list_services(client, stack).await? {
-        let name = &service.spec.name;
-        let steps = name.strip_prefix(&format!("{stack}_")).and_then(|key| found.steps.get(key));
-        if let Some(steps) = steps.filter(|_| !service.spec.labels.contains_key(STEPS_LABEL)) {
-            return Err(CliError::new(format!(
-                "service {name} has run without the steps of its Dockerfile or command, which may \
-                 change its data: `{}`",
-                steps.join("`, `")
-            ))
-            .hint(format!(
-                "to accept them, use `skep service update --detach --label-add \
-                 {STEPS_LABEL}=run {name}`; to ignore the Dockerfile, set `build.target` to `python:` or `js:`"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// The service whose command gives the entry point of the image that `name` builds.
@@ -137,6 +106,9 @@ fn invocation(found: &Found, name: &str, service: &Service) -> Invocation {
         name: name.to_owned(),
         entrypoint: service.entrypoint.clone(),
         command: service.command.clone(),
+        clears_entrypoint: found.is_cleared(name, "entrypoint"),
+        clears_command: found.is_cleared(name, "command"),
+        health: service.healthcheck.as_ref().map(|it| it.test.clone()).unwrap_or_default(),
         directory: service.working_dir.clone(),
         variables: service
             .environment
@@ -190,7 +162,12 @@ fn apply(project: &mut Project, stack: &str, name: &str, context: &Path, mut lau
             required: true,
         });
     }
-    service.deploy.labels.insert(STEPS_LABEL.to_owned(), "run".to_owned());
+    if launch.has_dockerfile {
+        service.deploy.labels.insert(super::earlier::LABEL.to_owned(), "followed".to_owned());
+    }
+    if let Some((check, test)) = service.healthcheck.as_mut().zip(launch.health.take()) {
+        check.test = test;
+    }
     project.services.insert(name.to_owned(), launched(service, launch));
 }
 

@@ -3,15 +3,17 @@
 //! the service | remedy
 //! --- | ---
 //! is a web server or a proxy | it is omitted
-//! runs a language's own image | none: it needs `build:`
+//! runs a language's own image | the source that it mounts is built
 //! has ports, and is no administration tool | it is bound
 //! is anything else | it is left to Docker
+//!
+//! Docker also gets a Dockerfile that Skep cannot build, if Skep builds others and it needs none of them.
 
 use skep_api::{Error, KnownServer, Reference};
 use skep_compose::{Build, Service};
 use skep_wire::pb;
 
-use super::{Obstacle, Remedy, Survey};
+use super::{Obstacle, Remedy, Survey, mounts, proxies};
 use crate::stack::build::{self, FailedPlan};
 use crate::stack::files::Found;
 
@@ -20,6 +22,8 @@ const PROXIES: [&str; 7] =
 const LANGUAGES: [&str; 4] = ["node", "python", "golang", "rust"];
 const TOOLS: [&str; 6] =
     ["adminer", "phpmyadmin", "pgadmin4", "mongo-express", "redis-commander", "certbot"];
+/// With one of these commands, a server's image only holds or fills a database.
+const CLIENTS: &str = "true echo psql mysql mongo mongosh mongoimport mongorestore redis-cli";
 
 /// The services whose ready-made image is no component, or is missing.
 pub(super) async fn of_images(
@@ -59,6 +63,7 @@ pub(super) async fn of_images(
             _ => continue,
         };
         let (remedy, mut fix) = remedy(service, image);
+        fix += &proxies::losses(found, service);
         if !is_certain {
             fix = format!("build or load it; if it is a Linux container, {fix}");
         }
@@ -69,8 +74,16 @@ pub(super) async fn of_images(
     all
 }
 
+pub(super) fn of_plans(found: &Found, plans: Vec<FailedPlan>) -> Vec<Obstacle> {
+    let built = found.loaded.project.services.iter().filter(|(name, it)| {
+        has_build(it) && !it.is_external() && plans.iter().all(|plan| plan.service != **name)
+    });
+    let built = Vec::from_iter(built.map(|(name, _)| name.clone()));
+    plans.into_iter().map(|plan| of_plan(found, plan, &built)).collect()
+}
+
 /// A build that cannot start. Its Dockerfile may only configure a server.
-pub(super) fn of_plan(found: &Found, plan: FailedPlan) -> Obstacle {
+fn of_plan(found: &Found, plan: FailedPlan, built: &[String]) -> Obstacle {
     let FailedPlan { service: name, error, is_certain } = plan;
     let project = &found.loaded.project;
     let configured = project.services.get(&name).and_then(|service| {
@@ -84,11 +97,22 @@ pub(super) fn of_plan(found: &Found, plan: FailedPlan) -> Obstacle {
         let is_program = has_no_source && LANGUAGES.contains(&base_name(&image));
         let (remedy, fix) = remedy(service, if is_program { &name } else { &image });
         let why = format!("service {name}: its Dockerfile extends {image}, a Linux container");
-        Some((Error::invalid(why).hint(fix), remedy?))
+        Some((Error::invalid(why).hint(fix + &proxies::losses(found, service)), remedy?))
     });
     let (error, remedy) = match configured {
         Some((error, remedy)) => (error, Some((name.clone(), remedy))),
-        None => (Error { hint: error.hint, ..Error::invalid(error.message) }, None),
+        None => {
+            let for_docker = project.services.get(&name).filter(|it| {
+                is_certain
+                    && !built.is_empty()
+                    && it.depends_on.0.iter().all(|needed| !built.contains(&needed.service))
+                    && !build::instructions(&found.dir, &it.build, "FROM").is_empty()
+            });
+            let remedy = for_docker.and_then(|it| Some((name.clone(), remedy(it, "").0?)));
+            let other = remedy.as_ref().map(|_| "the override file leaves it to Docker".to_owned());
+            let hint = error.hint.into_iter().chain(other).reduce(|own, it| format!("{own}; {it}"));
+            (Error { hint, ..Error::invalid(error.message) }, remedy)
+        }
     };
     let error = found.locate(error, &["services", &name, "build"]);
     Obstacle { error, is_certain: is_certain || remedy.is_some(), remedy }
@@ -102,13 +126,16 @@ fn remedy(service: &Service, image: &str) -> (Option<Remedy>, String) {
     }
     if LANGUAGES.contains(&base_name(image)) {
         return (
-            None,
+            mounts::of_source(service).map(|_| Remedy::BuildMounted),
             "replace `image` and the mount of the source with `build: DIRECTORY`".into(),
         );
     }
     let server = KnownServer::of_image(image);
     let ports = ports(service, server.map_or(&[][..], |it| it.ports));
-    match ports.first().copied().filter(|_| !TOOLS.contains(&base_name(image))) {
+    let program = service.entrypoint.iter().chain(&service.command).next();
+    let is_tool = TOOLS.contains(&base_name(image))
+        || program.is_some_and(|it| CLIENTS.split(' ').any(|name| name == base_name(it)));
+    match ports.first().copied().filter(|_| !is_tool) {
         Some(port) => {
             let what = server.map_or("it", |it| it.name);
             let fix =
@@ -170,6 +197,7 @@ mod tests {
             ("postgres:16", "", Some(Remedy::Bind(vec![5432, 7000]))),
             ("postgres:16", "-p 7000", Some(Remedy::Bind(vec![7000, 5432]))),
             ("acme/finder", "", Some(Remedy::Bind(vec![7000]))),
+            ("postgres", "/bin/true", Some(Remedy::LeaveToDocker)),
             ("adminer", "", Some(Remedy::LeaveToDocker)),
             ("library/nginx:alpine", "", Some(Remedy::OmitProxy)),
             ("node:22", "", None),

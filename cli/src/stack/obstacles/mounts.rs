@@ -12,6 +12,11 @@ use crate::stack::files::Found;
 /// The directories that such files shield from a mount of the source.
 const GENERATED: [&str; 5] = ["node_modules", ".venv", "venv", ".next", ".nuxt"];
 const SOURCE_EXTENSIONS: [&str; 8] = ["js", "mjs", "jsx", "ts", "tsx", "py", "go", "rs"];
+/// A file with one of these in its path is only read.
+const SETTINGS: [&str; 9] =
+    [".env", "conf", "settings", ".ini", ".toml", ".pem", ".crt", ".key", ".sh"];
+const MANIFESTS: [&str; 5] =
+    ["package.json", "package-lock.json", "yarn.lock", "pnpm-lock.yaml", "requirements.txt"];
 const WATCH: &str = "remove the mount; `skep up --watch` rebuilds after each edit";
 
 /// Host paths are checked only if the node `is_local`.
@@ -24,23 +29,52 @@ pub(super) fn find(found: &Found, project: &Project, is_local: bool) -> Vec<Obst
             let is_bind = is_local && mount.kind == "bind" && !source.ends_with("docker.sock");
             let hiding = hides_build(&found.dir, service, mount);
             let is_zone = is_bind && ["/etc/localtime", "/etc/timezone"].contains(&source.as_str());
-            let (why, fix) = match hiding {
-                Some(_) => ("hides what the build puts there", WATCH),
-                None if is_zone => ("is outside the project", "remove the mount, and set `TZ`"),
-                None if is_bind && !path.exists() => ("has no source", "create that directory"),
-                None if is_bind && path.is_file() => ("is a single file", "pass it in `configs`"),
+            let unmount = Some(Remedy::Unmount(target.clone()));
+            let (why, fix, remedy) = match hiding {
+                Some(_) => ("hides what the build puts there", WATCH, unmount),
+                None if is_zone => {
+                    ("is outside the project", "remove the mount, and set `TZ`", unmount)
+                }
+                None if is_bind && !path.exists() => {
+                    // A name with a dot is more likely a file that the user has yet to write.
+                    let is_own = path
+                        .strip_prefix(&found.dir)
+                        .is_ok_and(|it| !it.to_string_lossy().contains('.'));
+                    (
+                        "has no source",
+                        "create that directory",
+                        is_own.then_some(Remedy::Create(path)),
+                    )
+                }
+                None if is_bind && path.is_file() => {
+                    let is_read = mount.read_only || SETTINGS.iter().any(|it| source.contains(it));
+                    let remedy = is_read.then(|| Remedy::PassFile(target.clone()));
+                    ("is a single file", "pass it in `configs` or `secrets`", remedy)
+                }
                 None => continue,
             };
             let error = Error::invalid(format!("service {name}: the mount at {target} {why}"));
-            let remedy = (name.clone(), Remedy::Unmount(target.clone()));
+            let choice = service.build.args.get(skep_build::DOCKERFILE_ARGUMENT);
+            let is_as_before = choice.is_some_and(|it| it.as_deref() != Some("follow"));
             all.push(Obstacle {
                 error: found.locate(error.hint(fix), &["services", name, "volumes"]),
-                is_certain: hiding == Some(true),
-                remedy: (hiding.is_some() || is_zone).then_some(remedy),
+                is_certain: hiding == Some(true) && !is_as_before,
+                remedy: remedy.map(|it| (name.clone(), it)),
             });
         }
     }
     all
+}
+
+/// The mount that gives a language's own image its code.
+pub(in crate::stack) fn of_source(service: &Service) -> Option<&VolumeMount> {
+    let uses = |target: &str| {
+        Path::new(&service.working_dir).starts_with(target)
+            || service.command.iter().any(|word| word.contains(target))
+    };
+    let mut binds =
+        service.volumes.iter().filter(|it| it.kind == "bind" && service.build.context.is_empty());
+    binds.find(|it| uses(&it.target) && Path::new(&it.source).is_dir())
 }
 
 /// If the mount has the source or its packages, whether the app certainly cannot run beneath it.
@@ -61,7 +95,7 @@ fn hides_build(directory: &str, service: &Service, mount: &VolumeMount) -> Optio
         return (!is_compiled).then_some(is_home);
     }
     let is_code = |path: &Path| {
-        path.ends_with("package.json")
+        MANIFESTS.iter().any(|it| path.ends_with(it))
             || SOURCE_EXTENSIONS.iter().any(|it| path.extension().is_some_and(|own| own == *it))
     };
     let mut entries = std::fs::read_dir(&source).into_iter().flatten().flatten();

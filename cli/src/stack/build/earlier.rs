@@ -1,0 +1,100 @@
+//! Keeps building a project without its Dockerfile if its last image was built so, as 0.5.0 built all.
+//!
+//! A Dockerfile's paths, variables and entry script could hide or reset the data of that service.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use skep_api::{ImageSettings, Reference, Service};
+use skep_build::{DOCKERFILE_ARGUMENT, KEEP_BUILD};
+use skep_compose::Build;
+use skep_wire::pb;
+
+use crate::client::Client;
+use crate::error::CliResult;
+use crate::stack::files::Found;
+
+/// Marks a service whose Dockerfile applies. A site's image does not tell, nor does a node of 0.5.0.
+pub(super) const LABEL: &str = "io.skep.dockerfile";
+
+/// Marks those builds of the stack. Unless it `builds`, the deploy takes the images as they are.
+pub(in crate::stack) async fn keep_builds(
+    client: &Client,
+    found: &mut Found,
+    stack: &str,
+    builds: bool,
+) -> CliResult<()> {
+    let mut users = BTreeMap::<String, Vec<String>>::new();
+    for (name, service) in &found.loaded.project.services {
+        let context = super::context(&found.dir, &service.build);
+        if !found.is_generated && context.is_some_and(|it| is_undecided(&it, &service.build)) {
+            users.entry(super::tag_of(found, stack, name)).or_default().push(name.clone());
+        }
+    }
+    for (tag, names) in users {
+        let full = Vec::from_iter(names.iter().map(|name| format!("{stack}_{name}")));
+        if !had_dockerfile(client, &tag, &full, builds).await? {
+            let services = found.loaded.project.services.iter_mut();
+            services.filter(|it| names.contains(it.0)).for_each(|it| keep(&mut it.1.build));
+        }
+    }
+    Ok(())
+}
+
+/// The same for `skep build --tag`. Earlier releases had no `--file`, so that is a choice.
+pub(super) async fn keep_single(client: &Client, image: &mut super::Image) -> CliResult<()> {
+    if image.build.dockerfile.is_empty()
+        && is_undecided(&image.context, &image.build)
+        && !had_dockerfile(client, &image.tag, &[], true).await?
+    {
+        keep(&mut image.build);
+    }
+    Ok(())
+}
+
+fn is_undecided(context: &Path, build: &Build) -> bool {
+    !build.args.contains_key(DOCKERFILE_ARGUMENT)
+        && (!build.dockerfile.is_empty() || context.join("Dockerfile").is_file())
+}
+
+fn keep(build: &mut Build) {
+    build.args.insert(DOCKERFILE_ARGUMENT.to_owned(), Some(KEEP_BUILD.to_owned()));
+}
+
+/// Asks the image of the service with one of these `names`, or else that of the tag, or of a service
+/// with another version of it. It is true for a new project.
+async fn had_dockerfile(
+    client: &Client,
+    tag: &str,
+    names: &[String],
+    builds: bool,
+) -> CliResult<bool> {
+    let rows = match client.control().list_services(pb::ListRequest::default()).await {
+        Ok(listed) => listed.into_inner().services,
+        // A node that is not a manager builds too, and a deploy lists the services again.
+        Err(_) => Vec::new(),
+    };
+    let all = rows.into_iter().map(|row| Service::try_from(row.service.unwrap_or_default()));
+    let all = all.collect::<Result<Vec<_>, _>>()?;
+    let mut known = settings(client, tag).await;
+    if let Some(own) = all.iter().find(|it| names.contains(&it.spec.name)) {
+        let running = settings(client, &own.spec.task.component.image).await;
+        let known = known.filter(|_| !builds).or(running);
+        return Ok(own.spec.labels.contains_key(LABEL) || known == Some(true));
+    }
+    for service in &all {
+        let image = &service.spec.task.component.image;
+        if known.is_none() && Reference::split_tag(image).0 == Reference::split_tag(tag).0 {
+            known = settings(client, image).await;
+        }
+    }
+    Ok(known != Some(false))
+}
+
+/// Whether the image has a Dockerfile's settings, if the node can tell.
+async fn settings(client: &Client, image: &str) -> Option<bool> {
+    let request = pb::ImageByName { name: image.to_owned(), force: false };
+    let response = client.node().get_image(request).await.ok()?;
+    let records = skep_wire::records_of(response.metadata()).ok()?;
+    Some(records.get::<ImageSettings>().ok()??.has_dockerfile)
+}
