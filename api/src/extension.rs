@@ -50,6 +50,10 @@ pub struct GrantExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external: Option<Box<crate::ExternalServer>>,
+    /// The bucket with the task's blobs, if they are not in a volume.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blobs: Option<Box<crate::BlobBucket>>,
     /// The endpoint for the task's calls to language models.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub llm: Option<Box<crate::LlmEndpoint>>,

@@ -51,10 +51,18 @@ pub use confined::{
     ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
     Tenants, run_confined_if_asked,
 };
+#[doc(hidden)]
+pub use host::blobs::backend::{
+    BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, copy_blob,
+};
+#[doc(hidden)]
+pub use host::blobs::connector::BucketConnector;
 pub use host::console::Console;
 pub use host::engine::capacity::ProcessLimits;
 #[doc(hidden)]
 pub use host::files::WritableLayer;
+#[doc(hidden)]
+pub use host::files::blobs::delete_abandoned_blobs;
 pub use host::files::{
     FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, PathStat, Space, TaskFile,
 };

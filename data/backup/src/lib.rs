@@ -37,3 +37,5 @@ pub use key::{Encryptor, PublicKey, SecretKey};
 pub use manifest::{Checksum, LogSummary, Manifest, ManifestEntry};
 pub use state::{StateHeader, StateImage};
 pub use target::{Credentials, Location, ObjectStream, ObjectWriter, Target};
+#[doc(hidden)]
+pub use target::{Objects, SendRequest};

@@ -127,8 +127,8 @@ fn split_by_availability<'a>(
     }
     anywhere.into_iter().partition(|name: &&str| {
         // Without one of the other capabilities, a task would run with a part missing.
-        let is_import = name.contains('/');
-        !is_import || eligible.as_ref().is_none_or(|eligible| eligible.contains(*name))
+        let may_trap = name.contains('/') && !name.starts_with(skep_api::BLOBS_PACKAGE);
+        !may_trap || eligible.as_ref().is_none_or(|eligible| eligible.contains(*name))
     })
 }
 

@@ -83,6 +83,8 @@ mod web_ui;
 mod wording;
 
 #[doc(hidden)]
+pub use admit::blobs::place_blobs;
+#[doc(hidden)]
 pub use admit::external::bind_external;
 pub use admit::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
 pub use admit::{

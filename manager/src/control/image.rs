@@ -195,6 +195,29 @@ impl Found {
         Ok(())
     }
 
+    /// Checks the bucket of a pinned `spec`, or gives it the volume that its image needs for blobs.
+    pub(crate) fn place_blobs(
+        &mut self,
+        view: &View,
+        images: &dyn ResolveImage,
+        spec: &mut ServiceSpec,
+        before: Option<&ServiceSpec>,
+    ) -> Result<()> {
+        if let Some(it) = skep_api::BlobBucket::declared(&spec.labels) {
+            skep_backup::Location::parse(&it.bucket, &it.endpoint, &it.region).map_err(
+                |error| Error {
+                    message: format!("label {}: {error}", skep_api::BlobBucket::LABEL),
+                    ..error
+                },
+            )?;
+        }
+        let imports = images.imports(&spec.task.component.image);
+        for warning in skep_manager_core::place_blobs(view, spec, before, &imports) {
+            self.warn(warning);
+        }
+        Ok(())
+    }
+
     /// The imports of an image that can restrict its placement.
     pub(crate) fn usable_imports(&self, images: &dyn ResolveImage, image: &str) -> Vec<String> {
         skep_manager_core::usable_imports(self.apps.get(image), images.imports(image))

@@ -228,6 +228,7 @@ impl Inner {
         let write = if sends_back { Write::Edit } else { Write::Deploy };
         Box::pin(self.pin_allowed(lookup, spec, before, found)).await?;
         found.warnings.extend(Box::pin(self.renew_image_defaults(spec, write, before)).await);
+        found.place_blobs(&self.group.reader().view(), &*self.images, spec, had)?;
         let image = &spec.task.component.image;
         if had.is_none_or(|had| had.task.component.image != *image) {
             let is_remote_tag = skep_api::Reference::parse(image)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::stores;
+use super::{blobs, stores};
 use crate::PlanExtension;
 use crate::os::channel::Stream;
 
@@ -16,6 +16,7 @@ use crate::os::channel::Stream;
 #[derive(Serialize, Deserialize)]
 pub(crate) enum BackendCall {
     Stores(stores::protocol::Call),
+    Blobs(blobs::remote::Call),
 }
 
 /// A confined task's connection to the daemon.
@@ -28,12 +29,14 @@ pub(crate) trait Daemon: Send + Sync {
 /// The servers for one start of a confined task.
 pub(crate) struct Servers {
     stores: stores::server::Server,
+    blobs: Option<Arc<dyn crate::Blobs>>,
 }
 
 /// An extension whose backends are all proxies.
 pub(crate) fn proxies(daemon: &Arc<dyn Daemon>) -> PlanExtension {
     PlanExtension {
         stores: Some(Arc::new(stores::proxy::Proxy::new(daemon.clone()))),
+        blobs: Some(Arc::new(blobs::remote::Proxy(daemon.clone()))),
         ..PlanExtension::default()
     }
 }
@@ -43,6 +46,7 @@ impl BackendCall {
     pub(crate) fn items(&self) -> usize {
         match self {
             Self::Stores(call) => call.items(),
+            Self::Blobs(_) => 0,
         }
     }
 }
@@ -50,13 +54,19 @@ impl BackendCall {
 impl Servers {
     /// Serves the backends of `extension`.
     pub(crate) fn new(extension: &PlanExtension) -> Self {
-        Self { stores: stores::server::Server::new(extension.stores.clone()) }
+        Self {
+            stores: stores::server::Server::new(extension.stores.clone()),
+            blobs: extension.blobs.clone(),
+        }
     }
 
     /// Responds on `stream`. The caller drops the future when the stream closes or the task ends.
     pub(crate) async fn serve(&self, call: BackendCall, stream: &Stream) {
         match call {
             BackendCall::Stores(call) => self.stores.serve(call, stream).await,
+            BackendCall::Blobs(call) => {
+                blobs::remote::serve(self.blobs.as_deref(), call, stream).await
+            }
         }
     }
 }

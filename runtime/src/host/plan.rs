@@ -39,6 +39,9 @@ pub struct PlanExtension {
     pub interpreter: Option<WorkloadKind>,
     /// The stores that the task may open. With `None`, no store exists.
     pub stores: Option<Arc<dyn Stores>>,
+    /// The bucket that the grant names for blobs.
+    #[doc(hidden)]
+    pub blobs: Option<Arc<dyn crate::Blobs>>,
     /// The receiver of what its guests pass to `wasi:otel`. With `None`, that is discarded.
     pub telemetry: Option<Arc<dyn crate::Telemetry>>,
     /// The inputs of each file that was rendered from a template, by its index in [`Plan::files`].

@@ -4,6 +4,7 @@ mod access;
 mod archives;
 mod automation;
 mod backups;
+mod blobs;
 mod bodies;
 mod build;
 mod capabilities;

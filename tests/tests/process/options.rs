@@ -44,8 +44,9 @@ fn every_option_can_be_changed_on_a_running_service() -> Result<()> {
     daemon.load("rt-http", "web:1")?;
     let mut task = deploy(&daemon, port, &json!({}))?;
     // A schedule needs a job, a device a port and `external` a server. Other tests cover them.
-    let is_elsewhere =
-        |name| ["schedule", "devices", "external", "libraries", "middleware"].contains(&name);
+    let is_elsewhere = |name| {
+        ["blobs", "schedule", "devices", "external", "libraries", "middleware"].contains(&name)
+    };
     for option in ServiceOption::ALL.iter().filter(|option| !is_elsewhere(option.name)) {
         let example: Value = serde_json::from_str(option.example)?;
         for (options, is_set) in [(json!({option.name: example}), true), (json!({}), false)] {

@@ -63,6 +63,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "skep-api",
             "skep-async-impl",
+            "skep-backup",
             "skep-durable",
             "skep-worker-core",
             "skep-tls",

@@ -1,6 +1,7 @@
 //! The life cycle of the tasks on this node.
 
 mod attachment;
+mod bucket;
 pub(crate) mod confined;
 pub(crate) mod engine;
 mod external;

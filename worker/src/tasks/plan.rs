@@ -40,11 +40,13 @@ pub(crate) struct Files {
 pub(crate) fn extension(
     task: &Assignment,
     set: &WantedSet,
+    plan: &Plan,
     template_inputs: BTreeMap<usize, TemplateInputs>,
 ) -> Result<PlanExtension, Error> {
     let mut extension = PlanExtension::default();
     extension.template_inputs = template_inputs;
     extension.grant = set.extension(task.task)?;
+    extension.blobs = super::bucket::open(plan, &extension.grant, set)?;
     Ok(extension)
 }
 
@@ -70,9 +72,12 @@ pub(super) fn apply_image(
 
 /// The files of a task, with the content of the secrets and configs that came with it.
 pub(crate) fn files(task: &Assignment, set: &WantedSet) -> Result<Files, Error> {
-    let files = task.grant.files.iter().map(|file| plan_file(file, set));
-    let files = files.collect::<Result<Vec<_>, _>>()?;
-    match set.extension(task.task)?.templates {
+    let granted = set.extension(task.task)?;
+    // Not even a template can read a bucket's credentials.
+    let withheld = granted.blobs.map(|bucket| bucket.credentials_path);
+    let files = task.grant.files.iter().filter(|file| Some(&file.path) != withheld.as_ref());
+    let files = files.map(|file| plan_file(file, set)).collect::<Result<Vec<_>, _>>()?;
+    match granted.templates {
         Some(templates) => super::templates::render(&files, &task.grant.env, &templates),
         None => Ok(Files { files, template_inputs: BTreeMap::new() }),
     }
@@ -115,6 +120,7 @@ pub(super) fn disk(
 ) -> Result<Disk, Error> {
     volumes.claim(task.task, &task.grant.dirs, &granted.storage)?;
     let dirs = dirs(task, volumes, binds)?;
+    skep_runtime::delete_abandoned_blobs(&dirs);
     for dir in task.grant.dirs.iter().filter(|dir| !granted.nocopy.contains(&dir.path)) {
         let (Some(image), DirSource::Volume(_) | DirSource::Anonymous) = (image, &dir.source)
         else {

@@ -20,6 +20,8 @@ use self::directory::Directory;
 use self::location::Kind;
 pub use self::location::{Credentials, Location};
 use self::s3::Bucket;
+#[doc(hidden)]
+pub use self::s3::{objects::Objects, request::SendRequest};
 use crate::layout::{self, FORMAT, MARKER, check_name};
 
 /// The names in one listing, which is held in memory: a month of logs at one per second.
@@ -229,6 +231,12 @@ impl Target {
 }
 
 impl ObjectWriter {
+    /// The bytes that wait for their part to fill.
+    #[doc(hidden)]
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Adds to the object.
     pub async fn write(&mut self, mut data: &[u8]) -> Result<()> {
         loop {

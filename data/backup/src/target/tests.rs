@@ -52,7 +52,8 @@ async fn bucket_at(
     if let (Backend::Bucket(bucket), "backups.s3.test") = (&mut target.0, host) {
         let client = reqwest::Client::builder().no_proxy().resolve(host, address);
         let client = client.tls_backend_preconfigured(skep_images::Roots::System.tls().unwrap());
-        Arc::get_mut(bucket).unwrap().client = client.build().unwrap();
+        Arc::get_mut(bucket).unwrap().client =
+            super::s3::request::Transport::Own(client.build().unwrap());
     }
     (target, requests)
 }

@@ -33,8 +33,16 @@ use crate::{is_up_to_date, rollout, target};
 
 /// The options that say what a task can reach. The others concern traffic, scaling and updates, or
 /// are for one task at a time, as serial ports are.
-const KEPT_OPTIONS: [&str; 7] =
-    ["connections", "docker_api", "egress", "expose_files", "extra_hosts", "llm", "stores"];
+const KEPT_OPTIONS: [&str; 8] = [
+    "blobs",
+    "connections",
+    "docker_api",
+    "egress",
+    "expose_files",
+    "extra_hosts",
+    "llm",
+    "stores",
+];
 /// The directory in which an interpreter's tasks have a volume for temporary files.
 const TEMPORARY_VOLUME: &str = "/var/tmp";
 /// The longest function call. It is stored with the job.

@@ -150,7 +150,8 @@ fn app_warnings(
     let connections = skep_api::ConnectionSettings::declared(&spec.labels);
     let stores = StoreSpec::declared(&spec.labels).into_values();
     let llm = spec.labels.get(LlmEndpoint::LABEL).and_then(|text| LlmEndpoint::parse(text).ok());
-    let passwords = stores.filter_map(|store| store.redis?.password_file);
+    let bucket = skep_api::BlobBucket::declared(&spec.labels).map(|it| it.credentials_path);
+    let passwords = stores.filter_map(|store| store.redis?.password_file).chain(bucket);
     let passwords: Vec<_> = passwords.chain(llm.and_then(|llm| llm.token_path)).collect();
     let unread = targets.files().filter(|path| {
         readers_of(readers, path).is_none()

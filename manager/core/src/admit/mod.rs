@@ -10,6 +10,7 @@ mod action;
 mod audit;
 pub(crate) mod authority;
 mod automation;
+pub(crate) mod blobs;
 mod command;
 mod config;
 mod connections;

@@ -22,6 +22,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.docker_api = settings.docker_api.is_some();
     extension.exposed_files = settings.exposed_files.clone();
     extension.external = settings.external.clone().map(Box::new);
+    extension.blobs = settings.blobs.clone().map(Box::new);
     extension.llm = settings.llm.clone().map(Box::new);
     if let Some(check) = &settings.healthcheck {
         *extension.health_request = check.request();

@@ -72,6 +72,7 @@ impl Filter {
                 view.service(task.service).is_some_and(|it| view.service_settings(it).is_local),
             ),
             (capability::LAYERS, settings.is_some_and(|it| it.fills_image_volumes)),
+            (capability::BLOB_BUCKETS, settings.is_some_and(|it| it.blobs.is_some())),
             (capability::LLM, settings.is_some_and(|it| it.llm.is_some())),
             (capability::REPLICATED_STORES, crate::replication::requires_replication(view, task)),
         ];

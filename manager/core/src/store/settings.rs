@@ -39,6 +39,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) external: Option<skep_api::ExternalServer>,
     /// The endpoint for language models.
     pub(crate) llm: Option<LlmEndpoint>,
+    pub(crate) blobs: Option<skep_api::BlobBucket>,
     pub(crate) connections: Vec<skep_api::ConnectionSettings>,
     /// The declared stores, by label.
     pub(crate) stores: BTreeMap<String, StoreSpec>,
@@ -128,6 +129,7 @@ impl ServiceSettings {
                 .get(FileExposure::LABEL)
                 .and_then(|text| FileExposure::parse_list(text).ok())
                 .unwrap_or_default(),
+            blobs: skep_api::BlobBucket::declared(labels),
             llm: labels.get(LlmEndpoint::LABEL).and_then(|text| LlmEndpoint::parse(text).ok()),
             connections: skep_api::ConnectionSettings::declared(labels),
             stores: StoreSpec::declared(labels),

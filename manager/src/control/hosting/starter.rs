@@ -127,6 +127,7 @@ impl Inner {
             }
             let missing = self.images.missing_imports(&pinned);
             spec.task.component.image = pinned;
+            found.place_blobs(&view, &*self.images, spec, None)?;
             found.warnings.extend(missing_imports_warning(spec, &missing));
             found.warnings.extend(self.check_exposure(spec, &stack.configs).await?);
             found.warnings.extend(Box::pin(self.store_image_defaults(spec)).await);

@@ -16,6 +16,7 @@
 //! file even if a config hides that file.
 
 mod archive;
+pub(crate) mod blobs;
 mod copy;
 mod database_locks;
 mod descriptor;

@@ -119,7 +119,7 @@ impl<E: Engine> Supervisor<E> {
         let (plan::Files { files, template_inputs }, plan::Disk { dirs, layer }) = (files, disk);
         let plan = Plan { grant: task.grant.clone(), files, dirs, network, output, tracer };
         let extension =
-            plan::extension(task, &self.wanted, template_inputs).map(|mut extension| {
+            plan::extension(task, &self.wanted, &plan, template_inputs).map(|mut extension| {
                 (extension.telemetry, extension.layer) = (telemetry, layer);
                 extension.console = attachment.as_ref().map(|user| user.console());
                 self.parts.stores.grant(task, &plan.output, extension)

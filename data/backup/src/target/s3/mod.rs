@@ -1,19 +1,20 @@
 //! An S3-compatible bucket as a target: its address, listings and deletions.
 
 mod download;
-mod request;
+pub(super) mod objects;
+pub(super) mod request;
 pub(super) mod upload;
 
 use std::time::Duration;
 
-use reqwest::{Client, Method, Response, Url};
+use reqwest::{Method, Response, Url};
 use rusty_s3::UrlStyle;
 use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 use skep_api::{Error, ErrorKind, Result};
 use skep_images::HttpOptions;
 use tokio::sync::OnceCell;
 
-use self::request::{Reply, Request, unreadable};
+use self::request::{Reply, Request, Transport, unreadable};
 use super::location::{BucketAddress, Credentials};
 use super::{NAMES_MAX, too_many_names};
 
@@ -22,7 +23,7 @@ const PAGES_MAX: usize = 30_000;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Bucket {
-    pub(super) client: Client,
+    pub(super) client: Transport,
     usual: rusty_s3::Bucket,
     /// Set if the endpoint's host begins with the bucket's name, which may be a coincidence.
     in_host: Option<rusty_s3::Bucket>,
@@ -42,6 +43,10 @@ impl Bucket {
     pub(super) fn new(address: &BucketAddress, credentials: &Credentials) -> Result<Self> {
         let mut options = HttpOptions::default();
         options.connect_timeout = Some(CONNECT_TIME_MAX);
+        Self::over(Transport::Own(options.client(&address.endpoint)?), address, credentials)
+    }
+
+    fn over(client: Transport, address: &BucketAddress, credentials: &Credentials) -> Result<Self> {
         let in_host = address.is_amazon && address.is_host_label();
         let style = if in_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
         let at = |endpoint: Url, style| {
@@ -49,7 +54,7 @@ impl Bucket {
                 .map_err(|error| Error::invalid(format!("invalid bucket: {error:?}")))
         };
         Ok(Self {
-            client: options.client(&address.endpoint)?,
+            client,
             usual: at(address.endpoint.clone(), style)?,
             in_host: address.without_bucket().and_then(|it| at(it, UrlStyle::VirtualHost).ok()),
             is_in_host: OnceCell::new(),

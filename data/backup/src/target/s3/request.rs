@@ -3,12 +3,15 @@
 //! Requests are signed URLs. Redirects are not followed, because they would carry the signature
 //! and the data to another server.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use md5::{Digest, Md5};
-use reqwest::header::CONTENT_LENGTH;
+use reqwest::header::{CONTENT_LENGTH, HeaderValue};
 use reqwest::{Client, Method, Response, StatusCode, Url};
 use rusty_s3::S3Action;
 use skep_api::{Error, ErrorKind, Result, excerpt};
@@ -35,6 +38,17 @@ const DELAY_MIN: Duration = Duration::from_millis(200);
 /// The XML namespace of responses, and its older name, which Google Cloud Storage uses.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 const OLD_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01";
+
+/// Sends one request. Its errors must not show the URL, and only an `Unavailable` one is retried.
+#[doc(hidden)]
+pub type SendRequest =
+    Arc<dyn Fn(reqwest::Request) -> BoxFuture<'static, Result<Response>> + Send + Sync>;
+
+/// What makes the connections.
+pub(in crate::target) enum Transport {
+    Own(Client),
+    Caller(SendRequest),
+}
 
 /// A request that is safe to repeat.
 pub(super) struct Request {
@@ -88,12 +102,14 @@ impl Request {
     }
 
     /// Sends it, and returns the server's last response.
-    pub(super) async fn send(&self, client: &Client) -> Result<Reply<Response>> {
+    pub(super) async fn send(&self, client: &Transport) -> Result<Reply<Response>> {
         let mut backoff = Backoff::default();
         loop {
             let sent = self.send_once(client).await;
-            let is_final =
-                sent.as_ref().is_ok_and(|it| !it.as_ref().is_err_and(Refusal::is_transient));
+            let is_final = match &sent {
+                Ok(reply) => !reply.as_ref().is_err_and(Refusal::is_transient),
+                Err(error) => error.kind != ErrorKind::Unavailable,
+            };
             if is_final || !backoff.wait(self.retry_time).await {
                 return sent;
             }
@@ -101,7 +117,7 @@ impl Request {
     }
 
     /// Sends it, and reads the document with the element `root` that it responds with.
-    pub(super) async fn document(&self, client: &Client, root: &str) -> Result<Reply<String>> {
+    pub(super) async fn document(&self, client: &Transport, root: &str) -> Result<Reply<String>> {
         let mut backoff = Backoff::default();
         loop {
             let response = match self.send(client).await? {
@@ -127,17 +143,21 @@ impl Request {
         }
     }
 
-    async fn send_once(&self, client: &Client) -> Result<Reply<Response>> {
+    async fn send_once(&self, client: &Transport) -> Result<Reply<Response>> {
         let limit = SILENCE_MAX + Duration::from_secs(self.content.len() as u64 / UPLOAD_RATE_MIN);
-        let mut request = client.request(self.method.clone(), self.url.clone());
+        let mut request = reqwest::Request::new(self.method.clone(), self.url.clone());
         if self.method == Method::PUT || self.method == Method::POST {
-            request = request.header(CONTENT_LENGTH, self.content.len()).body(self.content.clone());
+            request.headers_mut().insert(CONTENT_LENGTH, self.content.len().into());
+            *request.body_mut() = Some(self.content.clone().into());
         }
         for (name, value) in &self.headers {
-            request = request.header(*name, value);
+            request.headers_mut().insert(*name, HeaderValue::from_str(value).map_err(unavailable)?);
         }
-        let sent = tokio::time::timeout(limit, Box::pin(request.send())).await;
-        let response = sent.map_err(|_| silent())?.map_err(transport)?;
+        let sending = match client {
+            Transport::Own(client) => client.execute(request).map_err(transport).boxed(),
+            Transport::Caller(send) => send(request),
+        };
+        let response = tokio::time::timeout(limit, sending).await.map_err(|_| silent())??;
         let status = response.status();
         if status.is_success() {
             return Ok(Ok(response));

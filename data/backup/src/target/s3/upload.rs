@@ -33,6 +33,15 @@ impl Upload {
         Self { bucket, name: name.to_owned(), id: None, etags: Vec::new(), bytes: 0 }
     }
 
+    /// Changes the object's name. Once a part has been sent, it fails with the name that stays.
+    pub(super) fn rename(&mut self, name: &str) -> std::result::Result<(), String> {
+        if self.id.is_some() && self.name != name {
+            return Err(self.name.clone());
+        }
+        name.clone_into(&mut self.name);
+        Ok(())
+    }
+
     /// The size of the next part.
     pub(in crate::target) fn part_bytes(&self) -> usize {
         part_bytes(self.bucket.usual.base_url().host_str().unwrap_or_default(), self.etags.len())

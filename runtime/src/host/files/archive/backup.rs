@@ -207,6 +207,10 @@ impl Walk<'_> {
             return Ok(());
         }
         let Some(name) = self.admit(&source.file, found, path)? else { return Ok(()) };
+        // An unfinished blob is marked as seen, so it is not taken for a moved file once it is finished.
+        if path.split('/').nth(1) == Some(crate::BlobKey::UPLOADS) {
+            return Ok(());
+        }
         if name != path {
             self.writer.warn(format!(
                 "{path:?} was replaced by a moved file, which is stored as {name:?}"
