@@ -12,3 +12,11 @@ declare module "node:fs" {
   export function readFileSync(path: string): Uint8Array;
   export function readFileSync(path: string, encoding: "utf8"): string;
 }
+
+// What componentize-qjs gives the handler of samples/uploads.
+
+declare module "wasi:*";
+
+interface SymbolConstructor {
+  readonly dispose: unique symbol;
+}

@@ -190,6 +190,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         example: r#"["./markdown"]"#,
         help: "The components whose exports fill the service's imports, each a path or an image. \
                See [Composition](composition.md).",
+        change: OptionChange::ReplacesTasks,
         ..ROW
     },
     ServiceOption {
@@ -247,6 +248,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         example: r#"["./auth", "example.com/cors:1"]"#,
         help: "The components that get each HTTP request before the service's own, in this order, \
                each a path or an image. See [Composition](composition.md).",
+        change: OptionChange::ReplacesTasks,
         restricts: true,
         ..ROW
     },

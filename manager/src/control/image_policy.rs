@@ -56,7 +56,7 @@ impl Inner {
                 }
             }
         }
-        Box::pin(self.record_parts(&stack, spec, had)).await?;
+        Box::pin(self.record_parts(&stack, spec, had, found)).await?;
         let pinned = &spec.task.component.image;
         if had.is_none_or(|had| had.task.component.image != *pinned) {
             self.check_signatures(&stack, (&requested, pinned), login.as_ref()).await?;

@@ -13,6 +13,7 @@ mod churn;
 mod client;
 mod client_only;
 mod cloudflare;
+mod composition;
 mod confinement;
 mod crash;
 mod dashboards;

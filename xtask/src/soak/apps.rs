@@ -41,6 +41,7 @@ pub(crate) fn run() -> Result<()> {
     command::run(&mut crate::release::ignored_tests("swarm", "readings::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "source_apps::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "projects::")?)?;
+    command::run(&mut crate::release::ignored_tests("process", "composition::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "python_meter::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "editor::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "frameworks::")?)?;

@@ -15,6 +15,7 @@ use skep_images::{Auth, Composition, ImageStore, Silent};
 use skep_manager_core::pinned_digest;
 
 use crate::control::Inner;
+use crate::control::image::Found;
 use crate::images::{credentials, fetch_unnamed};
 
 /// How many parts, with their own parts, are verified. Each takes requests to a registry.
@@ -39,18 +40,23 @@ impl Inner {
         stack: &str,
         spec: &mut ServiceSpec,
         had: Option<&ServiceSpec>,
+        found: &mut Found,
     ) -> Result<()> {
         spec.labels.retain(|label, _| !ComposedPart::is_label(label));
         let (image, wanted) = (spec.task.component.image.clone(), ComposedPart::declared(spec));
-        if let Some(had) = had
-            && had.task.component.image == image
-            && ComposedPart::declared(had) == wanted
-        {
+        let had = had.filter(|had| had.task.component.image == image);
+        if let Some(had) = had.filter(|had| ComposedPart::declared(had) == wanted) {
             spec.labels
                 .extend(had.labels.clone().into_iter().filter(|it| ComposedPart::is_label(&it.0)));
             return Ok(());
         }
         if wanted.is_empty() {
+            if had.is_some() {
+                found.warn(format!(
+                    "service {} keeps its parts until it gets another image",
+                    spec.name
+                ));
+            }
             return Ok(());
         }
         let Some(digest) = pinned_digest(&image) else {

@@ -117,3 +117,19 @@ fn a_running_command_is_not_a_service_of_its_own() {
     let (_, actions) = admit_rotate_secret(&view, "key", data, &mut swarm.ids).unwrap();
     assert_eq!(Vec::from_iter(actions.iter().map(|it| &it.name)), ["key-v2", "web"]);
 }
+
+#[test]
+fn a_function_call_goes_only_to_a_node_that_makes_it() {
+    let mut swarm = swarm("node n1\nnode old\nsvc web\ntask web.1 running n1");
+    let (view, id, call) = (swarm.view(), swarm.ids.next(), Some("sum(1, 2)".to_owned()));
+    let mut admit = |node: &str| {
+        let (service, node, invoke) = ("web".to_owned(), Some(node.to_owned()), call.clone());
+        let request = CommandRequest { service, node, invoke, ..CommandRequest::default() };
+        admit_command((&view, &view), &request, id, &mut swarm.ids)
+    };
+    assert!(admit("old").unwrap_err().message.ends_with("lacks `skep service run --invoke`"));
+    let (changes, _) = admit("n1").unwrap();
+    swarm.write(changes);
+    let view = swarm.view();
+    assert_eq!(view.service_settings(view.service(id).unwrap()).invoke, call);
+}
