@@ -55,7 +55,7 @@ fn an_interrupted_write_leaves_the_old_blob_and_no_other_file() -> Result<()> {
 #[test]
 fn a_tenant_reaches_its_bucket_by_its_egress_rules_and_cannot_read_the_key() -> Result<()> {
     let (daemon, listener) = (Daemon::start_swarm()?, TcpListener::bind("127.0.0.1:0")?);
-    let server = listener.local_addr()?;
+    let server = format!("host.docker.internal:{}", listener.local_addr()?.port());
     std::thread::spawn(move || {
         let mut objects = BTreeMap::new();
         listener.incoming().flatten().for_each(|client| drop(serve_s3(&client, &mut objects)));

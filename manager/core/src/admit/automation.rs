@@ -13,7 +13,7 @@ use crate::store::{RECORDS_LEVEL, View};
 use crate::triggers::TRIGGERS_LEVEL;
 
 /// The feature level from which managers record where volumes are.
-const VOLUMES_LEVEL: u32 = 6;
+pub(super) const VOLUMES_LEVEL: u32 = 6;
 /// The feature level from which managers pass a language model endpoint to workers.
 const LLM_LEVEL: u32 = 6;
 /// The feature level from which updates wait for migrations.

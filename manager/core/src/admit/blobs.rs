@@ -4,7 +4,7 @@
 //! |---|---|
 //! | names a bucket, or mounts something at [`BLOBS_DIRECTORY`] | it stays as it is |
 //! | is edited without a change to its tasks | likewise, so that scaling replaces no task |
-//! | otherwise | it mounts the volume `SERVICE-blobs` there |
+//! | otherwise | it mounts the volume `SERVICE-blobs` there, and by default waits for that volume's node |
 //!
 //! That is an ordinary mount in the spec, so placement, quotas, moves and backups need no other rule.
 
@@ -53,6 +53,10 @@ pub fn place_blobs(
     let is_unchanged = earlier.is_none() && before.is_some_and(|old| old.task == spec.task);
     if place(spec).is_none() && !is_unchanged {
         spec.task.component.mounts.push(default);
+        if view.level() >= super::automation::VOLUMES_LEVEL {
+            // On another node, the task would report that its blobs do not exist.
+            spec.labels.entry("skep.volume_affinity".into()).or_insert_with(|| "required".into());
+        }
         warnings = volume_warnings(view, spec);
     }
     let name = &spec.name;
@@ -139,7 +143,9 @@ mod tests {
 
     #[test]
     fn blobs_get_a_place_and_each_way_to_miss_them_gets_a_warning() {
-        let (view, volume) = (cluster("node n1\nnode n2").view(), Some("volume web-blobs"));
+        let mut swarm = cluster("node n1\nnode n2");
+        swarm.apply(vec![crate::Change::Level(LEVEL)]);
+        let (view, volume) = (swarm.view(), Some("volume web-blobs"));
         for (before, form, import, expected, warning) in [
             (None, "plain", Some(IMPORT), volume, None),
             (None, "plain", Some("wasi:io/poll@0.2.0"), None, None),
@@ -154,6 +160,7 @@ mod tests {
             let (mut new, imports) = (spec(form), Vec::from_iter(import.map(str::to_owned)));
             let said = place_blobs(&view, &mut new, before.map(spec).as_ref(), &imports).concat();
             assert_eq!(place(&new).as_deref(), expected, "{before:?} {form}");
+            assert_eq!(new.requires_volumes(), expected == volume);
             assert!(warning.map_or(said.is_empty(), |it| said.contains(it)), "{form}: {said}");
         }
     }
