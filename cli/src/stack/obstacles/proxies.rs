@@ -1,7 +1,7 @@
 //! Reads which service gets which path from nginx's settings, Traefik's labels, or the proxy of a front
 //! end's development server. The result only goes into an override file, which the user reviews.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use skep_api::Error;
@@ -15,10 +15,11 @@ use crate::user_file::read_bounded;
 /// Settings lie at most this deep in a directory that is copied or mounted.
 const DEPTH_MAX: usize = 2;
 /// A proxy's own work, which the services behind it do not take over.
-const OWN_WORK: [&str; 6] = ["alias", "root", "auth_basic", "auth_request", "deny", "return"];
+const OWN_WORK: [&str; 3] = ["alias", "root", "return"];
+const ACCESS_RULES: [&str; 4] = ["auth_basic", "auth_request", "deny", "internal"];
 const DEVELOPMENT_SETTINGS: [&str; 5] =
     ["vite.config.js", "vite.config.ts", "vite.config.mjs", "vue.config.js", "src/setupProxy.js"];
-pub(in crate::stack) const HOST: &str = "localhost";
+const HOST: &str = "localhost";
 
 /// Where requests go.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +30,20 @@ pub(in crate::stack) struct Rule {
     pub(in crate::stack) service: String,
     pub(in crate::stack) port: u16,
     pub(in crate::stack) strips_path: bool,
+}
+
+/// A directory that a Python app serves in place of nginx.
+#[cfg_attr(not(feature = "node"), allow(dead_code, reason = "only `skep up` applies remedies"))]
+pub(in crate::stack) struct StaticFiles {
+    pub(in crate::stack) service: String,
+    pub(in crate::stack) path: String,
+    pub(in crate::stack) directory: PathBuf,
+}
+
+struct Nginx {
+    rules: Vec<Rule>,
+    /// The name, block and value of each directive that no rule stands for.
+    lost: Vec<[String; 3]>,
 }
 
 impl Rule {
@@ -60,7 +75,12 @@ pub(super) fn of_sites(found: &Found, project: &Project) -> Vec<Obstacle> {
 
 /// The end of a hint, which names what is lost with this proxy.
 pub(super) fn losses(found: &Found, proxy: &Service) -> String {
-    match of_nginx(&nginx_settings(&found.dir, proxy)).1.join(", ") {
+    let mut lost = of_nginx(&nginx_settings(&found.dir, proxy)).lost;
+    let served = static_files(&found.dir, &found.loaded.project, proxy);
+    lost.retain(|it| it[0] != "alias" || served.iter().all(|files| files.path != it[1]));
+    let names =
+        BTreeSet::from_iter(lost.iter().map(|[name, block, _]| format!("`{name}` in {block}")));
+    match Vec::from_iter(names).join(", ") {
         lost if lost.is_empty() => lost,
         lost => format!("; the override file does not replace {lost}"),
     }
@@ -68,7 +88,7 @@ pub(super) fn losses(found: &Found, proxy: &Service) -> String {
 
 /// The proxy's rules that lead to a service of the project.
 pub(in crate::stack) fn rules(directory: &str, project: &Project, proxy: &Service) -> Vec<Rule> {
-    let mut all = of_nginx(&nginx_settings(directory, proxy)).0;
+    let mut all = of_nginx(&nginx_settings(directory, proxy)).rules;
     if proxy.image.contains("traefik") {
         all.extend(project.services.iter().flat_map(|(name, it)| of_labels(name, it)));
     } else if let Some(context) = build::context(directory, &proxy.build).filter(|_| all.is_empty())
@@ -94,6 +114,37 @@ pub(in crate::stack) fn rules(directory: &str, project: &Project, proxy: &Servic
         }
     }
     known
+}
+
+/// The aliases on a volume that the proxy shares with the WSGI app at `/`, unless it has access rules.
+pub(in crate::stack) fn static_files(
+    directory: &str,
+    project: &Project,
+    proxy: &Service,
+) -> Vec<StaticFiles> {
+    let lost = of_nginx(&nginx_settings(directory, proxy)).lost;
+    let main = rules(directory, project, proxy).into_iter().find(|it| it.path.is_empty());
+    let Some(Rule { service, .. }) = main else { return Vec::new() };
+    let app = &project.services[&service];
+    if lost.iter().any(|it| ACCESS_RULES.contains(&it[0].as_str()))
+        || !build::instructions(directory, &app.build, "FROM").concat().contains("python")
+        || ["asgi", "uvicorn", "fastapi"].iter().any(|it| app.command.concat().contains(it))
+    {
+        return Vec::new();
+    }
+    let aliases = lost.into_iter().filter(|it| it[0] == "alias" && is_prefix(&it[1]));
+    let served = aliases.filter_map(|[_, path, alias]| {
+        let directory =
+            proxy.volumes.iter().filter(|it| !it.source.is_empty()).find_map(|own| {
+                let shared = app.volumes.iter().find(|it| it.source == own.source)?;
+                Some(
+                    Path::new(&shared.target)
+                        .join(Path::new(&alias).strip_prefix(&own.target).ok()?),
+                )
+            })?;
+        Some(StaticFiles { service: service.clone(), path, directory })
+    });
+    served.collect()
 }
 
 fn text(path: &Path) -> String {
@@ -134,8 +185,7 @@ fn nginx_settings(directory: &str, service: &Service) -> String {
     })
 }
 
-/// The rules, and the directives that none of them stands for.
-fn of_nginx(settings: &str) -> (Vec<Rule>, Vec<String>) {
+fn of_nginx(settings: &str) -> Nginx {
     let code = Vec::from_iter(settings.lines().filter_map(|it| it.split('#').next())).join(" ");
     // Each directive comes with the last word before its block.
     let (mut blocks, mut directives) = (Vec::<&str>::new(), Vec::<(&str, Vec<&str>)>::new());
@@ -153,8 +203,8 @@ fn of_nginx(settings: &str) -> (Vec<Rule>, Vec<String>) {
     };
     let (mut rules, mut lost) = (Vec::new(), Vec::new());
     for (block, words) in &directives {
-        let [name, url, ..] = words[..] else { continue };
-        let url = url.trim_start_matches("http://");
+        let [name, value] = [0, 1].map(|at: usize| words.get(at).copied().unwrap_or_default());
+        let url = value.trim_start_matches("http://");
         let (address, rest) = url.split_at(url.find('/').unwrap_or(url.len()));
         // A named location gets what `try_files` does not find.
         let path = if block.starts_with('@') { "/" } else { *block };
@@ -168,13 +218,14 @@ fn of_nginx(settings: &str) -> (Vec<Rule>, Vec<String>) {
             addresses.extend(addresses.is_empty().then_some(address));
             let strips_path = rest == "/" || !rewrites.is_empty();
             rules.extend(addresses.iter().map(|it| Rule::new(path, it, strips_path)));
-        } else if OWN_WORK.contains(&name) || name.ends_with("_pass") {
-            lost.push(format!("`{name}` in {block}"));
+        } else if OWN_WORK.contains(&name)
+            || ACCESS_RULES.contains(&name)
+            || name.ends_with("_pass")
+        {
+            lost.push([name, *block, value].map(str::to_owned));
         }
     }
-    lost.sort();
-    lost.dedup();
-    (rules, lost)
+    Nginx { rules, lost }
 }
 
 fn is_prefix(path: &str) -> bool {
@@ -239,7 +290,9 @@ mod tests {
         ] {
             let found =
                 of_nginx(&format!("upstream up {{ server x:1; server y; }} location {location}"));
-            assert_eq!((found.0, found.1.concat().as_str()), (rules, lost), "{location}");
+            let named =
+                String::from_iter(found.lost.iter().map(|it| format!("`{}` in {}", it[0], it[1])));
+            assert_eq!((found.rules, named.as_str()), (rules, lost), "{location}");
         }
     }
 

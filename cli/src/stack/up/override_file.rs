@@ -246,6 +246,7 @@ impl<'a> Draft<'a> {
         if own.contains(&&Remedy::DisableHealthCheck) {
             lines.push("healthcheck: !override {disable: true}".to_owned());
         }
+        lines.extend(self.static_files(name));
         lines.extend(self.mounts(name, service, &own));
         let is_gone = |other: &str| {
             self.remedies.iter().filter(|it| it.0 == other).any(|(_, remedy)| match remedy {
@@ -330,6 +331,19 @@ impl<'a> Draft<'a> {
         }
         let (key, list) = (skep_build::MOUNTS_ARGUMENT, Vec::from_iter(all).join(","));
         (!list.is_empty()).then(|| format!("build: {{args: {{{key}: {}}}}}", json!(list)))
+    }
+
+    /// The Python interpreter serves directories as uWSGI would.
+    fn static_files(&self, name: &str) -> Option<String> {
+        let omitted = self.remedies.iter().filter(|it| it.1 == Remedy::OmitProxy);
+        let omitted = omitted.filter_map(|it| self.project.services.get(&it.0));
+        let all = omitted.flat_map(|it| proxies::static_files(self.directory, self.project, it));
+        let own = all.filter(|it| it.service == name);
+        let maps = Vec::from_iter(
+            own.map(|it| ("static-map", format!("{}={}", it.path, it.directory.display()))),
+        );
+        let value = json!(maps).to_string().replace('\'', "''");
+        (!maps.is_empty()).then(|| format!("environment: {{SKEP_UWSGI_STATIC: '{value}'}}"))
     }
 
     /// A proxy's only service takes its port. Several get routes.
