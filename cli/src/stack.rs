@@ -71,7 +71,8 @@ pub(crate) async fn run(client: &Client, verb: args::Stack) -> CliResult<()> {
 /// The stack that `skep up` would deploy from this directory; `None` without a compose file.
 pub(crate) fn name_from_files() -> CliResult<Option<String>> {
     let compose = ComposeFiles::default();
-    if files::paths(&compose).is_err() {
+    // Any directory may hold a component.
+    if files::paths(&compose).ok().is_none_or(|paths| paths[0].ends_with(".wasm")) {
         return Ok(None);
     }
     name::load(&compose)?.project_name(None).map(Some)

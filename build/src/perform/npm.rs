@@ -56,8 +56,11 @@ pub(super) async fn component(
         true => format!("{}.wasm", job.target),
         false => job.target_or("app.wasm").to_owned(),
     };
-    let lacks_jco = facts.package.build_dependencies().any(|(name, _)| is_jco(name))
+    let has =
+        |name: &str| job.context.ancestors().any(|it| it.join("node_modules").join(name).exists());
+    let lacks_jco = facts.package.build_dependencies().any(|(name, _)| is_jco(name) && !has(name))
         && !facts.has("node_modules")
+        && toolchain::is_installed(job, "npm")
         && !toolchain::is_installed(job, "jco");
     // Without a lock file, the script may use tools from anywhere.
     let runner = match packages.lock {

@@ -1,6 +1,7 @@
 //! Plans for small projects, which are written to a directory and read as a build reads them.
 
 mod build_scripts;
+mod components;
 mod dockerfiles;
 mod files;
 mod guesses;

@@ -5,6 +5,8 @@ use std::fs;
 use anyhow::{Result, ensure};
 use skep_tests::{Daemon, guest, repository};
 
+use crate::source_apps::shell;
+
 #[test]
 fn a_missing_tool_is_named_with_its_install_command() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
@@ -83,6 +85,40 @@ fn unused_build_keys_get_a_warning() -> Result<()> {
         for key in ["build.ssh", "build.no_cache", "build.network"] {
             ensure!(built.code == 0 && built.stderr.matches(key).count() == 1, "{built:?}");
         }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_projects_own_tools_write_its_component() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    fs::copy(guest("files")?, daemon.dir().join("a.wasm"))?;
+    let script = r#"exec 2>&1; mkdir -p bin js rust/src wash/.wash wash/wit
+        tool() { printf '#!/bin/sh\n%s\n' "$2" > bin/$1; chmod +x bin/$1; }
+        echo '{"scripts": {"build": "jco componentize"}}' > js/package.json
+        tool npm 'cp ../a.wasm one.wasm; cp ../a.wasm two.wasm'
+        skep build -t js js || true
+        tool npm 'cp ../a.wasm two.wasm'; rm js/two.wasm
+        skep build -t js js; skep build -t js js
+
+        echo '[package.metadata.component]' > rust/Cargo.toml; echo 'mod bindings;' > rust/src/lib.rs
+        echo '{"target": {"kind": ["cdylib"], "name": "a"}, "filenames": ["a.wasm"]}' > rust/message
+        tool cargo '[ $1 = component ] && cat message'; tool cargo-component true
+        CARGO=cargo skep build -t rust rust
+
+        tool wash 'mkdir wit/deps'; cd wash
+        echo 'world a { export wasi:cli/run; }' > wit/a.wit
+        echo 'build: {command: test -d wit/deps && cp ../a.wasm $WASH_COMPONENT_PATH}' > .wash/config.yaml
+        skep stack deploy --build --detach once; skep service ls"#;
+    let printed = shell(&daemon, script)?;
+    for expected in [
+        "--target: one.wasm, two.wasm",
+        "Using two.wasm",
+        "js is up to date",
+        "Loaded image: rust",
+        "replicated job",
+    ] {
+        ensure!(printed.contains(expected), "{expected}: {printed}");
     }
     Ok(())
 }

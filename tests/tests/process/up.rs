@@ -265,3 +265,14 @@ fn watch_survives_mistakes_and_updates_only_the_service_that_changed() -> Result
     up.succeeds()?;
     project.skep("--context up stack ls")?.refused().map(drop)
 }
+
+#[test]
+fn a_lone_component_is_served_with_its_override_file() -> Result<()> {
+    let (project, port) = (Project::new("state")?, free_port()?);
+    fs::copy(guest("hello-http")?, project.at("hello.wasm"))?;
+    let text = format!("services: {{web: {{ports: !override ['{port}:80']}}}}");
+    fs::write(project.at("compose.skep.yaml"), text)?;
+    project.skep("up -d")?.ok()?;
+    assert_eq!(http::get(port, "/")?.status, 200);
+    Ok(())
+}

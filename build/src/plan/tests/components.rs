@@ -1,0 +1,76 @@
+use serde_json::json;
+
+use super::*;
+
+const WASH: &str = ".wash/config.yaml>build: {command: make, component_path: out/a.wasm}\n";
+const WORLDS: &str = "wit/a.wit>// A world of ours\nworld a {}\nworld b{}";
+
+#[test]
+fn a_projects_files_give_its_command_and_worlds() {
+    let tinygo = "go generate && tinygo build -target=wasip2";
+    let rest = "-wit-package wit -wit-world \"$WORLD\" -o app.wasm .";
+    let (old, new) =
+        ("go.mod>go.bytecodealliance.org/cm v1", "go.mod>go.bytecodealliance.org/pkg v1");
+    let earlier =
+        "wasmcloud.toml>language = 'tinygo'\ncomponent.wit_world = 'b'\ntinygo.scheduler = 'none'";
+    let tool = "componentize-go --world \"$WORLD\"";
+    let jco = r#"package.json>{"scripts": {"wasm": "jco componentize a.js"}}"#;
+    for (files, target, line, worlds) in [
+        (vec![WASH], "", "make", ""),
+        (vec![WASH, "Cargo.toml>"], "out/a.wasm", "make", ""),
+        (vec![WASH, "Cargo.toml>"], "", "", ""),
+        (vec!["go.mod>", WORLDS], "", "", ""),
+        (vec![old, "cmd/a.go>"], "cmd", "", ""),
+        (vec![old, WORLDS], "", format!("{tinygo} {rest}").as_str(), "a b"),
+        (vec![old, WORLDS], "b", format!("{tinygo} {rest}").as_str(), "b"),
+        (vec![earlier, WORLDS], "", format!("{tinygo} -scheduler=none {rest}").as_str(), "b"),
+        (vec![old, "Makefile>a:\n\t@tinygo build -target=wasip2"], "", tinygo, ""),
+        (vec![new], "", "componentize-go build -o app.wasm", ""),
+        (
+            vec!["export_run/a.go>", WORLDS, "Makefile>\tcomponentize-go --world a build"],
+            "",
+            format!("{tool} bindings && go mod tidy && {tool} build -o app.wasm").as_str(),
+            "a",
+        ),
+        (vec![jco, "a.js>import a from 'wasi:http/types'"], "", "npm run wasm", ""),
+    ] {
+        let found = match plan_in(project(&files.join("|")).path(), target).0.unwrap() {
+            Plan::Commands(commands, _) => [commands.line.clone(), commands.worlds.join(" ")],
+            _ => Default::default(),
+        };
+        assert_eq!(found, [line, worlds], "{files:?}");
+    }
+}
+
+#[test]
+fn a_component_project_needs_no_compose_file() {
+    for (files, expected) in [
+        ("Cargo.toml>|a.wasm>", Some("Cargo.toml")),
+        ("go.mod>", Some("go.mod")),
+        (WASH, Some(".wash")),
+        (".wash/config.yaml>version: 2", None),
+        ("a.wasm>", Some("a.wasm")),
+        ("a.wasm>|index.html>", Some("index.html")),
+        ("a.wasm>|b.wasm>", None),
+    ] {
+        assert_eq!(crate::project_marker(project(files).path()).as_deref(), expected, "{files}");
+    }
+}
+
+#[test]
+fn washs_settings_are_followed_or_named() {
+    let settings = "dev: {address: '0.0.0.0:8001', service_file: b.wasm, wasi_webgpu: true}\n\
+        workload: {config: {a: $b}, allowedHosts: [a.test, 'https://b.test/', 'c.test:81']}";
+    let project = project(&format!("Cargo.toml>|{WASH}{settings}"));
+    let services = compose(project.path())["services"].take();
+    let expected = json!({
+        "build": {"context": ".", "target": "out/a.wasm"},
+        "environment": {"a": "$$b"},
+        "ports": ["8001:80"],
+        "x-skep": {"egress": ["a.test:*", "b.test:443", "c.test:81"]},
+    });
+    assert_eq!(services["web"], expected);
+    assert_eq!(services["web-service"]["networks"]["default"]["aliases"][0], "localhost");
+    let (_, report) = plan_in(project.path(), "out/a.wasm");
+    assert_eq!(report.messages(), ["Warning: .wash/config.yaml: `dev.wasi_webgpu` has no effect"]);
+}
