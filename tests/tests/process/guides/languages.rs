@@ -175,7 +175,15 @@ fn the_readmes_flask_app_goes_live() -> Result<()> {
     add_local_interpreter(reader, "hello", "Python")?;
     // The README starts from this guide's files, and has the other two commands itself.
     reader.follow("python.md", "# Python", &["skep up", "curl"])?;
-    reader.follow("../README.md", "# Skep", &[])
+    reader.follow("../README.md", "## Which apps run", &[])
+}
+
+#[test]
+fn the_readmes_component_goes_live() -> Result<()> {
+    let mut node = start_in("projects")?;
+    // Rust projects share a build directory.
+    node.0.replace("hello", "readme");
+    node.0.follow("../README.md", "# Skep", &[])
 }
 
 #[test]
