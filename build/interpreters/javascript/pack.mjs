@@ -135,7 +135,12 @@ for (const error of sources.errors) console.error(`error: ${error}`);
 if (sources.errors.size > 0) process.exit(1);
 await sources.addOthers();
 addNames(tree, sources.modules);
-const { directory, warnings } = await dependencies(job, tree, sources.packaged);
+const { directory, warnings } = await dependencies(
+  job,
+  tree,
+  sources.packaged,
+  sources.unguarded(),
+);
 for (const warning of [...[...sources.warnings].sort(), ...warnings])
   console.error(`Warning: ${warning}`);
 writeArchive(`${tree.sources}/.skep/code`, sources.modules);

@@ -57,6 +57,13 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
     let addons = "skep build -t app:2 --target addons.cjs node >&2; skep run --rm app:2 addons.cjs";
     let expected = "true false\ntrue\naddon.resize is not supported on Skep\n";
     assert_eq!(shell(&daemon, addons)?, expected);
+    for (source, expected) in [
+        ("console.log(require('./route.cjs'))", "loaded\n"),
+        ("try { require('./route.cjs') } catch { console.log('fallback') }", "fallback\n"),
+    ] {
+        fs::write(daemon.dir().join("node/addons.cjs"), source)?;
+        assert_eq!(shell(&daemon, addons)?, expected);
+    }
 
     for (source, is_built, message) in [
         ("require('addon')", true, "use jimp"),

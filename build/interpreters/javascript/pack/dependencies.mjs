@@ -27,11 +27,12 @@ const stamp = (paths) =>
 
 /**
  * @param {Job} job @param {Tree} tree @param {Map<string, number>} imported the packages' files
+ * @param {string[]} unguarded those for which the app has no fallback
  * @returns {Promise<{directory: string, warnings: string[]}>}
  */
-export async function dependencies(job, tree, imported) {
+export async function dependencies(job, tree, imported, unguarded) {
   const roots = [...imported].sort(([a], [b]) => (a < b ? -1 : 1));
-  const key = hash([{ ...job, app: "" }, roots, Object.entries(tree.links).sort()]);
+  const key = hash([{ ...job, app: "" }, roots, unguarded, Object.entries(tree.links).sort()]);
   const [directory, record] = [path.join(job.cache, key), path.join(job.cache, `${key}.json`)];
   const known = fs.existsSync(record) && JSON.parse(fs.readFileSync(record, "utf8"));
   if (
@@ -43,7 +44,7 @@ export async function dependencies(job, tree, imported) {
     return { directory: `${directory}-${known.stamp}`, warnings: known.warnings };
   }
   const packages = new Packages(job, tree);
-  await packages.choose(roots);
+  await packages.choose(roots, unguarded);
   const paths = [...packages.files, ...packages.directories];
   const inputs = [...paths.map((it) => tree.real(it)), ...tree.searched().sort()];
   const made = { inputs, stamp: stamp(inputs), warnings: [...packages.warnings] };

@@ -29,7 +29,7 @@ export class Packages {
   modules = new Map();
   /** @type {Set<string>} */
   warnings = new Set();
-  /** @type {Record<string, {name: string, warning: string}>} By the file that the app's start imports. */
+  /** @type {Record<string, {name: string, warning: string}>} By the file that the app imports. */
   addons = {};
   /** @type {Set<string>} */
   #added = new Set();
@@ -44,8 +44,11 @@ export class Packages {
     this.tree = tree;
   }
 
-  /** @param {[string, number][]} roots the files that the sources import, and how they are reached */
-  async choose(roots) {
+  /**
+   * @param {[string, number][]} roots the files that the sources import, and how they are reached
+   * @param {string[]} unguarded those for which the app has no fallback
+   */
+  async choose(roots, unguarded) {
     const { job, tree } = this;
     for (const name of job.dependencies.filter((it) => !isTool(it)))
       this.#addPackage(findPackage(tree, name, home));
@@ -62,7 +65,7 @@ export class Packages {
     );
     for (const [file] of roots.filter(([, reach]) => reach >= POSSIBLE))
       this.#checkAddons(packageOf(file), new Set());
-    for (const [file] of roots.filter(([, reach]) => reach === CERTAIN)) {
+    for (const file of unguarded) {
       const warning = this.#addonWarning(packageOf(file) ?? "");
       if (warning) this.addons[file] = { name: nameOf(file), warning };
     }

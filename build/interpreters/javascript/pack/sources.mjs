@@ -24,6 +24,8 @@ const NOT_FOR_SERVERS =
   /\/(public|static|client|assets|tests?|__tests__|e2e|docs|examples?|coverage)\/|\.(config|test|spec|min|d)\.\w+$/;
 /** How a project adds directories to the search of `require`. */
 const SETS_SEARCH_PATH = /NODE_PATH|(module|main)\.paths|["'](rootpath|app-module-path)\b/;
+/** Code whose failure the app handles. */
+const TRIED = /\b(try\s*\{|import\()[^]{0,2000}?\bcatch\b/g;
 
 export class Sources {
   /** @type {Map<string, Compiled>} */
@@ -72,6 +74,31 @@ export class Sources {
       const isLoaded = this.#isOutput(file) ? isBuilt : !isBuilt || this.decorators.isUsed;
       if (isCandidate && isLoaded && this.tree.kind(file) === "file") await this.add(file, UNKNOWN);
     }
+  }
+
+  /** The packages' files without which a module cannot load, if the app has no fallback for that module. */
+  unguarded() {
+    /** @param {Compiled} module @param {(it: Import) => boolean} isWanted */
+    const imported = ({ imports, description }, isWanted) =>
+      imports.filter(isWanted).flatMap((it) => description[it.kind]?.[it.specifier] ?? []);
+    /** @type {Set<string>} */
+    const guarded = new Set();
+    for (const module of this.modules.values()) {
+      const tried = module.source.match(TRIED)?.join() ?? "";
+      const isTried = (/** @type {Import} */ it) => !it.isCertain && tried.includes(it.specifier);
+      for (const file of imported(module, isTried)) guarded.add(file);
+    }
+    for (const file of guarded) {
+      const module = this.modules.get(file);
+      for (const next of module ? imported(module, () => true) : []) guarded.add(next);
+    }
+    const atTop = new Set(
+      [...this.modules.values()].flatMap((it) => imported(it, (it) => it.isCertain)),
+    );
+    const all = [...this.packaged].filter(
+      ([file, reach]) => reach === CERTAIN || (atTop.has(file) && !guarded.has(file)),
+    );
+    return all.map(([file]) => file).sort();
   }
 
   /** @param {string} file @param {number} reach */
