@@ -99,21 +99,7 @@ async fn apply_to(client: &Client, action: Action, name: &str) -> CliResult<()> 
     let id = service.id.to_string();
     let before = tasks(client, &id).await?;
     match action {
-        Action::Start if before.iter().any(Task::is_active) => return Ok(()),
-        Action::Start => {
-            let start = |spec: &mut ServiceSpec| {
-                standalone::start(spec);
-                Ok(())
-            };
-            // It may still be stopping, and have its ports.
-            ended(client, &service).await?;
-            service::change(client, &id, "never", start).await?;
-            let outcome = started(client, &id, &before, Waiting::default()).await?;
-            if outcome.is_err() {
-                stop(client, &service).await?;
-            }
-            return Ok(outcome?);
-        }
+        Action::Start => return Box::pin(start(client, &service, before)).await,
         Action::Stop => {
             stop(client, &service).await?;
             if !standalone::is_removed_on_stop(&service.spec) {
@@ -134,6 +120,45 @@ async fn apply_to(client: &Client, action: Action, name: &str) -> CliResult<()> 
     }
     client.control().remove_service(pb::ByName { name: id }).await?;
     Ok(())
+}
+
+async fn start(client: &Client, service: &Service, mut before: Vec<Task>) -> CliResult<()> {
+    let (id, home) = (service.id.to_string(), new_home(client, service).await?);
+    if home.is_some() {
+        out::note(&format!("The node of {} is gone, so it starts on this one", service.spec.name));
+        stop(client, service).await?;
+    } else if before.iter().any(Task::is_active) {
+        // That task may have no node yet.
+        before.retain(|task| !task.is_active());
+        return Ok(started(client, &id, &before, Waiting::default()).await??);
+    }
+    let start = |spec: &mut ServiceSpec| {
+        standalone::start(spec);
+        if let Some(home) = &home {
+            spec.task.placement.constraints = vec![standalone::constraint(home)];
+        }
+        Ok(())
+    };
+    // It may still be stopping, and have its ports.
+    ended(client, service).await?;
+    service::change(client, &id, "never", start).await?;
+    let outcome = started(client, &id, &before, Waiting::default()).await?;
+    if outcome.is_err() {
+        stop(client, service).await?;
+    }
+    Ok(outcome?)
+}
+
+/// The connected node, if the task's own is no longer in the swarm, as after a rebuild from a backup.
+async fn new_home(client: &Client, service: &Service) -> CliResult<Option<String>> {
+    let [only] = &service.spec.task.placement.constraints[..] else { return Ok(None) };
+    let Some(node) = only.strip_prefix(&standalone::constraint("")) else { return Ok(None) };
+    match client.control().get_node(pb::ByName { name: node.to_owned() }).await {
+        Err(status) if status.code() == tonic::Code::NotFound => {
+            Ok(client.node().info(pb::InfoRequest {}).await?.into_inner().node_id)
+        }
+        _ => Ok(None),
+    }
 }
 
 async fn stop(client: &Client, service: &Service) -> CliResult<()> {
@@ -162,7 +187,7 @@ async fn ended(client: &Client, service: &Service) -> CliResult<()> {
     tokio::time::timeout(limit, all).await.unwrap_or_else(|_| {
         let name = &service.spec.name;
         Err(CliError::new(format!("{name} did not stop within {} s", limit.as_secs()))
-            .hint(format!("see its node and state with `skep service ps {name}`")))
+            .hint(format!("it stops once its node is reachable; see `skep service ps {name}`")))
     })
 }
 
