@@ -6,34 +6,37 @@ use anyhow::Result;
 use skep_tests::Daemon;
 
 #[test]
-fn a_step_never_runs_unasked_on_the_data_of_an_existing_service() -> Result<()> {
+fn a_service_that_ran_without_its_dockerfile_gets_none_of_it_unasked() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("hello-http", "web:1")?;
     let project = tempfile::tempdir()?;
     let write = |name: &str, text: &str| fs::write(project.path().join(name), text);
-    write("compose.yaml", "services: {web: {image: 'web:1', build: .}}")?;
     write("package.json", "{}")?;
     write("server.js", "require('http').createServer().listen(80);")?;
     write("reset.js", "")?;
     let file = project.path().join("compose.yaml").display().to_string();
-    let deploy = |stack| daemon.skep(&["stack", "deploy", "--detach", "-c", &file, stack]);
-    let services = || daemon.skep(&["service", "ls"])?.ok();
-    deploy("old")?.ok()?;
+    // Whether the service then has the variable, and the step.
+    let deploy = |stack: &str, arguments: &str| -> Result<[bool; 2]> {
+        let build = format!("{{context: ., args: [{arguments}]}}");
+        write("compose.yaml", &format!("services: {{web: {{image: 'web:1', build: {build}}}}}"))?;
+        daemon.skep(&["stack", "deploy", "--detach", "--prune", "-c", &file, stack])?.ok()?;
+        let spec = daemon.skep(&["service", "inspect", &format!("{stack}_web")])?.ok()?;
+        let services = daemon.skep(&["stack", "services", stack])?.ok()?;
+        Ok([spec.contains("DATA=/other"), services.contains("web-migrate")])
+    };
+    deploy("old", "")?;
 
-    let command = "CMD node reset.js && node server.js";
-    write("Dockerfile", &format!("FROM node\nWORKDIR /app\nCOPY . .\nEXPOSE 80\n{command}\n"))?;
-    let refusal = deploy("old")?.stderr;
-    assert!(
-        refusal.contains("old_web has run without") && refusal.contains("reset.js"),
-        "{refusal}"
-    );
-    assert!(!services()?.contains("migrate"));
-
-    let label = "io.skep.start-steps=run";
-    daemon.skep(&["service", "update", "--detach", "--label-add", label, "old_web"])?.ok()?;
-    for stack in ["old", "new", "new"] {
-        deploy(stack)?.ok()?;
-        assert!(services()?.contains(&format!("{stack}_web-migrate")));
+    let rest = "ENV DATA=/other\nEXPOSE 80\nCMD node reset.js && node server.js";
+    write("Dockerfile", &format!("FROM node\nWORKDIR /srv\nCOPY . .\n{rest}\n"))?;
+    for (stack, arguments, follows) in [
+        ("old", "", false),
+        // The image outlives a stack, as its volumes do.
+        ("again", "", false),
+        ("old", "SKEP_DOCKERFILE=follow", true),
+        ("old", "", true),
+        ("again", "SKEP_DOCKERFILE=ignore", false),
+    ] {
+        assert_eq!(deploy(stack, arguments)?, [follows; 2], "{stack} {arguments}");
     }
     Ok(())
 }

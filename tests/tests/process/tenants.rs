@@ -284,5 +284,15 @@ fn a_tenants_task_writes_to_a_layer_of_its_own() -> Result<()> {
         let output = || class.ann(&format!("service {command} ann_web"))?.ok();
         wait_for("both tasks", output, |output| output.matches(text).count() == 2)?;
     }
+    let copy = |from: &str, to: &str| class.daemon.skep(&["cp", from, to])?.ok();
+    fs::create_dir(class.daemon.dir().join("in"))?;
+    copy("ann_web.1:/x", "in/x")?;
+    copy("in", "ann_web.1:/copied")?;
+    copy("in/x", "ann_web.1:/copied/y")?;
+    copy("ann_web.1:/copied", "out")?;
+    for name in ["out/x", "out/y"] {
+        assert_eq!(fs::read_to_string(class.daemon.dir().join(name))?, "a");
+    }
+    assert!(copy("ann_web.2:/copied/x", "-").is_err());
     Ok(())
 }

@@ -145,6 +145,26 @@ networks: {default: {driver: bridge}}
 }
 
 #[test]
+fn a_dockerfiles_site_gets_its_proxys_port_from_the_override_file() -> Result<()> {
+    let (project, port) = (Project::new("state")?, free_port()?);
+    let compose = format!(
+        "services:
+  proxy: {{image: nginx, ports: ['{port}:80'], volumes: ['./a.conf:/etc/nginx/conf.d/a.conf']}}
+  web: {{build: {{context: ., args: [PAGE=b]}}, deploy: {{update_config: {{monitor: 1ms}}}}}}"
+    );
+    let dockerfile = "FROM alpine AS pages\nARG PAGE=a\nWORKDIR /out\nCOPY $PAGE.html index.html\n\
+                      FROM nginx\nCOPY --from=pages /out /usr/share/nginx/html";
+    fs::write(project.at("compose.yaml"), compose)?;
+    fs::write(project.at("Dockerfile"), dockerfile)?;
+    fs::write(project.at("a.conf"), "server { location / { proxy_pass http://web; } }")?;
+    fs::write(project.at("b.html"), "chosen")?;
+    project.skep("up --write-override")?.ok()?;
+    project.skep("up -d")?.ok()?;
+    assert_eq!([http::get(port, "/")?.status, http::get(port, "/b.html")?.status], [200, 404]);
+    Ok(())
+}
+
+#[test]
 fn a_detached_stack_is_reachable_and_keeps_its_data_until_down_volumes() -> Result<()> {
     let project = Project::new("state")?;
     let port = free_port()?;

@@ -8,17 +8,27 @@ const PYTHON: &str = "app.py>app = 1|a.py>|b.py>|manage.py>|requirements.txt>fla
 
 /// The service `web` has `MODE=live`, and the build has `GIVEN=1`.
 fn follow(files: &str, text: &str, target: &str) -> (Layout, Launch, Report) {
+    try_follow(files, text, target, ("GIVEN", "1"), Invocation::default()).unwrap()
+}
+
+fn try_follow(
+    files: &str,
+    text: &str,
+    target: &str,
+    argument: (&str, &str),
+    service: Invocation,
+) -> crate::Result<(Layout, Launch, Report)> {
     let (project, mut report) = (project(files), Report::default());
     let facts = read(project.path(), "");
     let content = |path: &Path| fs::read_to_string(project.path().join(path)).ok();
     let files = of_context(&facts, Request::default(), &mut report).unwrap();
-    let arguments = [("GIVEN".to_owned(), "1".to_owned())].into();
+    let arguments = [(argument.0.to_owned(), argument.1.to_owned())].into();
     let context = Context { name: "Dockerfile", files, arguments, read: &content };
     let layout = Layout::of(&context, &parse("", text).unwrap(), target, &mut report).unwrap();
     let variables = [("MODE".to_owned(), "live".to_owned())].into();
-    let service = Invocation { name: "web".to_owned(), variables, ..Invocation::default() };
-    let start = start::decide(&context, &layout, &facts, &service, &mut report).unwrap();
-    (layout, start.launch, report)
+    let service = Invocation { name: "web".to_owned(), variables, ..service };
+    let start = start::decide(&context, &layout, &facts, &service, &mut report)?;
+    Ok((layout, start.launch, report))
 }
 
 #[test]
@@ -31,6 +41,7 @@ fn files_are_where_copy_puts_them() {
         ("COPY . .\nRUN mv a.py src && rm src/b.*", "/w/src/a.py"),
         ("COPY . .\nFROM python\nCOPY --from=0 /w/src /x", "/x/b.py"),
         ("COPY --parents */b.py x/", "/w/x/src/b.py"),
+        ("COPY [^a]*/b.py .", "/w/b.py"),
         ("RUN true", "/w/a.py /w/src/b.py"),
     ] {
         let text = format!("FROM python\nWORKDIR /w\n{lines}");
@@ -45,6 +56,8 @@ fn files_are_where_copy_puts_them() {
 fn variables_follow_dockers_scopes() {
     for (lines, expected) in [
         ("ENV X=$(date)", "$(date)"),
+        ("ENV A=1.2.3\nENV X=${A%.*}/${A%%.*}/${A#*.}/${A##*.}", "1.2/1/2.3/3"),
+        ("ARG TARGETOS\nENV X=$TARGETOS", "linux"),
         ("ENV X two words", "two words"),
         ("ENV A=old\nENV A=new X=\"$A \"'$A'\\$A", "old $A$A"),
         ("ENV X=${OUTER:-unset}$GIVEN", "unset"),
@@ -61,6 +74,8 @@ fn an_entry_scripts_steps_become_migrations_or_are_named() {
     let text = "FROM python\nWORKDIR /w\nCOPY . .\nENTRYPOINT [\"./go.sh\"]\nCMD gunicorn app:app";
     for (script, migrations, skipped) in [
         ("until nc -z db 1; do sleep 1; done\npython /w/a.py $MODE", "python a.py live", ""),
+        ("until nc db 1 && echo up && python a.py; do sleep 1; done", "python a.py", ""),
+        ("X=b; unset X; python $PWD/${X:-a}.py", "python a.py", ""),
         ("wait-for-it db:1 -- python a.py", "python a.py", ""),
         ("if [ \"$MODE\" != live ]; then python a.py; else python b.py; fi", "python b.py", ""),
         ("case $MODE in x) python a.py;; y¦l*) python b.py;; esac", "python b.py", ""),
@@ -170,5 +185,70 @@ fn a_project_that_declares_its_own_start_keeps_it() {
     {
         let facts = read(project(&format!("{PYTHON}|{more}")).path(), "");
         assert_eq!(precedence(&facts, None).is_some(), is_kept, "{more}");
+    }
+}
+
+#[test]
+fn an_empty_entrypoint_or_command_discards_the_images() {
+    let text = "FROM python\nWORKDIR /w\nCOPY . .\nENTRYPOINT [\"python\", \"a.py\"]\nCMD [\"x\"]";
+    for (clears_entrypoint, own, expected) in
+        [(true, "python b.py", "python b.py"), (false, "", "python a.py")]
+    {
+        let command = own.split_whitespace().map(str::to_owned).collect();
+        let service = Invocation {
+            clears_entrypoint,
+            clears_command: own.is_empty(),
+            command,
+            ..Invocation::default()
+        };
+        let (_, launch, _) = try_follow(PYTHON, text, "", ("", ""), service).unwrap();
+        assert_eq!(launch.command.join(" "), expected);
+    }
+}
+
+#[test]
+fn a_replaced_mount_completes_a_partial_copy() {
+    let (files, text) = (
+        "a.py>|page.html>|.env>A=1|.dockerignore>.env",
+        "FROM python\nWORKDIR /w\nCOPY a.py .\nCMD python a.py",
+    );
+    let (layout, launch, _) =
+        try_follow(files, text, "", ("SKEP_COPY", "./:/w"), Invocation::default()).unwrap();
+    assert!(layout.files.contains_key(Path::new("/w/page.html")));
+    assert_eq!(launch.env_file.unwrap().1, "/w/.env");
+}
+
+#[test]
+fn a_build_script_gets_its_arguments() {
+    for (line, expected) in [
+        ("npm run build --silent -- --mode x", "--mode x"),
+        ("yarn build --mode x", "--mode x"),
+        ("ng build --prod", "--prod"),
+        ("webpack --mode x", ""),
+    ] {
+        let text = format!("FROM node\nWORKDIR /w\nCOPY . .\nRUN {line}");
+        let (layout, _, report) =
+            follow(r#"package.json>{"scripts":{"build":"ng build"}}"#, &text, "");
+        assert_eq!(layout.script.unwrap().arguments.join(" "), expected);
+        assert_eq!(
+            report.messages().concat().contains("do not reach"),
+            expected.is_empty(),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn a_server_that_needs_linux_is_refused_by_name() {
+    for (files, text, expected) in [
+        ("go.mod>|a.go>http.ListenAndServe()", "FROM golang\nEXPOSE 80", "ListenAndServe"),
+        ("go.mod>|a.go>http.ListenAndServe()", "FROM golang", ""),
+        ("Cargo.toml>[dependencies]\nactix-web = '4'", "FROM rust", "actix-web"),
+        ("Cargo.toml>dependencies.tokio.features = ['full']", "FROM rust", "tokio"),
+        ("Cargo.toml>dependencies.tokio.features = ['rt']", "FROM rust", ""),
+    ] {
+        let error = try_follow(files, text, "", ("", ""), Invocation::default()).err();
+        let message = error.map(|it| it.message).unwrap_or_default();
+        assert_eq!(message.split('`').nth(1).unwrap_or_default(), expected, "{files}");
     }
 }
