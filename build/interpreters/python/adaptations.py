@@ -102,6 +102,8 @@ EDITS = [
         "Celery cannot fork on Skep, so a worker uses the `solo` pool: one job at a time, with no time limits; add replicas",
     ),
     Edit("celery>=4.4", "celery/beat.py", r"\n    ensure_multiprocessing\(\)", r"\n    raise NotImplementedError"),
+    # It refuses pickle for user 0, but that is a task's only user, and has no privileges.
+    Edit("celery>=4.4", "celery/platforms.py", r"def check_privileges\(.*\n", r"\g<0>    return\n"),
     # An app that embeds it imports this class.
     Edit("gunicorn>=20", "gunicorn/sock.py", r"FAMILY = socket\.AF_UNIX", "FAMILY = None"),
     # These clients use `ssl` instead. pyOpenSSL can be imported, but its connections need callbacks.

@@ -17,6 +17,7 @@ import native
 import older
 import plan
 import sources
+import uv_settings
 import wheels
 from recipes.recipe import Recipe
 from tools import PYTHON_VERSION, progress
@@ -85,6 +86,8 @@ def apply(installer: list[str | Path], deps: Path, omitted: Omitted) -> list[str
     before, pins = {**wheels.installed(deps), **omitted.versions}, dict[str, str]()
     for recipe, _ in found:
         pins.update((name, pin) for name, pin in wheels.shipped_pins(recipe).items() if before.get(name))
+    # The release's versions are newer than any date that an old project needs.
+    uv_settings.ENVIRONMENT.pop("UV_EXCLUDE_NEWER", None)
     file = wheels.write("substitutes.txt", "\n".join(f"{name}=={pin}" for name, pin in pins.items()))
     try:
         added = wheels.install([*installer, "-r", file, "--python-version", PYTHON_VERSION, *older.PLATFORM], older.install_each)

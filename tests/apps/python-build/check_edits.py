@@ -21,8 +21,9 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 # Each is in the ranges of all its package's edits.
-PINNED = {"django": "4.2.30", "eventlet": "0.41.4", "greenlet": "3.5.6", "psycopg": "3.3.11", "pymongo": "4.20.3"}
+PINNED = {"django": "3.0.14", "eventlet": "0.41.4", "greenlet": "3.5.6", "psycopg": "3.3.11", "pymongo": "4.20.3"}
 PINNED |= {"gunicorn": "27.0.1", "sqlalchemy": "2.0.29", "sympy": "1.14.0", "urllib3": "2.8.1", "watchfiles": "1.3.0"}
+PINNED |= {"celery": "5.2.7", "passlib": "1.7.4"}
 
 
 def wheels_of(name):
@@ -54,7 +55,7 @@ for edit in adaptations.EDITS:
         print(package.name, version, edit.path, file=sys.stderr)
         deps = unpacked(package.name, version, edit.path)
         before = (deps / edit.path).read_text("utf-8")
-        assert (warnings := adaptations.apply_edit(edit, deps)) == [], warnings
+        assert (warnings := adaptations.apply_edit(edit, deps)) == [*filter(None, [edit.warning])], warnings
         after = ast.dump(ast.parse((deps / edit.path).read_text("utf-8")))
         assert after != ast.dump(ast.parse(before)), f"the edit of {edit.path} changes no code"
         # A later release may move the code.

@@ -185,6 +185,19 @@ fn packages_for_an_older_python_and_sqlalchemys_greenlets_work() -> Result<()> {
 }
 
 #[test]
+fn a_project_for_python_3_7_has_its_features_and_a_celery_worker() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    add_interpreter(&daemon, "Python")?;
+    let build = shell(&daemon, "skep build -t app:1 \"$APPS/older\" 2>&1")?;
+    ensure!(build.contains("is for Python 3.7") && build.contains("`solo` pool"), "{build}");
+    let both = "python3 \"$APPS/older/probes.py\"; skep run --rm app:1 python probes.py 7";
+    assert_eq!(shell(&daemon, both)?, "ok\nok\n");
+    let log = shell(&daemon, "skep run --rm app:1 celery -A packages worker --beat")?;
+    ensure!(log.contains("the job ran"), "{log}");
+    Ok(())
+}
+
+#[test]
 fn django_migrates_its_store_and_serves_the_admin_site() -> Result<()> {
     let (daemon, port) = (Daemon::start_swarm()?, free_port()?);
     add_interpreter(&daemon, "Python")?;

@@ -12,7 +12,7 @@ use crate::formats::{decode, normalized};
 use crate::plan::requirements::LOCKS;
 
 /// With these, pip and uv name an index, or a file that may.
-const INDEX_VARIABLES: [&str; 12] = [
+const INDEX_VARIABLES: [&str; 13] = [
     "PIP_CONFIG_FILE",
     "PIP_EXTRA_INDEX_URL",
     "PIP_FIND_LINKS",
@@ -20,6 +20,7 @@ const INDEX_VARIABLES: [&str; 12] = [
     "PIP_NO_INDEX",
     "UV_CONFIG_FILE",
     "UV_DEFAULT_INDEX",
+    "UV_EXCLUDE_NEWER",
     "UV_EXTRA_INDEX_URL",
     "UV_FIND_LINKS",
     "UV_INDEX",

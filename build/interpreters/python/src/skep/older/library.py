@@ -55,8 +55,30 @@ def accept_key_files(owner: type, name: str, key: str, certificate: str, new_con
         return original(*arguments, context=context, **options)
 
 
+def wrap_socket(
+    sock: Any,
+    keyfile: Any = None,
+    certfile: Any = None,
+    server_side: bool = False,
+    cert_reqs: Any = ssl.CERT_NONE,
+    ssl_version: Any = ssl.PROTOCOL_TLS,
+    ca_certs: Any = None,
+    *,
+    ciphers: Any = None,
+    **options: Any,
+) -> ssl.SSLSocket:
+    add(context := ssl.SSLContext(ssl_version), verify_mode=cert_reqs)
+    if certfile or keyfile:
+        context.load_cert_chain(certfile, keyfile)
+    for value, apply in ((ca_certs, context.load_verify_locations), (ciphers, context.set_ciphers)):
+        if value:
+            apply(value)
+    return context.wrap_socket(sock, server_side, **options)
+
+
 @until(11)
 def key_files() -> None:
+    add(ssl, wrap_socket=wrap_socket)
     accept_key_files(http.client.HTTPSConnection, "__init__", "key_file", "cert_file", ssl.create_default_context)
     for owner, name in ((smtplib.SMTP, "starttls"), (smtplib.SMTP_SSL, "__init__")):
         accept_key_files(owner, name, "keyfile", "certfile", ssl._create_stdlib_context)
