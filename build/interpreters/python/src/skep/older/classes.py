@@ -25,8 +25,8 @@ def typing_members() -> None:
         # The guard was the third argument until 3.12.4.
         if isinstance(type_params, set | frozenset):
             type_params, recursive_guard = (), type_params
-        scope = {"globals": globalns, "locals": localns, "type_params": type_params}
-        return typing.evaluate_forward_ref(self, **scope, **{"_recursive_guard": frozenset(recursive_guard)})
+        scope = {"globals": globalns, "locals": localns, "type_params": type_params, "_recursive_guard": {*recursive_guard}}
+        return typing.evaluate_forward_ref(self, **scope)
 
     add(typing.ForwardRef, _evaluate=evaluate)
     for name, members in (("io", ["BinaryIO", "IO", "TextIO"]), ("re", ["Match", "Pattern"])):

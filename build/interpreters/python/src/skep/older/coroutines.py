@@ -26,9 +26,8 @@ def coroutine(function: Any) -> Any:
     @functools.wraps(function)
     def run(*arguments: Any, **options: Any) -> Any:
         result = function(*arguments, **options)
-        if inspect.isgenerator(result) or inspect.isawaitable(result):
-            return (yield from getattr(result, "__await__", lambda: result)())
-        return result
+        steps = result.__await__() if hasattr(result, "__await__") else result
+        return (yield from steps) if steps is not result or inspect.isgenerator(result) else result
 
     if inspect.iscoroutinefunction(function):
         return function
@@ -40,7 +39,8 @@ def coroutine(function: Any) -> Any:
 @until(10)
 def generators_and_waits() -> None:
     add(asyncio, coroutine=coroutine)
-    add(asyncio.coroutines, coroutine=coroutine, _COROUTINE_TYPES=(*vars(asyncio.coroutines)["_COROUTINE_TYPES"], types.GeneratorType))
+    add(asyncio.coroutines, coroutine=coroutine)
+    vars(asyncio.coroutines)["_COROUTINE_TYPES"] += (types.GeneratorType,)
 
     @around(asyncio, "wait")
     async def wait(original: Any, fs: Any, **options: Any) -> Any:

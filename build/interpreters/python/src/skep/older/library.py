@@ -81,7 +81,7 @@ def key_files() -> None:
     add(ssl, wrap_socket=wrap_socket)
     accept_key_files(http.client.HTTPSConnection, "__init__", "key_file", "cert_file", ssl.create_default_context)
     for owner, name in ((smtplib.SMTP, "starttls"), (smtplib.SMTP_SSL, "__init__")):
-        accept_key_files(owner, name, "keyfile", "certfile", ssl._create_stdlib_context)
+        accept_key_files(owner, name, "keyfile", "certfile", vars(ssl)["_create_stdlib_context"])
 
 
 @until(11)
