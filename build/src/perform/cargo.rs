@@ -13,6 +13,7 @@ use crate::diagnostics::{Error, Result};
 use crate::facts::Facts;
 use crate::plan::component::CARGO;
 use crate::plan::component::wash::Wash;
+use crate::plan::marker;
 
 const PLAIN: &str = "build --release --target wasm32-wasip2";
 const WITH_BINDINGS: &str = "component build --release";
@@ -31,9 +32,22 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts) -> Result<Vec<u8>> {
     let manifest: Value = toml::from_str(&manifest).unwrap_or_default();
     let is_workspace = manifest["workspace"]["members"].is_array();
     // The services of a compose file share one build of the workspace, with its features.
-    let is_alone = job.docker.service.is_some_and(|service| service.is_generated);
-    if is_workspace && is_alone {
-        return build_member(job, facts, members(job).await).await;
+    if is_workspace && is_alone(job, facts) {
+        let mut all = members(job).await;
+        if job.target.is_empty() {
+            let defaults = manifest["workspace"]["default-members"].as_array();
+            let paths = defaults.into_iter().flatten().filter_map(Value::as_str);
+            let paths = Vec::from_iter(paths.map(|it| facts.root.join(it).join(CARGO)));
+            let has_default = all.iter().any(|it| paths.contains(&it.file));
+            all.retain(
+                |it| if has_default { paths.contains(&it.file) } else { it.name != "xtask" },
+            );
+        }
+        // Among packages, a library is as likely to be a part as the app.
+        if all.iter().any(|it| it.file != all[0].file) {
+            all.iter_mut().for_each(|it| it.is_library = false);
+        }
+        return build_member(job, facts, all).await;
     }
     match build_package(job, facts, None).await {
         // The other members may be native programs.
@@ -60,6 +74,12 @@ pub(super) fn keep_lines(job: &Job<'_>, command: &mut Command) {
     }
 }
 
+/// Whether `Cargo.toml` stands in for a compose file. Any other project builds as under 0.5.0.
+fn is_alone(job: &Job<'_>, facts: &Facts) -> bool {
+    job.docker.service.is_some_and(|service| service.is_generated)
+        && marker::find(facts).is_some_and(|name| name == CARGO)
+}
+
 async fn build_member(job: &Job<'_>, facts: &Facts, all: Vec<Built>) -> Result<Vec<u8>> {
     // The build reports why there are none.
     if all.is_empty() {
@@ -80,8 +100,14 @@ async fn build_package(job: &Job<'_>, facts: &Facts, member: Option<&Path>) -> R
     if !has_bindings {
         toolchain::fetch_wit(job, facts).await;
     }
+    let has_tool = has_bindings && toolchain::is_installed(job, "cargo-component");
+    if has_tool && is_alone(job, facts) {
+        return Box::pin(run(job, facts, WITH_BINDINGS, member)).await;
+    } else if has_bindings && has("src/bindings.rs", "") && !job.is_quiet {
+        (job.note)("Using src/bindings.rs as it is; `cargo component bindings` renews it");
+    }
     match Box::pin(run(job, facts, PLAIN, member)).await {
-        Err(_) if has_bindings && toolchain::is_installed(job, "cargo-component") => {
+        Err(_) if has_tool => {
             (job.note)("Trying again with cargo-component, which writes the bindings");
             Box::pin(run(job, facts, WITH_BINDINGS, member)).await
         }

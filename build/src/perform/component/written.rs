@@ -67,6 +67,11 @@ async fn find(job: &Job<'_>, command: &str, before: &Stamps, last: &Path) -> Res
     after.retain(|path, stamp| before.get(path) != Some(&*stamp));
     let default = job.context.join(DEFAULT);
     if after.contains_key(&default) {
+        if after.len() > 1 {
+            (job.note)(&format!(
+                "Using {DEFAULT}; `build.target` or --target selects another file"
+            ));
+        }
         return Ok(default);
     }
     let rank = |path: &Path| {

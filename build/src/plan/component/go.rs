@@ -57,7 +57,10 @@ fn componentize(facts: &Facts, module: &str) -> Commands {
     let world = if has_world { " --world \"$WORLD\"" } else { "" };
     let tool = format!("{prefix}{COMPONENTIZE}{world}");
     // The bindings overwrite go.mod, to which a project may have added.
-    let is_prepared = facts.has_file(MODULE);
+    let is_kept = facts.entry(MODULE.as_ref()).is_some_and(|it| it.ignored.is_none());
+    let is_complete = ["go.sum", "wit_exports.go"].iter().all(|name| facts.has_file(name));
+    let is_generated = module.is_empty() || module.contains("module wit_component");
+    let is_prepared = !is_generated || (is_kept && is_complete);
     let bindings = (!is_prepared).then(|| format!("{tool} bindings && go mod tidy && "));
     let line = format!("{}{tool} build -o {OUTPUT}", bindings.unwrap_or_default());
     Commands::new(COMPONENTIZE, line, Some(OUTPUT.to_owned()))

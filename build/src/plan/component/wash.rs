@@ -94,10 +94,12 @@ impl Wash {
         };
         let directories =
             self.sources().filter(|it| !it["dir"].is_null()).map(|_| "dir".to_owned());
-        for key in keys("dev").chain(keys("workload")).chain(directories) {
+        let wit = keys("wit").filter(|key| key == "wit.wit_dir");
+        for key in keys("dev").chain(keys("workload")).chain(directories).chain(wit) {
             let advice = match key.as_str() {
                 _ if FOLLOWED.split(' ').any(|it| it == key) => continue,
                 "dev.components" => "; add them to a compose file, as services or as parts of one",
+                "wit.wit_dir" => "; run `wash wit fetch` yourself",
                 _ => "",
             };
             report.warn(&self.origin(), format!("`{key}` has no effect{advice}"));
@@ -125,6 +127,11 @@ impl Wash {
         if self.get("/type") == "provider" {
             return Err(Error::new(format!("{}: a provider is a Linux program", self.name))
                 .hint("run the component that uses it; Skep has HTTP and stores built in"));
+        }
+        if self.sources().any(Value::is_null) {
+            let text = "`configFrom` or `secretFrom` has a name that is not defined";
+            return Err(Error::new(format!("{}: {text}", self.name))
+                .hint("add it to `configs` or `secrets`"));
         }
         let web = &mut services[WEB];
         self.add_environment(web);

@@ -2,14 +2,16 @@
 //!
 //! component | service
 //! --- | ---
-//! an HTTP handler, or a command that listens | replicated, with a published port
+//! an HTTP handler | replicated, with a published port
+//! a command that can listen | the same, but it restarts only after a failure
 //! any other command | a job that runs once
+//! a library | no replicas and no port
 //!
-//! A service that exists keeps its mode, which cannot change.
+//! A command's service that exists keeps its mode, which cannot change, and its restart policy.
 
 use std::collections::BTreeMap;
 
-use skep_api::TriggerKind;
+use skep_api::{RestartCondition, TriggerKind};
 use skep_build::Artifact;
 use skep_compose::RestartPolicy;
 
@@ -34,32 +36,62 @@ pub(in crate::stack) async fn follow_exports(
     let Some(web) = web.filter(|it| found.is_generated && it.deploy.mode.is_empty()) else {
         return Ok(());
     };
-    let is_built = match images.get(&web.image) {
-        Some(Artifact::Component(bytes)) if is_command(bytes) && !listens(bytes) => true,
+    let role = match images.get(&web.image) {
+        Some(Artifact::Component(bytes)) => Some(Role::of(bytes)),
         Some(_) => return Ok(()),
-        None => false,
+        None => None,
     };
-    let (name, services) = (format!("{stack}_{WEB}"), list_services(client, stack).await?);
-    let existing = services.iter().find(|service| service.spec.name == name);
-    if existing.map_or(is_built, |service| service.spec.mode.is_job()) {
-        out::note(&format!("{name} is a command, so it runs once and has no port"));
-        web.ports.clear();
-        "replicated-job".clone_into(&mut web.deploy.mode);
-        let never = RestartPolicy { condition: "none".to_owned(), ..RestartPolicy::default() };
-        web.deploy.restart_policy.get_or_insert(never);
+    let name = format!("{stack}_{WEB}");
+    let role = match role {
+        Some(Role::Handler | Role::Library) => role,
+        _ => match list_services(client, stack).await?.iter().find(|it| it.spec.name == name) {
+            Some(service) if service.spec.mode.is_job() => Some(Role::Job),
+            Some(service) => (service.spec.task.restart.condition == RestartCondition::OnFailure)
+                .then_some(Role::Server),
+            None => role,
+        },
+    };
+    let restart =
+        |when: &str| RestartPolicy { condition: when.to_owned(), ..RestartPolicy::default() };
+    match role {
+        Some(Role::Server) => _ = web.deploy.restart_policy.get_or_insert(restart("on-failure")),
+        Some(Role::Job) => {
+            out::note(&format!("{name} is a command, so it runs once and has no port"));
+            web.ports.clear();
+            "replicated-job".clone_into(&mut web.deploy.mode);
+            web.deploy.restart_policy.get_or_insert(restart("none"));
+        }
+        Some(Role::Library) => {
+            out::note(&format!(
+                "{name} only exports functions; call one with `skep service run --invoke 'NAME()' {name}`"
+            ));
+            web.ports.clear();
+            web.deploy.replicas = Some(0);
+        }
+        Some(Role::Handler) | None => {}
     }
     Ok(())
 }
 
-fn is_command(component: &[u8]) -> bool {
-    let (_, exports) = skep_images::interfaces_of(component).unwrap_or_default();
-    match TriggerKind::of_exports(&exports).first() {
-        Some((trigger, _)) => *trigger == TriggerKind::Command,
-        None => exports.iter().any(|name| name == "_start"),
-    }
+#[derive(Clone, Copy)]
+enum Role {
+    Handler,
+    Server,
+    Job,
+    Library,
 }
 
-fn listens(component: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(component);
-    LISTEN.iter().any(|name| text.contains(name))
+impl Role {
+    fn of(component: &[u8]) -> Self {
+        let (_, exports) = skep_images::interfaces_of(component).unwrap_or_default();
+        match TriggerKind::of_exports(&exports).first() {
+            Some((TriggerKind::Command, _)) => {
+                let text = String::from_utf8_lossy(component);
+                if LISTEN.iter().any(|name| text.contains(name)) { Self::Server } else { Self::Job }
+            }
+            None if exports.iter().any(|name| name == "_start") => Self::Job,
+            None if TriggerKind::is_library(&exports) => Self::Library,
+            _ => Self::Handler,
+        }
+    }
 }
