@@ -46,6 +46,8 @@ pub(super) enum Remedy {
     Route,
     /// The source that the service mounts into a language's image is built.
     BuildMounted,
+    /// The image is named after the project, whose Dockerfile no service builds.
+    BuildProject,
     /// The single file that is mounted at this target becomes a secret.
     PassFile(String),
     /// A mount's missing source is created, as Docker does.

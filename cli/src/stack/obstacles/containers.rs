@@ -62,9 +62,16 @@ pub(super) async fn of_images(
             tonic::Code::Unavailable => (format!("the registry of {image} is unreachable"), false),
             _ => continue,
         };
-        let (remedy, mut fix) = remedy(service, image);
+        let (mut remedy, mut fix) = remedy(service, image);
         fix += &proxies::losses(found, service);
-        if !is_certain {
+        let directory = std::path::Path::new(&found.dir);
+        if directory.ends_with(base_name(image))
+            && directory.join("Dockerfile").is_file()
+            && !is_known(image)
+            && !project.services.values().any(has_build)
+        {
+            (remedy, fix) = (Some(Remedy::BuildProject), "add `build: .`".to_owned());
+        } else if !is_certain {
             fix = format!("build or load it; if it is a Linux container, {fix}");
         }
         let error = Error::invalid(format!("service {name}: {why}")).hint(fix);

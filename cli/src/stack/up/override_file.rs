@@ -175,6 +175,8 @@ struct Draft<'a> {
     taken: BTreeSet<u64>,
     /// Those of the proxies that Skep replaces.
     rules: Vec<Rule>,
+    /// One of those has access rules.
+    is_guarded: bool,
     secrets: String,
 }
 
@@ -186,11 +188,12 @@ impl<'a> Draft<'a> {
         is_free: fn(u16) -> bool,
     ) -> Self {
         let ports = project.services.values().flat_map(|it| &it.ports);
-        let mut rules = Vec::<Rule>::new();
+        let (mut rules, mut is_guarded) = (Vec::<Rule>::new(), false);
         for (name, remedy) in
             remedies.iter().filter(|it| matches!(it.1, Remedy::OmitProxy | Remedy::Route))
         {
             let Some(proxy) = project.services.get(name) else { continue };
+            is_guarded |= proxies::is_guard(directory, project, proxy);
             let own = (*remedy == Remedy::Route).then(|| Rule::new("", name, false));
             for mut new in [proxies::rules(directory, project, proxy), Vec::from_iter(own)] {
                 new.retain(|rule| {
@@ -208,6 +211,7 @@ impl<'a> Draft<'a> {
         }
         Self {
             rules,
+            is_guarded,
             secrets: String::new(),
             project,
             directory,
@@ -241,11 +245,13 @@ impl<'a> Draft<'a> {
             [Remedy::OmitProxy, ..] => return vec!["profiles: !override [unused]".to_owned()],
             [Remedy::LeaveToDocker, ..] => vec!["profiles: !override [docker]".to_owned()],
             [Remedy::Bind(ports), ..] => self.binding(service, ports),
+            _ if self.is_guarded => Vec::new(),
             _ => self.behind_proxy(name, service),
         };
         if own.contains(&&Remedy::DisableHealthCheck) {
             lines.push("healthcheck: !override {disable: true}".to_owned());
         }
+        lines.extend(own.contains(&&Remedy::BuildProject).then(|| "build: .".to_owned()));
         lines.extend(self.static_files(name));
         lines.extend(self.mounts(name, service, &own));
         let is_gone = |other: &str| {
@@ -442,6 +448,8 @@ impl<'a> Draft<'a> {
 
     fn free_port(&mut self, wanted: u16) -> u64 {
         let others = wanted.checked_add(PORT_OFFSET).unwrap_or(PORT_OFFSET)..=u16::MAX;
+        // Browsers refuse that port.
+        let others = others.filter(|port| *port != 10_080);
         let mut all = (wanted >= 1024).then_some(wanted).into_iter().chain(others);
         let free = all.find(|port| (self.is_free)(*port) && self.taken.insert(u64::from(*port)));
         free.unwrap_or(wanted).into()

@@ -53,7 +53,13 @@ pub(super) fn problems(view: &View, service: &Service, now: Time) -> Vec<Problem
             let cause = format!("most of its requests fail on {nodes}");
             problems.push(problem("requests-failing", cause).with_command(logs()));
         } else if let Some(nodes) = nodes_where(&triggers) {
-            problems.push(problem("trigger-failing", format!("a trigger has a fault on {nodes}")));
+            problems.push(match skep_api::ExternalServer::is_bound(&service.spec) {
+                true => problem(
+                    "requests-failing",
+                    format!("its server fails new connections from {nodes}"),
+                ),
+                false => problem("trigger-failing", format!("a trigger has a fault on {nodes}")),
+            });
         }
     }
     if let Some(fault) = running.iter().find_map(|task| port_fault(task))
