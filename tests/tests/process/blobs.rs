@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use skep_tests::{Daemon, Tenant, free_port, http, wait_for};
+use skep_tests::{Daemon, Setup, Tenant, free_port, http, wait_for};
 
 fn send(port: u16, path: &str, body: &str) -> Result<String> {
     Ok(http::send(port, "POST", path, &[], body.as_bytes())?.body)
@@ -54,8 +54,12 @@ fn an_interrupted_write_leaves_the_old_blob_and_no_other_file() -> Result<()> {
 
 #[test]
 fn a_tenant_reaches_its_bucket_by_its_egress_rules_and_cannot_read_the_key() -> Result<()> {
-    let (daemon, listener) = (Daemon::start_swarm()?, TcpListener::bind("127.0.0.1:0")?);
-    let server = format!("host.docker.internal:{}", listener.local_addr()?.port());
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let s3_port = listener.local_addr()?.port();
+    let server = format!("host.docker.internal:{s3_port}");
+    let args = vec![format!("--allow-host-port={s3_port}")];
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
     std::thread::spawn(move || {
         let mut objects = BTreeMap::new();
         listener.incoming().flatten().for_each(|client| drop(serve_s3(&client, &mut objects)));
@@ -73,7 +77,7 @@ fn a_tenant_reaches_its_bucket_by_its_egress_rules_and_cannot_read_the_key() -> 
     let error = ann.run("service update -d --secret-rm ann_key ann_web")?.refused()?;
     ensure!(error.contains("has no secret at"), "{error}");
     ann.run("service update -d --label-add skep.egress= ann_web")?.ok()?;
-    wait_for("a denial", || send(port, "/", ""), |body| body.contains("access denied"))?;
+    wait_for("a denial", || send(port, "/", ""), |body| body.contains("`egress` permits it"))?;
     Ok(())
 }
 
