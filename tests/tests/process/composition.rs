@@ -63,8 +63,8 @@ fn refused(finished: Finished, reason: &str) -> Result<()> {
 
 /// Writes a compose file with the service `calc`.
 fn write(daemon: &Daemon, mut service: Value, libraries: &[&str]) -> Result<()> {
-    (service["deploy"], service["x-skep"]) =
-        (json!({"replicas": 0}), json!({"libraries": libraries}));
+    service["deploy"] = json!({"replicas": 0, "update_config": {"monitor": "1ms"}});
+    service["x-skep"] = json!({"libraries": libraries});
     Ok(fs::write(
         daemon.dir().join("compose.yaml"),
         json!({"services": {"calc": service}}).to_string(),
@@ -180,6 +180,10 @@ fn middleware_gets_a_request_before_the_handler() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let port = serve_behind_auth(&daemon, &guest("hello-http")?)?;
     assert_eq!(http::get(port, "/")?.status, 200);
+    daemon.load("hello-http", "plain:1")?;
+    let removal =
+        run(&daemon, "service update -d --label-rm skep.middleware --image plain:1 app_web")?;
+    ensure!(removal.stderr.contains("removes the middleware ./uploads-auth.wasm"), "{removal:?}");
     Ok(())
 }
 

@@ -82,7 +82,7 @@ fn mount(spec: &ServiceSpec) -> Option<&Mount> {
 }
 
 /// Where the blobs are, for a message.
-fn place(spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn place(spec: &ServiceSpec) -> Option<String> {
     if let Some(BlobBucket { bucket, .. }) = BlobBucket::declared(&spec.labels) {
         return Some(bucket);
     }

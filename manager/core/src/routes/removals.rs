@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{ComponentSpec, RouteSpec, Service};
+use skep_api::{ComponentSpec, ComposedPart, PartRole, Reference, RouteSpec, Service};
 
 use super::drops_shared_login;
 use super::merge::{RouteTable, key};
 use super::passwords::secret_name;
 use super::retention::applied;
+use crate::admit::blobs;
 use crate::admit::version::are_versions;
 use crate::change::{Change, Key, Object};
 use crate::query::updates::is_rolling_back;
@@ -38,6 +39,8 @@ pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
         if let Some(next) = after.service(stored.id) {
             removed.extend(values(&stored.spec.task.component, &next.spec.task.component));
             removed.extend(restored_secrets(view, stored, next));
+            removed.extend(middleware(stored, next));
+            removed.extend(restored_blobs(stored, next));
         } else if crate::target::pin::all(view).any(|pin| pin.service == stored.id) {
             removed.push("removes it from pinned nodes too, and ends those pins".to_owned());
         }
@@ -98,6 +101,25 @@ fn losses(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<String> {
         Some(format!("{verb} the address list (`allow_from`)"))
     });
     password.into_iter().chain(addresses).collect()
+}
+
+/// Middleware often checks a login. Another tag of its image is not a removal.
+fn middleware(stored: &Service, next: &Service) -> Vec<String> {
+    let [old, new] = [stored, next].map(|service| {
+        let parts = ComposedPart::declared(&service.spec);
+        let chain = parts.iter().filter(|(role, _)| *role == PartRole::Middleware);
+        BTreeSet::from_iter(chain.map(|(_, name)| Reference::split_tag(name).0.to_owned()))
+    });
+    let is_replaced = stored.spec.task.component.image != next.spec.task.component.image;
+    let removed = old.difference(&new).filter(|_| is_replaced);
+    removed.map(|name| format!("removes the middleware {name}")).collect()
+}
+
+/// Any other update gets this warning when its blobs are placed.
+fn restored_blobs(stored: &Service, next: &Service) -> Option<String> {
+    let (old, new) = (blobs::place(&stored.spec)?, blobs::place(&next.spec)?);
+    (is_rolling_back(next) && old != new)
+        .then(|| format!("returns to the blobs in {new}; those in {old} are not copied"))
 }
 
 /// The undoing of a failed or aborted update takes back the secret values that it brought.

@@ -106,7 +106,7 @@ fn prepare(component: &Component, text: &str) -> Result<(Function, Vec<Val>), St
         return Err(with_list(&format!("several functions are called `{name}`"), &all));
     }
     let types = Vec::from_iter(all[0].ty.params().map(|(_, ty)| ty));
-    if !types.iter().all(has_text) || !all[0].ty.results().all(|ty| has_text(&ty)) {
+    if !is_callable(&all[0].ty) {
         return Err(format!(
             "`{name}` takes or returns a value that has no text form, such as a resource or a stream"
         ));
@@ -159,6 +159,10 @@ fn functions(component: &Component) -> Vec<Function> {
 }
 
 fn with_list(message: &str, functions: &[Function]) -> String {
+    let functions = Vec::from_iter(functions.iter().filter(|it| is_callable(&it.ty)));
+    if functions.is_empty() {
+        return message.to_owned();
+    }
     let mut text = format!("{message}\n\nhint: call one of these functions:");
     for Function { path, ty, .. } in functions.iter().take(LISTED_MAX) {
         let parameters = ty.params().map(|(name, ty)| format!("{name}: {}", DisplayType(&ty)));
@@ -169,6 +173,10 @@ fn with_list(message: &str, functions: &[Function]) -> String {
         text += &format!("\n  and {} more", functions.len() - LISTED_MAX);
     }
     text
+}
+
+fn is_callable(function: &ComponentFunc) -> bool {
+    function.params().map(|(_, ty)| ty).chain(function.results()).all(|ty| has_text(&ty))
 }
 
 /// Whether WAVE can write every value of the type. It panics on any other.
