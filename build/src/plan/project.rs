@@ -38,8 +38,7 @@ impl<'a> Project<'a> {
         let serve = |command| launch::server(facts, &procfile.directory, command);
         let web = web.map(|(process, origin)| (serve(&process.command), origin));
         let line = request.start.and_then(|start| start.line.as_ref());
-        let web =
-            line.map(|(line, origin)| (launch::server(facts, "", line), origin.clone())).or(web);
+        let web = line.map(|(line, origin)| (of_command(facts, line), origin.clone())).or(web);
         Self { facts, request, procfile, web, wrangler: Wrangler::find(facts) }
     }
 
@@ -61,6 +60,16 @@ impl<'a> Project<'a> {
     pub(super) fn target(&self) -> Option<&'a str> {
         Some(self.request.target).filter(|target| !target.is_empty())
     }
+}
+
+/// No app stands in for a console script that fails: it would lack the script's settings, such as
+/// its passwords. Only a Procfile keeps that fallback, because released projects may rely on it.
+pub(super) fn of_command(facts: &Facts, line: &str) -> Result<Server, String> {
+    let mut server = launch::server(facts, "", line)?;
+    if let App::Python(entry) = &mut server.app {
+        entry.needs_launcher |= entry.launcher.first().is_some_and(|it| it != "python");
+    }
+    Ok(server)
 }
 
 impl Procfile {

@@ -127,6 +127,13 @@ fn uwsgis_static_files_are_served_and_its_other_settings_are_named() {
 }
 
 #[test]
+fn no_guessed_app_stands_in_for_a_commands_console_script() {
+    let files = project("app.py>app = 1|pyproject.toml>[project.scripts]\nshop = 'app:main'");
+    let server = crate::plan::project::of_command(&read(files.path(), ""), "shop --passwords x");
+    assert!(matches!(server.unwrap().app, App::Python(entry) if entry.needs_launcher));
+}
+
+#[test]
 fn groups_and_extras_are_installed_or_named() {
     let files = "app.py>app = 1|pyproject.toml>[project]\nname = 'own'\ndependencies = ['a']\n\
                  optional-dependencies = {x = ['b'], all = ['Own[x]']}\n\
