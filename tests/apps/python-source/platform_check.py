@@ -20,7 +20,7 @@ from xml.dom import minidom
 from xml.etree import ElementTree
 from xml.parsers import expat
 
-from skep import relocations
+from skep import relocations, static_files
 
 case = unittest.TestCase()
 raises, says = case.assertRaises, case.assertRaisesRegex
@@ -165,5 +165,26 @@ for family, address in ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::")):
     with socket.create_server(("", 0), family=family) as listener:
         assert listener.getsockname()[0] == address
 assert socket.getaddrinfo(None, 80, socket.AF_INET)[0][4] == ("127.0.0.1", 80)
+
+
+def get(path, **headers):
+    head = []
+    environ = {"PATH_INFO": path, "REQUEST_METHOD": "GET", **headers}
+    body = static_files.around(lambda *arguments: [b"app"])(environ, lambda status, fields: head.extend(fields))
+    return b"".join(body), dict(head)
+
+
+os.makedirs("/tmp/assets")
+for name in ("assets/a.css", "private"):
+    Path("/tmp", name).write_text("file")
+os.symlink("../private", "/tmp/assets/link")
+os.environ[static_files.VARIABLE] = '[["static-map", "/s=/tmp/assets"], ["route", "^/s/ addheader:Added: 1"]]'
+body, headers = get("/s/a.css")
+assert (body, headers["Content-Type"], headers["Added"]) == (b"file", "text/css", "1")
+assert get("/s/a.css", HTTP_IF_MODIFIED_SINCE=headers["Last-Modified"])[0] == b""
+assert {get(path)[0] for path in ("/s", "/s/missing", "/sa.css", "/s//a.css", "/s/../private", "/s/link")} == {b"app"}
+sent, scope = asyncio.Queue(), {"type": "http", "method": "GET", "path": "/s/a.css", "headers": []}
+asyncio.run(static_files.around_asgi(None)(scope, None, sent.put))
+assert (sent.get_nowait()["status"], sent.get_nowait()["body"]) == (200, b"file")
 
 print(sqlite3.sqlite_version, hash("a key from a client"))

@@ -89,4 +89,4 @@ def load() -> Any:
     if (asynchronous := asgi.adapt(loaded)) is None:
         return static_files.around(loaded)
     calls.loop = loop
-    return asgi.Server(asynchronous, loop)
+    return asgi.Server(static_files.around_asgi(asynchronous), loop)

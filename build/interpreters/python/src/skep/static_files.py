@@ -1,11 +1,11 @@
-"""Serves files before a WSGI app, as uWSGI's `static-map`, `check-static` and routes with `addheader` do."""
+"""Serves files before an app, as uWSGI's `static-map`, `check-static` and routes with `addheader` do."""
 
 import email.utils
 import json
 import mimetypes
 import os
 import re
-import wsgiref.util
+from collections.abc import Iterator
 from typing import Any
 
 # `build/src/plan/dockerfile/supervisor.rs` sets it.
@@ -34,6 +34,30 @@ def around(app: Any) -> Any:
     return serve
 
 
+def around_asgi(app: Any) -> Any:
+    """For the files of a proxy that the override file replaces."""
+    if not os.environ.get(VARIABLE):
+        return app
+    files = around(lambda environ, start: [])
+
+    async def serve(scope: dict[str, Any], receive: Any, emit: Any) -> None:
+        head: list[Any] = []
+        if scope["type"] == "http":
+            environ = {"PATH_INFO": scope["path"].encode().decode("latin-1"), "REQUEST_METHOD": scope["method"]}
+            environ["HTTP_IF_MODIFIED_SINCE"] = dict(scope["headers"]).get(b"if-modified-since", b"").decode("latin-1")
+            body = files(environ, lambda *parts: head.extend(parts))
+        if not head:
+            await app(scope, receive, emit)
+            return
+        headers = [(name.lower().encode(), value.encode()) for name, value in head[1]]
+        await emit({"type": "http.response.start", "status": int(head[0][:3]), "headers": headers})
+        for chunk in body:
+            await emit({"type": "http.response.body", "body": chunk, "more_body": True})
+        await emit({"type": "http.response.body"})
+
+    return serve
+
+
 def find(path: str, mounts: list[tuple[str, str]]) -> str | None:
     """Each file has one path, so that no other spelling avoids its headers. A link cannot leave its directory."""
     if "\0" in path or {"", ".", ".."} & {*path.split("/")[1:]}:
@@ -54,4 +78,10 @@ def send(file: str, environ: dict[str, Any], start: Any) -> Any:
     kind, encoding = mimetypes.guess_type(file)
     headers.append(("Content-Type", kind if kind and not encoding else "application/octet-stream"))
     start("200 OK", [*headers, ("Content-Length", str(found.st_size))])
-    return [] if environ["REQUEST_METHOD"] == "HEAD" else wsgiref.util.FileWrapper(open(file, "rb"), CHUNK_BYTES)
+    return [] if environ["REQUEST_METHOD"] == "HEAD" else chunks(file)
+
+
+def chunks(path: str) -> Iterator[bytes]:
+    with open(path, "rb") as file:
+        while chunk := file.read(CHUNK_BYTES):
+            yield chunk
