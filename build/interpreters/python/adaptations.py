@@ -131,6 +131,13 @@ EDITS = [
     ),
     # Its wait in Python lets other threads and SIGTERM's handler run, and that in C does not.
     Edit("psycopg>=3.2.2", "psycopg/waiting.py", r"\nelif _psycopg and ", r"\nelif False and "),
+    # It loads the C library while it is imported. NiceGUI needs it only for a greeting.
+    Edit(
+        "ifaddr>=0.1.7",
+        "ifaddr/__init__.py",
+        r"from ifaddr\._posix import get_adapters",
+        'get_adapters = __import__("skep.deferred").deferred.Missing("ifaddr.get_adapters")',
+    ),
     Edit("sympy>=1.13", "sympy/external/gmpy.py", r"sizeof\(c_long\)", '__import__("struct").calcsize("l")'),
     Edit("watchfiles>=0.18", "watchfiles/main.py", r"from \._rust_notify import", "from skep.watching import"),
     Edit(
