@@ -129,6 +129,7 @@ fn check() -> Outcome {
     two.clear()?;
     assert!(names(&two)?.is_empty() && blobstore::container_exists("two")?);
     ["one", "two"].into_iter().try_for_each(blobstore::delete_container)?;
+    assert!(OutgoingValue::finish(value(&one, "late", "")?).is_err() && names(&one).is_err());
     assert!(!blobstore::container_exists("one")?);
     Ok(())
 }

@@ -22,6 +22,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const MARKERS: &str = ".skep-containers";
 /// What a task's uploads hold in the daemon, unless its memory limit is lower: about 30 large ones.
 const BUFFERED_BYTES_MAX: u64 = 256 << 20;
+/// MinIO lists `a/b` only once `a` is deleted, so each part of a name can need another listing.
+const CLEARINGS_MAX: usize = 65;
 
 #[derive(Clone)]
 struct Bucket {
@@ -70,14 +72,28 @@ impl Bucket {
     }
 
     async fn mark(&self, container: &BlobKey) -> BlobResult<()> {
-        let name = marker(container);
-        if self.objects.head(&name).await.map_err(Objects::explain)?.is_some() {
-            return Ok(());
-        }
-        Box::pin(self.objects.replace(&name).finish()).await.map_err(Objects::explain)
+        Box::pin(self.objects.replace(&marker(container)).finish()).await.map_err(Objects::explain)
+    }
+
+    /// Fails if the container of `key` was deleted since the guest opened it.
+    async fn check_container(&self, key: &BlobKey) -> BlobResult<()> {
+        let name = key.path().split('/').next().unwrap_or_default();
+        let container = BlobKey::try_from(name.to_owned())?;
+        self.info(container.clone()).await?.map(drop).ok_or_else(|| container.missing())
     }
 
     async fn clear(&self, container: &BlobKey) -> BlobResult<()> {
+        for _ in 0..CLEARINGS_MAX {
+            if self.delete_listed(container).await? == 0 {
+                return Ok(());
+            }
+        }
+        Err(format!("container {:?} keeps getting new objects", container.path()))
+    }
+
+    /// Returns how many objects it has deleted.
+    async fn delete_listed(&self, container: &BlobKey) -> BlobResult<usize> {
+        let mut count = 0;
         let mut pages = self.names(container);
         while let Some(page) = pages.try_next().await? {
             for name in page {
@@ -85,9 +101,10 @@ impl Bucket {
                 // Another client may have stored a name with `..`, which a URL would resolve.
                 BlobKey::try_from(path.trim_end_matches('/').to_owned())?;
                 self.delete(&path).await?;
+                count += usize::from(!path.ends_with('/'));
             }
         }
-        Ok(())
+        Ok(count)
     }
 }
 
@@ -104,6 +121,8 @@ impl Blobs for Bucket {
             let mut pages = self.names(&key);
             while let Some(page) = pages.try_next().await? {
                 if !page.is_empty() {
+                    // It must outlast its last object. The credentials may only permit reading.
+                    let _ = self.mark(&key).await;
                     return Ok(Some(BlobInfo::default()));
                 }
             }
@@ -112,6 +131,7 @@ impl Blobs for Bucket {
     }
 
     async fn list(&self, container: BlobKey) -> BlobResult<BlobStream<Vec<String>>> {
+        self.check_container(&container).await?;
         let without_directories = |mut page: Vec<String>| {
             page.retain(|name| !name.is_empty() && !name.ends_with('/'));
             page
@@ -144,7 +164,7 @@ impl Blobs for Bucket {
         match change {
             BlobChange::CreateContainer(container) => self.mark(&container).await,
             BlobChange::Clear(container) => {
-                self.mark(&container).await?;
+                self.check_container(&container).await?;
                 self.clear(&container).await
             }
             BlobChange::DeleteContainer(container) => {
@@ -172,6 +192,7 @@ impl BlobWriter for Writer {
 
     async fn finish(self: Box<Self>, key: BlobKey) -> BlobResult<()> {
         let Self { bucket, object, buffered: _held } = *self;
+        bucket.check_container(&key).await?;
         Box::pin(bucket.objects.finish_as(object, key.path())).await.map_err(Objects::explain)
     }
 }
