@@ -23,7 +23,8 @@ pub(super) async fn run(client: &Client, waiting: Waiting, scales: &[String]) ->
                 .hint("a global service runs one task on every node that matches its constraints"))
         };
         match change(client, name, "", set).await {
-            Ok((id, _)) => {
+            Ok((id, warnings)) => {
+                super::warn(&warnings);
                 out::line(&format!("{name} scaled to {replicas}"))?;
                 scaled.push((id, name));
             }

@@ -46,10 +46,11 @@ pub fn place_blobs(
     let had_default = before.and_then(mount).is_some_and(|it| *it == default);
     let is_used = imports.iter().any(|name| name.starts_with(BLOBS_PACKAGE))
         || (imports.is_empty() && had_default);
+    let mut warnings = Vec::from_iter(before.and_then(|old| revealed_credentials(old, spec)));
     if !is_used {
-        return Vec::new();
+        return warnings;
     }
-    let (mut warnings, earlier) = (Vec::new(), before.and_then(place));
+    let earlier = before.and_then(place);
     let is_unchanged = earlier.is_none() && before.is_some_and(|old| old.task == spec.task);
     if place(spec).is_none() && !is_unchanged {
         spec.task.component.mounts.push(default);
@@ -57,7 +58,7 @@ pub fn place_blobs(
             // On another node, the task would report that its blobs do not exist.
             spec.labels.entry("skep.volume_affinity".into()).or_insert_with(|| "required".into());
         }
-        warnings = volume_warnings(view, spec);
+        warnings.extend(volume_warnings(view, spec));
     }
     let name = &spec.name;
     if let Some((old, new)) = earlier.zip(place(spec)).filter(|(old, new)| old != new) {
@@ -67,6 +68,18 @@ pub fn place_blobs(
     }
     warnings.extend(risk(view, spec).map(|risk| format!("service {name} {risk}")));
     warnings
+}
+
+/// The warning for a secret that outlasts the option which kept it from the tasks.
+fn revealed_credentials(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    let withheld = |spec: &ServiceSpec| Some(BlobBucket::declared(&spec.labels)?.credentials_path);
+    let path = withheld(old).filter(|path| withheld(new).as_ref() != Some(path))?;
+    crate::stores::has_secret_at(new, &path).then(|| {
+        format!(
+            "service {} can now read its bucket's credentials at {path}; remove that secret",
+            new.name
+        )
+    })
 }
 
 fn default_mount(spec: &ServiceSpec) -> Mount {
@@ -105,6 +118,9 @@ fn risk(view: &View, spec: &ServiceSpec) -> Option<String> {
         MountKind::Volume { source: None, .. } => {
             Some(format!("loses its blobs with each task; {fix}"))
         }
+        _ if spec.task.component.read_only && !mount.read_only => {
+            Some("cannot write blobs, because `read_only` also applies to its volumes".to_owned())
+        }
         MountKind::Volume { .. } if spreads => Some(
             "has separate blobs on each node; to share them, name a bucket in the option `blobs`, \
              or constrain it to one node"
@@ -139,6 +155,15 @@ mod tests {
         }
         spec.task.component.mounts.push(mount);
         spec
+    }
+
+    #[test]
+    fn credentials_that_outlast_their_option_get_a_warning() {
+        let (old, mut new) = (spec("bucket"), service_spec("web", &["secret=key"]));
+        assert!(revealed_credentials(&old, &new).is_some());
+        assert_eq!(revealed_credentials(&old, &spec("plain")), None);
+        new.labels.clone_from(&old.labels);
+        assert_eq!(revealed_credentials(&old, &new), None);
     }
 
     #[test]
