@@ -13,7 +13,11 @@ pub(super) fn worlds(facts: &Facts) -> Vec<String> {
 /// The commands that can download the missing `wit/deps`, best first. Empty if nothing is missing.
 pub(crate) fn fetchers(facts: &Facts) -> &'static [&'static str] {
     let names = operands(facts, &["import", "export", "include", "use"]);
-    if facts.has("wit/deps") || !names.iter().any(|name| name.contains('/')) {
+    // A file may have further packages nested in it.
+    let own = operands(facts, &["package"]);
+    let is_own = |package: &str| own.iter().any(|it| it.split('@').next() == Some(package));
+    let mut used = names.iter().filter_map(|name| name.split_once('/'));
+    if facts.has("wit/deps") || used.all(|(package, _)| is_own(package)) {
         return &[];
     }
     match Wash::find(facts).ok().flatten() {
