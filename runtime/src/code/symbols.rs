@@ -62,9 +62,17 @@ pub(crate) fn of_frame(frame: &FrameInfo) -> Vec<Symbol<'_>> {
     #[expect(unsafe_code, reason = "wasmtime gives the compiled file only as pointers")]
     let code =
         unsafe { std::slice::from_raw_parts(image.start, image.end.addr() - image.start.addr()) };
-    let found = frame.module_offset().and_then(|offset| look_up(after_elf(code)?, offset));
-    let mut symbols = found.unwrap_or_default();
-    let own = symbols.pop().unwrap_or_default();
+    let at = |offset: Option<usize>| offset.and_then(|offset| look_up(after_elf(code)?, offset));
+    let mut symbols = at(frame.module_offset()).unwrap_or_default();
+    let mut own = symbols.pop().unwrap_or_default();
+    // An optimiser leaves some code with the file of the inlined function that precedes it.
+    let start = frame.module_offset().and_then(|offset| offset.checked_sub(frame.func_offset()?));
+    if (own.line == 0 || is_library_path(own.file))
+        && let Some(first) = at(start).and_then(|mut symbols| symbols.pop())
+        && first.file != own.file
+    {
+        own = Symbol { line: 0, ..first };
+    }
     // DWARF may have only the last part of the name.
     symbols.push(Symbol { function: frame.func_name().unwrap_or(own.function), ..own });
     symbols

@@ -101,9 +101,7 @@ impl Table {
             if caller != NO_SITE && in_library(path).is_some() {
                 return Some(caller);
             }
-            // Code without a line has the file of whatever precedes it.
             let line = place.and_then(|it| it.line).unwrap_or(0);
-            let path = if line == 0 && in_library(path).is_some() { "" } else { path };
             let name = frame.function.as_ref().and_then(|function| function.raw_name().ok());
             let (function, file) = (self.add(&name.unwrap_or_default())?, self.add_file(path)?);
             self.add(&Site { caller, function, file, line })
