@@ -151,9 +151,9 @@ pub(super) fn follow(
             report.choose("followed", step.shown(), origin);
             let loses_all = std::mem::take(&mut run.loses_options);
             let names = launch::option_names(step.texts());
-            for name in
-                names.iter().filter(|it| loses_all || is_among("--features -tags -ldflags", it))
-            {
+            for name in names.iter().filter(|it| {
+                (loses_all && it.starts_with('-')) || is_among("--features -tags -ldflags", it)
+            }) {
                 report.warn(origin, format!("`{name}` and its values do not reach the build"));
             }
         } else {
