@@ -21,7 +21,7 @@ use skep_compose::{Build, Interpolation, Warning, discover};
 pub(super) use self::check::{FailedPlan, failed_plans, instructions};
 pub(super) use self::commands::adapt;
 pub(super) use self::earlier::keep_builds;
-pub(super) use self::exports::follow_exports;
+use self::exports::follow_exports;
 use self::fetch::Images;
 use self::load::load_all;
 pub(super) use self::load::{Purpose, remove_trial_images};

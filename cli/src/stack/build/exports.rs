@@ -26,7 +26,7 @@ const WEB: &str = "web";
 const LISTEN: [&str; 2] = ["[method]tcp-socket.start-listen", "[method]tcp-socket.listen"];
 
 /// `images` has the results of the build, by tag.
-pub(in crate::stack) async fn follow_exports(
+pub(super) async fn follow_exports(
     client: &Client,
     found: &mut Found,
     stack: &str,
@@ -36,39 +36,37 @@ pub(in crate::stack) async fn follow_exports(
     let Some(web) = web.filter(|it| found.is_generated && it.deploy.mode.is_empty()) else {
         return Ok(());
     };
-    let role = match images.get(&web.image) {
-        Some(Artifact::Component(bytes)) => Some(Role::of(bytes)),
-        Some(_) => return Ok(()),
-        None => None,
-    };
-    let name = format!("{stack}_{WEB}");
-    let role = match role {
-        Some(Role::Handler | Role::Library) => role,
-        _ => match list_services(client, stack).await?.iter().find(|it| it.spec.name == name) {
-            Some(service) if service.spec.mode.is_job() => Some(Role::Job),
-            Some(service) => (service.spec.task.restart.condition == RestartCondition::OnFailure)
-                .then_some(Role::Server),
+    let Some(Artifact::Component(component)) = images.get(&web.image) else { return Ok(()) };
+    let (name, mut role) = (format!("{stack}_{WEB}"), Role::of(component));
+    if matches!(role, Role::Server | Role::Job) {
+        let services = list_services(client, stack).await?;
+        role = match services.iter().map(|it| &it.spec).find(|spec| spec.name == name) {
+            Some(spec) if spec.mode.is_job() => Role::Job,
+            Some(spec) if spec.task.restart.condition == RestartCondition::OnFailure => {
+                Role::Server
+            }
+            Some(_) => return Ok(()),
             None => role,
-        },
-    };
+        };
+    }
     let restart =
         |when: &str| RestartPolicy { condition: when.to_owned(), ..RestartPolicy::default() };
     match role {
-        Some(Role::Server) => _ = web.deploy.restart_policy.get_or_insert(restart("on-failure")),
-        Some(Role::Job) => {
+        Role::Server => _ = web.deploy.restart_policy.get_or_insert(restart("on-failure")),
+        Role::Job => {
             out::note(&format!("{name} is a command, so it runs once and has no port"));
             web.ports.clear();
             "replicated-job".clone_into(&mut web.deploy.mode);
             web.deploy.restart_policy.get_or_insert(restart("none"));
         }
-        Some(Role::Library) => {
+        Role::Library => {
             out::note(&format!(
                 "{name} only exports functions; call one with `skep service run --invoke 'NAME()' {name}`"
             ));
             web.ports.clear();
             web.deploy.replicas = Some(0);
         }
-        Some(Role::Handler) | None => {}
+        Role::Handler => {}
     }
     Ok(())
 }
