@@ -451,6 +451,10 @@ impl Planner<'_> {
         let (facts, service) = (self.facts, self.service);
         let is_reached = service.is_reached || (!is_own && self.layout.stage.is_exposed);
         let file = match &server.app {
+            // Celery's dashboard listens on a socket of its own.
+            App::Python(it) if it.launcher.iter().any(|it| is_among("celery flower", it)) => {
+                return false;
+            }
             App::Python(entry) => {
                 let source = entry.file(facts).and_then(|it| facts.text(it)).unwrap_or_default();
                 if OWN_SERVERS.iter().any(|call| source.contains(call)) && entry.launcher.is_empty()

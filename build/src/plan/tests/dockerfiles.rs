@@ -214,6 +214,13 @@ fn an_empty_entrypoint_or_command_discards_the_images() {
 }
 
 #[test]
+fn celery_stays_a_command_although_its_service_has_a_port() {
+    let (files, line) = ("app.py>app = 1|requirements.txt>celery", "celery -A app flower");
+    let text = format!("FROM python\nWORKDIR /w\nCOPY . .\nEXPOSE 5555\nCMD {line}");
+    assert_eq!(follow(files, &text, "").1.command.join(" "), line);
+}
+
+#[test]
 fn a_replaced_mount_completes_a_partial_copy() {
     let (files, text) = (
         "a.py>|page.html>|.env>A=1|.dockerignore>.env",
