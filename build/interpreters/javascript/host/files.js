@@ -99,7 +99,9 @@ function copyFile(from, to, mode) {
 
 /** The room that the task's limits leave (runtime/src/host/files/statfs.rs). @param {any} file @param {boolean} isBig */
 function statfs(file, isBig) {
-  const query = text(`/.skep-space${backend.realpath(file)}/.`);
+  const real = backend.realpath(file);
+  // The library would drop a last slash, so the root is asked for by a name that no mount has.
+  const query = text(`/.skep-space${real === "/" ? "/.skep-space" : real}`);
   let space;
   try {
     space = JSON.parse(plain.readlink(query));

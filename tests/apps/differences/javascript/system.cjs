@@ -113,7 +113,7 @@ module.exports = {
     return fs.statSync(`${file}2`).mode & 0o777;
   }),
   "fs.access": withFile((file) => fs.promises.access(file, fs.constants.X_OK)),
-  "fs.statfs": withFile((file) => fs.statfsSync(file).blocks > 0),
+  "fs.statfs": withFile((file) => [file, "/"].map((it) => fs.statfsSync(it).blocks > 0)),
 
   "a request's host": () => [request().getHeader("host"), request().host, request().protocol],
   Host: () => request({ headers: { host: "other.example" } }).method,
