@@ -56,6 +56,8 @@ impl fmt::Display for Symbol<'_> {
 
 /// The functions that are inlined at a frame's position, from the innermost, and then its own.
 pub(crate) fn of_frame(frame: &FrameInfo) -> Vec<Symbol<'_>> {
+    // Wasmtime's adapters between components have no names, and their offsets are not the component's.
+    let Some(function) = frame.func_name() else { return vec![Symbol::default()] };
     let image = frame.module().image_range();
     // SAFETY: the range is the module's compiled file, which is readable and unchanged for as long as
     // the frame holds the module.
@@ -74,7 +76,7 @@ pub(crate) fn of_frame(frame: &FrameInfo) -> Vec<Symbol<'_>> {
         own = Symbol { line: 0, ..first };
     }
     // DWARF may have only the last part of the name.
-    symbols.push(Symbol { function: frame.func_name().unwrap_or(own.function), ..own });
+    symbols.push(Symbol { function, ..own });
     symbols
 }
 
