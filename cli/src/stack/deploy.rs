@@ -85,7 +85,6 @@ async fn prepare_images(
     }
     if found.loaded.project.services.values().any(|service| !service.build.context.is_empty()) {
         out::note("Using existing images; pass --build to build them first");
-        Box::pin(build::follow_exports(client, found, stack, &Default::default())).await?;
         found.loaded.warnings.retain_mut(|warning| {
             let Warning::Unsupported(keys) = warning else { return true };
             keys.retain(|key| key != "build");
