@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn a_fingerprint_follows_sources_packages_and_the_output() {
         let parent = tempfile::tempdir().unwrap();
-        let project = parent.path().join("project");
+        let [project, output] = ["project", "project/app.wasm"].map(|it| parent.path().join(it));
         let write = |name: &str, text: &str| {
             let path = normalized(&project.join(name));
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -411,7 +411,6 @@ mod tests {
             files: &BuildFiles::default(),
             unchanged: Unchanged::Skip,
         };
-        let output = project.join("app.wasm");
         let shipped = || Vec::from_iter(project.join("dist/index.html").canonicalize());
         let step = Step { shipped: &shipped, ..Step::new(&job, "build", &project, &output) };
         let fingerprint = || step.fingerprint(&step.scan().unwrap()).unwrap();
