@@ -192,7 +192,7 @@ fn a_project_for_python_3_7_has_its_features_and_a_celery_worker() -> Result<()>
     ensure!(build.contains("is for Python 3.7") && build.contains("`solo` pool"), "{build}");
     let both = "python3 \"$APPS/older/probes.py\"; skep run --rm app:1 python probes.py 7";
     assert_eq!(shell(&daemon, both)?, "ok\nok\n");
-    let log = shell(&daemon, "skep run --rm app:1 celery -A packages worker --beat")?;
+    let log = shell(&daemon, "skep run --rm app:1 /usr/bin/celery -A packages worker --beat")?;
     ensure!(log.contains("the job ran"), "{log}");
     Ok(())
 }

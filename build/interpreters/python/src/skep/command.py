@@ -36,6 +36,9 @@ def run() -> None:
 
 
 def execute(words: list[str]) -> None:
+    # A container has Python and its console scripts in a directory such as /usr/local/bin.
+    if words and os.path.dirname(words[0]).endswith("/bin") and words[0][0] == "/" and not os.path.exists(words[0]):
+        words = [os.path.basename(words[0]), *words[1:]]
     while words and re.fullmatch(r"python[\d.]*|-u|-B", words[0]):
         words = words[1:]
     sys.argv = words
