@@ -11,7 +11,7 @@ from pathlib import Path
 
 import sandbox
 import wheels
-from cache import HOME
+from cache import HOME, Entry
 from compilers.c import jobs
 from tools import progress
 
@@ -43,7 +43,13 @@ def compile_part(deps: Path, number: int, names: list[str]) -> Path:
     (part / "sources").write_bytes(marshal.dumps(sources, MARSHAL_VERSION))
     if (eager := deps / "skep/older/eager.py").exists():
         shutil.copy(eager, part)
-    output = sandbox.run(HOME / "interpreter.wasm", "skep_bytecode.py", {"/app": part, "/deps": part}, {})
-    if not (part / "index.json").exists():
-        sys.exit(output)
-    return part
+
+    def build(out: Path) -> None:
+        output = sandbox.run(HOME / "interpreter.wasm", "skep_bytecode.py", {"/app": part, "/deps": part}, {})
+        if not (part / "index.json").exists():
+            sys.exit(output)
+        for name in ("code", "index.json"):
+            (part / name).rename(out / name)
+
+    # A project's server and its workers install the same packages.
+    return Entry("bytecode", [part], build, HOME / "cache").get()
