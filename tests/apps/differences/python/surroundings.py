@@ -59,6 +59,7 @@ def memory():
 def disk_space():
     with tempfile.NamedTemporaryFile() as file:
         file.write(bytes(1 << 20))
+        file.flush()
         found, (total, used, free) = os.fstatvfs(file.fileno()), shutil.disk_usage(file.name)
     return found.f_blocks * found.f_frsize == total, 1 << 20 <= used <= total - free, found.f_flag & os.ST_RDONLY
 
