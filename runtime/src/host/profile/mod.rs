@@ -150,7 +150,8 @@ fn stack(store: &mut StoreContextMut<'_, State>) -> (Vec<String>, bool) {
             let functions = trace.frames().iter().flat_map(functions_of).take(BACKTRACE_FRAMES_MAX);
             let lacks_names = store.data().task().extension.interpreter.is_none()
                 && trace.frames().iter().all(|frame| frame.func_name().is_none());
-            (functions.collect(), lacks_names && !trace.frames().is_empty())
+            // The generated code that initialises or enters any component has no names either.
+            (functions.collect(), lacks_names && trace.frames().len() > 2)
         }
     };
     match functions.len() {
