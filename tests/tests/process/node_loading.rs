@@ -59,6 +59,7 @@ fn modules_load_as_in_node_in_javascript() -> Result<()> {
     assert_eq!(shell(&daemon, addons)?, expected);
     for (source, expected) in [
         ("console.log(require('./route.cjs'))", "loaded\n"),
+        ("console.log(require('pdfjs-dist'))", "DOMMatrix\n"),
         ("try { require('./route.cjs') } catch { console.log('fallback') }", "fallback\n"),
     ] {
         fs::write(daemon.dir().join("node/addons.cjs"), source)?;

@@ -1,6 +1,6 @@
 // Packages with native addons. Skep has its own for a few, and the others fail when they are used.
 
-import { refuse } from "../host/unsupported.js";
+import { refusals, refuse } from "../host/unsupported.js";
 import { load } from "../node/modules.js";
 import { settings } from "./image.js";
 
@@ -11,11 +11,20 @@ const OWN = [
   ["/@node-rs/argon2/index.js", () => require("../crypto/napi.js").argon2Addon],
   ["/@node-rs/bcrypt/binding.js", () => require("../crypto/napi.js").bcryptAddon],
 ];
+/** PDF.js cannot load without the canvas package's `DOMMatrix`, which is plain JavaScript. */
+const PDF_READER = /\/node_modules\/(pdfjs-dist|pdf-parse)\//;
 /** Loaders and `await` look for these. */
 const ABSENT = ["__esModule", "then"];
 
-/** @param {string} file @returns {unknown} its exports, if Skep stands in for it */
-export const ownAddon = (file) => OWN.find(([end]) => file.endsWith(end))?.[1]();
+/** @param {string} file @param {any} parent @returns {unknown} its exports, if Skep stands in for it */
+export function ownAddon(file, parent) {
+  if (file.endsWith("/@napi-rs/canvas/index.js") && PDF_READER.test(parent?.filename)) {
+    const missing = ["createCanvas", "ImageData", "Path2D"];
+    const geometry = parent.require(file.replace(/index\.js$/, "geometry.js"));
+    return { ...geometry, ...refusals("@napi-rs/canvas", missing) };
+  }
+  return OWN.find(([end]) => file.endsWith(end))?.[1]();
+}
 
 /**
  * Exports for a package that has failed to load, if it has an addon and the app has no fallback for it.

@@ -166,7 +166,7 @@ function loadModule(specifier, parent, isMain) {
   const known = file.startsWith("node:") ? undefined : Module._cache[file];
   if (known) return known.exports;
   if (isProvided(file)) return load(file);
-  const addon = ownAddon(file);
+  const addon = ownAddon(file, parent);
   if (addon) return addon;
   const module = (Module._cache[file] = new Module(file, parent));
   if (isMain) process.mainModule = Object.assign(module, { id: "." });
