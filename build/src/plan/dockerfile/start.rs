@@ -18,7 +18,7 @@ use crate::facts::Facts;
 use crate::formats::shell::Word;
 use crate::plan::kind::{self, App, Kind};
 use crate::plan::launch::{self, Server, Step};
-use crate::plan::project::Project;
+use crate::plan::project::{self, Project};
 use crate::plan::python::{self, Entry};
 use crate::plan::{Request, processes, python_command, sqlite};
 
@@ -287,7 +287,7 @@ impl Planner<'_> {
         let inherited = start.launch.variables.clone();
         self.name_app(&mut step, &inherited);
         let line = line_of(&step);
-        let server = launch::server(self.facts, "", &line);
+        let server = project::of_command(self.facts, &line);
         let mut app = server.as_ref().ok().map(|server| server.app.clone());
         start.launch.variables.extend(
             server.as_ref().map_or_else(|_| step.split_variables().0, |it| it.variables.clone()),
