@@ -129,8 +129,13 @@ fn uwsgis_static_files_are_served_and_its_other_settings_are_named() {
 #[test]
 fn no_guessed_app_stands_in_for_a_commands_console_script() {
     let files = project("app.py>app = 1|pyproject.toml>[project.scripts]\nshop = 'app:main'");
-    let server = crate::plan::project::of_command(&read(files.path(), ""), "shop --passwords x");
-    assert!(matches!(server.unwrap().app, App::Python(entry) if entry.needs_launcher));
+    let (facts, mut report) = (read(files.path(), ""), Report::default());
+    let all = of_context(&facts, Request::default(), &mut report).unwrap();
+    let context = Context { name: "Dockerfile", files: all, arguments: [].into(), read: &|_| None };
+    let text = "FROM python\nWORKDIR /w\nCOPY . .\nEXPOSE 80\nCMD shop --passwords x";
+    let layout = Layout::of(&context, &parse("", text).unwrap(), "", &mut report).unwrap();
+    let start = start::decide(&context, &layout, &facts, &Invocation::default(), &mut report);
+    assert!(matches!(start.unwrap().app, Some((App::Python(entry), _)) if entry.needs_launcher));
 }
 
 #[test]
