@@ -47,7 +47,7 @@ const EFFECTS: [&str; 10] = [
     "fs::",
     "env::",
     "process::",
-    "tokio",
+    "tokio::",
     "Facts::read",
     ".is_file()",
     ".is_dir()",
