@@ -3,6 +3,7 @@
 import imp
 import os
 import signal
+import socket
 
 import celery
 import pydantic
@@ -16,6 +17,8 @@ class Item(pydantic.BaseModel):
 
 assert Item(count="1").count == 1 and quote(" ") == "%20" and imp.new_module("a")
 assert Map([Rule("/<name>", endpoint="page")]).bind("").build("page", {"name": "a"}) == "/a"
+# Older instructions for Django's debug toolbar put this in the settings.
+assert socket.gethostbyname_ex(socket.gethostname())[2] == ["127.0.0.1"]
 
 queue = celery.Celery(broker="memory://")
 queue.conf.update(beat_schedule={"once": {"task": "finish", "schedule": 1}}, accept_content=["json", "pickle"])

@@ -127,7 +127,18 @@ def check_host(address: Any) -> None:
 
 def look_up(native: Callable[[Any], Any], host: Any, /) -> Any:
     check_host(host)
-    return native(host)
+    wants_all = native.__name__ == "gethostbyname_ex"
+    try:
+        if not wants_all:
+            return native(host)
+        # The C library's function is a stub.
+        addresses = [found[4][0] for found in getaddrinfo(host or "0.0.0.0", None, socket.AF_INET, socket.SOCK_STREAM)]
+    except socket.gaierror:
+        # A container's own name always resolves, also during its build.
+        if host != socket.gethostname() or native.__name__ == "gethostbyaddr":
+            raise
+        addresses = ["127.0.0.1"]
+    return (host, [], addresses) if wants_all else addresses[0]
 
 
 def getaddrinfo(host: Any, port: Any, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0) -> Any:
