@@ -191,7 +191,8 @@ fn a_django_project_gets_its_static_files_its_metadata_and_a_database() -> Resul
             skep build 2>&1 | grep -c \"KeyError: 'TOKEN' (settings.py\" || :; }
         build; build TOKEN=1; build DISABLE_COLLECTSTATIC=1";
     assert_eq!(shell(&daemon, script)?, "1\n0\n0\n");
-    let script = "cd shop; printf '\\nmysqlclient' >> requirements.txt; echo 'import MySQLdb' > own.py
+    let script =
+        "cd shop; printf '\\nmysqlclient' >> requirements.txt; echo 'import MySQLdb' > own.py
         sed -i 's/DISABLE_COLLECTSTATIC/TOKEN/' compose.yaml
         printf '\\nINSTALLED_APPS += [\"own\"]' >> settings.py; ! skep build 2>&1";
     let refusal = shell(&daemon, script)?;
