@@ -44,6 +44,7 @@ const METADATA: &[&str] = &[
     "skep-joining-host-bin",
     "skep-log-refusal-bin",
     "skep-mesh/1",
+    "skep-parts",
     "skep-records-bin",
     "skep-remote",
     "skep-start",
