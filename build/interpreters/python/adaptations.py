@@ -36,8 +36,8 @@ DJANGO_MIN = (5, 2, 8)
 # Skep sets it to the minor version of Python that the project declares, if that is an older one.
 DECLARED = "SKEP_DECLARED_PYTHON"
 # For a project that declares none: a package, its version, and the newest Python for its earlier versions.
-WRITTEN_FOR = [("celery", (5, 3), 11), ("django", (2, 2), 7), ("django", (3, 2), 9), ("flask", (2, 3), 11)]
-WRITTEN_FOR += [("jinja2", (2, 11), 9), ("pydantic", (2,), 11), ("werkzeug", (3,), 11)]
+WRITTEN_FOR: list[tuple[str, tuple[int, ...], int]] = [("celery", (5, 3), 11), ("django", (2, 2), 7), ("django", (3, 2), 9)]
+WRITTEN_FOR += [("flask", (2, 3), 11), ("jinja2", (2, 11), 9), ("pydantic", (2,), 11), ("werkzeug", (3,), 11)]
 # For each file of src/skep/stand_ins, its place in the package of that name.
 STAND_INS = {"grpcio": "grpc/_cython/cygrpc.py", "psutil": "psutil/__init__.py", "uvloop": "uvloop/loop.py"}
 # The warnings of the packages that work only in part, for their name and version.
