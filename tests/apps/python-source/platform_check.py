@@ -135,7 +135,7 @@ def ship(name):
     return connect("copy").execute("SELECT b FROM a").fetchall()
 
 
-relocations.native.update(access=os.access, connect=sqlite3.connect, open_file=open)
+relocations.native.update(access=os.access, open_file=open)
 assert ship("logged") == [(1,)]
 older, without_journal = connect("copy"), connect("copy")
 without_journal.execute("PRAGMA journal_mode=OFF")
