@@ -1,7 +1,7 @@
 //! The cause in a task's stored status.
 
 use super::{capture, look_up, matches_any};
-use crate::{Error, NodeConditions, TaskState, TaskStatus};
+use crate::{Detail, Error, NodeConditions, TaskState, TaskStatus};
 
 /// Why a task waits or has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +89,14 @@ impl TaskStatus {
             None => matches_any(OCCUPIED, error),
         };
         if is_occupied { Some(TaskCause::Occupied) } else { look_up(OBSTACLES, error) }
+    }
+
+    /// Whether it ran out of memory that it shares with other tasks: its tenant's or its node's.
+    #[doc(hidden)]
+    pub fn lacked_shared_memory(&self) -> bool {
+        let detail = self.err.strip_prefix(RAN).and_then(Detail::of);
+        matches!(detail, Some(Detail::OutOfMemory(_)))
+            || self.cause() == Some(TaskCause::NodeOutOfMemory)
     }
 
     /// The first line of its error, and the node's hint in it.

@@ -8,16 +8,21 @@
 //! | it fits on some node by now | the scheduler places it |
 //! | it would fit on its predecessor's node without the predecessor | the slot is replaced stop-first |
 //! | it would not fit then either | it waits, and the predecessor keeps serving |
+//!
+//! Memory that is not reserved is only found to be short when the new task fails for lack of it. The
+//! slot is then replaced stop-first too, but only by an update that rolls back, because the new
+//! version may not fit alone either.
 
 use std::collections::BTreeMap;
 
-use skep_api::{Id, Node, Task, TaskState};
+use skep_api::{Id, Node, Service, Task, TaskState, Time, UpdateFailureAction, UpdateState};
 
 use super::filter::Filter;
 use super::place::verdicts;
+use super::update_progress::UpdatePolicy;
 use super::{prefetch, restart};
 use crate::draft::Draft;
-use crate::store::View;
+use crate::store::{Progress, View};
 use crate::volumes::warning::waits_for_volume;
 
 /// Those of the `new` tasks, all of one spec, that only their predecessors keep from a node.
@@ -45,6 +50,24 @@ pub(super) fn blocked<'a>(view: &'a View, new: impl Iterator<Item = &'a Task>) -
     let after = by_node(&without.view(), sample);
     pairs.retain(|(_, (node, _))| after.get(node) == Some(&None));
     pairs.into_iter().map(|(task, _)| task).collect()
+}
+
+/// The tasks of an update that ran out of memory beside their predecessors.
+pub(super) fn starved(view: &View, service: &Service, policy: &UpdatePolicy) -> Vec<Id<Task>> {
+    let rolls_back = policy.action == UpdateFailureAction::Rollback
+        && service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::Updating);
+    if !policy.may_fall_back || !rolls_back {
+        return Vec::new();
+    }
+    let is_beside_old = |task: &Task| {
+        view.tasks_in(service.id, task.slot).any(|old| {
+            old.is_active() && old.node == task.node && old.spec_version < task.spec_version
+        })
+    };
+    let ended = view.made(service.id, service.spec_version, Progress::Ended, Time::ZERO);
+    let starved =
+        ended.filter(|(_, task)| task.status.lacked_shared_memory() && is_beside_old(task));
+    starved.map(|(_, task)| task.id).collect()
 }
 
 /// The task that serves in the slot of `task`, and its node.

@@ -286,6 +286,10 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     if let Some(record) = Rollout::staged(view, service) {
         return stages::next(view, service, record, now);
     }
+    let starved = order_fallback::starved(view, service, &policy);
+    if !starved.is_empty() {
+        return Next::FallBack(starved);
+    }
     let in_flight = InFlight::of(view, service, &policy, now);
     if let Some(task) = in_flight.failed(&policy, now) {
         return Next::Stop(task, policy.action);
@@ -505,8 +509,8 @@ pub(super) fn replace(
     stops.chain([new_task(ids.next(), service, making)]).collect()
 }
 
-/// Replaces the slot of `blocked` stop-first. A desired state never falls, so the task, which no
-/// node has seen, gives way to one that is held until the old one has stopped.
+/// Replaces the slot of `blocked` stop-first. A desired state never falls, so the task, which has
+/// failed or has no node, gives way to one that is held until the old one has stopped.
 fn fall_back(
     view: &View,
     service: &Service,

@@ -48,3 +48,38 @@ fn the_old_task_keeps_serving_otherwise() {
         assert_eq!(cluster.find("web.1/a").desired, TaskState::Running, "{nodes}: {update}");
     }
 }
+
+const NO_QUOTA: &str = "task: out of memory: the tenant's memory quota of 256 MiB is exhausted";
+
+#[test]
+fn only_an_update_that_rolls_back_stops_the_old_task_for_memory_that_both_share() {
+    let node_is_full = "task: out of memory (limit 1 GiB for all tasks of this node together)";
+    for (update, error, expected) in [
+        ("update.action=rollback", NO_QUOTA, TaskState::Shutdown),
+        ("update.action=rollback", node_is_full, TaskState::Shutdown),
+        ("update.action=rollback", "task: out of memory (limit 64 MiB)", TaskState::Running),
+        ("update.action=rollback", "task: non-zero exit (1)", TaskState::Running),
+        ("update.action=rollback update.order=start-first", NO_QUOTA, TaskState::Running),
+        ("update.action=pause", NO_QUOTA, TaskState::Running),
+    ] {
+        let mut cluster = updating("node n1\nsvc web", update);
+        cluster.run(&format!("state web.1 failed \"{error}\"\ndecide"));
+        assert_eq!(cluster.find("web.1/a").desired, expected, "{update}: {error}");
+    }
+}
+
+#[test]
+fn the_old_version_returns_only_if_the_new_one_does_not_fit_alone_either() {
+    let fail = format!("state web.1 failed \"{NO_QUOTA}\"\ndecide");
+    for (alone, expected) in
+        [("decide", UpdateState::Completed), (fail.as_str(), UpdateState::RollbackCompleted)]
+    {
+        let mut cluster = updating("node n1\nsvc web", "update.action=rollback");
+        cluster.run(&format!("{fail}\nstate web.1/a shutdown\ndecide\n{alone}\nrun\nwait 10\nrun"));
+        let view = cluster.view();
+        let web = view.service_named("web").expect("web");
+        assert_eq!(web.update_status.as_ref().map(|status| status.state), Some(expected));
+        let running = view.tasks().filter(|task| task.status.state == TaskState::Running);
+        assert_eq!(Vec::from_iter(running.map(|task| task.spec_version)), [web.spec_version]);
+    }
+}
