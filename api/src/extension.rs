@@ -79,6 +79,10 @@ pub struct GrantExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nocopy: Vec<String>,
+    /// Whether the editor saved the task's image. Its pages then report their errors in the preview.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_edited: bool,
     /// Whether the task may connect to the Docker API. Managers check its role at each call.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -56,7 +56,8 @@ pub(crate) fn check() -> Result<()> {
     // Files of one environment are checked together, because loading its declarations takes longest.
     let mut environments = BTreeMap::<_, Vec<_>>::new();
     for file in sources(&scripts).filter(|file| !file.starts_with(interpreter)) {
-        let environment = (file.starts_with("node/page/"), file.ends_with(".mjs"));
+        let is_page = file.starts_with("node/page/") || file.ends_with("http/preview.js");
+        let environment = (is_page, file.ends_with(".mjs"));
         environments.entry(environment).or_default().push(file);
     }
     for ((is_page, is_node), files) in environments {

@@ -67,6 +67,13 @@ pub fn image_name(service: &Service) -> String {
     }
 }
 
+/// Whether `image` is a save of `service`.
+pub(crate) fn is_save(service: &Service, image: &str) -> bool {
+    // Every task is asked about, and few have this tag.
+    let name = image.split('@').next().filter(|name| name.ends_with(":edited"));
+    name.is_some_and(|name| name == image_name(service))
+}
+
 /// The spec with a saved image, and a warning if that overrides a setting. Pausing would leave a
 /// service down that stops first or is scaled to zero.
 pub fn saved_spec(service: &Service, image: &str) -> (ServiceSpec, Option<String>) {
@@ -85,9 +92,8 @@ pub fn saved_spec(service: &Service, image: &str) -> (ServiceSpec, Option<String
 pub fn replacement_warning(service: &Service, image: &str) -> Option<String> {
     let (name, saved) = (&service.spec.name, image_name(service));
     let current = service.spec.task.component.image.as_str();
-    let is_save = |image: &str| image.split('@').next() == Some(saved.as_str());
     let is_same = pinned_digest(image).is_some_and(|it| Some(it) == pinned_digest(current));
-    (is_save(current) && !is_save(image) && !is_same).then(|| {
+    (is_save(service, current) && !is_save(service, image) && !is_same).then(|| {
         format!(
             "service {name}: this change replaces code that was saved in the browser editor. To \
              get the last save back, run `skep service update --image {saved} {name}` before you \

@@ -39,6 +39,9 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.nocopy = super::grant::nocopy(view, task, spec);
     extension.reports_requests = crate::rollout::failed_requests::is_reported(view, task);
     extension.slot = crate::owned_slot::grant(view, task).map(Box::new);
+    extension.is_edited = view
+        .service(task.service)
+        .is_some_and(|service| crate::editing::is_save(service, &spec.task.component.image));
     extension.is_attached = settings.command_of.is_some();
     extension.invoke.clone_from(&settings.invoke);
     let swarm = view.swarm_settings();

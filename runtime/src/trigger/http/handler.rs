@@ -28,6 +28,7 @@ use super::delivery::Delivery;
 use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
 use super::outcomes::Outcomes;
+use super::preview;
 #[cfg(feature = "wasi-0-3")]
 use super::process::{ProcessState, Workers};
 use super::queued::Queued;
@@ -361,6 +362,11 @@ impl Handler {
         admission: Admission,
     ) -> HttpResponse {
         let (mut parts, body) = request.into_parts();
+        let is_edited = self.task.extension.grant.is_edited;
+        if is_edited && let Some(response) = preview::respond(&parts, &*self.task.output) {
+            return response;
+        }
+        let is_preview = is_edited && preview::prepare(&mut parts);
         crate::host::http::collapse_content_length(&mut parts.headers);
         if parts.extensions.get::<Forwarded>().is_none() {
             set_forwarded(&mut parts.headers, peer, "http");
@@ -385,7 +391,7 @@ impl Handler {
         if let Some(answered) = answered {
             answered(response.status());
         }
-        response
+        if is_preview { preview::add_script(response) } else { response }
     }
 
     /// Passes the request to an instance. That runs as a separate job, because it may continue

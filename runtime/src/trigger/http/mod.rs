@@ -21,6 +21,7 @@ mod outcomes;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod permit;
+mod preview;
 #[cfg(feature = "wasi-0-3")]
 mod process;
 mod queued;
