@@ -59,6 +59,7 @@ impl Backend {
             .route("/api/invitations", get(invitations::list).post(invitations::create))
             .route("/api/visitors", get(visitors::list))
             .route("/api/visitors/download", get(visitors::download))
+            .route("/api/sources/file", get(sources::file))
             .route("/api/sources/versions", get(versions::list).post(versions::restore))
             .route("/api/sources/share", get(versions::shared).post(versions::share))
             .route("/api/me", get(caller::describe))

@@ -34,6 +34,12 @@ impl From<Wanted> for pb::ProjectVersionName {
 }
 
 #[derive(Deserialize)]
+pub(crate) struct WantedFile {
+    service: String,
+    path: String,
+}
+
+#[derive(Deserialize)]
 pub(crate) struct Draft {
     service: String,
     /// The image that was edited.
@@ -70,6 +76,17 @@ pub(crate) async fn get(
         "readOnly": sources.read_only,
         "files": files,
     })))
+}
+
+/// One file in Base64, to show or rename one that is not text.
+pub(crate) async fn file(
+    State(api): State<Api>,
+    Query(WantedFile { service, path }): Query<WantedFile>,
+) -> Result<Json<Value>, Failure> {
+    let found = read(&api, service).await?.files.into_iter().find(|file| file.path == path);
+    let missing = || Error::not_found(format!("the project has no file {:?}", excerpt(&path)));
+    let pb::SourceFile { text, data, .. } = found.ok_or_else(missing)?;
+    Ok(Json(json!({ "data": STANDARD.encode(text.map_or(data, String::into_bytes)) })))
 }
 
 pub(crate) async fn save(

@@ -54,7 +54,7 @@ const REFUSED: &str = r#"
     GET /api/rollout?service=@ | POST /api/rollout {"act":"abort","service":"@"}
     POST /api/revisions {"stack":"@","revision":"1"}
     GET /api/sources?service=@ | POST /api/sources {"service":"@","files":{"a":"b"}}
-    POST /api/sources/download {"service":"@","files":{}}
+    POST /api/sources/download {"service":"@","files":{}} | GET /api/sources/file?service=@&path=a
     GET /api/sources?service=@&image=a | POST /api/sources {"service":"@","files":{},"uploads":{"a":"eA=="}}
     GET /api/sources/versions?service=@ | POST /api/sources/versions {"service":"@","image":"a"}
     GET /api/sources/share?service=@ | POST /api/sources/share {"service":"@","shared":true}
