@@ -74,6 +74,9 @@ pub const ROUTE_PATTERNS: &str = "route-patterns";
 pub const ROUTES: &str = "routes";
 /// The node calls the `run` of WASI 0.3 if a command also exports that of 0.2.
 pub const RUN_0_3_FIRST: &str = "run-0-3-first";
+/// The node starts the runs of scheduled global jobs itself.
+#[doc(hidden)]
+pub const SCHEDULES: &str = "schedules";
 /// The node applies the `_headers` and `_redirects` of a static site.
 #[doc(hidden)]
 pub const SITE_RULES: &str = "site-rules";
@@ -94,6 +97,12 @@ pub const STORE_CATALOG: &str = "store-catalog";
 pub const TEMPLATES: &str = "templates";
 /// The node confines the tasks of tenants.
 pub const TENANTS: &str = "tenants";
+/// The node observes update windows and update locks.
+#[doc(hidden)]
+pub const UPDATE_GUARDS: &str = "update-guards";
+/// The node serves upstreams to tasks, and adds their keys.
+#[doc(hidden)]
+pub const UPSTREAMS: &str = "upstreams";
 /// The node runs the commands of a Spin app as WAGI handlers.
 pub const WAGI: &str = "wagi";
 /// The node provides the release candidates of WASI 0.2 from October and November 2023.
@@ -134,11 +143,14 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (ROUTE_OPTIONS, 6),
     (ROUTE_PATTERNS, 6),
     (RUN_0_3_FIRST, 6),
+    (SCHEDULES, 9),
     (STATIC_APPS, 6),
     (STATIC_SITES, 7),
     (SITE_RULES, 7),
     (STANDARD_TYPES, 7),
     (INTERPRETERS, 7),
+    (UPDATE_GUARDS, 9),
+    (UPSTREAMS, 9),
     (WAGI, 6),
     (WASI_2023, 6),
     (NODE_REPORTS, 6),

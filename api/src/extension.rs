@@ -54,6 +54,10 @@ pub struct GrantExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blobs: Option<Box<crate::BlobBucket>>,
+    /// The APIs that the node serves to the task.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub upstreams: Vec<crate::UpstreamGrant>,
     /// The endpoint for the task's calls to language models.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub llm: Option<Box<crate::LlmEndpoint>>,
@@ -67,6 +71,14 @@ pub struct GrantExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stall_timeout: Option<std::time::Duration>,
+    /// The option `any_listener`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub any_listener: bool,
+    /// How long the task's lock against updates lasts, if it can take one.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub update_lock: Option<std::time::Duration>,
     /// The option `workers`, if the service states it.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -105,6 +117,10 @@ pub struct GrantExtension {
     /// The task's part in its slot, if the node keeps that running while it is offline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slot: Option<Box<crate::SlotGrant>>,
+    /// When the node starts the task, if it is a standing task.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Box<crate::ScheduleGrant>>,
     /// Whether the task is a command that runs only while its user is connected to it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_attached: bool,
@@ -154,6 +170,10 @@ pub struct NodeExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_layers: bool,
+    /// The services whose updates the node may delay. Unlike a grant, this outlasts the order to stop.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub update_guards: BTreeMap<crate::Id<crate::Service>, crate::UpdateGuard>,
 }
 
 /// The host address of a published port.

@@ -49,6 +49,7 @@ mod item;
 mod llm;
 mod logging;
 pub mod membership;
+mod node_runs;
 mod object;
 mod option_fields;
 mod options;
@@ -80,10 +81,13 @@ mod task;
 mod tenant;
 mod text;
 mod time;
+mod timetable;
 mod token_bucket;
 mod trigger;
 mod trusted_proxies;
 mod units;
+mod update_guard;
+mod upstream;
 mod volume_report;
 mod web_ui;
 
@@ -148,6 +152,8 @@ pub use image_settings::ImageSettings;
 pub use item::{Item, ItemKey, ItemUpdate};
 pub use llm::LlmEndpoint;
 pub use logging::{LogFiles, LogGrant};
+#[doc(hidden)]
+pub use node_runs::{NodeRuns, RunTotals, ScheduleGrant};
 pub use object::{
     Availability, Cluster, ClusterSpec, Compat, Config, ConfigSpec, DefaultEgress, Endpoint,
     Generic, Image, Ipam, JobStatus, Meta, Network, NetworkSpec, Node, NodeDescription, NodeRole,
@@ -189,10 +195,15 @@ pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus}
 pub use tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use text::{decode_text, edit_distance, excerpt};
 pub use time::{Skew, Time};
+#[doc(hidden)]
+pub use timetable::{Timetable, zoned_time};
 pub use token_bucket::{RefillRate, TokenBucket};
 pub use trigger::TriggerKind;
 pub use trusted_proxies::TrustedProxies;
 pub use units::{Bytes, NanoCpus, ParseUnitError};
+pub use update_guard::{ReadinessReport, UpdateGuard, UpdateReadiness, UpdateWindow};
+#[doc(hidden)]
+pub use upstream::{RequestBudget, Upstream, UpstreamGrant};
 pub use volume_report::{ReportedVolume, VolumeReport};
 pub use web_ui::WebUiSettings;
 

@@ -66,7 +66,7 @@ impl LlmEndpoint {
 }
 
 /// The URL without a trailing slash, and with the path `/v1` if it has none.
-fn base_url(url: &str) -> Option<String> {
+pub(crate) fn base_url(url: &str) -> Option<String> {
     let url = url.trim_end_matches('/');
     let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));

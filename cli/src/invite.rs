@@ -31,6 +31,17 @@ pub(crate) async fn run(client: &Client, verb: Invite) -> CliResult<()> {
     match verb {
         Invite::Create(args) => Box::pin(create(client, *args)).await,
         Invite::Ls(args) => ls(client, &args).await,
+        Invite::Update(args) => {
+            let mut request = pb::UpdateLoanRequest::default();
+            request.invitation.clone_from(&args.name);
+            (request.upstreams, request.remove) = (args.upstreams, args.upstream_rm);
+            let updated = client.loans().update_loan(request).await.map_err(loan_error)?;
+            for warning in updated.into_inner().warnings {
+                out::note(&format!("WARNING: {warning}"));
+            }
+            out::line(&args.name)
+        }
+        Invite::Usage { name } => usage(client, name).await,
         Invite::Rm(names) => {
             let remove =
                 async |name| client.invitations().remove_invitation(pb::ByName { name }).await;
@@ -78,7 +89,7 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
         request.starter = Some(stack::starter::build(client, path, &request.name).await?);
     }
     let built = stack::starter::built_images(&request);
-    let created = client.invitations().create_invitation(request).await;
+    let created = send(client, request, args.upstreams).await;
     // After a lost response, the invitation may exist.
     if created.as_ref().is_err_and(|status| status.code() != tonic::Code::Unavailable) {
         for name in built {
@@ -98,6 +109,44 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
     };
     out::note(&summary(&invitation));
     out::line(&format!("{base}/invite#{token}"))
+}
+
+async fn send(
+    client: &Client,
+    request: pb::CreateInvitationRequest,
+    upstreams: Vec<String>,
+) -> Result<tonic::Response<pb::CreateInvitationResponse>, tonic::Status> {
+    if upstreams.is_empty() {
+        return client.invitations().create_invitation(request).await;
+    }
+    let mut lending = pb::CreateLendingInvitationRequest::default();
+    (lending.invitation, lending.upstreams) = (Some(request), upstreams);
+    client.loans().create_lending_invitation(lending).await.map_err(loan_error)
+}
+
+fn loan_error(status: tonic::Status) -> tonic::Status {
+    match skep_wire::is_unknown_call(&status) {
+        true => tonic::Status::failed_precondition("upstreams need Skep 0.6.0 on every manager"),
+        false => status,
+    }
+}
+
+async fn usage(client: &Client, name: String) -> CliResult<()> {
+    let loan = client.loans().get_loan(pb::ByName { name }).await.map_err(loan_error)?.into_inner();
+    let mut rows = Vec::new();
+    for it in &loan.upstreams {
+        let allowed = if it.allow.is_empty() { "every path".into() } else { it.allow.join(", ") };
+        out::note(&format!(
+            "http://{} is {} with secret {}, for {allowed}",
+            it.name, it.url, it.secret
+        ));
+        rows.push(vec![it.name.clone(), "(all)".to_owned(), format!("{}/{}", it.used, it.total)]);
+        for (visitor, used) in &it.visitors {
+            rows.push(vec![it.name.clone(), visitor.clone(), format!("{used}/{}", it.each)]);
+        }
+    }
+    let header = ["UPSTREAM", "VISITOR", "REQUESTS"].map(str::to_owned);
+    out::line(out::table(header.into(), rows).trim_end())
 }
 
 fn settings(pairs: &[String]) -> CliResult<TenantSettings> {

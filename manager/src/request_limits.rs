@@ -15,10 +15,11 @@ const PREFIX_BYTES: usize = 5;
 /// A request that sends nothing for this long has stalled.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The services that accept large or nested messages. The others have flat requests of at most 4 MiB.
-const SERVICES: [&str; 9] = [
+const SERVICES: [&str; 10] = [
     "/skep.v1.Sources/",
     "/skep.v1.Projects/SaveProject",
     "/skep.v1.Invitations/CreateInvitation",
+    "/skep.v1.Loans/",
     "/skep.v1.StackExpiries/",
     "/skep.v1.Control/",
     "/skep.v1.Stacks/",

@@ -55,8 +55,6 @@ pub use confined::{
 pub use host::blobs::backend::{
     BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, copy_blob,
 };
-#[doc(hidden)]
-pub use host::blobs::connector::BucketConnector;
 pub use host::console::Console;
 pub use host::engine::capacity::ProcessLimits;
 #[doc(hidden)]
@@ -78,6 +76,8 @@ pub use host::network::listener::{BACKLOG_MAX, Listener, ListenerHandle, listene
 pub use host::network::pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
 pub use host::otel::{Telemetry, TelemetrySignal};
+#[doc(hidden)]
+pub use host::outbound::connector::ServerConnector;
 pub use host::plan::{
     Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
     PlanFile, StartError, TemplateInputs, Tracer,

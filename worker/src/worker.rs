@@ -465,6 +465,7 @@ fn open_network(
     }
     let mesh_port = links.as_ref().map_or(0, Links::port);
     fabric.outside().allow_host_ports(host_ports(options, mesh_port));
+    fabric.outside().upstreams.set_managers(managers);
     fabric.set_docker_api(options.docker_api.clone());
     (fabric, links, mesh_port)
 }

@@ -8,6 +8,17 @@ use crate::{Dependency, Destination, ScaleToZero, format_duration, parse_duratio
 /// Sorted by name.
 pub(super) const TABLE: &[ServiceOption] = &[
     ServiceOption {
+        name: "any_listener",
+        kind: Kind::Flag,
+        default: Some("false"),
+        example: "true",
+        help: "Lead the published TCP ports to the one port on which the task listens, even on \
+               loopback. `skep up` sets this for a \
+               [command without a compose file](component-projects.md#the-service).",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "autoscale",
         kind: Kind::Mapping {
             schema: r#"{"properties": {"min": {"type": ["integer", "string"], "minimum": 0},
@@ -460,6 +471,41 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "Which of the service's tasks another task reaches: any with `swarm`, and only those \
                on the caller's node with `local`. See [Fleets](fleets.md#keep-calls-on-the-device).",
         restricts: true,
+        ..ROW
+    },
+    ServiceOption {
+        name: "update_lock",
+        kind: Kind::Duration,
+        default: Some("0s"),
+        example: r#""10m""#,
+        help: "Let a device's task hold a lock against updates, which expires after this time \
+               unless it is renewed. See [Update windows and locks](update-windows.md#hold-a-lock).",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
+        name: "update_window",
+        kind: Kind::List(|value| crate::UpdateWindow::parse_list(value).map(drop)),
+        example: r#"["02:00-04:00", "Sat-Sun 00:00-24:00"]"#,
+        help: "When a device may switch to another version, in its own time zone. See \
+               [Update windows and locks](update-windows.md).",
+        restricts: true,
+        ..ROW
+    },
+    ServiceOption {
+        name: "upstreams",
+        kind: Kind::Mapping {
+            schema: r#"{"additionalProperties": {"type": "object", "properties": {
+                            "url": {"type": "string"}, "secret": {"type": "string"},
+                            "header": {"type": "string"},
+                            "allow": {"type": ["array", "string"], "items": {"type": "string"}}},
+                        "required": ["url", "secret"], "additionalProperties": false}}"#,
+            check: |value| crate::Upstream::parse_all(value).map(drop),
+        },
+        example: r#"{"api": {"secret": "api_key", "url": "https://api.example.com"}}"#,
+        help: "The APIs that tasks reach at `http://NAME/`, with a key that the node adds and that \
+               they cannot read. See [Lending an API key](upstreams.md).",
+        change: OptionChange::ReplacesTasks,
         ..ROW
     },
     ServiceOption {

@@ -284,6 +284,11 @@ impl Client {
         InvitationsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
+    /// The upstreams that invitations lend.
+    pub fn loans(&self) -> skep_wire::pb::loans_client::LoansClient<Way> {
+        skep_wire::pb::loans_client::LoansClient::new(self.way())
+    }
+
     pub fn shared_images(&self) -> SharedImagesClient<Way> {
         SharedImagesClient::new(self.way())
     }

@@ -16,9 +16,32 @@ pub(crate) enum Invite {
     /// List invitations
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Withdraw invitations; their tenants stay
+    /// Withdraw invitations; their tenants stay, but lose the lent upstreams
     #[command(visible_alias = "remove")]
     Rm(Names),
+    /// Change the upstreams that an invitation lends; running apps follow at once
+    Update(InviteUpdate),
+    /// Show an invitation's upstreams, and the requests of each visitor
+    Usage {
+        /// Invitation name
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InviteUpdate {
+    /// Add an upstream, or change some of its keys, such as `name=api,requests=200` (repeatable)
+    #[arg(
+        long = "upstream",
+        value_name = "KEY=VALUE,...",
+        required_unless_present = "upstream_rm"
+    )]
+    pub(crate) upstreams: Vec<String>,
+    /// Stop lending an upstream (repeatable)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) upstream_rm: Vec<String>,
+    /// Invitation name
+    pub(crate) name: String,
 }
 
 #[derive(Debug, Args)]
@@ -38,6 +61,12 @@ pub(crate) struct InviteCreate {
     /// Compose file or project directory to deploy for each tenant; its images are built and shared
     #[arg(long, value_name = "PATH")]
     pub(crate) starter: Option<PathBuf>,
+    /// Lend an API key that visitors cannot read, as `name=api,url=URL,secret=NAME` (repeatable)
+    ///
+    /// Their apps reach the API at `http://api/`. Further keys are `header`, `allow` (repeatable),
+    /// `requests` for each visitor (default: 100) and `total`.
+    #[arg(long = "upstream", value_name = "KEY=VALUE,...")]
+    pub(crate) upstreams: Vec<String>,
     /// Limit for new tenants from this link, such as `10/s`, or `unlimited`
     #[arg(long, default_value = "300/m", value_name = "RATE")]
     pub(crate) rate: String,

@@ -132,7 +132,7 @@ fn only_scales_or_restarts(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 }
 
 /// Names a user that can write to `stack`, but cannot see the whole swarm.
-fn limited_writer(view: &View, stack: &str) -> Option<String> {
+pub(crate) fn limited_writer(view: &View, stack: &str) -> Option<String> {
     if let Some(tenant) = view.tenant_of_stack(stack) {
         return Some(format!("the tenant {}", tenant.name));
     }

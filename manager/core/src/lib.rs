@@ -87,6 +87,9 @@ pub use admit::blobs::place_blobs;
 #[doc(hidden)]
 pub use admit::external::bind_external;
 pub use admit::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
+pub use admit::update_guard::{admit_readiness_report, admit_update_now};
+#[doc(hidden)]
+pub use admit::upstreams::admit_upstreams;
 pub use admit::{
     Action, Admitted, Content, Force, NextRoot, Prune, REPLICAS_MAX, RollbackStep, SWARM_PORTS,
     ServiceWrite, StackRequest, Verb, admit_create_access, admit_create_config,
@@ -112,6 +115,8 @@ pub use assign::{
 pub use capabilities::{excluded_imports_warning, note_interfaces, usable_imports};
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};
 pub use cron::zoned_time;
+#[doc(hidden)]
+pub use decide::standing::admit_node_runs;
 pub use decide::{
     Decision, Dirty, PASS_CHANGES_MAX, RETURN_PERIODS, RotationProgress, UpdateReason, UpdateWait,
     cpu_demand, decide, decide_with, demand, device_warnings, disconnected_nodes, is_up_to_date,
@@ -124,6 +129,8 @@ pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task};
 pub use live::live_images;
 pub use node_labels::node_label_warning;
+#[doc(hidden)]
+pub use query::standing::run_totals;
 pub use revise::REVISIONS_MAX;
 pub use rollback_workload::note_rollback_workloads;
 pub use rollout::admit::{Promotion, admit_promote_rollout, note_rollouts};

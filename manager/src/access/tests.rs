@@ -77,6 +77,8 @@ fn each_method_admits_exactly_its_callers() {
             ("ArchivePaths" | "Archives" | "LocalTasks" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
             ("NodeReports" | "RequestReports" | "VolumeRemovals", _) => &[Manager, Worker],
+            ("Loans", "SpendRequest") => &[Manager, Worker],
+            ("Loans", _) => &[User],
             ("Stores" | "Tenants", _) => &[User],
             ("Invitations", "PreviewInvitation" | "AcceptInvitation") => &[User, Anonymous],
             ("Problems", "ReportFaults") => &[Manager, Worker],
@@ -102,7 +104,10 @@ fn each_method_admits_exactly_its_callers() {
             ("RetainedLogs" | "Profiles", _) => &[User],
             ("Commands", "AttachCommand") => &[Manager, Worker],
             ("Commands", _) => &[User],
-            ("Targets", "ReportCronOutcomes" | "ReportResuming") => &[Manager, Worker],
+            ("Schedules", "ReportRuns") => &[Manager, Worker],
+            ("Targets", "ReportCronOutcomes" | "ReportReadiness" | "ReportResuming") => {
+                &[Manager, Worker]
+            }
             ("Targets" | "VolumeMoves", _) => &[User],
             ("Relay", _) => &[Manager, Worker],
             ("Rollouts" | "RouteRetention" | "Routes" | "Sources", _) => &[User],

@@ -64,7 +64,7 @@ impl Inner {
     }
 
     /// Commits `changes`, or returns the refusal if the store has changed since their admission.
-    async fn propose_admitted(
+    pub(super) async fn propose_admitted(
         &self,
         changes: Vec<Change>,
         lock: Option<OwnedMutexGuard<()>>,
@@ -159,6 +159,7 @@ impl Inner {
         admit_ports(view, stack, changes, published_ports_max())?;
         let visible = stack.map_or_else(|| view.clone(), |stack| view.of_stack(stack));
         admit_routes(view, &visible, changes)?;
+        skep_manager_core::admit_upstreams(view, changes)?;
         backup::admit(view, changes)?;
         crate::certificates::admit(view, stack, changes, self.group.reader().date())?;
         check_imports(view, &*self.images, stack, changes)

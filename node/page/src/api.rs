@@ -71,6 +71,10 @@ impl Api {
         BackupsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
+    pub(crate) fn loans(&self) -> skep_wire::pb::loans_client::LoansClient<UserChannel> {
+        skep_wire::pb::loans_client::LoansClient::new(self.0.clone())
+    }
+
     pub(crate) fn invitations(&self) -> InvitationsClient<UserChannel> {
         InvitationsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }

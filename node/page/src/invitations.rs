@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_api::Tenant;
@@ -46,6 +46,36 @@ pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure>
         })
     };
     Ok(Json(listed.iter().map(shown).collect()))
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Wanted {
+    invitation: String,
+}
+
+/// The use of an invitation's upstreams. A withdrawn invitation and an earlier release have none.
+pub(crate) async fn usage(
+    State(api): State<Api>,
+    Query(Wanted { invitation }): Query<Wanted>,
+) -> Result<Json<Value>, Failure> {
+    let lent = match api.loans().get_loan(pb::ByName { name: invitation }).await {
+        Err(status)
+            if status.code() == tonic::Code::NotFound || skep_wire::is_unknown_call(&status) =>
+        {
+            Vec::new()
+        }
+        loan => loan.map_err(refused)?.into_inner().upstreams,
+    };
+    let shown = |it: &pb::LentUpstream| {
+        json!({
+            "name": it.name,
+            "each": it.each,
+            "total": it.total,
+            "used": it.used,
+            "visitors": it.visitors,
+        })
+    };
+    Ok(Json(lent.iter().map(shown).collect()))
 }
 
 /// Only this response has the link's token.

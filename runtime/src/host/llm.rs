@@ -3,6 +3,7 @@
 //! A request passes the service's egress rules, but not the component's allowed hosts: the manifest
 //! lists models, and only the service knows where they are. The token goes only to that endpoint,
 //! because no redirect is followed, and never appears in an error.
+//! If the URL names an upstream, the node adds the key instead, and this process never has it.
 
 use std::sync::Arc;
 
@@ -181,7 +182,8 @@ fn infer(
     call(async move {
         let _prompt = caller.task.memory.charge(prompt.len() as u64)?;
         let tokens = parameters.as_ref().map_or(DEFAULT_TOKENS, |it| it.max_tokens);
-        let is_openai = caller.endpoint()?.url.starts_with("https://api.openai.com/");
+        let url = caller.upstream().map_or(&caller.endpoint()?.url, |it| &it.url);
+        let is_openai = url.split('/').take(3).eq(["https:", "", "api.openai.com"]);
         let mut request = ChatRequest {
             model: caller.model(&model)?,
             messages: [Prompt { role: "user", content: &prompt }],
@@ -241,6 +243,12 @@ impl Caller {
         self.task.extension.grant.llm.as_deref().ok_or_else(|| Error::Runtime(message.to_owned()))
     }
 
+    /// The upstream that serves the endpoint, if any.
+    fn upstream(&self) -> Option<&skep_api::Upstream> {
+        let host = self.endpoint().ok()?.url.strip_prefix("http://")?.split('/').next()?;
+        self.task.extension.grant.upstreams.iter().map(|it| &it.upstream).find(|it| it.name == host)
+    }
+
     /// The endpoint's name for a model, if the component may use it.
     fn model<'a>(&'a self, name: &'a str) -> Result<&'a str, Error> {
         if let Some(scope) = &self.task.scope
@@ -295,7 +303,7 @@ impl Caller {
         let body = response.body().as_ref();
         let _parsed = self.task.memory.charge(PARSING_COST * body.len() as u64)?;
         if !response.status().is_success() {
-            return Err(refused(response.status(), body, self.token()?));
+            return Err(refused(response.status(), body, self.token()?, self.upstream()));
         }
         // A parser's message can quote the response, which can repeat the token.
         serde_json::from_slice(body).map_err(|_| failure("returned JSON of another API, or none"))
@@ -310,7 +318,12 @@ fn refuses_older_limit(status: StatusCode, body: &[u8]) -> bool {
 }
 
 /// The error for a response with this status.
-fn refused(status: StatusCode, body: &[u8], token: Option<&str>) -> Error {
+fn refused(
+    status: StatusCode,
+    body: &[u8],
+    token: Option<&str>,
+    upstream: Option<&skep_api::Upstream>,
+) -> Error {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Failed {
@@ -324,7 +337,11 @@ fn refused(status: StatusCode, body: &[u8], token: Option<&str>) -> Error {
 
     let mut message = match status {
         // These can quote a part of the token.
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "check `token_secret`".to_owned(),
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
+            if token.is_some() || upstream.is_none() =>
+        {
+            "check `token_secret`".to_owned()
+        }
         _ => serde_json::from_slice::<Failed>(body).unwrap_or_default().error.message,
     };
     if let Some(token) = token {

@@ -163,9 +163,27 @@ impl WantedSet {
         Ok(extension)
     }
 
+    /// The upstreams of a task.
+    #[doc(hidden)]
+    pub fn upstreams(&self, task: Id<Task>) -> &[skep_api::UpstreamGrant] {
+        let granted = self.grants.get(&self.original_of(task).unwrap_or(task));
+        granted.map(|it| it.upstreams.as_slice()).unwrap_or_default()
+    }
+
+    /// The schedule of a standing task.
+    pub(crate) fn schedule(&self, task: Id<Task>) -> Option<&skep_api::ScheduleGrant> {
+        self.grants.get(&task)?.schedule.as_deref()
+    }
+
     /// The assignments that concern the node as a whole.
     pub fn node_extension(&self) -> Result<NodeExtension> {
         self.or_default(ItemKey::Node, self.node.as_ref())
+    }
+
+    /// The services whose updates this node may delay.
+    #[doc(hidden)]
+    pub fn update_guards(&self) -> impl Iterator<Item = (&Id<Service>, &skep_api::UpdateGuard)> {
+        self.node.iter().flat_map(|node| &node.update_guards)
     }
 
     /// The names of a network that a task of this node is on.

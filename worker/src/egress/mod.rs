@@ -23,6 +23,7 @@ mod server;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod upstreams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -71,6 +72,7 @@ pub(crate) struct NodeEgress {
     sockets: Arc<Semaphore>,
     lookups: Arc<Semaphore>,
     exits: Mutex<BTreeMap<Id<Task>, Weak<TaskEgress>>>,
+    pub(crate) upstreams: upstreams::Registry,
 }
 
 /// One task's egress.
@@ -109,6 +111,7 @@ impl NodeEgress {
             sockets: Arc::new(Semaphore::new(sockets)),
             lookups: Arc::new(Semaphore::new(lookup::LOOKUPS_MAX)),
             exits: Mutex::default(),
+            upstreams: upstreams::Registry::default(),
         })
     }
 
@@ -134,8 +137,17 @@ impl NodeEgress {
 
     /// The egress of a task that is about to run.
     pub(crate) fn exit(self: &Arc<Self>, task: Id<Task>, grant: &Grant) -> Arc<TaskEgress> {
+        let exit = Arc::new(self.fixed_exit(task, grant));
+        let mut exits = self.exits.lock();
+        exits.retain(|_, exit| exit.strong_count() > 0);
+        exits.insert(task, Arc::downgrade(&exit));
+        exit
+    }
+
+    /// An egress that does not follow the task's grant.
+    fn fixed_exit(self: &Arc<Self>, task: Id<Task>, grant: &Grant) -> TaskEgress {
         let sockets = usize::try_from(grant.limits.sockets).unwrap_or(Semaphore::MAX_PERMITS);
-        let exit = Arc::new(TaskEgress {
+        TaskEgress {
             outside: self.clone(),
             task,
             allowed: RwLock::new(allowed(grant)),
@@ -149,11 +161,7 @@ impl NodeEgress {
             hosts: OnceLock::new(),
             log: OnceLock::new(),
             denials: Mutex::default(),
-        });
-        let mut exits = self.exits.lock();
-        exits.retain(|_, exit| exit.strong_count() > 0);
-        exits.insert(task, Arc::downgrade(&exit));
-        exit
+        }
     }
 
     /// Replaces a task's grant for the sockets that it opens from now on.

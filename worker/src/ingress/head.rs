@@ -48,7 +48,7 @@ pub(super) fn normalize(head: &mut Parts, local: SocketAddr) -> Result<(), Rejec
 }
 
 /// Removes the headers that concern one connection, including those that `Connection` names.
-pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let is_hop_by_hop = |name: &&HeaderName| {
         matches!(
             name.as_str(),
@@ -70,7 +70,7 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 /// The elements of a comma-separated header, across all its lines.
-pub(super) fn tokens(
+pub(crate) fn tokens(
     headers: &HeaderMap,
     name: HeaderName,
 ) -> impl DoubleEndedIterator<Item = &[u8]> {

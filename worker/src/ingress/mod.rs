@@ -21,7 +21,7 @@ pub(crate) mod balance;
 mod clients;
 mod connection;
 mod forwarded;
-mod head;
+pub(crate) mod head;
 mod http;
 mod http2;
 mod proxy;

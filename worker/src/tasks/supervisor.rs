@@ -13,26 +13,27 @@ mod pause;
 mod preparing;
 mod pressure;
 pub(crate) mod requests;
+mod schedules;
 mod slots;
 mod standby;
 mod storage;
 mod trials;
 mod triggers;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, GrantExtension,
-    HealthGrant, Id, Node, NodeConditions, Service, Task, TaskReport, TaskState, TaskStatus, Time,
-    WorkloadKind,
+    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id,
+    Node, NodeConditions, Service, Task, TaskReport, TaskState, TaskStatus, Time, WorkloadKind,
 };
 use skep_runtime::{Outcome, lock_secret};
 use skep_store::NodeStores;
 use skep_worker_core::{
     Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, RecentRequests,
-    ResumeAttempts, Run, Step, WantedSet,
+    ResumeAttempts, Run, Schedules, Step, WantedSet,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -45,6 +46,7 @@ use crate::fabric::Fabric;
 use crate::ingress::{Publisher, Troubles};
 use crate::storage::assignment_cache::AssignmentCache;
 use crate::storage::binds::Binds;
+use crate::storage::run_journal::RunFiles;
 use crate::storage::volumes::Volumes;
 use crate::tasks::engine::{Engine, Ready, Running};
 use crate::tasks::inventory::Present;
@@ -53,7 +55,7 @@ use crate::telemetry::logs::Logs;
 use crate::telemetry::otlp::Tracer;
 
 use self::offline::CacheWriter;
-use self::preparing::Preparing;
+use self::preparing::{Preparing, prepare};
 use self::storage::on_disk;
 
 /// The capacity of the event queue. Senders wait when it is full.
@@ -106,6 +108,9 @@ pub(crate) struct Supervisor<E> {
     paused: pause::Paused,
     cache: CacheWriter,
     trials: trials::Trials,
+    schedules: Schedules,
+    run_files: RunFiles,
+    updates: updates::Updates,
     /// The standby tasks that were started here, by service.
     woken: BTreeMap<Id<Service>, Id<Task>>,
     sender: mpsc::Sender<Event>,
@@ -172,6 +177,8 @@ impl<E: Engine> Supervisor<E> {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
             trials: trials::Trials::new(disk.dir().with_file_name("trials")),
+            schedules: Schedules::default(),
+            run_files: RunFiles(disk.dir().with_file_name("schedules")),
             cache: CacheWriter::new(disk, clock, parts.reports.clone()),
             woken: BTreeMap::new(),
             parts,
@@ -187,6 +194,7 @@ impl<E: Engine> Supervisor<E> {
             cpu_load: cpu_load::CpuLoad::default(),
             triggers: triggers::Triggers::default(),
             paused: pause::Paused::default(),
+            updates: updates::Updates::new(),
             sender,
             events,
         }
@@ -208,6 +216,7 @@ impl<E: Engine> Supervisor<E> {
             let wake_at =
                 self.wakes.values().copied().chain(self.port_retry).chain(self.early_sample_at);
             let wake_at = wake_at.chain(self.look_at).chain(self.cpu_load.sample_at);
+            let wake_at = wake_at.chain(self.schedules.due());
             let wake_at = wake_at.chain(self.triggers.sample_at).chain(self.slots_due()).min();
             tokio::select! {
                 () = stop.cancelled() => break,
@@ -217,11 +226,15 @@ impl<E: Engine> Supervisor<E> {
                 Ok(()) = stalls.changed() => self.contact_changed(),
                 Ok(()) = pauses.changed() => self.pause(&pauses),
                 Some(request) = self.parts.asks.recv() => self.respond(request),
+                request = self.updates.next() => self.respond_about_lock(request),
                 due = self.cache.due() => self.sync_cache(due).await,
                 () = demands.demanded(), if is_alone => self.wake_standbys().await,
                 () = sleep_until(wake_at) => self.woken().await,
             }
+            self.retry_locked_steps();
             self.settle_slots().await;
+            self.settle_schedules();
+            self.report_readiness();
             self.flush_reports();
         }
         self.tasks.keys().for_each(|id| self.trials.end(*id));
@@ -248,6 +261,7 @@ impl<E: Engine> Supervisor<E> {
         self.look_at(affected).await;
         if is_complete {
             self.remove_unlisted();
+            self.remove_unlisted_runs();
             self.report_missed_statuses();
         }
     }
@@ -262,6 +276,7 @@ impl<E: Engine> Supervisor<E> {
             self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());
             self.parts.fabric.outside().set_peers(self.wanted.peers());
         }
+        self.parts.fabric.outside().upstreams.update(&self.wanted);
         self.update_storage(&affected.tasks);
         self.parts.fabric.set_local(self.wanted.local_services());
         for network in affected.names {
@@ -288,6 +303,7 @@ impl<E: Engine> Supervisor<E> {
                     self.parts.present.unwatch(*id);
                 }
             }
+            self.schedules.follow(&self.wanted, *id);
             self.watch_cpu(*id);
             self.update_quotas(*id);
             self.update_triggers(*id);
@@ -409,8 +425,10 @@ impl<E: Engine> Supervisor<E> {
         while let Some((step, entry)) = self.next_step(id).zip(self.tasks.get_mut(&id)) {
             let _span = entry.span.clone().entered();
             let wanted = self.wanted.wanted(id, self.cache.now());
-            let step = self.paused.step(id, wanted, &entry.seen, step);
-            let is_resuming = entry.seen.is_resuming();
+            // A restore waits for a scheduled run, as for any job.
+            let is_run = self.schedules.has(id) && entry.running.is_some();
+            let step = if is_run { step } else { self.paused.step(id, wanted, &entry.seen, step) };
+            let is_resuming = entry.seen.is_resuming() && !self.schedules.has(id);
             let is_covered = self.wanted.is_covered_by_stand_in(id);
             match entry.attempts.step(&entry.seen, is_covered, step, clock::steady()) {
                 Step::Report(status) => {
@@ -439,7 +457,9 @@ impl<E: Engine> Supervisor<E> {
                 Step::Hold(status) => {
                     entry.prepared = None;
                     self.parts.volumes.release(id);
-                    self.outbox.insert(id, report(id, &status));
+                    if !self.schedules.has(id) {
+                        self.outbox.insert(id, report(id, &status));
+                    }
                     entry.seen.hold(status);
                 }
                 Step::Prepare => self.prepare(id),
@@ -470,6 +490,8 @@ impl<E: Engine> Supervisor<E> {
     }
 
     async fn end_all(mut self) {
+        // Refuses further locks.
+        drop(self.updates);
         self.parts.publisher.close().await;
         let ends = std::mem::take(&mut self.tasks).into_iter().map(|(id, entry)| {
             let fabric = self.parts.fabric.clone();
@@ -535,37 +557,6 @@ fn health_of(task: &Assignment, kind: WorkloadKind) -> Result<Option<HealthGrant
 /// Runs part of a step in the background, in the task's span.
 fn spawn(future: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(future.in_current_span()))
-}
-
-async fn prepare<E: Engine>(
-    engine: Arc<E>,
-    (volumes, binds): (Volumes, Binds),
-    preparing: Arc<Preparing>,
-    task: Assignment,
-    files: plan::Files,
-    granted: GrantExtension,
-) -> Result<Prepared, Error> {
-    let GrantExtension { tenant, storage, is_attached, .. } = &granted;
-    engine.fetch(&task, storage).await?;
-    let mut is_repaired = false;
-    let (_turn, ready) = loop {
-        let (turn, ready) = match tenant {
-            // Its quota bounds a tenant's tasks. With turns, its slow compilations would stall the node.
-            Some(tenant) => (None, engine.prepare_confined(&task, tenant, storage).await),
-            None => (Some(preparing.turn(&task.grant.image).await), engine.prepare(&task).await),
-        };
-        if ready.is_ok() || is_repaired || !engine.repair(&task, storage).await? {
-            break (turn, ready?);
-        }
-        is_repaired = true;
-    };
-    let attachment = if *is_attached { Some(engine.attach(&task).await?) } else { None };
-    let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
-    let image = ready.image();
-    let open = move || plan::disk(&task, granted, image.as_deref(), &volumes, &binds);
-    let disk = tokio::task::spawn_blocking(open).await;
-    let disk = disk.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
-    Ok(Prepared { ready, files, disk, attachment })
 }
 
 fn refused(error: Error, conditions: &NodeConditions) -> Run {

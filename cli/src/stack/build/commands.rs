@@ -16,7 +16,7 @@ use crate::stack::files::Found;
 
 const OPTIONS: &str = "x-skep";
 /// The options that a migration takes from its service. The others concern serving.
-const SHARED_OPTIONS: [&str; 8] = [
+const SHARED_OPTIONS: [&str; 9] = [
     "blobs",
     "connections",
     "egress",
@@ -24,6 +24,7 @@ const SHARED_OPTIONS: [&str; 8] = [
     "layer_mib",
     "llm",
     "stores",
+    "upstreams",
     "volume_affinity",
 ];
 

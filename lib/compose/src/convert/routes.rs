@@ -1,4 +1,4 @@
-//! The secrets that routes name.
+//! The secrets that routes and upstreams name.
 
 use serde_json::Value;
 
@@ -20,16 +20,29 @@ pub(super) fn with_secret_names(stack: Stack<'_>, routes: &Value, project: &Proj
     };
     for entry in entries {
         for place in PLACES {
-            if let Some(Value::String(key)) = entry.pointer_mut(place)
-                && let Some(secret) = project.secrets.get(key.as_str())
-                && secret.name.len() <= NAME_BYTES_MAX
-                && !is_default_name(&secret.name, &stack.scoped(key, ""))
-            {
-                key.clone_from(&secret.name);
-            }
+            rename(stack, entry.pointer_mut(place), project);
         }
     }
     routes
+}
+
+/// Like [`with_secret_names`], for the option `upstreams`.
+pub(super) fn with_key_names(stack: Stack<'_>, upstreams: &Value, project: &Project) -> Value {
+    let mut upstreams = upstreams.clone();
+    for (_, entry) in upstreams.as_object_mut().into_iter().flatten() {
+        rename(stack, entry.get_mut("secret"), project);
+    }
+    upstreams
+}
+
+fn rename(stack: Stack<'_>, place: Option<&mut Value>, project: &Project) {
+    if let Some(Value::String(key)) = place
+        && let Some(secret) = project.secrets.get(key.as_str())
+        && secret.name.len() <= NAME_BYTES_MAX
+        && !is_default_name(&secret.name, &stack.scoped(key, ""))
+    {
+        key.clone_from(&secret.name);
+    }
 }
 
 /// An exported file names one version of the stack's secret, and routes must follow the newest.

@@ -188,6 +188,7 @@ fn own_labels(
     let labels = map.iter().map(|(key, value)| {
         let named = match key.as_str() {
             "routes" => Some(routes::with_secret_names(stack, value, project)),
+            "upstreams" => Some(routes::with_key_names(stack, value, project)),
             "libraries" | "middleware" => {
                 let list = ServiceOption::label_value(value);
                 Some(

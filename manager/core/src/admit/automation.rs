@@ -35,6 +35,7 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     crate::local_traffic::check(view, spec)?;
     crate::docker_api::check_spec(view, spec)?;
     super::external::check(view, spec)?;
+    super::update_guard::check(view, spec)?;
     if !skep_api::ComposedPart::declared(spec).is_empty() {
         check_level(view, "a service with `libraries` or `middleware`", PARTS_LEVEL)?;
     }
@@ -78,6 +79,9 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     }
     if spec.labels.contains_key(FileExposure::LABEL) {
         check_level(view, FileExposure::LABEL, NAMES_LEVEL)?;
+    }
+    if spec.labels.contains_key(skep_api::Upstream::LABEL) {
+        check_level(view, skep_api::Upstream::LABEL, super::upstreams::LEVEL)?;
     }
     if let Some(text) = spec.labels.get(LlmEndpoint::LABEL) {
         check_level(view, LlmEndpoint::LABEL, LLM_LEVEL)?;

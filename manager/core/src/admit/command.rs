@@ -33,7 +33,7 @@ use crate::{is_up_to_date, rollout, target};
 
 /// The options that say what a task can reach. The others concern traffic, scaling and updates, or
 /// are for one task at a time, as serial ports are.
-const KEPT_OPTIONS: [&str; 8] = [
+const KEPT_OPTIONS: [&str; 9] = [
     "blobs",
     "connections",
     "docker_api",
@@ -42,6 +42,7 @@ const KEPT_OPTIONS: [&str; 8] = [
     "extra_hosts",
     "llm",
     "stores",
+    "upstreams",
 ];
 /// The directory in which an interpreter's tasks have a volume for temporary files.
 const TEMPORARY_VOLUME: &str = "/var/tmp";

@@ -49,6 +49,8 @@ mod task;
 mod templating;
 #[cfg(test)]
 mod tests;
+pub(crate) mod update_guard;
+pub(crate) mod upstreams;
 pub(crate) mod version;
 
 pub use self::access::{admit_create_access, admit_remove_access};

@@ -89,7 +89,7 @@ pub(crate) fn resolve_in<'a>(view: &'a View, stack: &str, name: &str) -> Option<
     })
 }
 
-/// Routes use a secret's newest version, so going back to earlier content must create a new one.
+/// Routes and upstreams use a secret's newest version, so earlier content must get a new one.
 pub(super) fn reuse_only_newest(view: &View, versions: &mut [Version]) {
     let Some((newest, older)) = versions.split_first_mut() else { return };
     let mut used = needed(view).flat_map(|(service, route)| {
@@ -100,7 +100,10 @@ pub(super) fn reuse_only_newest(view: &View, versions: &mut [Version]) {
         let names = certificate.into_iter().chain(passwords::secret_name(&route));
         Vec::from_iter(names.filter_map(|name| resolve(view, service, name)))
     });
-    if older.iter().any(|old| old.same) && used.any(|used| Key::Secret(used.id) == newest.key) {
+    if older.iter().any(|old| old.same)
+        && (used.any(|used| Key::Secret(used.id) == newest.key)
+            || super::upstreams::uses(view, newest.key))
+    {
         older.iter_mut().for_each(|old| old.same = false);
     }
 }

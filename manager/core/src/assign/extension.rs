@@ -16,6 +16,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.volume_labels = super::grant::volume_labels(view, task, spec);
     extension.labels = settings.task_labels(spec, view.compat());
     extension.stores = settings.stores.clone();
+    extension.any_listener = settings.any_listener;
     extension.hosts = settings.extra_hosts.clone();
     extension.connections = settings.connections.clone();
     extension.devices = settings.devices.clone();
@@ -23,6 +24,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.exposed_files = settings.exposed_files.clone();
     extension.external = settings.external.clone().map(Box::new);
     extension.blobs = settings.blobs.clone().map(Box::new);
+    extension.upstreams = crate::admit::upstreams::grants(view, task);
     extension.llm = settings.llm.clone().map(Box::new);
     if let Some(check) = &settings.healthcheck {
         *extension.health_request = check.request();
@@ -34,6 +36,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.triggers = crate::triggers::grant(view, task).map(Box::new);
     extension.event_timeout = settings.event_timeout;
     extension.stall_timeout = settings.stall_timeout;
+    extension.update_lock = settings.update_lock;
     extension.workers = settings.workers;
     extension.layer_mib = if spec.task.component.read_only { Some(0) } else { settings.layer_mib };
     extension.nocopy = super::grant::nocopy(view, task, spec);
@@ -42,6 +45,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.is_edited = view
         .service(task.service)
         .is_some_and(|service| crate::editing::is_save(service, &spec.task.component.image));
+    extension.schedule = crate::query::standing::grant(view, task).map(Box::new);
     extension.is_attached = settings.command_of.is_some();
     extension.invoke.clone_from(&settings.invoke);
     let swarm = view.swarm_settings();

@@ -103,7 +103,12 @@ fn assignment(view: &View, task: &Task) -> Option<Assignment> {
         service: task.service,
         name: task.name(&spec.name),
         created_at: task.meta.created_at,
-        desired: if is_orphan { skep_api::TaskState::Remove } else { task.desired },
+        desired: match task.desired {
+            _ if is_orphan => skep_api::TaskState::Remove,
+            // Only its schedule starts it, also if an earlier release finds it in the node's cache.
+            skep_api::TaskState::Complete if task.is_standing() => skep_api::TaskState::Ready,
+            desired => desired,
+        },
         status: task.status.clone(),
         grant: grant(view, task)?,
         ports: task.ports.clone(),
@@ -113,11 +118,13 @@ fn assignment(view: &View, task: &Task) -> Option<Assignment> {
     })
 }
 
-/// The secrets and configs that a task reads. A removed one is omitted.
+/// The secrets and configs of a task and its upstreams. A removed one is omitted.
 fn contents(view: &View, task: &Task) -> Vec<Item> {
     let Some(spec) = view.spec_of(task) else { return Vec::new() };
     let component = &spec.task.component;
     let secrets = component.secrets.iter().filter_map(|reference| view.secret(reference.id));
+    let keys = crate::admit::upstreams::grants(view, task).into_iter();
+    let secrets = secrets.chain(keys.filter_map(|grant| view.secret(grant.key?)));
     let secrets = secrets.map(|s| Item::Secret(s.id, s.spec.data.clone()));
     let configs = component.configs.iter().filter_map(|reference| view.config(reference.id));
     let configs = configs.map(|c| Item::Config(c.id, c.spec.data.clone()));

@@ -139,6 +139,7 @@ pub fn state_inputs(view: &View) -> Vec<u64> {
     let webhooks = view.encoded_records::<crate::problems::Webhook>();
     inputs.extend(webhooks.map(|(_, stored)| created(&stored.meta)));
     inputs.extend(records::<crate::hosting::Visitor>(view));
+    inputs.extend(records::<crate::hosting::Loan>(view));
     inputs.extend(records::<Invitation>(view).chain(records::<TenantTemplate>(view)));
     inputs.extend(records::<SharedImages>(view).chain(records::<StackExpiry>(view)));
     inputs.extend(records::<super::restore::StackRestore>(view));

@@ -71,8 +71,14 @@ impl Filter {
                 capability::LOCAL_TRAFFIC,
                 view.service(task.service).is_some_and(|it| view.service_settings(it).is_local),
             ),
+            (
+                capability::UPDATE_GUARDS,
+                settings
+                    .is_some_and(|it| it.update_lock.is_some() || !it.update_windows.is_empty()),
+            ),
             (capability::LAYERS, settings.is_some_and(|it| it.fills_image_volumes)),
             (capability::BLOB_BUCKETS, settings.is_some_and(|it| it.blobs.is_some())),
+            (capability::UPSTREAMS, crate::admit::upstreams::has_any(view, task)),
             (capability::LLM, settings.is_some_and(|it| it.llm.is_some())),
             (capability::REPLICATED_STORES, crate::replication::requires_replication(view, task)),
         ];

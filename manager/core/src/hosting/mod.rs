@@ -3,6 +3,7 @@
 
 mod deletion;
 mod invitation;
+mod loan;
 mod shared_images;
 mod template;
 #[cfg(test)]
@@ -16,6 +17,9 @@ pub use self::deletion::{Deletion, admit_stack_expiry};
 pub use self::invitation::{
     Invitation, Starter, VISITOR_NAME_BYTES_MAX, VISITOR_NAME_RULE, check_visitor_name,
 };
+#[doc(hidden)]
+pub use self::loan::Loan;
+pub(crate) use self::loan::LoanUse;
 pub(crate) use self::shared_images::SharedImages;
 pub use self::shared_images::admit_share_image;
 pub(crate) use self::template::check_provisioner;

@@ -24,7 +24,7 @@ pub struct Visitor {
     /// The name of its invitation.
     pub invitation: String,
     /// That invitation's digest, because a later one can have the same name.
-    proof: Digest,
+    pub(super) proof: Digest,
     /// The IDs of the services that it shares.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     shared: BTreeSet<String>,

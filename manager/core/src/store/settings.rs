@@ -39,6 +39,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) external: Option<skep_api::ExternalServer>,
     /// The endpoint for language models.
     pub(crate) llm: Option<LlmEndpoint>,
+    pub(crate) upstreams: Vec<skep_api::Upstream>,
     pub(crate) blobs: Option<skep_api::BlobBucket>,
     pub(crate) connections: Vec<skep_api::ConnectionSettings>,
     /// The declared stores, by label.
@@ -56,6 +57,8 @@ pub(crate) struct ServiceSettings {
     /// if it equals the default.
     pub(crate) backs_off: bool,
     pub(crate) stays_on_disconnect: bool,
+    pub(crate) update_windows: Vec<skep_api::UpdateWindow>,
+    pub(crate) update_lock: Option<std::time::Duration>,
     /// Whether other tasks reach it only on their own node.
     pub(crate) is_local: bool,
     /// Whether a task waits for the node that has its named volumes.
@@ -72,6 +75,7 @@ pub(crate) struct ServiceSettings {
     /// The targets of the mounts whose volumes are not filled from the image.
     pub(crate) nocopy: Vec<String>,
     pub(crate) fills_image_volumes: bool,
+    pub(crate) any_listener: bool,
     pub(crate) layer_mib: Option<u32>,
     pub(crate) workers: Option<u32>,
     /// Whether it runs again before each update of a service that waits for it to complete.
@@ -129,6 +133,7 @@ impl ServiceSettings {
                 .get(FileExposure::LABEL)
                 .and_then(|text| FileExposure::parse_list(text).ok())
                 .unwrap_or_default(),
+            upstreams: skep_api::Upstream::declared(labels),
             blobs: skep_api::BlobBucket::declared(labels),
             llm: labels.get(LlmEndpoint::LABEL).and_then(|text| LlmEndpoint::parse(text).ok()),
             connections: skep_api::ConnectionSettings::declared(labels),
@@ -140,6 +145,8 @@ impl ServiceSettings {
             scale_to_zero: spec.scale_to_zero(),
             backs_off: spec.backs_off(),
             stays_on_disconnect: spec.stays_on_disconnect(),
+            update_windows: update_windows(spec).unwrap_or_default(),
+            update_lock: skep_api::UpdateGuard::lock_lifetime(labels),
             is_local: crate::store::labels::is_local(spec),
             requires_volumes: spec.requires_volumes(),
             is_scheduled: spec.is_scheduled(),
@@ -160,6 +167,7 @@ impl ServiceSettings {
             nocopy: spec.task.component.mounts.iter().filter_map(nocopy_target).collect(),
             fills_image_volumes: crate::ImageDefaults::of(&component)
                 .is_some_and(|it| it.fills_volumes),
+            any_listener: labels.get("skep.any_listener").is_some_and(|text| text == "true"),
             layer_mib: labels.get("skep.layer_mib").and_then(|text| text.parse().ok()),
             workers: labels.get("skep.workers").and_then(|text| text.parse().ok()),
             runs_before_update: spec.runs_before_update(),
@@ -240,6 +248,10 @@ impl View {
         };
         labels.is_some_and(|labels| labels.contains_key(TEMPLATE_DRIVER_LABEL))
     }
+}
+
+fn update_windows(spec: &ServiceSpec) -> Option<Vec<skep_api::UpdateWindow>> {
+    skep_api::UpdateWindow::parse_list(spec.labels.get(skep_api::UpdateWindow::LABEL)?).ok()
 }
 
 fn nocopy_target(mount: &Mount) -> Option<String> {

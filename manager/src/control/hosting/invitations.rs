@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Detail, Digest, Error, RateLimit, Result, Tenant, excerpt, format_duration};
 use skep_manager_core::hosting::{
-    Invitation, Starter, TenantTemplate, VISITOR_NAME_BYTES_MAX, admit_share_image,
+    Invitation, Loan, Starter, TenantTemplate, VISITOR_NAME_BYTES_MAX, admit_share_image,
 };
 use skep_manager_core::{View, editing, find_tenant, pinned_digest};
 use skep_wire::pb;
@@ -23,9 +23,10 @@ const CA_BYTES_MAX: usize = 16 << 10;
 const API_HOST_BYTES_MAX: usize = 265;
 
 impl Inner {
-    async fn create_invitation(
+    pub(super) async fn create_invitation(
         &self,
         request: pb::CreateInvitationRequest,
+        upstreams: &[String],
     ) -> Result<pb::CreateInvitationResponse> {
         crate::timekeeper::catch_up(&self.group).await;
         let now = self.group.reader().clock.now();
@@ -37,11 +38,15 @@ impl Inner {
             if !invitation.template.is_empty() {
                 TenantTemplate::find(view, &invitation.template)?;
             }
-            Ok::<_, Error>(change)
+            if upstreams.is_empty() {
+                return Ok((vec![change], Vec::new()));
+            }
+            let (loan, warnings) = Loan::admit(view, (&name, invitation.uses), upstreams, &[])?;
+            Ok::<_, Error>((vec![change, loan], warnings))
         };
-        admit(&self.view())?;
+        let (_, mut warnings) = admit(&self.view())?;
         let (tenant, prepared) = self.try_invitation(&invitation, starter.as_ref()).await?;
-        let mut warnings = invitation.warnings(&self.view(), &tenant);
+        warnings.extend(invitation.warnings(&self.view(), &tenant));
         let mut images = BTreeSet::new();
         if let Some(prepared) = prepared {
             let mut saves = Vec::new();
@@ -59,7 +64,7 @@ impl Inner {
         let written = self.write(|view, _| {
             let shared = images.iter().map(|name| view.shareable_image(name));
             let shared = shared.collect::<Result<Vec<_>>>()?;
-            let mut changes = vec![admit(view)?];
+            let (mut changes, _) = admit(view)?;
             changes.extend(starter.as_ref().map(|starter| view.put_record(&name, "", starter)));
             changes.extend(admit_share_image(view, &shared, true)?);
             Ok((changes, ()))
@@ -203,7 +208,7 @@ impl pb::invitations_server::Invitations for Control {
         request: Request<pb::CreateInvitationRequest>,
     ) -> RpcResult<pb::CreateInvitationResponse> {
         let control = self.current_for_caller(request.extensions(), "CreateInvitation").await?;
-        answer(Box::pin(control.0.create_invitation(request.into_inner())).await)
+        answer(Box::pin(control.0.create_invitation(request.into_inner(), &[])).await)
     }
 
     async fn list_invitations(
@@ -224,11 +229,10 @@ impl pb::invitations_server::Invitations for Control {
         let control = self.current_for_caller(request.extensions(), "RemoveInvitation").await?;
         let name = request.into_inner().name;
         let removed = control.0.write(|view, _| {
-            let invitation = view.remove_record::<Invitation>(&name).ok_or_else(|| {
-                Error::not_found(format!("invitation {} not found", excerpt(&name)))
-                    .hint("`skep invite ls` lists the invitations")
-            })?;
-            let changes = [invitation].into_iter().chain(view.remove_record::<Starter>(&name));
+            super::loans::find(view, &name)?;
+            let own =
+                [view.remove_record::<Invitation>(&name), view.remove_record::<Starter>(&name)];
+            let changes = own.into_iter().flatten().chain(Loan::removal(view, &name));
             Ok((changes.collect(), pb::Removed { id: name.clone(), name: name.clone() }))
         });
         answer(removed.await)

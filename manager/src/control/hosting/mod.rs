@@ -3,6 +3,7 @@
 mod accept;
 mod deletions;
 mod invitations;
+mod loans;
 mod rates;
 mod starter;
 
@@ -28,6 +29,7 @@ impl Control {
         Routes::new(pb::invitations_server::InvitationsServer::new(self.clone()))
             .add_service(pb::tenant_templates_server::TenantTemplatesServer::new(self.clone()))
             .add_service(pb::shared_images_server::SharedImagesServer::new(self.clone()))
+            .add_service(loans::server(self.clone()))
             .add_service(expiries.max_decoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(sources.max_decoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(projects.max_decoding_message_size(MESSAGE_BYTES_MAX))

@@ -108,6 +108,7 @@ impl Inner {
         let host = Tenant::default_host(&tenant.name, &view.swarm_settings().tenant_domain);
         let mut stack = decode(starter, &tenant.name, host.as_deref())?;
         let mut found = Found::default();
+        found.warnings.extend(check_secrets(&stack)?);
         let mut images = BTreeSet::new();
         let mut handlers = Vec::new();
         for (index, spec) in stack.services.iter_mut().enumerate() {
@@ -167,6 +168,17 @@ impl Inner {
         }
         Ok(changes)
     }
+}
+
+/// Each visitor owns a copy of the starter's secrets, and could mount it or send it elsewhere.
+fn check_secrets(stack: &StackRequest) -> Result<Option<String>> {
+    let fix = "lend an API key with `skep invite create --upstream` instead";
+    if stack.services.iter().any(|spec| spec.labels.contains_key(skep_api::Upstream::LABEL)) {
+        let message = "a starter cannot have `upstreams`, because visitors would own their secrets";
+        return Err(Error::invalid(message).hint(fix));
+    }
+    Ok((!stack.secrets.is_empty())
+        .then(|| format!("visitors can read the starter's secrets; {fix}")))
 }
 
 /// Routes `host` to the only service that publishes a port, or else to the only HTTP handler, unless

@@ -12,6 +12,7 @@ import { byName, link, swarm, tasksBy } from "../swarm.js";
 import { ago, cause, health, plural } from "../words.js";
 import { failedRequests } from "./failures.js";
 import { invitations } from "./invitations.js";
+import { classUse, visitorUse } from "./upstreams.js";
 
 /** @import { Visitor, Visitors } from "../expiry.js" */
 
@@ -49,6 +50,7 @@ function classroom(name, changed) {
   const { value, error } = poll(`/api/visitors${query}`, changed, REFRESH_MS);
   /** @type {import("../routes.js").Route[]} */
   const routes = poll("/api/routes", changed, 5 * REFRESH_MS).value ?? [];
+  const lent = poll(`/api/invitations/usage${query}`, changed, REFRESH_MS).value ?? [];
   const visitors = [...(value?.visitors ?? [])].sort(byName);
   const now = value ? nowOf(value) : 0;
   const tasks = tasksBy((/** @type {{service: string}} */ task) => task.service);
@@ -73,7 +75,8 @@ function classroom(name, changed) {
   return [`Visitors of ${name}`, actions, [
     error && h("p", { key: "error", class: "why", role: "alert" }, error),
     value && visitors.length === 0 && h("p", { key: "none", class: "soft" }, "This invitation has no visitors. They appear here when they join, and stay until they are deleted."),
-    h("ul", { class: "seats", "aria-label": "Visitors" }, visitors.map((visitor) => card(visitor, now, routes, tasks, failedRequest(visitor)?.text))),
+    classUse(lent),
+    h("ul", { class: "seats", "aria-label": "Visitors" }, visitors.map((visitor) => card(visitor, now, routes, tasks, lent, failedRequest(visitor)?.text))),
   ]];
 }
 
@@ -82,9 +85,10 @@ function classroom(name, changed) {
  * @param {number} now
  * @param {import("../routes.js").Route[]} routes
  * @param {Map<string, never[]>} tasks
+ * @param {import("./upstreams.js").Lent[]} lent
  * @param {string} [requestError] Why a recent request failed.
  */
-function card(visitor, now, routes, tasks, requestError) {
+function card(visitor, now, routes, tasks, lent, requestError) {
   const { name, state, expires, starter, services, unusedSaves } = visitor;
   const troubled = services.find(({ failed, error }) => failed || error);
   const app = troubled ?? services.find((service) => service.editable) ?? services[0];
@@ -102,7 +106,7 @@ function card(visitor, now, routes, tasks, requestError) {
     h("p", { class: "heading" },
       h("strong", null, url ? h("a", { href: url, target: "_blank", rel: "noreferrer", title: url }, name, h("span", { "aria-hidden": true }, " ↗")) : name),
       h("span", { class: "state", "data-is": is }, word)),
-    h("p", { class: "soft" }, [saved ? `${troubled?.failed ? "Failed" : "Saved"} ${ago(saved + Date.now() - now)}` : "Not saved yet", time].filter(Boolean).join(" · ")),
+    h("p", { class: "soft" }, [saved ? `${troubled?.failed ? "Failed" : "Saved"} ${ago(saved + Date.now() - now)}` : "Not saved yet", time].filter(Boolean).join(" · "), visitorUse(lent, name)),
     h("p", { class: "error", title: error }, cause(error ?? "")),
     h("p", { class: "actions" },
       app?.editable && h("a", { href: `#/code/${app.id}`, "aria-label": `Code of ${name}` }, "Code"),

@@ -11,7 +11,6 @@
 //! the guest's own calls drive it, so dropping its resource or its instance ends it.
 
 pub(crate) mod backend;
-pub(crate) mod connector;
 mod download;
 pub(super) mod remote;
 mod upload;

@@ -29,6 +29,7 @@
 )]
 
 mod allowance;
+pub(crate) mod connector;
 mod destinations;
 mod pool;
 mod session;

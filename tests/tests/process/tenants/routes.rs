@@ -58,6 +58,7 @@ const REFUSED: &str = r#"
     GET /api/sources?service=@&image=a | POST /api/sources {"service":"@","files":{},"uploads":{"a":"eA=="}}
     GET /api/sources/versions?service=@ | POST /api/sources/versions {"service":"@","image":"a"}
     GET /api/sources/share?service=@ | POST /api/sources/share {"service":"@","shared":true}
+    GET /api/invitations/usage?invitation=new
     GET /api/invitations | POST /api/invitations {"name":"new","uses":1,"expires":"1h"}
     POST /api/act {"act":"remove","kind":"invitation","name":"any"}
     POST /api/invite/status {"token":"skep_unknown"} | POST /api/invite/download {"token":"unknown"}

@@ -161,7 +161,7 @@ impl WantedSet {
     /// The time until a task's offline secrets expire, if it depends on any.
     pub fn lent_for(&self, task: Id<Task>, now: Time) -> Option<Duration> {
         let heard_at = self.recalled?;
-        let task = self.tasks.get(&task).filter(|task| secrets(task).next().is_some())?;
+        let task = self.tasks.get(&task).filter(|task| secrets(self, task).next().is_some())?;
         let left = task.grant.offline_secrets?.saturating_sub(now.since(heard_at));
         (!left.is_zero()).then_some(left)
     }
@@ -169,7 +169,7 @@ impl WantedSet {
     /// How often the cache needs a new timestamp, if it holds offline secrets or certificates.
     pub fn stamp_every(&self) -> Option<Duration> {
         let with_secrets = self.tasks().filter(|task| {
-            secrets(task).next().is_some() || self.routes.contains_key(&task.service)
+            secrets(self, task).next().is_some() || self.routes.contains_key(&task.service)
         });
         let least = with_secrets.filter_map(|task| task.grant.offline_secrets).min()?;
         Some((least / 10).clamp(STAMP_MIN, STAMP_MAX))
@@ -178,7 +178,7 @@ impl WantedSet {
     /// Why a task may not run now although it is wanted.
     pub(super) fn withheld(&self, task: &Assignment, now: Time) -> Option<Withheld> {
         let heard_at = self.recalled?;
-        if secrets(task).next().is_some() {
+        if secrets(self, task).next().is_some() {
             match task.grant.offline_secrets {
                 None => return Some(Withheld::InMemory),
                 Some(age) if now.since(heard_at) >= age => return Some(Withheld::Over(age)),
@@ -199,7 +199,11 @@ impl WantedSet {
         tasks: impl IntoIterator<Item = &'a Assignment>,
         silence: Duration,
     ) -> BTreeSet<Id<Secret>> {
-        tasks.into_iter().filter(|task| self.is_offline(task, silence)).flat_map(secrets).collect()
+        tasks
+            .into_iter()
+            .filter(|task| self.is_offline(task, silence))
+            .flat_map(|task| secrets(self, task))
+            .collect()
     }
 
     /// Whether `task` may still run and use offline secrets, `silence` after the last contact.
@@ -210,11 +214,14 @@ impl WantedSet {
     }
 }
 
-fn secrets(task: &Assignment) -> impl Iterator<Item = Id<Secret>> {
-    task.grant.files.iter().filter_map(|file| match file.source {
+/// An invitation's keys are left out, because each request with one needs the leader.
+fn secrets(set: &WantedSet, task: &Assignment) -> impl Iterator<Item = Id<Secret>> {
+    let files = task.grant.files.iter().filter_map(|file| match file.source {
         FileSource::Secret(id) => Some(id),
         FileSource::Config(_) => None,
-    })
+    });
+    let own = set.upstreams(task.task).iter().filter(|it| it.upstream.budget.is_none());
+    files.chain(own.filter_map(|it| it.key))
 }
 
 #[cfg(test)]

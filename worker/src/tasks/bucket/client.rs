@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use reqwest::{Body, Request, Response, Url};
 use skep_api::{Error, ErrorKind, GrantExtension, Result};
 use skep_backup::SendRequest;
-use skep_runtime::{BucketConnector, Plan};
+use skep_runtime::{Plan, ServerConnector};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ const KEPT_MAX: usize = 4;
 const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
 
 struct Client {
-    connector: BucketConnector,
+    connector: ServerConnector,
     connections: Arc<Semaphore>,
     /// Each with its authority and its last use. It is ready once its last response has been read.
     kept: Mutex<Vec<(http1::SendRequest<Body>, String, Instant)>>,
@@ -32,7 +32,7 @@ struct Client {
 
 pub(super) fn sender(plan: &Plan, grant: &GrantExtension) -> SendRequest {
     let client = Arc::new(Client {
-        connector: BucketConnector::new(plan, grant),
+        connector: ServerConnector::new(plan, &grant.connections, "the bucket"),
         connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         kept: Mutex::default(),
     });

@@ -34,6 +34,10 @@ impl<E: Engine> Supervisor<E> {
             Err(error) => return entry.seen.run = refused(error, &self.parts.conditions),
         };
         entry.seen.run = Run::Preparing;
+        if self.schedules.has(id) {
+            // Each run gets new anonymous volumes.
+            super::on_disk(|| self.parts.volumes.remove_of(id));
+        }
         self.parts.volumes.hold(id, &task.grant.dirs);
         entry.held.clear();
         entry.requests = Default::default();
@@ -110,14 +114,18 @@ impl<E: Engine> Supervisor<E> {
             }
         };
         let network = Arc::new(self.parts.fabric.join(task).with_docker_api(&granted));
-        network.exit().attach(granted.hosts, &output);
+        network.exit().attach(granted.hosts.clone(), &output);
         let member = network.member().clone();
         member.attach(&output);
+        member.set_any_listener(granted.any_listener);
         let (network, serial_ports) = claims.serve(network, &output);
+        let network = self.updates.serve(network, (id, entry.runs + 1), granted.update_lock);
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
         let (plan::Files { files, template_inputs }, plan::Disk { dirs, layer }) = (files, disk);
-        let plan = Plan { grant: task.grant.clone(), files, dirs, network, output, tracer };
+        let grant = super::schedules::grant(&self.schedules, task);
+        let plan = Plan { grant, files, dirs, network, output, tracer };
+        let plan = self.parts.fabric.outside().with_upstreams(plan, id, &granted, &self.wanted);
         let extension =
             plan::extension(task, &self.wanted, &plan, template_inputs).map(|mut extension| {
                 (extension.telemetry, extension.layer) = (telemetry, layer);
@@ -224,6 +232,7 @@ impl<E: Engine> Supervisor<E> {
         entry.waiter = None;
         entry.checker = None;
         self.parts.present.ended(id);
+        self.updates.locks.forget(id);
         self.trials.end(id);
         entry.running = None;
         entry.serial_ports = None;

@@ -11,7 +11,7 @@
 //! | retained routes, ports or egress lists | all that have or had some | their tasks' | their tasks' |
 //! | which nodes suit a staying replica | its own | its tasks' | its tasks' |
 //! | anything | | | those that own a slot whose held task has dependencies |
-//! | a new secret | those with `basic_auth` | | |
+//! | a new secret | those with `basic_auth` | | all, if the swarm has an upstream |
 //! | a record | | | as its kind declares, in `store/records/kinds.rs` |
 //! | anything else | all | all | all |
 
@@ -72,6 +72,7 @@ impl Stale {
             return stale;
         }
         if *secrets {
+            stale.all_nodes |= crate::admit::upstreams::any_exists(view);
             let protected = view.routes().filter(|(_, route)| route.basic_auth.is_some());
             stale.services.extend(protected.map(|(service, _)| service.id));
         }

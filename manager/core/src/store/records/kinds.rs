@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use skep_api::{
-    Config, Record, RouteCertificate, ScheduleStatus, StoreGroup, StoreRecord, SwarmSettings,
-    Tenant, TenantDefaults, Tombstones,
+    Config, NodeRuns, Record, RouteCertificate, ScheduleStatus, StoreGroup, StoreRecord,
+    SwarmSettings, Tenant, TenantDefaults, Tombstones,
 };
 
 use super::{PrunedService, ReadmissionApproval, RecordError, decode, kind_and_key};
@@ -16,7 +16,9 @@ use crate::backup::{BackupSettings, LostNode, Rebuild};
 use crate::calendar::{Calendar, Expired};
 use crate::certificates::{AcmeAccount, DnsChallenge, LocalCa, Renewal, Retired};
 use crate::enrolment::{Join, NamedToken};
-use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTemplate, Visitor};
+use crate::hosting::{
+    Invitation, Loan, LoanUse, SharedImages, StackExpiry, Starter, TenantTemplate, Visitor,
+};
 use crate::live::connectivity::RetainedConnectivity;
 use crate::live::rotation::Rotation;
 use crate::problems::Webhook;
@@ -36,6 +38,7 @@ use crate::scoped_images::ScopedImage;
 use crate::standby::Standby;
 use crate::store::Map;
 use crate::stores::{StoreCopy, StoreDisk, StoreSurvey};
+use crate::target::guard::{Readiness, UpdateOverride};
 use crate::target::pin::Pin;
 use crate::target::resuming::Resuming;
 use crate::triggers::{ServiceTriggers, TriggerStatus};
@@ -181,8 +184,11 @@ record_kinds! {
     invitations: Invitation => Nothing, Nothing, 6;
     joins: Join => Nothing, Nothing, 7;
     join_tokens: NamedToken => Nothing, Nothing, 7;
+    loans: Loan => Nothing, NodeParts, 9;
+    loan_uses: LoanUse => Nothing, Nothing, 9;
     local_cas: LocalCa => Nothing, Nothing, 4;
     node_faults: NodeFaults => Nothing, Nothing, 9;
+    node_runs: NodeRuns => Nothing, Nothing, 9;
     node_volumes: NodeVolumes => Nothing, Nothing, 6;
     lost_nodes: LostNode => Nothing, Nothing, 6;
     old_volumes: OldVolume => Nothing, Everything, 9;
@@ -224,6 +230,8 @@ record_kinds! {
     triggers: ServiceTriggers => Nothing, Triggers, 6;
     trigger_statuses: TriggerStatus => Nothing, Triggers, 6;
     undone_deploys: UndoneDeploy => Nothing, Nothing, 8;
+    update_overrides: UpdateOverride => Nothing, NodeParts, 9;
+    update_readiness: Readiness => Nothing, Nothing, 9;
     visitors: Visitor => Nothing, Nothing, 8;
     volume_homes: VolumeHome => Nothing, Nothing, 6;
     volume_moves: VolumeMove => Nothing, Everything, 9;

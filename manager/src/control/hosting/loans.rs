@@ -1,0 +1,107 @@
+//! The `Loans` service.
+
+use skep_api::{Error, Result, excerpt};
+use skep_manager_core::View;
+use skep_manager_core::hosting::{Invitation, Loan};
+use skep_wire::pb;
+use skep_wire::pb::loans_server::{Loans, LoansServer};
+use tokio::sync::Mutex;
+use tonic::Request;
+
+use crate::control::Control;
+use crate::response::{RpcResult, answer};
+
+pub(super) struct LoanService {
+    control: Control,
+    /// Requests wait here, so that a user's write waits for at most one of them.
+    queue: Mutex<()>,
+}
+
+pub(super) fn server(control: Control) -> LoansServer<LoanService> {
+    LoansServer::new(LoanService { control, queue: Mutex::default() })
+}
+
+impl LoanService {
+    async fn spend(
+        &self,
+        request: Request<pb::SpendRequestRequest>,
+    ) -> Result<pb::SpendRequestResponse> {
+        let (node, request) = (crate::logs::node(&request)?, request.into_inner());
+        let task = request.task.parse().map_err(|_| Error::invalid("invalid task ID"))?;
+        let control = &self.control.0;
+        let _turn = self.queue.lock().await;
+        // A count must not outlast a tenant or an invitation that is being removed.
+        let lock = control.write_lock.clone().lock_owned().await;
+        let spent = Loan::spend(&control.group.reader().view(), node, task, &request.upstream)?;
+        let mut response = pb::SpendRequestResponse::default();
+        match spent {
+            Ok(changes) => {
+                control.propose_admitted(changes, Some(lock)).await?.map_or(Ok(()), Err)?
+            }
+            Err(refusal) => response.refusal = refusal,
+        }
+        Ok(response)
+    }
+}
+
+#[skep_async_impl::async_impl]
+impl Loans for LoanService {
+    async fn create_lending_invitation(
+        &self,
+        request: Request<pb::CreateLendingInvitationRequest>,
+    ) -> RpcResult<pb::CreateInvitationResponse> {
+        let control =
+            self.control.current_for_caller(request.extensions(), "CreateInvitation").await?;
+        let pb::CreateLendingInvitationRequest { invitation, upstreams, .. } = request.into_inner();
+        answer(
+            Box::pin(control.0.create_invitation(invitation.unwrap_or_default(), &upstreams)).await,
+        )
+    }
+
+    async fn update_loan(
+        &self,
+        request: Request<pb::UpdateLoanRequest>,
+    ) -> RpcResult<pb::UpdateLoanResponse> {
+        let control = self.control.current_for_caller(request.extensions(), "UpdateLoan").await?;
+        let pb::UpdateLoanRequest { invitation, upstreams, remove, .. } = request.into_inner();
+        let written = control.0.write(|view, _| {
+            let stored = find(view, &invitation)?;
+            let (change, warnings) =
+                Loan::admit(view, (&invitation, stored.uses), &upstreams, &remove)?;
+            let mut response = pb::UpdateLoanResponse::default();
+            response.warnings = warnings;
+            // The first change fails if the invitation was removed meanwhile.
+            Ok((vec![view.put_record(&invitation, "", stored), change], response))
+        });
+        answer(written.await)
+    }
+
+    async fn get_loan(&self, request: Request<pb::ByName>) -> RpcResult<pb::GetLoanResponse> {
+        let control = self.control.current_for_caller(request.extensions(), "GetLoan").await?;
+        let (view, name) = (control.view(), request.into_inner().name);
+        let mut response = pb::GetLoanResponse::default();
+        for upstream in view.get::<Loan>(&name).cloned().unwrap_or_default().upstreams {
+            let (mut row, budget) =
+                (pb::LentUpstream::default(), upstream.budget.unwrap_or_default());
+            (row.used, row.visitors) = Loan::usage(&view, &name, &upstream.name);
+            (row.name, row.url, row.secret) = (upstream.name, upstream.url, upstream.secret);
+            (row.allow, row.each, row.total) = (upstream.allow, budget.each, budget.total);
+            response.upstreams.push(row);
+        }
+        answer(find(&view, &name).map(|_| response))
+    }
+
+    async fn spend_request(
+        &self,
+        request: Request<pb::SpendRequestRequest>,
+    ) -> RpcResult<pb::SpendRequestResponse> {
+        answer(self.spend(request).await)
+    }
+}
+
+pub(super) fn find<'a>(view: &'a View, name: &str) -> Result<&'a Invitation> {
+    view.get::<Invitation>(name).ok_or_else(|| {
+        Error::not_found(format!("invitation {} not found", excerpt(name)))
+            .hint("`skep invite ls` lists the invitations")
+    })
+}
