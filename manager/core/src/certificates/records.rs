@@ -213,7 +213,8 @@ pub fn install(view: &View, new: &RouteCertificate, now: u64) -> Vec<Change> {
         }
     } else if super::renew_at(new) <= super::date(view, now) {
         // Without a delay, a wrong clock would order certificates in a loop.
-        renewal.order = None;
+        renewal =
+            Renewal { order: None, ..Renewal::under(view, &view.swarm_settings().acme, host) };
         renewal.back_off("the new certificate is already due; check the managers' clocks", now);
         changes.extend(put(view, host, &renewal));
     } else {

@@ -120,6 +120,20 @@ fn a_failed_renewal_keeps_the_certificate_and_backs_off() {
 }
 
 #[test]
+fn a_certificate_that_arrives_due_delays_the_next_order() {
+    let mut leader = Leader::new(HOST);
+    leader.set("acme-directory", DIRECTORY);
+    let issued = leader.certificate(HOST, acme());
+    leader.now += 200 * DAY;
+    assert_eq!(leader.until_order(), 0);
+    for delay in [10, 120] {
+        let changes = install(&leader.swarm.view(), &issued, leader.now);
+        leader.swarm.apply(changes);
+        assert_eq!(leader.until_order(), delay);
+    }
+}
+
+#[test]
 fn nothing_shortens_a_rate_limit() {
     let mut leader = Leader::new(HOST);
     leader.set("acme-directory", DIRECTORY);
