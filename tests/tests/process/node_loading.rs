@@ -122,7 +122,8 @@ fn the_build_script_runs_when_its_inputs_change_in_javascript() -> Result<()> {
 fn an_image_has_what_the_projects_tools_provide_in_javascript() -> Result<()> {
     let daemon = with_projects()?;
     // Its versions of React conflict.
-    let built = shell(&daemon, "skep build -t app:1 toolbox 2>&1; test ! -e toolbox/a.css")?;
+    let build = "skep build --no-cache -t app:1 toolbox 2>&1; test ! -e toolbox/a.css";
+    let built = shell(&daemon, build)?;
     ensure!(built.contains("installing with `--legacy-peer-deps`"), "{built}");
     assert_eq!(
         shell(&daemon, "skep run --rm -e WORD=service app:1 npm run job")?,
