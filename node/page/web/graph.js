@@ -9,6 +9,8 @@ const WIDTH = 560;
 const ROW = 34;
 const BETWEEN = 190;
 const TALK_SHOWN = 20;
+/** A diagram of more services would push the list far down. */
+const UNFOLDED_MAX = 24;
 
 /** What the sheet shows for `#/networks`: services on one side, networks on the other, a line for each that
  * a service is on. Whoever a line leads to the same network may reach each other by name. The more a service
@@ -25,10 +27,10 @@ export function graph() {
   const places = new Map(services.map((service, at) => [service.id, y(at, services.length)]));
   return ["Service connectivity", [
     services.length === 0 && h("p", { class: "soft" }, "No service is on a network yet."),
-    services.length > 0 && h("svg", { class: "graph", viewBox: `0 0 ${WIDTH} ${height}`, role: "img", "aria-label": "Services and their networks; also listed below" },
+    services.length > 0 && folded(services.length, h("svg", { class: "graph", viewBox: `0 0 ${WIDTH} ${height}`, role: "img", "aria-label": "Services and their networks; also listed below" },
       used.flatMap((network, at) => network.of.map((service) => line(service, width(network, service), places.get(service.id), y(at, used.length)))),
       services.map((service) => h("text", { x: BETWEEN - 12, y: places.get(service.id) + 5, "text-anchor": "end" }, short(service.name))),
-      used.map((network, at) => h("text", { x: WIDTH - BETWEEN + 12, y: y(at, used.length) + 5, class: "net" }, short(network.name)))),
+      used.map((network, at) => h("text", { x: WIDTH - BETWEEN + 12, y: y(at, used.length) + 5, class: "net" }, short(network.name))))),
     h("ul", { class: "things" }, networks.map((network) => h("li", { key: network.id },
       h("strong", null, network.name),
       h("span", { class: "soft" }, [network.subnet, network.internal && "internal"].filter(Boolean).join(" · ")),
@@ -38,6 +40,13 @@ export function graph() {
     h("p", { class: "command" }, h("code", null, "skep network ls")),
   ]];
 }
+
+/**
+ * @param {number} count
+ * @param {object} diagram
+ */
+const folded = (count, diagram) =>
+  count <= UNFOLDED_MAX ? diagram : h("details", { class: "create" }, h("summary", null, `Diagram of ${count} services`), diagram);
 
 /** The first network that two services share, which is the one that names lead to. */
 function talkOn(networks, from, to) {

@@ -2,13 +2,17 @@
 
 import { h } from "./dom.js";
 import { stackLink, stackNames } from "./stacks.js";
-import { link, may, sorted, swarm, tasksBy } from "./swarm.js";
+import { byName, link, may, sorted, swarm, tasksBy } from "./swarm.js";
 import { visitorWelcome } from "./visitor.js";
 import { ago, bytes, count, health, hue, image, isOld, isThere, plural, taskIs, taskName, told, verdict } from "./words.js";
 
-/** From so many tasks a node on, a task is a square with its number. */
-const ROOMY_MAX = 14;
+/** With more tasks on one node, a service is named once, and each task is a square with its number. */
+const NAMED_REPLICAS_MAX = 3;
+/** A longer list of services scrolls, and has a filter. */
+const SHORT_LIST_MAX = 12;
 const EVENTS_SHOWN = 40;
+
+let filter = "";
 
 export function home(changed) {
   const ofService = tasksBy((task) => task.service);
@@ -21,6 +25,9 @@ export function home(changed) {
   const running = [...swarm.task.values()].filter((task) => taskIs(task) === "running").length;
   const visitor = visitorWelcome(services, changed);
   const counts = [...(visitor ? [] : [plural(nodes.length, "node")]), plural(services.length, "service"), plural(running, "running task")];
+  const isLong = services.length > SHORT_LIST_MAX;
+  if (!isLong) filter = "";
+  const shown = services.filter(({ name }) => matches(name));
   return [
     h("div", { class: visitor ? "top own" : "top" },
       visitor,
@@ -28,12 +35,27 @@ export function home(changed) {
         h("h1", null, sentence),
         h("p", null, counts.join(" · "))),
       !visitor && services.length === 0 && may("operator") && welcome(),
-      reasons(services)),
-    services.length + stackNames().length > 0 && h("section", { class: "services", "aria-labelledby": "services" },
-      h("h2", { id: "services" }, "Services"), stacks(services)),
+      isLong && filterField(changed),
+      reasons(shown)),
+    services.length + stackNames().length > 0 && h("section", { class: isLong ? "services long" : "services", "aria-labelledby": "services" },
+      h("h2", { id: "services" }, filter ? `Services (${shown.length} of ${services.length})` : "Services"), stacks(shown)),
     !visitor && hives(nodes),
     events(),
   ];
+}
+
+/** @param {string} name */
+const matches = (name) => name.toLowerCase().includes(filter);
+
+/** @param {() => void} changed */
+function filterField(changed) {
+  /** @param {{target: HTMLInputElement}} event */
+  const oninput = ({ target }) => {
+    filter = target.value.trim().toLowerCase();
+    changed();
+  };
+  const label = "Find a service or stack";
+  return h("input", { type: "search", class: "filter", "aria-label": label, placeholder: label, defaultValue: filter, oninput });
 }
 
 function welcome() {
@@ -56,7 +78,7 @@ function reasons(services) {
 
 function stacks(services) {
   const groups = Map.groupBy ? Map.groupBy(services, (service) => service.stack ?? "") : group(services);
-  for (const name of stackNames()) if (!groups.has(name)) groups.set(name, []);
+  for (const name of stackNames()) if (!groups.has(name) && matches(name)) groups.set(name, []);
   return [...groups].sort(([a], [b]) => a.localeCompare(b)).map(([stack, members]) =>
     h("div", { key: stack, class: "stack" },
       stack && h("h3", null, stackLink(stack)),
@@ -85,14 +107,13 @@ function serviceRow(service) {
 }
 
 function hives(nodes) {
-  const onNode = tasksBy((task) => (isThere(task) ? (task.node ?? "") : "gone"));
+  const onNode = tasksBy((task) => (isThere(task) && matches(taskName(task)) ? (task.node ?? "") : "gone"));
   const waiting = onNode.get("") ?? [];
-  const most = Math.max(...nodes.map((node) => onNode.get(node.id)?.length ?? 0), waiting.length);
   const isMixed = [...swarm.task.values()].some((task) => isThere(task) && (isOld(task) || taskIs(task) === "starting"));
   return h("section", { class: "nodes", "aria-labelledby": "nodes" },
     h("h2", { id: "nodes" }, "Nodes"),
     isMixed && h("p", { class: "legend" }, "Striped: previous version. Dashed: starting."),
-    h("div", { class: most > ROOMY_MAX ? "hives dense" : "hives" },
+    h("div", { class: "hives" },
       waiting.length > 0 && h("section", { key: "waiting", class: "hive waiting", "aria-label": "Tasks without a node" },
         h("h3", null, "Waiting for a node"), cells(waiting)),
       nodes.map((node) => hive(node, onNode.get(node.id) ?? []))));
@@ -106,13 +127,19 @@ function hive(node, tasks) {
       state && h("span", { class: "state", "data-is": node.state === "down" ? "bad" : "busy" }, state),
       node.conditions.map(({ name, text }) => h("span", { key: name, class: "state", "data-is": "bad", title: text }, name))),
     h("p", { class: "soft" }, [node.leader ? "leader" : node.role, `${node.cpus} CPU`, bytes(node.memory)].join(" · ")),
-    tasks.length > 0 ? cells(tasks) : h("p", { class: "none" }, "no tasks"));
+    tasks.length > 0 ? cells(tasks) : h("p", { class: "none" }, filter ? "no matching tasks" : "no tasks"));
 }
 
 function cells(tasks) {
-  const order = (a, b) => (a.service < b.service ? -1 : a.service > b.service ? 1 : (a.slot ?? 0) - (b.slot ?? 0));
-  return h("ul", { class: "cells" }, tasks.sort(order).map(cell));
+  const groups = new Map(tasks.map((task) => [swarm.service.get(task.service), []]));
+  for (const task of tasks.sort((a, b) => (a.slot ?? 0) - (b.slot ?? 0))) groups.get(swarm.service.get(task.service)).push(cell(task));
+  return h("ul", { class: "cells" }, [...groups].sort(([a], [b]) => byName(a, b)).map(([service, tiles]) =>
+    tiles.length <= NAMED_REPLICAS_MAX ? tiles : h("li", { key: service.id, class: "replicas" },
+      h("a", { href: `#/service/${service.id}` }, tileName(service)), h("ul", null, tiles))));
 }
+
+/** @param {{name: string, stack?: string}} service */
+const tileName = (service) => [ownName(service), service.stack && h("small", null, service.stack)];
 
 /** What each task looked like last, and what of its service that depended on. */
 const drawn = new WeakMap();
@@ -125,7 +152,7 @@ function cell(task) {
   const words = [name, is === "running" ? "running" : task.state, old && "older version"].filter(Boolean).join(", ");
   const node = h("li", { key: task.id },
     h("a", { class: "cell", "data-is": is, "data-old": old, href: `#/task/${task.id}`, "aria-label": words, title: words, "--hue": hue(task.service) },
-      h("span", { class: "name" }, ownName(service), service.stack && h("small", null, service.stack)),
+      h("span", { class: "name" }, tileName(service)),
       h("span", { class: "slot" }, task.slot ?? "∗")));
   drawn.set(task, { service, node });
   return node;

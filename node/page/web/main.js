@@ -11,14 +11,15 @@ import { edit } from "./edit.js";
 import { home } from "./home.js";
 import { graph } from "./graph.js";
 import { invitation, isInvitation } from "./invite.js";
-import { problems, problemsLink } from "./problems.js";
+import { navigation } from "./navigation.js";
+import { problems } from "./problems.js";
 import { postponeRemix, remix, resumeRemix } from "./remix.js";
 import { routes } from "./routes.js";
 import { closing, hasSession, restart, signOut } from "./session.js";
 import { stack } from "./stacks.js";
 import { stores } from "./stores.js";
 import { connect, disconnect, isSignedIn, link, may, swarm } from "./swarm.js";
-import { ownTenant, tenants } from "./tenants.js";
+import { tenants } from "./tenants.js";
 import { things } from "./things.js";
 import { upload } from "./upload.js";
 import { editorAddress, endedVisit, keepTypedVisit, keepVisit, resumeVisit, visit } from "./visitor.js";
@@ -69,12 +70,7 @@ function show() {
     h("a", { class: "skip", href: "#main", onclick: skip }, "Skip to main content"),
     h("header", { class: "bar" },
       h("a", { class: "brand", href: "#/" }, h("img", { src: "/skep.svg", alt: "", width: 28, height: 28 }), "Skep"),
-      h("nav", { "aria-label": "Swarm resources" }, ["routes", "networks", "configs", "secrets", "images", "volumes", "stores"].map((name) =>
-        h("a", { href: `#/${name}`, "aria-current": kind === name && "page" }, name[0].toUpperCase() + name.slice(1))),
-        problemsLink(kind === "problems", soon),
-        link.state !== "opening" && (!link.stack || ownTenant(soon)) &&
-          h("a", { href: "#/tenants", "aria-current": kind === "tenants" && "page" }, link.stack ? "Quotas" : "Tenants"),
-        link.state !== "opening" && !link.stack && may("admin") && h("a", { href: "#/class" }, "Invitations")),
+      navigation(kind, soon),
       h("span", { class: "live", "data-is": link.state === "live" && !link.trouble ? "good" : "bad" },
         { opening: "connecting", live: link.trouble ? "no response" : "live", lost: "reconnecting" }[link.state]),
       code ? h("a", { class: "button", href: code }, "Edit") : may("operator") && [
