@@ -17,6 +17,8 @@ mod authority;
 mod autoscale;
 mod backup;
 mod blobs;
+#[doc(hidden)]
+pub mod bus;
 mod caller;
 pub mod capability;
 mod certificate;

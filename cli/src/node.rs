@@ -34,6 +34,7 @@ pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
             targets::list(client, format.as_deref(), &nodes).await
         }
         args::Node::Pin { node, stack, to } => targets::pin(client, &node, stack, to).await,
+        args::Node::UpdateNow { node, stack } => targets::update_now(client, &node, stack).await,
         args::Node::Unpin { node, stack } => targets::unpin(client, &node, stack).await,
         args::Node::Promote(names) => change_roles(client, &names.names, NodeRole::Manager).await,
         args::Node::Demote(names) => change_roles(client, &names.names, NodeRole::Worker).await,

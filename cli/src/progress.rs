@@ -11,6 +11,7 @@
 //! the rollback is paused | `service rollback paused: ...`, failure
 //! an update was rolled back, and that converged | `service rolled back: ...`, failure
 //! a stage waits for its promotion ([`stages`]) | a note with the command, success
+//! the remaining nodes wait for their update windows or locks | a note with their number, success
 //! the service cannot converge ([`stall`]) | its cause ([`cause`]), failure
 //! `--timeout` expires | the pending work, with exit code 124
 //! Ctrl-C | the work continues, success

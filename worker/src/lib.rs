@@ -10,7 +10,7 @@
 //! | `fabric` | the virtual networks between tasks: names, addresses, in-memory connections |
 //! | `mesh` | connections to the tasks of other nodes |
 //! | `egress` | connections that leave the swarm, and the rules that deny them |
-//! | `serial` | the serial ports that the node offers, and tasks' connections to them |
+//! | `serial`, `buses` | the devices that the node offers, and tasks' connections to them |
 //! | `storage` | volumes, bind mounts and cached assignments |
 //! | `telemetry` | logs, usage history, traffic counters and OTLP export |
 //!
@@ -27,11 +27,13 @@
 //! as cheaply as it can: an idle worker is three futures that wait, and no open file.
 
 mod agent;
+mod buses;
 mod certificates;
 mod clock;
 mod egress;
 mod fabric;
 mod ingress;
+mod local_time;
 mod mesh;
 mod serial;
 pub mod sockets;
@@ -44,6 +46,8 @@ mod worker;
 
 pub use agent::detour::DetourDialer;
 pub use agent::membership::{Membership, Parting, Standing};
+#[doc(hidden)]
+pub use buses::Buses;
 pub use clock::Clock;
 pub use egress::is_dual_stack;
 #[doc(hidden)]

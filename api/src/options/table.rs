@@ -95,7 +95,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         name: "devices",
         kind: Kind::List(|value| crate::Device::parse_list(value).map(drop)),
         example: r#"["/dev/ttyUSB0:/dev/meter"]"#,
-        help: "The [serial ports](serial-ports.md) that each task needs, as \
+        help: "The [serial ports](serial-ports.md) and [bus devices](buses.md) that each task needs, as \
                `SOURCE[:TARGET][:PERMISSIONS]`. The compose key `devices` and `--device` set this option.",
         change: OptionChange::ReplacesTasks,
         ..ROW

@@ -68,6 +68,13 @@ pub(crate) enum Node {
         /// Only this stack (default: all services)
         stack: Option<String>,
     },
+    /// Override a node's update windows and locks, for the updates that wait there
+    UpdateNow {
+        /// Node name or ID
+        node: String,
+        /// Only this stack (default: all services)
+        stack: Option<String>,
+    },
     /// Promote workers to managers
     Promote(Names),
     /// Demote managers to workers

@@ -1,4 +1,4 @@
-//! `skep node targets`, `pin` and `unpin`.
+//! `skep node targets`, `pin`, `unpin` and `update-now`.
 
 use std::collections::BTreeMap;
 
@@ -90,6 +90,18 @@ pub(super) async fn unpin(client: &Client, node: &str, stack: Option<String>) ->
     match client.targets().unpin_node(request).await?.into_inner().services.as_slice() {
         [] => out::line(&format!("Nothing to unpin on {node}")),
         services => out::line(&format!("Unpinned on {node}: {}", services.join(", "))),
+    }
+}
+
+pub(super) async fn update_now(
+    client: &Client,
+    node: &str,
+    stack: Option<String>,
+) -> CliResult<()> {
+    let request = request(client, node, stack).await?;
+    match client.targets().update_now(request).await?.into_inner().services.as_slice() {
+        [] => out::line(&format!("No update waits for a window or lock on {node}")),
+        services => out::line(&format!("No longer waiting on {node}: {}", services.join(", "))),
     }
 }
 

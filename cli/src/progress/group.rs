@@ -146,6 +146,7 @@ impl Group<'_> {
                 out::note(&format!("{}: {text}", service.spec.name));
                 return Ok(true);
             }
+            Some(Progress::Waiting(text)) => return Box::pin(self.leave_waiting(at, &text)).await,
             Some(Progress::Blocked(error)) if self.waiting.timeout.is_none() => {
                 return Err(self.failed(&service, error).await);
             }
@@ -188,6 +189,22 @@ impl Group<'_> {
                 let error = cause::obstacle(obstacle, &service, &tasks, &member.waits);
                 Err(self.failed(&service, error).await)
             }
+        }
+    }
+
+    /// Ends the wait for a member whose remaining nodes wait for their update windows or locks.
+    async fn leave_waiting(&mut self, at: usize, text: &str) -> CliResult<bool> {
+        let member = &mut self.members[at];
+        // A rollback may have begun since the service was read.
+        let (service, tasks) = observe::service(self.client, member.id).await?;
+        member.waiter.look(&service, &tasks, Instant::now());
+        out::note(&format!("{}: {text}; see `skep node targets`", service.spec.name));
+        match member.waiter.rolled_back.clone().filter(|_| member.waiter.after == After::Change) {
+            Some(why) => {
+                let error = CliError::new(format!("service rolled back: {why}"));
+                Err(self.failed(&service, error).await)
+            }
+            None => Ok(true),
         }
     }
 

@@ -3,17 +3,18 @@
 //! | the open stage | the wait |
 //! |---|---|
 //! | updates or watches | goes on |
-//! | waits for its promotion | ends well |
+//! | waits for its promotion, or for update windows and locks | ends well |
 //! | has nothing to observe | fails after [`BLOCKED_MAX`] |
 //!
-//! The last row also applies to an update without stages that has no task on any node.
+//! The rows about nodes also apply to an update without stages.
 
 use std::time::{Duration, Instant};
 
-use skep_api::{RolloutStage, Service, Task, UpdateState};
+use skep_api::{Mode, RolloutStage, Service, Task, UpdateState};
 use skep_wire::pb;
 
-use super::current::is_updating;
+use super::current::{by_slot, has_converged, is_updating};
+use super::stall::is_retry;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::waits::Waits;
@@ -29,6 +30,8 @@ pub(super) enum Progress {
     Going(String),
     /// It waits for a user, as the text says.
     Held(String),
+    /// It has gone as far as update windows and locks allow.
+    Waiting(String),
     /// It has waited for nodes for too long.
     Blocked(CliError),
 }
@@ -55,7 +58,8 @@ impl Stages {
         let may_be_blocked = is_updating(service)
             && service.replicas().is_none()
             && (!tasks.iter().any(Task::is_active) || !waits.disconnected_nodes.is_empty());
-        if !(has_stages || may_be_blocked) || service.replicas() == Some(0) {
+        let may_wait = service.spec.mode == Mode::Global && service.spec.stays_on_disconnect();
+        if !(has_stages || may_be_blocked || may_wait) || service.replicas() == Some(0) {
             *self = Self::default();
             return Ok(None);
         }
@@ -70,9 +74,15 @@ impl Stages {
             self.last = Some((now, rollout));
         }
         let Some((_, rollout)) = &self.last else { return Ok(None) };
+        let is_sound = |it: &&Task| has_converged(service, it) || (it.is_active() && !is_retry(it));
+        if rollout.state == "waiting"
+            && (has_stages || by_slot(service, tasks).values().all(is_sound))
+        {
+            return Ok(Some(Progress::Waiting(rollout.message.clone())));
+        }
         let is_blocked = rollout.state == "blocked";
         self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
-        if rollout.stage == 0 && !is_blocked {
+        if !(has_stages || may_be_blocked) || (rollout.stage == 0 && !is_blocked) {
             return Ok(None);
         }
         let pb::Rollout { message, stage, stages, service_name: name, .. } = rollout;

@@ -89,17 +89,19 @@ impl View {
             .any(|(stack, _)| self.tenant_of_stack(stack).map(|tenant| &tenant.name) != owner)
     }
 
-    /// The stack and the component of each task of a node that has this image.
+    /// The stack and the component of each task or offered update of a node that has this image.
     fn users_on(
         &self,
         node: Id<Node>,
         image: Digest,
     ) -> impl Iterator<Item = (&str, &ComponentSpec)> {
         let pinned = format!("@{image}");
-        self.tasks_on(node).filter_map(move |task| {
-            let component = &self.spec_of(task)?.task.component;
-            component.image.ends_with(&pinned).then_some((task.meta.stack.as_str(), component))
-        })
+        let tasks = self.tasks_on(node).filter_map(move |task| {
+            Some((task.meta.stack.as_str(), &self.spec_of(task)?.task.component))
+        });
+        let offered =
+            self.offered_to(node).map(|(it, component)| (it.meta.stack.as_str(), component));
+        tasks.chain(offered).filter(move |(_, component)| component.image.ends_with(&pinned))
     }
 
     /// Whether `image` must be pinned, or served by a registry, for a credential of `stack`, because a

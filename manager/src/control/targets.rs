@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{CronTrigger, Id, Node, Result, Service, SpecVersion};
+use skep_api::{CronTrigger, Id, Node, Result, Service, SpecVersion, UpdateReadiness};
 use skep_manager_core::problems::admit_cron_outcomes;
 use skep_manager_core::{
-    DeviceProgress, HoldReason, PinOutcome, View, admit_pin_node, admit_resuming_report,
-    admit_unpin_node, device_states,
+    DeviceProgress, HoldReason, PinOutcome, View, admit_pin_node, admit_readiness_report,
+    admit_resuming_report, admit_unpin_node, admit_update_now, device_states,
 };
 use skep_wire::pb;
 use tonic::Request;
@@ -60,6 +60,21 @@ impl pb::targets_server::Targets for Control {
         answer(control.0.write_pins(request.get_ref(), admit_unpin_node).await)
     }
 
+    async fn update_now(
+        &self,
+        request: Request<pb::PinNodeRequest>,
+    ) -> RpcResult<pb::PinNodeResponse> {
+        let control = self.current_for_caller(request.extensions(), "UpdateNow").await?;
+        answer(control.0.write_pins(request.get_ref(), admit_update_now).await)
+    }
+
+    async fn report_readiness(
+        &self,
+        request: Request<pb::ReportReadinessRequest>,
+    ) -> RpcResult<pb::ReportReadinessResponse> {
+        answer(self.0.store_readiness(request).await)
+    }
+
     async fn report_resuming(
         &self,
         request: Request<pb::ReportResumingRequest>,
@@ -88,6 +103,23 @@ impl Inner {
             Ok((outcome.changes, response))
         })
         .await
+    }
+
+    async fn store_readiness(
+        &self,
+        request: Request<pb::ReportReadinessRequest>,
+    ) -> Result<pb::ReportReadinessResponse> {
+        let node = crate::logs::node(&request)?;
+        let entry = |row: &pb::ServiceReadiness| {
+            let (state, _) = UpdateReadiness::NAMES.into_iter().find(|it| it.1 == row.state)?;
+            Some((row.service.parse::<Id<Service>>().ok()?, (row.version, state)))
+        };
+        let services = request.get_ref().services.iter().filter_map(entry).collect();
+        let change = admit_readiness_report(&self.group.reader().view(), node, services)?;
+        if let Some(change) = change {
+            self.group.propose(vec![change]).await?;
+        }
+        Ok(pb::ReportReadinessResponse::default())
     }
 
     async fn store_resuming(

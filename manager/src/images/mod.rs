@@ -91,6 +91,8 @@ impl Blobs {
             let component = &view.spec_of(task)?.task.component;
             component.image.ends_with(&pinned).then_some((view.service(task.service)?, component))
         });
+        let found =
+            found.or_else(|| view.offered_to(node).find(|it| it.1.image.ends_with(&pinned)));
         let (service, component) =
             found.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
         let name = component.image.trim_end_matches(pinned.as_str());

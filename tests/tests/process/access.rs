@@ -44,7 +44,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Viewer, "VolumeMoves", &["ListVolumeMoves"]),
     (Admin, "VolumeMoves", &["MoveVolume", "CancelVolumeMove"]),
     (Viewer, "Targets", &["ListTargets"]),
-    (Operator, "Targets", &["PinNode", "PinNodeTo", "UnpinNode"]),
+    (Operator, "Targets", &["PinNode", "PinNodeTo", "UnpinNode", "UpdateNow"]),
     (Operator, "Sources", &["GetSources", "SaveSources"]),
     (Viewer, "Logs", &["Read"]),
     (Viewer, "RetainedLogs", &["ReadServiceLogs"]),

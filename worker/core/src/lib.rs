@@ -20,7 +20,9 @@ mod pause;
 mod pressure;
 mod recent_requests;
 mod resume;
+mod schedules;
 mod step;
+mod update_locks;
 mod wanted;
 
 pub use health::{Health, HealthState};
@@ -30,7 +32,10 @@ pub use pressure::{Pressure, Usage};
 #[doc(hidden)]
 pub use recent_requests::RecentRequests;
 pub use resume::{ResumeAttempts, reset_failure};
+#[doc(hidden)]
+pub use schedules::{RunJournal, Schedules, SettledRuns};
 pub use step::{
     Cause, Contact, Ending, Observed, RETRY_DELAY, Run, Step, Wanted, shortened_grace, step,
 };
+pub use update_locks::UpdateLocks;
 pub use wanted::{Affected, Kept, RECALL_AFTER, WantedSet, Withheld, is_standby};

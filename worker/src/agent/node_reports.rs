@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use skep_api::{CronOutcome, Id, Node, Task};
+use parking_lot::Mutex;
+use skep_api::{CronOutcome, Id, Node, ReadinessReport, Task, UpdateReadiness};
 use skep_wire::pb::node_reports_client::NodeReportsClient;
 use skep_wire::pb::problems_client::ProblemsClient;
 use skep_wire::pb::request_reports_client::RequestReportsClient;
+use skep_wire::pb::schedules_client::SchedulesClient;
 use skep_wire::pb::targets_client::TargetsClient;
 use skep_wire::{from_status, pb};
 use tokio::sync::watch;
@@ -20,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::reports::{CronOutcomes, Reports};
+use super::reports::{CronOutcomes, Reports, Runs};
 use crate::fabric::Fabric;
 use crate::storage::volumes::{Inventory, Volumes};
 use crate::tasks::inventory::{Present, WatchedRequests};
@@ -41,6 +43,7 @@ const REQUEST_ROWS_MAX: usize = 1_000;
 pub(crate) struct NodeReports {
     client: NodeReportsClient<Channel>,
     requests: RequestReportsClient<Channel>,
+    schedules: SchedulesClient<Channel>,
     targets: TargetsClient<Channel>,
     problems: ProblemsClient<Channel>,
     present: Arc<Present>,
@@ -62,6 +65,7 @@ impl NodeReports {
         Self {
             client,
             requests: RequestReportsClient::new(channel.clone()),
+            schedules: SchedulesClient::new(channel.clone()),
             targets: TargetsClient::new(channel.clone()),
             problems: ProblemsClient::new(channel.clone()),
             present: present.clone(),
@@ -82,10 +86,13 @@ impl NodeReports {
 
     /// Runs for the length of a session. `period` gives the node's heartbeat period.
     pub(super) async fn run(&self, reports: &Reports, period: impl Fn() -> Duration) -> Infallible {
+        let sent = Mutex::default();
         tokio::join!(
             self.follow_volumes(),
+            Box::pin(follow("runs", reports.runs(), |runs| self.send_runs(runs, &sent))),
             follow("resuming tasks", reports.resuming(), |tasks| self.send_resuming(tasks)),
             Box::pin(follow("faults", reports.faults(), |faults| self.send_faults(faults))),
+            Box::pin(follow("readiness", reports.readiness(), |it| self.send_readiness(it))),
             Box::pin(self.follow_cron_outcomes(reports.cron_outcomes())),
             self.follow_busy_tasks(&period),
             self.follow_requests(&period)
@@ -117,6 +124,33 @@ impl NodeReports {
         let mut request = pb::ReportResumingRequest::default();
         request.tasks.extend(tasks.iter().take(BUSY_TASKS_MAX).map(ToString::to_string));
         self.targets.clone().report_resuming(request).await.map(drop)
+    }
+
+    async fn send_readiness(&self, report: ReadinessReport) -> Result<(), Status> {
+        let mut request = pb::ReportReadinessRequest::default();
+        for (service, (version, state)) in report {
+            let mut row = pb::ServiceReadiness::default();
+            (row.service, row.version) = (service.to_string(), version);
+            row.state.extend(UpdateReadiness::NAMES.iter().find(|it| it.0 == state).map(|it| it.1));
+            request.services.push(row);
+        }
+        self.targets.clone().report_readiness(request).await.map(drop)
+    }
+
+    /// Sends the runs of the jobs that differ from those `sent` in this session.
+    async fn send_runs(&self, all: Runs, sent: &Mutex<Runs>) -> Result<(), Status> {
+        sent.lock().retain(|job, runs| all.get(job) == Some(&*runs));
+        for (job, runs) in all {
+            if sent.lock().contains_key(&job) {
+                continue;
+            }
+            let mut request = pb::ReportRunsRequest::default();
+            request.service = job.to_string();
+            request.runs = serde_json::to_vec(&runs).expect("all map keys are strings");
+            self.schedules.clone().report_runs(request).await?;
+            sent.lock().insert(job, runs);
+        }
+        Ok(())
     }
 
     async fn send_faults(&self, faults: pb::ReportFaultsRequest) -> Result<(), Status> {

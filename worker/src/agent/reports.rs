@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{CronOutcome, Id, Task, TaskReport};
+use skep_api::{CronOutcome, Id, NodeRuns, ReadinessReport, Service, Task, TaskReport};
 use skep_wire::pb::ReportFaultsRequest;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -20,6 +20,8 @@ const STORE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// How the latest run of each cron trigger has ended, by task.
 pub(super) type CronOutcomes = BTreeMap<Id<Task>, Vec<CronOutcome>>;
+/// The runs of the jobs that this node starts itself.
+pub(crate) type Runs = BTreeMap<Id<Service>, NodeRuns>;
 
 /// The unacknowledged reports: at most one queued and one in flight for each task.
 #[derive(Debug, Default)]
@@ -32,7 +34,9 @@ pub(crate) struct Reports {
     /// The tasks that are reported as running, but have yet to run again.
     resuming: watch::Sender<BTreeSet<Id<Task>>>,
     cron_outcomes: watch::Sender<CronOutcomes>,
+    runs: watch::Sender<Runs>,
     faults: watch::Sender<ReportFaultsRequest>,
+    readiness: watch::Sender<ReadinessReport>,
 }
 
 /// Why managers are stalled.
@@ -94,12 +98,30 @@ impl Reports {
         self.cron_outcomes.subscribe()
     }
 
+    /// Returns the previous runs, if they differ.
+    pub(crate) fn set_runs(&self, runs: &Runs) -> Option<Runs> {
+        let has_changed = *self.runs.borrow() != *runs;
+        has_changed.then(|| self.runs.send_replace(runs.clone()))
+    }
+
+    pub(super) fn runs(&self) -> watch::Receiver<Runs> {
+        self.runs.subscribe()
+    }
+
     pub(crate) fn set_faults(&self, faults: ReportFaultsRequest) {
         self.faults.send_if_modified(|last| std::mem::replace(last, faults) != *last);
     }
 
     pub(super) fn faults(&self) -> watch::Receiver<ReportFaultsRequest> {
         self.faults.subscribe()
+    }
+
+    pub(crate) fn set_readiness(&self, report: ReadinessReport) {
+        self.readiness.send_if_modified(|last| std::mem::replace(last, report) != *last);
+    }
+
+    pub(super) fn readiness(&self) -> watch::Receiver<ReadinessReport> {
+        self.readiness.subscribe()
     }
 
     pub(crate) fn is_stalled(&self) -> bool {

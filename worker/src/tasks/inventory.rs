@@ -94,6 +94,8 @@ struct State {
     running: BTreeMap<Id<Task>, Weak<dyn Running>>,
     /// The images of running and starting tasks.
     images: BTreeMap<Id<Task>, String>,
+    /// The images of the updates that wait.
+    offered: Vec<String>,
     /// The service of each assigned task. A service in a crash loop has finished tasks here.
     services: BTreeMap<Id<Task>, Id<Service>>,
     /// The usage of these services' finished tasks.
@@ -234,9 +236,14 @@ impl Present {
         named
     }
 
-    /// The images of running and starting tasks, possibly with duplicates.
+    pub(crate) fn set_offered(&self, images: Vec<String>) {
+        self.lock().offered = images;
+    }
+
+    /// The images of running and starting tasks and of waiting updates, possibly with duplicates.
     pub(crate) fn images(&self) -> Vec<String> {
-        self.lock().images.values().cloned().collect()
+        let state = self.lock();
+        state.images.values().chain(&state.offered).cloned().collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -12,3 +12,4 @@ pub(crate) mod plan;
 pub(crate) mod precompiled;
 pub(crate) mod supervisor;
 mod templates;
+mod update_lock;

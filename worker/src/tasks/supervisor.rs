@@ -148,8 +148,8 @@ struct Entry {
     trigger_notice: String,
     /// Why the run does not serve its published ports.
     mismatch: String,
-    /// Dropping it releases the serial ports of the run.
-    serial_ports: Option<tokio_util::sync::DropGuard>,
+    /// Dropping it releases the devices of the run.
+    serial_ports: Option<crate::serial::Lease>,
 }
 
 /// All that a task needs to start.
@@ -210,6 +210,7 @@ impl<E: Engine> Supervisor<E> {
         let demands = self.parts.fabric.loads().demands().clone();
         let _sweeper = self.parts.logs.start_sweeper(self.parts.volumes.reserve());
         let mut pauses = self.parts.volumes.pauses();
+        let mut faults = self.parts.serial_ports.buses.faults();
         let mut stalls = self.parts.reports.stalls();
         loop {
             let is_alone = self.connection() == Contact::CutOff;
@@ -224,6 +225,7 @@ impl<E: Engine> Supervisor<E> {
                 Some(event) = self.events.recv() => self.happened(event),
                 Ok(()) = self.parts.contact.changed() => self.contact_changed(),
                 Ok(()) = stalls.changed() => self.contact_changed(),
+                Ok(()) = faults.changed() => self.early_sample_at = Some(clock::steady()),
                 Ok(()) = pauses.changed() => self.pause(&pauses),
                 Some(request) = self.parts.asks.recv() => self.respond(request),
                 request = self.updates.next() => self.respond_about_lock(request),

@@ -24,6 +24,8 @@ const ROLLOUTS_LEVEL: u32 = 6;
 const EVENT_TIMEOUT_LEVEL: u32 = 7;
 /// The feature level from which managers schedule serial ports.
 const DEVICES_LEVEL: u32 = 6;
+/// The feature level from which managers tell the devices on a bus from serial ports.
+const BUSES_LEVEL: u32 = 9;
 /// The feature level from which every leader checks the parts of a composed image.
 const PARTS_LEVEL: u32 = 9;
 const BEFORE_UPDATE: &str = "skep.before_update";
@@ -76,6 +78,9 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     }
     if spec.labels.contains_key(skep_api::Device::LABEL) {
         check_level(view, skep_api::Device::LABEL, DEVICES_LEVEL)?;
+    }
+    if skep_api::Device::of(spec).iter().any(|device| device.unit().is_some()) {
+        check_level(view, "a service with an I2C, GPIO or SPI device", BUSES_LEVEL)?;
     }
     if spec.labels.contains_key(FileExposure::LABEL) {
         check_level(view, FileExposure::LABEL, NAMES_LEVEL)?;

@@ -93,7 +93,7 @@ pub fn admit_unpin_node(view: &View, node: Id<Node>, stack: Option<&str>) -> Res
     Ok(outcome.for_node(node))
 }
 
-fn services_of<'a>(
+pub(super) fn services_of<'a>(
     view: &'a View,
     stack: Option<&'a str>,
 ) -> Result<impl Iterator<Item = &'a Service>> {

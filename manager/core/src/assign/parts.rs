@@ -62,6 +62,7 @@ fn node_extension(
     extension.tenant_domain.clone_from(&view.swarm_settings().tenant_domain);
     extension.allows_layers =
         view.node(node).is_some_and(|it| it.description.has(capability::LAYERS));
+    extension.update_guards = crate::target::guard::of_node(view, node);
     extension.backup = crate::backup::plan(view);
     extension
         .local_services
@@ -110,6 +111,8 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
             || task.is_active()
             || super::finish::idle_stop_grace(view, task).is_some()
             || has_triggers()
+            // Its node may have runs left to report.
+            || task.is_standing()
             || crate::rollout::failed_requests::is_reported(view, task)
         {
             own.items.extend(extension::item(view, task));

@@ -10,6 +10,7 @@ use crate::resubmission::Resubmission;
 use crate::rollback_workload::RollbackWorkload;
 use crate::rollout::Rollout;
 use crate::store::{Event, Happened, TaskEvent, TaskHappened, View};
+use crate::target::guard::Readiness;
 
 /// The objects that need reconciling. Events only mark them and decisions read only the view, so
 /// marking too much costs time but changes no result.
@@ -104,6 +105,8 @@ impl Dirty {
             all.networks.extend(view.networks().map(|network| network.id));
             all.authority = true;
         }
+        let reports = self.records.iter().filter_map(|id| view.record_key::<Readiness>(*id));
+        all.nodes.extend(reports.filter_map(|key| key.parse::<Id<Node>>().ok()));
         // A suspended tenant's tasks are already marked for removal, so no event names their slots.
         let removed = all.services.iter().filter(|id| view.service(**id).is_none());
         let tasks = removed.flat_map(|id| view.tasks_of(*id));

@@ -232,7 +232,11 @@ impl<'a> Want<'a> {
 
     /// The message for the `nodes` that `filter` rejected, with the capabilities that they lack.
     pub(super) fn explain(&self, filter: Filter, nodes: &[&Node]) -> String {
-        let message = filter.explain(nodes.len());
+        let mut message = filter.explain(nodes.len());
+        // Released clients read the text for a device in use, so only this one can differ.
+        if filter == Filter::Devices && self.devices.iter().any(|it| it.unit().is_some()) {
+            message = message.replace("serial port", "device");
+        }
         if filter == Filter::Labels
             && let Some(obstacle) = nodes.first().and_then(|node| self.labels.obstacle(node))
         {

@@ -6,7 +6,7 @@ use skep_api::{Id, Service, Slot};
 
 use super::Pass;
 use crate::store::View;
-use crate::target::{pin, secrets};
+use crate::target::{guard, pin, secrets};
 
 impl Pass<'_> {
     /// A written service may have other migrations, which its pins hold or release.
@@ -23,6 +23,7 @@ impl Pass<'_> {
     }
 
     pub(super) fn pins(&mut self) {
+        self.step(|view, _, _| guard::clean_up(view));
         let pinned = BTreeSet::from_iter(pin::all(&self.draft.view()).map(|pin| pin.service));
         if self.step(|view, _, _| pin::reconcile(view)) > 0 {
             // A slot may need a task now, or have history to trim.

@@ -30,8 +30,8 @@ use crate::query::tasks::{Fate, fate, is_finished, is_restarted, stays};
 use crate::query::updates::is_made_by;
 use crate::rollout::Rollout;
 use crate::store::View;
-use crate::target::pin;
 use crate::target::resuming::is_resuming;
+use crate::target::{guard, pin};
 
 /// Whether the service's version has yet to succeed one that has run, even if no task is out of date.
 pub(super) fn is_owed(view: &View, service: &Service) -> bool {
@@ -222,7 +222,8 @@ impl<'a> Evidence<'a> {
             if has_failed {
                 return Some((Time::ZERO, task));
             }
-            let is_awaited = is_unproven || is_substitute(view, task);
+            let is_awaited = (is_unproven || is_substitute(view, task))
+                && !guard::is_locked(view, task.service, task.slot);
             if !is_awaited || !task.is_active() || task.status.started_at.is_some() {
                 return None;
             }

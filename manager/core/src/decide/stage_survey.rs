@@ -28,7 +28,7 @@ use crate::query::tasks::{is_failure, is_restarted, stays};
 use crate::query::updates::is_made_by;
 use crate::rollout::Rollout;
 use crate::store::View;
-use crate::target;
+use crate::target::{self, HoldReason, guard};
 use crate::volumes::mounts::has_volumes;
 
 /// How many slots a stage updates beyond its size, because all its members are offline. Without a
@@ -40,7 +40,7 @@ const SUBSTITUTES_MAX: u64 = 3;
 pub(super) struct Survey<'a> {
     /// The slots that the open stages have yet to update, in order.
     pub(super) due: Vec<Slot>,
-    /// Whether a member's node, or one that is due, is between two sessions.
+    /// Whether a member's node, or one that is due, is between two sessions or downloading.
     pub(super) is_reconnecting: bool,
     /// The tasks of the new version that do not run yet.
     pub(super) starting: Vec<Start<'a>>,
@@ -80,6 +80,8 @@ struct Row<'a> {
     completed_at: Option<Time>,
     /// Whether the update could give it a task.
     is_candidate: bool,
+    /// Whether that must wait for its node's download.
+    is_downloading: bool,
     /// Whether it runs a version that a later write overtook.
     is_overtaken: bool,
 }
@@ -143,7 +145,8 @@ impl<'a> Surveyor<'a, '_> {
         }
         let is_sound = row.failure.is_none() && !is_accepted;
         let is_replica = row.slot.node().is_none();
-        if row.state() == NodeState::Down {
+        let is_locked = !row.has_run && guard::is_locked(self.view, self.service.id, row.slot);
+        if row.state() == NodeState::Down || is_locked {
             if !is_replica || row.live.is_none_or(|task| stays(self.view, task)) {
                 survey.offline += u64::from(is_member && is_sound);
                 return;
@@ -201,7 +204,7 @@ impl<'a> Surveyor<'a, '_> {
     fn admit(&self, survey: &mut Survey<'a>, rows: &[Row<'a>], total: u64, members: u64) {
         let constraints: Vec<_> = self.open.iter().filter_map(constraint_of).collect();
         let mut candidates: Vec<_> = rows.iter().filter(|row| row.is_candidate).collect();
-        candidates.sort_by_key(|row| !row.is_overtaken);
+        candidates.sort_by_key(|row| (!row.is_overtaken, row.is_downloading));
         let (mut due, others): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|row| {
             row.joined_at.is_some() || constraints.iter().any(|one| row.matches(one))
         });
@@ -218,7 +221,9 @@ impl<'a> Surveyor<'a, '_> {
         let room = size.saturating_sub(taken).max(needs_one.into());
         due.extend(others.into_iter().take(usize::try_from(room).unwrap_or(usize::MAX)));
         survey.size += due.iter().filter(|row| row.joined_at.is_none()).count() as u64;
-        let waits = |row: &Row<'_>| row.slot.node().is_some() && row.state() != NodeState::Ready;
+        let waits = |row: &Row<'_>| {
+            row.is_downloading || (row.slot.node().is_some() && row.state() != NodeState::Ready)
+        };
         survey.is_reconnecting |= due.iter().any(|row| waits(row));
         survey.due = due.into_iter().filter(|row| !waits(row)).map(|row| row.slot).collect();
     }
@@ -284,6 +289,8 @@ impl<'a> Surveyor<'a, '_> {
             node.status.state != NodeState::Down && node.spec.availability == Availability::Active
         };
         let completed = new.clone().filter(|task| task.status.state == TaskState::Complete);
+        let hold = is_free.then(|| target::hold(view, self.service, slot)).flatten();
+        let is_downloading = hold == Some(HoldReason::Downloading);
         Row {
             slot,
             node,
@@ -293,10 +300,11 @@ impl<'a> Surveyor<'a, '_> {
             has_run: new.clone().any(|task| task.status.started_at.is_some()),
             completed_at: completed.map(|task| task.status.at).min(),
             is_candidate: is_free
-                && target::hold(view, self.service, slot).is_none()
+                && (hold.is_none() || is_downloading)
                 && (slot.node().is_none() || node.is_some_and(takes_tasks))
                 // A slot that failed gets one turn for each spec version.
                 && !(has_new && all.clone().any(|task| is_made_by(self.service, task))),
+            is_downloading,
             is_overtaken: old.is_some_and(|task| task.spec_version > record.previous()),
         }
     }

@@ -23,6 +23,7 @@ use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait, disconnected
 use super::update_progress::UpdatePolicy;
 use crate::rollout::{Rollout, failed_requests};
 use crate::store::View;
+use crate::target::guard;
 
 /// The next step of a staged update. If it waits for a deadline, it acts at that deadline.
 pub(super) fn next(view: &View, service: &Service, record: &Rollout, now: Time) -> Next {
@@ -94,6 +95,9 @@ pub(crate) fn describe(
             ("watching", "compares failed requests with the previous version".to_owned())
         }
         _ if left > 0 => ("updating", format!("has {left} more to update")),
+        _ if survey.is_reconnecting && guard::downloading(view, service).is_some() => {
+            ("updating", "waits for downloads".to_owned())
+        }
         _ if survey.is_reconnecting => ("updating", "waits for nodes to reconnect".to_owned()),
         _ if survey.observed_at.is_none() && survey.starting.is_empty() => {
             let why = match survey.offline {

@@ -320,7 +320,7 @@ fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
         let takes_over = in_flight.overtaken(now).any(|slot| is_due(&slot));
         let takeover = takes_over.then(|| in_flight.takeover_at(&policy, now)).flatten();
         takeover.into_iter().chain(in_flight.room_at(&policy, now)).min()
-    } else if let Some(reason) = disconnected(view, service, &outdated) {
+    } else if let Some(reason) = awaited(view, service, &outdated) {
         return Next::Wait(UpdateWait { reason, until: in_flight.fails_at(&policy) });
     } else {
         let missed = slots(view, service).filter(is_due);
@@ -341,6 +341,13 @@ fn behind_gate(view: &View, service: &Service) -> Next {
     let status = service.update_status.as_ref().filter(|_| gate::holds_update(view, service));
     let failed = status.and_then(|status| migration::failed(view, service, status.started_at));
     failed.map_or(Next::Nothing, |migration| Next::Abandon(migration.spec.name.clone()))
+}
+
+/// The slots that an update cannot take yet, but does not leave behind.
+fn awaited(view: &View, service: &Service, outdated: &Outdated<'_>) -> Option<UpdateReason> {
+    let download = target::guard::downloading(view, service);
+    let download = download.map(|task| UpdateReason::Tasks { first: task.id, more: 0 });
+    download.or_else(|| disconnected(view, service, outdated))
 }
 
 /// The out-of-date replicas that an update cannot reach. A global service catches up by itself.

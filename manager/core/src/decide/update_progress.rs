@@ -26,6 +26,7 @@ use super::restart::STOP_WAIT_MAX;
 use super::update::UpdateReason;
 use crate::query::tasks::{Fate, fate, is_finished, is_thrown_out};
 use crate::store::{Progress, View};
+use crate::target::guard;
 
 /// An update's configuration, with implied values resolved.
 #[derive(Debug, Clone, PartialEq)]
@@ -85,8 +86,10 @@ impl UpdatePolicy {
 
     /// When a new task that does not run counts as failed, if ever.
     pub(super) fn gives_up(&self, view: &View, task: &Task) -> Option<Time> {
-        self.deadline
-            .map(|deadline| view.deadline(begin(view, task).max(progressed(task)), deadline))
+        let deadline =
+            self.deadline.filter(|_| !guard::is_locked(view, task.service, task.slot))?;
+        let unlocked_at = guard::unlocked_at(view, task).unwrap_or(Time::ZERO);
+        Some(view.deadline(begin(view, task).max(progressed(task)).max(unlocked_at), deadline))
     }
 
     /// The same for a task that may have waited long for its node to return, or for a restart delay.
@@ -158,12 +161,13 @@ impl<'a> InFlight<'a> {
         let (id, version) = (service.id, service.spec_version);
         let started = view.made(id, version, Progress::Starts, Time::ZERO).map(|(_, task)| task);
         let start = |task: &'a Task| Start { task, gives_up: policy.gives_up(view, task) };
-        let starting = started.filter(|task| task.is_wanted()).map(start);
+        let counts = |task: &&Task| task.is_wanted() && !guard::is_locked(view, id, task.slot);
+        let starting = started.filter(counts).map(start);
         let overtaken = match view.compat() {
             Compat::Skep => view.made_before(id, version, Progress::Starts),
             Compat::Swarm => Vec::new(),
         };
-        let overtaken = overtaken.into_iter().filter(|task| task.is_wanted()).map(start);
+        let overtaken = overtaken.into_iter().filter(counts).map(start);
         let from = before(now, policy.delay);
         let landed = [Progress::Runs, Progress::Ended].into_iter().flat_map(|progress| {
             let recent = view.made(id, version, progress, from);

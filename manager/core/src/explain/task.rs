@@ -121,12 +121,18 @@ pub(super) fn on_its_node(view: &View, task: &Task, now: Time) -> Vec<String> {
         let state = node.status.state.name().to_lowercase();
         lines.push(format!("node {name} is {state}: the task's status may be stale"));
     }
+    if task.is_standing() {
+        lines.push(format!("node {name} starts it for each scheduled run"));
+    }
     if stays(view, task) {
         lines.push(format!("node {name} is down: the task stays there until the node is drained"));
     }
     let hold = view.service(task.service).and_then(|it| target::hold(view, it, task.slot));
     lines.extend(match hold {
         Some(HoldReason::Pinned) => Some(format!("node {name} is pinned to this version")),
+        Some(HoldReason::Downloading) => Some(format!("node {name} is downloading an update")),
+        Some(HoldReason::Window) => Some(format!("an update waits for the window of {name}")),
+        Some(HoldReason::Locked) => Some(format!("an update waits for the lock on {name}")),
         Some(HoldReason::Excluded) => {
             Some(format!("the new placement excludes {name}: the task runs until the update ends"))
         }

@@ -12,6 +12,7 @@ use crate::query::nodes::suits_version;
 use crate::query::tasks::{Fate, fate, may_run, stays};
 use crate::rollout::{self, Rollout, state};
 use crate::store::View;
+use crate::target::guard::guarded_node;
 
 pub(crate) fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     tasks_differ(old, new) || ServiceOption::replaces_tasks(&old.labels, &new.labels)
@@ -140,8 +141,8 @@ pub(crate) fn runs_until_prepared(view: &View, old: &Task, spec: &ServiceSpec) -
         && prepares_first(view, old, spec)
 }
 
-/// Whether a task of `spec` is prepared before `old` stops: it has another image or placement, or
-/// reads node labels.
+/// Whether a task of `spec` is prepared before `old` stops: it has another image or placement,
+/// reads node labels, or has an update window or lock.
 pub(crate) fn prepares_first(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
     #[cfg(feature = "planted-bugs")]
     if crate::planted::is_planted(crate::planted::Bug::MissingImageStopsTask)
@@ -153,6 +154,7 @@ pub(crate) fn prepares_first(view: &View, old: &Task, spec: &ServiceSpec) -> boo
         && view.spec_of(old).is_some_and(|old| !is_same_image(old, spec)))
         || (spares_tasks(view) && view.spec_of(old).is_some_and(|old| changes_placement(old, spec)))
         || needs_missing_compiler(view, old, spec)
+        || view.service(old.service).is_some_and(|it| guarded_node(view, it, old.slot).is_some())
         || !LabelReads::of_task(view, old, spec).is_empty()
 }
 

@@ -111,21 +111,20 @@ pub fn rollout_status(view: &View, service: &Service, now: Time) -> RolloutStatu
     }
 }
 
-/// Adds the nodes that keep another version although no update is in progress.
+/// Adds the nodes that keep another version. During an update, only those that wait count.
 fn with_held_nodes(
     view: &View,
     service: &Service,
     name: &'static str,
     message: String,
 ) -> (&'static str, String) {
-    if !matches!(
+    let is_over = matches!(
         state(service),
         None | Some(UpdateState::Completed | UpdateState::RollbackCompleted)
-    ) {
-        return (name, message);
-    }
+    );
     let devices = device_states(view, service);
-    let holds = Vec::from_iter(devices.iter().filter_map(|device| device.target.hold));
+    let mut holds = Vec::from_iter(devices.iter().filter_map(|device| device.target.hold));
+    holds.retain(|hold| is_over || hold.is_wait());
     if holds.is_empty() {
         return (name, message);
     }
@@ -138,6 +137,15 @@ fn with_held_nodes(
         return ("reverted", format!("no node runs the current version ({reasons})"));
     }
     let held = format!("held back on {} of {} nodes ({reasons})", holds.len(), devices.len());
+    let waits = holds.iter().any(|hold| hold.is_wait());
+    if waits && name == "blocked" && Rollout::staged(view, service).is_none() {
+        return ("waiting", format!("waits for a safe moment; {held}"));
+    }
+    let name = if waits && ((is_over && state(service).is_some()) || name == "blocked") {
+        "waiting"
+    } else {
+        name
+    };
     (name, if message.is_empty() { held } else { format!("{message}; {held}") })
 }
 

@@ -7,12 +7,14 @@
 //! | is owned by a node that has rolled the release back | its last established version | `RolledBack` |
 //! | waits for a [`migration`] on its node | the version that it has, if any | `Migration` |
 //! | is on a node that an unfinished update [excludes](crate::decide::withdrawal) | the version that it has | `Excluded` |
+//! | is on a node that [is not ready](guard) to switch | the version that it has | `Downloading`, `Window`, `Locked` |
 //! | was not reached by a [roll-out](crate::rollout) that has stages or is paused | the previous version | `Stage`, `Paused` |
 //! | otherwise | the service's version | |
 //!
-//! The first four are the node's *own* reasons: an update passes such a slot by. [`state`] compares
+//! The first five are the node's *own* reasons: an update passes such a slot by. [`state`] compares
 //! targets with the nodes' reports.
 
+pub(crate) mod guard;
 pub(crate) mod migration;
 pub(crate) mod pin;
 pub(crate) mod resuming;
@@ -56,6 +58,12 @@ pub enum HoldReason {
     Migration(Id<Service>),
     /// The new placement excludes its node, and the update has yet to stop its task.
     Excluded,
+    /// Its node has yet to report that it has the image.
+    Downloading,
+    /// Its node is outside the update window.
+    Window,
+    /// Its task holds the update lock.
+    Locked,
     /// The stages have not reached it.
     Stage,
     /// The update has paused.
@@ -63,6 +71,11 @@ pub enum HoldReason {
 }
 
 impl HoldReason {
+    /// Whether the node ends it by itself, at a safe moment.
+    pub const fn is_wait(self) -> bool {
+        matches!(self, Self::Downloading | Self::Window | Self::Locked)
+    }
+
     /// Its name in the API and in tables.
     pub const fn name(self) -> &'static str {
         match self {
@@ -70,6 +83,9 @@ impl HoldReason {
             Self::RolledBack => "rolled-back",
             Self::Migration(_) => "migration",
             Self::Excluded => "excluded",
+            Self::Downloading => "downloading",
+            Self::Window => "window",
+            Self::Locked => "locked",
             Self::Stage => "stage",
             Self::Paused => "paused",
         }
@@ -120,7 +136,8 @@ pub(crate) fn own(
     let pin = Pin::of(view, service.id, slot).filter(|pin| {
         !pin.allows(view, planned) || unpinned.is_some_and(|it| !pin.allows(view, it.version))
     });
-    pin.map(|pin| Target::held(pin.version(), HoldReason::Pinned)).or(unpinned)
+    let pinned = pin.map(|pin| Target::held(pin.version(), HoldReason::Pinned));
+    pinned.or(unpinned).or_else(|| guard::target(view, service, slot, planned))
 }
 
 /// The node's own reason why the service's current version must not replace the tasks of `slot`.

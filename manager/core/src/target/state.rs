@@ -4,7 +4,7 @@ use skep_api::{Availability, Mode, Node, Origin, Service, Slot, Task, TaskState}
 
 use super::pin::Pin;
 use super::resuming::is_resuming;
-use super::{Target, target};
+use super::{HoldReason, Target, hold, target};
 use crate::query::nodes::has_target;
 use crate::query::tasks::{is_failure, is_finished};
 use crate::query::updates::replaces_tasks;
@@ -35,6 +35,8 @@ pub struct DeviceState<'a> {
 pub enum DeviceProgress {
     /// It runs its target.
     Running,
+    /// It runs an earlier version until a safe moment.
+    Waiting,
     /// It runs another version, or has yet to confirm its target.
     Updating,
     /// Its task has yet to start.
@@ -54,6 +56,7 @@ impl DeviceProgress {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
+            Self::Waiting => "waiting",
             Self::Updating => "updating",
             Self::Starting => "starting",
             Self::Resuming => "resuming",
@@ -83,10 +86,15 @@ pub fn device_states<'a>(view: &'a View, service: &Service) -> Vec<DeviceState<'
         if gets_none || (view.is_lost(node.id) && !stays && !is_pinned) {
             return None;
         }
-        let target = target(view, service, slot);
+        let mut target = target(view, service, slot);
+        if target.hold == Some(HoldReason::Stage) {
+            // An open stage may have passed it by.
+            target.hold = hold(view, service, slot).filter(|it| it.is_wait()).or(target.hold);
+        }
         let serving = view.tasks_in(service.id, slot).filter(|it| it.is_wanted() && runs(view, it));
         let serving = serving.max_by_key(|task| (task.meta.created_at, task.id));
         let progress = match serving {
+            Some(_) if target.hold.is_some_and(HoldReason::is_wait) => DeviceProgress::Waiting,
             Some(task) if confirms(view, task, target) => DeviceProgress::Running,
             Some(_) => DeviceProgress::Updating,
             None if view.is_lost(node.id) => DeviceProgress::Offline,

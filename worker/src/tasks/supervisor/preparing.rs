@@ -1,10 +1,17 @@
-//! Limits how many tasks are prepared at once.
+//! Prepares tasks, a limited number at once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use skep_api::{Assignment, Error, GrantExtension};
 use tokio::sync::Semaphore;
+
+use super::Prepared;
+use crate::storage::binds::Binds;
+use crate::storage::volumes::Volumes;
+use crate::tasks::engine::Engine;
+use crate::tasks::plan;
 
 /// Each may have a file of code in memory. Image downloads do not count.
 const TASKS_MAX: usize = 16;
@@ -35,4 +42,35 @@ impl Preparing {
             turns
         })
     }
+}
+
+pub(super) async fn prepare<E: Engine>(
+    engine: Arc<E>,
+    (volumes, binds): (Volumes, Binds),
+    preparing: Arc<Preparing>,
+    task: Assignment,
+    files: plan::Files,
+    granted: GrantExtension,
+) -> Result<Prepared, Error> {
+    let GrantExtension { tenant, storage, is_attached, .. } = &granted;
+    engine.fetch(&task, storage).await?;
+    let mut is_repaired = false;
+    let (_turn, ready) = loop {
+        let (turn, ready) = match tenant {
+            // Its quota bounds a tenant's tasks. With turns, its slow compilations would stall the node.
+            Some(tenant) => (None, engine.prepare_confined(&task, tenant, storage).await),
+            None => (Some(preparing.turn(&task.grant.image).await), engine.prepare(&task).await),
+        };
+        if ready.is_ok() || is_repaired || !engine.repair(&task, storage).await? {
+            break (turn, ready?);
+        }
+        is_repaired = true;
+    };
+    let attachment = if *is_attached { Some(engine.attach(&task).await?) } else { None };
+    let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
+    let image = ready.image();
+    let open = move || plan::disk(&task, granted, image.as_deref(), &volumes, &binds);
+    let disk = tokio::task::spawn_blocking(open).await;
+    let disk = disk.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
+    Ok(Prepared { ready, files, disk, attachment })
 }

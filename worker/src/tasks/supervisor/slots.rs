@@ -28,9 +28,14 @@ impl<E: Engine> Supervisor<E> {
         self.wanted.slots_due(self.contact())
     }
 
-    pub(super) fn next_step(&self, id: Id<Task>) -> Option<Step> {
+    pub(super) fn next_step(&mut self, id: Id<Task>) -> Option<Step> {
         let seen = |id| self.tasks.get(&id).map(|entry| &entry.seen);
-        self.wanted.step(id, (self.cache.now(), clock::steady()), seen)
+        let times = (self.cache.now(), clock::steady());
+        if let Some(step) = self.schedules.step(&self.wanted, id, times, seen(id)?) {
+            return Some(step);
+        }
+        let step = self.wanted.step(id, times, seen)?;
+        self.unless_locked(id, step)
     }
 
     /// Keeps the image of `task` on the disk for as long as it may have to run.

@@ -1,0 +1,182 @@
+//! Update locks, and this node's readiness for the versions that managers offer.
+//!
+//! | while a run holds its lock | step |
+//! |---|---|
+//! | it would stop because it is no longer wanted | `Wait` |
+//! | another task of its service would start | `Wait` |
+//! | it is killed or unhealthy, or its offline secrets expire | as usual |
+//!
+//! One loop grants locks and takes steps, so a run is either locked or stopping, whatever managers
+//! know. A lock ends with its run, its lifetime or its service's [`UpdateGuard`], or by an override.
+//!
+//! An app that locks again at once would never be updated. So after a release, a waiting update gets
+//! a *turn*, in which locks are refused. Turns become rarer while managers do not use them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_api::{Id, ReadinessReport, Service, Task, Time, UpdateGuard, UpdateReadiness};
+
+use crate::{Contact, HealthState, Observed, Run, Step, Wanted, WantedSet};
+
+/// Long enough to report, and to prepare a task whose code is here.
+const TURN: Duration = Duration::from_secs(10);
+/// The bounds of the time between two turns. A paused roll-out must not keep an app from its work.
+const TURN_GAP_MIN: Duration = Duration::from_secs(60);
+const TURN_GAP_MAX: Duration = Duration::from_secs(900);
+
+/// The locks of a node's tasks. Times are those of [`step`](crate::step).
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct UpdateLocks {
+    /// Each run that has taken a lock.
+    runs: BTreeMap<Id<Task>, Lock>,
+}
+
+#[derive(Debug)]
+struct Lock {
+    service: Id<Service>,
+    /// The ID that managers know, which differs for a stand-in.
+    original: Id<Task>,
+    lifetime: Duration,
+    /// When it ends or has ended.
+    until: Time,
+    /// The task whose step it last delayed.
+    delayed: Option<Id<Task>>,
+    /// The start of the latest turn, and the time until the next.
+    turn: Option<(Time, Duration)>,
+}
+
+impl UpdateLocks {
+    /// Takes or renews the lock of a task, and returns how long it lasts. `None` is a refusal.
+    pub fn acquire(
+        &mut self,
+        set: &WantedSet,
+        id: Id<Task>,
+        seen: &Observed,
+        now: Time,
+    ) -> Option<Duration> {
+        if seen.run != Run::Running {
+            return None;
+        }
+        // A run that should stop has lost its grant, but may still renew its lock.
+        let lock = self.runs.remove(&id).or_else(|| Lock::new(set, id))?;
+        let lock = self.runs.entry(id).or_insert(lock);
+        let guard = lock.guard(set)?;
+        let gives_way = guard.offered.is_some() && lock.has_turn(now);
+        if gives_way && lock.until <= now && seen.contact == Contact::Managed {
+            return None;
+        }
+        lock.until = now.after(lock.lifetime);
+        Some(lock.lifetime)
+    }
+
+    /// Releases the lock of a task, if it has one.
+    pub fn release(&mut self, id: Id<Task>, now: Time) {
+        if let Some(lock) = self.runs.get_mut(&id) {
+            lock.until = lock.until.min(now);
+        }
+    }
+
+    /// The run of a task has ended.
+    pub fn forget(&mut self, id: Id<Task>) {
+        self.runs.remove(&id);
+    }
+
+    /// Whether a lock delays `step`. The shell must then try it again after every event.
+    pub fn delays(
+        &mut self,
+        set: &WantedSet,
+        (id, wanted): (Id<Task>, Wanted<'_>),
+        (seen, step): (&Observed, &Step),
+        now: Time,
+    ) -> bool {
+        let service = set.task(id).map(|task| task.service);
+        let is_forced = seen.health == Some(HealthState::Unhealthy)
+            || matches!(wanted, Wanted::Withheld(..))
+            || set.task(id).is_some_and(|task| task.kill.is_some());
+        let mut is_delayed = false;
+        for (holder, lock) in &mut self.runs {
+            let applies = match step {
+                Step::Stop { .. } => *holder == id && !is_forced,
+                Step::Start => *holder != id && service == Some(lock.service),
+                _ => false,
+            };
+            lock.delayed.take_if(|it| *it == id);
+            if applies && now < lock.until && lock.guard(set).is_some() {
+                (lock.delayed, is_delayed) = (Some(id), true);
+            }
+        }
+        is_delayed
+    }
+
+    /// The report for managers, which may begin a turn. `local` is what local clocks show, if that is
+    /// known. The shell calls this after every event.
+    pub fn report(
+        &mut self,
+        set: &WantedSet,
+        (local, now): (Option<Time>, Time),
+        is_downloading: impl Fn(Id<Service>) -> bool,
+    ) -> ReadinessReport {
+        let mut report = ReadinessReport::new();
+        for (service, guard) in set.update_guards() {
+            let locks = self.runs.values_mut().filter(|it| it.service == *service);
+            let mut locks = Vec::from_iter(locks.filter(|it| it.guard(set).is_some()));
+            let is_open = guard.windows.is_empty()
+                || local.is_some_and(|at| guard.windows.iter().any(|it| it.contains(at)));
+            let state = if locks.iter().any(|it| it.delayed.is_some()) {
+                UpdateReadiness::Locked
+            } else if guard.offered.is_none() {
+                continue;
+            } else if is_downloading(*service) {
+                UpdateReadiness::Downloading
+            } else if !is_open {
+                UpdateReadiness::Window
+            } else if locks.iter_mut().all(|it| it.gives_way(now)) {
+                UpdateReadiness::Ready
+            } else {
+                UpdateReadiness::Locked
+            };
+            report.insert(*service, (guard.offered, state));
+        }
+        report
+    }
+}
+
+impl Lock {
+    fn new(set: &WantedSet, id: Id<Task>) -> Option<Self> {
+        Some(Self {
+            service: set.task(id)?.service,
+            original: set.original_of(id).unwrap_or(id),
+            lifetime: set.extension(id).ok()?.update_lock?,
+            until: Time::ZERO,
+            delayed: None,
+            turn: None,
+        })
+    }
+
+    /// The guard under which it is valid.
+    fn guard<'a>(&self, set: &'a WantedSet) -> Option<&'a UpdateGuard> {
+        let (_, guard) = set.update_guards().find(|(service, _)| **service == self.service)?;
+        (!guard.overridden.contains(&self.original)).then_some(guard)
+    }
+
+    fn has_turn(&self, now: Time) -> bool {
+        self.turn.is_some_and(|(start, _)| now < start.after(TURN))
+    }
+
+    /// Whether an update may begin. A short pause outside a turn does not count, because managers
+    /// store each change of a report.
+    fn gives_way(&mut self, now: Time) -> bool {
+        if now < self.until {
+            return false;
+        }
+        let is_idle = now.since(self.until) >= TURN;
+        if !is_idle && self.turn.is_none_or(|(start, gap)| now >= start.after(gap)) {
+            let gap = self.turn.map_or(TURN_GAP_MIN, |(_, gap)| (gap * 2).min(TURN_GAP_MAX));
+            self.turn = Some((now, gap));
+        }
+        is_idle || self.has_turn(now)
+    }
+}
