@@ -120,12 +120,12 @@ fn push_static_app(registry: &Registry) -> Result<String> {
     push(registry, "static", &app, &[])
 }
 
-/// Deploys both apps as the stack `ann` with `run`, and uses every form.
+/// Deploys both apps as the stack `ann` with `run`, uses every form, and returns the main port.
 fn check_forms(
     daemon: &Daemon,
     registry: &Registry,
     run: &dyn Fn(&str) -> Result<Finished>,
-) -> Result<()> {
+) -> Result<u16> {
     let (port, static_port) = (free_port()?, free_port()?);
     let deploy =
         json!({"update_config": {"monitor": "1ms"}, "resources": {"limits": {"memory": "24M"}}});
@@ -162,7 +162,7 @@ fn check_forms(
     let info = http::get(static_port, "/.well-known/spin/info")?.json()?;
     assert_eq!(info, json!({"name": "notice", "version": "1.0.0"}));
     assert_eq!(http::get(static_port, "/.well-known/spin/other")?.status, 404);
-    Ok(())
+    Ok(port)
 }
 
 fn check_responses(port: u16, logs: &dyn Fn() -> Result<String>) -> Result<()> {
@@ -248,11 +248,22 @@ fn every_form_of_a_spin_app_runs() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     let run =
         |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
-    check_forms(&daemon, &Registry::start(Access::Open)?, &run)?;
+    let registry = Registry::start(Access::Open)?;
+    let port = check_forms(&daemon, &registry, &run)?;
     let error = run(
         r#"service update --label-add skep.llm={"url":"http://a","token_secret":"b"} ann_web"#,
     )?;
     ensure!(error.refused()?.contains("no secret at \"/run/secrets/b\""));
+
+    // An upstream takes the place of `token_secret`.
+    daemon.skep_input(&["secret", "create", "key", "-"], b"hunter22")?.ok()?;
+    run(concat!(
+        r#"service update --label-add skep.llm={"url":"http://model","models":{"chat":"large"}} "#,
+        r#"--label-add skep.upstreams={"model":{"url":"http://web","secret":"key"}} ann_web"#
+    ))?
+    .ok()?;
+    let infer = || http::send(port, "POST", "/infer?chat", &[], b"");
+    wait_for("a masked key", infer, |it| it.body.starts_with("1+2 Bearer ******** {"))?;
     Ok(())
 }
 

@@ -7,6 +7,7 @@ mod revocation;
 mod rollouts;
 mod routes;
 mod sessions;
+mod upstreams;
 
 use std::fs;
 use std::net::TcpListener;

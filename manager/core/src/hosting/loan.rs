@@ -11,6 +11,9 @@
 
 #![doc(hidden)]
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

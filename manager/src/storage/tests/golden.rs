@@ -121,11 +121,24 @@ fn level_9_records() -> [Change; 8] {
         record(format!("acknowledgement/node-down/{id}"), &json!({"until": 5})),
         record(format!("node-faults/{id}"), &faults),
         record(format!("old-volume/data@{other}"), &json!({"successor": id})),
+        record(format!("node-runs/{id}/{id}"), &json!({"totals": {"complete": 57}})),
         record(format!("orphans/{id}"), &json!({"stacks": {"shop": "shop_web"}})),
         record("revision/shop/0".to_owned(), &revision),
         record("stack-restore/shop".to_owned(), &restore),
         record("volume-home/db.1".to_owned(), &home),
         record(format!("volume-move/data@{id}"), &moving),
+    ]
+}
+
+/// The records of a lent key, from level 9.
+fn loan_records() -> [Change; 2] {
+    let upstream = json!({
+        "name": "api", "url": "https://a.test", "secret": "key", "header": "X-Key", "allow": ["/a"],
+        "budget": {"each": 2, "total": 3},
+    });
+    [
+        record("loan/class".to_owned(), &json!({"upstreams": [upstream]})),
+        record("loan-use/class".to_owned(), &json!({"api": 1})),
     ]
 }
 
@@ -167,7 +180,8 @@ fn all_entries() -> Vec<Entry> {
         view.put_record(StoreGroup::KEY, "", &group),
         view.put_record("shop/default", "shop", &replicated),
     ];
-    let records = records.into_iter().chain(private_records()).chain(level_9_records());
+    let records =
+        records.into_iter().chain(private_records()).chain(level_9_records()).chain(loan_records());
     let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()
