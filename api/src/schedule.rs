@@ -1,6 +1,6 @@
 //! Jobs that run on a cron expression: `x-skep.schedule`.
-//!
-//! Managers evaluate the expression and the time zone, so that workers need no zone database.
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::{Error, Record, Result, ServiceSpec, Time, excerpt};
 const CRON_BYTES_MAX: usize = 512;
 
 /// When a job runs.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Schedule {
     /// Five fields, six with leading seconds, or a name such as `@daily`.
@@ -25,7 +25,8 @@ pub struct Schedule {
 }
 
 /// What happens when a run is due while the previous one is active.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Overlap {
     /// The new run is skipped.
@@ -57,6 +58,10 @@ pub struct ScheduleStatus {
     /// The ranges of dates whose runs have been decided, so that setting a clock repeats none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub followed: Vec<(Time, Time)>,
+    /// The spec version of the latest forced run, if standing tasks take part in it.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forced_version: Option<u64>,
 }
 
 /// One run of a scheduled job.
@@ -95,6 +100,9 @@ pub enum RunState {
 impl Schedule {
     /// The service label that holds the schedule.
     pub const LABEL: &'static str = "skep.schedule";
+    /// How late a run may start before it counts as missed: longer than an election or a restart.
+    #[doc(hidden)]
+    pub const LATE_MAX: Duration = Duration::from_secs(60);
 
     /// Parses `0 3 * * *`, `CRON_TZ=Europe/Berlin 0 3 * * *` or a JSON mapping.
     pub fn parse(text: &str) -> Result<Self> {

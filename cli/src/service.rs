@@ -221,6 +221,9 @@ fn print_notes(name: &str, waits: &Waits) {
             out::note(&format!("  {}  {}", run.due, run.state));
         }
     }
+    if let Some(totals) = &waits.run_totals {
+        out::note(&format!("  on all nodes: {totals}"));
+    }
     for node in &waits.disconnected_nodes {
         let node = crate::escape::field(node);
         out::note(&format!("{name} stays on {node}, which is down; its last known state is shown"));

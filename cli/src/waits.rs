@@ -20,6 +20,8 @@ pub(crate) struct Waits {
     pub(crate) dependencies: Vec<String>,
     /// The runs of a scheduled job.
     pub(crate) schedule: Option<pb::ScheduleStatus>,
+    /// The runs that its nodes have started themselves.
+    pub(crate) run_totals: Option<skep_api::RunTotals>,
     /// The nodes that are down and keep tasks of the service.
     pub(crate) disconnected_nodes: Vec<String>,
 }
@@ -52,7 +54,10 @@ impl Waits {
     async fn ask(&mut self, client: &Client, id: &str) -> CliResult<()> {
         let by_name = pb::ByName { name: id.to_owned() };
         let response = match client.control().explain(by_name).await {
-            Ok(response) => response.into_inner(),
+            Ok(response) => {
+                self.run_totals = skep_wire::records_of(response.metadata())?.get()?;
+                response.into_inner()
+            }
             Err(status) => match status.code() {
                 // Removed meanwhile: then nothing waits. An older manager explains nothing.
                 tonic::Code::NotFound | tonic::Code::Unimplemented => return Ok(()),

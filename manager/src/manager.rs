@@ -247,6 +247,7 @@ impl Manager {
             .add_service(pb::enrolment_server::EnrolmentServer::new(self.control.clone()))
             .add_service(self.control.readmission_server())
             .add_service(self.control.targets_server())
+            .add_service(self.control.schedules_server())
             .add_service(self.control.problems_server(self.notifier.clone()))
             .add_service(self.dispatcher.relay().server())
             .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))

@@ -20,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Node, NodeRole, ScheduleStatus, Service, Task, TaskState, Time};
+use skep_api::{Node, NodeRole, NodeRuns, ScheduleStatus, Service, Task, TaskState, Time};
 
 use crate::change::Key;
 use crate::cron::zoned_time;
@@ -81,16 +81,26 @@ pub fn tell(before: &View, after: &View, events: &[Event]) -> Vec<Told> {
 /// The runs whose state changed, if `event` wrote the record of a scheduled job.
 fn runs(before: &View, after: &View, event: &Event) -> Option<Vec<Told>> {
     let Event::Object { key: Key::Config(record), .. } = *event else { return None };
-    let job = after.job_of_record(record)?;
-    let id = job.id.to_string();
-    let [old, new] =
-        [before, after].map(|v| v.get::<ScheduleStatus>(&id).cloned().unwrap_or_default());
+    let (job, node, [old, new]) = match after.record_key::<NodeRuns>(record) {
+        Some(key) => {
+            let (job, node) = crate::query::standing::of_key(after, key)?;
+            let status = |view: &View| view.get::<NodeRuns>(key).map(|it| it.status.clone());
+            (job, Some(node), [before, after].map(status))
+        }
+        None => {
+            let job = after.job_of_record(record)?;
+            let status = |view: &View| view.get::<ScheduleStatus>(&job.id.to_string()).cloned();
+            (job, None, [before, after].map(status))
+        }
+    };
+    let (id, old, new) = (job.id.to_string(), old.unwrap_or_default(), new?);
     let changed = new.runs.iter().filter(|run| !old.runs.contains(run)).map(|run| {
-        let attributes = BTreeMap::from([
+        let mut attributes = BTreeMap::from([
             ("name".to_owned(), job.spec.name.clone()),
             ("due".to_owned(), zoned_time(run.due, &new.timezone)),
             ("state".to_owned(), run.state.name().to_owned()),
         ]);
+        attributes.extend(node.map(|node| ("node".to_owned(), node.id.to_string())));
         let (id, stack) = (id.clone(), job.meta.stack.clone());
         Told { kind: "service", action: "run", id, attributes, stack, at: after.time() }
     });

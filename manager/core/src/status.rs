@@ -58,7 +58,11 @@ pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
             tasks.chunk_by(|a, b| a.slot == b.slot).filter(is_owed).count() as u64
         }
         Mode::Global => to_run,
-        Mode::GlobalJob => to_complete,
+        Mode::GlobalJob => {
+            let on_nodes = crate::query::standing::running(view, service);
+            status.running += on_nodes;
+            to_complete + on_nodes
+        }
     };
     status
 }

@@ -340,14 +340,14 @@ impl pb::control_server::Control for Control {
     async fn explain(&self, request: Request<pb::ByName>) -> RpcResult<pb::ExplainResponse> {
         let (view, reader) = (self.view(), self.0.group.reader());
         let service = view.find_service(&request.get_ref().name);
+        let service = service.map_err(|error| skep_wire::to_status(&error))?;
         // Another stack's objects may block a task's placement.
-        let explain = |service| explain_service(&reader.view(), service, reader.clock.now());
-        answer(service.map(|service| pb::ExplainResponse {
+        let explanation = pb::ExplainResponse {
             unmet_dependencies: unmet_dependencies(&reader.view(), service),
-            schedule: schedule::status(&reader.view(), service, reader.clock.now()),
             disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
-            ..list::explanation(explain(service))
-        }))
+            ..list::explanation(explain_service(&reader.view(), service, reader.clock.now()))
+        };
+        schedule::with_runs(&reader.view(), service, reader.clock.now(), explanation)
     }
 
     async fn get_task(&self, request: Request<pb::ByName>) -> RpcResult<pb::TaskRow> {

@@ -1,11 +1,67 @@
-//! The runs of a scheduled job, as clients see them.
+//! The runs of a scheduled job, as nodes report them and as clients see them.
 
-use skep_api::{Service, Time};
-use skep_manager_core::{View, schedule_status, zoned_time};
-use skep_wire::pb;
+use skep_api::{Records, Result, Service, Time};
+use skep_manager_core::{View, admit_node_runs, run_totals, schedule_status, zoned_time};
+use skep_wire::{attach_records, pb, to_status};
+use tonic::{Request, Response};
+
+use super::{Control, Inner};
+use crate::response::{RpcResult, answer};
+
+/// Room for one record and its service's ID.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+
+impl Control {
+    pub(crate) fn schedules_server(&self) -> pb::schedules_server::SchedulesServer<Self> {
+        pb::schedules_server::SchedulesServer::new(self.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+}
+
+#[skep_async_impl::async_impl]
+impl pb::schedules_server::Schedules for Control {
+    async fn report_runs(
+        &self,
+        request: Request<pb::ReportRunsRequest>,
+    ) -> RpcResult<pb::ReportRunsResponse> {
+        answer(self.0.store_runs(request).await)
+    }
+}
+
+impl Inner {
+    async fn store_runs(
+        &self,
+        request: Request<pb::ReportRunsRequest>,
+    ) -> Result<pb::ReportRunsResponse> {
+        let (node, report) = (crate::logs::node(&request)?, request.get_ref());
+        let Ok(service) = report.service.parse() else { return Ok(Default::default()) };
+        let change = admit_node_runs(&self.group.reader().view(), node, service, &report.runs)?;
+        if let Some(change) = change {
+            self.group.propose(vec![change]).await?;
+        }
+        Ok(pb::ReportRunsResponse::default())
+    }
+}
+
+/// Adds the runs of `service` to its explanation, with the nodes' totals as a record.
+pub(super) fn with_runs(
+    view: &View,
+    service: &Service,
+    now: Time,
+    explanation: pb::ExplainResponse,
+) -> RpcResult<pb::ExplainResponse> {
+    let schedule = status(view, service, now);
+    let mut response = Response::new(pb::ExplainResponse { schedule, ..explanation });
+    let mut records = Records::default();
+    if let Some(totals) = run_totals(view, service) {
+        records.put(&totals);
+    }
+    attach_records(response.metadata_mut(), &records).map_err(|error| to_status(&error))?;
+    Ok(response)
+}
 
 /// The recent runs of `service` and its next one, if it has a schedule.
-pub(super) fn status(view: &View, service: &Service, now: Time) -> Option<pb::ScheduleStatus> {
+fn status(view: &View, service: &Service, now: Time) -> Option<pb::ScheduleStatus> {
     let status = schedule_status(view, service, now)?;
     let shown =
         |at: Option<Time>| at.map(|at| zoned_time(at, &status.timezone)).unwrap_or_default();

@@ -161,7 +161,8 @@ impl Task {
             desired_state: task.desired.name(),
             networks_attachments: task.addresses.iter().filter_map(attachment).collect(),
             generic_resources: generic::held(&task.generic_resources()),
-            job_iteration: is_job.then_some(Version { index: task.job_iteration }),
+            job_iteration: (is_job && !task.is_standing())
+                .then_some(Version { index: task.job_iteration }),
         }
     }
 }

@@ -49,7 +49,7 @@ pub const RETRY_DELAY: Duration = Duration::from_secs(1);
 const KILLED: i32 = 137;
 /// How many restarts of a task are remembered for its policy's window. A policy that allows more
 /// per window is unlimited on a partitioned node.
-const RESTARTS_KEPT_MAX: usize = 1000;
+pub(crate) const RESTARTS_KEPT_MAX: usize = 1000;
 
 /// A task's desired state.
 #[derive(Debug, Clone, Copy)]
@@ -270,7 +270,7 @@ impl Observed {
     }
 
     /// The next state, reached without error.
-    fn reached(&self, state: TaskState, message: &'static str, now: Time) -> TaskStatus {
+    pub(crate) fn reached(&self, state: TaskState, message: &'static str, now: Time) -> TaskStatus {
         TaskStatus {
             state,
             at: now,
@@ -396,7 +396,11 @@ pub(crate) fn may_restart(policy: &RestartPolicy, seen: &Observed, end: &TaskSta
 }
 
 /// The delay after a run that failed at `failed_at`. The default delay backs off as on managers.
-fn restart_delay(policy: &RestartPolicy, restarts: &[Time], failed_at: Time) -> Duration {
+pub(crate) fn restart_delay(
+    policy: &RestartPolicy,
+    restarts: &[Time],
+    failed_at: Time,
+) -> Duration {
     let Some(last) = restarts.last().filter(|_| policy.has_default_delay()) else {
         return policy.delay;
     };
@@ -453,7 +457,7 @@ fn ended(seen: &Observed, now: Time) -> Option<TaskStatus> {
 
 impl Ending {
     /// The exit code and message, unless it succeeded.
-    fn failure(&self) -> Option<(i32, String)> {
+    pub(crate) fn failure(&self) -> Option<(i32, String)> {
         match self {
             Self::Exited(0) => None,
             Self::Exited(code) => Some((*code, format!("task: non-zero exit ({code})"))),

@@ -2,5 +2,6 @@
 
 pub(crate) mod assignment_cache;
 pub(crate) mod binds;
+pub(crate) mod run_journal;
 mod volume_files;
 pub(crate) mod volumes;

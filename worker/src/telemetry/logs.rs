@@ -242,6 +242,17 @@ impl Logs {
         })
     }
 
+    /// Makes the lines of a task durable. Blocks.
+    pub(crate) fn sync(&self, task: Id<Task>) -> io::Result<()> {
+        let dir = self.dir(task);
+        for number in writer::numbers(&dir)? {
+            let path = dir.join(number.to_string());
+            std::fs::File::open(&path)?.sync_data()?;
+            skep_durable::sync_parent(&path)?;
+        }
+        skep_durable::sync_parent(&dir)
+    }
+
     /// The files that the lines of a task go to.
     fn writer(&self, task: Id<Task>, service: Id<Service>, files: LogFiles) -> Arc<TaskLog> {
         let header = self.know(task, service).header();

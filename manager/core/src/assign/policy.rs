@@ -16,7 +16,7 @@ pub(super) fn own_restart(
     task: &Task,
     policy: &RestartPolicy,
 ) -> Option<RestartPolicy> {
-    if view.compat() == Compat::Swarm {
+    if view.compat() == Compat::Swarm && !task.is_standing() {
         return None;
     }
     let is_fixed =

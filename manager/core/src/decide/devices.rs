@@ -1,4 +1,5 @@
-//! Serial ports: which nodes offer them, and which task has each.
+//! Which nodes offer a port, and which task has it. An I2C address, a GPIO line and an SPI device
+//! each count as a port.
 //!
 //! | situation | result |
 //! |---|---|
@@ -49,7 +50,8 @@ pub(crate) fn holder<'a>(
     devices: &[Device],
     predecessor: Option<&Task>,
 ) -> Option<&'a Task> {
-    let mut users = users(view, node, devices).into_iter();
+    // A standing task has its devices only during a run, for which others wait on the node.
+    let mut users = users(view, node, devices).into_iter().filter(|task| !task.is_standing());
     users.find(|task| task.is_active() && predecessor.is_none_or(|before| before.id != task.id))
 }
 

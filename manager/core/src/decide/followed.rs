@@ -15,7 +15,7 @@ use crate::cron::Timetable;
 
 /// The longest that a job waits for the calendar to catch up with its past runs. A larger step is
 /// taken as the correction of a wrong clock, as in cron.
-const WAIT_MAX: Duration = Duration::from_secs(3 * 3600);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(3 * 3600);
 /// After the current range has lasted this long, the others are forgotten.
 const SETTLED_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// The ranges that are kept: one for each stored run, and a few for further steps.

@@ -9,6 +9,7 @@
 //! | a task of an older iteration | desired REMOVE, whether it runs or is done |
 //! | ... of a recent run of a scheduled job | told to stop, and kept as history |
 //! | a scheduled job is between two runs ([`super::schedule`]) | no new tasks |
+//! | a node starts the runs of a global job itself | see [`super::standing`] |
 //! | a replicated job has fewer active slots than it may have at once, and slots left | tasks in the lowest of these, desired COMPLETE |
 //! | ... and many of its tasks wait for a node | only as those are placed: see [`super::backlog`] |
 //! | a global job, an open and READY node whose slot is neither done, active nor given up | a task there, desired COMPLETE |
@@ -30,8 +31,9 @@ use skep_api::{
 
 use super::global::{Eligibility, eligibility, fill};
 use super::replicated::removed;
-use super::{PASS_CHANGES_MAX, SlotKey, backlog, restart, schedule};
+use super::{PASS_CHANGES_MAX, SlotKey, backlog, restart, schedule, standing};
 use crate::change::Change;
+use crate::query::standing::{applies, owns};
 use crate::query::tasks::{is_current, is_restarted};
 use crate::store::View;
 
@@ -62,7 +64,9 @@ pub(crate) fn parts(
     }
     let some = some.into_iter().map(|(service, slots)| (service, Part::Slots(slots)));
     let all = services.iter().filter(|id| is_job(**id)).map(|id| (*id, Part::All));
-    some.chain(all).collect()
+    // No event of their own tells that a dependency is met.
+    let gated = standing::jobs(view).filter(|it| !view.service_settings(it).depends_on.is_empty());
+    some.chain(all).chain(gated.map(|job| (job.id, Part::All))).collect()
 }
 
 /// Reconciles a part of a job, up to the limit of changes in a pass.
@@ -86,6 +90,12 @@ pub(crate) fn reconcile(
     let mut changes: Vec<_> =
         old.into_iter().filter_map(|task| retire(view, service, task)).collect();
     changes.extend(superfluous.into_iter().map(restart::shut));
+    if applies(view, service) {
+        let slots = open_slots(view, service, part);
+        for node in slots.filter_map(|slot| view.node(slot.node()?)) {
+            changes.extend(standing::reconcile(view, service, node, now, ids));
+        }
+    }
     changes.truncate(PASS_CHANGES_MAX);
     if schedule::is_idle(view, service) {
         return changes;
@@ -140,6 +150,11 @@ pub(super) fn outcome(view: &View, service: &Service, now: Time) -> Option<RunSt
 
 /// Ends a task of an older iteration.
 fn retire(view: &View, service: &Service, task: &Task) -> Option<Change> {
+    if task.is_standing() {
+        let has_node = task.slot.node().is_some_and(|node| view.node(node).is_some());
+        let is_kept = applies(view, service) && has_node;
+        return removed(task).filter(|_| !is_kept);
+    }
     let age = service.job?.iteration.saturating_sub(task.job_iteration);
     if view.service_settings(service).is_scheduled && age < ScheduleStatus::RUNS_MAX as u64 {
         return task.is_wanted().then(|| restart::shut(task));
@@ -208,13 +223,14 @@ fn is_free(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
     is_open && needs_task(view, service, slot, now)
 }
 
-/// Whether a slot is neither done, nor active, nor given up.
-fn needs_task(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
+/// Whether a slot is neither done, nor active, nor given up, nor its node's own.
+pub(super) fn needs_task(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
     let mut tasks = view.tasks_in(service.id, slot).filter(|task| is_current(service, task));
     let newest = tasks.clone().max_by_key(|task| (task.meta.created_at, task.id));
     let gave_up = |task: &Task| ended_by_itself(task) && !is_restarted(view, task, now);
     !tasks.any(|task| task.status.state == TaskState::Complete || task.is_wanted())
         && !newest.is_some_and(gave_up)
+        && !owns(view, service, slot)
 }
 
 /// Whether a task ended by itself, rather than by a stop or the loss of its node.

@@ -21,6 +21,7 @@ use skep_api::{
 };
 
 use super::outdated::Outdated;
+use crate::query::standing;
 use crate::query::tasks::is_restarted;
 use crate::store::View;
 
@@ -61,6 +62,9 @@ pub(crate) fn has_completed(view: &View, service: &Service) -> bool {
     let complete = run.iter().filter(|task| task.status.state == TaskState::Complete).count();
     match service.spec.mode {
         Mode::ReplicatedJob { total_completions, .. } => complete as u64 >= total_completions,
+        Mode::GlobalJob if standing::covers_all_nodes(view, service) => {
+            standing::has_completed(view, service)
+        }
         Mode::GlobalJob => {
             let runs = |task: &&Task| task.is_wanted() && !task.status.state.is_terminal();
             complete > 0 && !run.iter().any(runs) && !has_given_up(view, service)

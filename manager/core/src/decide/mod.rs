@@ -19,7 +19,7 @@
 //! | `stages`, `stage_survey` | Which slots an update with stages reaches, and when a stage passes or fails. A `Rollout` record holds the open stage and keeps the previous spec. |
 //! | `prefetch` | Whether an old task runs on while its successor, held at READY, fetches the image |
 //! | `scale_to_zero`, `autoscale` | The task count in `Service.demand`, from the nodes' load reports; a new leader first waits for those |
-//! | `schedule` | When a job runs. The run is written to its `ScheduleStatus` record first, and the job's iteration follows. |
+//! | `schedule`, `standing` | When a job runs, and which nodes start its runs themselves |
 //! | `replicated`, `global`, `job`, `backlog` | Which slots exist and run, and how many tasks may wait for a node |
 //! | `nodes`, `disconnect`, `drain` | What happens to the tasks of a changed node, and which stay on one that is down or drained |
 //! | `moves` | Where the volumes of a drained node go, and when a move ends |
@@ -75,6 +75,7 @@ mod scale_to_zero;
 mod schedule;
 mod stage_survey;
 pub(crate) mod stages;
+pub(crate) mod standing;
 mod stops;
 mod subnet;
 #[cfg(test)]
@@ -180,6 +181,7 @@ pub fn decide_with(
     if dirty.has_calendar(view) {
         pass.step(|view, now, _| schedule::rewind(view, now));
         pass.step(|view, now, _| triggers::rewind(view, now));
+        services.extend(standing::jobs(view).map(|job| job.id));
     }
     pass.step(|view, now, _| schedule::reconcile(view, now));
     // A new run concerns all slots of its job.
@@ -485,6 +487,9 @@ impl Pass<'_> {
 
     /// Reconciles the jobs that these services and nodes affect.
     fn jobs(&mut self, services: &BTreeSet<Id<Service>>, nodes: &BTreeSet<Id<Node>>) {
+        if !(services.is_empty() && nodes.is_empty()) {
+            self.step(|view, _, _| standing::clean_up(view));
+        }
         for (service, part) in job::parts(&self.draft.view(), services, &self.dirty.slots, nodes) {
             let made = if self.draft.len() < PASS_CHANGES_MAX {
                 self.step(|view, now, ids| job::reconcile(view, (service, &part), now, ids))

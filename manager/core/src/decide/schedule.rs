@@ -9,14 +9,13 @@
 //! |---|---|
 //! | the schedule is new or changed | the next run is its first time after now |
 //! | a run is due | it starts; one run stands for all that are overdue |
+//! | ... and all nodes start it themselves ([`super::standing`]) | only the next run moves on |
 //! | ... for over a minute, with `missed: skip` | it is recorded as missed |
 //! | ... and the active run only waits for a retry or a node | that run has failed, and the new one starts |
 //! | ... and the active run works | by `overlap`: skipped, queued, or it replaces that run |
 //! | a user forced an update | a run starts, and replaces the active one |
 //! | the active run has nothing left to do | complete or failed; a queued run starts |
 //! | the schedule or the service is gone | the record is removed |
-
-use std::time::Duration;
 
 use skep_api::{
     Id, JobStatus, Origin, Overlap, RunState, Schedule, ScheduleStatus, Service, Task, TaskState,
@@ -26,11 +25,9 @@ use skep_api::{
 use super::{followed, job};
 use crate::change::{Change, Object};
 use crate::cron::Timetable;
+use crate::query::standing;
 use crate::query::tasks::stays;
 use crate::store::View;
-
-/// How late a run may start before it counts as missed: longer than an election or a restart.
-const LATE_MAX: Duration = Duration::from_secs(60);
 
 /// The runs of a scheduled job, as stored or, for a new schedule, as they are about to be.
 pub fn schedule_status(view: &View, service: &Service, now: Time) -> Option<ScheduleStatus> {
@@ -38,6 +35,7 @@ pub fn schedule_status(view: &View, service: &Service, now: Time) -> Option<Sche
     let schedule = settings.schedule.as_ref()?;
     let mut status = stored(view, service.id).cloned().unwrap_or_default();
     adopt(&mut status, schedule, view.date(now));
+    standing::merge_runs(view, service, &mut status);
     Some(status)
 }
 
@@ -69,7 +67,12 @@ pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
         let mut status = before.cloned().unwrap_or_else(|| first_status(view, service, job, date));
         adopt(&mut status, schedule, date);
         if status.iteration < job.iteration {
-            start(&mut status, date, date);
+            if standing::applies(view, service) {
+                status.forced_version = Some(service.spec_version.0);
+            }
+            if !standing::covers_all_nodes(view, service) {
+                start(&mut status, date, date);
+            }
             status.iteration = job.iteration;
         }
         if status.iteration == job.iteration {
@@ -133,7 +136,7 @@ fn first_status(view: &View, service: &Service, job: JobStatus, date: Time) -> S
     let mut status = ScheduleStatus::default();
     status.iteration = job.iteration;
     let is_requested = job.iteration > 0
-        && view.tasks_of(service.id).all(|task| task.job_iteration < job.iteration);
+        && view.tasks_of(service.id).all(|task| task.job_iteration != job.iteration);
     if is_requested || view.at_work(service.id) > 0 {
         status.add_run(view.date_of_past(job.last_execution), RunState::Running, date);
     }
@@ -165,6 +168,13 @@ fn advance(
     {
         status.end_run(outcome, date);
     }
+    if !status.is_running() && standing::covers_all_nodes(view, service) {
+        // The nodes record their own missed runs.
+        let runs = status.runs.clone();
+        take_due(schedule, status, date);
+        (status.runs, status.queued) = (runs, None);
+        return;
+    }
     let due = take_due(schedule, status, date);
     if due.is_some() && is_stalled(view, service) {
         status.end_run(RunState::Failed, date);
@@ -184,11 +194,12 @@ fn take_due(schedule: &Schedule, status: &mut ScheduleStatus, date: Time) -> Opt
     status.next.filter(|next| *next <= date)?;
     let Ok(times) = Timetable::new(schedule) else { return status.next.take() };
     let due = followed::advance(status, &times, date)?;
-    if schedule.catches_up || date.since(due) <= LATE_MAX {
+    if schedule.catches_up || date.since(due) <= Schedule::LATE_MAX {
         return Some(due);
     }
     status.add_run(due, RunState::Missed, date);
-    let recent = times.after(due.after(date.since(due) - LATE_MAX)).filter(|at| *at <= date)?;
+    let recent =
+        times.after(due.after(date.since(due) - Schedule::LATE_MAX)).filter(|at| *at <= date)?;
     followed::include(status, recent, date);
     Some(recent)
 }
@@ -206,7 +217,8 @@ fn is_stalled(view: &View, service: &Service) -> bool {
             || (task.desired == TaskState::Ready && task.origin != Origin::Fill)
             || (task.slot.node().is_some() && stays(view, task))
     };
-    let mut wanted = view.tasks_of(service.id).filter(|task| task.is_wanted()).peekable();
+    let wanted = view.tasks_of(service.id).filter(|task| task.is_wanted() && !task.is_standing());
+    let mut wanted = wanted.peekable();
     wanted.peek().is_some()
         && wanted.all(|task| crate::query::tasks::is_current(service, task) && waits(task))
 }

@@ -15,13 +15,14 @@
 use std::time::Duration;
 
 use skep_api::{
-    Id, Mode, Node, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun, Service, Task,
-    TaskState, Time, UpdateState,
+    Id, Mode, Node, NodeRuns, Origin, RestartPolicy, RunState, ScheduleStatus, ScheduledRun,
+    Service, Task, TaskState, Time, UpdateState,
 };
 
 use super::{Problem, running, undone};
 use crate::decide::job::ended_by_itself;
 use crate::query::faults::{Fault, ending, has_failed, is_unplaceable};
+use crate::query::standing;
 use crate::query::stop;
 use crate::query::tasks::{is_current, is_finished};
 use crate::store::View;
@@ -177,6 +178,10 @@ fn failed_job(view: &View, service: &Service, tasks: &[&Task], now: Time) -> Opt
     if matches!(service.spec.mode, Mode::ReplicatedJob { total_completions: 0, .. }) {
         return None;
     }
+    let on_node = standing::tasks(view, service).find_map(|task| standing_fault(view, task, now));
+    if on_node.is_some() || standing::covers_all_nodes(view, service) {
+        return on_node;
+    }
     let is_done = |slot: &[&Task]| slot.iter().any(|it| it.status.state == TaskState::Complete);
     let is_gone = |slot: &[&Task]| slot[0].slot.node().is_some_and(|it| view.node(it).is_none());
     // The tasks of a large job wait for each other's resources.
@@ -192,6 +197,22 @@ fn failed_job(view: &View, service: &Service, tasks: &[&Task], now: Time) -> Opt
         let schedule = view.get::<ScheduleStatus>(&service.id.to_string())?;
         failed_runs(&schedule.runs, view.date(now)).map(|cause| (cause.to_owned(), now))
     })
+}
+
+/// What is wrong with the runs that the node of `task` starts itself.
+fn standing_fault(view: &View, task: &Task, now: Time) -> Option<Fault> {
+    let node =
+        view.node(task.slot.node()?).filter(|it| task.is_active() && view.is_sound(it.id))?;
+    let is_unprepared = task.status.state == TaskState::Preparing && !task.status.err.is_empty();
+    let cause = if is_unprepared || is_stalled(task, now) {
+        task.status.err.as_str()
+    } else {
+        let runs = view.get::<NodeRuns>(&standing::key(task.service, node.id))?;
+        let obstacle = Some(runs.obstacle.as_str()).filter(|text| !text.is_empty());
+        let failed = || (!runs.failure.is_empty()).then_some("its last run failed");
+        obstacle.or_else(failed).or_else(|| failed_runs(&runs.status.runs, view.date(now)))?
+    };
+    Some((format!("on {}: {cause}", node.description.hostname), now))
 }
 
 /// What is wrong with a scheduled job. The times of its runs are dates.

@@ -180,6 +180,9 @@ pub(crate) fn stays(view: &View, task: &Task) -> bool {
     let is_away = |node: &Node| {
         node.status.state == NodeState::Down && node.spec.availability != Availability::Drain
     };
+    if task.is_standing() {
+        return task.is_active() && task.node.and_then(|node| view.node(node)).is_some_and(is_away);
+    }
     task.is_wanted()
         && task.status.state == TaskState::Running
         && task.node.and_then(|node| view.node(node)).is_some_and(is_away)

@@ -24,7 +24,7 @@ pub(crate) struct Indexes {
     pub(crate) updating: Set<Id<Service>>,
     /// Services with one task on each node, jobs included.
     pub(crate) global: Set<Id<Service>>,
-    /// The number of wanted tasks of each job.
+    /// The number of wanted tasks of each job, except standing ones.
     pub(crate) at_work: Counts<Id<Service>>,
     /// Nodes that are down, by when they went down.
     pub(crate) down: Set<(Time, Id<Node>)>,
@@ -223,7 +223,7 @@ impl Indexes {
         self.fresh.shift(before.and_then(fresh), after.and_then(fresh));
         self.pending.shift(before.and_then(pending), after.and_then(pending));
         self.on_node.shift(before.and_then(on_node), after.and_then(on_node));
-        let works = |task: &&Task| spec.mode.is_job() && task.is_wanted();
+        let works = |task: &&Task| spec.mode.is_job() && task.is_wanted() && !task.is_standing();
         let (old, new) = (before.filter(works), after.filter(works));
         if old.is_some() != new.is_some() {
             old.into_iter().for_each(|task| self.at_work.take(&task.service));

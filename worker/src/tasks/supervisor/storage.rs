@@ -59,7 +59,7 @@ impl Entry {
 
 /// Runs a short operation that may wait for the disk. If the disk hangs, the runtime's other tasks
 /// move to another thread, so that heartbeats continue and report the stall.
-pub(super) fn on_disk(operation: impl FnOnce()) {
+pub(super) fn on_disk<T>(operation: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(operation),
         _ => operation(),

@@ -1,0 +1,119 @@
+//! The standing tasks of scheduled global jobs, which their nodes start for each run.
+//!
+//! | situation | change |
+//! |---|---|
+//! | a ready node can start runs itself, and has no part left in a run of the managers | a standing task, for the runs after now |
+//! | the spec has changed, or a node label that the task reads | a second one; the node ends the first between two runs |
+//! | ... and the job waits for a dependency or a migration | none until then |
+//! | the calendar was set back far behind the task's first run | a second one, for the runs after now |
+//! | the node is down | none: the task stays |
+//! | the node is paused or excluded | none: its grant tells the node to end the task |
+//! | the node is drained or downgraded, or the task has ended | it is told to stop |
+//!
+//! Managers start no run in a slot that [its node owns](owns), and the node none from before it did.
+//! So the hand-over repeats no run, whatever the node's clock shows.
+
+use skep_api::{
+    Availability, Error, Id, IdGen, Node, NodeRuns, NodeState, Origin, Result, ScheduleStatus,
+    Service, Slot, Task, Time, capability,
+};
+
+use super::followed::WAIT_MAX;
+use super::{gate, job, restart};
+use crate::change::{Change, Object};
+use crate::node_labels::have_changed;
+use crate::query::standing::{applies, key, of_key, owns, takes_runs};
+use crate::query::tasks::may_run;
+use crate::store::View;
+
+/// The jobs that have standing tasks.
+pub(super) fn jobs(view: &View) -> impl Iterator<Item = &Service> {
+    view.scheduled().filter(|service| applies(view, service))
+}
+
+/// Reconciles one slot of such a job.
+pub(super) fn reconcile(
+    view: &View,
+    service: &Service,
+    node: &Node,
+    now: Time,
+    ids: &mut IdGen,
+) -> Vec<Change> {
+    let slot = Slot::Node(node.id);
+    let node = Some(node).filter(|node| {
+        node.description.has(capability::SCHEDULES) && node.spec.availability != Availability::Drain
+    });
+    let open = node.filter(|node| takes_runs(view, service, node));
+    let horizon = view.date(now).after(WAIT_MAX);
+    let is_current = |task: &Task| {
+        task.spec_version == service.spec_version
+            && task.start_after <= Some(horizon)
+            && !have_changed(view, task)
+    };
+    let wanted = view.tasks_in(service.id, slot).filter(|it| it.is_standing() && it.is_wanted());
+    let (live, over): (Vec<_>, Vec<_>) = wanted.partition(|task| match task.node {
+        _ if task.status.state.is_terminal() => false,
+        Some(_) => node.is_some(),
+        None => open.is_some() && is_current(task),
+    });
+    let mut changes = Vec::from_iter(over.into_iter().map(restart::shut));
+    let newest = live.into_iter().max_by_key(|task| (task.meta.created_at, task.spec_version));
+    if let Some(status) = view.get::<ScheduleStatus>(&service.id.to_string())
+        && open.is_some_and(|node| node.status.state == NodeState::Ready)
+        && !newest.is_some_and(is_current)
+        && !has_managers_run(view, service, slot, status, now)
+        && !gate::is_closed_for(view, service, slot)
+    {
+        // After a step back, the managers' last runs lie ahead.
+        let started = status.runs.iter().map(|run| run.due).filter(|due| *due <= horizon);
+        let inherited = newest.and_then(|task| task.start_after).filter(|at| *at <= horizon);
+        let is_forced = newest.is_some_and(|it| Some(it.spec_version.0) < status.forced_version);
+        changes.push(Change::Create(Object::Task(Task {
+            job_iteration: Task::STANDING,
+            start_after: inherited.or_else(|| started.chain([view.date(now)]).max()),
+            origin: if is_forced { Origin::Update } else { Origin::Fill },
+            ..Task::new(ids.next(), service, slot)
+        })));
+    }
+    changes
+}
+
+/// Whether a run of the managers has work left in a slot.
+fn has_managers_run(
+    view: &View,
+    service: &Service,
+    slot: Slot,
+    status: &ScheduleStatus,
+    now: Time,
+) -> bool {
+    let works = |task: &Task| !task.is_standing() && (task.is_wanted() || may_run(view, task));
+    view.tasks_in(service.id, slot).any(works)
+        || (status.queued.is_some() && !owns(view, service, slot))
+        || (status.is_running() && job::needs_task(view, service, slot, now))
+}
+
+/// The change that stores a node's report, a [`NodeRuns`] in JSON, if it has news.
+#[doc(hidden)]
+pub fn admit_node_runs(
+    view: &View,
+    node: Id<Node>,
+    service: Id<Service>,
+    json: &[u8],
+) -> Result<Option<Change>> {
+    let runs = serde_json::from_slice::<NodeRuns>(json).ok();
+    let runs = runs.filter(|_| json.len() <= NodeRuns::BYTES_MAX).ok_or_else(|| {
+        let limit = NodeRuns::BYTES_MAX;
+        Error::invalid(format!("a report of runs must be JSON of at most {limit} bytes"))
+    })?;
+    let key = key(service, node);
+    let job = view.service(service).filter(|job| owns(view, job, Slot::Node(node)));
+    let job = job.filter(|_| view.get::<NodeRuns>(&key) != Some(&runs));
+    Ok(job.map(|job| view.put_record(&key, &job.meta.stack, &runs)))
+}
+
+/// Removes the reports whose node, job or schedule is gone.
+pub(super) fn clean_up(view: &View) -> Vec<Change> {
+    let is_used = |key: &str| of_key(view, key).is_some_and(|(job, _)| applies(view, job));
+    let unused = view.all::<NodeRuns>().filter(|(key, _)| !is_used(key));
+    unused.filter_map(|(key, _)| view.remove_record::<NodeRuns>(key)).collect()
+}
