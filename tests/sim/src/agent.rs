@@ -10,6 +10,7 @@ use skep_api::{Id, Node, NodeDescription, Task, TaskReport, Time};
 use skep_worker_core::{Contact, Kept};
 
 use crate::clients::Clients;
+use crate::machine::Machine;
 use crate::network::{Message, Session};
 use crate::worker::{Turn, Worker};
 
@@ -29,6 +30,8 @@ pub(crate) struct Agent {
     pub(crate) worker: Option<Worker>,
     /// The assignments cached on its disk while the process is down.
     pub(crate) cached: Option<Kept>,
+    /// Its process has this while there is one.
+    machine: Machine,
     /// The clients at this node.
     pub(crate) clients: Clients,
     pub(crate) reports_resuming: bool,
@@ -55,6 +58,8 @@ struct Open {
     reporting: Option<(Time, Vec<TaskReport>)>,
     /// The resuming tasks that it last sent.
     resuming: Option<BTreeSet<Id<Task>>>,
+    /// The readiness for updates that it last sent.
+    readiness: Option<skep_api::ReadinessReport>,
     /// The deadline for the first assignments.
     first_until: Time,
 }
@@ -70,6 +75,7 @@ impl Agent {
             skew_ms,
             worker: Some(Worker::start(Time::ZERO, skew_ms, Default::default(), None)),
             cached: None,
+            machine: Machine::default(),
             clients: Clients::default(),
             reports_resuming: false,
             link: Link::None { retry_at: Time::ZERO },
@@ -83,6 +89,7 @@ impl Agent {
         if let Some(worker) = self.worker.take() {
             self.description.compiled = worker.compiled().clone();
             self.cached = Some(worker.cached(now));
+            self.machine = worker.machine;
         }
         self.clients = Clients::default();
         self.link = Link::None { retry_at: Time::ZERO };
@@ -91,8 +98,14 @@ impl Agent {
 
     pub(crate) fn start(&mut self, now: Time) {
         let compiled = self.description.compiled.clone();
+        let machine = std::mem::take(self.machine());
         self.worker = Some(Worker::start(now, self.skew_ms, compiled, self.cached.take()));
+        *self.machine() = machine;
         self.tries = 0;
+    }
+
+    pub(crate) fn machine(&mut self) -> &mut Machine {
+        self.worker.as_mut().map_or(&mut self.machine, |worker| &mut worker.machine)
     }
 
     /// Handles a message.
@@ -108,6 +121,7 @@ impl Agent {
                     beat_until: None,
                     reporting: None,
                     resuming: None,
+                    readiness: None,
                     first_until: turn.now.after(RESPONSE_TIMEOUT),
                 });
                 self.linked_since = Some(turn.now);
@@ -190,6 +204,10 @@ impl Agent {
                     open.reporting = Some((turn.now.after(RESPONSE_TIMEOUT), reports));
                     sent.push((open.manager, message));
                 }
+                let is_settled = self.linked_since.is_some_and(|at| turn.now.since(at) >= BEAT / 2);
+                if is_settled && worker.wanted().update_guards().next().is_some() {
+                    sent.extend(open.report_readiness(self.node, worker, turn.now));
+                }
             }
             Link::None { .. } | Link::Opening { .. } => {}
         }
@@ -224,6 +242,21 @@ impl Agent {
 }
 
 impl Open {
+    fn report_readiness(
+        &mut self,
+        node: Id<Node>,
+        worker: &Worker,
+        now: Time,
+    ) -> Option<(usize, Message)> {
+        let report = &worker.updates.report;
+        if self.reporting.is_some() || self.readiness.as_ref() == Some(report) {
+            return None;
+        }
+        self.readiness = Some(report.clone());
+        self.reporting = Some((now.after(RESPONSE_TIMEOUT), Vec::new()));
+        Some((self.manager, Message::Readiness(node, self.session, report.clone())))
+    }
+
     fn is_stuck(&self, now: Time) -> bool {
         let late = |until: Option<Time>| until.is_some_and(|until| until <= now);
         let reports = self.reporting.as_ref().map(|(until, _)| *until);

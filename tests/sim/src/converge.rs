@@ -83,7 +83,10 @@ fn nodes_run_what_is_wanted(view: &View, agents: &BTreeMap<Id<Node>, Agent>) -> 
         let runs: BTreeSet<Id<Task>> = worker.running().filter(|id| !is_needed(*id)).collect();
         let listed = view.tasks_on(*id).filter(|task| task.status.state == TaskState::Running);
         let believed: BTreeSet<Id<Task>> = listed.map(|task| task.id).collect();
-        if runs != believed {
+        // A standing task has no sandbox between its runs.
+        let rests =
+            |id: &Id<Task>| view.task(*id).is_some_and(|it| it.is_standing() && it.is_wanted());
+        if !runs.symmetric_difference(&believed).all(rests) {
             let name = &agent.description.hostname;
             return Unmet::new(format!("{name} runs {runs:?}, managers believe {believed:?}"));
         }

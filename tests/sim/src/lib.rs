@@ -9,6 +9,8 @@
 //! and checks the promises that Skep makes about such changes. In [`run_restores`], it also restores backups.
 //!
 //! [`run_device`] cuts a device's link and power at each step of a restart or an update.
+//! [`run_schedules`] does so under a scheduled job, and also disturbs its clock and its disk.
+//! In [`run_updates`], that device also has an update window, and its app takes locks.
 //! [`run_moves`] has an operator who moves volumes and drains nodes while tasks write.
 //!
 //! [`run_data`] is a world of its own, in which stores move between nodes while clients write.
@@ -34,6 +36,7 @@ mod invariants;
 mod issuer;
 #[cfg(test)]
 mod joins;
+mod machine;
 mod manager;
 mod network;
 mod operator;
@@ -53,5 +56,5 @@ pub use skep_manager_core::planted;
 pub use trace::Trace;
 pub use world::{
     Report, Setting, run, run_basic_operator, run_device, run_fleet, run_moves, run_operator,
-    run_restores,
+    run_restores, run_schedules, run_updates,
 };

@@ -3,15 +3,20 @@
 //! This simulates the core's shell in virtual time: it advances a task until the
 //! core says wait, reports the latest statuses, and loses its memory when its process exits.
 
+mod updates;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Assignments, AssignmentsKind, Digest, ExitInfo, Id, Node, Task, TaskReport, TaskState,
     TaskStatus, Time,
 };
-use skep_worker_core::{Contact, Ending, Kept, Observed, RECALL_AFTER, Run, Step, WantedSet};
+use skep_worker_core::{
+    Contact, Ending, Kept, Observed, RECALL_AFTER, Run, Schedules, Step, WantedSet,
+};
 
 use crate::chance::Chance;
+use crate::machine::Machine;
 use crate::sandbox::{Image, Luck};
 
 /// The tasks of one node, as its process knows them.
@@ -32,6 +37,9 @@ pub(crate) struct Worker {
     progress: BTreeMap<Id<Task>, Progress>,
     /// Whether its link is cut in a way that also fails downloads.
     pub(crate) cannot_fetch: bool,
+    pub(crate) schedules: Schedules,
+    pub(crate) machine: Machine,
+    pub(crate) updates: updates::Updates,
 }
 
 /// How far a sandbox has got, whatever was reported.
@@ -122,6 +130,7 @@ impl Worker {
                     wake: None,
                 });
             }
+            self.schedules.follow(&self.wanted, *id);
             self.advance(*id, turn);
         }
     }
@@ -179,6 +188,7 @@ impl Worker {
     /// Processes the events that are due.
     pub(crate) fn pass(&mut self, node: Id<Node>, turn: &mut Turn<'_>) {
         self.recall(node, turn);
+        self.settle_updates(turn);
         self.settle_slots(node, turn);
         for id in self.tasks.keys().copied().collect::<Vec<_>>() {
             let Some(entry) = self.tasks.get_mut(&id) else { continue };
@@ -223,12 +233,25 @@ impl Worker {
         }
     }
 
+    fn settle_schedules(&mut self, turn: &mut Turn<'_>) {
+        let now = turn.now.after(std::time::Duration::from_millis(self.skew_ms));
+        loop {
+            let seen = |id| self.tasks.get(&id).map(|entry| &entry.seen);
+            let times = (self.machine.date(turn.now), turn.now, now);
+            let tasks = self.schedules.settle(&self.wanted, times, seen, &mut self.machine).tasks;
+            if tasks.is_empty() {
+                return;
+            }
+            tasks.into_iter().for_each(|id| self.advance(id, turn));
+        }
+    }
+
     fn settle_slots(&mut self, node: Id<Node>, turn: &mut Turn<'_>) {
         let now = turn.now.after(std::time::Duration::from_millis(self.skew_ms));
         loop {
             let seen = |id| self.tasks.get(&id).map(|entry| &entry.seen);
             let Some(affected) = self.wanted.settle_slots(node, self.contact, now, seen) else {
-                return;
+                return self.settle_schedules(turn);
             };
             self.look_at(&affected.tasks, turn);
         }
@@ -247,7 +270,10 @@ impl Worker {
         let skew = std::time::Duration::from_millis(self.skew_ms);
         loop {
             let seen = |id| self.tasks.get(&id).map(|entry| &entry.seen);
-            let step = self.wanted.step(id, (turn.now, turn.now.after(skew)), seen);
+            let times = (turn.now, turn.now.after(skew));
+            let step = seen(id).and_then(|own| self.schedules.step(&self.wanted, id, times, own));
+            let step = step.or_else(|| self.wanted.step(id, times, seen));
+            let step = step.filter(|step| !self.is_locked_out(id, step, turn.now));
             let Some((step, entry)) = step.zip(self.tasks.get_mut(&id)) else { return };
             match step {
                 Step::Report(status) => {
@@ -308,7 +334,8 @@ impl Worker {
             return;
         }
         self.progress.insert(id, Progress::Started);
-        let is_job = task.desired == TaskState::Complete;
+        let is_job = task.desired == TaskState::Complete || self.schedules.has(id);
+        self.machine.starts.extend(is_job.then(|| (id, self.schedules.run_of(id))));
         let ends = image.run(turn.chance, turn.luck, is_job);
         entry.next = ends.map(|(after, how)| (turn.now.after(after), Happens::Ended(how)));
         entry.seen.run = Run::Running;
@@ -342,7 +369,8 @@ impl Worker {
 
     /// The tasks that are reported as running, but have yet to run again.
     pub(crate) fn resuming(&self) -> BTreeSet<Id<Task>> {
-        self.tasks.iter().filter(|(_, it)| it.seen.is_resuming()).map(|(id, _)| *id).collect()
+        let all = self.tasks.iter().filter(|(_, it)| it.seen.is_resuming()).map(|(id, _)| *id);
+        all.filter(|id| !self.schedules.has(*id)).collect()
     }
 
     pub(crate) fn take_progress(&mut self) -> BTreeMap<Id<Task>, Progress> {

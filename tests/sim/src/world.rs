@@ -7,6 +7,7 @@ mod faults;
 mod fleet;
 mod moves;
 mod operate;
+mod schedules;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -18,10 +19,11 @@ use std::time::Duration;
 use skep_api::{ClusterSpec, Id, IdGen, NanoCpus, Node, Time};
 use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, cpu_demand, demand};
 
-pub use self::device::run_device;
+pub use self::device::{run_device, run_updates};
 pub use self::fleet::run_fleet;
 pub use self::moves::run_moves;
 pub use self::operate::{run_basic_operator, run_operator, run_restores};
+pub use self::schedules::run_schedules;
 use crate::agent::Agent;
 use crate::chance::Chance;
 use crate::clients::NANO_CPUS_PER_REQUEST;
@@ -296,6 +298,7 @@ impl World {
                 let ticket = self.group.propose(epoch, changes, (time, due));
                 dispatcher.reporting.insert(ticket, (node, session));
             }
+            Message::Readiness(node, session, it) => self.store_readiness(at, (node, session), it),
             Message::Use(node, session, used) => {
                 if !dispatcher.knows(node, session) {
                     return self.send(node, Peer::Node(node), Message::Over(session));

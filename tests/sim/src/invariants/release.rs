@@ -18,7 +18,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
         let Some(task) = after else { continue };
         let runs = |task: &Task| matches!(task.desired, TaskState::Running | TaskState::Complete);
         let released = runs(task) && before.is_none_or(|before| !runs(before));
-        if !released || task.status.state.is_terminal() {
+        if !released || task.is_standing() || task.status.state.is_terminal() {
             continue;
         }
         let now = view.time();

@@ -1,5 +1,5 @@
-//! A scheduled run starts once and not early, however the calendar steps. Tasks exist only for runs,
-//! finished runs end, and the next run is never far away.
+//! A scheduled run starts once and not early, however the calendar steps. Only standing tasks
+//! exist between runs, finished runs end, and the next run is never far away.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Schedules {
                 }
             }
             let created = applied.tasks().filter_map(|(old, new)| new.filter(|_| old.is_none()));
-            for task in created.filter(|task| task.service == job.id) {
+            for task in created.filter(|task| task.service == job.id && !task.is_standing()) {
                 if !old.is_running() && !new.is_running() {
                     return Err(format!("{} is created between two runs", name(view, task)));
                 }
@@ -51,7 +51,7 @@ pub(super) fn at_rest(view: &View, now: Time) -> Checked {
     let all_ready = view.nodes().all(|node| node.status.state == NodeState::Ready);
     for job in view.services().filter(|service| service.spec.is_scheduled()) {
         let status = status(view, job);
-        let works = view.tasks_of(job.id).any(|task| task.is_wanted());
+        let works = view.tasks_of(job.id).any(|task| task.is_wanted() && !task.is_standing());
         let date = view.date(now);
         let is_off = status.next.is_none_or(|next| next <= date || next > date.after(WAIT_MAX));
         if is_off || (all_ready && works != status.is_running()) {

@@ -12,6 +12,10 @@ pub(super) fn check(applied: &Applied) -> Checked {
         let is_held = |task: &Task| task.desired == TaskState::Ready;
         let is_new = |task: &&Task| before.is_none_or(|before| is_held(before) && !is_held(task));
         let Some(task) = after.filter(is_new).filter(|task| task.is_wanted()) else { continue };
+        // Its node runs only one of them, which the scenario with schedules checks.
+        if task.is_standing() {
+            continue;
+        }
         // The order that allowed an overlap may have left the history since the task was created.
         if before.is_some() && task.origin != Origin::Update {
             continue;
