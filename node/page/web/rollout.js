@@ -29,11 +29,11 @@ import { image, plural } from "./words.js";
  * @param {() => void} changed
  */
 export function rollout(service, changed) {
-  if (!service.update || service.update.state === "completed") return null;
+  if (!service.update || (service.update.state === "completed" && service.mode !== "global")) return null;
   /** @type {import("./poll.js").Polled<Rollout>} */
   const polled = poll(`/api/rollout?service=${service.id}`, changed, 2000);
   const status = polled.value;
-  if (!status || (status.state === "rollback_completed" && status.failed === 0)) return null;
+  if (!status || status.state === "completed" || (status.state === "rollback_completed" && status.failed === 0)) return null;
   /** @param {Rollout} next */
   const show = (next) => {
     polled.value = next;

@@ -36,6 +36,8 @@ pub(crate) enum Message {
     Assign(Session, u64, Box<Assignments>),
     /// A node's task reports, and its resuming tasks if they have changed.
     Report(Id<Node>, Session, Vec<TaskReport>, Option<BTreeSet<Id<Task>>>),
+    /// Its readiness for updates, which is acknowledged like a report.
+    Readiness(Id<Node>, Session, skep_api::ReadinessReport),
     /// Open requests to scale-to-zero services.
     Use(Id<Node>, Session, Vec<(Id<Service>, u64)>),
     /// It is written.
@@ -67,6 +69,7 @@ impl Message {
             | Self::Over(session)
             | Self::Assign(session, ..)
             | Self::Report(_, session, ..)
+            | Self::Readiness(_, session, _)
             | Self::Use(_, session, _)
             | Self::Reported(session) => Some(*session),
         }

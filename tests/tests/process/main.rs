@@ -85,5 +85,6 @@ mod todo;
 mod transcripts;
 mod triggers;
 mod up;
+mod update_windows;
 mod workshop;
 mod write_back;

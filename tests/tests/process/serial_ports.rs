@@ -62,14 +62,14 @@ fn skep(daemon: &Daemon, line: &str) -> Result<Finished> {
 }
 
 /// Sends an act to the guest that runs `obey`.
-fn send(port: u16, act: &str) -> Result<BufReader<TcpStream>> {
+pub(crate) fn send(port: u16, act: &str) -> Result<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.write_all(format!("{act}\n").as_bytes())?;
     Ok(BufReader::new(stream))
 }
 
-fn result(sent: BufReader<TcpStream>) -> Result<String> {
+pub(crate) fn result(sent: BufReader<TcpStream>) -> Result<String> {
     Ok(sent.lines().next().context("no result")??)
 }
 

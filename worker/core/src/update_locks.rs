@@ -180,3 +180,98 @@ impl Lock {
         is_idle || self.has_turn(now)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use skep_api::UpdateReadiness::{Locked, Ready};
+    use skep_api::{
+        Assignment, Assignments, AssignmentsKind, Grant, GrantExtension, Item, NodeExtension,
+        TaskState, TaskStatus,
+    };
+
+    use super::*;
+
+    const TASK: Id<Task> = Id::from_u128(1);
+    const SERVICE: Id<Service> = Id::from_u128(9);
+
+    type Edit = fn(&mut Assignment, &mut NodeExtension);
+
+    /// A running task with a lock of 30 s, and an offered update.
+    fn assigned(edit: Edit) -> (WantedSet, Observed) {
+        let mut task = Assignment {
+            task: TASK,
+            service: SERVICE,
+            name: "meter.1".to_owned(),
+            created_at: Time::ZERO,
+            desired: TaskState::Running,
+            status: TaskStatus::default(),
+            grant: Grant::default(),
+            ports: Vec::new(),
+            registry_auth: None,
+            restart: None,
+            kill: None,
+        };
+        let (mut grant, mut node) = (GrantExtension::default(), NodeExtension::default());
+        grant.update_lock = Some(Duration::from_secs(30));
+        node.update_guards.entry(SERVICE).or_default().offered = Some(2);
+        edit(&mut task, &mut node);
+        let seen = Observed { run: Run::Running, ..Observed::new(&task) };
+        let items = [
+            Item::Task(Box::new(task)),
+            Item::Grant(TASK, Arc::new(grant)),
+            Item::Node(Arc::new(node)),
+        ];
+        let (mut wanted, mut set) = (WantedSet::default(), Vec::new());
+        for item in items {
+            set.push(item.encode());
+        }
+        wanted.apply(Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() });
+        (wanted, seen)
+    }
+
+    #[test]
+    fn a_lock_delays_a_stop_until_it_expires_or_is_overridden() {
+        let rows: [(Edit, u64, bool); 6] = [
+            (|task, _| task.desired = TaskState::Shutdown, 29, true),
+            (|task, _| task.task = Id::from_u128(2), 29, true),
+            (|task, _| task.desired = TaskState::Shutdown, 30, false),
+            (|task, _| task.kill = Some(Duration::ZERO), 1, false),
+            (|_, node| node.update_guards.clear(), 1, false),
+            (
+                |_, node| node.update_guards.entry(SERVICE).or_default().overridden = [TASK].into(),
+                1,
+                false,
+            ),
+        ];
+        for (row, (edit, at, expected)) in rows.into_iter().enumerate() {
+            let ((set, seen), mut locks) = (assigned(|_, _| {}), UpdateLocks::default());
+            assert!(locks.acquire(&set, TASK, &seen, Time::ZERO).is_some());
+            let (set, now) = (assigned(edit).0, Time::from_secs(at));
+            let stop = (&seen, &Step::Stop { grace: Duration::ZERO });
+            assert_eq!(
+                locks.delays(&set, (TASK, set.wanted(TASK, now)), stop, now),
+                expected,
+                "{row}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_app_that_locks_again_at_once_gives_an_update_ever_rarer_turns() {
+        let ((set, seen), mut locks) = (assigned(|_, _| {}), UpdateLocks::default());
+        assert!(locks.acquire(&set, TASK, &seen, Time::ZERO).is_some());
+        for second in 1..200 {
+            let now = Time::from_secs(second);
+            locks.release(TASK, now);
+            let state = locks.report(&set, (None, now), |_| false)[&SERVICE].1;
+            let is_granted = locks.acquire(&set, TASK, &seen, now).is_some();
+            match second {
+                1..11 | 61..71 | 181..191 => assert_eq!((state, is_granted), (Ready, false)),
+                11 | 71 | 191 => assert!(is_granted),
+                _ => assert_eq!((state, is_granted), (Locked, true), "{second}"),
+            }
+        }
+    }
+}

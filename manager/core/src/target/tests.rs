@@ -1,3 +1,4 @@
+mod guards;
 mod unplaced;
 
 use std::collections::BTreeSet;

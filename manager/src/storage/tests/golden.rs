@@ -92,7 +92,7 @@ fn private_records() -> [Change; 3] {
 }
 
 /// The records that level 9 added or extended.
-fn level_9_records() -> [Change; 8] {
+fn level_9_records() -> [Change; 10] {
     let [id, other] = [12, 14].map(Id::<()>::from_u128);
     let faults = json!({"failing_requests": [id], "failing_triggers": [id], "full_stores": [id]});
     let order = json!({
@@ -125,6 +125,14 @@ fn level_9_records() -> [Change; 8] {
         record(format!("orphans/{id}"), &json!({"stacks": {"shop": "shop_web"}})),
         record("revision/shop/0".to_owned(), &revision),
         record("stack-restore/shop".to_owned(), &restore),
+        record(
+            format!("update-override/{id}"),
+            &json!({"services": {(id.to_string()): [7, [id]]}}),
+        ),
+        record(
+            format!("update-readiness/{id}"),
+            &json!({"since": 5, "services": {(id.to_string()): [7, "locked"]}}),
+        ),
         record("volume-home/db.1".to_owned(), &home),
         record(format!("volume-move/data@{id}"), &moving),
     ]

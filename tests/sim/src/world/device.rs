@@ -9,6 +9,8 @@
 //! | `serial_port` | never has two sandboxes that use its port |
 //! | `migrated` | never runs a version before its own migration has succeeded |
 
+mod updates;
+
 use std::time::Duration;
 
 use skep_api::{
@@ -18,6 +20,8 @@ use skep_api::{
 use skep_manager_core::{ServiceWrite, admit_create_service, admit_update_service, note_rollouts};
 use skep_worker_core::{Ending, Kept};
 
+pub use self::updates::run_updates;
+use self::updates::{App, Guards};
 use super::{Report, START, Setting, World};
 use crate::chance::Chance;
 use crate::features::{Faults, Features, Habits, Use};
@@ -65,6 +69,7 @@ struct Plan {
     uses_port: bool,
     /// Whether the nodes advertise this release's capabilities.
     is_upgraded: bool,
+    guards: Option<Guards>,
 }
 
 impl Plan {
@@ -85,6 +90,7 @@ impl Plan {
             declares_port: has_port,
             uses_port: has_port,
             is_upgraded: true,
+            guards: None,
         }
     }
 
@@ -106,6 +112,9 @@ impl Plan {
         meter.update = Some(UpdateConfig { order, failure_action, ..UpdateConfig::default() });
         let mut label = |key: &str, value: &str| meter.labels.insert(key.into(), value.into());
         label("skep.stay_on_disconnect", "true");
+        for (key, value) in self.guards.iter().flat_map(|_| Guards::LABELS) {
+            label(key, value);
+        }
         if self.declares_port {
             label(Device::LABEL, PORT);
         }
@@ -130,6 +139,15 @@ pub fn run_device(seed: u64, setting: &Setting) -> Report {
 }
 
 fn run_plan(seed: u64, setting: &Setting, plan: Plan) -> Report {
+    run_site(seed, setting, plan, |site| site.live(seed % STEPS))
+}
+
+fn run_site(
+    seed: u64,
+    setting: &Setting,
+    plan: Plan,
+    live: impl FnOnce(&mut Site) -> Result<(), Violation>,
+) -> Report {
     let adjust = |features: &mut Features| {
         (features.nodes, features.compat) = (plan.nodes, Compat::Skep);
         let routes = if plan.is_upgraded { Use::Often } else { Use::Never };
@@ -146,13 +164,15 @@ fn run_plan(seed: u64, setting: &Setting, plan: Plan) -> Report {
     let device = world.chance.pick(&Vec::from_iter(world.agents.keys().copied()));
     world.trace.keep_all();
     world.note(format!("{plan:?} on {}", Worker::name(device)));
-    let mut site = Site { world, plan, device, disk: (START, None), has_migrated: false };
-    Report { violation: site.live(seed % STEPS).err(), trace: site.world.trace }
+    let app = plan.guards.map(App::new);
+    let mut site = Site { world, plan, app, device, disk: (START, None), has_migrated: false };
+    Report { violation: live(&mut site).err(), trace: site.world.trace }
 }
 
 struct Site {
     world: World,
     plan: Plan,
+    app: Option<App>,
     device: Id<Node>,
     /// The device's cache as it was last written, and when.
     disk: (Time, Option<Kept>),
@@ -197,6 +217,7 @@ impl Site {
         self.cut_link();
         self.recovers("offline", |_, _| true)?;
         self.restore_link();
+        self.end_guards()?;
         self.recovers("online", Self::is_reported)
     }
 
@@ -270,6 +291,7 @@ impl Site {
         }
         self.world.now = self.world.now.after(length);
         self.world.tick()?;
+        self.run_app()?;
         let (now, is_cut) = (self.world.now, self.world.network.is_cut(self.device));
         let agent = self.world.agents.get_mut(&self.device);
         let Some(worker) = agent.and_then(|agent| agent.worker.as_mut()) else { return Ok(()) };
