@@ -1,5 +1,5 @@
 //! A guest's outgoing requests: HTTP/1.1 over the task's network, one connection each, with TLS for
-//! `https`. A handler in this process receives the request directly.
+//! `https`. A handler in this process receives the request directly, and gRPC uses HTTP/2.
 //!
 //! A request that a guest sends while it handles another joins that one's trace, unless it names its
 //! own. The guest therefore need not know about traces.
@@ -29,7 +29,7 @@ use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::bindings::http::types as p3;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
-use super::{Message, OutgoingBodies, tls};
+use super::{Message, OutgoingBodies, grpc, tls};
 use crate::host::scope::Internal;
 use crate::host::sockets::SocketPermit;
 use crate::host::task::Task;
@@ -45,7 +45,7 @@ const BODY_CHUNK_MAX: usize = 64 << 10;
 const OPEN_SPANS_MAX: usize = 64;
 
 /// A connection, encrypted or not.
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
@@ -200,8 +200,21 @@ pub(super) async fn send(
     let authority = request.uri().authority().ok_or(Error::HttpRequestUriInvalid)?.clone();
     let permit = task.sockets.acquire().map_err(network_error)?;
     let limit = options.connect_timeout.unwrap_or(STEP_TIMEOUT);
-    let connected = timeout(limit, connect(task, &authority, is_encrypted));
-    let connected = connected.await.map_err(|_| Error::ConnectionTimeout)??;
+    let is_grpc = grpc::is_grpc(request.headers());
+    let protocol = if is_grpc { "h2" } else { "http/1.1" };
+    let connected = timeout(limit, connect(task, &authority, is_encrypted, protocol));
+    let connected = match connected.await.map_err(|_| Error::ConnectionTimeout)?? {
+        Recipient::Stream(stream) if is_grpc => {
+            let limit = options.first_byte_timeout.unwrap_or(STEP_TIMEOUT);
+            let response = timeout(limit, Box::pin(grpc::call(stream, request))).await;
+            return Ok(timed(
+                response.map_err(|_| Error::ConnectionReadTimeout)??,
+                permit,
+                &options,
+            ));
+        }
+        other => other,
+    };
     // Only a proxy is sent the absolute URL.
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = path.parse::<Uri>().map_err(|_| Error::HttpRequestUriInvalid)?;
@@ -226,10 +239,15 @@ async fn send_to_handler(
         // As over a connection, the response has no body, whatever the handler wrote.
         *response.body_mut() = Empty::new().map_err(|never| match never {}).boxed_unsync();
     }
+    Ok(timed(response, permit, &options))
+}
+
+/// A response that needs no connection to be polled.
+fn timed(response: Response<WasiBody>, permit: SocketPermit, options: &RequestOptions) -> Sent {
     let between = options.between_bytes_timeout.unwrap_or(STEP_TIMEOUT);
     // It counts as one of the task's sockets until the whole response has been read.
     let response = response.map(|body| TimedBody::new(body, between, Some(permit)).boxed_unsync());
-    Ok((response, Box::new(std::future::ready(Ok(())))))
+    (response, Box::new(std::future::ready(Ok(()))))
 }
 
 async fn send_over(
@@ -279,6 +297,7 @@ async fn connect(
     task: &Task,
     authority: &Authority,
     is_encrypted: bool,
+    protocol: &'static str,
 ) -> Result<Recipient, Error> {
     let port = authority.port_u16().unwrap_or(if is_encrypted { HTTPS_PORT } else { HTTP_PORT });
     let host = authority.host();
@@ -308,7 +327,7 @@ async fn connect(
         };
         match server {
             Ok(Server::Connection(Connection { pipe, .. })) if is_encrypted => {
-                let encrypted = tls::encrypt(pipe, host, port, task).await?;
+                let encrypted = tls::encrypt(pipe, host, port, protocol, task).await?;
                 return Ok(Recipient::Stream(Box::new(encrypted)));
             }
             Ok(Server::Connection(Connection { pipe, .. })) => {

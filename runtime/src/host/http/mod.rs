@@ -7,6 +7,7 @@ mod client;
 mod early_body;
 mod fetch;
 mod framing;
+mod grpc;
 mod outgoing_bodies;
 mod tls;
 
@@ -18,6 +19,7 @@ pub(crate) use early_body::EarlyBody;
 pub(crate) use fetch::fetch;
 pub use framing::ServedBody;
 pub(crate) use framing::collapse_content_length;
+pub(crate) use grpc::is_grpc;
 pub(crate) use outgoing_bodies::{Message, OutgoingBodies, SettleOnDrop};
 /// The error of a body.
 pub use wasmtime_wasi_http::Error as HttpError;

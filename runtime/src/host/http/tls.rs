@@ -14,13 +14,14 @@ pub(super) async fn encrypt(
     pipe: Pipe,
     host: &str,
     port: u16,
+    protocol: &'static str,
     task: &Task,
 ) -> Result<TlsStream<Pipe>, Error> {
     let roots = task.destinations.roots(host, port).map_err(|why| {
         log(task, host, port, &why);
         Error::ConfigurationError
     })?;
-    let options = tls::Options { protocol: Some("http/1.1"), roots: &roots, ..Default::default() };
+    let options = tls::Options { protocol: Some(protocol), roots: &roots, ..Default::default() };
     tls::encrypt(pipe, host, options).await.map_err(|error| {
         log(task, host, port, &error.with_hint());
         match error {

@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, Response};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt, Empty};
@@ -54,12 +53,7 @@ pub async fn end_with_grpc_status(response: Response<HttpBody>) -> Response<Http
 
 /// gRPC-Web has no trailers, and its clients read the headers.
 fn has_status(headers: &HeaderMap) -> bool {
-    let is_grpc = |media_type: &[u8]| {
-        let rest = media_type.strip_prefix(b"application/grpc");
-        rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
-    };
-    headers.get(CONTENT_TYPE).is_some_and(|value| is_grpc(value.as_bytes()))
-        && headers.contains_key(STATUS)
+    crate::host::http::is_grpc(headers) && headers.contains_key(STATUS)
 }
 
 /// A body whose trailers have a status, unless it fails.
@@ -128,7 +122,7 @@ mod tests {
     /// The frames that follow the headers, or `None` if the headers end the stream.
     async fn sent(media_type: &str, frames: Vec<Next>) -> Option<Vec<String>> {
         let response = Response::builder()
-            .header(CONTENT_TYPE, media_type)
+            .header("content-type", media_type)
             .header(STATUS, "5")
             .header("grpc-message", "no%20item")
             .body(Frames(frames.into()).boxed_unsync());
