@@ -5,18 +5,22 @@
 mod client;
 
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use skep_api::{Error, ErrorKind, FileSource, GrantExtension, Result};
+use parking_lot::Mutex;
+use skep_api::{Error, ErrorKind, FileSource, GrantExtension, Result, Time};
 use skep_backup::{Credentials, Location, ObjectWriter, Objects};
 use skep_runtime::{
-    BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, Plan, copy_blob,
+    BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, Output, OutputStream,
+    Plan, copy_blob,
 };
 use skep_worker_core::WantedSet;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The directory of the markers. Servers differ in how they treat a key that ends with a slash.
 const MARKERS: &str = ".skep-containers";
@@ -24,13 +28,24 @@ const MARKERS: &str = ".skep-containers";
 const BUFFERED_BYTES_MAX: u64 = 256 << 20;
 /// MinIO lists `a/b` only once `a` is deleted, so each part of a name can need another listing.
 const CLEARINGS_MAX: usize = 65;
+/// An older upload counts as abandoned. It may be another replica's or another program's, so this is
+/// long. It also exceeds the error of any clock whose signatures the server accepts.
+const UPLOAD_AGE_MAX: Duration = Duration::from_secs(7 * 86_400);
+const CLEANUP_PERIOD: Duration = Duration::from_secs(86_400);
+/// Only a service with large objects can have abandoned uploads, so others make no request for them.
+const LARGE_KIB: usize = 4 << 10;
 
 #[derive(Clone)]
 struct Bucket {
     objects: Objects,
     /// The KiB that uploads may still buffer. A confined process's own accounting is not trusted.
     memory: Arc<Semaphore>,
+    cleanup: Arc<Mutex<Option<Cleanup>>>,
+    log: Arc<dyn Output>,
 }
+
+/// When it began, and its work, which ends with the task.
+type Cleanup = (Instant, JoinSet<()>);
 
 struct Writer {
     bucket: Bucket,
@@ -59,10 +74,29 @@ pub(super) fn open(
         0 => BUFFERED_BYTES_MAX,
         limit => limit.min(BUFFERED_BYTES_MAX),
     } >> 10;
-    Ok(Some(Arc::new(Bucket { objects, memory: Arc::new(Semaphore::new(kib as usize)) })))
+    let (memory, log) = (Arc::new(Semaphore::new(kib as usize)), plan.output.clone());
+    Ok(Some(Arc::new(Bucket { objects, memory, cleanup: Arc::default(), log })))
 }
 
 impl Bucket {
+    /// Deletes abandoned uploads in the background, unless it did so recently.
+    fn clean_up(&self) {
+        let mut last = self.cleanup.lock();
+        if last.as_ref().is_some_and(|(began, _)| began.elapsed() < CLEANUP_PERIOD) {
+            return;
+        }
+        let cutoff = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(UPLOAD_AGE_MAX);
+        let (objects, log) = (self.objects.clone(), self.log.clone());
+        last.insert((Instant::now(), JoinSet::new())).1.spawn(async move {
+            let deleted =
+                objects.delete_abandoned(BlobKey::UPLOADS, Time::ZERO.after(cutoff)).await;
+            if let Err(why) = deleted.map_err(Objects::explain) {
+                let line = format!("skep: cannot delete abandoned uploads: {why}");
+                log.line(OutputStream::Stderr, line.as_bytes());
+            }
+        });
+    }
+
     fn names(&self, container: &BlobKey) -> BlobStream<Vec<String>> {
         self.objects.list(&format!("{}/", container.path())).map_err(Objects::explain).boxed()
     }
@@ -187,6 +221,9 @@ impl BlobWriter for Writer {
         let kib = kib.max(self.buffered.take().map_or(0, |held| held.num_permits()));
         let held = self.bucket.memory.clone().try_acquire_many_owned(kib as u32);
         self.buffered = Some(held.map_err(|_| "the task has too many large uploads at once")?);
+        if kib >= LARGE_KIB {
+            self.bucket.clean_up();
+        }
         self.object.write(&piece).await.map_err(Objects::explain)
     }
 

@@ -1,5 +1,6 @@
 //! An S3-compatible bucket as a target: its address, listings and deletions.
 
+mod abandoned;
 mod download;
 pub(super) mod objects;
 pub(super) mod request;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::stream::{BoxStream, try_unfold};
 use futures_util::{StreamExt, TryStreamExt};
 use reqwest::{Method, StatusCode};
-use skep_api::{Error, Result};
+use skep_api::{Error, Result, Time};
 
 use super::request::{Request, SendRequest, Transport, header, unreadable};
 use super::{Bucket, Depth, PAGES_MAX, upload};
@@ -99,6 +99,13 @@ impl Objects {
             }
         }
         Box::pin(writer.finish()).await
+    }
+
+    /// Deletes the unfinished uploads, and the [unnamed](Self::unnamed) objects in `directory`, from
+    /// before `cutoff`.
+    pub async fn delete_abandoned(&self, directory: &str, cutoff: Time) -> Result<()> {
+        Box::pin(self.0.delete_before(directory, cutoff)).await?;
+        Box::pin(self.0.abort_before(cutoff)).await
     }
 
     /// Deletes an object, if it exists.
