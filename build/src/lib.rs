@@ -25,7 +25,7 @@ pub use facts::is_generated;
 pub use formats::digest_of;
 pub use perform::{
     Artifact, BuildFiles, Docker, INSTALL_RUST_TARGET, InterpretedImage, Job, SpinImage, Unchanged,
-    compose, compose_file, context_metadata, export_interpreters, project_marker,
+    ask, compose, compose_file, context_metadata, export_interpreters, project_marker,
 };
 pub use plan::Service;
 pub use plan::dockerfile::start::{Invocation, Launch};

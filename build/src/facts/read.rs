@@ -242,6 +242,7 @@ fn is_text(path: &Path, name: &str) -> bool {
     match path.extension().and_then(|extension| extension.to_str()) {
         _ if skep_api::site_rules::is_rule_file(name) => true,
         Some("py") => true,
+        Some("md") => path.as_os_str().eq_ignore_ascii_case("README.md"),
         Some(extension) => {
             is_near && (TEXT_EXTENSIONS.contains(&extension) || TEXT_NAMES.contains(&name))
         }

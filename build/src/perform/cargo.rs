@@ -15,6 +15,8 @@ use crate::plan::component::CARGO;
 use crate::plan::component::wash::Wash;
 use crate::plan::marker;
 
+/// Reaches `examples/http/server/Cargo.toml`.
+const NESTING_MAX: usize = 4;
 const PLAIN: &str = "build --release --target wasm32-wasip2";
 const WITH_BINDINGS: &str = "component build --release";
 
@@ -25,6 +27,8 @@ struct Built {
     is_library: bool,
     /// Its `.wasm` file or, before the build, its package's manifest.
     file: PathBuf,
+    /// Cargo's arguments for it, if it is an example.
+    example: Option<String>,
 }
 
 pub(super) async fn build(job: &Job<'_>, facts: &Facts) -> Result<Vec<u8>> {
@@ -33,7 +37,10 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts) -> Result<Vec<u8>> {
     let is_workspace = manifest["workspace"]["members"].is_array();
     // The services of a compose file share one build of the workspace, with its features.
     if is_workspace && is_alone(job, facts) {
-        let mut all = members(job).await;
+        let mut all = match targets(job, facts, &facts.root).await {
+            Some(all) if all.is_empty() => nested(job, facts).await,
+            all => all.unwrap_or_default(),
+        };
         if job.target.is_empty() {
             let defaults = manifest["workspace"]["default-members"].as_array();
             let paths = defaults.into_iter().flatten().filter_map(Value::as_str);
@@ -49,10 +56,18 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts) -> Result<Vec<u8>> {
         }
         return build_member(job, facts, all).await;
     }
+    if facts.has_directory("examples") {
+        let mut all = targets(job, facts, &facts.root).await.unwrap_or_default();
+        all.retain(|it| is_workspace || it.file == facts.root.join(CARGO));
+        all.retain(|it| job.target.is_empty() || it.name == job.target.replace('_', "-"));
+        if !all.is_empty() && all.iter().all(|it| it.example.is_some()) {
+            return build_member(job, facts, all).await;
+        }
+    }
     match build_package(job, facts, None).await {
         // The other members may be native programs.
         Err(error) if is_workspace && error.hint.is_none() => {
-            let all = members(job).await;
+            let all = targets(job, facts, &facts.root).await.unwrap_or_default();
             if all.len() < 2 || preferred(job.name, job.target, &all).is_none() {
                 return Err(error);
             }
@@ -85,8 +100,13 @@ async fn build_member(job: &Job<'_>, facts: &Facts, all: Vec<Built>) -> Result<V
     if all.is_empty() {
         return build_package(job, facts, None).await;
     }
-    let Built { name, file, .. } = choose(job, facts, all).await?;
-    build_package(&Job { target: &name, ..*job }, facts, Some(&file)).await
+    let Built { name, file, example, .. } = choose(job, facts, all).await?;
+    let job = &Job { target: &name, ..*job };
+    let Some(arguments) = example else { return build_package(job, facts, Some(&file)).await };
+    if !job.is_quiet {
+        (job.note)(&format!("Using the example {name}"));
+    }
+    Box::pin(run(job, facts, &format!("{PLAIN} {arguments}"), Some(&file))).await
 }
 
 /// cargo-component is needed only if the bindings that it writes are missing or outdated.
@@ -151,16 +171,38 @@ fn command(job: &Job<'_>, line: &str) -> Command {
     cargo
 }
 
-/// The targets of a workspace. Empty if Cargo cannot list them.
-async fn members(job: &Job<'_>) -> Vec<Built> {
-    let output = command(job, "metadata --no-deps --format-version 1").output().await;
-    let bytes = output.map(|output| output.stdout).unwrap_or_default();
-    let metadata: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+/// The targets of the workspace that has `directory`, if Cargo can list them.
+async fn targets(job: &Job<'_>, facts: &Facts, directory: &Path) -> Option<Vec<Built>> {
+    let mut cargo = command(job, "metadata --no-deps --format-version 1");
+    let output = cargo.current_dir(directory).output().await.ok()?;
+    let metadata = serde_json::from_slice(&output.stdout).ok()?;
+    Some(candidates(&metadata, &facts.root.join(CARGO), job.target))
+}
+
+/// The targets of the packages that lie within a workspace without being its members.
+async fn nested(job: &Job<'_>, facts: &Facts) -> Vec<Built> {
+    let walk = ignore::WalkBuilder::new(&facts.root).max_depth(Some(NESTING_MAX)).build();
+    let paths = walk.flatten().map(ignore::DirEntry::into_path);
+    let mut all = Vec::new();
+    for manifest in Vec::from_iter(paths.filter(|path| path.ends_with(CARGO))) {
+        let found = targets(job, facts, &manifest.with_file_name("")).await;
+        all.extend(found.into_iter().flatten().filter(|it| it.file == manifest));
+    }
+    all
+}
+
+/// The examples of the package `own` count if it is only a library, or if a target is named.
+fn candidates(metadata: &Value, own: &Path, target: &str) -> Vec<Built> {
     let mut all = Vec::new();
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let targets = package["targets"].as_array().into_iter().flatten();
         all.extend(targets.filter_map(|it| candidate(it, package["manifest_path"].as_str()?)));
     }
+    let has_program = all.iter().any(|it| it.file == own && it.example.is_none());
+    all.retain(|it| {
+        it.example.is_none() || (it.file == own && !(has_program && target.is_empty()))
+    });
+    all.sort_by_key(|it| it.example.is_some());
     all
 }
 
@@ -180,9 +222,16 @@ fn built(line: &str) -> Option<Built> {
 fn candidate(target: &Value, file: &str) -> Option<Built> {
     let kinds = target["kind"].as_array()?;
     let is = |name: &str| kinds.iter().any(|kind| kind == name);
-    // A library's name has underscores where its package's has hyphens.
-    let name = target["name"].as_str()?.replace('_', "-");
-    (is("bin") || is("cdylib")).then(|| Built { name, is_library: is("cdylib"), file: file.into() })
+    let name = target["name"].as_str()?;
+    let features = target["required-features"].as_array().into_iter().flatten();
+    let features = Vec::from_iter(features.filter_map(Value::as_str)).join(",");
+    (is("bin") || is("cdylib") || is("example")).then(|| Built {
+        // A library's name has underscores where its package's has hyphens.
+        name: name.replace('_', "-"),
+        is_library: is("cdylib"),
+        file: file.into(),
+        example: is("example").then(|| format!("--example={name} --features={features}")),
+    })
 }
 
 /// The component that `build.target` names. Without one: the one named after the service, the only
@@ -226,6 +275,18 @@ async fn choose(job: &Job<'_>, facts: &Facts, mut all: Vec<Built>) -> Result<Bui
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_example_is_a_candidate_beside_a_library_or_with_a_target() {
+        for (kind, target, expected) in
+            [("lib", "", "b-c"), ("bin", "", "a"), ("bin", "b_c", "a b-c")]
+        {
+            let metadata = serde_json::json!({"packages": [{"manifest_path": CARGO, "targets": [
+                {"kind": ["example"], "name": "b_c"}, {"kind": [kind], "name": "a"}]}]});
+            let all = candidates(&metadata, Path::new(CARGO), target);
+            assert_eq!(Vec::from_iter(all.into_iter().map(|it| it.name)).join(" "), expected);
+        }
+    }
 
     #[test]
     fn the_component_is_chosen_among_cargos_artifacts() {

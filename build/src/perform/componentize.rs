@@ -2,6 +2,7 @@
 //!
 //! | the project has | world |
 //! |---|---|
+//! | a command line whose WIT exists, and no SDK | that command's |
 //! | a `wit` directory | the one in it |
 //! | a class `Run` | a command, which can import Spin's SDK |
 //! | a handler class of Spin's SDK | the SDK's world for that trigger |
@@ -29,6 +30,7 @@ const OLD_TEMPLATE: &str = "package local:app; world app { export wasi:cli/run@0
 
 #[derive(Debug, PartialEq, Eq)]
 enum World {
+    Named,
     Own,
     Command {
         is_async: bool,
@@ -38,12 +40,12 @@ enum World {
     Default,
 }
 
-pub(super) async fn build(job: &Job<'_>) -> Result<PathBuf> {
+pub(super) async fn build(job: &Job<'_>, options: &[[String; 2]]) -> Result<PathBuf> {
     let module = job.target_or("app");
     let component = job.context.join(format!("{module}.wasm"));
     let mut step = Step::new(job, TOOL, job.context, &component);
     step.packages.extend(environment(job.context));
-    step.run(job.name, job.files, componentize(job, module, &component)).await?;
+    step.run(job.name, job.files, componentize(job, module, &component, options)).await?;
     Ok(component)
 }
 
@@ -76,7 +78,12 @@ fn own_environment(directory: &Path) -> Option<PathBuf> {
         .find(|path| path.join("bin").is_dir())
 }
 
-async fn componentize(job: &Job<'_>, module: &str, component: &Path) -> Result<()> {
+async fn componentize(
+    job: &Job<'_>,
+    module: &str,
+    component: &Path,
+    options: &[[String; 2]],
+) -> Result<()> {
     let source = read(&job.context.join(format!("{module}.py")))?;
     let source = String::from_utf8_lossy(&source);
     (job.note)(
@@ -88,7 +95,10 @@ async fn componentize(job: &Job<'_>, module: &str, component: &Path) -> Result<(
     let is_installed = environment(job.context).map(|environment| contains_sdk(&environment));
     let has_sdk = is_installed == Some(true) || source.contains(SDK);
     let is_old = has_sdk && is_old_template(&job.context.join("wit/world.wit"));
+    let mut paths = options.iter().filter(|[name, _]| name == "-d" || name == "--wit-path");
+    let is_named = !options.is_empty() && paths.all(|[_, path]| job.context.join(path).exists());
     let world = match job.context.join("wit").is_dir() {
+        _ if is_named && !has_sdk => World::Named,
         true if is_old => World::Command { is_async: false },
         true => World::Own,
         false => choose_world(&source, has_sdk),
@@ -97,6 +107,7 @@ async fn componentize(job: &Job<'_>, module: &str, component: &Path) -> Result<(
     activate(&mut command, job.context);
     let mut wit = tempfile::Builder::new().suffix(".wit").tempfile()?;
     match world {
+        World::Named => _ = command.args(options.as_flattened()),
         World::Own => _ = command.args(["--wit-path", "wit"]),
         World::Sdk(name) => _ = command.args(["--world", name]),
         World::Command { is_async } => {

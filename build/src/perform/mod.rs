@@ -23,6 +23,7 @@ use skep_api::Digest;
 use skep_images::SourceImage;
 
 pub use self::build_files::BuildFiles;
+pub use self::component::ask;
 pub use self::composition::compose;
 pub use self::dockerfile::Docker;
 pub use self::interpreted::{Image as InterpretedImage, export_interpreters};
@@ -216,7 +217,7 @@ impl Job<'_> {
                 self.announce_as(&description);
                 return interpreted::javascript(self, app, facts, request, files).await;
             }
-            Plan::PythonComponent => read(&componentize::build(self).await?)?,
+            Plan::PythonComponent(options) => read(&componentize::build(self, &options).await?)?,
             Plan::NpmComponent(packages) => npm::component(self, facts, &packages).await?,
             Plan::Commands(commands, packages) => {
                 Box::pin(component::build(self, facts, &commands, packages.as_ref())).await?

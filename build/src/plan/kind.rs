@@ -15,14 +15,14 @@ use crate::formats::spin;
 
 type Found = Result<Option<(Kind, Origin)>>;
 
-const RULES: [fn(&Project<'_>) -> Found; 23] = [
+const RULES: [fn(&Project<'_>) -> Found; 24] = [
     started_program,
     spin_manifest,
     target_with_prefix,
     wash_command,
     cargo_manifest,
     module_for_componentize,
-    other_script_for_jco,
+    code_that_needs_jco,
     script_that_writes_a_component,
     go_component,
     go_module,
@@ -39,6 +39,7 @@ const RULES: [fn(&Project<'_>) -> Found; 23] = [
     procfile_without_web,
     module_or_build_script,
     pages_in_usual_directory,
+    other_script_for_jco,
 ];
 
 pub(super) const PYTHON_FILES: [&str; 8] = [
@@ -156,6 +157,10 @@ fn wash_command(project: &Project<'_>) -> Found {
         return Ok(None);
     }
     Ok(component::of_wash(project.facts, target)?.map(commands_kind))
+}
+
+fn code_that_needs_jco(project: &Project<'_>) -> Found {
+    Ok(other_script_for_jco(project)?.filter(|_| component::imports_wasi(project.facts)))
 }
 
 fn other_script_for_jco(project: &Project<'_>) -> Found {

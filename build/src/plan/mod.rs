@@ -85,7 +85,8 @@ pub(crate) enum Plan {
     Spin(Box<spin::App>),
     Rust,
     Go,
-    PythonComponent,
+    /// With the options that select its WIT.
+    PythonComponent(Vec<[String; 2]>),
     NpmComponent(Packages),
     /// With the packages that they need.
     Commands(Box<Commands>, Option<Packages>),
@@ -154,7 +155,7 @@ pub(crate) fn decide(
         Kind::Spin(app) => Plan::Spin(app),
         Kind::Rust => Plan::Rust,
         Kind::Go => Plan::Go,
-        Kind::PythonComponent => Plan::PythonComponent,
+        Kind::PythonComponent => Plan::PythonComponent(component::python::options(facts, report)),
         Kind::NpmComponent => Plan::NpmComponent(Packages::checked(facts, Needs::Build, report)?),
         Kind::Commands(commands) => commands.plan(facts, &origin, report)?,
         Kind::Site(site) => {

@@ -32,7 +32,7 @@ pub(super) fn check(
         wrangler.check(facts, kind, report);
     }
     if let Ok(Some(wash)) = Wash::find(facts) {
-        wash.check(report);
+        wash.check(facts, report);
         if matches!(kind, Kind::Rust) {
             wash.check_cargo(facts, report);
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ComposeFiles, NameFiles};
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(mut_arg("files", as_in_compose))]
 pub(crate) struct Up {
     #[command(flatten)]
@@ -65,7 +65,7 @@ pub(crate) struct NodeFlags {
     /// Allow bind mounts of this directory, besides the project's (repeatable)
     #[arg(long, value_name = "PATH")]
     pub(crate) allow_bind: Vec<PathBuf>,
-    /// Offer this serial port to tasks, with line settings as for `skep daemon` (repeatable)
+    /// Offer this serial port or bus device to tasks, with settings as for `skep daemon` (repeatable)
     #[arg(long, value_name = "PATH[,SETTING=VALUE]")]
     pub(crate) allow_device: Vec<String>,
     /// Address that published ports listen on (default 127.0.0.1)

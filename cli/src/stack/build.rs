@@ -93,7 +93,8 @@ pub(crate) fn print_plans(args: &args::Build) -> CliResult<()> {
         let mut report = Report::default();
         let planned = builds.job(image, &files).explain(&mut report);
         let first = ["image", &image.tag, &image.context.to_string_lossy()].map(str::to_owned);
-        let rows = [&first].into_iter().chain(report.choices()).map(|row| row.to_vec()).collect();
+        let rows = [first].into_iter().chain(report.choices().iter().cloned());
+        let rows = rows.chain(image.parts.iter().map(Part::choice)).map(Vec::from).collect();
         let table = out::table(["CHOICE", "VALUE", "CAUSE"].map(str::to_owned).into(), rows);
         out::raw(format!("{}{table}", if index > 0 { "\n" } else { "" }).as_bytes())?;
         report.messages().iter().for_each(|message| out::note(message));
@@ -295,7 +296,7 @@ impl Builds {
             images: Vec::new(),
             contexts: Vec::new(),
             may_ask: found.may_ask,
-            keeps_lines: found.keeps_lines,
+            keeps_lines: found.is_development,
         };
         for (name, service) in &found.loaded.project.services.clone() {
             let Some(context) = context(&found.dir, &service.build) else { continue };

@@ -81,8 +81,8 @@ pub(super) struct Found {
     pub(super) is_generated: bool,
     /// A build may ask the user a question.
     pub(super) may_ask: bool,
-    /// Builds keep debug information.
-    pub(super) keeps_lines: bool,
+    /// `skep up` runs it, so builds keep debug information.
+    pub(super) is_development: bool,
     /// The images that were just built, by tag. Another build may take a tag before the deploy.
     pub(super) built: BTreeMap<String, String>,
     /// What those builds have guessed, by tag.
@@ -252,7 +252,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
         build_files,
         is_generated,
         may_ask,
-        keeps_lines: false,
+        is_development: false,
         built,
         guesses,
         invocations,
@@ -296,12 +296,18 @@ pub(super) fn paths(args: &ComposeFiles) -> CliResult<Vec<String>> {
     }
 }
 
-/// What to do in a directory that is not a project.
-fn advice() -> String {
+/// The `.wasm` files in the current directory.
+pub(super) fn components() -> Vec<String> {
     let entries = std::fs::read_dir(".").into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut components = Vec::from_iter(names.filter(|name| name.ends_with(".wasm")));
     components.sort();
+    components
+}
+
+/// What to do in a directory that is not a project.
+fn advice() -> String {
+    let components = components();
     if components.len() > 1 {
         return format!("select a component with `-c FILE`: {}", components.join(", "));
     }

@@ -95,6 +95,7 @@ pub(crate) fn run(connect: &Connect, args: &args::Up) -> CliResult<()> {
 
 /// Runs the stack. In the foreground, only an error ends this.
 async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
+    let args = &*with_component(args).await;
     let supplied = Supplied::read(args)?;
     let mut watcher = args.watch.then(|| start_watching(args, &supplied)).transpose()?;
     let mut found = match &mut watcher {
@@ -135,6 +136,20 @@ async fn start(args: &args::Up, session: &mut Session) -> CliResult<()> {
         error = Box::pin(display.follow()) => error,
         error = Box::pin(deployer.keep_deployed(args, found, watcher)) => error,
     })
+}
+
+/// Adds the file that the user selects, in a directory that only has several components.
+async fn with_component(args: &args::Up) -> Box<args::Up> {
+    let (mut args, all) = (Box::new(args.clone()), files::components());
+    if all.len() > 1
+        && may_ask()
+        && files::paths(&args.files).is_err()
+        && let Some(at) = skep_build::ask(out::note, "web", "components", &all).await
+    {
+        out::note(&format!("`skep up {}` skips this question", all[at]));
+        args.files.files.push(all[at].clone());
+    }
+    args
 }
 
 /// Creates the project's state directory, and describes the node that it needs.
@@ -244,7 +259,7 @@ impl Deployer<'_> {
     ) -> CliResult<(Vec<pb::Action>, FrontPages)> {
         let Self { client, stack, supplied, target, .. } = self;
         build::set_target(found, target, &[])?;
-        (found.may_ask, found.keeps_lines) = (may_ask(), true);
+        (found.may_ask, found.is_development) = (may_ask(), true);
         found.build_files.private.extend(supplied.files().map(Path::to_owned));
         // Before the build, which may take minutes.
         Box::pin(survey(client, stack).check(found)).await?;

@@ -55,6 +55,7 @@ struct State {
     http: Option<Arc<dyn Running>>,
     last_port: u16,
     has_left: bool,
+    any_listener: bool,
 }
 
 impl Member {
@@ -84,6 +85,11 @@ impl Member {
         self.diagnostics.attach(log);
     }
 
+    /// Applies the service option of that name.
+    pub(crate) fn set_any_listener(&self, is_set: bool) {
+        self.state.lock().any_listener = is_set;
+    }
+
     /// Completes when the task has begun to listen somewhere since the last call.
     pub(crate) async fn new_listener(&self) {
         self.listens.notified().await;
@@ -97,6 +103,9 @@ impl Member {
 
     /// Why the clients of its published ports get no connection; empty if they do.
     pub(crate) fn port_mismatch(&self) -> String {
+        if self.state.lock().sole_listener().is_some() {
+            return String::new();
+        }
         let published = self.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
         let targets: Vec<_> = published.map(|port| port.target).collect();
         let listeners = self.state.lock().addresses();
@@ -232,7 +241,12 @@ impl Member {
 
     /// Like [`Self::accept`], for a client or another task. A wrong port is logged.
     pub(super) fn accept_other(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
-        let pipe = self.accept(to, peer);
+        let pipe = self.accept(to, peer).or_else(|| {
+            self.ports.iter().find(|it| (it.protocol, it.target) == (Protocol::Tcp, to.port()))?;
+            let at = self.state.lock().sole_listener()?;
+            let ip = if at.ip().is_unspecified() { to.ip() } else { at.ip() };
+            self.accept(SocketAddr::new(ip, at.port()), peer)
+        });
         if pipe.is_none() {
             self.log_refusal(to);
         }
@@ -320,6 +334,13 @@ impl State {
     fn addresses(&self) -> Vec<SocketAddr> {
         let open = self.listeners.values().flatten().filter(|handle| !handle.is_closed());
         open.map(ListenerHandle::addr).collect()
+    }
+
+    /// Where the option `any_listener` leads: nowhere if the task listens on several ports.
+    fn sole_listener(&self) -> Option<SocketAddr> {
+        let all = self.any_listener.then(|| self.addresses())?;
+        let first = *all.iter().min()?;
+        all.iter().all(|at| at.port() == first.port()).then_some(first)
     }
 
     /// The lowest port with a listener.

@@ -281,6 +281,22 @@ async fn each_family_has_its_own_listener_and_one_at_any_ipv6_address_serves_bot
 }
 
 #[tokio::test]
+async fn with_any_listener_a_published_port_leads_to_the_only_listener() {
+    let (_fabric, tasks) = world();
+    let Member { task, service, networks, .. } = &**tasks[1].member();
+    let port = skep_api::PortConfig { target: 80, ..Default::default() };
+    let member = Member::new((*task, *service, Arc::default()), networks.clone(), vec![port]);
+    let accepts = |port| member.accept_other(at(FRONT, 21, port), at(FRONT, 11, 1)).is_some();
+    let _first = member.listen(([127, 0, 0, 1], 9000).into()).expect("listens");
+    assert!(!accepts(80));
+    member.set_any_listener(true);
+    assert!(accepts(80) && !accepts(81) && !accepts(9000));
+    assert_eq!(member.port_mismatch(), "");
+    let _second = member.listen(([127, 0, 0, 1], 9001).into()).expect("listens");
+    assert!(!accepts(80));
+}
+
+#[tokio::test]
 async fn a_loopback_listener_hears_its_own_task_only() {
     let (_fabric, tasks) = world();
     let loopback = SocketAddr::from(([127, 0, 0, 1], 9000));

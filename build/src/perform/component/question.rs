@@ -24,16 +24,21 @@ pub(in crate::perform) async fn choose(job: &Job<'_>, what: &str, all: &[String]
     if !job.may_ask {
         return Err(open);
     }
-    (job.note)(&format!("The project has several {what}:"));
-    (1..).zip(all).for_each(|(number, it)| (job.note)(&format!("  {number}  {it}")));
-    (job.note)(&format!("Which one is {name}? [1-{}]", all.len()));
-    // A blocking task of the runtime would delay the exit after Ctrl-C.
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || drop(sender.send(std::io::stdin().lines().next())));
-    let answer = receiver.await.ok().flatten().transpose()?.unwrap_or_default();
-    let is_meant = |at: &usize| all[*at] == answer.trim() || answer.trim().parse() == Ok(at + 1);
-    let index = (0..all.len()).find(is_meant).ok_or(open)?;
+    let index = ask(job.note, name, what, all).await.ok_or(open)?;
     (job.note)(&format!("`--target {}` skips this question", all[index]));
     ANSWERS.with_borrow_mut(|answers| answers.insert(key, index));
     Ok(index)
+}
+
+/// Asks at the terminal which of `all` is the service `name`. `None` after any other input.
+pub async fn ask(note: fn(&str), name: &str, what: &str, all: &[String]) -> Option<usize> {
+    note(&format!("The project has several {what}:"));
+    (1..).zip(all).for_each(|(number, it)| note(&format!("  {number}  {it}")));
+    note(&format!("Which one is {name}? [1-{}]", all.len()));
+    // A blocking task of the runtime would delay the exit after Ctrl-C.
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || drop(sender.send(std::io::stdin().lines().next())));
+    let answer = receiver.await.ok()??.ok()?;
+    let is_meant = |at: &usize| all[*at] == answer.trim() || answer.trim().parse() == Ok(at + 1);
+    (0..all.len()).find(is_meant)
 }

@@ -1,6 +1,7 @@
 //! How a project's own tools build its component.
 
 pub(crate) mod go;
+pub(crate) mod python;
 pub(crate) mod wash;
 pub(crate) mod wit;
 
@@ -73,18 +74,22 @@ fn writes_default(facts: &Facts) -> bool {
     texts.any(|text| text.contains("SKEP_OUTPUT") || text.contains(" app.wasm"))
 }
 
-/// The only script that runs jco, if there is no `build` and the code cannot run without jco.
+/// The only script that runs jco, if there is no `build`.
 pub(super) fn of_other_script(facts: &Facts, target: &str) -> Option<(Commands, Origin)> {
     let package = &facts.package;
     let scripts = Vec::from_iter(package.scripts().filter(|it| it.1.contains("componentize")));
     let [(name, _)] = scripts[..] else { return None };
-    let imports_wasi = |text: String| text.contains("from 'wasi:") || text.contains("from \"wasi:");
     let output = target.ends_with(".wasm").then(|| target.to_owned());
-    let applies = !package.has_build()
-        && (target.is_empty() || output.is_some())
-        && facts.paths().filter_map(|path| facts.text(path)).any(imports_wasi);
+    let applies = !package.has_build() && (target.is_empty() || output.is_some());
     let commands = Commands::new("jco", format!("npm run {}", quoted(name)), output);
     applies.then(|| (commands, package.origin(&["scripts", name])))
+}
+
+/// Whether the code cannot run without jco.
+pub(super) fn imports_wasi(facts: &Facts) -> bool {
+    let imports = |text: String| text.contains("from 'wasi:") || text.contains("from \"wasi:");
+    let code = facts.paths().filter(|path| path.extension().is_some_and(|it| it != "md"));
+    code.filter_map(|path| facts.text(path)).any(imports)
 }
 
 /// The `.wasm` files at the top of the project.

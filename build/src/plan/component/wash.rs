@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::CARGO;
+use super::{CARGO, wit};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
 use crate::plan::project::WEB;
@@ -87,7 +87,12 @@ impl Wash {
     }
 
     /// Names the settings that Skep does not follow.
-    pub(in crate::plan) fn check(&self, report: &mut Report) {
+    pub(in crate::plan) fn check(&self, facts: &Facts, report: &mut Report) {
+        if texts(self.get("/workload/environment/secretFrom")).next().is_some() {
+            let text = "`secretFrom` gives environment variables, which `service inspect` shows; \
+                        to hide them, use a compose file's `secrets` and `wasi:config`";
+            report.warn(&self.origin(), text);
+        }
         let keys = |section: &'static str| {
             let all = self.value[section].as_object().into_iter().flatten();
             all.map(move |(key, _)| format!("{section}.{key}"))
@@ -98,6 +103,7 @@ impl Wash {
         for key in keys("dev").chain(keys("workload")).chain(directories).chain(wit) {
             let advice = match key.as_str() {
                 _ if FOLLOWED.split(' ').any(|it| it == key) => continue,
+                "dev.components" if !self.libraries(facts).is_empty() => continue,
                 "dev.components" => "; add them to a compose file, as services or as parts of one",
                 "wit.wit_dir" => "; run `wash wit fetch` yourself",
                 _ => "",
@@ -156,6 +162,11 @@ impl Wash {
         if let Some(output) = self.output(facts).filter(|_| is_cargo) {
             web["build"] = by_target(&output);
         }
+        let mut shared = web.clone();
+        let libraries = self.libraries(facts);
+        if !libraries.is_empty() {
+            web["x-skep"]["libraries"] = libraries.into();
+        }
         let mut sidecar =
             match (self.text(&["/dev/service_file"]), self.text(&["/dev/service_image"])) {
                 (Some(file), _) if is_cargo => json!({"build": by_target(file)}),
@@ -164,13 +175,29 @@ impl Wash {
                 (None, None) => return Ok(()),
             };
         for key in ["environment", "env_file", "volumes", "x-skep"] {
-            if let Some(value) = web.get(key) {
-                sidecar[key] = value.clone();
+            if let Some(value) = shared.get_mut(key) {
+                sidecar[key] = value.take();
             }
         }
         sidecar["networks"] = json!({"default": {"aliases": ["localhost"]}});
         services[SIDECAR] = sidecar;
         Ok(())
+    }
+
+    /// `dev.components`, unless only wasmCloud's messaging connects them to the main component, or
+    /// one has settings besides its name and source, which a part cannot have.
+    fn libraries(&self, facts: &Facts) -> Vec<String> {
+        let all = self.get("/dev/components").as_array().filter(|_| wit::imports_library(facts));
+        let is_plain = |it: &Value| it.as_object().is_some_and(|keys| keys.len() <= 2);
+        let all = all.filter(|all| all.iter().all(is_plain));
+        let path = |file: &str| match file.trim_start_matches("./").strip_prefix("target/") {
+            Some(rest) => format!("${{CARGO_TARGET_DIR:-./target}}/{}", literal(rest)),
+            None if file.starts_with(['.', '/']) => literal(file),
+            None => format!("./{}", literal(file)),
+        };
+        let entry =
+            |it: &Value| it["file"].as_str().map(path).or(it["image"].as_str().map(literal));
+        all.into_iter().flatten().filter_map(entry).collect()
     }
 
     fn add_environment(&self, service: &mut Value) {

@@ -28,6 +28,12 @@ pub(crate) fn fetchers(facts: &Facts) -> &'static [&'static str] {
     }
 }
 
+/// Whether it imports an interface that only another component can provide.
+pub(super) fn imports_library(facts: &Facts) -> bool {
+    let is_hosts = |name: &String| name.starts_with("wasi:") || name.starts_with("wasmcloud:");
+    !operands(facts, &["import"]).iter().all(is_hosts)
+}
+
 /// The word after each of the `keywords`.
 fn operands(facts: &Facts, keywords: &[&str]) -> Vec<String> {
     let files = facts.names(DIRECTORY).into_iter().filter(|name| name.ends_with(".wit"));

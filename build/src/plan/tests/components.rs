@@ -33,6 +33,7 @@ fn a_projects_files_give_its_command_and_worlds() {
             "a",
         ),
         (vec![jco, "a.js>import a from 'wasi:http/types'"], "", "npm run wasm", ""),
+        (vec![jco, "a.js>export function add() {}"], "", "npm run wasm", ""),
     ] {
         let found = match plan_in(project(&files.join("|")).path(), target).0.unwrap() {
             Plan::Commands(commands, _) => [commands.line.clone(), commands.worlds.join(" ")],
@@ -73,4 +74,32 @@ fn washs_settings_are_followed_or_named() {
     assert_eq!(services["web-service"]["networks"]["default"]["aliases"][0], "localhost");
     let (_, report) = plan_in(project.path(), "out/a.wasm");
     assert_eq!(report.messages(), ["Warning: .wash/config.yaml: `dev.wasi_webgpu` has no effect"]);
+}
+
+#[test]
+fn washs_other_components_are_libraries_if_the_main_one_imports_any() {
+    for (import, expected, warnings) in [
+        ("shop:prices/list", json!(["./b.wasm"]), 0),
+        ("wasmcloud:messaging/consumer", json!(null), 1),
+    ] {
+        let settings = "dev: {components: [{name: b, file: b.wasm}]}";
+        let project = project(&format!("wit/a.wit>import {import};|{WASH}{settings}"));
+        assert_eq!(compose(project.path())["services"]["web"]["x-skep"]["libraries"], expected);
+        assert_eq!(plan_in(project.path(), "").1.messages().len(), warnings);
+    }
+}
+
+#[test]
+fn componentize_py_gets_the_wit_of_the_projects_only_command() {
+    let readme = "README.md>$ componentize-py -d ../wit \\\n --world=a componentize app; rm a";
+    for (other, expected) in [
+        (WORLDS, "-d ../wit --world a"),
+        ("wit/a.wit>world b {}", ""),
+        ("build.sh>componentize-py -w b componentize app", ""),
+    ] {
+        let project = project(&format!("app.py>import wit_world|{readme}|{other}"));
+        let plan = plan_in(project.path(), "").0.unwrap();
+        let Plan::PythonComponent(options) = plan else { panic!("another plan with {other}") };
+        assert_eq!(options.as_flattened().join(" "), expected);
+    }
 }

@@ -3,7 +3,7 @@
 //! component | service
 //! --- | ---
 //! an HTTP handler | replicated, with a published port
-//! a command that can listen | the same, but it restarts only after a failure
+//! a command that can listen | the same, but it restarts only after a failure; under `skep up`, the port leads to its listener
 //! any other command | a job that runs once
 //! a library | no replicas and no port
 //!
@@ -52,7 +52,14 @@ pub(super) async fn follow_exports(
     let restart =
         |when: &str| RestartPolicy { condition: when.to_owned(), ..RestartPolicy::default() };
     match role {
-        Role::Server => _ = web.deploy.restart_policy.get_or_insert(restart("on-failure")),
+        Role::Server => {
+            web.deploy.restart_policy.get_or_insert(restart("on-failure"));
+            // A deploy would open a loopback listener to the whole network.
+            if found.is_development {
+                let option = web.deploy.labels.entry("skep.any_listener".to_owned());
+                option.or_insert_with(|| "true".to_owned());
+            }
+        }
         Role::Job => {
             out::note(&format!("{name} is a command, so it runs once and has no port"));
             web.ports.clear();

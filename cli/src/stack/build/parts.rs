@@ -33,6 +33,19 @@ pub(in crate::stack) struct Part {
     pub(in crate::stack) path: Option<PathBuf>,
 }
 
+impl Part {
+    /// Its row in `skep build --plan`.
+    pub(super) fn choice(&self) -> [String; 3] {
+        let option = PartRole::OPTIONS.iter().find(|it| it.0 == self.role).map_or("", |it| it.1);
+        let value = match &self.path {
+            None => format!("the image {}", self.name),
+            Some(path) if path.exists() => self.name.clone(),
+            Some(_) => format!("{}, which does not exist yet", self.name),
+        };
+        [self.role.name().to_owned(), value, format!("x-skep.{option}")]
+    }
+}
+
 /// What the builds and downloads of parts need.
 #[derive(Clone, Copy)]
 pub(super) struct Composer<'a> {
@@ -80,7 +93,7 @@ pub(super) async fn compose_ready_made(
 ) -> CliResult<()> {
     let (files, unchanged) = (&found.build_files, Unchanged::Skip);
     let composer =
-        Composer { images, contexts: &[], files, unchanged, keeps_lines: found.keeps_lines };
+        Composer { images, contexts: &[], files, unchanged, keeps_lines: found.is_development };
     for (name, service) in &mut found.loaded.project.services {
         let parts = parts_of(&found.dir, service);
         let waits = paths == Paths::Skip && parts.iter().any(|part| part.path.is_some());
