@@ -86,6 +86,8 @@ mod wording;
 pub use admit::blobs::place_blobs;
 #[doc(hidden)]
 pub use admit::external::bind_external;
+#[doc(hidden)]
+pub use admit::node_runs::admit_node_runs;
 pub use admit::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
 pub use admit::update_guard::{admit_readiness_report, admit_update_now};
 #[doc(hidden)]
@@ -115,8 +117,6 @@ pub use assign::{
 pub use capabilities::{excluded_imports_warning, note_interfaces, usable_imports};
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};
 pub use cron::zoned_time;
-#[doc(hidden)]
-pub use decide::standing::admit_node_runs;
 pub use decide::{
     Decision, Dirty, PASS_CHANGES_MAX, RETURN_PERIODS, RotationProgress, UpdateReason, UpdateWait,
     cpu_demand, decide, decide_with, demand, device_warnings, disconnected_nodes, is_up_to_date,

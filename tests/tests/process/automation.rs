@@ -138,3 +138,35 @@ fn only_a_stated_restart_delay_is_fixed() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_global_job_runs_after_a_reboot_without_a_manager_and_is_reported_later() -> Result<()> {
+    let mut manager = Daemon::start_swarm()?;
+    manager.load("exit-code", "job:1")?;
+    let args = vec!["--node-name=device".to_owned()];
+    let mut device = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    let printed = skep(&manager, "swarm join-token worker")?;
+    let token = printed.split_whitespace().skip_while(|word| *word != "--token").take(3);
+    let own = format!("127.0.0.1:{}", free_port()?);
+    let join = ["swarm", "join", "--advertise-addr", &own, "--listen-addr", &own];
+    // On a busy machine the join continues in the background.
+    device.run(device.client().args(join).args(token))?;
+    let create = "service create --name=job --mode=global-job --constraint=node.role==worker -l";
+    let create = create.split(' ').chain(["skep.schedule=* * * * * *", "job:1"]);
+    manager.skep(&Vec::from_iter(create))?.ok()?;
+    wait_event(&manager, "state=complete")?;
+    let logs = format!("logs {}", skep(&manager, "service ps -q --no-trunc job")?);
+    manager.kill()?;
+    device.stop()?;
+    device.restart()?;
+    let runs = || Ok(skep(&device, &logs)?.lines().count());
+    let before = wait_for("the log", runs, |count| *count > 0)?;
+    let offline = wait_for("runs offline", runs, |count| *count >= before + 3)?;
+    manager.restart()?;
+    let reported = || {
+        let notes = manager.skep(&["service", "ps", "job"])?.stderr;
+        let totals = notes.split("on all nodes: ").nth(1).unwrap_or_default();
+        Ok(totals.split(' ').next().and_then(|count| count.parse::<usize>().ok()))
+    };
+    wait_for("their results", reported, |count| *count >= Some(offline)).map(drop)
+}

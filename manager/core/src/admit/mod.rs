@@ -28,6 +28,7 @@ pub(crate) mod name;
 mod network;
 mod network_update;
 mod node;
+pub(crate) mod node_runs;
 mod option;
 mod ownership;
 pub(crate) mod pin;

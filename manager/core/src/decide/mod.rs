@@ -75,7 +75,7 @@ mod scale_to_zero;
 mod schedule;
 mod stage_survey;
 pub(crate) mod stages;
-pub(crate) mod standing;
+mod standing;
 mod stops;
 mod subnet;
 #[cfg(test)]

@@ -14,15 +14,15 @@
 //! So the hand-over repeats no run, whatever the node's clock shows.
 
 use skep_api::{
-    Availability, Error, Id, IdGen, Node, NodeRuns, NodeState, Origin, Result, ScheduleStatus,
-    Service, Slot, Task, Time, capability,
+    Availability, IdGen, Node, NodeRuns, NodeState, Origin, ScheduleStatus, Service, Slot, Task,
+    Time, capability,
 };
 
 use super::followed::WAIT_MAX;
 use super::{gate, job, restart};
 use crate::change::{Change, Object};
 use crate::node_labels::have_changed;
-use crate::query::standing::{applies, key, of_key, owns, takes_runs};
+use crate::query::standing::{applies, of_key, owns, takes_runs};
 use crate::query::tasks::may_run;
 use crate::store::View;
 
@@ -90,25 +90,6 @@ fn has_managers_run(
     view.tasks_in(service.id, slot).any(works)
         || (status.queued.is_some() && !owns(view, service, slot))
         || (status.is_running() && job::needs_task(view, service, slot, now))
-}
-
-/// The change that stores a node's report, a [`NodeRuns`] in JSON, if it has news.
-#[doc(hidden)]
-pub fn admit_node_runs(
-    view: &View,
-    node: Id<Node>,
-    service: Id<Service>,
-    json: &[u8],
-) -> Result<Option<Change>> {
-    let runs = serde_json::from_slice::<NodeRuns>(json).ok();
-    let runs = runs.filter(|_| json.len() <= NodeRuns::BYTES_MAX).ok_or_else(|| {
-        let limit = NodeRuns::BYTES_MAX;
-        Error::invalid(format!("a report of runs must be JSON of at most {limit} bytes"))
-    })?;
-    let key = key(service, node);
-    let job = view.service(service).filter(|job| owns(view, job, Slot::Node(node)));
-    let job = job.filter(|_| view.get::<NodeRuns>(&key) != Some(&runs));
-    Ok(job.map(|job| view.put_record(&key, &job.meta.stack, &runs)))
 }
 
 /// Removes the reports whose node, job or schedule is gone.

@@ -10,13 +10,10 @@ use skep_api::{
 use super::nodes::has_target;
 use crate::store::View;
 
-/// The feature level of standing tasks.
-const LEVEL: u32 = 9;
-
 /// Whether `service` gets standing tasks.
 pub(crate) fn applies(view: &View, service: &Service) -> bool {
     service.spec.mode == Mode::GlobalJob
-        && view.level() >= LEVEL
+        && view.can_store_kind::<NodeRuns>()
         && view.service_settings(service).is_scheduled
 }
 

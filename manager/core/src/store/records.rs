@@ -153,6 +153,11 @@ impl View {
         }
     }
 
+    /// Whether the swarm's feature level allows records of a kind.
+    pub(crate) fn can_store_kind<T: Record>(&self) -> bool {
+        kinds::level(T::KIND).is_some_and(|level| level <= self.level())
+    }
+
     /// The change that removes the record under `key`, if there is one.
     pub fn remove_record<T: Record>(&self, key: &str) -> Option<Change> {
         self.tables().records.get(id::<T>(key)).map(|stored| Change::Remove(Key::Config(stored.id)))
