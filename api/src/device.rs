@@ -1,4 +1,4 @@
-//! Serial ports: those that a node offers, and those that a service requests.
+//! The devices that a service requests, and the serial ports that a node offers.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bus::{BusDevice, Unit};
 use crate::{Error, Result, ServiceSpec, excerpt};
 
 /// The ports of one service. Each has an address, and buffers for its connections.
@@ -22,10 +23,10 @@ const OTHER_DIRECTORIES: &str = "accel apex block bus disk dma_heap dri dvb infi
 const OTHER_NAMES: &str = "apex_ cec console dsp fb full fuse gpiochip gpiomem hailo hiddev hidraw \
     hwrng i2c- iio kmem kmsg kvm lirc loop loop-control lp mali md media mem mmcblk mmcblkp mpp_service \
     null nvidia nvidia-modeset nvidia-uvm nvidia-uvm-tools nvidiactl nvme nvmen nvmenp parport \
-    ppp pps ptmx ptp random rfkill rga rtc sg spidev sr tpm tpmrm tty uhid uinput urandom vchiq \
+    ppp pps ptmx ptp random rfkill rga rtc sg sr tpm tpmrm tty uhid uinput urandom vchiq \
     vcio vcsm vcsm-cma vhost-net vhost-vsock video watchdog zero zfs";
 
-/// A service's request for a serial port: `SOURCE[:TARGET][:PERMISSIONS]`.
+/// A service's request for a serial port or a device on a bus: `SOURCE[:TARGET][:PERMISSIONS]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Device {
@@ -45,7 +46,9 @@ impl Device {
     /// The end of each [host name](Self::host).
     pub const DOMAIN: &'static str = ".serial.internal";
     /// What messages about other kinds of device say.
-    pub const SUPPORTED: &'static str = "only serial ports are supported, such as /dev/ttyUSB0";
+    pub const SUPPORTED: &'static str = "only serial ports, I2C addresses, GPIO lines and SPI \
+        devices are supported, such as /dev/ttyUSB0, /dev/i2c-1@0x48, /dev/gpiochip0@17 and \
+        /dev/spidev0.0";
 
     /// Parses the value of [`Self::LABEL`].
     pub fn parse_list(text: &str) -> Result<Vec<Self>> {
@@ -64,7 +67,12 @@ impl Device {
                 let message = format!("device {} is listed twice", device.source);
                 return Err(Error::invalid(message).hint("remove one of the entries"));
             }
-            if let Some(other) = devices.iter().find(|other| other.host() == device.host()) {
+            if devices.iter().any(|other| other.target == device.target) {
+                let message = format!("two devices have the target {}", device.target);
+                return Err(Error::invalid(message).hint("give each its own target"));
+            }
+            let mut ports = devices.iter().filter(|other| other.unit().or(device.unit()).is_none());
+            if let Some(other) = ports.find(|other| other.host() == device.host()) {
                 let (first, second, host) = (&other.target, &device.target, device.host());
                 let message = format!("device targets {first} and {second} are both named {host}");
                 return Err(Error::invalid(message).hint("give each target its own file name"));
@@ -80,8 +88,14 @@ impl Device {
         text.and_then(|text| Self::parse_list(text).ok()).unwrap_or_default()
     }
 
-    /// Whether an entry names something that is known not to be a serial port. Any other path may be
-    /// one, because udev rules give ports names of their own.
+    /// `None` for a serial port.
+    #[doc(hidden)]
+    pub fn unit(&self) -> Option<Unit> {
+        Some(BusDevice::parse(&self.source).ok()??.unit)
+    }
+
+    /// Whether an entry names something that is known to be unsupported. Any other path may be a
+    /// serial port, because udev rules give ports names of their own.
     pub fn is_other_kind(entry: &str) -> bool {
         let source = entry.split(':').next().unwrap_or_default().trim_end_matches('/');
         let Some(name) = source.strip_prefix("/dev/") else {
@@ -145,7 +159,15 @@ impl FromStr for Device {
             ))
             .hint("for example `/dev/ttyUSB0:/dev/meter`"));
         }
-        Ok(Self { source: source.to_owned(), target: target.to_owned(), readable, writable })
+        let Some(device) = BusDevice::parse(source)? else {
+            return Ok(Self { source: source.into(), target: target.into(), readable, writable });
+        };
+        if !(readable && (writable || matches!(device.unit, Unit::Gpio(_)))) {
+            let message = format!("device {device} cannot be limited to `{permissions}`");
+            return Err(Error::invalid(message).hint("use `rw`, or `r` for a GPIO input"));
+        }
+        let target = BusDevice::like(device.unit, target)?.to_string();
+        Ok(Self { source: device.to_string(), target, readable, writable })
     }
 }
 
@@ -255,18 +277,26 @@ impl FromStr for SerialPort {
             stop_bits: 1,
             flow_control: None,
         };
-        let mut seen = Vec::new();
-        for setting in parts {
-            let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
-            port.set(name, value)
-                .map_err(|rule| invalid(format!("`{}` must be {rule}", excerpt(name))))?;
-            if seen.contains(&name) {
-                return Err(invalid(format!("`{name}` is set twice")));
-            }
-            seen.push(name);
-        }
+        apply_settings(parts, |name, value| port.set(name, value)).map_err(invalid)?;
         Ok(port)
     }
+}
+
+/// Passes each `NAME=VALUE` to `set`, whose error is the rule that the value breaks.
+pub(crate) fn apply_settings<'a>(
+    settings: impl Iterator<Item = &'a str>,
+    mut set: impl FnMut(&str, &str) -> std::result::Result<(), &'static str>,
+) -> std::result::Result<(), String> {
+    let mut seen = Vec::new();
+    for setting in settings {
+        let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
+        set(name, value).map_err(|rule| format!("`{}` must be {rule}", excerpt(name)))?;
+        if seen.contains(&name) {
+            return Err(format!("`{name}` is set twice"));
+        }
+        seen.push(name);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -307,7 +337,7 @@ mod tests {
 
     #[test]
     fn only_known_devices_are_of_another_kind() {
-        let others = "/dev/dri:/dev/dri /dev/snd/ /dev/video0 /dev/i2c-1 /dev/spidev0.1 /dev/sda1 \
+        let others = "/dev/dri:/dev/dri /dev/snd/ /dev/video0 /dev/i2c-1 /dev/gpiochip0 /dev/sda1 \
             /dev/net/tun /dev/bus/usb/001/002 /dev/tty /dev/tty1 /dev/nvme0n1 vendor.com/gpu=all /dev";
         others
             .split_whitespace()

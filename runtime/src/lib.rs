@@ -55,6 +55,8 @@ pub use confined::{
 pub use host::blobs::backend::{
     BlobChange, BlobInfo, BlobKey, BlobResult, BlobStream, BlobWriter, Blobs, copy_blob,
 };
+#[doc(hidden)]
+pub use host::buses::protocol as bus;
 pub use host::console::Console;
 pub use host::engine::capacity::ProcessLimits;
 #[doc(hidden)]

@@ -89,6 +89,8 @@ pub struct WorkerOptions {
     pub host_ports: BTreeSet<u16>,
     /// The serial ports that tasks may request.
     pub serial_ports: Vec<skep_api::SerialPort>,
+    #[doc(hidden)]
+    pub buses: crate::Buses,
     /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
     pub swarm_ports: BTreeSet<u16>,
     /// Replaces [`WorkerConfig::addr`] for a node whose address may change.
@@ -231,7 +233,7 @@ impl Worker {
             fabric,
             volumes: volumes.clone(),
             binds: config.binds,
-            serial_ports: crate::serial::Ports::new(options.serial_ports),
+            serial_ports: crate::serial::Ports::new(options.serial_ports, options.buses),
             stores: stores.clone(),
             logs: logs.clone(),
             reports,

@@ -35,9 +35,11 @@ impl Tenant {
                 policy.bind_mounts = list.parse("an absolute path without `..`", directory)?;
             }
             "devices" => {
-                let path =
-                    |text: &str| text.parse::<crate::SerialPort>().ok().map(|port| port.path);
-                policy.devices = list.parse("a serial port's path like /dev/ttyUSB0", path)?;
+                let path = |text: &str| match crate::bus::BusOffer::parse(text).ok()? {
+                    Some(offer) => Some(offer.device.to_string()),
+                    None => text.parse::<crate::SerialPort>().ok().map(|port| port.path),
+                };
+                policy.devices = list.parse("a path like /dev/ttyUSB0 or /dev/i2c-1@0x48", path)?;
             }
             "host-ports" => {
                 policy.host_ports =

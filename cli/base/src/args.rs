@@ -125,10 +125,11 @@ pub struct Daemon {
     /// Allow bind mounts of this directory and its subdirectories (default: none)
     #[arg(long = "allow-bind", value_name = "PATH")]
     pub allow_binds: Vec<PathBuf>,
-    /// Offer this serial port to tasks (repeatable; default: none)
+    /// Offer this serial port, I2C address, GPIO line or SPI device to tasks (repeatable; default: none)
     ///
     /// Line settings follow the path, as in `/dev/ttyUSB0,baud=9600,parity=even`. They are `baud`,
-    /// `data-bits`, `parity`, `stop-bits` and `flow-control`.
+    /// `data-bits`, `parity`, `stop-bits` and `flow-control`. The others are written as
+    /// `/dev/i2c-1@0x48`, `/dev/gpiochip0@17,safe=low` and `/dev/spidev0.0`.
     #[arg(long = "allow-device", value_name = "PATH[,SETTING=VALUE]")]
     pub allow_devices: Vec<String>,
     /// TCP port of this machine that tasks may reach as host.docker.internal (default none)

@@ -233,7 +233,10 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     options.acme_dns_hook = args.acme_dns_hook.clone().or_else(|| file.acme_dns_hook.clone());
     options.releases_dir = args.releases_dir.clone().or_else(|| file.releases_dir.clone());
     for text in args.allow_devices.iter().chain(&file.allow_device) {
-        options.serial_ports.push(text.parse::<skep_api::SerialPort>()?);
+        match skep_api::bus::BusOffer::parse(text)? {
+            Some(offer) => options.buses.push(offer),
+            None => options.serial_ports.push(text.parse::<skep_api::SerialPort>()?),
+        }
     }
     options.route_ports = file.ingress(args).1;
     let root = args.data_root.clone().or_else(|| file.data_root.clone());

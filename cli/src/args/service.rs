@@ -337,7 +337,7 @@ pub(crate) struct ServiceCreate {
     /// Add a mount: type=volume|tmpfs|bind,source=,target=[,readonly]
     #[arg(long = "mount", value_name = "MOUNT")]
     pub(crate) mounts: Vec<String>,
-    /// Use a serial port that a node offers: `SOURCE[:TARGET][:PERMISSIONS]`
+    /// Use a serial port or bus device that a node offers: `SOURCE[:TARGET][:PERMISSIONS]`
     #[arg(long = "device", value_name = "DEVICE")]
     pub(crate) devices: Vec<String>,
     /// Mount a secret: NAME, or source=,target=,mode=
@@ -408,10 +408,10 @@ pub(crate) struct ServiceUpdate {
     /// Remove a mount by its target path
     #[arg(long = "mount-rm", value_name = "TARGET")]
     pub(crate) mounts_rm: Vec<String>,
-    /// Add a serial port
+    /// Add a serial port or bus device
     #[arg(long = "device-add", value_name = "DEVICE")]
     pub(crate) devices_add: Vec<String>,
-    /// Remove a serial port by its source or target
+    /// Remove a serial port or bus device by its source or target
     #[arg(long = "device-rm", value_name = "PATH")]
     pub(crate) devices_rm: Vec<String>,
     /// Mount a secret

@@ -137,7 +137,7 @@ const LISTS: [(&str, Option<&str>, &str, &str); 12] = [
     ("registries", Some("registry"), "HOST[/PREFIX]", "Registries (default: those in the daemon's configuration)"),
     ("egress", None, "HOST:PORT", "Destinations that its tasks may reach (default: none)"),
     ("bind-mounts", Some("bind-mount"), "DIR", "Host directories that it may mount (default: none)"),
-    ("devices", Some("device"), "PATH", "Serial ports that it may use (default: none)"),
+    ("devices", Some("device"), "PATH", "Devices that it may use (default: none)"),
     ("signing-keys", Some("signing-key"), "FILE", "Cosign public keys, one of which must have signed each image"),
     ("require", None, "MECHANISM", "Confinement that its nodes must provide: landlock, seccomp"),
 ];

@@ -80,7 +80,7 @@ pub(super) fn obstacle(
                 .hint(PLACEMENT_FIX)
         }
         Obstacle::NoEligibleNode if !Device::of(&service.spec).is_empty() => {
-            let why = "no active node offers the service's serial ports and meets its constraints";
+            let why = "no active node offers the service's devices and meets its constraints";
             CliError::new(why).hint(
                 "offer them with `skep daemon --allow-device`; `skep node inspect` lists a node's \
                  ports under skep.devices",

@@ -85,8 +85,9 @@ pub(super) fn change_devices(
     let added = add.iter().map(parse).collect::<CliResult<Vec<_>>>()?;
     let mut devices = Device::parse_list(&labels.remove(Device::LABEL).unwrap_or_default())?;
     devices.retain(|old| {
-        !rm.iter()
-            .any(|path| *path == old.source || *path == old.target || *path == old.to_string())
+        let mut removed = rm.iter().filter_map(|text| text.parse::<Device>().ok());
+        let is_named = |path: &String| *path == old.source || *path == old.target;
+        !removed.any(|it| it == *old || (it.source == it.target && is_named(&it.source)))
             && !added.iter().any(|new| new.source == old.source || new.target == old.target)
     });
     let entries = Vec::from_iter(devices.iter().chain(&added).map(Device::to_string));

@@ -84,6 +84,9 @@ pub struct NodeOptions {
     pub allow_host_ports: Vec<u16>,
     /// The serial ports that tasks may request.
     pub serial_ports: Vec<skep_api::SerialPort>,
+    /// The I2C addresses, GPIO lines and SPI devices that tasks may request.
+    #[doc(hidden)]
+    pub buses: Vec<skep_api::bus::BusOffer>,
     /// The ports on which routes are served.
     pub route_ports: skep_api::RoutePorts,
     /// Where requests to routes are logged.

@@ -43,7 +43,7 @@ impl Swarm {
             ..Default::default()
         };
         info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
-        info.warnings.extend(crate::serial_ports::warnings(&machine.options.serial_ports));
+        info.warnings.extend(crate::devices::warnings(&machine.options, &machine.buses));
         info.warnings.extend(crate::reload::failure().map(|why| format!("{RELOAD_FAILED}{why}")));
         info.warnings.extend(crate::reload::missing::warnings());
         info.warnings.extend(self.restart().engine_switch.warning());

@@ -68,6 +68,7 @@ async fn run(
     prepare_process();
     let data_dir = DataDirectory::open(&config.data_root)?;
     DaemonLog::persist_in(data_dir.root().join("daemon-log"));
+    let (buses, _safe_at_the_end) = skep_worker::Buses::start(&options.buses)?;
     let binds = Binds::new(&config.allow_binds, &config.data_root)?
         .with_absent(&absent_binds, &config.data_root)?;
     let images = open_images(&config, &options, &data_dir).await?;
@@ -78,6 +79,7 @@ async fn run(
         data_dir,
         images,
         binds,
+        buses,
         edition,
         plugin,
         otlp: config.otlp.as_deref().map(Exporter::start).transpose()?,

@@ -38,6 +38,7 @@ pub struct Machine {
     /// Runs and compiles components.
     pub runtime: Runtime,
     pub(crate) binds: Binds,
+    pub(crate) buses: skep_worker::Buses,
     pub(crate) edition: Edition,
     pub(crate) plugin: Option<Box<dyn Plugin>>,
     pub(crate) otlp: Option<Exporter>,
@@ -86,7 +87,7 @@ impl Swarm {
             description.set_engine(skep_runtime::engine_name(), &[]);
         }
         description.set_kept_compilers(&machine.runtime.kept_engines());
-        description.offer_serial_ports(&crate::serial_ports::paths(&machine.options.serial_ports));
+        crate::devices::advertise(&machine.options, &mut description);
         let swarm = Arc::new(Self {
             machine: Arc::new(machine),
             description,

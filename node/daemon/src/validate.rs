@@ -49,7 +49,7 @@ impl NodeOptions {
         host_ports::check(config, self)?;
         Binds::new(&config.allow_binds, &config.data_root)?;
         self.acme_dns_hook.as_deref().map(check_hook).transpose()?;
-        crate::serial_ports::check(&self.serial_ports)
+        crate::devices::check(self)
     }
 
     /// A member starts with an address that it has used before, even if the machine has lost it.

@@ -11,6 +11,7 @@
 
 pub(crate) mod backends;
 pub(crate) mod blobs;
+pub(crate) mod buses;
 mod config;
 pub(crate) mod console;
 mod define;
@@ -65,6 +66,7 @@ use crate::host::state::State;
 
 const MODULES: &[&[Interface]] = &[
     blobs::INTERFACES,
+    buses::INTERFACES,
     config::INTERFACES,
     llm::INTERFACES,
     logging::INTERFACES,

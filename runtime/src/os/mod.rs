@@ -3,6 +3,7 @@
 
 pub(crate) mod channel;
 pub(crate) mod heap;
+pub(crate) mod i2c;
 pub(crate) mod kernel;
 pub(crate) mod panic;
 pub(crate) mod resolver;

@@ -1,4 +1,4 @@
-//! The serial ports that the node offers, and tasks' connections to them.
+//! The serial ports that the node offers, and tasks' connections to them and to [`crate::buses`].
 //!
 //! A task reaches a port through its network, at a virtual address. Its virtual file is such a
 //! connection too, so a confined process needs neither a descriptor nor a system call.
@@ -24,9 +24,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::relay::{Relay, Request};
+use crate::buses::{self, Buses};
 
 /// The ports that the node offers, each with the one permit to use it.
-pub(crate) struct Ports(Vec<(SerialPort, Arc<Semaphore>)>);
+pub(crate) struct Ports {
+    serial: Vec<(SerialPort, Arc<Semaphore>)>,
+    pub(crate) buses: Buses,
+}
 
 /// A task's right to one port.
 struct Claim {
@@ -35,19 +39,34 @@ struct Claim {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A task's right to all its ports.
-pub(crate) struct Claims(Vec<Claim>);
+enum Either<S, B> {
+    Serial(S),
+    Bus(B),
+}
+
+/// A task's right to all its devices.
+pub(crate) struct Claims(Vec<Either<Claim, buses::Claim>>);
+
+/// Dropping it releases a task's devices.
+pub(crate) struct Lease {
+    _ports: DropGuard,
+    _buses: Vec<buses::Claim>,
+}
+
+/// A serial port also has a host name.
+type Route = Either<(String, mpsc::Sender<Request>), buses::Connector>;
 
 /// A task's network with its serial ports.
 struct WithPorts {
     network: Arc<dyn Network>,
-    /// The host name of each port, in the order of their addresses.
-    ports: Vec<(String, mpsc::Sender<Request>)>,
+    /// In the order of their addresses.
+    ports: Vec<Route>,
 }
 
 impl Ports {
-    pub(crate) fn new(ports: Vec<SerialPort>) -> Self {
-        Self(ports.into_iter().map(|port| (port, Arc::new(Semaphore::new(1)))).collect())
+    pub(crate) fn new(ports: Vec<SerialPort>, buses: Buses) -> Self {
+        let serial = ports.into_iter().map(|port| (port, Arc::new(Semaphore::new(1)))).collect();
+        Self { serial, buses }
     }
 
     /// Takes all of a task's ports, or none. The error for a port in use makes the task try again.
@@ -56,14 +75,22 @@ impl Ports {
             return Err(in_use(&device.source));
         }
         let claim = |device: &Device| {
+            if device.unit().is_some() {
+                return self.buses.claim(device).map(Either::Bus);
+            }
             let path = &device.source;
-            let Some((port, permit)) = self.0.iter().find(|(port, _)| port.path == *path) else {
+            let Some((port, permit)) = self.serial.iter().find(|(port, _)| port.path == *path)
+            else {
                 let message = format!("this node does not offer the serial port {path}");
                 return Err(Error::new(ErrorKind::FailedPrecondition, message)
                     .hint(format!("start its daemon with `--allow-device {path}`")));
             };
             let permit = permit.clone().try_acquire_owned().map_err(|_| in_use(path))?;
-            Ok(Claim { port: port.clone(), device: device.clone(), _permit: permit })
+            Ok(Either::Serial(Claim {
+                port: port.clone(),
+                device: device.clone(),
+                _permit: permit,
+            }))
         };
         devices.iter().map(claim).collect::<Result<_, _>>().map(Claims)
     }
@@ -71,8 +98,8 @@ impl Ports {
     /// Whether a task has a port whose path leads to the same device as this one now.
     fn is_claimed_by_any_path(&self, path: &str) -> bool {
         let number = |path: &str| std::fs::metadata(path).ok().map(|found| found.rdev());
-        let mut claimed = self.0.iter().filter(|(_, permit)| permit.available_permits() == 0);
-        self.0.iter().any(|(port, _)| port.path == path)
+        let mut claimed = self.serial.iter().filter(|(_, permit)| permit.available_permits() == 0);
+        self.serial.iter().any(|(port, _)| port.path == path)
             && number(path).is_some_and(|own| claimed.any(|(it, _)| number(&it.path) == Some(own)))
     }
 }
@@ -83,30 +110,40 @@ fn in_use(path: &str) -> Error {
 }
 
 impl Claims {
-    /// Adds the ports to the task's network. They are released after the guard is dropped.
+    /// Adds the ports to the task's network.
     pub(crate) fn serve(
         self,
         network: Arc<dyn Network>,
         log: &Arc<dyn Output>,
-    ) -> (Arc<dyn Network>, Option<DropGuard>) {
+    ) -> (Arc<dyn Network>, Option<Lease>) {
         if self.0.is_empty() {
             return (network, None);
         }
         let ended = CancellationToken::new();
-        let mut ports = Vec::new();
+        let (mut ports, mut buses) = (Vec::new(), Vec::new());
         for claim in self.0 {
-            let (sender, requests) = mpsc::channel(1);
-            ports.push((claim.device.host(), sender));
-            tokio::spawn(skep_api::boxed(Relay::new(claim, requests, log, ended.clone()).run()));
+            match claim {
+                Either::Serial(claim) => {
+                    let (sender, requests) = mpsc::channel(1);
+                    ports.push(Either::Serial((claim.device.host(), sender)));
+                    let relay = Relay::new(claim, requests, log, ended.clone());
+                    tokio::spawn(skep_api::boxed(relay.run()));
+                }
+                Either::Bus(claim) => {
+                    ports.push(Either::Bus(claim.connector(log)));
+                    buses.push(claim);
+                }
+            }
         }
-        (Arc::new(WithPorts { network, ports }), Some(ended.drop_guard()))
+        let lease = Lease { _ports: ended.drop_guard(), _buses: buses };
+        (Arc::new(WithPorts { network, ports }), Some(lease))
     }
 }
 
 impl WithPorts {
-    fn port_at(&self, ip: IpAddr) -> Option<&mpsc::Sender<Request>> {
+    fn port_at(&self, ip: IpAddr) -> Option<&Route> {
         let index = (0..self.ports.len()).find(|index| Device::address(*index) == ip)?;
-        Some(&self.ports[index].1)
+        Some(&self.ports[index])
     }
 }
 
@@ -114,17 +151,26 @@ impl WithPorts {
 impl Network for WithPorts {
     async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
         let wanted = name.strip_suffix('.').unwrap_or(name);
-        match self.ports.iter().position(|(host, _)| host.eq_ignore_ascii_case(wanted)) {
+        let is_wanted = |route: &Route| match route {
+            Either::Serial((host, _)) => host.eq_ignore_ascii_case(wanted),
+            Either::Bus(_) => false,
+        };
+        match self.ports.iter().position(is_wanted) {
             Some(index) => Ok(vec![Device::address(index)]),
             None => self.network.resolve(name).await,
         }
     }
 
     async fn connect(&self, to: SocketAddr) -> Result<Connection, NetworkError> {
-        let Some(port) = self.port_at(to.ip()) else { return self.network.connect(to).await };
-        let (request, response) = oneshot::channel();
-        port.send(request).await.map_err(|_| NetworkError::ConnectionRefused)?;
-        let pipe = response.await.map_err(|_| NetworkError::ConnectionRefused)??;
+        let pipe = match self.port_at(to.ip()) {
+            None => return self.network.connect(to).await,
+            Some(Either::Bus(connector)) => connector.connect().await?,
+            Some(Either::Serial((_, port))) => {
+                let (request, response) = oneshot::channel();
+                port.send(request).await.map_err(|_| NetworkError::ConnectionRefused)?;
+                response.await.map_err(|_| NetworkError::ConnectionRefused)??
+            }
+        };
         Ok(Connection { pipe, local: (Ipv4Addr::LOCALHOST, to.port()).into(), peer: to })
     }
 
@@ -154,7 +200,8 @@ mod tests {
 
     #[test]
     fn a_task_gets_all_its_ports_or_none_and_one_task_has_a_port() {
-        let ports = Ports::new(vec!["/a".parse().unwrap(), "/b".parse().unwrap()]);
+        let ports =
+            Ports::new(vec!["/a".parse().unwrap(), "/b".parse().unwrap()], Buses::default());
         let claim =
             |list| ports.claim(&Device::parse_list(list).unwrap()).map_err(|error| error.kind);
         let first = claim("/b").unwrap();

@@ -386,7 +386,10 @@ fn port_key(value: &Value) -> String {
 
 /// A device's target, which defaults to its source.
 fn device_key(value: &Value) -> String {
-    let device = value.as_str().and_then(|short| short.parse::<skep_api::Device>().ok());
+    // A target on a bus takes its address from the source.
+    let long = || ["source", "target"].map(|key| value.get(key).map(text).unwrap_or_default());
+    let short = value.as_str().map_or_else(|| long().join(":"), str::to_owned);
+    let device = short.parse::<skep_api::Device>().ok();
     let source = value.get("source").filter(|_| value.get("target").is_none());
     device.map(|it| it.target).or_else(|| source.map(text)).unwrap_or_else(|| target_key(value))
 }

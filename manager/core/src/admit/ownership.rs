@@ -165,7 +165,7 @@ impl Own<'_> {
             }
         }
         if let Some(device) = skep_api::Device::of(&service.spec).first().filter(|_| !is_tenant) {
-            return Err(self.refusal(&format!("the serial port `{}`", device.source)));
+            return Err(self.refusal(&format!("the device `{}`", device.source)));
         }
         // Access to a registry's image, and a tenant's to any, is proved when the image is pinned.
         let is_exempt = is_tenant || skep_api::ExternalServer::is_bound(&service.spec);

@@ -7,7 +7,7 @@
 //! | `certificate-failing` | the last attempt for a host failed, or a secret's certificate expires soon |
 //! | `requests-failing`, `trigger-failing`, `port-closed`, `device-rolled-back` | see `running` |
 //! | `route-failing` | a route's settings keep it from serving |
-//! | `node-down`, `node-unreachable`, a condition such as `disk-full` | see `nodes` |
+//! | `node-down`, `node-unreachable`, `hardware-failing`, a condition such as `disk-full` | see `nodes` |
 //! | `store-unavailable`, `store-full`, `store-degraded`, `store-unclaimed` | see `stores` |
 //! | `backup-failing` | the target or an item has an error or a fault, or an item is overdue |
 //! | `webhook-failing` | the last request to a webhook failed, or it is paused |

@@ -1,6 +1,6 @@
 //! The record of the faults that leave a node's tasks running.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind, Id, Node, Record, Result, StoreRecord, Task};
@@ -8,6 +8,7 @@ use skep_api::{Error, ErrorKind, Id, Node, Record, Result, StoreRecord, Task};
 use crate::change::Change;
 use crate::store::View;
 use crate::stores::StoreName;
+use crate::wording::{CAUSE_BYTES_MAX, one_line};
 
 /// Stored under the node's ID while it reports any.
 #[doc(hidden)]
@@ -24,6 +25,9 @@ pub struct NodeFaults {
     /// The tasks that have written outside their mounts. That is shown, but is not a problem.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub written_layers: BTreeSet<Id<Task>>,
+    /// What is wrong with each offered device that fails.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub failing_devices: BTreeMap<String, String>,
 }
 
 impl Record for NodeFaults {
@@ -45,6 +49,10 @@ impl NodeFaults {
             });
             self.full_stores = own.map(|(_, record)| record.id).collect();
         }
+        self.failing_devices.retain(|name, cause| {
+            *cause = one_line(cause, CAUSE_BYTES_MAX);
+            view.node(node).is_some_and(|it| it.description.serial_port(name).is_some())
+        });
         let key = node.to_string();
         if self == Self::default() {
             return Ok(view.remove_record::<Self>(&key));

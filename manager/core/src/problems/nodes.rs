@@ -7,12 +7,14 @@
 //! | has a condition | the condition's name |
 //! | is ready, but other nodes cannot reach its tasks | `node-unreachable` |
 //! | cannot open the ports of the swarm's routes | `port-closed` |
+//! | reports a fault of a device on a bus | `hardware-failing` |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Availability, Node, NodeCondition, NodeState, Notice, RoutePorts, Time};
 
 use super::Problem;
+use super::node_faults::NodeFaults;
 use crate::store::View;
 use crate::wording::{CAUSE_BYTES_MAX, name_some, one_line};
 
@@ -41,6 +43,12 @@ pub(super) fn problems(view: &View, node: &Node, now: Time) -> Vec<Problem> {
     if let Some(error) = RoutePorts::error(&node.description) {
         let problem = Problem::new("port-closed", &id, name, error, now);
         problems.push(problem.with_command("skep route ls"));
+    }
+    let faults = view.get::<NodeFaults>(&id).into_iter();
+    for (device, cause) in faults.flat_map(|it| &it.failing_devices) {
+        let (object, key) = (format!("{name}{device}"), format!("{id}{device}"));
+        let problem = Problem::new("hardware-failing", &key, &object, cause, now);
+        problems.push(problem.with_command(format!("skep node ps {id}")));
     }
     problems
 }

@@ -138,7 +138,7 @@ impl Tree {
         devices: &[Device],
         network: &Arc<dyn Network>,
     ) -> Result<(), StartError> {
-        for (index, device) in devices.iter().enumerate() {
+        for (index, device) in devices.iter().enumerate().filter(|(_, it)| it.unit().is_none()) {
             let file = VirtualFile {
                 data: FileData::Public(Arc::default()),
                 mode: 0o666,

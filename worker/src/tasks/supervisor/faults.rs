@@ -53,6 +53,7 @@ impl<E: Engine> Supervisor<E> {
             }
         }
         report.full_stores.extend(self.parts.stores.full().iter().map(ToString::to_string));
+        report.failing_devices.clone_from(&self.parts.serial_ports.buses.faults().borrow());
         report.failing_requests.truncate(REPORTED_MAX);
         report.failing_triggers.truncate(REPORTED_MAX);
         report.written_layers.truncate(REPORTED_MAX);

@@ -67,7 +67,7 @@ fn a_serial_port_needs_a_policy_entry_for_as_long_as_it_is_used() {
     let refused = create(&mut swarm, "ann", service).unwrap_err().message;
     assert!(refused.contains("the device /a (devices: none)"), "{refused}");
     let of_stack = create(&mut swarm, "shop", "shop_meter label=skep.devices:/a").unwrap_err();
-    assert!(of_stack.message.contains("the serial port `/a`"), "{of_stack}");
+    assert!(of_stack.message.contains("the device `/a`"), "{of_stack}");
     put(&mut swarm, "ann", "devices=/a").unwrap();
     create(&mut swarm, "ann", service).unwrap();
     for (allowed, tasks) in [("/a", 1), ("/b", 0), ("/a,/b", 1)] {
