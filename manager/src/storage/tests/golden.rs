@@ -158,6 +158,31 @@ fn record(name: String, value: &serde_json::Value) -> Change {
     Change::Create(Object::Config(Config { id, meta: Meta::default(), spec }))
 }
 
+/// Labels hold a service's parts and its bucket.
+fn composed_with_blobs() -> Service {
+    let digest = Digest([13; 32]);
+    let bucket = json!({"bucket": "s3://media/shop", "credentials_secret": "s3"});
+    let labels = json!({
+        "skep.blobs": bucket.to_string(),
+        "skep.libraries": "./markdown",
+        "skep.middleware": "auth:1",
+        "io.skep.part.main": format!("build@{digest}"),
+        "io.skep.part.library.1": format!("./markdown@{digest}"),
+        "io.skep.part.middleware.1": format!("auth:1@{digest}"),
+    });
+    let labels = serde_json::from_value(labels).expect("labels");
+    Service { id: Id::from_u128(30), ..service(ServiceSpec { labels, ..named("uploads") }, 0) }
+}
+
+#[test]
+fn stored_labels_still_give_a_services_parts_and_bucket() {
+    let spec = composed_with_blobs().spec;
+    assert_eq!(skep_api::ComposedPart::declared(&spec).len(), 2);
+    assert_eq!(spec.labels.keys().filter(|it| skep_api::ComposedPart::is_label(it)).count(), 3);
+    let bucket = skep_api::BlobBucket::declared(&spec.labels).expect("a bucket");
+    assert_eq!(bucket.credentials_path, "/run/secrets/s3");
+}
+
 /// Every kind of change and of object that this version writes.
 fn all_entries() -> Vec<Entry> {
     let applied = history().into_iter().filter_map(|entry| match entry.payload {
@@ -171,6 +196,7 @@ fn all_entries() -> Vec<Entry> {
         Object::Access(access()),
         Object::Deed(audit_entry()),
         Object::Config(owned()),
+        Object::Service(composed_with_blobs()),
     ];
     let used = Change::ServiceDemand { service: Id::from_u128(10), tasks: 3 };
     let changes = objects.into_iter().map(Change::Create);
