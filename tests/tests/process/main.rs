@@ -7,6 +7,7 @@ mod backups;
 mod blobs;
 mod bodies;
 mod build;
+mod buses;
 mod capabilities;
 mod certificates;
 mod churn;

@@ -12,11 +12,13 @@ use crate::command::{empty_directory, output, repository, run};
 
 const INTERPRETERS: &str = "skep-interpreters";
 /// The sources and paths of the files that only a node needs.
-const NODE_FILES: [(&str, &str); 4] = [
+const NODE_FILES: [(&str, &str); 6] = [
     ("packaging/skep.service", "lib/systemd/system/skep.service"),
     ("packaging/skep.socket", "lib/systemd/system/skep.socket"),
     ("packaging/skep.toml", "etc/skep/skep.toml"),
     ("packaging/serial-ports.conf", "usr/share/skep/serial-ports.conf"),
+    ("packaging/buses.conf", "usr/share/skep/buses.conf"),
+    ("packaging/60-skep-buses.rules", "usr/share/skep/60-skep-buses.rules"),
 ];
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/skep"),

@@ -94,7 +94,10 @@ fn private_records() -> [Change; 3] {
 /// The records that level 9 added or extended.
 fn level_9_records() -> [Change; 10] {
     let [id, other] = [12, 14].map(Id::<()>::from_u128);
-    let faults = json!({"failing_requests": [id], "failing_triggers": [id], "full_stores": [id]});
+    let faults = json!({
+        "failing_requests": [id], "failing_triggers": [id], "full_stores": [id],
+        "failing_devices": {"/dev/i2c-1@0x48": "silent"},
+    });
     let order = json!({
         "to": "5m", "at": 1, "command": "skep", "keeps_data": false, "replaces_data": true,
         "abandon": ["n2"],

@@ -37,6 +37,15 @@ fn a_host_address_survives_merging_printing_and_recovery() {
 }
 
 #[test]
+fn two_addresses_can_have_one_bus_as_their_target() {
+    let entry = |address| format!("{{source: /dev/i2c-0@{address}, target: /bus}}");
+    let text = service(&format!("devices: [{}, {}]", entry("0x48"), entry("0x49")));
+    let stack = deploy(&[&text, &text], &[]).unwrap();
+    let expected = "/dev/i2c-0@0x48:/bus@0x48,/dev/i2c-0@0x49:/bus@0x49";
+    assert_eq!(stack.services[0].labels["skep.devices"], expected);
+}
+
+#[test]
 fn serial_ports_are_requested_and_other_devices_get_a_warning() {
     let label =
         |texts: &[&str]| deploy(texts, &[]).unwrap().services[0].labels["skep.devices"].clone();
