@@ -175,7 +175,12 @@ impl Gpio {
         }
         let (now, later) = (monotonic_ns(), self.edges.iter().filter(|edge| edge.0 > after));
         Ok(later
-            .map(|&(number, rising, at)| Edge { number, rising, age_ns: now.saturating_sub(at) })
+            .map(|&(number, rising, at)| Edge {
+                number,
+                rising,
+                age_ns: now.saturating_sub(at),
+                at_ns: at,
+            })
             .collect())
     }
 

@@ -183,6 +183,8 @@ pub struct Edge {
     pub rising: bool,
     #[component(name = "age-ns")]
     pub age_ns: u64,
+    #[component(name = "at-ns")]
+    pub at_ns: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, ComponentType, Lower)]
