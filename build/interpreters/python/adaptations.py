@@ -38,8 +38,8 @@ DECLARED = "SKEP_DECLARED_PYTHON"
 # For a project that declares none: a package, its version, and the newest Python for its earlier versions.
 WRITTEN_FOR: list[tuple[str, tuple[int, ...], int]] = [("celery", (5, 3), 11), ("django", (2, 2), 7), ("django", (3, 2), 9)]
 WRITTEN_FOR += [("flask", (2, 3), 11), ("jinja2", (2, 11), 9), ("pydantic", (2,), 11), ("werkzeug", (3,), 11)]
-# For each file of src/skep/stand_ins, its place in the package of that name.
-STAND_INS = {"grpcio": "grpc/_cython/cygrpc.py", "psutil": "psutil/__init__.py", "uvloop": "uvloop/loop.py"}
+# For a file of src/skep/stand_ins, its place in the package of that name. buses.py installs the others.
+STAND_INS = {"gpiod": "gpiod/_ext.py", "grpcio": "grpc/_cython/cygrpc.py", "psutil": "psutil/__init__.py", "uvloop": "uvloop/loop.py"}
 # The warnings of the packages that work only in part, for their name and version.
 LIMITS = {
     "grpcio": '{} {} loads on Skep, but makes no connections; give a client of Google Cloud `transport="rest"`',
@@ -137,6 +137,14 @@ EDITS = [
         "ifaddr/__init__.py",
         r"from ifaddr\._posix import get_adapters",
         'get_adapters = __import__("skep.deferred").deferred.Missing("ifaddr.get_adapters")',
+    ),
+    Edit("smbus2>=0.4.1", "smbus2/smbus2.py", r"\nfrom ctypes import", r"\nfrom skep.buses.structures import"),
+    # A loop that asks must let the thread run that delivers the edges.
+    Edit(
+        "rpi-lgpio>=0.4",
+        "RPi/GPIO/__init__.py",
+        r"( +)return _alerts\[.*\.detected\n",
+        r'\1__import__("skep").scheduler.pause_if_polling()\n\g<0>',
     ),
     Edit("sympy>=1.13", "sympy/external/gmpy.py", r"sizeof\(c_long\)", '__import__("struct").calcsize("l")'),
     Edit("watchfiles>=0.18", "watchfiles/main.py", r"from \._rust_notify import", "from skep.watching import"),

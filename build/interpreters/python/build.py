@@ -29,7 +29,7 @@ if __name__ == "__main__":
         shutil.rmtree(name, ignore_errors=True)
     Path("drafts").mkdir()
     if sys.argv[1] == "interpreter":
-        build_interpreter([], Path.cwd())
+        build_interpreter([], [], Path.cwd())
     elif sys.argv[1] == "share":
         release.ship()
     elif sys.argv[1] == "project":

@@ -13,6 +13,7 @@ import venv
 from pathlib import Path
 
 import adaptations
+import buses
 import bytecode
 import indexes
 import native
@@ -73,7 +74,7 @@ def install(project: Path, manifest: str, deps: Path, imports: list[str]) -> lis
     omitted, warnings = resolve(project, manifest, deps) if manifest else (wheels.Omitted(), [])
     substitutes.offer(deps, omitted)
     adaptations.add_stand_ins(deps)
-    warnings += supplement(deps, imports) + native.install(deps, omitted)
+    warnings += add_buses(deps, omitted) + supplement(deps, imports) + native.install(deps, omitted)
     return warnings + adaptations.apply(deps) + ignored_settings(project, manifest)
 
 
@@ -123,6 +124,16 @@ def choose_sources(own: Indexes, deps: Path, omitted: wheels.Omitted) -> list[st
             names = [recipe.source, *(name for name in recipe.aliases if name in omitted.versions)]
             warnings.append(sources.choose_own(own, names, version))
     return list(filter(None, warnings))
+
+
+def add_buses(deps: Path, omitted: wheels.Omitted) -> list[str]:
+    """Returns the warnings."""
+    buses.install(deps, omitted)
+    if "rpi-gpio" not in omitted.versions or "rpi-lgpio" in wheels.installed(deps):
+        return buses.obstacles(deps)
+    add(buses.RPI_LGPIO, deps)
+    replaced = "RPi.GPIO is replaced with rpi-lgpio, whose `bouncetime` reports an edge only once the level has lasted that long"
+    return [replaced, *buses.obstacles(deps)]
 
 
 def supplement(deps: Path, imports: list[str]) -> list[str]:

@@ -45,27 +45,29 @@ BUILT_IN = {
 PARTS = [CPYTHON, *BUILT_IN.values()]
 
 
-def entry_with(packages: Sequence[Entry]) -> Entry:
-    return Entry("interpreter", packages, lambda out: build_interpreter(packages, out), HOME / "cache")
+def entry_with(packages: Sequence[Entry], imports: Sequence[str]) -> Entry:
+    """`imports` are the host's interfaces that it needs besides those of world.wit."""
+    return Entry("interpreter", [*packages, *imports], lambda out: build_interpreter(packages, imports, out), HOME / "cache")
 
 
-def with_packages(packages: Sequence[Entry]) -> Path:
-    return entry_with(packages).get() / "interpreter.wasm"
+def with_packages(packages: Sequence[Entry], imports: Sequence[str]) -> Path:
+    return entry_with(packages, imports).get() / "interpreter.wasm"
 
 
 def library_of(package: Entry) -> str:
     return f"{NATIVE}/{package.name}{EXTENSION}"
 
 
-def build_interpreter(packages: Sequence[Entry], out: Path) -> None:
+def build_interpreter(packages: Sequence[Entry], imports: Sequence[str], out: Path) -> None:
     tools, component = TOOLS.get(), out / "interpreter.wasm"
     Path("native").mkdir()
     for name, entry in {**BUILT_IN, **{package.name: package for package in packages}}.items():
         shutil.copy(entry.get() / "module.so", f"native/{name}{EXTENSION}")
-    names = ", ".join(package.name.rpartition("-")[0] for package in packages)
+    names = ", ".join([*(package.name.rpartition("-")[0] for package in packages), *imports])
     progress(f"Building Python {PYTHON_VERSION} with {names or 'its standard library'}")
     shutil.copytree(tools / "spin_sdk/wit/deps", "wit/deps", dirs_exist_ok=True)
-    shutil.copy("world.wit", "wit")
+    added = "".join(f"  import {name};\n" for name in imports)
+    Path("wit/world.wit").write_text(Path("world.wit").read_text().replace("  export ", f"{added}  export ", 1))
     options = ["-d", "wit", "-w", "interpreter", "--full-names", "--world-module", "skep_wit"]
     for name in ("wasi:http/handler@0.3.0=handler", "wasi:cli/run@0.3.0=run"):
         options += ["--export-interface-name", name]

@@ -9,6 +9,7 @@ import shutil
 import sys
 from pathlib import Path
 
+import buses
 import interpreter
 import wheels
 from adaptations import LIMITS
@@ -18,7 +19,7 @@ from wheels import UNBUILDABLE, Omitted
 
 # These have a fallback in Python, or belong to a server that Skep replaces.
 NATIVE_IS_OPTIONAL = set(
-    """aiohttp charset_normalizer frozenlist greenlet httptools markupsafe msgpack multidict propcache protobuf pydantic
+    """aiohttp charset_normalizer frozenlist gpiod greenlet httptools markupsafe msgpack multidict propcache protobuf pydantic
     pyyaml rcssmin rjsmin simplejson sqlalchemy tomli tornado uvloop uwsgi watchfiles websockets wrapt yarl
     zope.interface zope_interface""".split()
 )
@@ -38,8 +39,8 @@ def install(deps: Path, omitted: Omitted) -> list[str]:
         entries.append(entry := recipe.entry(version))
         add_files(recipe, entry.get(), version, omitted, deps)
         linked.update(dict.fromkeys(recipe.modules, interpreter.library_of(entry)))
-    if entries:
-        os.link(interpreter.with_packages(entries), "out/interpreter.wasm")
+    if (imports := buses.imports(deps, omitted)) or entries:
+        os.link(interpreter.with_packages(entries, imports), "out/interpreter.wasm")
     # Some modules have a fallback in Python with the same name.
     failing = {name: reason for name, reason in missing.items() if not has_source(deps, name)}
     if linked or failing:

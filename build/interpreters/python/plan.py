@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import buses
 import interpreter
 import native
 import prebuilt
@@ -43,7 +44,10 @@ def rows(deps: Path, omitted: Omitted) -> list[tuple[str, str]]:
             compiled.append(recipe)
             found.append(("compile", cost(recipe, version)))
     found += compilers(compiled)
-    if entries and not interpreter.entry_with(entries).exists():
+    if imports := buses.imports(deps, omitted):
+        found.append(("native", "I2C, GPIO and SPI, from the node"))
+    found += [("cannot run", reason) for reason in buses.obstacles(deps)]
+    if (entries or imports) and not interpreter.entry_with(entries, imports).exists():
         found.append(("link", f"an interpreter with these packages: {LINK_TIME}"))
     return found + [("cannot run", reason) for reason in dict.fromkeys(native.without_recipe(deps, omitted).values())]
 

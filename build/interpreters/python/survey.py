@@ -138,7 +138,7 @@ class Survey:
             reason = "" if unpack(requirement, self.directory(name)) else "the index has no wheel"
         if name in wheels.OMITTED:
             version = version or wheels.installed(self.directory(name)).get(name, "")
-            if version or wanted.url or name in wheels.UNBUILDABLE:
+            if version or wanted.url or name in wheels.UNBUILDABLE or name in wheels.REPLACED:
                 self.omitted.versions[name] = version
             else:
                 self.skip(name, reason or "only a build chooses the version")

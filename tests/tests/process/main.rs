@@ -55,6 +55,7 @@ mod problems;
 mod profiles;
 mod projects;
 mod python_build;
+mod python_buses;
 mod python_meter;
 mod registry;
 mod released;

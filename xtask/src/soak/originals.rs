@@ -6,7 +6,7 @@ use crate::{command, install, release, test};
 
 /// OpenSSL and libpq are compared in the runtime's own tests.
 const TLS: &str = "tls";
-const NAMES: [&str; 5] = ["npm", "pip", "sqlite", TLS, "workerd"];
+const NAMES: [&str; 6] = ["buses", "npm", "pip", "sqlite", TLS, "workerd"];
 
 /// Runs the comparisons with the given names, or all of them.
 pub(crate) fn run(names: &[&str]) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Each stand-in beside its original: the same calls on both. `cargo xtask soak originals` runs these
 //! tests, and each fails on a difference that the manual does not list.
 
+mod buses;
 mod npm;
 mod pip;
 mod sqlite;

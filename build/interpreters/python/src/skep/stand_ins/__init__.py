@@ -1,1 +1,1 @@
-"""Files that adaptations.py puts into installed packages, in place of native code. They are not in the snapshot."""
+"""Files that the build puts among the installed packages, in place of native code. They are not in the snapshot."""
