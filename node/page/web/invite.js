@@ -3,6 +3,7 @@
 import { when } from "./account.js";
 import { post } from "./ask.js";
 import { h } from "./dom.js";
+import { signOutButton } from "./signout.js";
 import { keepVisit, visit } from "./visitor.js";
 
 /**
@@ -24,6 +25,16 @@ const WAIT_SECONDS_MAX = 80;
 
 const token = location.hash.slice(1);
 const state = { preview: /** @type {Preview | null} */ (null), name: "", step: "", error: "", isRequested: false };
+
+/** The letters that have no Latin base letter in Unicode. @type {Record<string, string>} */
+const SPELLINGS = { ß: "ss", æ: "ae", œ: "oe", ø: "o", ł: "l", đ: "d", ð: "d", þ: "th", ı: "i" };
+
+/** The tenant's name for what was typed: "Sam Smith" is `sam-smith`. It is empty without a Latin letter or digit. @param {string} typed */
+function tenantName(typed) {
+  const latin = typed.normalize("NFKD").toLowerCase().replace(/[\p{M}'’]/gu, "").replace(/\W/g, (letter) => SPELLINGS[letter] ?? letter);
+  const name = latin.match(/[a-z0-9]+/g)?.join("-") ?? "";
+  return name.replace(/^(?=\d|..?$)/, "app-").slice(0, 30).replace(/-$/, "");
+}
 
 /** Whether the address is an invitation's. */
 export const isInvitation = () => location.pathname === "/invite";
@@ -91,7 +102,8 @@ export function invitation(changed, accepted) {
       preview?.expires && h("p", { class: "soft note" }, `It stops ${when(preview.expires)}`,
         preview.deleted ? `, and its data is deleted ${preview.deleted - preview.expires < 60000 ? "then" : when(preview.deleted)}.` : "."),
       earlier && h("p", { class: "links note" }, "This browser already has a demo: ", h("a", { href: "/" }, `continue as ${earlier.tenant}`), ".",
-        preview && " A new one replaces its sign-in. Its unsaved changes stay in this browser, and its token opens them.")));
+        preview && " A new one replaces its sign-in. Its unsaved changes stay in this browser, and its token opens them."),
+      earlier && signOutButton()));
 }
 
 /**
@@ -103,7 +115,7 @@ function form({ rule, domain, starter, credential }, changed, accepted) {
   const { name, step, error } = state;
   /** @param {{target: HTMLInputElement}} event */
   const oninput = ({ target }) => {
-    Object.assign(state, { name: target.value.toLowerCase(), error: "" });
+    Object.assign(state, { name: target.value, error: "" });
     changed();
   };
   /** @param {SubmitEvent} event */
@@ -111,18 +123,18 @@ function form({ rule, domain, starter, credential }, changed, accepted) {
     event.preventDefault();
     if (state.step) return;
     const accept = async () => {
-      keepVisit(await patiently("accept", { name: state.name, credential }, changed));
+      keepVisit(await patiently("accept", { name: tenantName(state.name) || state.name, credential }, changed));
       history.replaceState(null, "", "/#/");
       accepted();
     };
     run("Creating …", accept, changed);
   };
-  const input = { id: "name", value: name, oninput, autocomplete: "off", autocapitalize: "none", spellcheck: "false", "aria-describedby": "rule" };
+  const input = { id: "name", value: name, oninput, autocomplete: "off", autocapitalize: "none", spellcheck: "false", "aria-describedby": "address" };
   return h("form", { onsubmit },
     h("label", { for: "name" }, "Name"),
     h("input", input),
-    domain !== "" && h("p", { class: "address" }, "Your address: ", h("strong", null, name.trim() || "…"), `.${domain}`),
-    h("p", { key: "rule", id: "rule", class: "soft note" }, rule),
+    h("p", { id: "address", class: "address" }, domain ? "Your address: " : "Your name here: ", h("strong", null, tenantName(name) || "…"), domain && `.${domain}`),
+    tenantName(name) === "" && h("p", { key: "rule", class: "soft note" }, rule),
     error !== "" && h("p", { key: "error", class: "why", role: "alert" }, error),
     h("button", { "aria-disabled": step !== "" }, step || (starter ? "Create my app" : "Get started")));
 }

@@ -6,7 +6,6 @@ import { confirmed } from "./confirm.js";
 import { deploy } from "./deploy.js";
 import { detail } from "./detail.js";
 import { h, render } from "./dom.js";
-import { claimDrafts, draftKeys, removeDrafts } from "./drafts.js";
 import { edit } from "./edit.js";
 import { home } from "./home.js";
 import { graph } from "./graph.js";
@@ -15,10 +14,11 @@ import { navigation } from "./navigation.js";
 import { problems } from "./problems.js";
 import { postponeRemix, remix, resumeRemix } from "./remix.js";
 import { routes } from "./routes.js";
-import { closing, hasSession, restart, signOut } from "./session.js";
+import { closing, hasSession, restart } from "./session.js";
+import { signOutButton } from "./signout.js";
 import { stack } from "./stacks.js";
 import { stores } from "./stores.js";
-import { connect, disconnect, isSignedIn, link, may, swarm } from "./swarm.js";
+import { connect, isSignedIn, link, may } from "./swarm.js";
 import { tenants } from "./tenants.js";
 import { things } from "./things.js";
 import { upload } from "./upload.js";
@@ -77,7 +77,7 @@ function show() {
         h("a", { class: "button", href: "#/upload" }, "Upload"),
         h("a", { class: "button", href: "#/deploy" }, "Deploy")],
       link.state !== "opening" && signedInAs(soon),
-      h("button", { type: "button", class: "quiet", onclick: leave }, "Sign out")),
+      signOutButton()),
     link.trouble && h("p", { class: "trouble", role: "alert" }, link.trouble.message,
       link.trouble.hint && h("span", null, ` ${link.trouble.hint}`)),
     h("div", { class: sheet ? "stage beside" : "stage" },
@@ -100,6 +100,7 @@ function door() {
     h("img", { src: "/skep.svg", alt: "", width: 72, height: 72 }),
     h("h1", null, "Skep"),
     endedVisit(soon) ?? (place()[0] === "remix" && postponeRemix(place()[1])),
+    visit() && signOutButton(),
     h("p", null, "Type the code that ", h("code", null, "skep ui"), " prints on a manager", isSecureContext && ", or your access token", "."),
     h("form", { onsubmit: submit },
       h("label", null, isSecureContext ? "Code or token" : "Code", h("input", { name: "code", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true })),
@@ -133,19 +134,6 @@ async function enterFromLink(code) {
   const isTaken = visit() || (await isSignedIn());
   if (isTaken && !(await confirmed({ title: "Sign in with this link?", text, action: "Sign in" }))) return start();
   enter(code);
-}
-
-async function leave() {
-  const text = "This browser forgets your access token. Copy it from the welcome card first if you want to come back.";
-  if (visit() && !(await confirmed({ title: "Sign out of your demo?", text, action: "Sign out" }))) return;
-  const drafts = { title: "Discard your drafts?", text: "Signing out deletes the code that you edited here and have not deployed.", action: "Discard" };
-  // A user of the whole swarm also sees the visitors' services, whose drafts are not that user's.
-  if (link.stack) claimDrafts(link.stack, visit(), [...swarm.service.keys()]);
-  if (draftKeys(link.stack).length > 0 && !(await confirmed(drafts))) return;
-  removeDrafts(draftKeys(link.stack));
-  keepVisit(null);
-  disconnect();
-  signOut();
 }
 
 async function start() {

@@ -75,7 +75,9 @@ export async function signOut() {
   clear();
   renewKey();
   await api("/api/session", { method: "DELETE", keepalive: true, signal: AbortSignal.timeout(5000) }).catch(() => null);
-  location.replace("/");
+  // The next visitor needs the invitation.
+  if (location.pathname === "/invite") location.reload();
+  else location.replace("/");
 }
 
 // Another tab has signed out.

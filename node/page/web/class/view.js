@@ -4,13 +4,15 @@ import { post, say } from "../ask.js";
 import { confirmed } from "../confirm.js";
 import { download } from "../download.js";
 import { h } from "../dom.js";
+import { KINDS } from "../editor/faults.js";
 import { nowOf, timeLeft } from "../expiry.js";
 import { poll } from "../poll.js";
 import { perform } from "../removal.js";
 import { portUrls } from "../routes.js";
+import { signOutButton } from "../signout.js";
 import { byName, link, swarm, tasksBy } from "../swarm.js";
 import { ago, cause, health, plural } from "../words.js";
-import { failedRequests } from "./failures.js";
+import { causeOf, faultOf, followLogs } from "./failures.js";
 import { invitations } from "./invitations.js";
 import { classUse, visitorUse } from "./upstreams.js";
 
@@ -36,7 +38,8 @@ export function view(name, changed) {
         "‹", h("img", { src: "/skep.svg", alt: "", width: 26, height: 26 })),
       h("h1", null, title),
       (link.state === "lost" || link.trouble) && h("span", { class: "state", role: "status", "data-is": "bad" }, "reconnecting"),
-      actions),
+      actions,
+      signOutButton()),
     content);
 }
 
@@ -54,10 +57,10 @@ function classroom(name, changed) {
   const visitors = [...(value?.visitors ?? [])].sort(byName);
   const now = value ? nowOf(value) : 0;
   const tasks = tasksBy((/** @type {{service: string}} */ task) => task.service);
-  const requests = failedRequests(visitors.flatMap((visitor) => visitor.services.map((service) => service.id)), changed);
+  followLogs(visitors.flatMap((visitor) => visitor.services.map(({ id }) => tasks.get(id) ?? [])), changed);
   /** @param {Visitor} visitor */
-  const failedRequest = (visitor) => visitor.services.map(({ id }) => requests.get(id)).find((line) => line && now - line.at < RECENT_MS);
-  const troubled = visitors.filter((visitor) => failedRequest(visitor) || visitor.services.some((service) => needsHelp(service, now))).length;
+  const recentFault = (visitor) => visitor.services.map(({ id }) => faultOf(tasks.get(id) ?? [], now - RECENT_MS)).find(Boolean);
+  const troubled = visitors.filter((visitor) => recentFault(visitor) || visitor.services.some((service) => needsHelp(service, now))).length;
   const collect = () => download(name, `/api/visitors/download${query}`).then(
     () => say("Downloaded. Running a project trusts its author; see its README.txt. If a project could not be read, MISSING.txt in the archive says why."),
     (error) => say(`Not downloaded: ${error.message}`, "bad"));
@@ -76,7 +79,7 @@ function classroom(name, changed) {
     error && h("p", { key: "error", class: "why", role: "alert" }, error),
     value && visitors.length === 0 && h("p", { key: "none", class: "soft" }, "This invitation has no visitors. They appear here when they join, and stay until they are deleted."),
     classUse(lent),
-    h("ul", { class: "seats", "aria-label": "Visitors" }, visitors.map((visitor) => card(visitor, now, routes, tasks, lent, failedRequest(visitor)?.text))),
+    h("ul", { class: "seats", "aria-label": "Visitors" }, visitors.map((visitor) => card(visitor, now, routes, tasks, lent, recentFault(visitor)))),
   ]];
 }
 
@@ -86,18 +89,18 @@ function classroom(name, changed) {
  * @param {import("../routes.js").Route[]} routes
  * @param {Map<string, never[]>} tasks
  * @param {import("./upstreams.js").Lent[]} lent
- * @param {string} [requestError] Why a recent request failed.
+ * @param {import("../editor/faults.js").Fault} [fault] A recent error of the running version.
  */
-function card(visitor, now, routes, tasks, lent, requestError) {
+function card(visitor, now, routes, tasks, lent, fault) {
   const { name, state, expires, starter, services, unusedSaves } = visitor;
   const troubled = services.find(({ failed, error }) => failed || error);
   const app = troubled ?? services.find((service) => service.editable) ?? services[0];
   const row = app && swarm.service.get(app.id);
   const url = row && (routes.find((route) => route.service === row.id && route.url)?.url ?? portUrls(row)[0]);
-  const showsRequest = requestError !== undefined && !(troubled && needsHelp(troubled, now));
-  const error = showsRequest ? requestError : troubled?.error;
+  const showsFault = fault !== undefined && !(troubled?.failed && needsHelp(troubled, now));
+  const error = showsFault ? fault.message : troubled && causeOf(tasks.get(troubled.id) ?? [], troubled.error);
   const { is, word } = troubled?.failed && needsHelp(troubled, now) ? { is: "bad", word: "save failed" } : state !== "active" ? { is: "busy", word: state }
-    : showsRequest ? { is: "bad", word: "request failed" } : row ? health(row, tasks.get(row.id)) : { is: "busy", word: "no app" };
+    : showsFault ? { is: "bad", word: KINDS[fault.kind][0] } : row ? health(row, tasks.get(row.id)) : { is: "busy", word: "no app" };
   const saved = Math.max(0, ...[...services, ...unusedSaves].map(({ saved }) => saved ?? 0));
   const time = state !== "active" ? word !== state && state : expires && `${timeLeft(Math.max(0, expires - now))} left`;
   /** @type {(text: string, onclick: () => unknown) => unknown} */

@@ -27,8 +27,8 @@ export function fileList({ draft, path: current, mayEdit, open }, upload) {
     mayEdit && h("label", { class: "new" }, "↑ Upload", h("input", { type: "file", class: "unseen", multiple: true, onchange })));
 }
 
-/** @param {Files} files */
-export function fileActions({ draft, path, mayEdit, open }) {
+/** @param {Files} files @param {(next: string) => Promise<boolean>} renamed */
+export function fileActions({ draft, path, mayEdit, open }, renamed) {
   const change = draft.changes().get(path);
   /** @param {string} action @param {() => void} apply */
   const discarding = (action, apply) => button(action, async () => {
@@ -36,14 +36,10 @@ export function fileActions({ draft, path, mayEdit, open }) {
     apply();
     open(path);
   });
-  const rename = () => askName(draft, "Rename", path, (next) => {
-    draft.write(next, draft.text(path));
-    draft.write(path, null);
-    open(next);
-  });
+  const rename = () => askName(draft, "Rename", path, async (next) => (await renamed(next)) && open(next));
   return mayEdit && path && [
     change !== undefined && draft.deployed.has(path) && discarding("Revert", () => draft.discard(path)),
-    draft.text(path) !== null && button("Rename", rename),
+    change !== null && button("Rename", rename),
     change !== null && discarding("Delete", () => draft.write(path, null)),
   ];
 }

@@ -8,10 +8,12 @@ import { attempt } from "../session.js";
 import { swarm } from "../swarm.js";
 import { bytes } from "../words.js";
 import { Draft } from "./draft.js";
+import { Faults } from "./faults.js";
+import { movedLine, placesOf } from "./places.js";
 
 /**
+ * @import { Fault, Line, Place } from "./faults.js"
  * @typedef {{image: string, kind: string, entry: string, readOnly: string, files: import("./draft.js").SourceFile[]}} Sources
- * @typedef {{path: string, line: number}} Place
  */
 
 const RETRY_MS = 1500;
@@ -19,8 +21,8 @@ const RETRY_MS = 1500;
 const SLOW_START_MS = 10_000;
 /** The manager's limits for one editable file, and for all files. */
 const [TEXT_BYTES_MAX, TOTAL_BYTES_MAX] = [1 << 20, 8 << 20];
-/** A frame of a stack trace in Python or JavaScript. */
-const FRAME = /"\/app\/([^"]+)", line (\d+)|\/app\/([^:]+):(\d+)/;
+/** More errors than this would hide the code. */
+const FAULTS_MAX = 3;
 
 export class Project {
   /** @type {Sources | undefined} */
@@ -29,8 +31,11 @@ export class Project {
   /** Why the last save or download was refused. */
   refusal = "";
   isSaving = false;
-  /** @type {Map<string, Place>} The last place in each task's log. */
-  places = new Map();
+  #faults = new Faults();
+  /** The time of the last error that the user has dismissed. */
+  #dismissed = 0;
+  /** @type {Map<string, Place[]>} The places of the errors that are shown, because finding them reads every file. */
+  #places = new Map();
   /** The service's image when its sources were last requested. */
   #requested = "";
   /** Most warnings would come again with every save. */
@@ -64,20 +69,43 @@ export class Project {
     return this.#starting.id !== "" && performance.now() - this.#starting.since > SLOW_START_MS;
   }
 
-  /** The latest failed task of the last save, or of a version that does not run. */
-  get failure() {
+  /** Why the last save, or a version that does not run, did not start. @returns {Fault | undefined} */
+  get #failure() {
     const { earlierTasks } = this.draft;
     const isRolledBack = earlierTasks && /^rollback/.test(this.service.update?.state);
     const failed = this.tasks.filter(({ id, state, old }) =>
-      ["failed", "rejected"].includes(state) && !earlierTasks?.includes(id) && (isRolledBack || !(old || this.isLive)));
+      ["failed", "rejected"].includes(state) && !earlierTasks?.includes(id) && (isRolledBack ? old : !(old || this.isLive)));
     const [task] = failed.sort((a, b) => b.at - a.at);
-    return task && { task: task.id, message: task.err, place: this.locate(task.err ?? "") ?? this.places.get(task.id) };
+    const fault = task && this.#faults.endOf(task);
+    return fault && (isRolledBack || fault.kind === "start") ? { ...fault, kind: "start" } : undefined;
   }
 
-  /** The place in the sources that a line of output names. @param {string} text @returns {Place | undefined} */
-  locate(text) {
-    const [, path, line] = FRAME.exec(text)?.filter(Boolean) ?? [];
-    return path && this.draft.text(path) !== null ? { path, line: Number(line) } : undefined;
+  /** That failure, or else the errors of the running version, with their places in the draft. */
+  faults() {
+    const { draft, service, sources } = this;
+    const [failure, known] = [this.#failure, this.#places];
+    const running = service.image === sources?.image && !this.isSaving ? this.#faults.of(this.tasks, this.#dismissed) : [];
+    // An update first decides whether to try again or to roll back.
+    const faults = failure ? [failure] : running.filter(({ kind }) => kind !== "crash" || service.update?.state !== "updating");
+    const ran = (/** @type {string} */ path) => (failure ? draft.text(path) : draft.deployed.get(path)?.text) ?? "";
+    this.#places = new Map();
+    return faults.slice(0, FAULTS_MAX).map((fault) => {
+      const key = JSON.stringify([sources?.image, failure?.at, fault.message, fault.frames, fault.source?.size]);
+      const places = known.get(key) ?? placesOf(fault, new Map(draft.paths().filter(ran).map((path) => [path, ran(path).split("\n")])));
+      this.#places.set(key, places);
+      return { ...fault, places: places.map(({ path, line }) => ({ path, line: movedLine(line, ran(path), draft.text(path) ?? "") })) };
+    });
+  }
+
+  /** Hides the errors until one occurs again. */
+  dismiss() {
+    this.#dismissed = Math.max(this.#dismissed, ...this.#faults.of(this.tasks, 0).map(({ at }) => at));
+    this.changed();
+  }
+
+  /** @param {Line[]} lines */
+  readLog(lines) {
+    if (lines.filter((line) => this.#faults.read(line)).length > 0) this.changed();
   }
 
   /** Follows the service's image. Called for each render. */
@@ -127,9 +155,7 @@ export class Project {
       const read = await Promise.all(files.map(async (file) => ({ file, text: await textOf(file) })));
       const others = read.filter(({ text }) => text === null).map(({ file }) => file);
       const uploads = Object.fromEntries(await Promise.all(others.map(async (file) => [file.name, await base64Of(file)])));
-      // They would be rolled back with a version that fails.
-      if (others.length > 0 && this.service.update?.state === "updating") throw new Error("the last save is still starting – try again when it is live");
-      if (others.length > 0) await post("/api/sources", { service: this.id, base: this.sources?.image, files: {}, uploads }).finally(() => this.#load());
+      if (others.length > 0) await this.#saveAtOnce({}, uploads);
       for (const { file, text } of read) text === null ? draft.discard(file.name) : draft.write(file.name, text);
       say(read.map(({ file, text }) => `${file.name} is ${text === null ? "uploaded and saved" : "one of your unsaved changes"}.`).join("\n"));
     } catch (/** @type {any} */ error) {
@@ -139,12 +165,47 @@ export class Project {
     this.changed();
   }
 
+  /** A file that is not text is renamed at once, like its upload. @param {string} path @param {string} next */
+  async rename(path, next) {
+    const { draft } = this;
+    if (draft.text(path) !== null) {
+      draft.write(next, draft.text(path));
+      draft.write(path, null);
+      return true;
+    }
+    [this.isSaving, this.refusal] = [true, ""];
+    this.changed();
+    try {
+      await this.#saveAtOnce({ [path]: null }, { [next]: await this.contentOf(path) });
+      draft.discard(next);
+      say(`${path} is now ${next}, and saved.`);
+    } catch (/** @type {any} */ error) {
+      this.refusal = `Not renamed: ${error.message}`;
+    }
+    this.isSaving = false;
+    this.changed();
+    return this.refusal === "";
+  }
+
+  /** A saved file in Base64. @param {string} path @returns {Promise<string>} */
+  async contentOf(path) {
+    return (await get(`/api/sources/file?${new URLSearchParams({ service: this.id, path })}`)).data;
+  }
+
+  /** Saves without the draft. @param {Record<string, null>} files @param {Record<string, string>} uploads */
+  async #saveAtOnce(files, uploads) {
+    // They would be rolled back with a version that fails.
+    if (this.service.update?.state === "updating") throw new Error("the last save is still starting – try again when it is live");
+    await post("/api/sources", { service: this.id, base: this.sources?.image, files, uploads }).finally(() => this.#load());
+  }
+
   #body() {
     return { service: this.id, base: this.sources?.image, files: Object.fromEntries(this.draft.changes()) };
   }
 
   async #submit() {
     if (this.draft.conflicts().length > 0 || this.draft.changes().size === 0) return;
+    this.#faults.retain((task) => swarm.task.has(task));
     this.draft.submit(this.tasks.map((task) => task.id));
     const { warnings } = await post("/api/sources", this.#body()).finally(() => this.#load());
     const text = warnings.join("\n");

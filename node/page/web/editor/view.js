@@ -5,17 +5,21 @@ import { h } from "../dom.js";
 import { ownVisitor, timeLeft, WARNING_MS } from "../expiry.js";
 import { logs } from "../logs.js";
 import { attempt } from "../session.js";
+import { signOutButton } from "../signout.js";
 import { link, swarm } from "../swarm.js";
-import { bytes, cause, health } from "../words.js";
+import { bytes, health } from "../words.js";
 import { Area } from "./area.js";
+import { framesIn, KINDS } from "./faults.js";
 import { button, fileActions, fileList } from "./files.js";
 import { History } from "./history.js";
+import { picture } from "./picture.js";
 import { Preview } from "./preview.js";
 import { Project } from "./project.js";
 import { share } from "./share.js";
 import { Undo } from "./undo.js";
 
-/** @import { Place, Sources } from "./project.js" */
+/** @import { Line, Place } from "./faults.js" */
+/** @import { Sources } from "./project.js" */
 
 /** A phone shows one at a time. */
 const PANES = ["Code", "App", "Log"];
@@ -42,7 +46,7 @@ export function view(id, changed) {
 
 /** @param {string} text */
 const placeholder = (text) => h("main", { key: "placeholder", class: "door" },
-  h("h1", null, "Editor"), h("p", { role: "status" }, text), h("a", { class: "button quiet", href: "#/" }, "Back"));
+  h("h1", null, "Editor"), h("p", { role: "status" }, text), h("p", { class: "actions" }, h("a", { class: "button quiet", href: "#/" }, "Back"), signOutButton()));
 
 /** @param {string} key @param {string} is @param {unknown[]} content */
 const notice = (key, is, ...content) => h("div", { key, class: "notice", "data-is": is, role: "alert" }, content);
@@ -77,6 +81,8 @@ class Editor {
   #hasTyped = false;
   /** The failure's place that was last opened. */
   #revealed = "";
+  /** @type {ReturnType<Project["faults"]>} Those of this render. */
+  #faults = [];
 
   /** @param {Project} project */
   constructor(project) {
@@ -88,13 +94,16 @@ class Editor {
   view() {
     const { project } = this;
     project.follow();
-    const { sources, service, draft, failure } = project;
+    const { sources, service, draft } = project;
     document.title = `${service.name} · Editor · Skep`;
     if (!sources) return placeholder(project.loadError || "Loading …");
     if (project.isSaving) this.#hasTyped = false;
-    if (failure?.place && !this.#hasTyped && this.#revealed !== JSON.stringify(failure)) {
+    this.#faults = project.faults();
+    // Other errors arrive while the user is in the preview, and must not take the focus.
+    const failure = this.#faults.find(({ kind, places }) => kind === "start" && places.length > 0);
+    if (failure && !this.#hasTyped && this.#revealed !== JSON.stringify(failure)) {
       this.#revealed = JSON.stringify(failure);
-      this.#open(failure.place);
+      this.#open(failure.places[0]);
     }
     if (!draft.paths().includes(this.#path)) this.#path = mainFile(sources, draft.paths());
     const open = (/** @type {string} */ path) => this.#open({ path, line: draft.text(path) === "" ? 1 : 0 });
@@ -108,12 +117,17 @@ class Editor {
       this.#history.isOpen ? this.#history.view() : [
         fileList(files, (chosen) => project.upload(chosen)),
         h("section", { key: "source", class: "source", "aria-label": "Code" },
-          h("div", { class: "strip" }, h("h2", null, this.#path), canUndo && button("Undo", () => this.#area?.undo()), fileActions(files)),
+          h("div", { class: "strip" }, h("h2", null, this.#path), canUndo && button("Undo", () => this.#area?.undo()),
+            fileActions(files, (next) => project.rename(files.path, next))),
+          picture(project, this.#path),
           this.#content(),
           h("p", { key: "keys", id: "keys", class: "hint" }, "Ctrl+S or ⌘S saves. Tab indents. Esc, then Tab, leaves the text.")),
       ],
       this.#preview.view(project),
-      logs(`service=${project.id}`, "", (/** @type {string} */ text, /** @type {string} */ task) => this.#linked(text, task)));
+      logs(`service=${project.id}`, "", {
+        decorate: (/** @type {string} */ text) => this.#linked(text),
+        read: (/** @type {Line[]} */ lines) => project.readLog(lines),
+      }));
   }
 
   /** @param {Place} place */
@@ -125,10 +139,11 @@ class Editor {
   }
 
   #status() {
-    const { service, tasks, draft, failure, isSaving, isLive, sources } = this.project;
+    const { service, tasks, draft, isSaving, isLive, sources } = this.project;
     if (link.state === "lost" || link.trouble) return ["bad", "reconnecting"];
     if (isSaving) return ["busy", "saving"];
-    if (failure && !this.#hasTyped) return ["bad", "failed"];
+    const [fault] = this.#faults;
+    if (fault && (fault.kind === "start" ? !this.#hasTyped : draft.changes().size === 0)) return ["bad", KINDS[fault.kind][0]];
     if (draft.changes().size > 0) return ["busy", "unsaved"];
     const isUpdating = service.image !== sources?.image || service.update?.state === "updating";
     if (isUpdating || (isLive && !service.failing)) return isUpdating ? ["busy", "deploying"] : ["good", "live"];
@@ -160,28 +175,36 @@ class Editor {
         h("div", { class: "panes" }, PANES.map((pane) => h("button", { type: "button", "aria-pressed": String(pane === this.#pane), onclick: select(pane) }, pane))),
         h("button", { key: "history", type: "button", class: "quiet", "aria-pressed": String(this.#history.isOpen), onclick: toggleHistory }, "History"),
         Boolean(visitor?.invitation) && button(isShared ? "Shared" : "Share", () => share(project.id, isShared)),
-        button("Download", () => project.download())),
+        button("Download", () => project.download()),
+        signOutButton()),
       !readOnly && h("button", { type: "button", "aria-disabled": isIdle, onclick: () => project.save() }, "Save and deploy"));
   }
 
   /** @param {Sources} sources */
   #notices({ readOnly }) {
-    const { service, draft, failure, refusal, loadError, changed } = this.project;
-    const isServing = service.done > 0 || service.asleep;
+    const { draft, refusal, loadError, changed } = this.project;
     return [
       readOnly && notice("read-only", "busy", `Read-only: ${readOnly}. Download the project to change it.`),
       !draft.isStored && notice("storage", "bad", "This browser cannot store your draft. Save or download it before you leave."),
       (refusal || loadError) && notice("refusal", "bad", refusal || loadError),
       this.project.isStartingSlowly && notice("slow", "busy", "This version is still starting. Look for an endless loop or a wait outside its request handlers. You can save again now."),
-      failure && notice("failure", "bad",
-        h("p", null, h("strong", null, "This version did not start."), isServing && " The last good one is still serving.", h("code", null, cause(failure.message ?? ""))),
-        failure.place && button(`${failure.place.path}, line ${failure.place.line}`, () => this.#open(failure.place))),
+      this.#faultNotices(),
       draft.conflicts().map((path) => notice(`conflict ${path}`, "busy",
         h("details", null, h("summary", null, h("strong", null, path), " was changed elsewhere while you edited it."),
           h("pre", { tabindex: 0 }, draft.deployed.get(path)?.text ?? "It was deleted, or is no longer text.")),
         button("Keep mine", () => (draft.overwrite(path), changed())),
         button("Discard mine", () => (draft.discard(path), changed())))),
     ];
+  }
+
+  #faultNotices() {
+    const { service } = this.project;
+    const isServing = service.done > 0 || service.asleep;
+    return this.#faults.map(({ kind, message, request, places }, index) => notice(`fault ${index}`, "bad",
+      h("p", null, h("strong", null, KINDS[kind][1]), request && ` ${request}`,
+        kind === "start" && isServing && " The last good one is still serving.", h("code", null, message)),
+      places.map((place) => button(`${place.path}, line ${place.line}`, () => this.#open(place))),
+      kind !== "start" && index === 0 && h("button", { key: "dismiss", type: "button", class: "link", onclick: () => this.project.dismiss() }, "Dismiss")));
   }
 
   #content() {
@@ -209,21 +232,19 @@ class Editor {
   }
 
   #fillArea() {
-    const { draft, failure, sources } = this.project;
+    const { draft, sources } = this.project;
     if (this.#area?.path !== this.#path) return;
-    const place = this.#hasTyped ? undefined : failure?.place;
+    const place = this.#hasTyped ? undefined : this.#faults.flatMap(({ places }) => places).find(({ path }) => path === this.#path);
     this.#area.input.readOnly = Boolean(sources?.readOnly);
-    this.#area.show(draft.text(this.#path) ?? "", place?.path === this.#path ? place.line : 0);
+    this.#area.show(draft.text(this.#path) ?? "", place?.line);
     if (this.#wantedLine) this.#area.reveal(this.#wantedLine);
     this.#wantedLine = 0;
   }
 
-  /** A line of the log, as a link if it names a place in the sources. @param {string} text @param {string} task */
-  #linked(text, task) {
-    const place = this.project.locate(text);
-    if (!place) return text;
-    this.project.places.set(task, place);
-    this.project.changed();
+  /** A line of the log, as a link if it names a place in the sources. @param {string} text */
+  #linked(text) {
+    const [place] = framesIn(text);
+    if (!place || this.project.draft.text(place.path) === null) return text;
     return Object.assign(document.createElement("button"), { className: "link", textContent: text, onclick: () => this.#open(place) });
   }
 }
