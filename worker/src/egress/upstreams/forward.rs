@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Version, client, server};
@@ -35,7 +35,7 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 /// How long a spent budget is refused without the leader. A changed budget ends that at once.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(10);
 /// With these, a server could use another method, path or host, or return an echoed key in pieces.
-const DROPPED_HEADERS: &str = "expect forwarded range x-forwarded-host x-http-method \
+const DROPPED_HEADERS: &str = "expect forwarded range trailer x-forwarded-host x-http-method \
     x-http-method-override x-method-override x-original-url x-rewrite-url";
 
 /// A response from the node itself.
@@ -60,9 +60,10 @@ async fn respond(
     let (name, entry) = task.entries.lock()[index].clone();
     let (mut head, mut body) = request.into_parts();
     let sent = match Box::pin(prepare(&task, entry, &mut head)).await {
-        Ok((stream, mask)) => {
+        Ok((stream, mask, entry)) => {
             let body = body.map_err(HttpError::from).boxed_unsync();
-            Box::pin(send(stream, Request::from_parts(head, body), mask)).await
+            Box::pin(send(stream, Request::from_parts(head, body), mask, &entry.grant.upstream))
+                .await
         }
         Err(refusal) => {
             // A client that is still writing would see a broken pipe instead.
@@ -90,7 +91,7 @@ async fn prepare(
     task: &TaskUpstreams,
     entry: Option<Arc<Entry>>,
     head: &mut Parts,
-) -> Result<(Box<dyn Stream>, Mask), Refusal> {
+) -> Result<(Box<dyn Stream>, Mask, Arc<Entry>), Refusal> {
     let entry =
         entry.ok_or_else(|| Refusal(StatusCode::FORBIDDEN, "it is no longer lent".into()))?;
     let upstream = &entry.grant.upstream;
@@ -100,12 +101,14 @@ async fn prepare(
     let url = rewrite(upstream, key, head).ok_or_else(|| bad_gateway("its URL is invalid"))?;
     recent_refusal(entry.refusal.lock().await.as_ref())?;
     let connected = timeout(WAIT_MAX, Box::pin(connect(task, upstream, &url))).await;
-    let stream = connected.map_err(|_| bad_gateway("the connection to its server timed out"))??;
+    let stream = connected.map_err(|_| {
+        Refusal(StatusCode::GATEWAY_TIMEOUT, "the connection to its server timed out".into())
+    })??;
     if upstream.budget.is_some() {
         let spent = timeout(WAIT_MAX, Box::pin(spend(task, &entry))).await;
         spent.map_err(|_| uncounted())??;
     }
-    Ok((stream, Mask::new(key)))
+    Ok((stream, Mask::new(key), entry))
 }
 
 fn check(upstream: &Upstream, head: &Parts) -> Result<(), Refusal> {
@@ -117,6 +120,12 @@ fn check(upstream: &Upstream, head: &Parts) -> Result<(), Refusal> {
     }
     if tokens(&head.headers, header::UPGRADE).any(|it| it.eq_ignore_ascii_case(b"websocket")) {
         return Err(Refusal(StatusCode::BAD_REQUEST, "WebSockets are not supported".into()));
+    }
+    if has_other(&head.headers, header::TRANSFER_ENCODING, b"chunked") {
+        return Err(Refusal(
+            StatusCode::NOT_IMPLEMENTED,
+            "`Transfer-Encoding` must be `chunked`".into(),
+        ));
     }
     if !upstream.allows(method, path) {
         let rules = upstream.allow.join(", ");
@@ -146,10 +155,14 @@ fn rewrite(upstream: &Upstream, key: &str, head: &mut Parts) -> Option<Url> {
         format!("{}{}{query}", url.path().trim_end_matches('/'), head.uri.path()).parse().ok()?;
     head.version = Version::HTTP_11;
     let headers = &mut head.headers;
-    if headers.contains_key(header::TRANSFER_ENCODING) {
+    let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
+    remove_hop_by_hop(headers);
+    if is_chunked {
+        // Without this, hyper would drop the body of a `GET`.
+        headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         headers.remove(header::CONTENT_LENGTH);
     }
-    remove_hop_by_hop(headers);
+    headers.append(header::VIA, HeaderValue::from_static("1.1 skep"));
     for name in DROPPED_HEADERS.split(' ') {
         headers.remove(name);
         // CGI gives both spellings the same variable.
@@ -215,6 +228,7 @@ async fn send(
     stream: Box<dyn Stream>,
     request: Request<HttpBody>,
     mask: Mask,
+    upstream: &Upstream,
 ) -> Result<Response<HttpBody>, Refusal> {
     let failed = |error: hyper::Error| bad_gateway(&format!("its server did not respond: {error}"));
     let handshake = client::conn::http1::Builder::new()
@@ -231,13 +245,9 @@ async fn send(
             "its server does not accept the key for this request".into(),
         ));
     }
-    let is_encoded =
-        [(header::CONTENT_ENCODING, "identity"), (header::TRANSFER_ENCODING, "chunked")]
-            .into_iter()
-            .any(|(name, plain)| {
-                tokens(&head.headers, name).any(|it| !it.eq_ignore_ascii_case(plain.as_bytes()))
-            });
-    if is_encoded {
+    if has_other(&head.headers, header::CONTENT_ENCODING, b"identity")
+        || has_other(&head.headers, header::TRANSFER_ENCODING, b"chunked")
+    {
         return Err(bad_gateway(
             "its server compressed the response unasked, which could hide the key",
         ));
@@ -248,11 +258,31 @@ async fn send(
     remove_hop_by_hop(&mut head.headers);
     // A session could stand in for the key.
     head.headers.remove(header::SET_COOKIE);
-    let headers = mask.headers(&head.headers);
+    head.headers.remove(header::TRAILER);
+    let mut headers = mask.headers(&head.headers);
+    localize(upstream, &mut headers);
     // A new response, because the old one has the server's reason phrase.
     let mut response = Response::new(mask.body(body));
     (*response.status_mut(), *response.headers_mut()) = (head.status, headers);
     Ok(response)
+}
+
+/// Whether a header lists anything but `token`.
+fn has_other(headers: &HeaderMap, name: HeaderName, token: &[u8]) -> bool {
+    tokens(headers, name).any(|it| !it.eq_ignore_ascii_case(token))
+}
+
+/// Makes a `Location` within the upstream lead to its local name.
+fn localize(upstream: &Upstream, headers: &mut HeaderMap) -> Option<()> {
+    let base = Url::parse(&upstream.url).ok()?;
+    let location = headers.get(header::LOCATION)?.to_str().ok()?;
+    let target =
+        if location.starts_with('/') { base.join(location) } else { Url::parse(location) }.ok()?;
+    let local = match target.as_str().strip_prefix(base.as_str().trim_end_matches('/')) {
+        Some(path) if path.starts_with('/') => format!("http://{}{path}", upstream.name),
+        _ => target.to_string(),
+    };
+    headers.insert(header::LOCATION, local.parse().ok()?).map(drop)
 }
 
 fn bad_gateway(why: &str) -> Refusal {
@@ -302,7 +332,7 @@ mod tests {
         }
         let (mut head, ()) = request.body(()).unwrap().into_parts();
         rewrite(&all.unwrap()[0], "the-key", &mut head).unwrap();
-        assert_eq!((head.uri.to_string().as_str(), head.headers.len()), ("/v1/x?y", 3));
+        assert_eq!((head.uri.to_string().as_str(), head.headers.len()), ("/v1/x?y", 4));
         assert_eq!(head.headers["host"], "a.test");
         assert_eq!(head.headers["authorization"], "Bearer the-key");
         assert_eq!(head.headers["accept-encoding"], "identity");
