@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{
     Availability, Id, Mode, Node, NodeRuns, Origin, RunState, RunTotals, ScheduleGrant,
-    ScheduleStatus, Service, Slot, Task, capability,
+    ScheduleStatus, Service, Slot, Task, TaskCause, capability,
 };
 
 use super::nodes::has_target;
@@ -55,13 +55,30 @@ pub(crate) fn tasks<'a>(view: &'a View, service: &Service) -> impl Iterator<Item
 pub(crate) fn grant(view: &View, task: &Task) -> Option<ScheduleGrant> {
     let since = task.start_after.filter(|_| task.is_standing())?;
     let mut grant = ScheduleGrant::new(view.task_settings(task)?.schedule.clone()?, since);
-    // A successor may need this task's reservations or ports.
-    let is_blocked = |it: &Task| it.is_wanted() && it.node.is_none() && !it.status.err.is_empty();
     let place = view.service(task.service).zip(view.node(task.node?));
     grant.is_forced = task.origin == Origin::Update;
     grant.is_ending = !place.is_some_and(|(service, node)| takes_runs(view, service, node))
-        || view.tasks_in(task.service, task.slot).any(is_blocked);
+        || view.tasks_in(task.service, task.slot).any(|other| needs_room(view, other));
     Some(grant)
+}
+
+/// Whether `task` has no node because of what the older tasks of its slot may hold.
+fn needs_room(view: &View, task: &Task) -> bool {
+    let fits_alone = |node: &Node| {
+        let others =
+            view.tasks_on(node.id).filter(|it| it.is_active() && it.service != task.service);
+        let specs = others.chain([task]).filter_map(|it| view.spec_of(it));
+        let capacity = &node.description;
+        let mut all = specs.map(|spec| &spec.task.reservations);
+        let left = all.try_fold((capacity.cpus.0, capacity.memory.0), |(cpus, memory), taken| {
+            cpus.checked_sub(taken.cpus.0).zip(memory.checked_sub(taken.memory.0))
+        });
+        left.is_some()
+    };
+    task.is_wanted()
+        && task.node.is_none()
+        && matches!(task.status.cause(), Some(TaskCause::Occupied | TaskCause::Quota))
+        && task.home().and_then(|node| view.node(node)).is_some_and(fits_alone)
 }
 
 /// The key of a [`NodeRuns`].

@@ -147,7 +147,7 @@ impl Job {
         let Some(member) = live.iter().find(|it| it.task.task == active.task) else {
             match all.iter().find(|(id, _)| *id == active.task) {
                 Some((_, seen)) if is_busy(seen) => {}
-                Some((_, seen)) if seen.status.exit.is_some_and(|exit| exit.code == 0) => {
+                Some((_, seen)) if seen.status.state == TaskState::Complete => {
                     self.end(RunState::Complete, date);
                 }
                 _ => self.fail("its task was stopped", date),
