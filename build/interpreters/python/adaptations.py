@@ -139,6 +139,13 @@ EDITS = [
         'get_adapters = __import__("skep.deferred").deferred.Missing("ifaddr.get_adapters")',
     ),
     Edit("smbus2>=0.4.1", "smbus2/smbus2.py", r"\nfrom ctypes import", r"\nfrom skep.buses.structures import"),
+    # A closed pin would float until the task ends. One that is released goes to its safe level.
+    Edit(
+        "gpiozero>=2",
+        "gpiozero/pins/lgpio.py",
+        r"self\._number, lgpio\.SET_\w+\)(?=\s+def _get_function)",
+        r"\g<0>; lgpio.gpio_free(self.factory._handle, self._number)",
+    ),
     # A loop that asks must let the thread run that delivers the edges.
     Edit(
         "rpi-lgpio>=0.4",

@@ -15,13 +15,13 @@ from typing import Any
 from .. import deferred, descriptors, waits
 from ..posix import fcntl
 from ..scheduler import Builtin
-from . import EREMOTEIO, call, granted, host, i2c, structures, unsupported
+from . import EREMOTEIO, call, counters, granted, host, i2c, structures, unsupported
 
 PREFIXES = ("/dev/i2c", "/dev/gpiochip", "/dev/spidev")
 REVISION = "/proc/device-tree/system/linux,revision"
 PI_4B = 0xC03111
 
-opened: dict[int, i2c.Bus] = {}
+opened: dict[int, i2c.Bus | counters.Counter] = {}
 
 
 class File(descriptors.Stream):
@@ -76,8 +76,24 @@ def open_descriptor(path: Any, *arguments: Any, **options: Any) -> int:
         raise unsupported(f"opening {text_of(path)} without gpiod, lgpio or spidev")
     bus = i2c.Bus(text_of(path))
     # It reserves the number. Native code can neither read nor write it.
-    opened[fd := os.open("/", os.O_RDONLY)] = bus
-    descriptors.on_close[fd] = opened.__delitem__
+    return register(os.open("/", os.O_RDONLY), bus)
+
+
+def eventfd(initval: int, flags: int = 0) -> int:
+    counter = counters.Counter(initval, flags)
+    return register(counter.fd, counter)
+
+
+def eventfd_read(fd: Any) -> int:
+    return int.from_bytes(os.read(waits.descriptor(fd), 8), "little")
+
+
+def eventfd_write(fd: Any, value: int) -> None:
+    os.write(waits.descriptor(fd), value.to_bytes(8, "little"))
+
+
+def register(fd: int, file: i2c.Bus | counters.Counter) -> int:
+    opened[fd], descriptors.on_close[fd] = file, opened.__delitem__
     return fd
 
 
@@ -128,11 +144,12 @@ def install() -> None:
     divert(os, "stat", is_granted, status)
     divert(os, "lstat", is_granted, status)
     divert(os, "access", is_granted, lambda path, mode, **options: not mode & os.X_OK)
-    divert(os, "listdir", is_dev, lambda path: [*list_natively(path), *map(os.path.basename, granted())])
+    divert(os, "listdir", is_dev, lambda path: [*list_natively(path), *map(os.path.basename, filter(is_bus, granted()))])
     divert(os, "scandir", is_dev, Entries)
     divert(io, "open", is_bus, open_file)
     divert(io, "open", lambda path: text_of(path) == REVISION, lambda *arguments, **options: io.BytesIO(revision()))
     vars(builtins).update(open=io.open)
+    vars(os).update(counters.FLAGS, eventfd=eventfd, eventfd_read=eventfd_read, eventfd_write=eventfd_write)
     vars(errno).update(EREMOTEIO=EREMOTEIO, errorcode={**errno.errorcode, EREMOTEIO: "EREMOTEIO"})
     # Scripts give a register's value its sign with a type such as `c_short`.
     divert(deferred, "member", "ctypes".__eq__, lambda parent, name: structures.INTEGERS.get(name) or member(parent, name))

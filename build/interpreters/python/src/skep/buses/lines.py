@@ -81,7 +81,12 @@ class Line:
         scheduler.pause_if_polling()
         return call(host.line_get, self.device) != self.settings.active_low
 
+    def is_output(self) -> bool:
+        return call(host.describe, self.device).is_output if self.settings.is_output is None else self.settings.is_output
+
     def set(self, level: object) -> None:
+        if self.settings.is_output is None:
+            return self.configure(dataclasses.replace(self.settings, is_output=True, level=bool(level)))
         call(host.line_set, self.device, bool(level) != self.settings.active_low)
 
     def pulse(self, on_us: int, off_us: int) -> None:

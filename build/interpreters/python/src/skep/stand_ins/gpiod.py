@@ -112,7 +112,7 @@ class Request:
 
     def set_values(self, values: dict[int, Any]) -> None:
         levels = {self.line(offset): value.value for offset, value in values.items()}
-        if inputs := [line.device for line in levels if not line.settings.is_output]:
+        if inputs := [line.device for line in levels if not line.is_output()]:
             raise OSError(errno.EPERM, f"{inputs[0]} is not requested with Direction.OUTPUT")
         for line, level in levels.items():
             line.set(level)
