@@ -67,6 +67,8 @@ cargo xtask TASK
   soak signatures  images signed by cosign, which must be on PATH
   soak backup      a swarm rebuilt from a bucket of SeaweedFS, whose weed must be on PATH
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
+  soak device [--minutes 60] [--cuts 10]
+                   sensors under QEMU, through an outage, power cuts and a package upgrade
   soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
   soak node-compat DIRECTORY [--renew] [MODULE...]
@@ -118,6 +120,7 @@ fn main() -> ExitCode {
         ["soak", "signatures"] => soak::signatures::run(),
         ["soak", "backup"] => soak::backup::run(),
         ["soak", "apps"] => soak::apps::run(),
+        ["soak", "device", options @ ..] => soak::device::run(options),
         ["soak", "edge", parts @ ..] => soak::edge::run(parts),
         ["soak", "fuzz"] => soak::fuzz(),
         ["soak", "lifecycle", args @ ..] => soak::lifecycle::run(args),

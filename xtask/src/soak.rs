@@ -4,6 +4,7 @@ pub(crate) mod api;
 pub(crate) mod apps;
 pub(crate) mod backup;
 pub(crate) mod client;
+pub(crate) mod device;
 pub(crate) mod edge;
 pub(crate) mod installation;
 pub(crate) mod lifecycle;
