@@ -41,6 +41,8 @@ pub(super) struct Gpio {
     /// The number, the direction and the time of each.
     edges: VecDeque<(u64, bool, u64)>,
     last_edge: u64,
+    /// The bias between tasks. The board's own is unknown, so it lasts only until a task sets one.
+    idle_bias: Bias,
 }
 
 impl Gpio {
@@ -55,6 +57,7 @@ impl Gpio {
             pulse: None,
             edges: VecDeque::new(),
             last_edge: 0,
+            idle_bias: Bias::AsIs,
         }
     }
 
@@ -98,11 +101,22 @@ impl Gpio {
         }
         // Making it an input would change an output's level too.
         if !is_writable && self.offer.safe.is_some() {
-            return Err(Code::Denied.with("the service may only read its level; remove `:r`"));
+            return match settings {
+                LineSettings { output: Some(_), .. } => {
+                    Err(Code::Denied.with("the service may only read it; remove `:r`"))
+                }
+                LineSettings { edges: false, bias: Bias::AsIs | Bias::Disabled, .. } => {
+                    self.get().map(drop)
+                }
+                _ => Err(Code::Unsupported.with("with `:r`, an output has no edges and no bias")),
+            };
         }
         // The kernel may still hold edges from before.
         self.with_line(Line::edges)?;
         self.edges.clear();
+        if settings.bias != Bias::AsIs {
+            self.idle_bias = Bias::Disabled;
+        }
         if let Err(error) = self.with_line(|line| Ok(line.configure(settings)))? {
             let _ = self.reset();
             return Err(error);
@@ -206,13 +220,12 @@ impl Gpio {
     }
 
     fn safe(&self) -> LineSettings {
-        match self.offer.safe {
-            Some(SafeLevel::Driven(level)) => {
-                LineSettings { output: Some(level), ..LineSettings::INPUT }
-            }
-            Some(SafeLevel::Input) => LineSettings { bias: Bias::Disabled, ..LineSettings::INPUT },
-            None => LineSettings::INPUT,
-        }
+        let (output, bias) = match self.offer.safe {
+            Some(SafeLevel::Driven(level)) => (Some(level), self.idle_bias),
+            Some(SafeLevel::Input) => (None, Bias::Disabled),
+            None => (None, self.idle_bias),
+        };
+        LineSettings { output, bias, ..LineSettings::INPUT }
     }
 
     fn reset(&mut self) -> BusResult<()> {

@@ -169,6 +169,7 @@ fn refused(error: LinuxI2CError) -> BusError {
         Some(Errno::NXIO | Errno::REMOTEIO | Errno::NODEV) => {
             Code::NoAcknowledge.with("the chip does not answer; check its wiring and its address")
         }
+        Some(Errno::AGAIN) => Code::Io.with("another controller has taken the bus; try again"),
         Some(Errno::OPNOTSUPP) => Code::Unsupported.with("its adapter cannot send this transfer"),
         _ => failed(error),
     }

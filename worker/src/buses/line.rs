@@ -115,10 +115,8 @@ impl Line {
     }
 }
 
-/// All but the line's direction.
+/// The names of the chip and the line.
 pub(super) fn describe(offer: &BusOffer, offset: u32) -> BusResult<Description> {
-    let revision = std::fs::read("/sys/firmware/devicetree/base/system/linux,revision").ok();
-    let board_revision = revision.and_then(|it| it.try_into().ok()).map(u32::from_be_bytes);
     let (chip_label, chip_lines, line_name) = if offer.simulation.is_some() {
         ("simulated".to_owned(), offset.saturating_add(1).max(64), format!("GPIO{offset}"))
     } else {
@@ -127,7 +125,7 @@ pub(super) fn describe(offer: &BusOffer, offset: u32) -> BusResult<Description> 
         let line = v2::get_line_info(&file, offset).map_err(|it| unavailable(os_error(it)))?;
         (String::from(&chip.label), chip.num_lines, String::from(&line.name))
     };
-    Ok(Description { chip_label, chip_lines, line_name, board_revision, ..Description::default() })
+    Ok(Description { chip_label, chip_lines, line_name, ..Description::default() })
 }
 
 /// The clock of the kernel's edges.

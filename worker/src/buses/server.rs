@@ -98,6 +98,7 @@ impl Server {
     fn call(&mut self, request: Request, is_writable: bool) -> BusResult<Response> {
         request.check_size()?;
         let (mut response, now) = (Response::default(), Instant::now());
+        let is_describe = matches!(request, Request::Describe);
         match (&mut self.driver, request) {
             (Driver::I2c(i2c), Request::Describe) => {
                 response.description.functions = i2c.functions()?
@@ -125,6 +126,7 @@ impl Server {
             }
             _ => return Err(Code::Invalid.with("the call is for another kind of device")),
         }
+        response.description.board_revision = is_describe.then(board_revision).flatten();
         Ok(response)
     }
 
@@ -168,4 +170,9 @@ impl Server {
             self.logged.push((Instant::now(), text.to_owned()));
         }
     }
+}
+
+fn board_revision() -> Option<u32> {
+    let bytes = std::fs::read("/sys/firmware/devicetree/base/system/linux,revision").ok()?;
+    bytes.try_into().ok().map(u32::from_be_bytes)
 }

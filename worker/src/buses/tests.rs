@@ -62,6 +62,7 @@ fn an_output_needs_a_safe_level_and_the_right_to_write() {
         let (offer, _file) = simulated(offer);
         let (mut gpio, now) = (Gpio::new(offer, 1), Instant::now());
         assert_eq!(gpio.configure(HIGH, is_writable, now).unwrap_err().code, Code::Denied);
+        gpio.configure(Some(LineSettings::INPUT), is_writable, now).unwrap();
         assert_eq!(gpio.set(true, now).unwrap_err().code, Code::Denied);
         assert_eq!(gpio.get(), Ok(false));
     }

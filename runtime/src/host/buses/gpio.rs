@@ -102,6 +102,8 @@ struct Pin {
     endpoint: Endpoint,
     config: Config,
     has_edges: bool,
+    /// The level last asked for. Another chip may pull an open drain away from it.
+    is_set_high: bool,
 }
 
 /// Keeps its future, because a guest's poll may end at any time. `None` is ready.
@@ -251,21 +253,21 @@ fn open(state: &State, config: Config, first: Option<PinState>) -> Call<Outcome<
                 return Err(error.into());
             }
         }
-        Ok(Pin { endpoint, config, has_edges: settings.edges })
+        Ok(Pin {
+            endpoint,
+            config,
+            has_edges: settings.edges,
+            is_set_high: settings.output == Some(true),
+        })
     })
 }
 
 /// `None` toggles the pin.
 fn set(state: &mut State, pin: This, next: Option<PinState>) -> Call<Outcome<()>> {
-    let pin = state.table().get(&pin)?.clone();
-    call(async move {
-        let is_high = match next {
-            Some(next) => pin.config.is_high(next),
-            None => !pin.is_high().await?,
-        };
-        pin.endpoint.ask(Request::LineSet(is_high)).await?;
-        Ok(())
-    })
+    let pin = state.table().get_mut(&pin)?;
+    pin.is_set_high = next.map_or(!pin.is_set_high, |next| pin.config.is_high(next));
+    let (endpoint, request) = (pin.endpoint.clone(), Request::LineSet(pin.is_set_high));
+    call(async move { endpoint.ask(request).await.map(drop).map_err(GpioError::from) })
 }
 
 fn read<T: Send + 'static>(
