@@ -148,7 +148,12 @@ fn check_spec(view: &View, stack: &str, spec: &ServiceSpec) -> Result<()> {
 
 /// Applies the module's table. A name of an earlier version also gives the newest.
 fn secret<'a>(view: &'a View, stack: &str, upstream: &Upstream) -> Option<&'a Secret> {
-    let named = resolve_in(view, stack, &upstream.secret)?;
+    let named = resolve_in(view, stack, &upstream.secret).or_else(|| {
+        // Rotations remove old versions.
+        let (base, number) = upstream.secret.rsplit_once("-v")?;
+        resolve_in(view, stack, base)
+            .filter(|it| number.parse::<u64>().is_ok() && it.spec.name != base)
+    })?;
     let (owner, base) = version::line(&named.meta, &named.spec.name, &named.spec.labels);
     let newest =
         view.secret_named(&version::secrets(view, owner, base, |_| false).first()?.name)?;
