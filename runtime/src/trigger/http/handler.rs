@@ -363,7 +363,7 @@ impl Handler {
     ) -> HttpResponse {
         let (mut parts, body) = request.into_parts();
         let is_edited = self.task.extension.grant.is_edited;
-        if is_edited && let Some(response) = preview::respond(&parts, &*self.task.output) {
+        if is_edited && let Some(response) = preview::respond(&parts, &self.task) {
             return response;
         }
         let is_preview = is_edited && preview::prepare(&mut parts);

@@ -16,7 +16,9 @@ use http_body_util::BodyExt;
 use percent_encoding::percent_decode;
 
 use super::handler::{HttpResponse, plain};
-use crate::{Output, OutputStream};
+use crate::OutputStream;
+use crate::host::stdio::LineWriter;
+use crate::host::task::Task;
 
 const QUERY: &str = "skep-preview";
 /// It has no line break, so the page's lines keep their numbers.
@@ -29,12 +31,13 @@ const LINES_MAX: usize = 6;
 const LINE_CHARS_MAX: usize = 500;
 
 /// The response to a request for the script, or to a report.
-pub(super) fn respond(request: &Parts, log: &dyn Output) -> Option<HttpResponse> {
+pub(super) fn respond(request: &Parts, task: &Task) -> Option<HttpResponse> {
     if request.uri.query() != Some(QUERY) {
         return None;
     }
-    for line in request.headers.get(REPORT).map(log_lines).unwrap_or_default() {
-        log.line(OutputStream::Stderr, line.as_bytes());
+    let log = LineWriter::new(OutputStream::Stderr, task.output.clone(), task.throttle.clone());
+    if let Some(report) = request.headers.get(REPORT).filter(|_| log.wait().is_none()) {
+        log.feed(format!("{}\n", log_lines(report).join("\n")).as_bytes());
     }
     let mut response = plain(StatusCode::OK, include_str!("preview.js"));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/javascript"));
