@@ -90,10 +90,13 @@ pub(crate) fn reconcile(
     let mut changes: Vec<_> =
         old.into_iter().filter_map(|task| retire(view, service, task)).collect();
     changes.extend(superfluous.into_iter().map(restart::shut));
+    let mut handed_over = BTreeSet::new();
     if applies(view, service) {
         let slots = open_slots(view, service, part);
         for node in slots.filter_map(|slot| view.node(slot.node()?)) {
-            changes.extend(standing::reconcile(view, service, node, now, ids));
+            let made = standing::reconcile(view, service, node, now, ids);
+            handed_over.extend((!made.is_empty()).then_some(Slot::Node(node.id)));
+            changes.extend(made);
         }
     }
     changes.truncate(PASS_CHANGES_MAX);
@@ -110,6 +113,7 @@ pub(crate) fn reconcile(
         _ => left,
     };
     let free = open_slots(view, service, part).filter(|slot| is_free(view, service, *slot, now));
+    let free = free.filter(|slot| !handed_over.contains(slot));
     let room = backlog::room(view, service);
     // A later pass would not return to a gap, unless the job has a schedule: see `open_slots`.
     let last = view

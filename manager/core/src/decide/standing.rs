@@ -3,6 +3,7 @@
 //! | situation | change |
 //! |---|---|
 //! | a ready node can start runs itself, and has no part left in a run of the managers | a standing task, for the runs after now |
+//! | ... or its part in a due run has not begun | the same, from that run on |
 //! | the spec has changed, or a node label that the task reads | a second one; the node ends the first between two runs |
 //! | ... and the job waits for a dependency or a migration | none until then |
 //! | the calendar was set back far behind the task's first run | a second one, for the runs after now |
@@ -14,8 +15,8 @@
 //! So the hand-over repeats no run, whatever the node's clock shows.
 
 use skep_api::{
-    Availability, IdGen, Node, NodeRuns, NodeState, Origin, ScheduleStatus, Service, Slot, Task,
-    Time, capability,
+    Availability, IdGen, Node, NodeRuns, NodeState, Origin, RunState, ScheduleStatus, Service,
+    Slot, Task, Time, capability,
 };
 
 use super::followed::WAIT_MAX;
@@ -61,16 +62,14 @@ pub(super) fn reconcile(
     if let Some(status) = view.get::<ScheduleStatus>(&service.id.to_string())
         && open.is_some_and(|node| node.status.state == NodeState::Ready)
         && !newest.is_some_and(is_current)
-        && !has_managers_run(view, service, slot, status, now)
+        && let Some(since) = hand_over(view, service, slot, status, now)
         && !gate::is_closed_for(view, service, slot)
     {
-        // After a step back, the managers' last runs lie ahead.
-        let started = status.runs.iter().map(|run| run.due).filter(|due| *due <= horizon);
         let inherited = newest.and_then(|task| task.start_after).filter(|at| *at <= horizon);
         let is_forced = newest.is_some_and(|it| Some(it.spec_version.0) < status.forced_version);
         changes.push(Change::Create(Object::Task(Task {
             job_iteration: Task::STANDING,
-            start_after: inherited.or_else(|| started.chain([view.date(now)]).max()),
+            start_after: inherited.or(Some(since)),
             origin: if is_forced { Origin::Update } else { Origin::Fill },
             ..Task::new(ids.next(), service, slot)
         })));
@@ -78,18 +77,31 @@ pub(super) fn reconcile(
     changes
 }
 
-/// Whether a run of the managers has work left in a slot.
-fn has_managers_run(
+/// The date after which the runs in a slot can be its node's, unless managers have work left there.
+fn hand_over(
     view: &View,
     service: &Service,
     slot: Slot,
     status: &ScheduleStatus,
     now: Time,
-) -> bool {
-    let works = |task: &Task| !task.is_standing() && (task.is_wanted() || may_run(view, task));
-    view.tasks_in(service.id, slot).any(works)
-        || (status.queued.is_some() && !owns(view, service, slot))
-        || (status.is_running() && job::needs_task(view, service, slot, now))
+) -> Option<Time> {
+    let mut tasks = view.tasks_in(service.id, slot).filter(|task| !task.is_standing());
+    if tasks.clone().any(|task| task.is_wanted() || may_run(view, task)) {
+        return None;
+    }
+    let active = status.runs.iter().find(|run| run.state == RunState::Running);
+    let owed = active.filter(|_| job::needs_task(view, service, slot, now));
+    let since = match owed {
+        // A forced run has no time in the schedule.
+        Some(run) if run.started == Some(run.due) => return None,
+        Some(_) if tasks.any(|task| task.job_iteration == status.iteration) => return None,
+        Some(run) => Time::from_nanos(run.due.as_nanos().saturating_sub(1)),
+        None if status.queued.is_some() && !owns(view, service, slot) => return None,
+        None => view.date(now),
+    };
+    // After a step back, the managers' last runs lie ahead.
+    let started = status.runs.iter().filter(|run| run.started.is_some() && Some(*run) != owed);
+    started.map(|run| run.due).filter(|due| due.since(since) <= WAIT_MAX).chain([since]).max()
 }
 
 /// Removes the reports whose node, job or schedule is gone.

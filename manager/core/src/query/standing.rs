@@ -128,6 +128,8 @@ pub(crate) fn merge_runs(view: &View, service: &Service, status: &mut ScheduleSt
     if all.is_empty() {
         return;
     }
+    // Such a run had no task, because the nodes took it over.
+    status.runs.retain(|run| run.state != RunState::Skipped || run.started.is_none());
     for (_, runs) in all {
         status.runs.extend(&runs.status.runs);
         status.queued = status.queued.max(runs.status.queued);

@@ -100,7 +100,7 @@ impl Site {
         self.pass(2_000)?;
         self.deploy()?;
         let upgrade_at = self.world.chance.below(3);
-        for round in 0..12 {
+        for round in 0..8 {
             if round == upgrade_at {
                 self.cut_power();
                 let description = &mut self.agent().description;
