@@ -68,7 +68,7 @@ pub fn admit_update_now(view: &View, node: Id<Node>, stack: Option<&str>) -> Res
     let mut outcome = PinOutcome::default();
     for service in services_of(view, stack)? {
         let is_offered = view.offered_to(node.id).any(|(it, _)| it.id == service.id);
-        if is_offered || guard::is_locked(view, service.id, slot) {
+        if is_offered || guard::is_deferred(view, service.id, slot) {
             let started =
                 view.tasks_in(service.id, slot).filter(|it| it.status.started_at.is_some());
             let tasks =

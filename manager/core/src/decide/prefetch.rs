@@ -6,7 +6,7 @@
 //! | the new task is prepared | the old task is told to stop; the new one starts after that |
 //! | the new task is rejected | the old task keeps running |
 //! | the old task stays on a node that is down | the new one is held until the node returns |
-//! | the service has an update window or lock | the new task is held likewise, and for as long as the node reports a lock |
+//! | the service has an update window or lock | the new task is held likewise, and for as long as the node reports a lock or a closed window |
 //! | nothing can compile for the old task's node | the old task runs until that changes, or another node prepares the new one |
 //! | the new task reads node labels | it is held likewise, and the old task runs for as long as one is missing |
 //! | no node has room for the new task beside the old one | the old task is told to stop |
@@ -43,7 +43,7 @@ pub(super) fn kept<'a>(
 
 /// Whether `task` is prepared, or cannot be while `old` runs.
 pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
-    if stays(view, old) || crate::target::guard::is_locked(view, old.service, old.slot) {
+    if stays(view, old) || crate::target::guard::is_deferred(view, old.service, old.slot) {
         return false;
     }
     if task.node.is_some() || task.status.err.is_empty() {

@@ -223,7 +223,7 @@ impl<'a> Evidence<'a> {
                 return Some((Time::ZERO, task));
             }
             let is_awaited = (is_unproven || is_substitute(view, task))
-                && !guard::is_locked(view, task.service, task.slot);
+                && !guard::is_deferred(view, task.service, task.slot);
             if !is_awaited || !task.is_active() || task.status.started_at.is_some() {
                 return None;
             }

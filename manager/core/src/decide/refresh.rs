@@ -2,7 +2,7 @@
 //!
 //! | a running task with the old content | change |
 //! |---|---|
-//! | is about to be replaced by an update, holds an update lock, or its node takes no tasks | none |
+//! | is about to be replaced by an update, waits for its update window or lock, or its node takes no tasks | none |
 //! | as many slots of its version as the update's parallelism are restarting or failing | none |
 //! | reads a label that its node lacks | none until the label is set |
 //! | otherwise | a successor, in the update order of its version |
@@ -154,7 +154,8 @@ impl<'a> Refresh<'a> {
                 && (is_held || !outdated.is_outdated(task) || is_left_behind(task))
                 && task.node.and_then(|node| view.node(node)).is_some_and(is_ready)
                 && global::is_open(view, service, task.slot)
-                && !target::guard::is_locked(view, id, task.slot)
+                && !target::guard::is_deferred(view, id, task.slot)
+                && !target::hold(view, service, task.slot).is_some_and(HoldReason::is_wait)
         });
         let restarting = later.into_iter().filter_map(|task| Some((task, busy_until(view, task)?)));
         Some(Self { view, service, outdated, stale, restarting: restarting.collect() })
@@ -244,7 +245,7 @@ impl<'a> Refresh<'a> {
 /// Whether a task from after the rotation counts against the parallelism, and until when.
 fn busy_until(view: &View, task: &Task) -> Option<Option<Time>> {
     if !matches!(task.origin, Origin::Move | Origin::Restart)
-        || target::guard::is_locked(view, task.service, task.slot)
+        || target::guard::is_deferred(view, task.service, task.slot)
     {
         return None;
     }

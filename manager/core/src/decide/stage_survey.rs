@@ -145,8 +145,8 @@ impl<'a> Surveyor<'a, '_> {
         }
         let is_sound = row.failure.is_none() && !is_accepted;
         let is_replica = row.slot.node().is_none();
-        let is_locked = !row.has_run && guard::is_locked(self.view, self.service.id, row.slot);
-        if row.state() == NodeState::Down || is_locked {
+        let is_deferred = !row.has_run && guard::is_deferred(self.view, self.service.id, row.slot);
+        if row.state() == NodeState::Down || is_deferred {
             if !is_replica || row.live.is_none_or(|task| stays(self.view, task)) {
                 survey.offline += u64::from(is_member && is_sound);
                 return;

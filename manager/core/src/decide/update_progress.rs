@@ -87,7 +87,7 @@ impl UpdatePolicy {
     /// When a new task that does not run counts as failed, if ever.
     pub(super) fn gives_up(&self, view: &View, task: &Task) -> Option<Time> {
         let deadline =
-            self.deadline.filter(|_| !guard::is_locked(view, task.service, task.slot))?;
+            self.deadline.filter(|_| !guard::is_deferred(view, task.service, task.slot))?;
         let unlocked_at = guard::unlocked_at(view, task).unwrap_or(Time::ZERO);
         Some(view.deadline(begin(view, task).max(progressed(task)).max(unlocked_at), deadline))
     }
@@ -161,7 +161,7 @@ impl<'a> InFlight<'a> {
         let (id, version) = (service.id, service.spec_version);
         let started = view.made(id, version, Progress::Starts, Time::ZERO).map(|(_, task)| task);
         let start = |task: &'a Task| Start { task, gives_up: policy.gives_up(view, task) };
-        let counts = |task: &&Task| task.is_wanted() && !guard::is_locked(view, id, task.slot);
+        let counts = |task: &&Task| task.is_wanted() && !guard::is_deferred(view, id, task.slot);
         let starting = started.filter(counts).map(start);
         let overtaken = match view.compat() {
             Compat::Skep => view.made_before(id, version, Progress::Starts),

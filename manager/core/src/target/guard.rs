@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | a download, or nothing about this version since it connected | keeps its version | takes other slots, but does not complete |
 //! | a closed window, or a lock | keeps its version | passes it by; the node catches up later |
-//! | a lock that was taken after the slot got its new task | has both tasks | neither waits for the new one nor counts it as late |
+//! | either, after the slot got its new task | has both tasks | neither waits for the new one nor counts it as late |
 //! | that it is ready, or an operator has overridden it | is not held | takes it in its turn |
 //!
 //! A report is always late, so it only spares the roll-out. The node itself enforces a lock, for as
@@ -25,7 +25,7 @@ use super::{HoldReason, Target};
 use crate::change::Change;
 use crate::owned_slot::{last_established, last_rolled_back};
 use crate::query::nodes::suits;
-use crate::query::updates::{is_rolling_back, replaces_tasks};
+use crate::query::updates::{is_rolling_back, predecessor, replaces_tasks};
 use crate::rollout;
 use crate::store::View;
 use crate::tenancy::allowed::is_barred;
@@ -68,8 +68,9 @@ pub(super) fn target(
         return None;
     }
     let Some(kept) = kept(view, service, slot, planned) else {
-        let is_late = planned == service.spec_version && is_locked(view, service.id, slot);
-        return is_late.then_some(Target::held(planned, HoldReason::Locked));
+        let reason =
+            deferral(view, service.id, slot).filter(|_| planned == service.spec_version)?;
+        return Some(Target::held(planned, reason));
     };
     let report = view.get::<Readiness>(&node.id.to_string());
     let is_fresh = node.status.state == NodeState::Ready
@@ -84,15 +85,25 @@ pub(super) fn target(
     Some(Target::held(kept.spec_version, reason))
 }
 
-/// Whether the node of `slot` has reported that a lock delays a change there.
-pub(crate) fn is_locked(view: &View, service: Id<Service>, slot: Slot) -> bool {
+/// Why a change that has begun in `slot` cannot go on, by its node's report.
+pub(super) fn deferral(view: &View, service: Id<Service>, slot: Slot) -> Option<HoldReason> {
     // Most swarms have no record, and then need not format the key.
-    let node = view.all::<Readiness>().next().and(slot.node());
-    let entry = node.and_then(|it| view.get::<Readiness>(&it.to_string())?.services.get(&service));
-    entry.is_some_and(|it| it.1 == UpdateReadiness::Locked)
+    let node = view.all::<Readiness>().next().and(slot.node())?;
+    let fetches = |task: &Task| task.is_active() && predecessor(view, task).is_some();
+    match view.get::<Readiness>(&node.to_string())?.services.get(&service)?.1 {
+        UpdateReadiness::Locked => Some(HoldReason::Locked),
+        UpdateReadiness::Window if view.tasks_in(service, slot).any(fetches) => {
+            overridden(view, view.service(service)?, node).is_none().then_some(HoldReason::Window)
+        }
+        _ => None,
+    }
 }
 
-/// A time after which no lock has delayed `task`, unless it [`is_locked`].
+pub(crate) fn is_deferred(view: &View, service: Id<Service>, slot: Slot) -> bool {
+    deferral(view, service, slot).is_some()
+}
+
+/// A time after which its node has not delayed `task`, unless it [`is_deferred`].
 pub(crate) fn unlocked_at(view: &View, task: &Task) -> Option<Time> {
     let node = guarded_node(view, view.service(task.service)?, task.slot)?;
     Some(view.record_meta::<Readiness>(&node.id.to_string())?.updated_at)

@@ -4,7 +4,7 @@ use skep_api::{Availability, Mode, Node, Origin, Service, Slot, Task, TaskState}
 
 use super::pin::Pin;
 use super::resuming::is_resuming;
-use super::{HoldReason, Target, hold, target};
+use super::{HoldReason, Target, guard, hold, target};
 use crate::query::nodes::has_target;
 use crate::query::tasks::{is_failure, is_finished};
 use crate::query::updates::replaces_tasks;
@@ -98,6 +98,11 @@ pub fn device_states<'a>(view: &'a View, service: &Service) -> Vec<DeviceState<'
             Some(task) if confirms(view, task, target) => DeviceProgress::Running,
             Some(_) => DeviceProgress::Updating,
             None if view.is_lost(node.id) => DeviceProgress::Offline,
+            // Its task was told to stop, and runs until its lock ends.
+            None if guard::is_deferred(view, service.id, slot) => {
+                target.hold = target.hold.or(Some(HoldReason::Locked));
+                DeviceProgress::Waiting
+            }
             None => progress_without_task(view, service, slot),
         };
         Some(DeviceState { node, target, is_pinned, serving, progress })

@@ -13,7 +13,7 @@ fn tell(swarm: &mut Cluster, node: &str, readiness: UpdateReadiness) {
 
 fn offered(settings: &str) -> Cluster {
     devices(&format!(
-        "svc web mode=global {STAYS} label=skep.update_lock:1m {settings}\nrun\nupdate web image=web:2"
+        "secret key\nsvc web mode=global {STAYS} label=skep.update_lock:1m {settings}\nrun\nupdate web image=web:2"
     ))
 }
 
@@ -69,6 +69,15 @@ fn a_waiting_node_keeps_its_version_through_faults_and_further_updates() {
 }
 
 #[test]
+fn a_rotation_does_not_restart_a_waiting_node() {
+    let mut swarm = waiting("secret=key", Window);
+    let old = swarm.find("web.n1").id;
+    rotate(&mut swarm);
+    swarm.run(LATER);
+    assert!(serving(&swarm).contains(&old));
+}
+
+#[test]
 fn a_report_from_before_an_outage_does_not_open_the_window() {
     let mut swarm = offered("");
     tell(&mut swarm, "n1", Ready);
@@ -78,17 +87,21 @@ fn a_report_from_before_an_outage_does_not_open_the_window() {
 }
 
 #[test]
-fn a_lock_that_is_reported_late_neither_fails_nor_blocks_the_update() {
-    for settings in ["", "label=skep.rollout:100%"] {
+fn a_wait_that_is_reported_late_neither_fails_nor_blocks_the_update() {
+    for (settings, readiness, expected) in [
+        ("", Locked, "2/2 waiting locked"),
+        ("", Window, "2/2 waiting window"),
+        ("label=skep.rollout:100%", Locked, "2/2 waiting locked"),
+    ] {
         let mut swarm = offered(&format!("update.order=stop-first {settings}"));
         tell(&mut swarm, "n1", Ready);
         swarm.run("decide");
-        tell(&mut swarm, "n1", Locked);
+        tell(&mut swarm, "n1", readiness);
         tell(&mut swarm, "n2", Ready);
         swarm.run(&format!("{LATER}\nwait 3600\n{LATER}"));
         assert_eq!(
             (shown(&swarm).as_str(), state(&swarm)),
-            ("2/2 waiting locked", Some(UpdateState::Completed))
+            (expected, Some(UpdateState::Completed))
         );
         tell(&mut swarm, "n1", Ready);
         assert_eq!(image_after(&mut swarm, "run"), "web:2");
