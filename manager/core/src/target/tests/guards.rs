@@ -72,7 +72,7 @@ fn a_waiting_node_keeps_its_version_through_faults_and_further_updates() {
 fn a_rotation_does_not_restart_a_waiting_node() {
     let mut swarm = waiting("secret=key", Window);
     let old = swarm.find("web.n1").id;
-    rotate(&mut swarm);
+    rotate(&mut swarm, "key", 2);
     swarm.run(LATER);
     assert!(serving(&swarm).contains(&old));
 }
