@@ -37,7 +37,7 @@ def wait(what: str, condition: Callable[[], object]) -> None:
                 return say(what)
         except (Failure, OSError) as failure:
             error = str(failure)
-        time.sleep(5)
+        time.sleep(15)
     raise Failure(f"timed out: {what}\n{error}")
 
 

@@ -23,10 +23,11 @@ INIT, JOIN, DEPLOY, QUERY = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | 
 # Each job has its own sensor, so a value names its job.
 PYTHON, RUST = "21.5", "18.5"
 PERIOD_SECONDS = 60
+YEAR_2000 = 946_684_800
 WORKER = "/var/lib/skep/worker"
 MORE_OFFERS = (
-    '"/dev/i2c-1@0x49", "/dev/i2c-3@0x50", "/dev/spidev42.1", "/dev/gpiochip0@4", "/dev/gpiochip0@17,safe=low", '
-    '"/dev/gpiochip0@18,safe=low,watchdog=40s", "/dev/gpiochip0@22,safe=high"'
+    '"/dev/i2c-1@0x49", "/dev/i2c-3@0x50", "/dev/spidev42.1", "/dev/gpiochip-sim@4", "/dev/gpiochip-sim@17,safe=low", '
+    '"/dev/gpiochip-sim@18,safe=low,watchdog=40s", "/dev/gpiochip-sim@22,safe=high"'
 )
 
 
@@ -40,6 +41,8 @@ class Soak:
         shutil.copy(package, site.directory / "skep-edge_1.deb")
         wait("the server has started", lambda: site.server("skep version"))
         site.server(INIT)
+        # An emulated device on a busy machine can stall for longer than three default periods.
+        site.server("skep swarm update --dispatcher-heartbeat 30s")
         # The guide's reboot must wait for the other offers.
         site.device("cd /mnt\n" + JOIN.removesuffix("sudo reboot\n"))
         site.device(f"sed -i '$s|]|, {MORE_OFFERS}]|' /etc/skep/skep.toml; touch /run/first; (sleep 1; sudo reboot) &")
@@ -100,7 +103,7 @@ class Soak:
 
     def boot_without_clock(self) -> None:
         """Also lets the time of the last run pass a second time."""
-        self.site.boot(0)
+        self.site.boot(YEAR_2000)
         self.expect_levels("the daemon runs with a wrong clock", {17: 1})
         self.set_clock(max(self.stored)[0] - 5)
         time.sleep(25)
@@ -148,7 +151,7 @@ class Soak:
 
         wait("the hardware is unplugged", lambda: site.device("unplug; echo done"))
         self.expect_log("failed:")
-        wait("both are problems", lambda: {"i2c-1@0x48", "gpiochip0@22"} <= set(re.findall(r"[\w-]+@\w+", self.problems())))
+        wait("both are problems", lambda: {"i2c-1@0x48", "gpiochip-sim@22"} <= set(re.findall(r"[\w-]+@\w+", self.problems())))
         say(self.problems())
         site.device("plug")
         plugged_at = time.time()

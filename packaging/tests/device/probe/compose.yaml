@@ -13,14 +13,18 @@ services:
   relay:
     build: {context: ., target: relay.py}
     command: python relay.py
-    devices: ["/dev/gpiochip0@17", "/dev/gpiochip0@18"]
+    devices: ["/dev/gpiochip-sim@17:/dev/gpiochip0", "/dev/gpiochip-sim@18:/dev/gpiochip0"]
     stop_grace_period: 1s
     deploy: {mode: global}
     x-skep: {stay_on_disconnect: true}
   probe:
     build: {context: ., target: relay.py}
     command: python probe.py
-    devices: ["/dev/i2c-3@0x50:/dev/i2c-1", "/dev/spidev42.1:/dev/spidev0.0", "/dev/gpiochip0@4", "/dev/gpiochip0@22"]
+    devices:
+      - /dev/i2c-3@0x50:/dev/i2c-1
+      - /dev/spidev42.1:/dev/spidev0.0
+      - /dev/gpiochip-sim@4:/dev/gpiochip0
+      - /dev/gpiochip-sim@22:/dev/gpiochip0
     deploy:
       replicas: 0
       restart_policy: {condition: none}
