@@ -10,7 +10,7 @@ import { image, plural } from "./words.js";
 /**
  * @typedef {{version: number, image: string, role: string, running: number, notRunning: number, offline: number}} Version
  * @typedef {{task: string, node: string, slot: number, reason: string}} Failure
- * @typedef {{id: string, name: string, update?: {state: string} | null}} Service
+ * @typedef {{id: string, name: string, mode: string, update?: {state: string} | null}} Service
  * @typedef {object} Rollout
  * @property {boolean} global
  * @property {string} state
