@@ -92,14 +92,11 @@ impl<E: Engine> Supervisor<E> {
     fn start_sandbox(&mut self, id: Id<Task>) {
         // Preparing applied the quotas from when it began.
         self.update_quotas(id);
-        let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
-            return;
-        };
+        let Some((entry, task)) = self.tasks.get_mut(&id).zip(self.wanted.task(id)) else { return };
         let Some(Prepared { ready, files, disk, attachment }) = entry.prepared.take() else {
             return;
         };
-        let kind = ready.kind();
-        let tracer = self.parts.tracer.as_ref();
+        let (kind, tracer) = (ready.kind(), self.parts.tracer.as_ref());
         let granted = self.wanted.extension(id).unwrap_or_default();
         let opened = self.parts.serial_ports.claim(&granted.devices).and_then(|claims| {
             let logged = || self.parts.logs.output(task, tracer);
