@@ -8,6 +8,8 @@ from typing import Any
 from componentize_py_types import Err
 from skep_wit.imports import skep_bus_devices_0_1_0 as host
 
+from .. import scheduler
+
 # A Raspberry Pi's error for an address that does not answer. WASI has no such number.
 EREMOTEIO = 121
 ERRORS = {
@@ -21,6 +23,13 @@ ERRORS = {
     host.ErrorCode.IO: errno.EIO,
 }
 U32_MAX = 2**32 - 1
+# How long a loop may use devices without waiting, before other threads and SIGTERM's handler run. A turn after each
+# call would often pin another thread on a lock that the caller has.
+TURN_SECONDS_MAX = 0.05
+
+# It ends when the program next waits. Its deadline is the time of its creation.
+turn = scheduler.Wait()
+turn.end()
 
 
 def call(function: Callable[..., Any], *arguments: Any) -> Any:
@@ -29,6 +38,20 @@ def call(function: Callable[..., Any], *arguments: Any) -> Any:
         return function(*arguments)
     except Err as error:
         raise OSError(ERRORS[error.value.code], error.value.message) from None
+
+
+def call_in_turn(function: Callable[..., Any], *arguments: Any) -> Any:
+    """For the calls that a script may repeat for ever."""
+    global turn
+    result = call(function, *arguments)
+    if scheduler.is_alone():
+        return result
+    if turn.ended is not None:
+        scheduler.watched.pop(turn, None)
+        scheduler.watched[turn := scheduler.Wait(scheduler.now())] = None
+    elif scheduler.now() > turn.deadline + TURN_SECONDS_MAX:
+        scheduler.pause()
+    return result
 
 
 def unsupported(feature: str) -> OSError:

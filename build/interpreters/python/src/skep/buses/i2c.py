@@ -4,7 +4,7 @@ import errno
 import operator
 from typing import Any
 
-from . import call, describe, host, structures, unsupported
+from . import call_in_turn, describe, host, structures, unsupported
 
 SLAVE, TENBIT, FUNCS, SLAVE_FORCE, RDWR, PEC, SMBUS = 0x703, 0x704, 0x705, 0x706, 0x707, 0x708, 0x720
 QUICK, BYTE, BYTE_DATA, WORD_DATA, PROCESS_CALL, BLOCK, BLOCK_PROCESS_CALL, I2C_BLOCK = host.SmbusProtocol
@@ -29,15 +29,15 @@ class Bus:
     def read(self, count: int) -> bytes:
         if operator.index(count) < 0:
             raise OSError(errno.EINVAL, f"cannot read {count} bytes")
-        return call(host.i2c_transfer, self.device, [host.I2cMessage_Read(min(int(count), MESSAGE_BYTES_MAX))])[0]
+        return call_in_turn(host.i2c_transfer, self.device, [host.I2cMessage_Read(min(int(count), MESSAGE_BYTES_MAX))])[0]
 
     def write(self, data: Any) -> int:
         part = bytes(memoryview(data))[:MESSAGE_BYTES_MAX]
-        call(host.i2c_transfer, self.device, [host.I2cMessage_Write(part)])
+        call_in_turn(host.i2c_transfer, self.device, [host.I2cMessage_Write(part)])
         return len(part)
 
     def smbus(self, protocol: Any, command: int, data: bytes = b"", *, reads: bool) -> bytes:
-        return call(host.smbus, self.device, host.SmbusRequest(protocol, reads, operator.index(command) % 256, data, self.pec))
+        return call_in_turn(host.smbus, self.device, host.SmbusRequest(protocol, reads, operator.index(command) % 256, data, self.pec))
 
     def control(self, request: int, argument: Any) -> int:
         if request in (SLAVE, SLAVE_FORCE):
@@ -69,7 +69,7 @@ class Bus:
         if any(it.addr != messages[0].addr or it.flags > READ_FLAG for it in messages):
             raise unsupported("an I2C transfer with several addresses, or with a flag other than I2C_M_RD,")
         parts = [host.I2cMessage_Read(it.len) if it.flags else host.I2cMessage_Write(bytes(it)) for it in messages]
-        answers = call(host.i2c_transfer, self.device_at(messages[0].addr), parts)
+        answers = call_in_turn(host.i2c_transfer, self.device_at(messages[0].addr), parts)
         for message, answer in zip((it for it in messages if it.flags), answers, strict=True):
             message.buf.memory[: len(answer)] = answer
         return len(messages)

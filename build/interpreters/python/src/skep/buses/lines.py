@@ -11,8 +11,7 @@ import time
 import traceback
 from collections.abc import Callable
 
-from .. import scheduler
-from . import call, host
+from . import call, call_in_turn, host
 
 # Too short for a person at a button to notice.
 POLL_SECONDS = 0.01
@@ -55,7 +54,7 @@ class Line:
         self.settings, self.last_edge, self.is_failing = Settings(), 0, False
         if self.device in requested:
             raise OSError(errno.EBUSY, f"this program has already requested {self.device}")
-        self.get()
+        call(host.line_get, self.device)
 
     def configure(self, settings: Settings) -> None:
         global is_polling
@@ -78,8 +77,7 @@ class Line:
                     raise
 
     def get(self) -> bool:
-        scheduler.pause_if_polling()
-        return call(host.line_get, self.device) != self.settings.active_low
+        return call_in_turn(host.line_get, self.device) != self.settings.active_low
 
     def is_output(self) -> bool:
         return call(host.describe, self.device).is_output if self.settings.is_output is None else self.settings.is_output
@@ -87,12 +85,12 @@ class Line:
     def set(self, level: object) -> None:
         if self.settings.is_output is None:
             return self.configure(dataclasses.replace(self.settings, is_output=True, level=bool(level)))
-        call(host.line_set, self.device, bool(level) != self.settings.active_low)
+        call_in_turn(host.line_set, self.device, bool(level) != self.settings.active_low)
 
     def pulse(self, on_us: int, off_us: int) -> None:
         if not on_us or not off_us:
             return self.set(on_us)
-        call(host.line_pulse, self.device, *((off_us, on_us) if self.settings.active_low else (on_us, off_us)))
+        call_in_turn(host.line_pulse, self.device, *((off_us, on_us) if self.settings.active_low else (on_us, off_us)))
 
     def collect(self) -> list[Edge]:
         try:

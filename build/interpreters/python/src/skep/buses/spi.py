@@ -4,7 +4,7 @@ import dataclasses
 import operator
 from typing import Any
 
-from . import U32_MAX, call, describe, host
+from . import U32_MAX, call, call_in_turn, describe, host
 
 
 class Device:
@@ -20,4 +20,4 @@ class Device:
         speed_hz = operator.index(speed_hz) & U32_MAX or self.settings.speed_hz
         bits = operator.index(bits) & 0xFF or self.settings.bits_per_word
         segment = host.SpiSegment(data, speed_hz, bits, operator.index(delay_us) & 0xFFFF, False)
-        return call(host.spi_transfer, self.path, [segment])[0]
+        return call_in_turn(host.spi_transfer, self.path, [segment])[0]
