@@ -98,7 +98,7 @@ async fn run(
     };
     announce_start(&swarm);
     tokio::spawn(skep_api::boxed(sockets::expire_unclaimed()));
-    let mut ending = tokio::select! {
+    let ending = tokio::select! {
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,
         never = swarm.restart().ask_on(&swarm, hangups) => match never {},
@@ -117,9 +117,7 @@ async fn run(
         otlp.finish().await;
     }
     // A final stop was requested meanwhile.
-    if stop.now_or_never().is_some() {
-        ending = Ending::Stopped;
-    }
+    let ending = if stop.now_or_never().is_some() { Ending::Stopped } else { ending };
     remove_sockets(&config, ending);
     Ok(ending)
 }

@@ -108,6 +108,7 @@ impl ServiceSettings {
 
     pub(crate) fn parse(spec: &ServiceSpec) -> Self {
         let labels = &spec.labels;
+        let duration = |label: &str| skep_api::parse_duration(labels.get(label)?).ok();
         let component = crate::ImageDefaults::applied(&spec.task.component);
         let docker_api = skep_api::DockerApi::role(spec);
         let is_directory =
@@ -157,13 +158,8 @@ impl ServiceSettings {
                 .get(TriggerGrant::ATTEMPTS_LABEL)
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT),
-            event_timeout: labels
-                .get(TriggerGrant::TIMEOUT_LABEL)
-                .and_then(|text| skep_api::parse_duration(text).ok())
-                .filter(|limit| !limit.is_zero()),
-            stall_timeout: labels
-                .get("skep.stall_timeout")
-                .and_then(|text| skep_api::parse_duration(text).ok()),
+            event_timeout: duration(TriggerGrant::TIMEOUT_LABEL).filter(|limit| !limit.is_zero()),
+            stall_timeout: duration("skep.stall_timeout"),
             nocopy: spec.task.component.mounts.iter().filter_map(nocopy_target).collect(),
             fills_image_volumes: crate::ImageDefaults::of(&component)
                 .is_some_and(|it| it.fills_volumes),
