@@ -92,7 +92,7 @@ fn private_records() -> [Change; 3] {
 }
 
 /// The records that level 9 added or extended.
-fn level_9_records() -> [Change; 10] {
+fn level_9_records() -> [Change; 11] {
     let [id, other] = [12, 14].map(Id::<()>::from_u128);
     let faults = json!({
         "failing_requests": [id], "failing_triggers": [id], "full_stores": [id],
