@@ -58,8 +58,7 @@ fn fill_imports(graph: &mut Graph, parts: &[Part]) -> Fallible<()> {
         for import in part.instance.imports.iter().filter(|it| !is_chained(it)) {
             let others = libraries().filter(|it| !std::ptr::eq(*it, part));
             let (fitting, unfit): (Vec<_>, Vec<_>) = others
-                .flat_map(|it| it.instance.exports.iter().map(move |export| (it, export)))
-                .filter(|(_, export)| unversioned(export) == unversioned(import))
+                .filter_map(|it| Some((it, closest(&it.instance.exports, import)?)))
                 .partition(|(_, export)| are_semver_compatible(export, import));
             let fault = match (&fitting[..], &unfit[..]) {
                 ([], []) => continue,
@@ -87,5 +86,32 @@ fn fill_imports(graph: &mut Graph, parts: &[Part]) -> Fallible<()> {
             Err(format!("{title} fills no import; it exports {}", quoted(&instance.exports)).into())
         }
         None => Ok(()),
+    }
+}
+
+/// Of one library's versions of an interface, the imported one, or else the highest that fits.
+fn closest<'a>(exports: &'a [String], import: &str) -> Option<&'a String> {
+    let versions = exports.iter().filter(|export| unversioned(export) == unversioned(import));
+    versions.max_by_key(|export| {
+        let version = export.split_once('@').and_then(|(_, it)| semver::Version::parse(it).ok());
+        (*export == import, are_semver_compatible(export, import), version)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_library_with_several_versions_offers_the_closest() {
+        let exports = ["a:b/c@1.10.0", "a:b/c@1.9.0", "a:b/c@2.0.0"].map(str::to_owned);
+        for (import, expected) in [
+            ("a:b/c@1.9.0", Some("a:b/c@1.9.0")),
+            ("a:b/c@1.0.0", Some("a:b/c@1.10.0")),
+            ("a:b/c@3.0.0", Some("a:b/c@2.0.0")),
+            ("a:b/d@1.9.0", None),
+        ] {
+            assert_eq!(closest(&exports, import).map(String::as_str), expected, "{import}");
+        }
     }
 }
