@@ -77,6 +77,8 @@ class Editor {
   #scrolled = new Map();
   /** The line that gets the caret after the next render. */
   #wantedLine = 0;
+  /** Of the lines of an error, the one that was opened last is marked. */
+  #openedLine = 0;
   /** Whether the user has typed since the last save. A failure then neither moves the caret nor marks a line. */
   #hasTyped = false;
   /** The failure's place that was last opened. */
@@ -132,7 +134,7 @@ class Editor {
 
   /** @param {Place} place */
   #open({ path, line }) {
-    [this.#path, this.#wantedLine, this.#pane] = [path, line, PANES[0]];
+    [this.#path, this.#wantedLine, this.#openedLine, this.#pane] = [path, line, line, PANES[0]];
     this.#history.isOpen = false;
     attempt(() => sessionStorage.setItem("file", path));
     this.project.changed();
@@ -234,7 +236,8 @@ class Editor {
   #fillArea() {
     const { draft, sources } = this.project;
     if (this.#area?.path !== this.#path) return;
-    const place = this.#hasTyped ? undefined : this.#faults.flatMap(({ places }) => places).find(({ path }) => path === this.#path);
+    const places = this.#hasTyped ? [] : this.#faults.flatMap(({ places }) => places).filter(({ path }) => path === this.#path);
+    const place = places.find(({ line }) => line === this.#openedLine) ?? places[0];
     this.#area.input.readOnly = Boolean(sources?.readOnly);
     this.#area.show(draft.text(this.#path) ?? "", place?.line);
     if (this.#wantedLine) this.#area.reveal(this.#wantedLine);

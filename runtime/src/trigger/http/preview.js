@@ -30,12 +30,21 @@
   /** @param {string} message @param {string} trace Its first address of this site, with a line, is the error's place. */
   function report(message, trace) {
     const frames = [...trace.matchAll(/(https?:\S+?):(\d+):\d+\)?$/gm)];
-    const [, url = page, line = 0] = frames.find(([, url]) => url.startsWith(`${location.origin}/`)) ?? [];
+    const [, url = page, line = 0] = frames.find(([, url]) => url !== endpoint && url.startsWith(`${location.origin}/`)) ?? [];
     const key = `${message} ${url} ${line}`;
     if (seen.has(key) || seen.size >= REPORTS_MAX) return;
     seen.add(key);
     sending = sending.then(() => send(message, new URL(url), Number(line))).catch(() => {});
   }
+
+  // The browser's own error for a response that is not JSON has no stack.
+  const { json } = Response.prototype;
+  Response.prototype.json = function () {
+    const { stack } = new Error();
+    return json.call(this).catch((error) => {
+      throw error instanceof SyntaxError ? Object.assign(new SyntaxError(error.message), { stack }) : error;
+    });
+  };
 
   addEventListener("error", (event) => {
     const { target, message, filename, lineno, error } = event;

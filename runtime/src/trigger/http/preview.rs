@@ -78,16 +78,21 @@ pub(super) fn add_script(mut response: HttpResponse) -> HttpResponse {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
     }
     let mut has_begun = false;
-    let mut insert = move |chunk: Bytes| {
-        if chunk.trim_ascii().is_empty() || std::mem::replace(&mut has_begun, true) {
-            return chunk;
-        }
-        match script_offset(&chunk) {
-            Some(at) => Bytes::from([&chunk[..at], TAG, &chunk[at..]].concat()),
-            None => chunk,
-        }
-    };
-    response.map(|body| body.map_frame(move |frame| frame.map_data(&mut insert)).boxed_unsync())
+    response.map(|body| {
+        body.map_frame(move |frame| frame.map_data(|chunk| with_script(chunk, &mut has_begun)))
+            .boxed_unsync()
+    })
+}
+
+/// Only the first chunk that has content can get the script.
+fn with_script(chunk: Bytes, has_begun: &mut bool) -> Bytes {
+    if chunk.trim_ascii().is_empty() || std::mem::replace(has_begun, true) {
+        return chunk;
+    }
+    match script_offset(&chunk) {
+        Some(at) => Bytes::from([&chunk[..at], TAG, &chunk[at..]].concat()),
+        None => chunk,
+    }
 }
 
 /// The first place for an element that leaves the doctype in effect; `None` if `start` is too short
