@@ -95,7 +95,8 @@ pub(crate) fn reconcile(
         let slots = open_slots(view, service, part);
         for node in slots.filter_map(|slot| view.node(slot.node()?)) {
             let made = standing::reconcile(view, service, node, now, ids);
-            handed_over.extend((!made.is_empty()).then_some(Slot::Node(node.id)));
+            let is_taken = !made.is_empty() || standing::awaits_stop(view, service, node);
+            handed_over.extend(is_taken.then_some(Slot::Node(node.id)));
             changes.extend(made);
         }
     }

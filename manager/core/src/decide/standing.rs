@@ -77,6 +77,16 @@ pub(super) fn reconcile(
     changes
 }
 
+/// Whether the hand-over to `node` waits for a replaced run to stop. The next run must then get no
+/// task there, or a job whose runs are all replaced would never be handed over.
+pub(super) fn awaits_stop(view: &View, service: &Service, node: &Node) -> bool {
+    let is_replaced = |task: &Task| {
+        service.job.is_some_and(|job| task.job_iteration < job.iteration) && may_run(view, task)
+    };
+    node.description.has(capability::SCHEDULES)
+        && view.tasks_in(service.id, Slot::Node(node.id)).any(is_replaced)
+}
+
 /// The date after which the runs in a slot can be its node's, unless managers have work left there.
 fn hand_over(
     view: &View,

@@ -168,6 +168,17 @@ fn a_run_belongs_to_the_managers_or_to_the_node_and_never_to_both() {
 }
 
 #[test]
+fn a_job_whose_runs_are_all_replaced_is_handed_over() {
+    let mut swarm = scheduled(&["mode=global-job"], r#", "overlap": "replace""#);
+    set_level(&mut swarm, 8);
+    assert_eq!(after(&mut swarm, "wait 200; state job.n1 running"), "[running] 1");
+    set_level(&mut swarm, 9);
+    assert_eq!(after(&mut swarm, "wait 600"), "[replaced running] 0");
+    after(&mut swarm, "state job.n1 shutdown");
+    assert!(swarm.view().tasks().any(|task| task.is_standing() && task.is_wanted()));
+}
+
+#[test]
 fn only_a_node_with_a_standing_task_reports_runs_and_they_go_with_the_job() {
     let mut swarm = scheduled(&["mode=global-job"], "");
     let report = |swarm: &Cluster, json: &str| {
