@@ -206,8 +206,14 @@ fn kept<'a>(
     let running = tasks().find(|it| it.is_wanted() && it.status.state == TaskState::Running);
     // A rollback does not restart the version that it undoes.
     let ended = || last_established(view, service.id, slot).filter(|_| !is_rolling_back(service));
+    // A node that lost its link during the switch has completed it alone.
+    let has_given_way = |task: &Task| {
+        matches!(task.status.state, TaskState::Running | TaskState::Shutdown)
+            && view.newest_in(service.id, slot).is_some_and(|it| !differs(view, it, planned))
+    };
     let can_return = |task: &&Task| {
         differs(view, task, planned)
+            && !has_given_way(task)
             && view.spec_of(task).is_some_and(|spec| rollout::is_whole(view, spec))
     };
     running.or_else(|| ended().filter(can_return))

@@ -43,6 +43,10 @@ impl Runs {
         for agent in agents.values() {
             let (Some(worker), Some(since)) = (&agent.worker, agent.linked_since) else { continue };
             for id in worker.running() {
+                // The time to stop begins when its lock ends.
+                if worker.updates.delayed.contains(&id) {
+                    self.stop_at.insert(id, now);
+                }
                 let stop_at = self.stop_at.get(&id).copied().unwrap_or(now);
                 let gone = view.task(id).is_none_or(|task| task.desired >= TaskState::Shutdown);
                 if gone && now.since(stop_at.max(since)) > STOP_MAX {

@@ -12,7 +12,7 @@ use crate::sandbox::Image;
 #[derive(Default)]
 pub(crate) struct Updates {
     pub(crate) locks: UpdateLocks,
-    delayed: BTreeSet<Id<Task>>,
+    pub(crate) delayed: BTreeSet<Id<Task>>,
     pub(crate) report: ReadinessReport,
     pub(crate) local_time: Option<Time>,
     /// The tasks that were told to stop since this was last emptied.

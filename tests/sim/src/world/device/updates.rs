@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_granted_lock_and_a_closed_window_hold_through_faults() {
-        for seed in (1..=STEPS).step_by(10) {
+        // In the last, the device completes its switch offline.
+        for seed in (1..=STEPS).step_by(10).chain([4954]) {
             let report = run_updates(seed, &Setting::default());
             assert_eq!(report.violation, None, "{}\nseed {seed}", report.trace);
         }
