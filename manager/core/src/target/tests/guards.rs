@@ -118,6 +118,8 @@ fn an_override_applies_to_one_update_and_not_to_a_pin() {
     unpin(&mut swarm);
     swarm.write(admit_update_now(&swarm.view(), node, None).unwrap().changes);
     assert_eq!(guard::of_node(&swarm.view(), node)[&old.service].overridden, [old.id].into());
+    // Its lock no longer counts, and the override also covers its window.
+    tell(&mut swarm, "n1", Window);
     assert_eq!(image_after(&mut swarm, "run"), "web:2");
     assert_eq!(image_after(&mut swarm, "update web image=web:3"), "web:2");
 }
