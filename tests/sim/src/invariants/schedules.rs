@@ -54,7 +54,10 @@ pub(super) fn at_rest(view: &View, now: Time) -> Checked {
         let works = view.tasks_of(job.id).any(|task| task.is_wanted() && !task.is_standing());
         let date = view.date(now);
         let is_off = status.next.is_none_or(|next| next <= date || next > date.after(WAIT_MAX));
-        if is_off || (all_ready && works != status.is_running()) {
+        // A hand-over waits for the replaced run to stop.
+        let mut live = view.tasks_of(job.id).filter(|task| !task.status.state.is_terminal());
+        let waits = !works && live.any(|task| !task.is_standing() && task.node.is_some());
+        if is_off || (all_ready && !waits && works != status.is_running()) {
             return Err(format!("{} is stuck: {status:?}", job.spec.name));
         }
     }
