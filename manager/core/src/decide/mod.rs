@@ -187,8 +187,7 @@ pub fn decide_with(
     // A new run concerns all slots of its job.
     services.extend(&pass.dirty.services);
     // After the restarts, because a slot that they give up lets a waiting slot start.
-    pass.jobs(&services, &nodes);
-    pass.hand_overs();
+    pass.jobs_with_hand_overs(&services, &nodes);
     // Again, because tasks that the restarts stopped are no longer in flight.
     pass.updates();
     pass.pins();
@@ -424,18 +423,6 @@ impl Pass<'_> {
             self.step(|view, _, _| Vec::from_iter(crate::resubmission::clean_up(view, id)));
         }
         services
-    }
-
-    /// Ends the runs whose last slots have gone to their nodes, which may start a queued one.
-    fn hand_overs(&mut self) {
-        let mut jobs = BTreeSet::from_iter(standing::jobs(&self.draft.view()).map(|job| job.id));
-        if !jobs.is_empty() {
-            self.step(|view, now, _| schedule::reconcile(view, now));
-        }
-        jobs.retain(|id| self.dirty.services.contains(id));
-        if !jobs.is_empty() {
-            self.jobs(&jobs, &BTreeSet::new());
-        }
     }
 
     /// Reconciles the dirty nodes, and returns them. This follows the services, so that a task that

@@ -14,18 +14,40 @@
 //! Managers start no run in a slot that [its node owns](owns), and the node none from before it did.
 //! So the hand-over repeats no run, whatever the node's clock shows.
 
+use std::collections::BTreeSet;
+
 use skep_api::{
-    Availability, IdGen, Node, NodeRuns, NodeState, Origin, RunState, ScheduleStatus, Service,
+    Availability, Id, IdGen, Node, NodeRuns, NodeState, Origin, RunState, ScheduleStatus, Service,
     Slot, Task, Time, capability,
 };
 
 use super::followed::WAIT_MAX;
-use super::{gate, job, restart};
+use super::{Pass, gate, job, restart, schedule};
 use crate::change::{Change, Object};
 use crate::node_labels::have_changed;
 use crate::query::standing::{applies, of_key, owns, takes_runs};
 use crate::query::tasks::may_run;
 use crate::store::View;
+
+impl Pass<'_> {
+    /// Reconciles jobs, and then ends the runs whose last slots have gone to their nodes. That may
+    /// start a queued run.
+    pub(super) fn jobs_with_hand_overs(
+        &mut self,
+        services: &BTreeSet<Id<Service>>,
+        nodes: &BTreeSet<Id<Node>>,
+    ) {
+        self.jobs(services, nodes);
+        let mut standing = BTreeSet::from_iter(jobs(&self.draft.view()).map(|job| job.id));
+        if !standing.is_empty() {
+            self.step(|view, now, _| schedule::reconcile(view, now));
+        }
+        standing.retain(|id| self.dirty.services.contains(id));
+        if !standing.is_empty() {
+            self.jobs(&standing, &BTreeSet::new());
+        }
+    }
+}
 
 /// The jobs that have standing tasks.
 pub(super) fn jobs(view: &View) -> impl Iterator<Item = &Service> {

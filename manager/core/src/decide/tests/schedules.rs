@@ -173,8 +173,8 @@ fn a_job_whose_runs_are_all_replaced_is_handed_over() {
     set_level(&mut swarm, 8);
     assert_eq!(after(&mut swarm, "wait 200; state job.n1 running"), "[running] 1");
     set_level(&mut swarm, 9);
-    assert_eq!(after(&mut swarm, "wait 600"), "[replaced running] 0");
-    after(&mut swarm, "state job.n1 shutdown");
+    // The second run is the node's, so managers skip it.
+    assert_eq!(after(&mut swarm, "wait 600"), "[replaced skipped] 1");
     assert!(swarm.view().tasks().any(|task| task.is_standing() && task.is_wanted()));
 }
 
