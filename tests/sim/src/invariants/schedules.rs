@@ -55,8 +55,13 @@ pub(super) fn at_rest(view: &View, now: Time) -> Checked {
         let date = view.date(now);
         let is_off = status.next.is_none_or(|next| next <= date || next > date.after(WAIT_MAX));
         // A hand-over waits for the replaced run to stop.
-        let mut live = view.tasks_of(job.id).filter(|task| !task.status.state.is_terminal());
-        let waits = !works && live.any(|task| !task.is_standing() && task.node.is_some());
+        let waits = !works
+            && view.tasks_of(job.id).any(|task| {
+                let node = task.slot.node().and_then(|node| view.node(node));
+                task.job_iteration < status.iteration
+                    && !task.status.state.is_terminal()
+                    && node.is_some_and(|it| it.description.has(skep_api::capability::SCHEDULES))
+            });
         if is_off || (all_ready && !waits && works != status.is_running()) {
             return Err(format!("{} is stuck: {status:?}", job.spec.name));
         }
