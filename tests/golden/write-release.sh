@@ -52,7 +52,8 @@ done
 (
     # The libraries in the images are third-party code too.
     cd /mnt/cache/skep/interpreters
-    rm -r python-*/cache/*/installed/deps/tzdata* javascript-*/cache/dependencies/*/.skep/runtime/* ./*/digests
+    find python-*/cache -path '*/installed/deps/tzdata*' -prune -exec rm -r {} +
+    rm -r javascript-*/cache/dependencies/*/.skep/runtime/* ./*/digests
 )
 
 start data released 127.0.0.1

@@ -27,6 +27,7 @@ import { Tree } from "./pack/tree.mjs";
  * @property {string[]} outputs the directories that the build script has written
  * @property {boolean} isComplete they have all that the app needs
  * @property {boolean} isDevelopment the app may load any of its `devDependencies`
+ * @property {boolean} ignoresCache
  * @property {boolean} mayAsk Skep can still install those
  * @property {{command: string, words: string[], variables: [string, string][]}[]} generators
  * @property {Record<string, any>} settings further fields for the interpreter

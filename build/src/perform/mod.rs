@@ -26,6 +26,7 @@ pub use self::build_files::BuildFiles;
 pub use self::component::ask;
 pub use self::composition::compose;
 pub use self::dockerfile::Docker;
+use self::interpreted::cache::{Access, Lock};
 pub use self::interpreted::{Image as InterpretedImage, export_interpreters};
 pub use self::spin::Image as SpinImage;
 use self::tools::read;
@@ -138,7 +139,7 @@ impl Job<'_> {
         let request = self.request(&surveyed);
         let (plan, _) = plan::decide(&surveyed.facts, request, report)?;
         if let Plan::JavaScript(app, _) = &plan {
-            interpreted::explain::javascript_app(self, app, &surveyed.facts, report);
+            interpreted::explain::javascript_app(app, &surveyed.facts, report);
         }
         match plan {
             Plan::Site(site, None) => site::explain(self, &surveyed.facts, request, &site, report),
@@ -204,6 +205,11 @@ impl Job<'_> {
         plan: Plan,
         description: &str,
     ) -> Result<Artifact> {
+        let _lock = match plan {
+            // These write no output into the project.
+            Plan::Python(..) | Plan::JavaScript(_, Some(_)) | Plan::Site(_, None) => None,
+            _ => Lock::of(&facts.root, Access::Write, "this project", self.note).await,
+        };
         let component = match plan {
             Plan::Spin(app) => return Box::pin(spin::build(self, *app)).await.map(Artifact::App),
             Plan::Site(site, packages) => {

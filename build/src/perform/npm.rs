@@ -9,7 +9,7 @@ use std::ffi::OsString;
 
 pub(super) use self::app::{Built, build_app, copy_again};
 pub(super) use self::install::{
-    for_app as install_for_app, for_development as install_for_development,
+    for_app as install_for_app, for_development as install_for_development, lock_packages,
 };
 use self::manager::{INSTALL, Runner};
 use super::component::{build_and_find, toolchain};

@@ -1,4 +1,6 @@
 // Writes the directory that an image has at /deps, or finds it in the cache.
+//
+// Builds share the cache without a lock. Each writes a new directory, which never changes once a record names it.
 
 import { createHash } from "node:crypto";
 import fs from "node:fs";
@@ -32,17 +34,11 @@ const stamp = (paths) =>
  */
 export async function dependencies(job, tree, imported, unguarded) {
   const roots = [...imported].sort(([a], [b]) => (a < b ? -1 : 1));
-  const key = hash([{ ...job, app: "" }, roots, unguarded, Object.entries(tree.links).sort()]);
-  const [directory, record] = [path.join(job.cache, key), path.join(job.cache, `${key}.json`)];
-  const known = fs.existsSync(record) && JSON.parse(fs.readFileSync(record, "utf8"));
-  if (
-    known &&
-    known.stamp === stamp(known.inputs) &&
-    fs.existsSync(`${directory}-${known.stamp}`)
-  ) {
-    fs.utimesSync(record, new Date(), new Date());
-    return { directory: `${directory}-${known.stamp}`, warnings: known.warnings };
-  }
+  const links = Object.entries(tree.links).sort();
+  const key = hash([{ ...job, app: "", ignoresCache: false }, roots, unguarded, links]);
+  const record = path.join(job.cache, `${key}.json`);
+  const known = job.ignoresCache ? undefined : readRecord(record, new Date());
+  if (known && known.stamp === stamp(known.inputs) && fs.existsSync(known.directory)) return known;
   const packages = new Packages(job, tree);
   await packages.choose(roots, unguarded);
   const paths = [...packages.files, ...packages.directories];
@@ -50,13 +46,30 @@ export async function dependencies(job, tree, imported, unguarded) {
   const made = { inputs, stamp: stamp(inputs), warnings: [...packages.warnings] };
   fs.mkdirSync(job.cache, { recursive: true });
   prune(job.cache);
-  const draft = fs.mkdtempSync(path.join(job.cache, "draft-"));
-  assemble(job, tree, packages, draft);
-  fs.rmSync(`${directory}-${made.stamp}`, { recursive: true, force: true });
-  fs.renameSync(draft, `${directory}-${made.stamp}`);
-  fs.writeFileSync(`${record}.new`, JSON.stringify(made));
-  fs.renameSync(`${record}.new`, record);
-  return { directory: `${directory}-${made.stamp}`, warnings: made.warnings };
+  const directory = fs.mkdtempSync(path.join(job.cache, `${key}-`));
+  try {
+    assemble(job, tree, packages, directory);
+    fs.writeFileSync(`${directory}.new`, JSON.stringify({ ...made, directory }));
+  } catch (error) {
+    fs.rmSync(directory, { recursive: true, force: true });
+    throw error;
+  }
+  fs.renameSync(`${directory}.new`, record);
+  return { directory, warnings: made.warnings };
+}
+
+/**
+ * @param {string} file @param {Date} [usedAt] keeps other builds from pruning its directory
+ * @returns {{directory: string, inputs: string[], stamp: string, warnings: string[]} | undefined}
+ */
+function readRecord(file, usedAt) {
+  try {
+    if (usedAt) fs.utimesSync(file, usedAt, usedAt);
+    return JSON.parse(fs.readFileSync(file, "utf8"));
+  } catch {
+    // It is missing, or a power cut has emptied it.
+    return undefined;
+  }
 }
 
 /** @param {Job} job @param {Tree} tree @param {Packages} packages @param {string} directory */
@@ -87,7 +100,7 @@ function assemble(job, tree, packages, directory) {
 }
 
 /**
- * Removes the drafts of killed builds, since one build runs at a time, and the least used directories.
+ * Removes the least used directories, and those of killed builds.
  * @param {string} cache
  */
 function prune(cache) {
@@ -96,12 +109,19 @@ function prune(cache) {
   const names = fs.readdirSync(cache);
   const records = names.filter((it) => it.endsWith(".json")).sort((a, b) => usedAt(b) - usedAt(a));
   const kept = records.slice(0, KEPT_MAX).flatMap((record) => {
-    const { stamp } = JSON.parse(fs.readFileSync(path.join(cache, record), "utf8"));
-    return [record, record.replace(".json", `-${stamp}`)];
+    const directory = readRecord(path.join(cache, record))?.directory ?? "";
+    return [record, path.basename(directory)];
   });
   for (const name of names.filter((it) => !kept.includes(it))) {
     const used = Math.max(usedAt(name), usedAt(name.replace(/-.*/, ".json")));
-    if (name.startsWith("draft-") || Date.now() - used > IN_USE_MS)
-      fs.rmSync(path.join(cache, name), { recursive: true, force: true });
+    if (Date.now() - used <= IN_USE_MS) continue;
+    // No record may name a directory that is half removed.
+    const unused = path.join(cache, `unused-${hash(name)}`);
+    try {
+      fs.renameSync(path.join(cache, name), unused);
+      fs.rmSync(unused, { recursive: true, force: true });
+    } catch {
+      // Another build is removing it.
+    }
   }
 }

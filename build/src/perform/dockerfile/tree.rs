@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
+use crate::perform::Note;
+use crate::perform::interpreted::cache::waiting;
 use crate::perform::tools::cache_directory;
 use crate::plan::dockerfile::files::{Files, Source};
 
@@ -23,7 +25,7 @@ pub(super) struct Trees {
 }
 
 impl Trees {
-    pub(super) fn lock(context: &Path, key: &str) -> Result<Self> {
+    pub(super) fn lock(context: &Path, key: &str, note: Note) -> Result<Self> {
         let cache = cache_directory().ok_or_else(|| {
             Error::new("a Dockerfile's build needs a cache directory")
                 .hint("set HOME or XDG_CACHE_HOME to an absolute path")
@@ -33,7 +35,12 @@ impl Trees {
         // A build script may read the project's env files there.
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
         let file = created.and_then(|()| File::create(directory.join("lock")));
-        let locked = file.and_then(|file| file.lock().map(|()| file));
+        let locked = file.and_then(|file| {
+            if file.try_lock().is_err() {
+                note(&waiting("this project"));
+            }
+            file.lock().map(|()| file)
+        });
         let _lock = locked.map_err(|error| Error::io("lock", &directory, &error))?;
         prune(&cache.join("stages"));
         Ok(Self { directory, context: context.to_owned(), _lock })

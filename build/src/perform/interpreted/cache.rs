@@ -1,30 +1,78 @@
-//! Keeps an interpreter's cache usable when a build is killed or the machine loses power.
+//! Keeps the cache usable when builds run side by side, one is killed, or the machine loses power.
+//!
+//! | a lock covers | while |
+//! |---|---|
+//! | a project, or its copy for a Dockerfile | tools write there, and their output is collected |
+//! | a set of dependencies | it is installed; builds that read npm packages share the lock |
+//! | a Python app's copy of that set | the project's own steps run |
+//! | an interpreter, a package manager or a recipe | it is built or downloaded |
+//!
+//! A build takes them in that order, so no two builds wait for each other.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use tempfile::TempDir;
 
 use crate::diagnostics::{Error, Result};
+use crate::formats::digest_of;
 use crate::perform::Note;
-use crate::perform::tools::remove_directory;
+use crate::perform::tools::{cache_directory, remove_directory};
 
-/// Exclusive use of the cache. The build's tools inherit it, since they go on writing if only this
-/// process is killed.
-pub(super) struct Lock(File);
+/// The file that locks a directory of the cache.
+pub(super) const LOCK: &str = "lock";
+/// Unlike a blocked thread, a build that polls can be cancelled.
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+
+pub(crate) struct Lock(File);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
 
 impl Lock {
-    pub(super) fn acquire(path: &Path, note: Note) -> Result<Self> {
-        let failed = |error: io::Error| Error::io("lock", path, &error);
-        let file = File::options().create(true).append(true).open(path).map_err(failed)?;
+    /// Creates and locks a directory of the cache. The build's tools inherit the lock, since they go on
+    /// writing if only this process is killed.
+    pub(super) fn acquire(directory: &Path, subject: &str, note: Note) -> Result<Self> {
+        let failed = |error: io::Error| Error::io("lock", directory, &error);
+        let file = open(&directory.join(LOCK)).map_err(failed)?;
         if file.try_lock().is_err() {
-            note("Waiting for another build that uses this interpreter");
+            note(&waiting(subject));
             file.lock().map_err(failed)?;
         }
-        fcntl_setfd(&file, FdFlags::empty()).map_err(|error| failed(error.into()))?;
-        Ok(Self(file))
+        Ok(Self(file).inherited())
+    }
+
+    /// Locks any path, with a file in the cache. Without a usable cache, the build goes on unlocked.
+    pub(crate) async fn of(path: &Path, access: Access, subject: &str, note: Note) -> Option<Self> {
+        // The path itself may appear or be replaced meanwhile.
+        let path = path.parent()?.canonicalize().ok()?.join(path.file_name()?);
+        let name = digest_of(path.as_os_str().as_encoded_bytes()).hex();
+        let file = open(&cache_directory()?.join(format!("locks/{name:.32}"))).ok()?;
+        let mut message = Some(waiting(subject));
+        loop {
+            let locked = match access {
+                Access::Read => file.try_lock_shared(),
+                Access::Write => file.try_lock(),
+            };
+            if !matches!(locked, Err(TryLockError::WouldBlock)) {
+                return locked.ok().map(|()| Self(file));
+            }
+            message.take().iter().for_each(|message| note(message));
+            tokio::time::sleep(RETRY_EVERY).await;
+        }
+    }
+
+    /// Has the build's tools keep it if this process is killed.
+    pub(crate) fn inherited(self) -> Self {
+        // This fails only for a closed file.
+        let _ = fcntl_setfd(&self.0, FdFlags::empty());
+        self
     }
 }
 
@@ -35,7 +83,17 @@ impl Drop for Lock {
     }
 }
 
-/// Creates a directory for a new entry, and removes those of killed builds. Needs the [`Lock`].
+pub(crate) fn waiting(subject: &str) -> String {
+    format!("Waiting for another build of {subject}")
+}
+
+/// Opens a lock file. Truncating it records the time of its last use.
+fn open(path: &Path) -> io::Result<File> {
+    fs::create_dir_all(path.with_file_name("")).and_then(|()| File::create(path))
+}
+
+/// Creates a directory for a new entry, and removes those of killed builds. `cache` must belong to
+/// that entry alone, whose [`Lock`] this needs.
 pub(crate) fn draft(cache: &Path) -> Result<TempDir> {
     let drafts = cache.join("drafts");
     // What remains only takes space.
@@ -56,6 +114,20 @@ pub(crate) fn commit(draft: &Path, entry: &Path) -> Result<()> {
         remove_directory(&old)?;
     }
     skep_durable::rename(draft, entry).map_err(|error| Error::io("create", entry, &error))
+}
+
+/// Fills the directory `to` with hard links to the files below `from`, or else with copies.
+pub(super) fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in from.read_dir()? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            fs::create_dir(&to).and_then(|()| link_tree(&from, &to))?;
+        } else if fs::hard_link(&from, &to).is_err() {
+            fs::copy(&from, &to)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

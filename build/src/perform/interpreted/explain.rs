@@ -2,12 +2,14 @@
 //!
 //! The rest of a plan needs no network and no tool, so a failure here is only a warning.
 
+use std::path::PathBuf;
+
 use super::versions::Versions;
-use super::{Interpreter, JAVASCRIPT, Locked, PYTHON, javascript, python};
+use super::{CACHE, Interpreter, JAVASCRIPT, PYTHON, javascript, python};
 use crate::diagnostics::{Origin, Report, Result};
 use crate::facts::Facts;
 use crate::formats::package::PACKAGE;
-use crate::perform::{Job, Note};
+use crate::perform::Job;
 use crate::plan::{JavaScriptApp, PythonApp};
 
 pub(in crate::perform) fn python_app(
@@ -17,43 +19,36 @@ pub(in crate::perform) fn python_app(
     report: &mut Report,
 ) -> Result<()> {
     let (versions, note) = (Versions::of(job)?, job.note);
-    let locked = interpreter(PYTHON, report, note);
+    let directory = interpreter(PYTHON, report);
     let Some(manifest) = app.requirements.manifest else { return Ok(()) };
-    let rows = locked.and_then(|locked| {
+    let rows = directory.and_then(|directory| {
         if PYTHON.installed().is_some() {
             // This restores the release's packages.
-            PYTHON.component(&locked.directory, note)?;
+            PYTHON.component(&directory, note)?;
         }
-        let caches = locked.cache.clone();
-        drop(locked);
-        python::plan(&facts.root, app, &caches, versions, note)
+        python::plan(&facts.root, app, &directory.join(CACHE), versions, note)
     });
     add(rows, &Origin::file(format!("{}{manifest}", app.requirements.directory)), report);
     Ok(())
 }
 
-pub(in crate::perform) fn javascript_app(
-    job: &Job<'_>,
-    app: &JavaScriptApp,
-    facts: &Facts,
-    report: &mut Report,
-) {
-    let locked = interpreter(JAVASCRIPT, report, job.note).map(drop);
+pub(in crate::perform) fn javascript_app(app: &JavaScriptApp, facts: &Facts, report: &mut Report) {
+    let directory = interpreter(JAVASCRIPT, report);
     if !app.dependencies.is_empty() {
-        let rows = locked.and_then(|()| javascript::plan(&facts.root, app));
+        let rows = directory.and_then(|_| javascript::plan(&facts.root, app));
         add(rows, &Origin::file(app.packages.lock.unwrap_or(PACKAGE)), report);
     }
 }
 
-fn interpreter(interpreter: Interpreter, report: &mut Report, note: Note) -> Result<Locked> {
-    let locked = interpreter.lock(note)?;
-    if interpreter.installed().is_none() && !locked.directory.join("interpreter.wasm").is_file() {
+fn interpreter(interpreter: Interpreter, report: &mut Report) -> Result<PathBuf> {
+    let directory = interpreter.directory()?;
+    if interpreter.existing(&directory).is_none() {
         let Interpreter { language, build_minutes, .. } = interpreter;
         let cost =
             format!("the {language} interpreter: about {build_minutes} CPU minutes, with Zig");
         report.choose("compile", cost, &Origin::Default);
     }
-    Ok(locked)
+    Ok(directory)
 }
 
 /// A row has a subject, a tab and a value.

@@ -9,9 +9,9 @@ use serde_json::json;
 
 use crate::diagnostics::{Error, Result};
 use crate::formats::decode;
-use crate::perform::Note;
 use crate::perform::npm::Built;
 use crate::perform::tools::read;
+use crate::perform::{Note, Unchanged};
 use crate::plan::JavaScriptApp;
 use crate::plan::env_templates::{EXAMPLE, only_names};
 
@@ -19,7 +19,7 @@ use crate::plan::env_templates::{EXAMPLE, only_names};
 pub(super) const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/javascript.rs"));
 
 /// The directory of the cache that has what images have at `/deps`.
-pub(super) const DEPENDENCIES: &str = "dependencies";
+const DEPENDENCIES: &str = "dependencies";
 /// Install scripts would only build native code, which a task cannot run.
 const NPM_FLAGS: [&str; 4] = ["--ignore-scripts", "--no-audit", "--no-fund", "--prefix=."];
 
@@ -64,6 +64,7 @@ pub(super) fn pack(
     home: Option<&str>,
     installed: &Path,
     cache: &Path,
+    unchanged: Unchanged,
     may_ask: bool,
 ) -> impl FnOnce() -> Result<Option<PathBuf>> + use<> {
     let script = app.build.as_ref();
@@ -84,6 +85,7 @@ pub(super) fn pack(
         "outputs": built.outputs,
         "isComplete": is_complete,
         "isDevelopment": app.is_development,
+        "ignoresCache": unchanged == Unchanged::Rebuild,
         "mayAsk": may_ask,
         "generators": app.options.generators,
         "settings": {

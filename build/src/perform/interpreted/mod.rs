@@ -1,6 +1,6 @@
 //! Builds an image from a language's interpreter, a project's dependencies and its sources.
 //!
-//! Each version of an interpreter has a directory in the user's cache, which one build uses at a time:
+//! Each version of an interpreter has a directory in the user's cache:
 //!
 //! | entry | content |
 //! |---|---|
@@ -9,8 +9,7 @@
 //! | `cache` | the dependencies of projects |
 //! | `digests` | the digests of both as layers |
 //!
-//! Python's dependencies are installed without that lock, and `recipes` beside these directories has the
-//! native code that all versions share.
+//! `recipes` beside these directories has the native code that all versions share. [`cache`] lists the locks.
 //!
 //! A build of an interpreter may also write `work/share`, with what the builds of projects need. Both are
 //! copied from `PREFIX/share/skep-interpreters` if a release has installed them there.
@@ -30,6 +29,7 @@ use skep_api::Digest;
 use skep_images::SourceImage;
 use tempfile::TempDir;
 
+use self::cache::{Access, Lock};
 use self::project::Steps;
 use self::versions::Versions;
 use super::dockerfile::Placement;
@@ -42,6 +42,7 @@ use crate::plan::dockerfile::start::relocate;
 use crate::plan::files::Selection;
 use crate::plan::{JavaScriptApp, PythonApp, Request};
 
+const CACHE: &str = "cache";
 const SHARE: &str = "share";
 /// Follows the component's name in that of the archive of [`SHARE`].
 const SHARE_EXTENSION: &str = "wasm.tar";
@@ -101,10 +102,11 @@ const JAVASCRIPT: Interpreter = Interpreter {
 /// Writes each interpreter to `output`, under the name by which an installed binary finds it.
 pub fn export_interpreters(output: &Path, note: Note) -> Result<()> {
     for interpreter in [PYTHON, JAVASCRIPT] {
-        let Locked { directory, _lock, .. } = interpreter.lock(note)?;
+        let directory = interpreter.directory()?;
         let component = read(&interpreter.component(&directory, note)?)?;
         let exported = output.join(interpreter.name() + ".wasm");
         write(&exported, &component)?;
+        let _lock = interpreter.lock(&directory, note)?;
         (interpreter.fill_share)(&directory.join("work"))?;
         export_share(&directory.join("work"), &exported)?;
     }
@@ -148,21 +150,23 @@ pub(super) async fn python(
         app.home = Some(home.clone());
     }
     let (steps, versions) = (Steps::of(job, &app), Versions::of(job)?);
-    let (locked, copy) = start(job, PYTHON, facts, files).await?;
+    let (copy, directory) = (copy_sources(job, facts, files)?, PYTHON.directory()?);
     let (project, unchanged, note) = (facts.root.clone(), job.unchanged, job.note);
+    // This also restores what a release ships for the dependencies.
+    let usual = PYTHON.prepare(&directory, note).await?;
+    let cache = directory.join(CACHE);
+    let (deps, app) = blocking(move || {
+        Ok((python::prepare(&project, &app, &cache, versions, unchanged, note)?, app))
+    })
+    .await?;
+    let component = python::own_interpreter(&deps).unwrap_or(usual);
     blocking(move || {
-        // This also restores what a release ships for the dependencies.
-        let (usual, cache) = (PYTHON.component(&locked.directory, note)?, locked.cache.clone());
-        drop(locked);
-        let (deps, _lock) = python::prepare(&project, &app, &cache, versions, unchanged, note)?;
-        let component = python::own_interpreter(&deps).unwrap_or(usual);
         let untranslated = project::compile_translations(&app, copy.path(), note)?;
         let (deps, skipped) = match steps {
             Some(steps) => steps.run(&component, &deps, copy.path(), note)?,
             None => (deps, Vec::new()),
         };
-        let artifact =
-            PYTHON.lock(note)?.assemble(&component, &deps, copy, placement, unchanged)?;
+        let artifact = assemble(&directory, &component, &deps, copy, placement, unchanged)?;
         Ok(with_skipped(artifact, [untranslated, skipped].concat()))
     })
     .await
@@ -176,53 +180,52 @@ pub(super) async fn javascript(
     files: Option<Selection>,
 ) -> Result<Artifact> {
     let (unchanged, note, placement) = (job.unchanged, job.note, job.docker.placement.cloned());
-    let (locked, mut built) = match (&app.build, files) {
-        (Some(script), _) => {
-            // It can take minutes, and needs no interpreter.
-            let built = Box::pin(npm::build_app(job, request, &app, script)).await?;
-            (blocking(move || JAVASCRIPT.lock(note)).await?, built)
-        }
+    let directory = JAVASCRIPT.directory()?;
+    let cache = directory.join(CACHE);
+    let mut built = match (&app.build, files) {
+        (Some(script), _) => Box::pin(npm::build_app(job, request, &app, script)).await?,
         (None, files) => {
             let files = files.ok_or_else(|| Error::new("the plan has no files"))?;
             if !job.variables.is_empty() {
                 ignore_arguments(job);
             }
-            let (locked, copy) = start(job, JAVASCRIPT, facts, &files).await?;
-            (locked, npm::Built::of_sources(copy, &app.entry))
+            npm::Built::of_sources(copy_sources(job, facts, &files)?, &app.entry)
         }
     };
     let mut installed = match &built.installed {
         Some(installed) => installed.clone(),
-        None => Box::pin(npm::install_for_app(job, &app.packages, &locked.cache)).await?,
+        None => Box::pin(npm::install_for_app(job, &app.packages, &cache)).await?,
     };
     let has_scripts = app.packages.is_patched || app.packages.unknown_script.is_some();
     if has_scripts && built.installed.is_none() && installed == job.context {
         built.copy = npm::copy_again(job, request)?;
     }
     javascript::add_variable_names(&app, job.context, built.copy.path())?;
-    let directory = locked.directory.clone();
     // This also installs the tools.
-    let component = blocking(move || JAVASCRIPT.component(&directory, note)).await?;
-    if unchanged == Unchanged::Rebuild {
-        remove_directory(&locked.cache.join(javascript::DEPENDENCIES))?;
-    }
+    let component = JAVASCRIPT.prepare(&directory, note).await?;
+    // A generator may write among the packages.
+    let access = if app.options.generators.is_empty() { Access::Read } else { Access::Write };
     let mut may_ask = built.installed.is_none();
     let deps = loop {
         let home = placement.as_ref().map(|it| it.home.as_str());
-        let packing = javascript::pack(&app, &built, home, &installed, &locked.cache, may_ask);
+        let place =
+            if installed.starts_with(&cache) { &installed } else { &app.packages.directory };
+        let lock = npm::lock_packages(job, place, access).await;
+        let packing = javascript::pack(&app, &built, home, &installed, &cache, unchanged, may_ask);
         match blocking(packing).await? {
             Some(deps) => break deps,
             None if may_ask => may_ask = false,
             None => return Err(Error::new(format!("cannot compile {}: no result", built.entry))),
         }
-        let whole = Box::pin(npm::install_for_development(job, facts, &locked.cache)).await;
+        drop(lock);
+        let whole = Box::pin(npm::install_for_development(job, facts, &cache)).await;
         installed = whole.unwrap_or(installed);
     };
     blocking(move || {
-        let script = app.packages.unknown_script.filter(|_| installed.starts_with(&locked.cache));
+        let script = app.packages.unknown_script.filter(|_| installed.starts_with(&cache));
         let skipped = script.map(|name| format!("package.json: the script `{name}` does not run"));
         Ok(with_skipped(
-            locked.assemble(&component, &deps, built.copy, placement, unchanged)?,
+            assemble(&directory, &component, &deps, built.copy, placement, unchanged)?,
             skipped,
         ))
     })
@@ -239,18 +242,10 @@ pub(super) fn with_skipped(
     artifact
 }
 
-/// Waits for the interpreter's directory, and copies the sources.
-async fn start(
-    job: &Job<'_>,
-    interpreter: Interpreter,
-    facts: &Facts,
-    files: &Selection,
-) -> Result<(Locked, TempDir)> {
-    let note = job.note;
+/// Comes before any wait, so that the files do not drift from the plan.
+fn copy_sources(job: &Job<'_>, facts: &Facts, files: &Selection) -> Result<TempDir> {
     job.files.add_inputs(sources::inputs(job.context, job.context, files));
-    // Copied first, so that a wait does not let the files drift from the plan.
-    let copy = sources::copy(facts, files)?;
-    Ok((blocking(move || interpreter.lock(note)).await?, copy))
+    sources::copy(facts, files)
 }
 
 fn ignore_arguments(job: &Job<'_>) {
@@ -270,53 +265,58 @@ async fn blocking<T: Send + 'static>(
     done.map_err(|error| Error::new(format!("the build stopped: {error}")))?
 }
 
-/// An interpreter's directory, which no other build uses meanwhile.
-struct Locked {
-    directory: PathBuf,
-    cache: PathBuf,
-    _lock: cache::Lock,
+/// `directory` is the interpreter's.
+fn assemble(
+    directory: &Path,
+    component: &Path,
+    deps: &Path,
+    app: TempDir,
+    placement: Option<Placement>,
+    unchanged: Unchanged,
+) -> Result<Artifact> {
+    let (whole, digests) =
+        (SourceImage::interpreted(component, deps, app.path()), directory.join("digests"));
+    let whole = placement.iter().fold(whole, |image, placement| placement.apply(image));
+    if unchanged == Unchanged::Rebuild {
+        // This fails if another build adds a record, which is then a new one.
+        let _ = remove_directory(&digests);
+        return archive(&whole, false);
+    }
+    let mut update = Vec::new();
+    let digest = whole.write_update(&digests, &mut update).map_err(skep_api::Error::from)?;
+    let guesses = Guesses::default();
+    Ok(Artifact::Interpreted(Box::new(Image {
+        digest,
+        update,
+        guesses,
+        whole,
+        _sources: (app, placement),
+    })))
 }
 
-impl Locked {
-    fn assemble(
-        &self,
-        component: &Path,
-        deps: &Path,
-        app: TempDir,
-        placement: Option<Placement>,
-        unchanged: Unchanged,
-    ) -> Result<Artifact> {
-        let (whole, digests) =
-            (SourceImage::interpreted(component, deps, app.path()), self.directory.join("digests"));
-        let whole = placement.iter().fold(whole, |image, placement| placement.apply(image));
-        if unchanged == Unchanged::Rebuild {
-            // The dependencies have been replaced, and the next service's build may do that again.
-            remove_directory(&digests)?;
-            return archive(&whole, false);
-        }
-        let mut update = Vec::new();
-        let digest = whole.write_update(&digests, &mut update).map_err(skep_api::Error::from)?;
-        let guesses = Guesses::default();
-        Ok(Artifact::Interpreted(Box::new(Image {
-            digest,
-            update,
-            guesses,
-            whole,
-            _sources: (app, placement),
-        })))
-    }
+/// The component in an interpreter's `directory`, if that is complete.
+fn completed(directory: &Path) -> Option<PathBuf> {
+    // In this order, because a build removes the component before it creates `work`.
+    Some(directory.join("interpreter.wasm"))
+        .filter(|it| directory.join("work").exists() && it.is_file())
 }
 
 impl Interpreter {
-    fn lock(&self, note: Note) -> Result<Locked> {
+    /// Creates its directory, with the two entries by which `cache.py` finds it.
+    fn directory(&self) -> Result<PathBuf> {
         let all = cache_directory().ok_or_else(|| {
             Error::new(format!("the {} interpreter needs a cache directory", self.language))
                 .hint("set HOME or XDG_CACHE_HOME to an absolute path")
         })?;
         let directory = all.join("interpreters").join(self.name());
-        let cache = directory.join("cache");
-        fs::create_dir_all(&cache).map_err(|error| Error::io("create", &cache, &error))?;
-        Ok(Locked { _lock: cache::Lock::acquire(&directory.join("lock"), note)?, directory, cache })
+        fs::create_dir_all(directory.join(CACHE))
+            .and_then(|()| fs::File::create(directory.join(cache::LOCK)))
+            .map_err(|error| Error::io("create", &directory, &error))?;
+        Ok(directory)
+    }
+
+    fn lock(&self, directory: &Path, note: Note) -> Result<Lock> {
+        Lock::acquire(directory, &format!("the {} interpreter", self.language), note)
     }
 
     /// Differs whenever the sources do, so another release's interpreter is used only if it fits.
@@ -336,6 +336,16 @@ impl Interpreter {
         self.installed_with(&std::env::current_exe().ok()?)
     }
 
+    /// The component, if it needs no build.
+    fn existing(&self, directory: &Path) -> Option<PathBuf> {
+        completed(directory).or_else(|| self.installed())
+    }
+
+    async fn prepare(self, directory: &Path, note: Note) -> Result<PathBuf> {
+        let directory = directory.to_owned();
+        blocking(move || self.component(&directory, note)).await
+    }
+
     fn component(&self, directory: &Path, note: Note) -> Result<PathBuf> {
         self.component_from(self.installed().as_deref(), directory, note)
     }
@@ -347,13 +357,15 @@ impl Interpreter {
         directory: &Path,
         note: Note,
     ) -> Result<PathBuf> {
-        let (component, work) = (directory.join("interpreter.wasm"), directory.join("work"));
-        if work.exists() {
-            if component.is_file() {
-                return Ok(component);
-            }
-            fs::remove_dir_all(&work).map_err(|error| Error::io("remove", &work, &error))?;
+        if let Some(component) = completed(directory) {
+            return Ok(component);
         }
+        let _lock = self.lock(directory, note)?;
+        if let Some(component) = completed(directory) {
+            return Ok(component);
+        }
+        let (component, work) = (directory.join("interpreter.wasm"), directory.join("work"));
+        remove_directory(&work)?;
         skep_durable::remove_if_exists(&component)?;
         let action = if installed.is_some() { "Preparing the installed" } else { "Building the" };
         note(&format!("{action} {} interpreter; later builds reuse it", self.language));

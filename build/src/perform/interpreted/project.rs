@@ -70,7 +70,6 @@ impl Steps {
     }
 
     /// Returns `deps` with the results, and the warnings. `sources` are the image's files.
-    /// Needs the lock of `deps`.
     pub(super) fn run(
         &self,
         component: &Path,
@@ -79,7 +78,9 @@ impl Steps {
         note: Note,
     ) -> Result<(PathBuf, Vec<String>)> {
         let installed = deps.parent().unwrap_or(deps);
-        let work = cache::draft(installed.parent().unwrap_or(installed))?;
+        let directory = installed.parent().unwrap_or(installed);
+        let _lock = cache::Lock::acquire(directory, "this app", note)?;
+        let work = cache::draft(directory)?;
         let Self { app, collects_static, variables } = self;
         let request = json!({
             "component": component.to_string_lossy(),

@@ -1,7 +1,17 @@
 //! Python apps from source. `build/interpreters/python/build.py` runs the tools.
+//!
+//! Each set of dependencies has a directory in the interpreter's cache:
+//!
+//! | entry | content |
+//! |---|---|
+//! | `installed` | the packages, which `--no-cache` replaces |
+//! | `apps/ID-HASH/installed` | hard links to the installation with that ID, and one app's settings |
+//!
+//! An image reads only the second, whose files never change, and so needs no lock.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 use std::{fs, io};
 
 use super::versions::{SETTING, Versions};
@@ -22,6 +32,10 @@ pub(super) const WARNINGS: &str = "warnings.txt";
 const ACCEPTED: &str = "accepted";
 /// Tells `adaptations.py` for which older Python the project is written.
 const DECLARED: &str = "SKEP_DECLARED_PYTHON";
+/// The file that tells an installation from those that it has replaced.
+const ID: &str = "id";
+/// How long after its last use a build may still read a replaced installation.
+const IN_USE_MAX: Duration = Duration::from_secs(3600);
 
 pub(super) fn build_interpreter(work: &Path, _: Note) -> Result<PathBuf> {
     run(&mut step(work, "interpreter"), "interpreter")?;
@@ -33,8 +47,7 @@ pub(super) fn fill_share(work: &Path) -> Result<()> {
     run(&mut step(work, "share"), "packages of a release")
 }
 
-/// Installs the dependencies unless they are cached, and returns their directory. Each set has its own
-/// lock, because native packages can take minutes.
+/// Installs the dependencies unless they are cached, and returns the app's directory with them.
 pub(super) fn prepare(
     project: &Path,
     app: &PythonApp,
@@ -42,21 +55,11 @@ pub(super) fn prepare(
     versions: Versions,
     unchanged: Unchanged,
     note: Note,
-) -> Result<(PathBuf, cache::Lock)> {
+) -> Result<PathBuf> {
     let Requirements { directory, manifest, .. } = &app.requirements;
     let directory: PathBuf = project.join(directory).components().collect();
-    let Entry { app: name, launcher, needs_launcher, root, server } = &app.entry;
-    let name = name.as_ref().filter(|_| !needs_launcher);
-    let mut settings = serde_json::json!({
-        "app": name, "launcher": launcher, "root": root,
-        "workers": server.workers, "timeout": server.timeout_seconds,
-    });
-    if let Some(home) = &app.home {
-        settings["home"] = home.as_str().into();
-    }
-    let settings = settings.to_string();
     let is_release = versions == Versions::Release;
-    let inputs = format!("{settings}{is_release}{:?}{:?}", app.older_python, app.removed_imports);
+    let inputs = format!("{is_release}{:?}{:?}", app.older_python, app.removed_imports);
     let cache = &caches.join(requirements::cache_key(&directory, *manifest, &inputs)?);
     // Other projects with the same dependencies share the directory, but not the user's answer.
     let owner = digest_of(project.as_os_str().as_encoded_bytes()).hex();
@@ -68,10 +71,9 @@ pub(super) fn prepare(
         ));
         return prepare(project, app, caches, Versions::Release, unchanged, note);
     }
-    fs::create_dir_all(cache).map_err(|error| Error::io("create", cache, &error))?;
-    let lock = cache::Lock::acquire(&cache.join("lock"), note)?;
+    let lock = cache::Lock::acquire(cache, "these dependencies", note)?;
     let installed = cache.join("installed");
-    if !installed.is_dir() || unchanged == Unchanged::Rebuild {
+    if !installed.join(ID).is_file() || unchanged == Unchanged::Rebuild {
         note(&match manifest {
             Some(name) => format!("  Installing the Python dependencies in {name}"),
             None => "  The project declares no Python dependencies".to_owned(),
@@ -85,13 +87,54 @@ pub(super) fn prepare(
             drop((work, lock));
             return prepare(project, app, caches, versions, unchanged, note);
         }
-        write(&work.path().join("out/deps/skep-app.json"), &settings)?;
+        let id = digest_of(work.path().as_os_str().as_encoded_bytes()).hex();
+        write(&work.path().join("out").join(ID), &id[..16])?;
         cache::commit(&work.path().join("out"), &installed)?;
     }
     for warning in fs::read_to_string(installed.join(WARNINGS))?.lines() {
         note(&format!("WARNING: {warning}"));
     }
-    Ok((installed.join("deps"), lock))
+    with_settings(cache, &settings(app))
+}
+
+/// What the interpreter reads from `/deps/skep-app.json`.
+fn settings(app: &PythonApp) -> String {
+    let Entry { app: name, launcher, needs_launcher, root, server } = &app.entry;
+    let name = name.as_ref().filter(|_| !needs_launcher);
+    let mut settings = serde_json::json!({
+        "app": name, "launcher": launcher, "root": root,
+        "workers": server.workers, "timeout": server.timeout_seconds,
+    });
+    if let Some(home) = &app.home {
+        settings["home"] = home.as_str().into();
+    }
+    settings.to_string()
+}
+
+/// Returns a directory with the dependencies in `cache` and these `settings`. Needs the lock of `cache`.
+fn with_settings(cache: &Path, settings: &str) -> Result<PathBuf> {
+    let (installed, apps) = (cache.join("installed"), cache.join("apps"));
+    let id = fs::read_to_string(installed.join(ID))?;
+    let own = apps.join(format!("{id}-{:.16}", digest_of(settings.as_bytes()).hex()));
+    // Its time is that of the last use.
+    write(&own.join(cache::LOCK), "")?;
+    for other in apps.read_dir()?.flatten() {
+        let used = other.path().join(cache::LOCK).metadata().and_then(|it| it.modified());
+        let is_in_use = used.is_ok_and(|at| at.elapsed().unwrap_or_default() < IN_USE_MAX);
+        if !is_in_use && !other.file_name().to_string_lossy().starts_with(&id) {
+            // What remains only takes space.
+            let _ = fs::remove_dir_all(other.path());
+        }
+    }
+    let linked = own.join("installed");
+    if !linked.is_dir() {
+        let draft = cache::draft(cache)?;
+        cache::link_tree(&installed, draft.path())
+            .map_err(|error| Error::io("copy", &installed, &error))?;
+        write(&draft.path().join("deps/skep-app.json"), settings)?;
+        cache::commit(draft.path(), &linked)?;
+    }
+    Ok(linked.join("deps"))
 }
 
 /// The rows of a plan about the dependencies' native code.
@@ -102,9 +145,9 @@ pub(super) fn plan(
     versions: Versions,
     note: Note,
 ) -> Result<String> {
-    let cache = caches.join("plan");
-    fs::create_dir_all(&cache).map_err(|error| Error::io("create", &cache, &error))?;
-    let _lock = cache::Lock::acquire(&cache.join("lock"), note)?;
+    let owner = digest_of(project.as_os_str().as_encoded_bytes()).hex();
+    let cache = caches.join(format!("plan-{owner:.16}"));
+    let _lock = cache::Lock::acquire(&cache, "this plan", note)?;
     let work = cache::draft(&cache)?;
     run(&mut resolving_step(work.path(), "plan", project, app, versions)?, "plan")?;
     Ok(fs::read_to_string(work.path().join("out/plan.txt"))?)
@@ -162,4 +205,32 @@ fn run(python: &mut Command, step: &str) -> Result<()> {
 fn write(path: &Path, text: &str) -> Result<()> {
     let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
     directory.and_then(|()| fs::write(path, text)).map_err(|error| Error::io("write", path, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_apps_dependencies_outlast_their_replacement_while_a_build_may_read_them() {
+        let cache = tempfile::tempdir().unwrap();
+        let install = |id: &str| {
+            let draft = cache::draft(cache.path()).unwrap();
+            write(&draft.path().join(ID), id).unwrap();
+            write(&draft.path().join("deps/shop/code.py"), id).unwrap();
+            cache::commit(draft.path(), &cache.path().join("installed")).unwrap();
+        };
+        let content = |deps: &Path| {
+            ["shop/code.py", "skep-app.json"].map(|it| fs::read_to_string(deps.join(it)).unwrap())
+        };
+        install("old");
+        let [web, worker] = ["web", "worker"].map(|it| with_settings(cache.path(), it).unwrap());
+        assert_eq!(content(&worker), ["old", "worker"]);
+        let lock = fs::File::create(worker.join("../../lock")).unwrap();
+        lock.set_modified(std::time::UNIX_EPOCH).unwrap();
+        install("new");
+        assert_eq!(content(&with_settings(cache.path(), "web").unwrap()), ["new", "web"]);
+        assert_eq!(content(&web), ["old", "web"]);
+        assert!(!worker.exists());
+    }
 }

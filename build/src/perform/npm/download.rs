@@ -14,7 +14,7 @@ use super::manager::INSTALL;
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Job;
-use crate::perform::interpreted::cache;
+use crate::perform::interpreted::cache::{self, Access, Lock};
 use crate::perform::tools::{cache_directory, execute, write};
 
 const PINNED: &str = include_str!("managers.json");
@@ -32,14 +32,15 @@ pub(super) async fn programs(job: &Job<'_>, package: &str, project: &Path) -> Re
         None => format!("{package} {settings:?}"),
     };
     let installed = managers.join(digest_of(source.as_bytes()).hex());
+    fs::create_dir_all(&managers).map_err(|error| Error::io("create", &managers, &error))?;
+    let _guard = Lock::of(&installed, Access::Write, package, job.note).await;
     if !installed.exists() {
         (job.note)(&format!("Downloading {package}"));
-        let draft = fs::create_dir_all(&managers).and_then(|()| tempfile::tempdir_in(&managers));
-        let draft = draft.map_err(|error| Error::io("create", &managers, &error))?;
+        let draft = cache::draft(&installed.with_extension("work"))?;
         settings.iter().try_for_each(|it| write(&draft.path().join(SETTINGS), it))?;
         install(job, package, lock.as_ref(), draft.path()).await?;
         skep_durable::remove_if_exists(&draft.path().join(SETTINGS))?;
-        // Another build may have been faster, and may be using its copy.
+        // Skep 0.5.0 takes no lock. It may have been faster, and may be using its copy.
         if !installed.exists() {
             let committed = cache::commit(draft.path(), &installed);
             committed.or_else(|error| if installed.exists() { Ok(()) } else { Err(error) })?;

@@ -11,11 +11,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde_json::Value;
+
 use super::manager::{Place, Runner};
 use crate::diagnostics::{Error, Report, Result};
 use crate::facts::{Facts, INCOMPLETE, Purpose, RECORD};
 use crate::formats::digest_of;
-use crate::perform::interpreted::cache;
+use crate::formats::package::PACKAGE;
+use crate::perform::interpreted::cache::{self, Access, Lock};
 use crate::perform::tools::remove_directory;
 use crate::perform::{Job, Unchanged};
 use crate::plan::packages::{Needs, Packages, SETTINGS, State, Tool};
@@ -25,6 +28,8 @@ use crate::plan::scope;
 const PREVIOUS: &str = "node_modules.skep~";
 /// In a cached installation, what each build that uses it must say.
 const WARNING: &str = "warning.txt";
+/// The fields of package.json that choose an app's entry point. No script runs in the cache.
+const ENTRY_FIELDS: [&str; 5] = ["exports", "main", "module", "scripts", "type"];
 
 /// Returns the manager that runs the script.
 pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runner> {
@@ -46,7 +51,7 @@ pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runn
     Ok(runner)
 }
 
-/// Returns a directory from which the app's dependencies resolve. Needs the lock of `cache`.
+/// Returns a directory from which the app's dependencies resolve.
 pub(crate) async fn for_app(job: &Job<'_>, packages: &Packages, cache: &Path) -> Result<PathBuf> {
     if packages.is_empty || (packages.state == State::Current && job.unchanged == Unchanged::Skip) {
         return Ok(job.context.to_owned());
@@ -68,6 +73,13 @@ pub(crate) async fn for_development(job: &Job<'_>, facts: &Facts, cache: &Path) 
     let packages = Packages::of(facts, Needs::BuiltApp, &mut Report::default());
     let warn = |error: &Error| (job.note)(&format!("Warning: no `devDependencies`: {error}"));
     for_app(job, &packages, cache).await.inspect_err(warn).ok()
+}
+
+/// Locks the packages that a manager installs in `directory`.
+pub(crate) async fn lock_packages(job: &Job<'_>, directory: &Path, access: Access) -> Option<Lock> {
+    // The directory's own name locks the project.
+    let path = directory.with_file_name(format!("{} packages", directory.file_name()?.display()));
+    Lock::of(&path, access, "these dependencies", job.note).await.map(Lock::inherited)
 }
 
 fn unavailable(packages: &Packages) -> Error {
@@ -96,6 +108,14 @@ fn keep_installed(job: &Job<'_>, packages: &Packages, error: Error) -> Result<()
 
 async fn in_project(job: &Job<'_>, runner: &Runner, packages: &Packages) -> Result<()> {
     let directory = packages.directory.as_path();
+    let _lock = lock_packages(job, directory, Access::Write).await;
+    // Another build may have installed them since the plan.
+    if job.unchanged == Unchanged::Skip
+        && !packages.is_patched
+        && reread(job.context, packages)?.state == State::Current
+    {
+        return Ok(());
+    }
     let (modules, marker) = (directory.join("node_modules"), directory.join(INCOMPLETE));
     // A manager would take a half-unpacked package for a whole one.
     if marker.exists() {
@@ -141,10 +161,15 @@ async fn in_cache(
     files: Vec<(&&str, &Vec<u8>)>,
     cache: &Path,
 ) -> Result<PathBuf> {
-    let digests = Vec::from_iter(files.iter().map(|(name, content)| (name, digest_of(content))));
+    let digests = Vec::from_iter(files.iter().map(|(name, content)| (name, key_of(name, content))));
     let key = format!("{digests:?}{}", packages.needs == Needs::App);
-    let installed = cache.join(digest_of(key.as_bytes()).hex());
-    if !installed.exists() || job.unchanged == Unchanged::Rebuild {
+    let cache = &cache.join(format!("npm-{:.32}", digest_of(key.as_bytes()).hex()));
+    fs::create_dir_all(cache).map_err(|error| Error::io("create", cache, &error))?;
+    let installed = cache.join("installed");
+    let is_due = || !installed.exists() || job.unchanged == Unchanged::Rebuild;
+    let access = if is_due() { Access::Write } else { Access::Read };
+    let _lock = lock_packages(job, &installed, access).await;
+    if access == Access::Write && is_due() {
         let draft = cache::draft(cache)?;
         let failed = |error: std::io::Error| Error::io("cannot write", cache, &error);
         for (name, content) in files {
@@ -176,6 +201,17 @@ async fn in_cache(
         ));
     }
     Ok(installed)
+}
+
+/// A hash of what a file means for an installation in the cache.
+fn key_of(name: &str, content: &[u8]) -> String {
+    match (name == PACKAGE).then(|| serde_json::from_slice(content)) {
+        Some(Ok(Value::Object(mut fields))) => {
+            fields.retain(|field, _| !ENTRY_FIELDS.contains(&field.as_str()));
+            digest_of(Value::Object(fields).to_string().as_bytes()).hex()
+        }
+        _ => digest_of(content).hex(),
+    }
 }
 
 fn reread(directory: &Path, packages: &Packages) -> Result<Packages> {
