@@ -215,7 +215,8 @@ impl Job<'_> {
         report: &mut Report,
     ) -> Result<Prepared> {
         // A service keeps its packages when its target changes. A single image's name may be new each time.
-        let owner = if self.services.is_empty() { "" } else { self.name };
+        let is_single = self.services.is_empty() && self.docker.service.is_none();
+        let owner = if is_single { "" } else { self.name };
         let trees = Trees::lock(&facts.root, &format!("{}\0{owner}", context.name), self.note)?;
         let scripts = layout.outputs.iter().flat_map(|output| output.script.files.values());
         self.files.add_inputs(layout.files.values().chain(scripts).filter_map(
