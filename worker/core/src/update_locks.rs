@@ -42,6 +42,8 @@ struct Lock {
     lifetime: Duration,
     /// When it ends or has ended.
     until: Time,
+    /// It is neither released nor reported as expired.
+    is_held: bool,
     /// The task whose step it last delayed.
     delayed: Option<Id<Task>>,
     /// The start of the latest turn, and the time until the next.
@@ -68,15 +70,30 @@ impl UpdateLocks {
         if gives_way && lock.until <= now && seen.contact == Contact::Managed {
             return None;
         }
-        lock.until = now.after(lock.lifetime);
+        (lock.until, lock.is_held) = (now.after(lock.lifetime), true);
         Some(lock.lifetime)
     }
 
     /// Releases the lock of a task, if it has one.
     pub fn release(&mut self, id: Id<Task>, now: Time) {
         if let Some(lock) = self.runs.get_mut(&id) {
-            lock.until = lock.until.min(now);
+            (lock.until, lock.is_held) = (lock.until.min(now), false);
         }
+    }
+
+    /// The tasks whose locks have expired since the last call, each with its lock's lifetime.
+    pub fn take_expired(&mut self, now: Time) -> Vec<(Id<Task>, Duration)> {
+        let mut expired = Vec::new();
+        for (id, lock) in self.runs.iter_mut().filter(|(_, it)| it.is_held && it.until <= now) {
+            lock.is_held = false;
+            expired.push((*id, lock.lifetime));
+        }
+        expired
+    }
+
+    /// When [`Self::take_expired`] is next due.
+    pub fn next_expiry(&self) -> Option<Time> {
+        self.runs.values().filter(|it| it.is_held).map(|it| it.until).min()
     }
 
     /// The run of a task has ended.
@@ -151,6 +168,7 @@ impl Lock {
             original: set.original_of(id).unwrap_or(id),
             lifetime: set.extension(id).ok()?.update_lock?,
             until: Time::ZERO,
+            is_held: false,
             delayed: None,
             turn: None,
         })
@@ -256,6 +274,19 @@ mod tests {
                 "{row}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_lock_that_is_not_released_is_reported_as_expired_and_only_once() {
+        let ((set, seen), mut locks) = (assigned(|_, _| {}), UpdateLocks::default());
+        locks.acquire(&set, TASK, &seen, Time::ZERO);
+        assert_eq!(locks.next_expiry(), Some(Time::from_secs(30)));
+        assert_eq!([29, 30, 31].map(|at| locks.take_expired(Time::from_secs(at)).len()), [0, 1, 0]);
+        assert!(locks.acquire(&set, TASK, &seen, Time::from_secs(40)).is_some());
+        locks.release(TASK, Time::from_secs(41));
+        assert!(
+            locks.next_expiry().is_none() && locks.take_expired(Time::from_secs(99)).is_empty()
+        );
     }
 
     #[test]

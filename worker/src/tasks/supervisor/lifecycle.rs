@@ -116,7 +116,7 @@ impl<E: Engine> Supervisor<E> {
         member.attach(&output);
         member.set_any_listener(granted.any_listener);
         let (network, serial_ports) = claims.serve(network, &output);
-        let network = self.updates.serve(network, (id, entry.runs + 1), granted.update_lock);
+        let network = self.updates.serve(network, (id, entry.runs + 1), &granted, &output);
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
         let (plan::Files { files, template_inputs }, plan::Disk { dirs, layer }) = (files, disk);

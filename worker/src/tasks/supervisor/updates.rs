@@ -1,16 +1,17 @@
 //! Downloads the versions that managers offer, and carries out the decisions of [`UpdateLocks`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use skep_api::{Assignment, Error, GrantExtension, Id, Service, Task, TaskStatus, Time};
-use skep_runtime::Network;
+use skep_runtime::{Network, Output, OutputStream};
 use skep_worker_core::{Step, UpdateLocks};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::storage::on_disk;
 use super::{Supervisor, sleep_until, spawn};
 use crate::tasks::engine::Engine;
 use crate::tasks::fetch::digest_of;
@@ -27,6 +28,8 @@ pub(super) struct Updates {
     pub(super) locks: UpdateLocks,
     sender: mpsc::Sender<LockRequest>,
     requests: mpsc::Receiver<LockRequest>,
+    /// The log of each run that may take a lock.
+    logs: BTreeMap<Id<Task>, Weak<dyn Output>>,
     /// The tasks whose next step waits for a lock.
     delayed: BTreeSet<Id<Task>>,
     downloads: BTreeMap<Id<Service>, Download>,
@@ -49,6 +52,7 @@ impl Updates {
             locks: UpdateLocks::default(),
             sender,
             requests,
+            logs: BTreeMap::new(),
             delayed: BTreeSet::new(),
             downloads: BTreeMap::new(),
             check_at: None,
@@ -61,19 +65,36 @@ impl Updates {
         tokio::select! {
             request = self.requests.recv() => request,
             () = sleep_until(self.check_at) => None,
+            () = sleep_until(self.locks.next_expiry()) => None,
         }
     }
 
-    /// Adds the lock to the network of a run that is granted one with a `lifetime`.
+    /// Adds the lock to the network of a run that is granted one.
     pub(super) fn serve(
-        &self,
+        &mut self,
         network: Arc<dyn Network>,
         (task, run): (Id<Task>, u64),
-        lifetime: Option<Duration>,
+        granted: &GrantExtension,
+        log: &Arc<dyn Output>,
     ) -> Arc<dyn Network> {
-        match lifetime {
-            Some(_) => LockServer { task, run, requests: self.sender.clone() }.add_to(network),
-            None => network,
+        if granted.update_lock.is_none() {
+            return network;
+        }
+        self.logs.retain(|_, log| log.strong_count() > 0);
+        self.logs.insert(task, Arc::downgrade(log));
+        LockServer { task, run, requests: self.sender.clone() }.add_to(network)
+    }
+
+    fn log_expired_locks(&mut self) {
+        for (task, lifetime) in self.locks.take_expired(clock::steady()) {
+            let line = format!(
+                "the update lock expired after {lifetime:?}, so an update may stop this task; \
+                 renew or release it sooner, or raise `update_lock`"
+            );
+            tracing::warn!(%task, "{line}");
+            if let Some(log) = self.logs.get(&task).and_then(Weak::upgrade) {
+                on_disk(|| log.line(OutputStream::Stderr, format!("skep: {line}").as_bytes()));
+            }
         }
     }
 
@@ -89,6 +110,7 @@ impl Updates {
 
 impl<E: Engine> Supervisor<E> {
     pub(super) fn respond_about_lock(&mut self, request: Option<LockRequest>) {
+        self.updates.log_expired_locks();
         let Some(LockRequest { task, run, is_release, reply }) = request else { return };
         let Some(entry) = self.tasks.get(&task).filter(|entry| entry.runs == run) else { return };
         let (locks, now) = (&mut self.updates.locks, clock::steady());
