@@ -99,23 +99,24 @@ pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
             paths.join(" --allow-device ")
         ));
     }
+    let kind = if devices.iter().any(|it| it.unit().is_some()) { "device" } else { "serial port" };
     let [blocking, stopping] = nodes_without_ports(view, spec, &devices).unwrap_or_default();
     if let Some(nodes) = stopping {
         warnings.push(format!(
-            "service {name}: its tasks will stop on nodes that do not offer its serial ports \
+            "service {name}: its tasks will stop on nodes that do not offer its {kind}s \
              ({nodes}); if a path is wrong, run `skep service rollback {name}`"
         ));
     }
     if let Some(nodes) = blocking {
         warnings.push(format!(
-            "service {name}: the update will wait at nodes that do not offer its new serial ports \
-             ({nodes}); offer the ports there, or exclude the nodes with a constraint"
+            "service {name}: the update will wait at nodes that do not offer its new {kind}s \
+             ({nodes}); offer them there, or exclude the nodes with a constraint"
         ));
     }
     let mut configs = spec.update.iter().chain(&spec.rollback);
     if configs.any(|config| config.order == Some(UpdateOrder::StartFirst)) {
         warnings.push(format!(
-            "service {name}: `start-first` is ignored, because two tasks cannot share a serial port"
+            "service {name}: `start-first` is ignored, because two tasks cannot share a {kind}"
         ));
     }
     warnings

@@ -230,12 +230,29 @@ impl<'a> Want<'a> {
         self.needs.iter().copied().filter(|name| !node.description.has(name))
     }
 
+    fn has_bus_device(&self) -> bool {
+        self.devices.iter().any(|it| it.unit().is_some())
+    }
+
+    /// The error of a task that can run only on `node`.
+    pub(super) fn explain_on(&self, filter: Filter, node: &Node) -> String {
+        let message = self.explain(filter, &[node]);
+        // Only this form may have several clauses.
+        if filter == Filter::DevicesInUse && self.has_bus_device() {
+            return format!("no suitable node ({message})");
+        }
+        message
+    }
+
     /// The message for the `nodes` that `filter` rejected, with the capabilities that they lack.
     pub(super) fn explain(&self, filter: Filter, nodes: &[&Node]) -> String {
         let mut message = filter.explain(nodes.len());
-        // Released clients read the text for a device in use, so only this one can differ.
-        if filter == Filter::Devices && self.devices.iter().any(|it| it.unit().is_some()) {
+        if filter == Filter::Devices && self.has_bus_device() {
             message = message.replace("serial port", "device");
+        }
+        // The first clause gives `TaskCause::Occupied`, whose texts are frozen.
+        if filter == Filter::DevicesInUse && self.has_bus_device() {
+            return format!("{}; device already in use", Filter::Resources.explain(nodes.len()));
         }
         if filter == Filter::Labels
             && let Some(obstacle) = nodes.first().and_then(|node| self.labels.obstacle(node))

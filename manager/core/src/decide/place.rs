@@ -189,7 +189,7 @@ impl<'a> Pass<'a, '_> {
                 None => self.assign(waiting, at, &want, CONFIRMED),
                 Some(filter) => {
                     let node = self.candidates.summary(at).node.as_ref();
-                    self.wait(waiting, want.explain(filter, &[node]));
+                    self.wait(waiting, want.explain_on(filter, node));
                 }
             }
         }

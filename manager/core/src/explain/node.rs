@@ -155,7 +155,7 @@ fn port_in_use(view: &View, task: &Task, node: &Node) -> String {
     let taken = devices::of(view, task).iter().find_map(|device| {
         Some((&device.source, devices::holder(view, node, std::slice::from_ref(device), None)?))
     });
-    let Some((path, holder)) = taken else { return "a serial port is in use".to_owned() };
+    let Some((path, holder)) = taken else { return "a device is in use".to_owned() };
     let owner = view.service(task.service).map(|service| &service.meta.stack);
     match view.service(holder.service).filter(|other| Some(&other.meta.stack) == owner) {
         Some(other) => format!("{path} is in use by {}", holder.short_name(&other.spec.name)),

@@ -1,6 +1,6 @@
 //! Serial ports: one task has each, and its slot keeps it.
 
-use skep_api::{ErrorKind, TaskState};
+use skep_api::{ErrorKind, TaskCause, TaskState};
 
 use crate::testing::{Cluster, cluster, service_spec};
 use crate::{Change, Object, admit_create_service, device_warnings};
@@ -58,6 +58,22 @@ fn a_port_goes_to_one_task_by_any_of_its_paths() {
     assert_eq!(wanted(&swarm), expected);
     swarm.run("rm first\nrun");
     assert_eq!(wanted(&swarm), ["second n1", "third n1"]);
+}
+
+#[test]
+fn a_task_that_waits_for_a_bus_device_names_no_serial_port() {
+    const SPI: &str = "/dev/spidev0.0";
+    for mode in ["replicas=1", "mode=global"] {
+        let mut swarm = swarm(&format!("node n1 serial={SPI}"));
+        swarm.apply(vec![Change::Level(9)]);
+        for name in ["first", "second"] {
+            swarm.run(&format!("svc {name} {mode} label=skep.devices:{SPI}\nrun"));
+        }
+        let waits =
+            "second no suitable node (insufficient resources on 1 node; device already in use)";
+        assert_eq!(wanted(&swarm), ["first n1", waits]);
+        assert!(swarm.view().tasks().any(|it| it.status.cause() == Some(TaskCause::Occupied)));
+    }
 }
 
 #[test]
