@@ -121,7 +121,12 @@ impl I2c {
     fn note<T>(&mut self, result: BusResult<T>) -> BusResult<T> {
         match &result {
             Ok(_) => self.failure = None,
-            Err(error) if matches!(error.code, Code::NoAcknowledge | Code::Timeout | Code::Io) => {
+            Err(error)
+                if matches!(
+                    error.code,
+                    Code::NoAcknowledge | Code::Timeout | Code::Busy | Code::Io
+                ) =>
+            {
                 self.failure.get_or_insert_with(|| (Instant::now(), error.clone()));
             }
             Err(_) => {}
@@ -170,6 +175,9 @@ fn refused(error: LinuxI2CError) -> BusError {
             Code::NoAcknowledge.with("the chip does not answer; check its wiring and its address")
         }
         Some(Errno::AGAIN) => Code::Io.with("another controller has taken the bus; try again"),
+        Some(Errno::BUSY) => {
+            Code::Busy.with("the bus stays busy; check its wiring, or reset its chips")
+        }
         Some(Errno::OPNOTSUPP) => Code::Unsupported.with("its adapter cannot send this transfer"),
         _ => failed(error),
     }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use gpiocdev_uapi::v2::{self, LineConfig, LineEdgeEvent, LineFlags, LineValues};
+use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 use skep_api::bus::BusOffer;
 use skep_runtime::bus::{Bias, BusError, BusResult, Code, Description, Drive, LineSettings};
@@ -15,7 +16,7 @@ use super::{failed, read_simulation, unavailable, unplugged};
 pub(super) const EDGES_MAX: usize = 256;
 
 pub(super) enum Line {
-    Kernel { request: File, last_edge: u32 },
+    Kernel { request: File, last_edge: u32, is_debounced: bool },
     Simulated { path: PathBuf, has_edges: bool, was_high: bool },
 }
 
@@ -42,13 +43,16 @@ impl Line {
             ..Default::default()
         };
         let request = v2::get_line(&chip, request).map_err(|error| unavailable(os_error(error)))?;
-        Ok(Self::Kernel { request, last_edge: 0 })
+        Ok(Self::Kernel { request, last_edge: 0, is_debounced: debounces(settings) })
     }
 
     pub(super) fn configure(&mut self, settings: LineSettings) -> BusResult<()> {
         let wants_edges = settings.edges && settings.output.is_none();
         match self {
-            Self::Kernel { request, .. } => {
+            Self::Kernel { request, is_debounced, .. } => {
+                if std::mem::replace(is_debounced, debounces(settings)) {
+                    stop_debouncing(request);
+                }
                 v2::set_line_config(request, config(settings)).map_err(|error| {
                     let error = refused(error);
                     // Older kernels report a missing interrupt as a missing device.
@@ -105,7 +109,9 @@ impl Line {
     pub(super) fn edges(&mut self) -> BusResult<Vec<Event>> {
         let is_high = matches!(self, Self::Simulated { .. }) && self.get()?;
         match self {
-            Self::Kernel { request, last_edge } => read_edges(request, last_edge).map_err(refused),
+            Self::Kernel { request, last_edge, .. } => {
+                read_edges(request, last_edge).map_err(refused)
+            }
             Self::Simulated { has_edges, was_high, .. } => {
                 let is_edge = std::mem::replace(was_high, is_high) != is_high && *has_edges;
                 let event = Event { is_rising: is_high, at_ns: monotonic_ns(), lost_before: 0 };
@@ -135,7 +141,12 @@ pub(super) fn monotonic_ns() -> u64 {
 }
 
 fn read_edges(request: &File, last: &mut u32) -> v2::Result<Vec<Event>> {
-    if !v2::has_event(request)? {
+    let has_event = match v2::has_event(request) {
+        // A signal interrupts even a poll that does not wait, which is no fault of the chip.
+        Err(v2::Error::Os(errno)) if errno.0 == Errno::INTR.raw_os_error() => false,
+        polled => polled?,
+    };
+    if !has_event {
         return Ok(Vec::new());
     }
     let mut words = vec![0; EDGES_MAX * LineEdgeEvent::u64_size()];
@@ -150,6 +161,19 @@ fn read_edges(request: &File, last: &mut u32) -> v2::Result<Vec<Event>> {
         })
     });
     events.collect()
+}
+
+fn debounces(settings: LineSettings) -> bool {
+    settings.output.is_none() && settings.debounce_us > 0
+}
+
+/// A chip keeps its own filter unless a period of zero is stated. Older kernels also allocate no
+/// buffer for edges that are turned on while they debounce in software.
+fn stop_debouncing(request: &File) {
+    let mut config = LineConfig { flags: LineFlags::INPUT, ..Default::default() };
+    config.add_debounce(0, 1);
+    // A driver may refuse that period. The next call reports any other fault.
+    let _ = v2::set_line_config(request, config);
 }
 
 fn config(settings: LineSettings) -> LineConfig {

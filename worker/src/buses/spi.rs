@@ -3,6 +3,7 @@
 //! A task cannot change the polarity of chip select, omit it, or leave it active. Each would let its
 //! chip take part in another's transfers.
 
+use rustix::io::Errno;
 use skep_api::bus::{BusOffer, SPI_HZ_MIN};
 use skep_runtime::bus::{BusError, BusResult, Code, SpiSegment, SpiSettings};
 use spidev::{SpiModeFlags, Spidev, SpidevOptions, SpidevTransfer};
@@ -121,8 +122,12 @@ fn apply(device: &mut Spidev, settings: SpiSettings) -> BusResult<()> {
 }
 
 fn refused(error: std::io::Error) -> BusError {
-    if rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::MSGSIZE) {
-        return Code::Invalid.with("the transfer exceeds the kernel's `spidev.bufsiz`; divide it");
+    match Errno::from_io_error(&error) {
+        Some(Errno::MSGSIZE) => Code::Invalid.with("the transfer exceeds the kernel's `spidev.bufsiz`; divide it"),
+        Some(Errno::INVAL) => Code::Invalid.with(
+            "its controller refuses the transfer; send whole words, in a size and at a speed that it \
+             has; half-duplex and three-wire buses are not supported",
+        ),
+        _ => failed(error),
     }
-    failed(error)
 }
