@@ -1,6 +1,7 @@
 //! `skep build` without compilers. Other tests build each project template with the real ones.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
 use skep_tests::{Daemon, guest, repository};
@@ -29,6 +30,39 @@ fn a_missing_tool_is_named_with_its_install_command() -> Result<()> {
             error.contains(&format!("cannot run {tool}")) && error.contains(install),
             "{error}"
         );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_build_runs_during_anothers_installation_and_a_new_entry_point_installs_nothing() -> Result<()>
+{
+    // It refuses the interpreter's own packages, which ends each build after its installation.
+    const NPM: &str = r#"#!/bin/sh
+        [ "$1" = install ] || exit 1
+        echo begin >>"$ROOT/log"
+        ! grep -q outer package.json || "$CLIENT" build -t inner "$ROOT/inner"
+        echo end >>"$ROOT/log""#;
+    let daemon = Daemon::start_swarm()?;
+    let root = daemon.dir();
+    fs::write(root.join("npm"), NPM)?;
+    fs::set_permissions(root.join("npm"), fs::Permissions::from_mode(0o755))?;
+    for main in ["first.js", "second.js"] {
+        for name in ["outer", "inner"] {
+            let (project, start) = (root.join(name), format!("node {main}"));
+            let manifest =
+                serde_json::json!({ "scripts": { "start": start }, "dependencies": { name: "1" } });
+            fs::create_dir_all(&project)?;
+            fs::write(project.join("package.json"), manifest.to_string())?;
+            fs::write(project.join(main), "require('http').createServer().listen(80);")?;
+        }
+        let mut build = daemon.client();
+        build.env("CLIENT", daemon.client().get_program()).env("ROOT", root);
+        build.env("PATH", format!("{}:/usr/bin:/bin", root.display()));
+        build.env("XDG_CACHE_HOME", root.join("cache")).args(["build", "-t", "outer", "outer"]);
+        let error = daemon.run(&mut build)?.refused()?;
+        ensure!(error.contains("the interpreter's packages"), "{error}");
+        assert_eq!(fs::read_to_string(root.join("log"))?, "begin\nbegin\nend\nend\n");
     }
     Ok(())
 }
