@@ -44,7 +44,8 @@ impl BackupService {
             for transfer in due {
                 if running.len() < TRANSFERS_MAX && !running.contains_key(&transfer) {
                     let work = skep_api::boxed(self.clone().transfer(transfer.clone()));
-                    running.insert(transfer, AbortOnDropHandle::new(tokio::spawn(work)));
+                    let work = tokio::spawn(skep_api::boxed(work));
+                    running.insert(transfer, AbortOnDropHandle::new(work));
                 }
             }
             tokio::select! {

@@ -90,7 +90,8 @@ impl Pinger {
         let mut nonce = [0; 16];
         getrandom::fill(&mut nonce).map_err(io::Error::other)?;
         let nonce = u128::from_ne_bytes(nonce);
-        let reader = tokio::spawn(read_responses(inner.clone(), socket.clone(), nonce));
+        let reader =
+            tokio::spawn(skep_api::boxed(read_responses(inner.clone(), socket.clone(), nonce)));
         Ok(Self { socket, nonce, used_at: Instant::now(), _reader: AbortOnDropHandle::new(reader) })
     }
 }

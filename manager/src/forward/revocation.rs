@@ -75,7 +75,8 @@ impl Revocable {
     ) -> Self {
         let state = State { body, permit, denial: None, reader: Waker::noop().clone() };
         let state = Arc::new(Mutex::new(state));
-        let watcher = AbortOnDropHandle::new(tokio::spawn(watch(Arc::downgrade(&state), check)));
+        let watching = skep_api::boxed(watch(Arc::downgrade(&state), check));
+        let watcher = AbortOnDropHandle::new(tokio::spawn(watching));
         Self { direction, state, has_reported: false, _watcher: watcher }
     }
 }

@@ -16,10 +16,10 @@ struct End;
 /// The local end of the connection on `stream`. `guard` lives as long as the connection.
 pub(crate) fn pipe(stream: Stream, guard: impl Send + 'static) -> Pipe {
     let (near, far) = Pipe::pair();
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         join(far, &stream, std::future::pending()).await;
         drop(guard);
-    });
+    }));
     near
 }
 

@@ -61,7 +61,7 @@ impl Socket {
         let state = State { peers: Table::new(PEERS_MAX), used: Instant::now() };
         let shared = Arc::new(Shared { io, state: Mutex::new(state), _permits: permits });
         let weak = Arc::downgrade(&shared);
-        let receiving = tokio::spawn(receive(shared, Arc::downgrade(member), at));
+        let receiving = tokio::spawn(skep_api::boxed(receive(shared, Arc::downgrade(member), at)));
         Ok(Self { shared: weak, _receiving: AbortOnDropHandle::new(receiving) })
     }
 

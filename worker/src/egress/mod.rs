@@ -252,10 +252,10 @@ impl TaskEgress {
         };
         let socket = socket.map_err(|failed| error(&failed))?;
         let (near, far) = Pipe::pair();
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             stream::carry(socket, far, denied).await;
             drop(permits);
-        });
+        }));
         Ok(near)
     }
 

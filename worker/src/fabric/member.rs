@@ -235,7 +235,7 @@ impl Member {
         }
         // A handler that calls `localhost` on another port means a database, not itself.
         self.http_ports.contains(&to.port()).then_some(())?;
-        tokio::spawn(self.http(to.port())?.serve(Box::new(far), peer));
+        tokio::spawn(skep_api::boxed(self.http(to.port())?.serve(Box::new(far), peer)));
         Some(near)
     }
 

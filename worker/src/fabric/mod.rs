@@ -350,18 +350,18 @@ fn pipe(way: TaskConnection, turn: LoadGuard, local: SocketAddr) -> Pipe {
         }
         TaskConnection::Http(visit) => {
             let (near, far) = Pipe::pair();
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 visit.serve(Box::new(far), local).await;
                 drop(turn);
-            });
+            }));
             near
         }
         TaskConnection::Stream(stream) => {
             let (near, far) = Pipe::pair();
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 join(far, stream).await;
                 drop(turn);
-            });
+            }));
             near
         }
     }

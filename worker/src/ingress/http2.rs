@@ -56,7 +56,7 @@ async fn exchange(
         return Err(NoResponse::Refused(Box::new(request)));
     };
     // It ends with the stream, or when either end goes away.
-    tokio::spawn(connection);
+    tokio::spawn(skep_api::boxed(connection));
     let repeat = is_repeatable(&request).then(|| Box::new(copy(&request)));
     let (mut head, body) = request.into_parts();
     head.uri = uri;

@@ -329,7 +329,7 @@ impl OpenPort {
         closed: CancellationToken,
         accepting: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
-        let accepting = AbortOnDropHandle::new(tokio::spawn(accepting));
+        let accepting = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(accepting)));
         Self { route, accepting, _closed: closed.drop_guard() }
     }
 }

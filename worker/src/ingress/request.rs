@@ -41,7 +41,7 @@ pub(crate) async fn request_over(
         return Err(NoResponse::Refused(Box::new(request)));
     };
     // It ends with the response, or when either side closes.
-    tokio::spawn(connection.with_upgrades());
+    tokio::spawn(skep_api::boxed(connection.with_upgrades()));
     let copy = is_repeatable(&request).then(|| Box::new(copy(&request)));
     readdress(&mut request);
     if request.extensions().get::<Handshake>().is_some() {

@@ -50,7 +50,7 @@ pub(super) async fn send(
         }
         Ok((TaskConnection::Http(permit), turn)) => {
             let (near, far) = Pipe::pair();
-            tokio::spawn(permit.serve_forwarded(Box::new(far), origin.addr()));
+            tokio::spawn(skep_api::boxed(permit.serve_forwarded(Box::new(far), origin.addr())));
             Ok((request_over(near, request).await?, turn))
         }
         Err(_) => Err(NoResponse::Refused(Box::new(request))),

@@ -95,12 +95,12 @@ impl Attachment {
 
     /// Lasts until the task ends, and kills it if the user is lost.
     pub(super) fn follow(self, running: Arc<dyn Running>) {
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             if self.0.lost.run_until_cancelled(running.wait()).await.is_none() {
                 running.stop(Duration::ZERO).await;
             }
             drop(self);
-        });
+        }));
     }
 }
 

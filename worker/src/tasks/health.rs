@@ -87,7 +87,7 @@ impl Patient {
         if let Some(ordinary) = self.member.http(port) {
             let visit = self.running.enter_for_health_check().unwrap_or(ordinary);
             let (near, far) = Pipe::pair();
-            tokio::spawn(visit.serve(Box::new(far), peer));
+            tokio::spawn(skep_api::boxed(visit.serve(Box::new(far), peer)));
             return Ok(near);
         }
         let addresses = [loopback, self.member.any_addr()];
@@ -104,7 +104,7 @@ impl Patient {
         let failed = |error: hyper::Error| format!("{method} {path}: {error}");
         let pipe = TokioIo::new(self.connect(port)?);
         let (mut sender, connection) = http1::handshake(pipe).await.map_err(failed)?;
-        let _driving = AbortOnDropHandle::new(tokio::spawn(connection));
+        let _driving = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(connection)));
         let request = http_request(&self.request, path, port)
             .map_err(|error| format!("{method} {path}: {error}"))?;
         let answer = sender.send_request(request).await.map_err(failed)?;

@@ -558,7 +558,7 @@ fn health_of(task: &Assignment, kind: WorkloadKind) -> Result<Option<HealthGrant
 
 /// Runs part of a step in the background, in the task's span.
 fn spawn(future: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
-    AbortOnDropHandle::new(tokio::spawn(future.in_current_span()))
+    AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(future.in_current_span())))
 }
 
 fn refused(error: Error, conditions: &NodeConditions) -> Run {

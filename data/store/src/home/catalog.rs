@@ -162,11 +162,11 @@ impl Catalog {
             if is_owned || tombstone.stores.contains(id) {
                 let catalog = self.clone();
                 let id = *id;
-                self.runtime.spawn(async move {
+                self.runtime.spawn(skep_api::boxed(async move {
                     if let Err(error) = catalog.delete(id).await {
                         tracing::warn!(store = %id, %error, "a store was not deleted");
                     }
-                });
+                }));
             }
         }
     }

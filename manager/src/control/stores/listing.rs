@@ -84,7 +84,7 @@ impl StoreService {
         let had_missing = self.jobs.missing.lock().values().any(|record| record.home() == home);
         if had_missing || !missing_stores(&self.control.view(), home, reported).is_empty() {
             let this = self.clone();
-            tokio::spawn(async move { this.probe(home).await });
+            tokio::spawn(skep_api::boxed(async move { this.probe(home).await }));
         }
     }
 }

@@ -92,7 +92,7 @@ impl StoreService {
         }
         let outcome = self.record(|view| report.admit_rest(view)).await?;
         for successor in successors.into_iter().filter(|it| outcome.resume.contains(&it.id)) {
-            tokio::spawn(self.clone().discard_unused(successor));
+            tokio::spawn(skep_api::boxed(self.clone().discard_unused(successor)));
         }
         Ok(pb::StoreReportResponse {
             delete: outcome.delete.iter().map(ToString::to_string).collect(),

@@ -159,7 +159,8 @@ impl Dispatcher {
                 self.tasks.retain(|_, task| !task.is_closed());
                 self.tasks.insert(run, sender);
                 let client = client::Client { child, run };
-                tokio::spawn(task::run(client, self.runtime.clone(), spec, stream, commands));
+                let running = task::run(client, self.runtime.clone(), spec, stream, commands);
+                tokio::spawn(skep_api::boxed(running));
             }
             ToChild::Task(run, command) => {
                 if let Some(task) = self.tasks.get(&run) {

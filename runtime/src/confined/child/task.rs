@@ -196,24 +196,24 @@ fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
     match command {
         Command::Request(head, peer) => {
             let (Ok(visit), stream) = (sandbox.enter(), Arc::new(stream)) else { return };
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 stream.while_open(pin!(respond(visit, head, peer, &stream))).await;
-            });
+            }));
         }
         Command::Serve { peer, is_health_check, is_forwarded } => {
             let Ok(visit) = sandbox.enter() else { return };
             let visit = if is_health_check { visit.for_health_check() } else { visit };
             let visit = if is_forwarded { visit.forwarded() } else { visit };
-            tokio::spawn(visit.serve(relay::pipe(stream, ()), peer));
+            tokio::spawn(skep_api::boxed(visit.serve(relay::pipe(stream, ()), peer)));
         }
         Command::RunAgain(args) => {
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 if let Some((outcome, text)) =
                     stream.while_open(pin!(sandbox.run_again(args))).await
                 {
                     stream.send(&(Ending::new(outcome), text));
                 }
-            });
+            }));
         }
         Command::Copy(transfer, path) => {
             let (tree, tokio) = (sandbox.files(), tokio::runtime::Handle::current());
@@ -222,16 +222,17 @@ fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
         Command::UpdateTriggers(grant) => sandbox.update_triggers(&grant),
         Command::Profile => {
             let mut batches = sandbox.profile();
-            tokio::spawn(async move {
+            tokio::spawn(skep_api::boxed(async move {
                 while stream.receive::<bool>().await.is_some()
                     && let Some(Some(batch)) = stream.while_open(batches.next()).await
                 {
                     stream.send(&Blob(batch));
                 }
-            });
+            }));
         }
         Command::Stop(grace) => {
-            tokio::spawn(async move { stream.while_open(sandbox.stop(grace)).await });
+            let stopping = async move { stream.while_open(sandbox.stop(grace)).await };
+            tokio::spawn(skep_api::boxed(stopping));
         }
     }
 }

@@ -54,20 +54,20 @@ pub(super) struct Run {
 
 pub(super) fn accept(process: &Process, call: ToDaemon, stream: Stream) {
     let ToDaemon::Task(id, call) = call else {
-        tokio::spawn(send_root_certificates(stream));
+        tokio::spawn(skep_api::boxed(send_root_certificates(stream)));
         return;
     };
     let Some(run) = process.runs.lock().get(&id).and_then(Weak::upgrade) else { return };
     if let Call::Backend(call) = &call {
         stream.charge(call.items() * ITEM_COST);
     }
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         let serve = std::pin::pin!(run.serve(call, &stream));
         let served = run.ended.run_until_cancelled(stream.while_open(serve)).await;
         if let Some((pipe, _permit)) = served.flatten().flatten() {
             run.relay(pipe, &stream).await;
         }
-    });
+    }));
 }
 
 impl Run {
@@ -133,7 +133,7 @@ impl Run {
             let accepted =
                 self.process.channel.open(&ToChild::Accept { listener: id, local, peer });
             let run = self.clone();
-            tokio::spawn(async move { run.relay(pipe, &accepted).await });
+            tokio::spawn(skep_api::boxed(async move { run.relay(pipe, &accepted).await }));
         }
     }
 

@@ -102,7 +102,7 @@ fn stream<V: Version>(
     let (queue, rows) = mpsc::unbounded_channel();
     let (mut report, outcome) = oneshot::channel();
     let task_ended = store.data().task().pool.ended.clone();
-    tokio::spawn(async move {
+    tokio::spawn(skep_api::boxed(async move {
         let abandoned = async {
             queue.closed().await;
             report.closed().await;
@@ -117,7 +117,7 @@ fn stream<V: Version>(
         // First, so that the connection returns to the pool as soon as the guest drops it.
         drop((shared, connection));
         drop(report.send(result));
-    });
+    }));
     let end = async move {
         let result: Result<(), ErrorOf<V>> = match outcome.await {
             Ok(result) => result,

@@ -76,7 +76,7 @@ impl Client {
         let handshake = http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).handshake(stream);
         let (sender, connection) = handshake.await.map_err(failed)?;
         // Its failure also fails the request or the body.
-        tokio::spawn(connection.map(move |_| drop(permit)));
+        tokio::spawn(skep_api::boxed(connection.map(move |_| drop(permit))));
         Ok(sender)
     }
 }

@@ -86,10 +86,10 @@ impl Ready for Permitted {
         let serving =
             serve(listeners, exit.clone(), activity.clone(), clients_max, stopping.clone());
         let guard = ended.clone().drop_guard();
-        let serving = AbortOnDropHandle::new(tokio::spawn(async move {
+        let serving = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(async move {
             let _guard = guard;
             serving.await;
-        }));
+        })));
         let (server, responded) = (self.server.clone(), CancellationToken::new());
         Ok(Arc::new(Forwarder {
             server,

@@ -86,13 +86,13 @@ impl Output for Journal {
         backlog.lines.push_back((stream, text.to_vec()));
         if !std::mem::replace(&mut backlog.has_sender, true) {
             let shared = self.0.clone();
-            self.0.runtime.spawn(async move {
+            self.0.runtime.spawn(skep_api::boxed(async move {
                 if let Err(error) = shared.deliver().await {
                     let mut backlog = shared.backlog.lock();
                     backlog.warn(&error.to_string());
                     *backlog = Backlog { warned: true, ..Backlog::default() };
                 }
-            });
+            }));
         }
     }
 }

@@ -79,7 +79,7 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
                 continue;
             }
             let (sources, broker) = (sources.clone(), broker.clone());
-            let reading = tokio::spawn(async move {
+            let reading = tokio::spawn(skep_api::boxed(async move {
                 let request = request.unwrap_or_default();
                 let published = match (request.volumes, request.ways, request.usage()) {
                     _ if LogSource::of(id) == LogSource::Profile => {
@@ -103,7 +103,7 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
                     // Usually the reader has disconnected.
                     tracing::debug!(id, error = %from_status(&error), "a log stream closed");
                 }
-            });
+            }));
             readings.insert(id, AbortOnDropHandle::new(reading));
         }
     }

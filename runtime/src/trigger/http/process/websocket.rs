@@ -90,10 +90,10 @@ impl Handler {
         let (mut head, from_guest) = response.into_parts();
         set_websocket_headers(&mut head.headers);
         let stops = self.stops.clone();
-        tokio::spawn(async move {
+        tokio::spawn(skep_api::boxed(async move {
             let relay = relay(client, to_guest, from_guest, &stops.requested);
             stops.killed.run_until_cancelled(relay).await;
-        });
+        }));
         Response::from_parts(head, WasiBody::default())
     }
 }
