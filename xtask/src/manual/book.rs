@@ -16,6 +16,9 @@ use super::page::{Link, Page};
 /// Its tables and lists are the table of contents.
 const INDEX: &str = "docs/README.md";
 
+/// The pages that it links to need no entry in the index, which is for users.
+const CONTRIBUTING: &str = "CONTRIBUTING.md";
+
 /// Contents by path.
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
 
@@ -145,7 +148,7 @@ impl Sources<'_> {
         Ok(page.into_bytes())
     }
 
-    /// mdBook renders only listed pages, so those from outside `docs/` follow in a folded entry.
+    /// mdBook renders only listed pages, so those that the index lacks follow in a folded entry.
     fn summary(
         &self,
         mut unlisted: BTreeSet<String>,
@@ -165,8 +168,11 @@ impl Sources<'_> {
             }
         }
         summary.push_str("\n# Appendix\n\n- [Files of the repository]()\n");
+        let links = self.pages.get(CONTRIBUTING).into_iter().flat_map(|page| &page.links);
+        let targets = links.filter_map(|link| self.resolve(CONTRIBUTING, link).ok());
+        let exempt = BTreeSet::from_iter(targets.map(|(path, _)| path));
         for path in unlisted {
-            if path.starts_with("docs/") && path.ends_with(".md") {
+            if path.starts_with("docs/") && path.ends_with(".md") && !exempt.contains(&path) {
                 problems.push(format!("{path}: add it to a table or list in {INDEX}"));
             }
             writeln!(summary, "  - [{path}]({})", self.name(&path))?;
@@ -201,6 +207,14 @@ mod tests {
         assert!(text("project/index.md").ends_with("[manual](../index.md)"));
         assert!(text("source/wit.md").contains("```wit\nworld task {}\n```"));
         assert!(text("SUMMARY.md").contains("(index.md)\n\n# Guides\n\n- [A](a.md)\n"));
+    }
+
+    #[test]
+    fn a_page_for_contributors_needs_no_entry_in_the_index() {
+        let files = [(INDEX, "# Manual"), ("docs/b.md", "# B"), (CONTRIBUTING, "[b](docs/b.md)")];
+        let files = Files::from(files.map(|(path, text)| (path.to_owned(), Vec::from(text))));
+        let book = Book::collect(&files).unwrap();
+        assert!(book.files["SUMMARY.md"].ends_with(b"  - [docs/b.md](b.md)\n"));
     }
 
     #[test]
