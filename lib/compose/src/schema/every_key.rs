@@ -5,13 +5,12 @@ use std::io;
 
 use serde_json::{Value, json};
 
+use super::reference::stated_results;
 use super::{Other, ROOT, Rule, SPEC_ROOT, Schema, Type};
 use crate::{
     Compat, ComposeError, Conversion, Options, ReadFile, SourceFile, StackSpec, convert, load,
     parse,
 };
-
-const PAGE: &str = include_str!("../../../../docs/compose-reference.md");
 
 /// The keys that may change nothing without a warning, and why.
 const SILENT: &[(&str, &str)] = &[
@@ -224,9 +223,8 @@ fn every_key_has_an_effect_a_warning_or_a_refusal() {
             let found = outcome(&key, place, value, compat);
             let is_built = BUILT.contains(&key.as_str()) && found == "warning";
             let found = if is_built { "supported".to_owned() } else { found };
-            let row = if key.starts_with("blkio_config") { "blkio_config" } else { &key };
             let may_be_silent = SILENT.iter().any(|(silent, _)| *silent == key);
-            if !PAGE.contains(&format!("| `{row}` | {found} |"))
+            if !stated_results(&key).contains(&found.as_str())
                 || may_be_silent != (found == "accepted")
             {
                 problems.push(format!("{compat:?}: {key}: {found}"));

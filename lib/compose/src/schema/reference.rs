@@ -1,10 +1,27 @@
-//! `docs/compose-reference.md` must name every key in the tables.
-
-#![expect(clippy::disallowed_methods, reason = "the page is a file; the crate itself reads none")]
+//! `docs/compose-reference.md` must name every key in the tables, or a parent of it.
 
 use std::collections::BTreeSet;
 
 use super::{Object, Other, ROOT, SPEC_ROOT, Schema};
+
+const PAGE: &str = include_str!("../../../../docs/compose-reference.md");
+
+/// The results in the rows that name the key, or else its nearest parent. A key has two if it
+/// occurs both in a service and at the top level.
+pub(super) fn stated_results(key: &str) -> Vec<&'static str> {
+    let name = format!("`{key}`");
+    let results: Vec<&str> = PAGE
+        .lines()
+        .filter_map(|row| row.strip_prefix('|')?.split_once('|'))
+        .filter(|(names, _)| names.contains(&name))
+        .filter_map(|(_, cells)| cells.split('|').next().map(str::trim))
+        .filter(|result| ["supported", "refused", "warning", "accepted"].contains(result))
+        .collect();
+    match key.rsplit_once('.') {
+        Some((parent, _)) if results.is_empty() => stated_results(parent),
+        _ => results,
+    }
+}
 
 /// The keys below a schema, with their paths.
 fn keys(schema: &Schema, path: &str, out: &mut BTreeSet<String>) {
@@ -32,25 +49,16 @@ fn object_keys(object: &Object, path: &str, out: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn the_reference_names_every_key() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compose-reference.md");
-    let page = std::fs::read_to_string(page).unwrap();
+fn the_reference_covers_every_key() {
     let mut all = BTreeSet::new();
     for root in [&ROOT, &SPEC_ROOT] {
         object_keys(root, "", &mut all);
     }
     assert!(all.len() > 250, "{} keys", all.len());
-    let missing: Vec<String> = all
+    let missing: Vec<&str> = all
         .iter()
-        .map(|path| {
-            let path = path.trim_start_matches('.');
-            // Device limits have the same keys under four names.
-            let path = path.replace("device_read_iops", "device_read_bps");
-            let path = path.replace("device_write_bps", "device_read_bps");
-            let path = path.replace("device_write_iops", "device_read_bps");
-            path.strip_prefix("services.*.").unwrap_or(&path).to_owned()
-        })
-        .filter(|path| !page.contains(&format!("| `{path}` |")))
+        .map(|path| path.trim_start_matches('.').trim_start_matches("services.*."))
+        .filter(|key| stated_results(key).is_empty())
         .collect();
     assert_eq!(missing, [""; 0], "the page lacks these");
 }
