@@ -26,6 +26,11 @@ pub struct StorageGrant {
     /// image of a tenant's own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared_interpreters: Vec<String>,
+    /// Whether the task is a visitor's, or a tenant's save in the editor. A shared interpreter then
+    /// starts on baseline code rather than wait.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_editor: bool,
     /// For the restore of a volume: whether its present files are deleted first.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replaces_files: bool,

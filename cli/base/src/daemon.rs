@@ -174,7 +174,8 @@ fn start(edition: Edition, connect: &Connect, args: Daemon) -> CliResult<()> {
 /// Runs the node of `skep up`, which logs only errors. `settings` has the keys of a settings file.
 pub fn run_with_settings(edition: Edition, host: String, settings: Value) -> CliResult<()> {
     log_to_stderr("text", "error,openraft=off")?;
-    let (config, options) = read_settings(host, settings)?;
+    let (config, mut options) = read_settings(host, settings)?;
+    options.prefers_baseline_code = true;
     run_node(edition, config, options, skep_daemon::start_anew)
 }
 

@@ -146,17 +146,28 @@ pub(crate) fn task_row(view: &View, task: &Task) -> pb::TaskRow {
     }
 }
 
-/// Marks the running tasks that have written to their layers. A stack's view has no reports of
-/// nodes, so this takes the swarm's.
-pub(crate) fn note_written_layers(swarm: &View, rows: &mut [pb::TaskRow]) {
-    let reported = swarm.all::<NodeFaults>().flat_map(|(_, faults)| &faults.written_layers);
+/// Marks the running tasks that have baseline code, or have written to their layers. A stack's view
+/// has no reports of nodes, so this takes the swarm's.
+pub(crate) fn add_notes(swarm: &View, rows: &mut [pb::TaskRow]) {
+    let written = "wrote outside its volumes; those files end with the task";
+    add_note(swarm, rows, |faults| &faults.written_layers, written);
+    add_note(swarm, rows, |faults| &faults.baseline_tasks, "runs on slower baseline code");
+}
+
+fn add_note(
+    swarm: &View,
+    rows: &mut [pb::TaskRow],
+    tasks: fn(&NodeFaults) -> &BTreeSet<Id<Task>>,
+    note: &str,
+) {
+    let reported = swarm.all::<NodeFaults>().flat_map(|(_, faults)| tasks(faults));
     let running = reported.filter_map(|id| swarm.task(*id)).filter(|task| task.is_active());
-    let written = BTreeSet::from_iter(running.map(|task| task.id.to_string()));
+    let noted = BTreeSet::from_iter(running.map(|task| task.id.to_string()));
     for row in rows {
-        if row.spec.is_some() && row.task.as_ref().is_some_and(|it| written.contains(&it.id)) {
+        if row.spec.is_some() && row.task.as_ref().is_some_and(|it| noted.contains(&it.id)) {
             let separator = if row.node_trouble.is_empty() { "" } else { "; " };
             row.node_trouble += separator;
-            row.node_trouble += "wrote outside its volumes; those files end with the task";
+            row.node_trouble += note;
         }
     }
 }

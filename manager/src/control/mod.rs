@@ -360,7 +360,7 @@ impl pb::control_server::Control for Control {
         request: Request<pb::ListTasksRequest>,
     ) -> RpcResult<pb::ListTasksResponse> {
         let mut tasks = list::tasks(&self.view(), request.get_ref());
-        list::note_written_layers(&self.0.group.reader().view(), &mut tasks);
+        list::add_notes(&self.0.group.reader().view(), &mut tasks);
         self.dated(Ok(pb::ListTasksResponse { tasks }))
     }
 

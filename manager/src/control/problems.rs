@@ -185,6 +185,7 @@ impl Inner {
         faults.failing_requests = tasks(&report.failing_requests);
         faults.failing_triggers = tasks(&report.failing_triggers);
         faults.written_layers = tasks(&report.written_layers);
+        faults.baseline_tasks = tasks(&report.baseline_tasks);
         faults.failing_devices.clone_from(&report.failing_devices);
         faults.full_stores = report.full_stores.iter().filter_map(|id| id.parse().ok()).collect();
         let change = faults.admit(&self.group.reader().view(), node)?;

@@ -75,7 +75,7 @@ async fn run(
     let (routes, serving) = (Routes::new(), CancellationToken::new());
     let plugin = edition.install(&config, &routes, &serving)?;
     let machine = Machine {
-        runtime: runtime(&config, &data_dir),
+        runtime: runtime(&config, &options, &data_dir),
         data_dir,
         images,
         binds,
@@ -263,9 +263,10 @@ async fn open_images(
     Ok(store)
 }
 
-fn runtime(config: &NodeConfig, data_dir: &DataDirectory) -> Runtime {
+#[cfg_attr(not(feature = "compiler"), expect(unused_variables, reason = "managers compile"))]
+fn runtime(config: &NodeConfig, options: &NodeOptions, data_dir: &DataDirectory) -> Runtime {
     let guest_memory = config.guest_memory.unwrap_or_else(system::guest_memory);
-    Runtime::new(RuntimeConfig {
+    let runtime = Runtime::new(RuntimeConfig {
         default_task_memory: config.default_task_memory,
         guest_memory,
         #[cfg(feature = "compiler")]
@@ -273,5 +274,10 @@ fn runtime(config: &NodeConfig, data_dir: &DataDirectory) -> Runtime {
             config.compile_memory.unwrap_or_else(system::compile_memory),
         )),
         ..RuntimeConfig::new(data_dir.cache())
-    })
+    });
+    #[cfg(feature = "compiler")]
+    if options.prefers_baseline_code {
+        runtime.prefer_baseline();
+    }
+    runtime
 }

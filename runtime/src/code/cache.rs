@@ -55,10 +55,16 @@ impl CodeCache {
 
     /// Opens the cache of the engine with this fingerprint.
     pub(crate) fn open(cache_dir: &Path, fingerprint: u64) -> Self {
-        let dir = directory(cache_dir, fingerprint);
-        if let Err(error) = fs::create_dir_all(&dir) {
-            tracing::warn!(%error, dir = %dir.display(), "cannot create the compiled code cache directory");
+        let cache = Self::at(cache_dir, fingerprint);
+        if let Err(error) = fs::create_dir_all(&cache.dir) {
+            tracing::warn!(%error, dir = %cache.dir.display(), "cannot create the compiled code cache directory");
         }
+        cache
+    }
+
+    /// The same, without creating its directory.
+    pub(crate) fn at(cache_dir: &Path, fingerprint: u64) -> Self {
+        let dir = directory(cache_dir, fingerprint);
         Self { dir, fingerprint, extension: EXTENSION.to_owned() }
     }
 

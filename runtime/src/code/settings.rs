@@ -42,6 +42,10 @@ pub(crate) fn config(target: &Target) -> Config {
         config.memory_reservation_for_growth(target.memory_reservation());
     }
     #[cfg(feature = "compiler")]
+    if target.tier == super::target::Tier::Baseline {
+        config.strategy(wasmtime::Strategy::Winch);
+    }
+    #[cfg(feature = "compiler")]
     for feature in target.cpu_levels().iter().flat_map(|level| level.features) {
         // SAFETY: the flag only selects instructions. A node requests code for the level that it
         // detected, and wasmtime checks each flag against the CPU again when it loads the code.

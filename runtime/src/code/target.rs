@@ -9,7 +9,8 @@
 //! | `3` | the [`GENERATION`] of the engine settings |
 //! | `a` | the component model's async support, which WASI 0.3 needs |
 //! | `c` | compact memories, for a process with an address-space limit |
-//! | `+v3` | the CPU level; absent for the baseline |
+//! | `+v3` | the CPU level; absent for the lowest |
+//! | `-winch` at the end | [baseline code](Tier), which no node can request |
 //!
 //! The name has wasmtime's patch version on purpose. wasmtime checks only the major version when it
 //! loads code, but its patch releases do change the format: between 48.0.8 and 48.0.12, serialised
@@ -17,6 +18,7 @@
 
 use std::sync::LazyLock;
 
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::code::cpu::{self, CpuLevel};
@@ -35,6 +37,7 @@ pub(crate) static OWN: LazyLock<Target> = LazyLock::new(|| Target {
     is_async: cfg!(feature = "wasi-0-3"),
     is_compact: has_address_limit(),
     cpu_level: cpu::detect(OWN_MACHINE.cpu_levels),
+    tier: Tier::Optimised,
 });
 
 /// The name of this node's engine, such as `wasmtime-48.0.12-3a-x86_64+v3`.
@@ -55,6 +58,16 @@ pub(crate) struct Target {
     pub(crate) is_compact: bool,
     /// How many of the machine's CPU levels the code may use.
     cpu_level: usize,
+    pub(crate) tier: Tier,
+}
+
+/// Which compiler made some code. An engine loads only that of its own tier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Tier {
+    /// Winch, which needs a tenth of the time and gives slower code.
+    Baseline,
+    /// Cranelift.
+    Optimised,
 }
 
 /// An architecture, real or interpreted.
@@ -128,11 +141,12 @@ impl Target {
     /// Its name in the release whose engine names begin with `family`.
     fn engine_in(&self, family: &str) -> String {
         format!(
-            "{family}{}{}-{}{}",
+            "{family}{}{}-{}{}{}",
             if self.is_async { "a" } else { "" },
             if self.is_compact { "c" } else { "" },
             self.machine.name,
             self.cpu_levels().last().map_or("", |level| level.suffix),
+            if self.tier == Tier::Baseline { "-winch" } else { "" },
         )
     }
 
@@ -140,6 +154,12 @@ impl Target {
     #[cfg(feature = "compiler")]
     pub(crate) fn of_engine(engine: &str) -> Option<Self> {
         targets().find(|target| target.engine() == engine)
+    }
+
+    /// The same for baseline code. Skep has tried Winch only on x86-64, with memories that never move.
+    pub(crate) fn baseline(&self) -> Option<Self> {
+        let is_tried = self.machine.name == X86_64.name && !self.memories_can_move();
+        (cfg!(feature = "compiler") && is_tried).then_some(Self { tier: Tier::Baseline, ..*self })
     }
 
     /// A number for [`Self::engine`].
@@ -182,7 +202,7 @@ pub(crate) fn fingerprint(engine: &str) -> u64 {
 }
 
 /// The engines of a family such as `wasmtime-48.0.12-3`, in groups that a build has as a whole or not
-/// at all. Each begins with its baseline.
+/// at all. Each begins with its lowest CPU level.
 #[cfg(feature = "compiler")]
 pub(crate) fn engine_groups(family: &str) -> Vec<Vec<String>> {
     let group = |machine, is_async| {
@@ -193,7 +213,7 @@ pub(crate) fn engine_groups(family: &str) -> Vec<Vec<String>> {
 
 /// The fingerprints of this build's targets.
 pub(crate) fn fingerprints() -> impl Iterator<Item = u64> {
-    targets().map(|target| target.fingerprint())
+    targets().chain(OWN.baseline()).map(|target| target.fingerprint())
 }
 
 /// Every compiler includes the interpreter's backend.
@@ -211,7 +231,8 @@ fn targets() -> impl Iterator<Item = Target> {
 
 fn variants(machine: Machine, is_async: bool) -> impl Iterator<Item = Target> {
     (0..=machine.cpu_levels.len()).flat_map(move |cpu_level| {
-        [false, true].map(|is_compact| Target { machine, is_async, is_compact, cpu_level })
+        let tier = Tier::Optimised;
+        [false, true].map(|is_compact| Target { machine, is_async, is_compact, cpu_level, tier })
     })
 }
 
@@ -225,7 +246,8 @@ mod tests {
     fn an_engine_is_found_by_its_name() {
         assert_eq!(Target::of_engine(&OWN.engine()), Some(*OWN));
         assert_eq!(Target::of_engine("wasmtime-47.0.0-1-x86_64"), None);
-        assert_eq!(fingerprints().collect::<BTreeSet<_>>().len(), targets().count());
+        assert_eq!(fingerprints().collect::<BTreeSet<_>>().len(), fingerprints().count());
+        assert_eq!(OWN.baseline().and_then(|it| Target::of_engine(&it.engine())), None);
     }
 
     /// Generation 2 compiled preview 1 commands with an adapter that corrupts some programs' memory.

@@ -113,6 +113,7 @@ pub(super) struct LayerSpec {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct PartSpec {
     pub(super) digest: Digest,
+    pub(super) tier: crate::code::target::Tier,
     pub(super) code_name: String,
     pub(super) code_len: usize,
     pub(super) files: Option<Directory>,

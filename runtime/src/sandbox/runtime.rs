@@ -1,6 +1,8 @@
 //! The entry point of the crate: prepares components and starts them.
 
 #[cfg(feature = "compiler")]
+mod baseline;
+#[cfg(feature = "compiler")]
 mod kept_compilers;
 #[cfg(feature = "compiler")]
 mod local;
@@ -23,7 +25,7 @@ use tokio::sync::OnceCell;
 use crate::code::cache::{CodeCache, Draft};
 use crate::code::compiler::{CompileElsewhere, CompileQueue, compile_elsewhere};
 #[cfg(feature = "compiler")]
-use crate::code::compiler::{Compiler, Owner};
+use crate::code::compiler::{Compiler, Owner, Priority};
 use crate::code::error::{PrepareError, blocking};
 use crate::code::target::{OWN, Target, fingerprint, fingerprints};
 use crate::host::engine::{Engines, GuestResources};
@@ -84,6 +86,8 @@ struct Inner {
     /// The components that are being prepared, and those that are in use.
     components: Mutex<BTreeMap<Digest, Slot>>,
     refusals: refusals::Refusals,
+    #[cfg(feature = "compiler")]
+    baselines: baseline::Baselines,
 }
 
 /// A runtime's statistics and current load.
@@ -160,6 +164,8 @@ impl Runtime {
             downloads: Default::default(),
             components: Mutex::default(),
             refusals: Default::default(),
+            #[cfg(feature = "compiler")]
+            baselines: Default::default(),
         }))
     }
 
@@ -244,6 +250,8 @@ impl Runtime {
         let others = self.kept_engines().into_iter().chain(self.0.next_engine.lock().clone());
         let known = Vec::from_iter(fingerprints().chain(others.map(|it| fingerprint(&it))));
         CodeCache::retain_engines(&self.0.config.cache_dir, &known);
+        #[cfg(feature = "compiler")]
+        self.retain_baselines(&wanted);
         CodeCache::retain(&self.0.config.cache_dir, wanted);
     }
 
@@ -337,12 +345,16 @@ impl Runtime {
         let find = move || {
             load_cached(&inner.engines, &inner.cache_of(&OWN), &OWN, digest, source.others())
         };
-        if let Some(component) = blocking(find).await? {
+        if let Some(component) = blocking(find.clone()).await? {
             return Ok(component);
         }
         self.0.refusals.check(digest, &by)?;
         // Only compiling has to wait its turn.
         let _turn = self.0.turn(digest, &by).await;
+        // An earlier turn may have compiled the same component.
+        if let Some(component) = blocking(find).await? {
+            return Ok(component);
+        }
         self.compile_and_load(&OWN, digest, &by).await
     }
 
@@ -396,8 +408,9 @@ impl Runtime {
             }
             #[cfg(feature = "compiler")]
             CodeSource::Own(wasm, owner) => {
-                let compiled =
-                    Box::pin(self.compile_here(cache, target, digest, wasm, owner)).await;
+                let compile =
+                    self.compile_here(cache, target, digest, wasm, owner, Priority::Ordinary);
+                let compiled = Box::pin(compile).await;
                 compiled.inspect_err(|error| self.0.refusals.note(digest, by, error))
             }
         }

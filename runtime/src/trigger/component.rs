@@ -11,7 +11,7 @@ use super::{Linked, Trigger, command, of_kind};
 use crate::code::cache::{CodeCache, Entry};
 use crate::code::compiler::{CompileElsewhere, Compiled};
 use crate::code::error::PrepareError;
-use crate::code::target::Target;
+use crate::code::target::{Target, Tier};
 use crate::code::{PREVIEW1, START};
 use crate::host::engine::{Engines, Host};
 use crate::host::interfaces::is_wasi_0_3;
@@ -24,6 +24,7 @@ pub struct Component(pub(crate) Arc<Prepared>);
 
 pub(crate) struct Prepared {
     digest: Digest,
+    pub(crate) tier: Tier,
     imports: Vec<String>,
     exports: Vec<String>,
     /// The imported interfaces and functions that trap, because the host lacks them.
@@ -103,6 +104,12 @@ impl Component {
         self.0.digest
     }
 
+    /// Whether it has the slower code that is used until the optimised code is compiled.
+    #[doc(hidden)]
+    pub fn is_baseline(&self) -> bool {
+        self.0.tier == Tier::Baseline
+    }
+
     /// How the swarm reaches a task that runs it alone.
     pub fn kind(&self) -> WorkloadKind {
         self.trigger().kind().workload_kind()
@@ -172,7 +179,9 @@ pub(crate) fn load_cached(
     let vouched = others.map_or(Ok(()), |others| others.check(&made, &kept.proof));
     let code = vouched.map_err(|error| error.to_string());
     match code.and_then(|()| load_file(host, &path).map_err(|error| format!("{error:#}"))) {
-        Ok(code) => link(engines, digest, code, |host| load_file(host, &path)).map(Some),
+        Ok(code) => {
+            link(engines, digest, Tier::Optimised, code, |host| load_file(host, &path)).map(Some)
+        }
         // Either the fingerprint missed an incompatibility, or the code's origin is no longer
         // trusted.
         Err(error) => {
@@ -192,10 +201,10 @@ pub(crate) fn load_compiled(
     let host = engines.on_demand().map_err(PrepareError::Engine)?;
     let code = load_file(host, &entry.path);
     let code = code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?;
-    link(engines, digest, code, |host| load_file(host, &entry.path))
+    link(engines, digest, Tier::Optimised, code, |host| load_file(host, &entry.path))
 }
 
-/// Code that the daemon has verified for a confined process.
+/// Code that the daemon has verified.
 pub(crate) enum Received<'a> {
     File(&'a Path),
     Bytes(Vec<u8>),
@@ -206,6 +215,7 @@ pub(crate) fn load_received(
     engines: &Engines,
     code: &Received<'_>,
     digest: Digest,
+    tier: Tier,
 ) -> Result<Component, PrepareError> {
     let load = |host: &Host| match code {
         Received::File(path) => load_file(host, path),
@@ -220,14 +230,22 @@ pub(crate) fn load_received(
             }
         },
     };
-    let code = load(engines.on_demand().map_err(PrepareError::Engine)?);
-    link(engines, digest, code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?, load)
+    let code = load(first_host(engines, tier)?);
+    let code = code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?;
+    link(engines, digest, tier, code, load)
+}
+
+/// The engine in which code is loaded to see what it is.
+fn first_host(engines: &Engines, tier: Tier) -> Result<&Host, PrepareError> {
+    let host = if tier == Tier::Baseline { engines.baseline() } else { engines.on_demand() };
+    host.map_err(PrepareError::Engine)
 }
 
 /// Has each trigger that can invoke the component link it.
 fn link(
     engines: &Engines,
     digest: Digest,
+    tier: Tier,
     code: Artifact,
     reload: impl Fn(&Host) -> wasmtime::Result<Artifact>,
 ) -> Result<Component, PrepareError> {
@@ -236,6 +254,7 @@ fn link(
         Artifact::Module(module) => {
             return Ok(Component(Arc::new(Prepared {
                 digest,
+                tier,
                 imports: vec![PREVIEW1.to_owned()],
                 exports: vec![START.to_owned()],
                 missing: Vec::new(),
@@ -243,7 +262,7 @@ fn link(
             })));
         }
     };
-    let host = engines.on_demand().map_err(PrepareError::Engine)?;
+    let host = first_host(engines, tier)?;
     let ty = code.component_type();
     let mut imports: Vec<_> = ty.imports(&host.engine).map(|(name, _)| name.to_owned()).collect();
     let mut exports: Vec<_> = ty.exports(&host.engine).map(|(name, _)| name.to_owned()).collect();
@@ -258,12 +277,12 @@ fn link(
     let is_handler = matches!(entries[..], [(TriggerKind::Http, export)] if is_wasi_0_3(export));
     let run = TriggerKind::of_exports(&commands).pop().filter(|_| is_handler);
     // The JavaScript interpreter has three memories.
-    let has_deep_stack =
-        run.is_some() && code.resources_required().is_some_and(|it| it.num_memories <= 3);
+    let has_deep_stack = tier == Tier::Baseline
+        || (run.is_some() && code.resources_required().is_some_and(|it| it.num_memories <= 3));
     entries.extend(run);
     entries.extend(TriggerKind::is_library(&exports).then_some((TriggerKind::Command, "")));
     // Each copy of an interpreter's metadata takes megabytes, so its entry points share one.
-    let (host, code) = if has_deep_stack {
+    let (host, code) = if has_deep_stack && tier == Tier::Optimised {
         let host = engines.for_interpreters().map_err(PrepareError::Engine)?;
         drop((ty, code));
         let Ok(Artifact::Component(code)) = reload(host) else {
@@ -290,7 +309,7 @@ fn link(
     if links.is_empty() {
         return Err(PrepareError::NotRunnable);
     }
-    Ok(Component(Arc::new(Prepared { digest, imports, exports, missing, links })))
+    Ok(Component(Arc::new(Prepared { digest, tier, imports, exports, missing, links })))
 }
 
 fn load_file(host: &Host, path: &Path) -> wasmtime::Result<Artifact> {

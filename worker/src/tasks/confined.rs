@@ -57,9 +57,13 @@ impl Sandboxes {
             let fetched = {
                 let is_shared = storage.is_image_shared
                     || storage.shared_interpreters.contains(&local.digest.to_string());
+                let is_awaited = storage.is_for_editor && image.defaults.is_interpreter();
                 let tenant = &tenant;
                 let own = async move {
                     match is_shared {
+                        true if is_awaited => {
+                            tenant.prepare_baseline(local.digest, &local.path).await
+                        }
                         true => tenant.prepare_shared(local.digest, &local.path).await,
                         false => tenant.prepare(local.digest, &local.path).await,
                     }
@@ -83,6 +87,10 @@ impl Ready for Prepared {
 
     fn kind(&self) -> WorkloadKind {
         self.code.kind()
+    }
+
+    fn is_baseline(&self) -> bool {
+        self.code.is_baseline()
     }
 
     fn loads_app(&self) -> bool {

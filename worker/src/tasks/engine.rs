@@ -94,6 +94,11 @@ pub(crate) trait Ready: Send + Sync {
         false
     }
 
+    /// Whether it has baseline code.
+    fn is_baseline(&self) -> bool {
+        false
+    }
+
     /// Starts it with its granted resources.
     fn start(&self, plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error>;
 }
@@ -275,7 +280,7 @@ impl Sandboxes {
         let image = self.images.runnable(&task.grant.image).await?;
         let (began, mut parts) = (clock::now(), Vec::new());
         for part in &image.parts {
-            let component = self.compiled(&task.grant.image, part).await?;
+            let component = self.compiled(&task.grant.image, &image, part).await?;
             let files = part.files.as_ref().map(|path| ImageFiles::open(path, image.clone()));
             let files = files.transpose().map_err(|error| {
                 Error::internal(format!("cannot open the files of the image: {error}"))
@@ -304,13 +309,27 @@ impl Sandboxes {
     }
 
     /// The code of a pinned image's component.
-    async fn compiled(&self, image: &str, local: &RunnablePart) -> Result<Component, Error> {
+    async fn compiled(
+        &self,
+        image: &str,
+        #[cfg_attr(
+            not(feature = "compiler"),
+            expect(unused_variables, reason = "managers compile")
+        )]
+        whole: &RunnableImage,
+        local: &RunnablePart,
+    ) -> Result<Component, Error> {
         let RunnablePart { digest, .. } = *local;
         let fetched =
             async { Ok(self.runtime.prepare_elsewhere(digest, self.compilers(image)?).await?) };
         #[cfg(feature = "compiler")]
         let fetched = {
-            let own = async { Ok(self.runtime.prepare(digest, &local.path).await?) };
+            let own = async {
+                Ok(match whole.defaults.is_interpreter() {
+                    true => self.runtime.prepare_interpreter(digest, &local.path).await?,
+                    false => self.runtime.prepare(digest, &local.path).await?,
+                })
+            };
             self.own_or_fetched(digest, own, fetched)
         };
         Box::pin(fetched).await
@@ -348,6 +367,10 @@ impl Ready for Compiled {
 
     fn loads_app(&self) -> bool {
         self.interpreter == Some(WorkloadKind::Http)
+    }
+
+    fn is_baseline(&self) -> bool {
+        self.parts.iter().any(|part| part.0.is_baseline())
     }
 
     fn start(

@@ -144,6 +144,7 @@ struct Entry {
     held: String,
     requests: RecentRequests,
     has_written_layer: bool,
+    has_baseline_code: bool,
     /// What is wrong with its event triggers; empty if nothing.
     trigger_notice: String,
     /// Why the run does not serve its published ports.
@@ -533,6 +534,7 @@ impl Entry {
             held: String::new(),
             requests: RecentRequests::default(),
             has_written_layer: false,
+            has_baseline_code: false,
             trigger_notice: String::new(),
             mismatch: String::new(),
             serial_ports: None,

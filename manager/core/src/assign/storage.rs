@@ -36,6 +36,10 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
     if tenant.is_some() && !grant.is_image_shared {
         grant.shared_interpreters = view.shared_interpreters();
     }
+    grant.is_for_editor = tenant.is_some_and(|tenant| {
+        view.get::<crate::hosting::Visitor>(&tenant.name).is_some()
+            || crate::editing::is_save(service, &component.image)
+    });
     let earlier =
         image_history(service).into_iter().skip_while(|image| Some(*image) != own).skip(1);
     grant.previous_images = earlier.take(PREVIOUS_IMAGES_MAX).map(|d| d.to_string()).collect();

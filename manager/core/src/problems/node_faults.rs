@@ -25,6 +25,9 @@ pub struct NodeFaults {
     /// The tasks that have written outside their mounts. That is shown, but is not a problem.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub written_layers: BTreeSet<Id<Task>>,
+    /// The tasks that run baseline code, which is only shown too.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub baseline_tasks: BTreeSet<Id<Task>>,
     /// What is wrong with each offered device that fails.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub failing_devices: BTreeMap<String, String>,
@@ -38,9 +41,12 @@ impl NodeFaults {
     /// The change that stores this report of `node`, if it has news. Only the node's own tasks and
     /// their stores count. After an error, the node repeats the report.
     pub fn admit(mut self, view: &View, node: Id<Node>) -> Result<Option<Change>> {
-        for tasks in
-            [&mut self.failing_requests, &mut self.failing_triggers, &mut self.written_layers]
-        {
+        for tasks in [
+            &mut self.failing_requests,
+            &mut self.failing_triggers,
+            &mut self.written_layers,
+            &mut self.baseline_tasks,
+        ] {
             tasks.retain(|id| view.task(*id).is_some_and(|task| task.node == Some(node)));
         }
         if !self.full_stores.is_empty() {

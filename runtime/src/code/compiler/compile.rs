@@ -9,12 +9,12 @@ use skep_api::Digest;
 use wasmtime::Engine;
 
 use super::pack::Packs;
-use super::{footprint, lines};
+use super::{footprint, lines, tail_calls};
 use crate::PrepareError;
 use crate::code::cache::write_entry;
 use crate::code::preview1;
 use crate::code::settings::config;
-use crate::code::target::Target;
+use crate::code::target::{Target, Tier};
 
 /// The files of one compilation.
 pub(crate) struct Job {
@@ -25,6 +25,14 @@ pub(crate) struct Job {
     pub(super) reads: Vec<PathBuf>,
     /// An empty file for the new pack.
     pub(super) write: Option<PathBuf>,
+    pub(crate) priority: Priority,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Priority {
+    Ordinary,
+    /// No task waits for the code.
+    Background,
 }
 
 /// A job that opens no further file, so that its process can be confined.
@@ -56,7 +64,9 @@ impl OpenJob {
             footprint::check(engine, bytes)?;
             engine.precompile_component(bytes).map(|code| lines::append(bytes, code))
         };
-        let code = if !preview1::is_module(&bytes) {
+        let code = if target.tier == Tier::Baseline {
+            tail_calls::remove(&bytes).and_then(|new| component(&new.unwrap_or(bytes)))
+        } else if !preview1::is_module(&bytes) {
             component(&bytes)
         } else if preview1::is_plain_command(&bytes) {
             footprint::check_module(engine, &bytes)

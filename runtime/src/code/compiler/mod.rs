@@ -24,9 +24,11 @@ mod queue;
 mod reuse;
 #[cfg(feature = "compiler")]
 mod skeleton;
+#[cfg(feature = "compiler")]
+mod tail_calls;
 
 #[cfg(feature = "compiler")]
-pub(crate) use self::compile::Job;
+pub(crate) use self::compile::{Job, Priority};
 pub use self::limit::CompileLimit;
 #[cfg(feature = "compiler")]
 pub use self::limits::CompileLimits;
@@ -37,6 +39,8 @@ pub use self::process::compile_if_asked;
 #[cfg(feature = "compiler")]
 pub(crate) use self::process::{OWN_BINARY, compile_in_child, knows_engine};
 pub(crate) use self::queue::CompileQueue;
+#[cfg(feature = "compiler")]
+pub(crate) use self::queue::is_large;
 #[cfg(feature = "compiler")]
 pub(crate) use self::reuse::{Owner, Plan, Planner};
 

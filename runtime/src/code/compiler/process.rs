@@ -20,10 +20,10 @@ use skep_api::{Bytes, Digest};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{CompileLimit, CompileLimits, Job, Plan};
+use super::{CompileLimit, CompileLimits, Job, Plan, Priority};
 use crate::PrepareError;
 use crate::code::cache::CODE_CACHE_MAX;
-use crate::code::target::Target;
+use crate::code::target::{OWN, Target};
 use crate::os::kernel::{Confinement, close_inherited_descriptors};
 
 /// The first argument of a compiler process.
@@ -32,6 +32,10 @@ const VERB: &str = "compile-component";
 pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
 /// Half the CPU weight of a serving thread: requests go first, but a busy node still deploys.
 const NICENESS: i32 = 3;
+/// A tenth of that thread's weight.
+const BACKGROUND_NICENESS: i32 = 10;
+/// The variable that is set for a job in the background.
+const BACKGROUND: &str = "COMPILE_IN_BACKGROUND";
 /// The length of its error message.
 const TEXT_MAX: u64 = 16 << 10;
 /// What Rust prints before it aborts on a failed allocation.
@@ -82,6 +86,9 @@ fn start(
     entry: Stdio,
 ) -> io::Result<Child> {
     let (memory, seconds) = (limits.memory.0.to_string(), limits.cpu.as_secs().to_string());
+    let is_background = job.priority == Priority::Background;
+    // Niceness counts only within a session or cgroup, so the user's other programs get cores too.
+    let threads = if is_background { limits.threads().div_ceil(2) } else { limits.threads() };
     Command::new(binary)
         .arg0("skep")
         .args([VERB, engine, &job.component.to_string(), &memory, &seconds])
@@ -89,7 +96,8 @@ fn start(
         .arg(job.write.as_deref().unwrap_or(Path::new("")))
         .args(&job.reads)
         .env_clear()
-        .env("RAYON_NUM_THREADS", limits.threads().to_string())
+        .env("RAYON_NUM_THREADS", threads.to_string())
+        .envs(is_background.then_some((BACKGROUND, "1")))
         .stdin(Stdio::piped())
         .stdout(entry)
         .stderr(Stdio::piped())
@@ -186,19 +194,23 @@ pub fn compile_if_asked() -> Option<ExitCode> {
 
 fn arguments(mut args: impl Iterator<Item = OsString>) -> Option<(Target, CompileLimits, Job)> {
     let mut text = || args.next()?.into_string().ok();
-    let target = Target::of_engine(&text()?)?;
+    let engine = text()?;
+    let baseline = || OWN.baseline().filter(|target| target.engine() == engine);
+    let target = Target::of_engine(&engine).or_else(baseline)?;
     let component = text()?.parse().ok()?;
     let memory = Bytes(text()?.parse().ok()?);
     let cpu = std::time::Duration::from_secs(text()?.parse().ok()?);
     let wasm = args.next()?.into();
     let write = args.next().filter(|path| !path.is_empty()).map(PathBuf::from);
-    let job = Job { component, wasm, write, reads: args.map(PathBuf::from).collect() };
+    let priority =
+        std::env::var_os(BACKGROUND).map_or(Priority::Ordinary, |_| Priority::Background);
+    let job = Job { component, wasm, write, priority, reads: args.map(PathBuf::from).collect() };
     Some((target, CompileLimits { memory, cpu }, job))
 }
 
 fn work(target: &Target, limits: CompileLimits, job: &Job) -> Result<(), PrepareError> {
     let engine = |error: io::Error| PrepareError::Engine(error.to_string());
-    confine(limits).map_err(engine)?;
+    confine(limits, job.priority).map_err(engine)?;
     // Cached now, because older kernels report it only through a file.
     rustix::param::page_size();
     close_inherited_descriptors().map_err(engine)?;
@@ -210,7 +222,7 @@ fn work(target: &Target, limits: CompileLimits, job: &Job) -> Result<(), Prepare
 }
 
 /// Has the kernel enforce this process's limits.
-fn confine(limits: CompileLimits) -> io::Result<()> {
+fn confine(limits: CompileLimits, priority: Priority) -> io::Result<()> {
     // Limits writable memory, not address space: threads reserve much of that and use little.
     limit(Resource::Data, limits.memory.0, 0)?;
     // The soft limit sends a signal that identifies the cause. The hard limit kills.
@@ -220,7 +232,10 @@ fn confine(limits: CompileLimits) -> io::Result<()> {
     // setting it chooses by size, which is usually right too.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     // Where this is forbidden, it compiles at the node's priority.
-    let _ = rustix::process::nice(NICENESS);
+    let _ = rustix::process::nice(match priority {
+        Priority::Ordinary => NICENESS,
+        Priority::Background => BACKGROUND_NICENESS,
+    });
     // For `top`, which would otherwise show the name of the link that started it.
     Ok(rustix::thread::set_name(c"skep-compile")?)
 }

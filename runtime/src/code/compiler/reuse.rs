@@ -15,6 +15,7 @@
 //! | a readable pack has the same skeleton | read it |
 //! | the disk is nearly full | no packs |
 //! | an untrusted component looks like an interpreter's snapshot | compile its skeleton first |
+//! | Python's interpreter, with another set of native packages | read the owner's pack of the last set, and replace it |
 //! | otherwise | read the owner's packs of the most similar size, and write a new one |
 //!
 //! A pack is named after the last component that used it, and is deleted with that component's code.
@@ -28,7 +29,7 @@ use std::time::SystemTime;
 
 use skep_api::Digest;
 
-use super::compile::Job;
+use super::compile::{Job, Priority};
 use super::pack::PACK_BYTES_MAX;
 use super::skeleton::{self, Contents};
 use crate::code::cache::{CodeCache, PACK_EXTENSION, read_entry, sha256};
@@ -41,6 +42,8 @@ const SIMILAR_MAX: usize = 2;
 const SPACE_PER_BYTE: u64 = 12;
 const NODE: &str = "node";
 const COMMON: &str = "common";
+/// Precedes the digest of an interpreter's skeleton in the name of its pack.
+const INTERPRETER: &str = "i";
 
 /// Whose component is compiled.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +62,8 @@ pub(crate) struct Plan {
     reads: Vec<PathBuf>,
     /// The new pack, and its name once it is complete.
     write: Option<(Scratch, PathBuf)>,
+    /// The packs that the new one replaces.
+    replaced: Vec<PathBuf>,
     /// The skeleton, if this plan is for that and not for the component.
     skeleton: Option<(Scratch, Digest)>,
     /// The tenant that alone may run the code.
@@ -83,7 +88,8 @@ pub(crate) struct Planner {
     owner: Owner,
     len: u64,
     contents: Contents,
-    skeleton: Digest,
+    /// As in the names of packs.
+    skeleton: String,
 }
 
 impl Owner {
@@ -108,7 +114,9 @@ impl Planner {
         let (scratch, mut file) = Scratch::create(&cache, &component, "skeleton").ok()?;
         let contents = skeleton::write(wasm, &file).ok().filter(|of| of.code_bytes >= BYTES_MIN)?;
         let skeleton = Digest(file.rewind().and_then(|()| sha256(&file)).ok()?);
-        let planner = Self { cache, component, owner, len, contents, skeleton };
+        let mark = if contents.is_interpreter { INTERPRETER } else { "" };
+        let name = format!("{mark}{}", skeleton.hex());
+        let planner = Self { cache, component, owner, len, contents, skeleton: name };
         let is_snapshot = contents.data_bytes >= BYTES_MIN && !contents.is_go;
         let plan = match planner.same_skeleton() {
             Some(plan) => plan,
@@ -131,12 +139,11 @@ impl Planner {
     }
 
     fn same_skeleton(&self) -> Option<Plan> {
-        let skeleton = self.skeleton.hex();
         let packs = packs(self.cache.directory());
         let layers = [NODE, COMMON].into_iter().chain(self.own_layer());
         let mut readable =
             layers.flat_map(|layer| packs.iter().filter(move |of| of.layer == layer));
-        let pack = readable.find(|pack| pack.skeleton == skeleton && self.verify(pack))?;
+        let pack = readable.find(|pack| pack.skeleton == self.skeleton && self.verify(pack))?;
         // The node's pack stays with the node's image, which outlasts those of tenants.
         let is_handed_on = pack.layer != NODE || self.owner == Owner::Node;
         let new = self.path(&pack.layer);
@@ -150,12 +157,16 @@ impl Planner {
         let code_bytes = self.contents.code_bytes;
         let distance = |pack: &Pack| pack.code_bytes.abs_diff(code_bytes);
         let mut packs = packs(self.cache.directory());
-        packs.retain(|pack| pack.layer == layer && distance(pack) <= code_bytes / 2);
-        packs.sort_by_key(distance);
+        let is_replaced =
+            |pack: &Pack| self.contents.is_interpreter && pack.skeleton.starts_with(INTERPRETER);
+        packs.retain(|it| it.layer == layer && (is_replaced(it) || distance(it) <= code_bytes / 2));
+        packs.sort_by_key(|pack| (!is_replaced(pack), distance(pack)));
+        let replaced =
+            packs.iter().filter(|it| is_replaced(it)).map(|it| it.path.clone()).collect();
         let valid = packs.into_iter().take(SIMILAR_MAX).filter(|pack| self.verify(pack));
         let reads: Vec<_> = valid.map(|pack| pack.path).collect();
         let private_to = private_to(layer).filter(|_| !reads.is_empty());
-        Plan { reads, write: self.new_pack(layer), skeleton: None, private_to }
+        Plan { reads, write: self.new_pack(layer), replaced, skeleton: None, private_to }
     }
 
     /// Marks an intact pack as used, and removes a damaged one.
@@ -180,7 +191,7 @@ impl Planner {
     }
 
     fn path(&self, layer: &str) -> PathBuf {
-        let (component, skeleton) = (self.component.hex(), self.skeleton.hex());
+        let (component, skeleton) = (self.component.hex(), &self.skeleton);
         let code_bytes = self.contents.code_bytes;
         let name = format!("{component}.{layer}.{skeleton}.{code_bytes}.{PACK_EXTENSION}");
         self.cache.directory().join(name)
@@ -199,7 +210,7 @@ impl Plan {
             None => (wasm.to_owned(), component),
         };
         let write = self.write.as_ref().map(|(scratch, _)| scratch.0.clone());
-        Job { component, wasm, reads: self.reads.clone(), write }
+        Job { component, wasm, reads: self.reads.clone(), write, priority: Priority::Ordinary }
     }
 
     /// Keeps the pack of a successful compilation, and evicts the least recently used. Blocks.
@@ -207,6 +218,10 @@ impl Plan {
         let Some((scratch, path)) = self.write else { return };
         let len = scratch.0.metadata().map_or(0, |file| file.len());
         if (1..=PACK_BYTES_MAX).contains(&len) && fs::rename(&scratch.0, &path).is_ok() {
+            for old in self.replaced.iter().filter(|old| **old != path) {
+                // One that stays is deleted with its component.
+                let _ = fs::remove_file(old);
+            }
             trim(&path, PACK_BYTES_MAX - len);
         }
     }

@@ -11,14 +11,15 @@ use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use wasm_encoder::{MemorySection, MemoryType, RawSection, Section};
 use wasmparser::{BinaryReader, GlobalSectionReader, MemorySectionReader, ValType};
 
+use super::lines::INTERPRETER_SECTION;
 use crate::code::preview1::is_module;
 
 const CUSTOM: u8 = 0;
-const COMPONENT_MODULE: u8 = 1;
-const COMPONENT_COMPONENT: u8 = 4;
+pub(super) const COMPONENT_MODULE: u8 = 1;
+pub(super) const COMPONENT_COMPONENT: u8 = 4;
 const MEMORY: u8 = 5;
-const GLOBAL: u8 = 6;
-const CODE: u8 = 10;
+pub(super) const GLOBAL: u8 = 6;
+pub(super) const CODE: u8 = 10;
 const DATA: u8 = 11;
 const DATA_COUNT: u8 = 12;
 
@@ -41,6 +42,8 @@ pub(super) struct Contents {
     pub(super) data_bytes: u64,
     /// Go also has much data, but an edit changes its code.
     pub(super) is_go: bool,
+    /// Python's interpreter, which is linked again for each set of native packages.
+    pub(super) is_interpreter: bool,
 }
 
 /// Writes the skeleton of the component or module in `wasm`. Blocks.
@@ -98,8 +101,9 @@ impl<W: Write + Seek> Copier<W> {
 
     /// Only the custom sections of a plain module matter: they decide how it is compiled.
     fn custom(&mut self, size: u64, is_kept: bool) -> io::Result<()> {
-        let start = self.read(size.min(GO_SECTION.len() as u64))?;
-        self.contents.is_go |= start == GO_SECTION;
+        let start = self.read(size.min(1 + INTERPRETER_SECTION.len() as u64))?;
+        self.contents.is_go |= start.starts_with(GO_SECTION);
+        self.contents.is_interpreter |= start.ends_with(INTERPRETER_SECTION.as_bytes());
         let rest = size - start.len() as u64;
         match is_kept {
             true => self.copy(CUSTOM, &start, rest),

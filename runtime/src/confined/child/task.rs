@@ -120,10 +120,12 @@ async fn load(
         false => Received::Bytes(content(control, part.code_len).await?),
     };
     let mut loaded = child.components.lock();
-    if let Some(prepared) = loaded.get(&part.digest).and_then(Weak::upgrade) {
+    if let Some(prepared) = loaded.get(&part.digest).and_then(Weak::upgrade)
+        && prepared.tier == part.tier
+    {
         return Ok(Component(prepared));
     }
-    let component = load_received(runtime.engines(), &code, part.digest)?;
+    let component = load_received(runtime.engines(), &code, part.digest, part.tier)?;
     loaded.retain(|_, prepared| prepared.strong_count() > 0);
     loaded.insert(part.digest, Arc::downgrade(&component.0));
     Ok(component)

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use super::calls::Host;
 use super::process::{describe, open_directory};
 use super::{TenantRuntime, cannot_start};
+use crate::code::target::Tier;
 #[cfg(feature = "compiler")]
 use crate::code::{cache::tenant_layer, compiler::Owner};
 use crate::confined::protocol::{
@@ -86,6 +87,24 @@ impl TenantRuntime {
         self.prepare_by(component, CodeSource::Own(wasm.to_owned(), Owner::Node)).await
     }
 
+    /// Like [`Self::prepare_shared`], but it takes an interpreter's baseline code rather than wait.
+    #[cfg(feature = "compiler")]
+    #[doc(hidden)]
+    pub async fn prepare_baseline(
+        &self,
+        component: Digest,
+        wasm: &Path,
+    ) -> Result<ConfinedPart, Error> {
+        self.check_requirements()?;
+        if let Some(cached) = self.node.runtime.baseline_file(component, wasm).await
+            && let Ok(part) = self.part(component, Tier::Baseline, &cached)
+        {
+            self.node.runtime.optimise_later(component, wasm);
+            return Ok(part);
+        }
+        Box::pin(self.prepare_shared(component, wasm)).await
+    }
+
     /// Like [`Runtime::prepare_elsewhere`](crate::Runtime::prepare_elsewhere), within the same quota.
     pub async fn prepare_elsewhere(
         &self,
@@ -101,6 +120,10 @@ impl TenantRuntime {
             Some(path) => path,
             None => self.compile(digest, &by).await?,
         };
+        self.part(digest, Tier::Optimised, &cached)
+    }
+
+    fn part(&self, digest: Digest, tier: Tier, cached: &Path) -> Result<ConfinedPart, Error> {
         let code_name = self.node.next_id().to_string();
         let code = self.tenant.code.join(&code_name);
         let linked = fs::create_dir_all(&self.tenant.code)
@@ -108,7 +131,7 @@ impl TenantRuntime {
             .and_then(|()| code.metadata());
         let code_len =
             linked.map_err(|error| PrepareError::Keep(error.to_string()))?.len() as usize;
-        Ok(ConfinedPart { spec: PartSpec { digest, code_name, code_len, files: None }, code })
+        Ok(ConfinedPart { spec: PartSpec { digest, tier, code_name, code_len, files: None }, code })
     }
 
     /// A compilation may overdraw the quota. Otherwise retries would use it up without finishing.
@@ -165,6 +188,12 @@ impl ConfinedImage {
         owner: Arc<dyn Any + Send + Sync>,
     ) -> Arc<Self> {
         Arc::new(Self { kind, app, parts, _owner: owner })
+    }
+
+    /// Whether it has baseline code.
+    #[doc(hidden)]
+    pub fn is_baseline(&self) -> bool {
+        self.parts.iter().any(|part| part.spec.tier == Tier::Baseline)
     }
 
     /// Its kind.

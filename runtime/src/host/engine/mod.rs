@@ -1,6 +1,6 @@
 //! The wasmtime engines: how guests are compiled and where their memory comes from.
 //!
-//! All engines have the same code generation, so one compiled file serves them all. Long-running
+//! One compiled file serves all engines, except the one for baseline code. Long-running
 //! commands take memory from the system as they start; instances that live for one request come
 //! from a pool. Each engine is created when it is first needed.
 
@@ -15,7 +15,7 @@ use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAlloc
 
 use self::capacity::{MEMORY_SLOTS, ProcessLimits, has_room_for_pool, pool_divisor};
 use crate::code::settings::config;
-use crate::code::target::OWN;
+use crate::code::target::{OWN, Target};
 use crate::host::state::{State, linker};
 use crate::limits::executor::Executor;
 use crate::limits::instance::{INTERPRETER_STACK_MAX, STACK_SIZE};
@@ -87,6 +87,7 @@ pub(crate) struct Engines {
     warm_slots: Arc<Semaphore>,
     on_demand: OnceLock<Result<Host, String>>,
     interpreters: OnceLock<Result<Host, String>>,
+    baseline: OnceLock<Result<Host, String>>,
     pooled: OnceLock<Result<Host, String>>,
     resident: OnceLock<Option<(Host, Arc<Semaphore>)>>,
     /// The durations of compilations, and of each task's first instantiation.
@@ -123,6 +124,7 @@ impl Engines {
             warm_slots: Arc::new(Semaphore::new((WARM_MAX / pool_divisor()) as usize)),
             on_demand: OnceLock::new(),
             interpreters: OnceLock::new(),
+            baseline: OnceLock::new(),
             pooled: OnceLock::new(),
             resident: OnceLock::new(),
             compiles: Durations::default(),
@@ -138,12 +140,14 @@ impl Engines {
 
     /// Like [`Self::on_demand`], with deeper stacks.
     pub(crate) fn for_interpreters(&self) -> Result<&Host, String> {
-        let created = self.interpreters.get_or_init(|| {
-            let mut config = config(&OWN);
-            config.max_wasm_stack(INTERPRETER_STACK_MAX as usize);
-            config.async_stack_size((INTERPRETER_STACK_MAX + STACK_SIZE) as usize);
-            self.make(config)
-        });
+        let created = self.interpreters.get_or_init(|| self.make(interpreter_config(&OWN)));
+        created.as_ref().map_err(Clone::clone)
+    }
+
+    /// The same for their baseline code.
+    pub(crate) fn baseline(&self) -> Result<&Host, String> {
+        let target = OWN.baseline().ok_or("this process runs no baseline code")?;
+        let created = self.baseline.get_or_init(|| self.make(interpreter_config(&target)));
         created.as_ref().map_err(Clone::clone)
     }
 
@@ -224,6 +228,13 @@ impl Engines {
         self.ticker.add(&engine);
         Ok(Host { engine, linker: OnceLock::new() })
     }
+}
+
+fn interpreter_config(target: &Target) -> Config {
+    let mut config = config(target);
+    config.max_wasm_stack(INTERPRETER_STACK_MAX as usize);
+    config.async_stack_size((INTERPRETER_STACK_MAX + STACK_SIZE) as usize);
+    config
 }
 
 /// The settings of an engine with a pool, whose slots each keep `resident` bytes of their memory.

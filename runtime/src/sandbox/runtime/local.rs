@@ -8,7 +8,7 @@ use skep_api::Digest;
 use super::kept_compilers::EngineCompiler;
 use super::{CodeSource, Runtime, blocking, cache_error, new_draft};
 use crate::code::cache::{CodeCache, Draft};
-use crate::code::compiler::{Job, OWN_BINARY, Owner, Plan, Planner, compile_in_child};
+use crate::code::compiler::{Job, OWN_BINARY, Owner, Plan, Planner, Priority, compile_in_child};
 use crate::code::target::Target;
 use crate::{Compiled, Compiler, PrepareError};
 
@@ -69,6 +69,7 @@ impl Runtime {
         component: Digest,
         wasm: &Path,
         owner: &Owner,
+        priority: Priority,
     ) -> Result<Draft, PrepareError> {
         let plan = match cache {
             Some(cache) => self.plan(cache.clone(), target, component, wasm, owner.clone()).await?,
@@ -76,7 +77,9 @@ impl Runtime {
         };
         let private = cache.zip(plan.private_to.as_deref()).map(|(cache, of)| cache.private(of));
         let draft = new_draft(private.as_ref().or(cache), &component)?;
-        self.run(target, plan.job(component, wasm), draft.file().map_err(cache_error)?).await?;
+        let mut job = plan.job(component, wasm);
+        job.priority = priority;
+        self.run(target, job, draft.file().map_err(cache_error)?).await?;
         keep(plan).await.map(|()| draft)
     }
 
@@ -106,7 +109,12 @@ impl Runtime {
         blocking(move || Ok(planner.resume())).await
     }
 
-    async fn run(&self, target: &Target, job: Job, entry: File) -> Result<(), PrepareError> {
+    pub(super) async fn run(
+        &self,
+        target: &Target,
+        job: Job,
+        entry: File,
+    ) -> Result<(), PrepareError> {
         match self.0.config.compiler {
             Compiler::Aside(limits) => {
                 compile_in_child(limits, (Path::new(OWN_BINARY), &target.engine()), &job, entry)

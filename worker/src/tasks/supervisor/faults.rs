@@ -41,6 +41,9 @@ impl<E: Engine> Supervisor<E> {
             if entry.has_written_layer {
                 report.written_layers.push(id.to_string());
             }
+            if entry.has_baseline_code {
+                report.baseline_tasks.push(id.to_string());
+            }
             if entry.requests.are_failing() != was_failing {
                 entry.set_notice(self.parts.publisher.notice_for(task));
                 changed.push(*id);
@@ -57,6 +60,7 @@ impl<E: Engine> Supervisor<E> {
         report.failing_requests.truncate(REPORTED_MAX);
         report.failing_triggers.truncate(REPORTED_MAX);
         report.written_layers.truncate(REPORTED_MAX);
+        report.baseline_tasks.truncate(REPORTED_MAX);
         report.full_stores.truncate(REPORTED_MAX);
         self.parts.reports.set_faults(report);
         changed.into_iter().for_each(|id| self.advance(id));

@@ -139,7 +139,7 @@ impl<E: Engine> Supervisor<E> {
                 let is_server = !kind.takes_requests() && !task.ports.is_empty();
                 let server = is_server.then(|| member.clone());
                 entry.waiter = Some(spawn(report_end(id, waited, server, sender)));
-                entry.runs += 1;
+                (entry.runs, entry.has_baseline_code) = (entry.runs + 1, ready.is_baseline());
                 entry.started_at = Some(crate::clock::steady());
                 entry.pressure = Pressure::default();
                 let is_checked = health.is_some() || ready.loads_app();
