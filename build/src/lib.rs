@@ -24,8 +24,9 @@ pub use diagnostics::{Error, Guesses, Report, Result};
 pub use facts::is_generated;
 pub use formats::digest_of;
 pub use perform::{
-    Artifact, BuildFiles, Docker, INSTALL_RUST_TARGET, InterpretedImage, Job, SpinImage, Unchanged,
-    ask, compose, compose_file, context_metadata, export_interpreters, project_marker,
+    Artifact, BuildFiles, Docker, INSTALL_RUST_TARGET, InterpretedImage, Job, KnownInterpreter,
+    SpinImage, Unchanged, ask, compose, compose_file, context_metadata, export_interpreters,
+    project_marker,
 };
 pub use plan::Service;
 pub use plan::dockerfile::start::{Invocation, Launch};

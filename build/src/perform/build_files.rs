@@ -17,9 +17,27 @@ pub struct BuildFiles {
     pub inputs: RefCell<BTreeMap<PathBuf, Option<Stamp>>>,
     /// Directories that a build writes.
     pub outputs: RefCell<BTreeSet<PathBuf>>,
+    /// The interpreter of the app that is being built, as soon as it is known.
+    pub interpreter: tokio::sync::watch::Sender<Option<KnownInterpreter>>,
+}
+
+#[derive(Clone)]
+pub struct KnownInterpreter {
+    pub path: PathBuf,
+    /// The app's native packages may yet need another one.
+    pub is_guess: bool,
 }
 
 impl BuildFiles {
+    pub(super) fn announce_interpreter(&self, path: &Path) {
+        self.interpreter
+            .send_replace(Some(KnownInterpreter { path: path.into(), is_guess: false }));
+    }
+
+    pub(super) fn guess_interpreter(&self, path: &Path) {
+        self.interpreter.send_replace(Some(KnownInterpreter { path: path.into(), is_guess: true }));
+    }
+
     pub fn add_inputs(&self, files: impl IntoIterator<Item = PathBuf>) {
         for file in files {
             self.inputs.borrow_mut().entry(file).or_insert_with_key(|file| Self::stamp(file));

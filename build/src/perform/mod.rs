@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use skep_api::Digest;
 use skep_images::SourceImage;
 
-pub use self::build_files::BuildFiles;
+pub use self::build_files::{BuildFiles, KnownInterpreter};
 pub use self::component::ask;
 pub use self::composition::compose;
 pub use self::dockerfile::Docker;

@@ -9,6 +9,7 @@ mod fetch;
 mod imports;
 mod load;
 mod parts;
+mod upcoming;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -263,7 +264,16 @@ pub(super) async fn services(
         !keys.is_empty()
     });
     let from = Images::Daemon(client);
-    let mut images = builds.run(from, &found.build_files, Unchanged::Skip, edited).await?;
+    let tags = Vec::from_iter(builds.images.iter().map(|image| image.tag.as_str()));
+    let will_run = !matches!(purpose, Purpose::DryRun(_));
+    let mut images = tokio::select! {
+        // It subscribes before the first build starts.
+        biased;
+        never = Box::pin(upcoming::send_all(client, &found.build_files, &tags)), if will_run => {
+            match never {}
+        }
+        images = Box::pin(builds.run(from, &found.build_files, Unchanged::Skip, edited)) => images?,
+    };
     Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Build, &mut images)).await?;
     for (tag, artifact) in &images {
         if let Artifact::Interpreted(app) = artifact {

@@ -250,6 +250,12 @@ impl Partial {
     }
 }
 
+impl AsRef<Path> for Finished {
+    fn as_ref(&self) -> &Path {
+        self.path()
+    }
+}
+
 impl Finished {
     /// Leaves a download where [`Blobs::resume`] finds it.
     pub(crate) fn keep_for_resume(mut self) {

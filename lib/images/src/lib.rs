@@ -52,4 +52,4 @@ pub use store::{
     RunnablePart, Saved, SourceImage, Tidy,
 };
 #[doc(hidden)]
-pub use store::{Composition, ImageInterpreters};
+pub use store::{Composition, ImageInterpreters, UpcomingInterpreter};

@@ -148,12 +148,20 @@ impl NodeControl for Service {
         request: Request<Streaming<pb::LoadImageRequest>>,
     ) -> Reply<pb::LoadImageResponse> {
         let by = caller(&request);
+        #[cfg(feature = "compiler")]
+        let upcoming = skep_wire::records_of(request.metadata()).and_then(|all| all.get());
         let mut stream = request.into_inner();
         let first = stream.message().await?.unwrap_or_default();
         let source = sent(first.data, stream.map_ok(|message| message.data));
         if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
             let image = tenant.load(&first.tag, first.files_size, source).await.map_err(status)?;
             return Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }));
+        }
+        #[cfg(feature = "compiler")]
+        if let Some(upcoming) = upcoming.map_err(status)? {
+            let start = images::precompile::start_upcoming(self.swarm.machine(), upcoming, source);
+            Box::pin(start).await.map_err(status)?;
+            return Ok(Response::new(pb::LoadImageResponse { image: None }));
         }
         let loaded =
             self.swarm.images().load_with_files(&first.tag, first.files_size, source).await;

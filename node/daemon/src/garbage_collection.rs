@@ -94,8 +94,10 @@ async fn once(swarm: &Swarm) -> Result<Pruned> {
 
 async fn remove_unused_code(swarm: &Swarm) {
     let (store, runtime) = (swarm.images(), swarm.machine().runtime.clone());
-    let components: BTreeSet<Digest> =
-        store.list().iter().flat_map(|image| store.components(&image.digest)).collect();
+    let mut components = BTreeSet::<Digest>::new();
+    #[cfg(feature = "compiler")]
+    components.extend(crate::images::precompile::upcoming());
+    components.extend(store.list().iter().flat_map(|image| store.components(&image.digest)));
     let retain = move || runtime.retain_code(|component| components.contains(component));
     if let Err(panic) = tokio::task::spawn_blocking(retain).await {
         tracing::error!(%panic, "cannot remove unused compiled code");

@@ -314,7 +314,8 @@ impl Prepared {
     }
 
     pub(super) async fn run(&self, outer: &Job<'_>) -> Result<Artifact> {
-        let (layout, files) = (&self.layout, BuildFiles::default());
+        let interpreter = outer.files.interpreter.clone();
+        let (layout, files) = (&self.layout, BuildFiles { interpreter, ..BuildFiles::default() });
         let mut job = self.job(outer, &files);
         let Some(trees) = &self.trees else { return Box::pin(job.run_project()).await };
         let outside = Arc::new(TempDir::with_prefix("skep-build-")?);

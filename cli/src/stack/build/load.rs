@@ -149,7 +149,7 @@ async fn warn_of_ignored_rules(client: &Client) {
 }
 
 /// The node's image of that name. The upload reports any error.
-async fn loaded_image(client: &Client, tag: &str) -> Option<pb::Image> {
+pub(super) async fn loaded_image(client: &Client, tag: &str) -> Option<pb::Image> {
     let request = pb::ImageByName { name: tag.to_owned(), force: false };
     client.node().get_image(request).await.ok().map(tonic::Response::into_inner)
 }

@@ -1,15 +1,19 @@
-//! Tells which interpreter an image has, so that an operator can find the apps to build again.
+//! Tells which interpreter an image has, so that an operator can find the apps to build again, and
+//! receives one ahead of its image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use skep_api::{Digest, ImageInfo, Record};
+use tokio::io::AsyncRead;
 use wasmparser::BinaryReader;
 
 use super::{ImageStore, Inner, on_files};
 use crate::index::Key;
+use crate::layout::COMPONENT_MAX;
 
 /// The custom section with which an interpreter begins.
 const SECTION: &str = "skep-interpreter";
@@ -41,7 +45,38 @@ impl ImageInterpreters {
     }
 }
 
+/// Sent beside the upload of an image without a name: it is only the interpreter of an image that is
+/// still being built.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpcomingInterpreter {
+    /// The digest of the upload.
+    pub component: Digest,
+    /// Whether the app's native packages may yet need another interpreter.
+    pub is_guess: bool,
+}
+
+impl Record for UpcomingInterpreter {
+    const KIND: &'static str = "upcoming-interpreter";
+}
+
 impl ImageStore {
+    /// Writes an interpreter to a file that is removed when the result is dropped, or at the next start.
+    #[doc(hidden)]
+    pub async fn receive_interpreter(
+        &self,
+        digest: Digest,
+        source: Box<dyn AsyncRead + Unpin + Send>,
+    ) -> skep_api::Result<impl AsRef<Path> + Send + Sync + use<>> {
+        let file =
+            self.inner.blobs.receive(source, "interpreter", "component", COMPONENT_MAX).await?;
+        if file.digest != digest {
+            let message = format!("the interpreter has the digest {}, not {digest}", file.digest);
+            return Err(skep_api::Error::invalid(message));
+        }
+        Ok(file)
+    }
+
     /// The interpreters of those of `images` that are here.
     #[doc(hidden)]
     pub async fn interpreters(&self, images: &[ImageInfo]) -> ImageInterpreters {
@@ -127,6 +162,13 @@ mod tests {
         ] {
             assert_eq!(describe(&component[..]).unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn an_upcoming_interpreter_keeps_its_json() {
+        let record = UpcomingInterpreter { component: Digest([0; 32]), is_guess: true };
+        let json = format!(r#"{{"component":"sha256:{}","is_guess":true}}"#, "0".repeat(64));
+        assert_eq!(serde_json::to_string(&record).unwrap(), json);
     }
 
     #[test]
