@@ -25,6 +25,7 @@ mod scale;
 mod sources;
 pub(crate) mod stores;
 pub(crate) mod tenants;
+pub(crate) mod up;
 pub(crate) mod visitors;
 mod volume_backup;
 

@@ -46,6 +46,7 @@ cargo xtask TASK
                    [--quick] [waiting] [sql] [python] [requests] [sources] [size] [scale]
   bench peer       requests, first start and guest loops, compared with wasmtime; memory per task
   bench against B  request rates of the release binary or SKEP_BIN, in turns with the binary B
+  bench up B       the same for the time from `skep up` to a new Flask app's first response
   bench core       cost of decisions with 10,000 nodes and 1,000,000 tasks
   bench sandbox    cost of tasks, and the effect of noisy neighbours on a service
   bench network    network overhead to local and remote tasks; updates under load
@@ -166,6 +167,7 @@ fn benchmark(args: &[&str]) -> Option<anyhow::Result<()>> {
         ["apps", args @ ..] => bench::apps::run(args),
         ["peer", parts @ ..] => bench::peer::run(parts),
         ["against", other] => bench::against::run(other),
+        ["up", other] => bench::up::run(other),
         [] => bench::headlines(),
         ["core"] => bench::core(),
         ["sandbox"] => bench::sandbox(),

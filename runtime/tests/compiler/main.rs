@@ -2,6 +2,7 @@
 //! the tests sequentially.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test may panic, and reports")]
 
+mod baseline;
 mod confinement;
 mod releases;
 mod reuse;
@@ -44,9 +45,12 @@ fn main() -> ExitCode {
         a_small_component_that_needs_much_memory_is_refused,
         a_small_component_that_needs_much_time_is_refused_at_once_the_next_time,
         cancelling_a_preparation_stops_its_compiler,
+        baseline::only_the_first_tasks_get_baseline_code,
+        baseline::an_ordinary_node_gives_baseline_code_only_to_the_editor,
         releases::a_kept_binary_is_called_as_the_released_ones_expect,
         releases::this_binary_compiles_when_it_is_called_as_a_released_one,
         reuse::reused_functions_give_the_same_code_and_a_damaged_pack_is_replaced,
+        reuse::the_sets_of_an_interpreter_share_one_pack,
         reuse::tenants_share_only_the_functions_of_a_skeleton,
         reuse::code_from_a_tenants_own_functions_is_private,
         confinement::native_code_reaches_only_its_own_directory,

@@ -125,6 +125,18 @@ pub(crate) async fn reused_functions_give_the_same_code_and_a_damaged_pack_is_re
     assert_eq!(warm.kept(), [""; 0]);
 }
 
+pub(crate) async fn the_sets_of_an_interpreter_share_one_pack() {
+    let set = |edit| [&app(edit, "")[..], b"\0\x11\x10skep-interpreter"].concat();
+    let node = Node::new(ENOUGH);
+    node.code("node", &set(1)).await;
+    node.edit_pack();
+    assert!(node.reuses("node", &set(2)).await);
+    let packs = node.files(".functions");
+    assert_eq!(packs.len(), 1);
+    assert!(!node.reuses("ann", &set(3)).await);
+    assert!(packs[0].exists(), "a tenant's pack replaced the node's");
+}
+
 pub(crate) async fn tenants_share_only_the_functions_of_a_skeleton() {
     let node = Node::new(ENOUGH);
     node.code("ann", &snapshot('a')).await;
