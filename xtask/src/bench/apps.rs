@@ -47,6 +47,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     // All that can be missing comes first, so that nothing fails late or interrupts the table.
     if is_chosen("requests") {
         peer::require_wasmtime()?;
+        peer::plain()?;
         peer::hono()?;
     }
     if is_chosen("waiting") || is_chosen("python") {
@@ -139,11 +140,13 @@ impl Bench {
     }
 
     fn requests(&self) -> Result<()> {
-        let hello = guest("hello-http")?;
+        let (hello, plain) = (guest("hello-http")?, peer::plain()?);
         let version = peer::version()?;
         for (what, wasm, reuse, goal) in [
             ("Rust hello world, fresh", &hello, false, "1.3"),
             ("Rust hello world, reused", &hello, true, "1.1"),
+            ("Rust without reads, fresh", &plain, false, "1.3"),
+            ("Rust without reads, reused", &plain, true, "1.1"),
             ("JavaScript (Hono), fresh", &peer::hono()?, false, "1.0"),
         ] {
             let (own, peer, pool) = peer::rates(&self.binary, wasm, reuse, self.rounds)?;

@@ -72,7 +72,7 @@ pub(crate) fn run(parts: &[&str]) -> Result<()> {
     println!("medians of {ROUNDS} rounds, with their range, against {}", version()?);
     parts.iter().try_for_each(|part| match *part {
         "requests" => {
-            for wasm in [guest("hello-http")?, axum()?] {
+            for wasm in [guest("hello-http")?, plain()?, rust_app("axum", "app-axum.wasm")?] {
                 requests(&binary, &wasm, false, "at least 1.3")?;
                 requests(&binary, &wasm, true, "at least 1.1")?;
             }
@@ -270,19 +270,24 @@ fn report(what: &str, own: &[f64], peer: &[f64], goal: &str) {
     println!("{what:32} Skep {own:24} wasmtime {peer:24} ratio {ratio:.2} (goal: {goal})");
 }
 
-fn axum() -> Result<PathBuf> {
+pub(super) fn plain() -> Result<PathBuf> {
+    rust_app("plain", "app_plain.wasm")
+}
+
+/// Builds one of `tests/apps`, and returns the path of its `file`.
+fn rust_app(name: &str, file: &str) -> Result<PathBuf> {
     let out = repository().join("target/apps");
     let build =
         ["build", "--quiet", "--locked", "--release", "--target=wasm32-wasip2", "--target-dir"];
     // Without this repository's smaller stack, as a user's build would be.
     command::run(
         cargo()
-            .current_dir(repository().join("tests/apps/axum"))
+            .current_dir(repository().join("tests/apps").join(name))
             .env("RUSTFLAGS", "")
             .args(build)
             .arg(&out),
     )?;
-    Ok(out.join("wasm32-wasip2/release/app-axum.wasm"))
+    Ok(out.join("wasm32-wasip2/release").join(file))
 }
 
 pub(super) fn hono() -> Result<PathBuf> {
