@@ -84,6 +84,8 @@ pub use host::plan::{
     Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
     PlanFile, StartError, TemplateInputs, Tracer,
 };
+#[doc(hidden)]
+pub use host::snapshot::Snapshot;
 pub use host::stdio::LINE_MAX;
 pub use host::stores::backend::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,

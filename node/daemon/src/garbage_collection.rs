@@ -98,6 +98,8 @@ async fn remove_unused_code(swarm: &Swarm) {
     #[cfg(feature = "compiler")]
     components.extend(crate::images::precompile::upcoming());
     components.extend(store.list().iter().flat_map(|image| store.components(&image.digest)));
+    // A snapshot needs its layer as well.
+    components.extend(store.dependency_layers());
     let retain = move || runtime.retain_code(|component| components.contains(component));
     if let Err(panic) = tokio::task::spawn_blocking(retain).await {
         tracing::error!(%panic, "cannot remove unused compiled code");

@@ -8,6 +8,7 @@ pub(crate) mod error;
 pub(crate) mod preview1;
 pub(crate) mod released;
 pub(crate) mod settings;
+pub(crate) mod snapshots;
 #[cfg(feature = "compiler")]
 mod spin_abi;
 pub(crate) mod symbols;

@@ -99,6 +99,9 @@ pub(super) struct TaskSpec {
     pub(super) template_inputs: BTreeMap<usize, TemplateInputs>,
     pub(super) mounts: Vec<MountSpec>,
     pub(super) layer: Option<LayerSpec>,
+    /// The name of its snapshot among the tenant's code, and the length of that memory.
+    pub(super) snapshot: Option<(String, u32)>,
+    pub(super) snapshot_modules: Option<Vec<u32>>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -190,6 +193,8 @@ pub(super) enum Event {
     Ended(Ending),
     /// Its interpreter has loaded the app.
     Loaded,
+    /// Modules that its snapshot lacks.
+    Modules(#[serde(deserialize_with = "bounded")] Vec<u32>),
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use wasmtime::component::{ComponentType, Lower};
 
 use super::define::{Blocking, Convention, call};
 use super::profile::{self, VariableName};
-use super::{Definitions, Interface, usage};
+use super::{Definitions, Interface, snapshot, usage};
 use crate::host::task::Task;
 use crate::host::variables::{Lookup, Variables};
 
@@ -85,6 +85,9 @@ fn spin<C: Convention>(to: &mut Definitions<'_>) -> Result<()> {
     C::define(to, "get", |state, (name,): (VariableName,)| {
         call(std::future::ready(match name {
             VariableName::Plain(name) if name == usage::VARIABLE => Ok(usage::report(state)),
+            VariableName::Plain(name) if name.starts_with(snapshot::VARIABLE) => {
+                Ok(snapshot::report(state, &name))
+            }
             VariableName::Plain(name) => get_spin(state.task(), &name),
             VariableName::Declaration(interpreter) => {
                 profile::declare(state, interpreter);

@@ -42,6 +42,7 @@ pub(crate) mod process;
 pub(crate) mod profile;
 pub(crate) mod redis;
 pub(crate) mod scope;
+pub(crate) mod snapshot;
 pub(crate) mod sockets;
 pub(crate) mod spin_http;
 #[cfg(any(feature = "postgres", feature = "mysql"))]

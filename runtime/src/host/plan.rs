@@ -52,6 +52,11 @@ pub struct PlanExtension {
     /// Holds the task's writes outside its mounts. With `None`, those fail.
     #[doc(hidden)]
     pub layer: Option<Arc<crate::WritableLayer>>,
+    /// The memory from which its interpreter starts.
+    #[doc(hidden)]
+    pub snapshot: Option<Arc<crate::Snapshot>>,
+    /// Set if the task only creates a snapshot, with these modules.
+    pub(crate) snapshot_modules: Option<Vec<u32>>,
 }
 
 /// The values that a template read, and that its output may therefore reveal.

@@ -91,6 +91,13 @@ impl State {
             wasi.args(args).envs(env).stdin(MemoryInputPipe::new(stdin)).stdout(stdout).build();
     }
 
+    /// Leaves a guest that has not run yet only its log, and what `configure` adds.
+    pub(super) fn replace_wasi(&mut self, configure: fn(&mut WasiCtxBuilder)) {
+        let mut wasi = wasi_builder(&self.task);
+        configure(&mut wasi);
+        self.wasi = wasi.build();
+    }
+
     pub(crate) fn task(&self) -> &Arc<Task> {
         &self.task
     }

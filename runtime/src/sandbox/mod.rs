@@ -130,6 +130,12 @@ impl Sandbox {
         }
     }
 
+    /// The modules that its snapshot has lacked since the last call.
+    pub(crate) fn take_loaded_modules(&self) -> Vec<u32> {
+        let snapshot = self.task.extension.snapshot.iter();
+        snapshot.flat_map(|it| it.loaded.send_replace(Default::default())).collect()
+    }
+
     /// Waits for it to end. May be called concurrently and repeatedly.
     pub async fn wait(&self) -> Outcome {
         let mut outcome = self.outcome.clone();

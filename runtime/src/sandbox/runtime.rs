@@ -252,6 +252,7 @@ impl Runtime {
         CodeCache::retain_engines(&self.0.config.cache_dir, &known);
         #[cfg(feature = "compiler")]
         self.retain_baselines(&wanted);
+        crate::code::snapshots::retain(&self.0.config.cache_dir, &wanted);
         CodeCache::retain(&self.0.config.cache_dir, wanted);
     }
 

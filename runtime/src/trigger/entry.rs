@@ -55,6 +55,12 @@ impl EntryPoint {
         P: ComponentNamedList + Lower,
         R: ComponentNamedList + Lift,
     {
-        self.linked.instantiate_async(&mut *store).await?.get_typed_func(store, self.function)
+        let instance = self.linked.instantiate_async(&mut *store).await?;
+        if store.data().task().extension.snapshot.is_some() {
+            let restore: futures_util::future::BoxFuture<'_, _> =
+                Box::pin(crate::host::snapshot::restore(store, instance));
+            restore.await?;
+        }
+        instance.get_typed_func(store, self.function)
     }
 }

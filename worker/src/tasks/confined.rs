@@ -13,7 +13,7 @@ use skep_api::{
 use skep_images::RunnableImage;
 use skep_runtime::{
     ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody, Outcome, Plan,
-    PlanExtension, SandboxStats, TenantRuntime,
+    PlanExtension, SandboxStats, Snapshot, TenantRuntime,
 };
 use skep_worker_core::Usage;
 
@@ -30,6 +30,7 @@ struct Prepared {
     tenant: TenantRuntime,
     image: Arc<RunnableImage>,
     code: Arc<ConfinedImage>,
+    snapshot: Option<Arc<Snapshot>>,
 }
 
 impl Sandboxes {
@@ -76,7 +77,8 @@ impl Sandboxes {
         }
         self.trace(task, "compile", began);
         let code = ConfinedImage::new(kind, image.app.clone(), parts, image.clone());
-        Ok(Box::new(Prepared { tenant, image, code }))
+        let snapshot = self.snapshot(&image, Some(&tenant)).await;
+        Ok(Box::new(Prepared { tenant, image, code, snapshot }))
     }
 }
 
@@ -103,6 +105,7 @@ impl Ready for Prepared {
         mut extension: PlanExtension,
     ) -> Result<Arc<dyn Running>, Error> {
         super::plan::apply_image(&self.image, &mut plan, &mut extension)?;
+        extension.snapshot.clone_from(&self.snapshot);
         Ok(Arc::new(self.tenant.start(self.code.clone(), plan, extension)?))
     }
 }

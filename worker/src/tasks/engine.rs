@@ -17,7 +17,7 @@ use skep_api::{
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
     AppPart, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime,
-    Sandbox, SandboxStats, Tenants,
+    Sandbox, SandboxStats, Snapshot, TenantRuntime, Tenants,
 };
 pub(crate) use skep_store::Stream;
 use skep_worker_core::Usage;
@@ -289,7 +289,19 @@ impl Sandboxes {
         }
         self.trace(task, "compile", began);
         let interpreter = image.defaults.interpreter_kind(&task.grant);
-        Ok(Box::new(Compiled { runtime: self.runtime.clone(), image, parts, interpreter }))
+        let (runtime, snapshot) = (self.runtime.clone(), self.snapshot(&image, None).await);
+        Ok(Box::new(Compiled { runtime, image, parts, interpreter, snapshot }))
+    }
+
+    /// The snapshot for one task of an interpreted app.
+    pub(super) async fn snapshot(
+        &self,
+        image: &Arc<RunnableImage>,
+        tenant: Option<&TenantRuntime>,
+    ) -> Option<Arc<Snapshot>> {
+        let (layer, directory) = image.dependencies()?;
+        let digests = [image.parts.first()?.digest, layer];
+        self.tenants.snapshot(tenant, digests, directory, image.clone()).await
     }
 
     /// Brings a task's image into the local store, or repairs it there.
@@ -351,6 +363,7 @@ struct Compiled {
     /// The code and the files of each part of the image.
     parts: Vec<(Component, Option<ImageFiles>)>,
     interpreter: Option<WorkloadKind>,
+    snapshot: Option<Arc<Snapshot>>,
 }
 
 impl Ready for Compiled {
@@ -390,6 +403,7 @@ impl Ready for Compiled {
         let (component, files) = &self.parts[0];
         component.check_policy(&extension.grant)?;
         extension.image_files.clone_from(files);
+        extension.snapshot.clone_from(&self.snapshot);
         Ok(Arc::new(self.runtime.start_extended(component, plan, extension)?))
     }
 }

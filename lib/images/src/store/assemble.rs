@@ -92,7 +92,7 @@ impl Inner {
             budget.bytes += layer.size;
             return Ok(layer);
         }
-        let mut layer = SharedLayer { path: self.unpacked.fresh_path(), size: 0 };
+        let mut layer = SharedLayer { digest, path: self.unpacked.fresh_path(), size: 0 };
         let before = budget.bytes;
         Unpacker::create(&layer.path, budget)?.layer(&self.blobs.path(&digest))?;
         layer.size = budget.bytes - before;

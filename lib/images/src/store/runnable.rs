@@ -39,6 +39,7 @@ pub struct RunnableImage {
 /// An unpacked directory layer. It is removed with the last image that has it.
 #[derive(Debug)]
 pub(super) struct SharedLayer {
+    pub(super) digest: Digest,
     pub(super) path: PathBuf,
     pub(super) size: u64,
 }
@@ -133,6 +134,13 @@ impl RunnableImage {
     /// on this machine.
     pub fn mount(&self) -> Option<(&str, &Path)> {
         self.mount.as_ref().map(|(target, layer)| (*target, layer.path.as_path()))
+    }
+
+    /// The digest and the directory of an interpreted app's dependencies.
+    #[doc(hidden)]
+    pub fn dependencies(&self) -> Option<(Digest, &Path)> {
+        let (_, layer) = self.mount.as_ref().filter(|_| self.defaults.is_interpreter())?;
+        Some((layer.digest, layer.path.as_path()))
     }
 }
 
@@ -238,6 +246,12 @@ impl ImageStore {
         let index = self.inner.index();
         let Some(image) = index.images.get(&Key(*image)) else { return Vec::new() };
         image.components().collect()
+    }
+
+    /// The layers with the dependencies of the interpreted apps that are here.
+    #[doc(hidden)]
+    pub fn dependency_layers(&self) -> Vec<Digest> {
+        self.inner.index().images.values().filter_map(|image| Some(image.base?.0.0)).collect()
     }
 
     /// Whether an image is here and all its blobs match their digests. Pulling, adopting or loading

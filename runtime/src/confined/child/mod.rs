@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
 
 use parking_lot::Mutex;
@@ -35,6 +35,8 @@ use crate::trigger::component::Prepared;
 use crate::{Pipe, Runtime, RuntimeConfig};
 
 static CHILD: OnceLock<Child> = OnceLock::new();
+/// Whether this program can be started as a confined process. One without tenants need not.
+pub(super) static IS_OFFERED: AtomicBool = AtomicBool::new(false);
 
 struct Child {
     channel: Arc<Channel>,
@@ -61,6 +63,7 @@ struct Dispatcher {
 /// A program that uses [`Tenants`](crate::Tenants) must call this first in `main`. `service` gets
 /// the connections of [`TenantRuntime::connect`](crate::TenantRuntime::connect) and must not block.
 pub fn run_confined_if_asked(service: fn(&Path, Pipe)) -> Option<ExitCode> {
+    IS_OFFERED.store(true, Ordering::Relaxed);
     if std::env::args_os().nth(1)? != VERB {
         return None;
     }

@@ -21,6 +21,7 @@ use crate::confined::protocol::{
 };
 use crate::confined::relay;
 use crate::host::backends::{Daemon, proxies};
+use crate::host::snapshot::{SavedMemory, Snapshot};
 use crate::os::channel::{Blob, Stream};
 use crate::trigger::component::{Received, load_received};
 use crate::trigger::http::plain;
@@ -88,7 +89,12 @@ async fn start(
     let daemon: Arc<dyn Daemon> = Arc::new(client);
     let kind = |serves| if serves { WorkloadKind::Http } else { WorkloadKind::Command };
     let console = |terminals| Arc::new(Proxy { client, control: control.clone(), terminals }) as _;
+    let saved = spec.snapshot.and_then(|(name, len)| {
+        Some(SavedMemory { file: std::fs::File::open(name).ok()?, len, link: None })
+    });
     let mut extension = PlanExtension {
+        snapshot: spec.interpreter_serves.map(|_| Snapshot::new(saved)),
+        snapshot_modules: spec.snapshot_modules,
         console: spec.terminals.map(console),
         grant: GrantExtension::decode(spec.extension.as_bytes())?,
         layer: spec.layer.map(|spec| layer(client, spec)).transpose().map_err(cannot_mount)?,
@@ -179,6 +185,10 @@ async fn serve(sandbox: Arc<Sandbox>, control: &Stream, mut commands: Commands) 
             _ = ticks.tick() => None,
             outcome = &mut ended => Some(outcome),
         };
+        let modules = sandbox.take_loaded_modules();
+        if !modules.is_empty() {
+            control.send(&Event::Modules(modules));
+        }
         let idle_after = sandbox.is_stateless().then_some(received);
         let (notice, cron_outcomes) = (sandbox.trigger_notice(), sandbox.cron_outcomes());
         let status = Status::new(&sandbox.stats(), notice, cron_outcomes, idle_after);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bytes::Bytes;
-use skep_api::{App, Digest, Error, ErrorKind, Grant, RefillRate, WorkloadKind};
+use skep_api::{App, Digest, Error, ErrorKind, Grant, WorkloadKind};
 use tokio::sync::Semaphore;
 
 use super::calls::Host;
@@ -123,7 +123,12 @@ impl TenantRuntime {
         self.part(digest, Tier::Optimised, &cached)
     }
 
-    fn part(&self, digest: Digest, tier: Tier, cached: &Path) -> Result<ConfinedPart, Error> {
+    pub(super) fn part(
+        &self,
+        digest: Digest,
+        tier: Tier,
+        cached: &Path,
+    ) -> Result<ConfinedPart, Error> {
         let code_name = self.node.next_id().to_string();
         let code = self.tenant.code.join(&code_name);
         let linked = fs::create_dir_all(&self.tenant.code)
@@ -140,12 +145,7 @@ impl TenantRuntime {
         if let Some(path) = self.node.runtime.code_file(digest, by).await {
             return Ok(path);
         }
-        let quota = match self.tenant.grant().compile_seconds_per_hour {
-            0 => u64::MAX,
-            seconds => seconds,
-        };
-        // A token is a millisecond.
-        let refill = RefillRate::new(quota.saturating_mul(1000), Duration::from_secs(3600));
+        let (quota, refill) = self.tenant.compile_quota();
         let started = Instant::now();
         let used = (bucket.used(refill, started) + 500) / 1000;
         if used >= quota {
@@ -219,6 +219,7 @@ impl Launch {
             len: file.data.bytes().len(),
             is_secret: matches!(file.data, FileData::Secret(_)),
         });
+        let saved = extension.snapshot.as_ref().and_then(|it| it.saved.as_ref());
         let spec = Box::new(TaskSpec {
             args,
             env,
@@ -235,6 +236,8 @@ impl Launch {
             template_inputs: extension.template_inputs.clone(),
             mounts: mounts.map_err(cannot_start)?,
             layer: layer.map_err(cannot_start)?,
+            snapshot: saved.and_then(|it| Some((it.link.as_ref()?.0.clone(), it.len))),
+            snapshot_modules: extension.snapshot_modules.clone(),
         });
         let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);
         let host = Arc::new(Host {

@@ -7,6 +7,7 @@ mod process;
 mod quota;
 mod request;
 mod sandbox;
+mod snapshots;
 mod stderr;
 mod tenant;
 
@@ -47,6 +48,7 @@ struct Node {
     tenants: Mutex<BTreeMap<String, Arc<Tenant>>>,
     governor: Mutex<Option<mpsc::Sender<Order>>>,
     last_id: AtomicU64,
+    snapshots: snapshots::Failures,
 }
 
 /// Compiles and runs the components of one tenant, within its quotas.
@@ -63,8 +65,8 @@ impl Tenants {
         let code = runtime.config().cache_dir.join("tenants");
         // Left by an earlier run, if it exists.
         let _ = std::fs::remove_dir_all(&code);
-        let (tenants, governor, last_id) = Default::default();
-        Self(Arc::new(Node { runtime, code, tenants, governor, last_id }))
+        let (tenants, governor, last_id, snapshots) = Default::default();
+        Self(Arc::new(Node { runtime, code, tenants, governor, last_id, snapshots }))
     }
 
     /// The runtime of a tenant. Its quotas follow `grant` from now on, and its processes end if

@@ -271,6 +271,11 @@ impl Task {
                 }
                 Ok(Some(Event::Ended(ending))) => break self.end(ending.outcome()),
                 Ok(Some(Event::Loaded)) => self.app_loaded.cancel(),
+                Ok(Some(Event::Modules(modules))) => {
+                    if let Some(snapshot) = &self.launch.extension.snapshot {
+                        modules.into_iter().for_each(|module| snapshot.note(module));
+                    }
+                }
                 Ok(None) => return None,
                 Err(_) if self.unload_if_idle() => break,
                 Err(_) => {}

@@ -97,6 +97,24 @@ impl Tenant {
         }
     }
 
+    /// The seconds per hour, and the rate of [`Self::compiling`], whose token is a millisecond.
+    pub(super) fn compile_quota(&self) -> (u64, RefillRate) {
+        let quota = match self.grant().compile_seconds_per_hour {
+            0 => u64::MAX,
+            seconds => seconds,
+        };
+        (quota, RefillRate::new(quota.saturating_mul(1000), Duration::from_secs(3600)))
+    }
+
+    /// Charges optional work. Returns whether half of the quota is left, which compiling may need.
+    pub(super) async fn charge_compile_time(&self, time: Duration) -> bool {
+        let mut bucket = self.compiling.lock().await;
+        let ((quota, refill), now) = (self.compile_quota(), Instant::now());
+        bucket.take(u64::try_from(time.as_millis()).unwrap_or(u64::MAX), refill, now);
+        self.load.lock().compile_time += time;
+        bucket.used(refill, now) / 1000 < quota / 2
+    }
+
     /// Writes a line if the quota allows it. `noticed` is when the log last reported a dropped line.
     pub(super) fn log(
         &self,

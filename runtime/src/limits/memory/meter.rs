@@ -66,6 +66,14 @@ impl MemoryMeter {
         self.overhead.resize(size)
     }
 
+    /// Counts a part of its memory only against the node's limit. The error must end the instance.
+    pub(crate) fn move_to_node(&mut self, size: u64) -> wasmtime::Result<()> {
+        let _never_refused = self.guest.resize(self.guest.size.saturating_sub(size));
+        let charged = self.overhead.grow(size);
+        wasmtime::ensure!(self.note(charged), "another task has taken its memory");
+        Ok(())
+    }
+
     /// The size of its memories and tables, and [`INSTANCE_COST`].
     pub(crate) fn size(&self) -> u64 {
         self.guest.size

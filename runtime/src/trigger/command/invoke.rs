@@ -37,14 +37,8 @@ pub(super) async fn run(
     task: &Task,
     text: &str,
 ) -> Outcome {
-    let linked = match export {
-        Export::Preview1(_) => {
-            return Outcome::Failed("--invoke needs a component, not a core module".to_owned());
-        }
-        Export::V2(command) => command.instance_pre(),
-        #[cfg(feature = "wasi-0-3")]
-        Export::V3(command) => command.instance_pre(),
-        Export::Library(library) => library,
+    let Some(linked) = export.component() else {
+        return Outcome::Failed("--invoke needs a component, not a core module".to_owned());
     };
     let (function, arguments) = match prepare(linked.component(), text) {
         Ok(prepared) => prepared,

@@ -15,9 +15,9 @@ use super::entry::EntryPoint;
 use super::{Linked, Part, Running, Trigger, trap};
 use crate::code::START;
 use crate::host::engine::Engines;
-use crate::host::preview1;
 use crate::host::state::{State, store};
 use crate::host::task::Task;
+use crate::host::{preview1, snapshot};
 use crate::limits::executor::Executor;
 use crate::{Outcome, Output, PrepareError, RequestCounts};
 
@@ -156,6 +156,12 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
     if let Some(call) = &task.extension.grant.invoke {
         return Box::pin(invoke::run(command, &mut store, task, call)).await;
     }
+    if let Some((modules, linked)) =
+        task.extension.snapshot_modules.as_ref().zip(command.component())
+    {
+        let created = Box::pin(snapshot::create(&mut store, linked, modules)).await;
+        return created.map_or_else(|it| trap::outcome(store.data(), &it), |()| Outcome::Exited(0));
+    }
     if matches!(command, Export::Library(_)) {
         return Outcome::Failed(NO_COMMAND.to_owned());
     }
@@ -168,6 +174,17 @@ async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> 
 }
 
 impl Export {
+    /// `None` for a core module.
+    fn component(&self) -> Option<&wasmtime::component::InstancePre<State>> {
+        match self {
+            Self::Preview1(_) => None,
+            Self::V2(command) => Some(command.instance_pre()),
+            #[cfg(feature = "wasi-0-3")]
+            Self::V3(command) => Some(command.instance_pre()),
+            Self::Library(library) => Some(library),
+        }
+    }
+
     pub(super) fn engine(&self) -> &Engine {
         match self {
             Self::Preview1(module) => module.module().engine(),
