@@ -7,8 +7,10 @@
 //! | `stopping` | Waits for SIGTERM, and returns the nanoseconds that background work may still take. |
 //! | `departure` | Waits for a client to leave, and returns its request's number. The first after the load is 1. |
 //! | `take-body` | Converts a request to a body of WASI 0.2, which synchronous code can wait for. |
+//! | `read-head`, `respond` | Short forms of `wasi:http`, also for an app that is not a process. |
 //!
-//! Images contain their interpreter, so these functions cannot change.
+//! Images contain their interpreter, so these functions cannot change. A node of 0.5.0 lacks the last
+//! two, so an interpreter calls them only if the node has accepted the declaration of its frames.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +51,8 @@ pub(crate) struct Process {
 fn define(to: &mut Definitions<'_>) -> Result<()> {
     to.func_wrap("keep-running", keep_running)?;
     to.func_wrap("take-body", take_body)?;
+    to.func_wrap("read-head", super::http::read_head)?;
+    to.func_wrap("respond", super::http::respond)?;
     Concurrent::define(to, "stopping", |state, (): ()| {
         let stops = state.stops().clone();
         let signal = if state.process.is_some() { &stops.drained } else { &stops.requested };

@@ -14,6 +14,7 @@ use wasmtime_wasi_http::p3::bindings::http::client;
 use wasmtime_wasi_http::{WasiHttp, WasiHttpView, p3};
 
 use super::client::Trace;
+use super::whole::Outbox;
 use crate::host::p3::VERSIONS;
 use crate::host::state::State;
 
@@ -33,12 +34,19 @@ pub(super) struct Callers {
     /// The traces of the others. A new request overwrites the entry of an ID that is reused.
     traces: BTreeMap<GuestTaskId, Trace>,
     last_yield: Option<LastYield>,
+    outbox: Option<Outbox>,
 }
 
 impl State {
-    /// From now on, reports each end of a time slice in `last_yield`.
-    pub(crate) fn share_among_requests(&mut self, last_yield: LastYield) {
-        self.client.callers = Callers { last_yield: Some(last_yield), ..Callers::default() };
+    /// From now on, reports each end of a time slice in `last_yield`, and whole responses in `outbox`.
+    pub(crate) fn share_among_requests(&mut self, last_yield: LastYield, outbox: Outbox) {
+        let (last_yield, outbox) = (Some(last_yield), Some(outbox));
+        self.client.callers = Callers { last_yield, outbox, ..Callers::default() };
+    }
+
+    /// The current request and the place for its response, if the instance is shared.
+    pub(super) fn outbox(&self) -> Option<(GuestTaskId, &Outbox)> {
+        self.client.callers.current.zip(self.client.callers.outbox.as_ref())
     }
 
     /// Makes later host calls use the trace of this request.

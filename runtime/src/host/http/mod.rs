@@ -10,6 +10,8 @@ mod framing;
 mod grpc;
 mod outgoing_bodies;
 mod tls;
+#[cfg(feature = "wasi-0-3")]
+mod whole;
 
 pub(crate) use buffer::{Buffer, ReceiveError, whole_body};
 #[cfg(feature = "wasi-0-3")]
@@ -25,6 +27,8 @@ pub(crate) use outgoing_bodies::{Message, OutgoingBodies, SettleOnDrop};
 pub use wasmtime_wasi_http::Error as HttpError;
 /// The body of a request for a handler, or of its response.
 pub use wasmtime_wasi_http::WasiBody as HttpBody;
+#[cfg(feature = "wasi-0-3")]
+pub(crate) use whole::{Outbox, read_head, respond};
 
 /// Without WASI 0.3, an instance has one request at a time.
 #[cfg(not(feature = "wasi-0-3"))]

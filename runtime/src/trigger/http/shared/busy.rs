@@ -18,7 +18,7 @@ use wasmtime::{AsContextMut, Store, StoreContextMut};
 use super::Registration;
 use super::members::{Members, Observed, process};
 use super::queue::Status;
-use crate::host::http::{LastYield, OutgoingBodies, Trace};
+use crate::host::http::{LastYield, Outbox, OutgoingBodies, Trace};
 use crate::host::state::State;
 use crate::limits::executor::defer;
 use crate::limits::memory::Charge;
@@ -73,6 +73,7 @@ struct Busy<'a> {
     /// An instance that was started for a health check has a slot that traffic may not use.
     is_exclusive: bool,
     last_yield: LastYield,
+    outbox: Outbox,
     /// Only this job locks it, inside and outside the event loop.
     progress: Mutex<Progress>,
 }
@@ -93,6 +94,16 @@ struct Progress {
     yields: u32,
     /// Whether the guest refused further calls when it had nothing left to do. It always will.
     has_backpressure: bool,
+}
+
+impl Progress {
+    /// Only a request's first response counts.
+    fn respond(&mut self, id: u64, response: GuestResult) {
+        if let Some(sender) = self.members.take_sender(id) {
+            // The receiver is gone if the client disconnected.
+            defer(Box::new(move || drop(sender.send(response))));
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -182,8 +193,8 @@ impl<'a> Busy<'a> {
         members: Members<GuestTaskId>,
         usage: Usage,
     ) -> Self {
-        let last_yield = LastYield::default();
-        store.data_mut().share_among_requests(last_yield.clone());
+        let (last_yield, outbox) = (LastYield::default(), Outbox::default());
+        store.data_mut().share_among_requests(last_yield.clone(), outbox.clone());
         // The epoch has advanced while the instance was idle, so it would yield at once.
         store.set_epoch_deadline(1);
         let progress = Mutex::new(Progress {
@@ -197,7 +208,7 @@ impl<'a> Busy<'a> {
             yields: 0,
             has_backpressure: false,
         });
-        Self { registration, handle, is_exclusive: false, last_yield, progress }
+        Self { registration, handle, is_exclusive: false, last_yield, outbox, progress }
     }
 }
 
@@ -255,7 +266,9 @@ impl Busy<'_> {
             progress.offer = offer;
             progress.turns
         };
-        if let Poll::Ready(ended) = event_loop.poll(cx) {
+        let polled = event_loop.poll(cx);
+        self.empty_outbox();
+        if let Poll::Ready(ended) = polled {
             return Err(ended);
         }
         let mut progress = self.progress.lock();
@@ -303,11 +316,26 @@ impl Busy<'_> {
             if is_worker || !calls.is_empty() || store.poll_no_interesting_tasks(cx).is_pending() {
                 return Poll::Pending;
             }
+            if self.expects_offer() {
+                // Another instance may take that request, and then this one must end.
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let readiness = store.poll_ready_for_concurrent_call(*self.handle.func(), cx);
             self.progress.lock().has_backpressure = readiness.is_pending();
             Poll::Ready(Ok(()))
         })
         .await
+    }
+
+    /// Whether an interpreter without work can take a queued request. It often finishes one in a
+    /// single turn, and each would then need a new job.
+    fn expects_offer(&self) -> bool {
+        let target = self.registration.component.target();
+        target.task.loads_app() && !target.queue.lock().is_empty() && {
+            let progress = self.progress.lock();
+            progress.offer != Offer::Declined && progress.members.has_room(|| true)
+        }
     }
 
     /// Takes the next request, if the guest and the task's memory have room for it.
@@ -371,16 +399,24 @@ impl Busy<'_> {
         progress.newest = invocation.undelivered.clone();
         drop(progress);
         let respond = move |response: GuestResult| {
-            if let Some(sender) = self.progress.lock().members.take_sender(id) {
-                // The receiver is gone if the client disconnected.
-                defer(Box::new(move || drop(sender.send(response))));
-            }
+            self.empty_outbox();
+            self.progress.lock().respond(id, response);
         };
         Ok(Box::pin(async move {
             invocation.finish(store, bodies, respond).await?;
             self.progress.lock().members.finish(id);
             Ok(())
         }))
+    }
+
+    /// Passes on the responses that the guest has sent before it returned.
+    fn empty_outbox(&self) {
+        for (task, response) in self.outbox.lock().drain(..) {
+            let mut progress = self.progress.lock();
+            if let Some(id) = progress.members.id_of(task) {
+                progress.respond(id, Ok(response));
+            }
+        }
     }
 
     /// Fails overdue requests, and ends when the instance must be dropped.

@@ -177,6 +177,10 @@ impl<T: Copy + PartialEq> Members<T> {
         }
     }
 
+    pub(super) fn id_of(&self, task: T) -> Option<u64> {
+        self.all.iter().find(|member| member.task == Some(task)).map(|member| member.id)
+    }
+
     /// The sender of a request's response, unless the request has failed.
     pub(super) fn take_sender(&mut self, id: u64) -> Option<oneshot::Sender<GuestResult>> {
         match &mut self.all.iter_mut().find(|member| member.id == id)?.stage {
