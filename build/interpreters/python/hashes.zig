@@ -36,6 +36,7 @@ const Module = extern struct {
 
 var methods = [_]Method{
     .{ .name = "pbkdf2", .call = pbkdf2 },
+    .{ .name = "room", .call = room },
     .{ .name = "scrypt", .call = scrypt },
     .{ .name = "seed", .call = seed },
     .{},
@@ -108,6 +109,10 @@ fn seed(_: Object, args: Object) callconv(.c) Object {
     var bytes: []u8 = undefined;
     if (PyArg_ParseTuple(args, "y#", &bytes.ptr, &bytes.len) == 0) return null;
     return Py_BuildValue("i", strings.seed(bytes));
+}
+
+fn room(_: Object, _: Object) callconv(.c) Object {
+    return Py_BuildValue("i", strings.room());
 }
 
 fn invalid(key: Object) Object {

@@ -39,6 +39,7 @@ BUILT_IN = {
     "_skep_expat": EXPAT,
     "_skep_fibers": zig_module("fibers"),
     "_skep_hashes": zig_module("hashes", "string_hash.zig"),
+    "_skep_pages": zig_module("pages"),
     "_skep_sqlite": SQLITE,
 }
 # All that linking an interpreter needs besides the tools.
@@ -69,7 +70,7 @@ def build_interpreter(packages: Sequence[Entry], imports: Sequence[str], out: Pa
     added = "".join(f"  import {name};\n" for name in imports)
     Path("wit/world.wit").write_text(Path("world.wit").read_text().replace("  export ", f"{added}  export ", 1))
     options = ["-d", "wit", "-w", "interpreter", "--full-names", "--world-module", "skep_wit"]
-    for name in ("wasi:http/handler@0.3.0=handler", "wasi:cli/run@0.3.0=run"):
+    for name in ("wasi:http/handler@0.3.0=handler", "wasi:cli/run@0.3.0=run", "skep:interpreter/snapshot@0.1.0=snapshot"):
         options += ["--export-interface-name", name]
     paths = ["-p", "src", "-p", "native", "-p", str(CPYTHON.get() / "library")]
     componentize(tools, *options, "componentize", *paths, "-o", str(component), "skep_component")

@@ -35,6 +35,11 @@ pub fn seed(bytes: []const u8) u32 {
     return count;
 }
 
+/// How many more values can be hashed before `seed`.
+pub fn room() u32 {
+    return KNOWN_MAX - count;
+}
+
 fn hash(bytes: [*]const u8, size: usize) callconv(.c) u32 {
     const first = SipHash.toInt(bytes[0..size], &FIRST_KEY) | 1 << 63;
     var slot: usize = @intCast((first >> 32) % SLOTS);

@@ -11,24 +11,20 @@ import pkgutil
 import re
 import sys
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import _skep_hashes
 from skep_wit import exports
 
-from skep import command, compat, deferred, descriptors, handles, local_time, normalization, posix, server, sockets
-from skep import threads, tls, usage, waits
+from skep import command, compat, deferred, descriptors, handles, heap, local_time, normalization, posix, server
+from skep import snapshot, sockets, threads, tls, usage, waits
 
 # These need a terminal or a display, serve only development, or act when imported.
 OMITTED = {"__main__", "_pyrepl", "antigravity", "curses", "ensurepip", "idlelib", "pydoc_data"}
 OMITTED |= {"test", "this", "tkinter", "turtle", "turtledemo", "venv"}
 # The modules of Windows, and the private ones that packages do not take for granted. Importing one always fails.
 NOT_DEFERRED = re.compile(r"(.*\.)?(_(?!ctypes|curses|multiprocessing|posix).*|mbcs|msvcrt|nt|oem|popen_spawn_win32|win.*)")
-# A gap of several pages is worth using.
-GAP_BYTES_MIN = 16 * 1024
-# Enough to use up the gaps beyond the heap's last object, which the allocator may choose first.
-PROBE_BYTES = 256 * 1024
 
 
 class Handler(exports.Handler):
@@ -43,8 +39,18 @@ class Run(exports.Run):
         command.run()
 
 
+class Snapshot(exports.Snapshot):
+    def create(self, modules: list[int]) -> bytes:
+        snapshot.create(modules)
+        return b""
+
+    def reserve(self, size: int) -> bytes | None:
+        return b"" if snapshot.reserve(size) else None
+
+
 @functools.cache
 def start_instance() -> None:
+    snapshot.resume()
     seed_hashes()
     usage.declare_frames()
 
@@ -70,28 +76,8 @@ def preload(name: str) -> Iterator[str]:
         yield from preload(f"{name}.{child.name}")
 
 
-def occupy(end: int, create: Callable[[], object]) -> list[object]:
-    """Creates objects until no gap before `end` has room for one."""
-    before: list[object] = []
-    beyond: list[object] = []
-    count = PROBE_BYTES // sys.getsizeof(create())
-    while len(beyond) < count:
-        new = create()
-        (before if id(new) < end else beyond).append(new)
-    return before
-
-
-def fill_gaps() -> object:
-    """Occupies the heap's small gaps. An instance would copy a shared page for each one that it used."""
-    end = max(map(id, gc.get_objects()))
-    large_gaps = occupy(end, lambda: bytes(GAP_BYTES_MIN))
-    filling = occupy(end, object)
-    large_gaps.clear()
-    return filling
-
-
 if sys.version_info[:2] != (3, 14) or sys._jit.is_available():  # type: ignore[attr-defined]
-    raise RuntimeError("fibers.zig needs CPython 3.14 without its JIT; adapt it to this interpreter")
+    raise RuntimeError("fibers.zig and pages.zig need CPython 3.14 without its JIT; adapt them to this interpreter")
 # The modules that are preloaded may keep references to what these replace.
 for part in (threads, waits, sockets, descriptors, local_time, normalization, posix, tls, usage):
     part.install()
@@ -105,5 +91,5 @@ sys.path_importer_cache.clear()
 sys._clear_internal_caches()  # type: ignore[attr-defined]  # New in Python 3.13.
 # A collection would write to the snapshot's pages, which instances share.
 gc.collect()
-FILLING = fill_gaps()
-gc.freeze()
+heap.immortalize_constants()
+heap.freeze()

@@ -12,15 +12,15 @@ import os
 import sys
 from typing import Any
 
-ARCHIVE = "/deps/skep-bytecode"
+from . import snapshot
+from .snapshot import ARCHIVE, index
+
 # What the build's native.py has linked into the interpreter, and what it could not.
 NATIVE = "/deps/skep-native.json"
 # The modules whose code `Standard` keeps. defusedxml needs the first, and Markdown the second.
 IMPORTED_AGAIN = ("xml.etree.ElementTree", "html.parser", "bisect", "heapq", "operator")
 
 archive: int
-# The size and the offset of each source file's code.
-index: dict[str, tuple[int, int]] = {}
 
 
 def install() -> None:
@@ -28,7 +28,7 @@ def install() -> None:
     # An app without dependencies has none.
     with contextlib.suppress(FileNotFoundError), open(f"{ARCHIVE}.index", "rb") as file:
         archive = os.open(ARCHIVE, os.O_RDONLY)
-        index.update(marshal.loads(file.read()))
+        snapshot.start(file.read(), archive)
         sys.path_hooks.insert(0, Finder)
     with contextlib.suppress(FileNotFoundError), open(NATIVE, "rb") as file:
         sys.meta_path.insert(0, NativeFinder(**json.load(file)))
@@ -70,7 +70,10 @@ class Loader(machinery.SourceFileLoader):
     def get_code(self, fullname: str) -> Any:
         if self.path not in index:
             return super().get_code(fullname)
+        if code := snapshot.code.pop(self.path, None):
+            return code
         size, offset = index[self.path]
+        snapshot.report(offset)
         return marshal.loads(os.pread(archive, size, offset))
 
 

@@ -1,0 +1,105 @@
+//! The extension module `_skep_pages`: keeps instances from writing to the pages that they share.
+//!
+//! CPython writes to an object for each new reference, unless it is immortal, and to a code object when it runs. So code
+//! objects are moved together, away from their constants. The layouts are those of CPython 3.14 with 32 bits.
+
+const Object = extern struct { references: u32, class: *Type };
+const Type = extern struct { head: [4]usize, basic_size: usize, item_size: usize };
+const Tuple = extern struct { object: Object, size: usize, hash: usize, first: *Object };
+/// Its instructions follow its fields, and it has no pointer into itself.
+const Code = extern struct { object: Object, size: usize };
+
+extern fn PyArg_ParseTuple(*Object, [*:0]const u8, ...) c_int;
+extern fn PyModuleDef_Init(*Module) ?*Object;
+extern fn PyObject_GetAttrString(*Object, [*:0]const u8) ?*Object;
+extern fn Py_BuildValue([*:0]const u8, ...) ?*Object;
+extern fn malloc(usize) ?[*]u8;
+extern var PyCode_Type: Type;
+extern var PyTuple_Type: Type;
+
+const IMMORTAL_MIN = 1 << 30;
+const IMMORTAL = 5 << 28;
+const WASM_PAGE_BYTES = 1 << 16;
+const ARENA_BYTES = 256 << 10;
+const FIELDS = [_][*:0]const u8{ "co_consts", "co_filename", "co_name", "co_names", "co_qualname" };
+
+/// The room for further code objects.
+var arena: []u8 = &.{};
+
+/// `grow(size) -> bool` gives the memory at least that size.
+fn grow(_: *Object, args: *Object) callconv(.c) ?*Object {
+    var size: u32 = 0;
+    if (PyArg_ParseTuple(args, "I", &size) == 0) return null;
+    const missing = size / WASM_PAGE_BYTES -| @wasmMemorySize(0);
+    return Py_BuildValue("i", @as(c_int, @intFromBool(@wasmMemoryGrow(0, missing) >= 0)));
+}
+
+/// `immortalize(*objects)`
+fn immortalize(_: *Object, args: *Object) callconv(.c) ?*Object {
+    for (items(args)) |object| _ = makeImmortal(object);
+    return Py_BuildValue("");
+}
+
+/// `share(code) -> code` takes the result of `marshal.loads`, and returns an immortal one to use instead.
+fn share(_: *Object, args: *Object) callconv(.c) ?*Object {
+    var code: *Object = undefined;
+    return if (PyArg_ParseTuple(args, "O", &code) == 0) null else shared(code);
+}
+
+fn shared(object: *Object) *Object {
+    if (!makeImmortal(object)) return object;
+    if (object.class == &PyTuple_Type) {
+        for (items(object)) |*item| item.* = shared(item.*);
+    }
+    if (object.class != &PyCode_Type) return object;
+    for (FIELDS) |name| _ = shared(PyObject_GetAttrString(object, name) orelse @trap());
+    const size = PyCode_Type.basic_size + PyCode_Type.item_size * @as(*Code, @ptrCast(object)).size;
+    if (size > ARENA_BYTES / 8) return object;
+    if (size > arena.len) arena = (malloc(ARENA_BYTES) orelse return object)[0..ARENA_BYTES];
+    const copy = arena[0..size];
+    @memcpy(copy, @as([*]u8, @ptrCast(object)));
+    arena = arena[(size + 7) / 8 * 8 ..];
+    return @ptrCast(@alignCast(copy.ptr));
+}
+
+/// Returns whether it was mortal.
+fn makeImmortal(object: *Object) bool {
+    if (object.references >= IMMORTAL_MIN) return false;
+    object.references = IMMORTAL;
+    return true;
+}
+
+fn items(object: *Object) []*Object {
+    const tuple: *Tuple = @ptrCast(object);
+    return @as([*]*Object, @ptrCast(&tuple.first))[0..tuple.size];
+}
+
+/// `PyMethodDef` of the stable ABI, with `METH_VARARGS`.
+const Method = extern struct {
+    name: ?[*:0]const u8 = null,
+    call: ?*const fn (*Object, *Object) callconv(.c) ?*Object = null,
+    flags: c_int = 1,
+    doc: usize = 0,
+};
+
+/// `PyModuleDef` of the stable ABI.
+const Module = extern struct {
+    base: [5]usize = .{ 1, 0, 0, 0, 0 },
+    name: [*:0]const u8,
+    doc: usize = 0,
+    size: isize = 0,
+    methods: [*]Method,
+    hooks: [4]usize = @splat(0),
+};
+
+var methods = [_]Method{
+    .{ .name = "grow", .call = grow },
+    .{ .name = "immortalize", .call = immortalize },
+    .{ .name = "share", .call = share },
+    .{},
+};
+var module = Module{ .name = "_skep_pages", .methods = &methods };
+
+export fn PyInit__skep_pages() ?*Object {
+    return PyModuleDef_Init(&module);
+}
