@@ -50,8 +50,8 @@ class Snapshot(exports.Snapshot):
 
 @functools.cache
 def start_instance() -> None:
-    snapshot.resume()
     seed_hashes()
+    snapshot.resume()
     usage.declare_frames()
 
 

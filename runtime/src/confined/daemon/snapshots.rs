@@ -3,7 +3,8 @@
 //! A snapshot never comes from a task, whose memory has secrets, or from a tenant's process, which
 //! could forge it. A new confined process runs the interpreter with nothing but its dependencies.
 //! Tasks contribute only the numbers of modules, so all with the same two digests can share the
-//! result, unless the compiled code is private to a tenant.
+//! result, unless the compiled code is private to a tenant. A poor choice of modules costs speed, so
+//! tenants have another entry than the operator.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,7 +99,7 @@ impl Source {
         let layer = self.tenant.as_ref().map(|tenant| tenant_layer(&tenant.grant().id));
         let (cache, owner) = match layer.as_deref().filter(|_| !shared.has(interpreter)) {
             Some(layer) => (shared.private(layer), layer),
-            None => (shared, "node"),
+            None => (shared, if layer.is_some() { "tenants" } else { "node" }),
         };
         (cache.path(interpreter), snapshots::path(directory, self.digests, owner))
     }

@@ -25,6 +25,8 @@ ARCHIVE = "/deps/skep-bytecode"
 SETTING = "SKEP_SNAPSHOTS"
 # About 1,500 modules, which take twice as much memory.
 BYTECODE_BYTES_MAX = 20 << 20
+# For the strings that an instance hashes before it has its own seed.
+SPARE_HASHES = 4096
 
 # In a node's snapshot, the archive's index and size.
 origin: tuple[bytes, int] | None = None
@@ -55,7 +57,7 @@ def create(offsets: list[int]) -> None:
         for path in filter(None, map(paths.get, offsets)):
             size, offset = index[path]
             # Nearly every new string takes over four bytes.
-            if size <= min(room, 4 * _skep_hashes.room()):
+            if size <= min(room, 4 * (_skep_hashes.room() - SPARE_HASHES)):
                 code[path] = pages.share(marshal.loads(read(archive, size, offset)))
                 room -= size
     del paths
