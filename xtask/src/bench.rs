@@ -20,6 +20,7 @@ mod network;
 pub(crate) mod peer;
 mod protection;
 mod recovery;
+mod replicas;
 pub(crate) mod routes;
 mod scale;
 mod sources;

@@ -41,6 +41,11 @@ pub(crate) fn of_this_process() -> Option<(Duration, Duration)> {
     Some((now.saturating_sub(stat.started), stat.cpu))
 }
 
+/// The CPU time of a running process.
+pub(crate) fn of_process(id: u32) -> Option<Duration> {
+    Stat::read(&id.to_string()).map(|stat| stat.cpu)
+}
+
 #[derive(Debug, PartialEq, Eq)]
 struct Stat {
     /// In user and kernel mode, with that of the children that it has waited for.

@@ -73,6 +73,7 @@ mod serial_ports;
 mod servers;
 mod service_run;
 mod signatures;
+mod snapshots;
 mod sockets;
 mod source_apps;
 mod spin_forms;

@@ -11,9 +11,9 @@ use skep_tests::{Daemon, Setup, free_port, http, servers, wait_for_within};
 
 use self::Figure::{Edit, FirstBuild, Memory, MemoryAgainstPeer, Rate, Start};
 use super::apps::{CONNECTIONS, ratio, row};
-use super::memory_of;
 use super::peer::{in_turns, middle, milliseconds};
 use super::stores::{rate, wrk};
+use super::{memory_of, replicas};
 use crate::command::{self, repository};
 
 /// Includes compiling an interpreter.
@@ -126,11 +126,14 @@ pub(super) fn install_peers() -> Result<()> {
 pub(super) fn run(binary: &Path, rounds: usize) -> Result<()> {
     let chosen = std::env::var("SKEP_BENCH_APPS").unwrap_or_default();
     let names = Vec::from_iter(chosen.split(',').filter(|name| !name.is_empty()));
-    for name in &names {
+    for name in names.iter().filter(|name| **name != replicas::APP) {
         ensure!(APPS.iter().any(|app| app.name == *name), "SKEP_BENCH_APPS: unknown app `{name}`");
     }
     for app in APPS.iter().filter(|app| names.is_empty() || names.contains(&app.name)) {
         Trial::start(app, binary, rounds).and_then(Trial::run).context(app.name)?;
+    }
+    if names.is_empty() || names.contains(&replicas::APP) {
+        replicas::run(binary).context(replicas::APP)?;
     }
     Ok(())
 }
