@@ -1,4 +1,4 @@
-//! What the kernel counts while a thread polls a task's jobs. It costs two system calls for each
+//! What the kernel counts while a thread polls a task's jobs. It costs a system call for each
 //! poll, so only the accounts that can report it have it.
 
 use super::job::Polled;
@@ -40,9 +40,9 @@ impl Counters {
 }
 
 impl KernelUsage {
-    /// Adds a poll that has just ended on this thread.
-    pub(super) fn charge(&mut self, before: Counters, polled: Polled) {
-        let (total, now) = (&mut self.counters, Counters::of_thread());
+    /// Adds a poll that lay between two readings of its thread's counters.
+    pub(super) fn charge(&mut self, before: Counters, now: Counters, polled: Polled) {
+        let total = &mut self.counters;
         total.system_nanos += now.system_nanos.saturating_sub(before.system_nanos);
         total.minor_faults += now.minor_faults.saturating_sub(before.minor_faults);
         total.major_faults += now.major_faults.saturating_sub(before.major_faults);

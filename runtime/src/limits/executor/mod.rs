@@ -20,6 +20,7 @@ mod kernel_usage;
 mod load;
 mod pool;
 mod share;
+mod sleepers;
 
 pub(crate) use deferred::defer;
 #[cfg(feature = "wasi-0-3")]

@@ -15,6 +15,7 @@ use super::job::{self, Job, JobHandle, Polled};
 use super::kernel_usage::{Counters, KernelUsage};
 use super::load::Load;
 use super::share::{GroupId, Nanos, Pick, Share, Shares, Urgency};
+use super::sleepers::Sleepers;
 use crate::limits::ticker::Ticker;
 
 /// The threads for all guests' file operations. A disk that is slow for one guest delays other
@@ -54,8 +55,8 @@ pub(super) struct Pool {
     began: Instant,
     ticker: Ticker,
     state: Mutex<State>,
-    /// Signals that there is work.
-    work: Condvar,
+    /// Signals to each thread that there is work.
+    work: Vec<Condvar>,
 }
 
 #[derive(Default)]
@@ -63,12 +64,9 @@ struct State {
     shares: Shares<Arc<Job>>,
     /// Aborted jobs, whose futures are dropped before any other work.
     dropping: Vec<Arc<Job>>,
-    /// The number of idle threads.
+    /// The number of idle threads, including those that were notified and have not woken yet.
     idle: usize,
-    /// How many of them were notified and have not woken yet.
-    notified: usize,
-    /// Whether one of them waits for the next parked group.
-    has_timer: bool,
+    sleepers: Sleepers,
     /// When a waking job last preempted the running ones.
     preempted: Nanos,
     has_ended: bool,
@@ -95,7 +93,7 @@ impl Executor {
             began: Instant::now(),
             ticker,
             state: Mutex::default(),
-            work: Condvar::new(),
+            work: (0..threads.max(1)).map(|_| Condvar::new()).collect(),
         });
         // Created before its threads, so that a failed spawn stops those that have started.
         let executor = Self {
@@ -109,7 +107,7 @@ impl Executor {
             let thread = std::thread::Builder::new().name(format!("skep-guest-{number}"));
             thread.spawn(move || {
                 let _entered = io.enter();
-                pool.work();
+                pool.work(number);
             })?;
         }
         pool.ticker.start()?;
@@ -197,8 +195,7 @@ impl Account {
         let mut state = self.pool.state.lock();
         let waiting = state.shares.drain(self.group);
         state.dropping.extend(waiting);
-        drop(state);
-        self.pool.work.notify_one();
+        self.pool.notify(state);
         self.pool.interrupt();
     }
 
@@ -223,9 +220,7 @@ impl Pool {
         }
         if job.is_aborted() {
             state.dropping.push(job);
-            drop(state);
-            self.work.notify_one();
-            return;
+            return self.notify(state);
         }
         let used = job.cpu.load(Ordering::Relaxed);
         let pushed = state.shares.push(job.account.group, job, used);
@@ -236,13 +231,8 @@ impl Pool {
             state.preempted = if is_due { now } else { state.preempted };
             is_due
         };
-        // A notification is a system call, and a burst of requests arrives before a thread wakes.
-        let notifies = state.idle > state.notified;
-        state.notified += usize::from(notifies);
-        drop(state);
-        if notifies {
-            self.work.notify_one();
-        } else if preempts {
+        self.notify(state);
+        if preempts {
             self.interrupt();
         }
     }
@@ -253,8 +243,7 @@ impl Pool {
         if !state.has_ended {
             state.dropping.push(job);
         }
-        drop(state);
-        self.work.notify_one();
+        self.notify(state);
         self.interrupt();
     }
 
@@ -263,27 +252,36 @@ impl Pool {
         self.ticker.tick();
     }
 
+    /// Unlocks the state, and wakes a thread if one sleeps.
+    fn notify(&self, mut state: MutexGuard<'_, State>) {
+        let thread = state.sleepers.take();
+        drop(state);
+        if let Some(thread) = thread {
+            self.work[thread].notify_one();
+        }
+    }
+
     /// The main loop of a thread.
-    fn work(&self) {
+    fn work(&self, thread: usize) {
         // Reading this clock is a system call. It stands still while the thread waits, so one
-        // reading ends a poll and begins the next.
-        let mut clock = thread_cpu_time();
+        // reading ends a poll and begins the next. The same holds for the kernel's counters.
+        let (mut clock, mut counters) = (thread_cpu_time(), None);
         let mut batch = Batch::on_this_thread();
         loop {
-            let next = self.next(!batch.is_open());
+            let next = self.next(thread, !batch.is_open());
             if !matches!(&next, Next::Run(job) if batch.admits(job.account.group, clock)) {
                 batch.end();
             }
             match next {
                 Next::Run(job) => {
                     let (group, began) = (job.account.group, clock);
-                    self.run(job, &mut clock);
+                    self.run(job, &mut clock, &mut counters);
                     batch.polled(group, began);
                 }
                 Next::Drop(job) => {
                     let group = job.account.group;
                     job.run();
-                    clock = thread_cpu_time();
+                    (clock, counters) = (thread_cpu_time(), None);
                     batch.polled(group, 0);
                 }
                 Next::Idle => {}
@@ -292,30 +290,38 @@ impl Pool {
         }
     }
 
-    fn run(&self, job: Arc<Job>, clock: &mut Nanos) {
+    fn run(&self, job: Arc<Job>, clock: &mut Nanos, counters: &mut Option<Counters>) {
         let account = job.account.clone();
         job.cpu.fetch_max(1, Ordering::Relaxed);
         POLL_BEGAN.set(Some(*clock));
-        let counted = account.kernel.get().map(|usage| (usage, Counters::of_thread()));
+        let (usage, last) = (account.kernel.get(), counters.take());
+        let counted = usage.map(|usage| (usage, last.unwrap_or_else(Counters::of_thread)));
         self.ticker.begin();
         let polled = job.run();
         self.ticker.end();
         if let Some((usage, before)) = counted {
-            usage.lock().charge(before, polled);
+            let now = *counters.insert(Counters::of_thread());
+            usage.lock().charge(before, now, polled);
         }
         let begin = std::mem::replace(clock, thread_cpu_time());
         let used = clock.saturating_sub(begin);
-        job.cpu.fetch_add(used, Ordering::Relaxed);
+        let total = job.cpu.fetch_add(used, Ordering::Relaxed) + used;
         account.cpu.fetch_add(used, Ordering::Relaxed);
         account.load.lock().charge(used, self.now());
-        self.state.lock().shares.charge(account.group, used, polled);
-        if polled == Polled::Again {
-            self.push(job);
+        let mut state = self.state.lock();
+        state.shares.charge(account.group, used, polled);
+        // This thread looks for work next, so it wakes no other, which would take the job away.
+        match polled {
+            Polled::Idle => {}
+            Polled::Again if state.has_ended => {}
+            Polled::Again if job.is_aborted() => state.dropping.push(job),
+            // The group exists while `account` does.
+            Polled::Again => drop(state.shares.push(account.group, job, total)),
         }
     }
 
     /// Finds the thread's next work.
-    fn next(&self, may_wait: bool) -> Next {
+    fn next(&self, thread: usize, may_wait: bool) -> Next {
         let mut state = self.state.lock();
         loop {
             if state.has_ended {
@@ -327,37 +333,30 @@ impl Pool {
             match state.shares.pick(self.now()) {
                 Pick::Run(_, job) => {
                     // This thread may have been the one that waited for the next parked group.
-                    let is_needed = state.shares.next_due().is_some() && !state.has_timer;
-                    if is_needed && state.idle > 0 {
-                        self.work.notify_one();
+                    let due = state.shares.next_due().filter(|due| !state.sleepers.wakes_by(*due));
+                    if due.is_some() || state.shares.has_ready() {
+                        self.notify(state);
                     }
                     return Next::Run(job);
                 }
                 Pick::Wait(_) if !may_wait => return Next::Idle,
-                Pick::Wait(until) => state = self.wait(state, until),
+                Pick::Wait(until) => self.wait(thread, &mut state, until),
             }
         }
     }
 
     /// Waits for a notification. One of the idle threads also waits for the deadline.
-    fn wait<'a>(
-        &'a self,
-        mut state: MutexGuard<'a, State>,
-        until: Option<Nanos>,
-    ) -> MutexGuard<'a, State> {
+    fn wait(&self, thread: usize, state: &mut MutexGuard<'_, State>, until: Option<Nanos>) {
         state.idle += 1;
-        match until.filter(|_| !state.has_timer) {
+        match state.sleepers.add(thread, until) {
             Some(until) => {
-                state.has_timer = true;
                 let pause = Duration::from_nanos(until.saturating_sub(self.now()));
-                self.work.wait_for(&mut state, pause);
-                state.has_timer = false;
+                self.work[thread].wait_for(state, pause);
             }
-            None => self.work.wait(&mut state),
+            None => self.work[thread].wait(state),
         }
         state.idle -= 1;
-        state.notified = state.notified.saturating_sub(1);
-        state
+        state.sleepers.remove(thread);
     }
 
     /// Stops the threads. Returns the queued jobs, which must be dropped outside the lock.
@@ -367,7 +366,9 @@ impl Pool {
         let mut waiting = state.shares.drain_all();
         waiting.append(&mut state.dropping);
         drop(state);
-        self.work.notify_all();
+        for thread in &self.work {
+            thread.notify_one();
+        }
         waiting
     }
 

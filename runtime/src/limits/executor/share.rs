@@ -256,6 +256,11 @@ impl<J> Shares<J> {
         self.groups.get(&id).map_or(0, |group| group.parked_for)
     }
 
+    /// Whether a job waits for a thread.
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
     /// When the next parked group may resume.
     pub(super) fn next_due(&self) -> Option<Nanos> {
         self.parked.first().map(|(end, _)| *end)

@@ -122,6 +122,23 @@ async fn a_kill_ends_running_and_throttled_jobs() {
 }
 
 #[tokio::test]
+async fn a_job_that_yields_keeps_its_thread_while_the_others_sleep() {
+    let executor = executor(3);
+    while executor.pool.state.lock().idle < 3 {
+        std::thread::yield_now();
+    }
+    let job = executor.spawn(&executor.account(share(0)), async {
+        let mut threads = std::collections::HashSet::new();
+        for _ in 0..10_000 {
+            threads.insert(std::thread::current().id());
+            yield_once().await;
+        }
+        threads.len()
+    });
+    assert_eq!(soon(job).await, Some(1));
+}
+
+#[tokio::test]
 async fn a_panic_ends_its_job_alone() {
     let executor = executor(1);
     let account = executor.account(share(0));
