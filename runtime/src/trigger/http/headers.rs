@@ -1,16 +1,18 @@
 //! The headers that tell a handler about the client.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// Headers that proxies set. A client's own are removed, because it could forge them.
 const SPOOFABLE: [HeaderName; 6] = [
     FORWARDED,
-    HeaderName::from_static("x-forwarded-for"),
+    FORWARDED_FOR,
     HeaderName::from_static("x-forwarded-host"),
     HeaderName::from_static("x-forwarded-port"),
-    HeaderName::from_static("x-forwarded-proto"),
+    FORWARDED_PROTO,
     HeaderName::from_static("x-real-ip"),
 ];
 
@@ -50,7 +52,7 @@ pub fn set_websocket_headers(headers: &mut HeaderMap) {
 
 /// Whether the client used HTTPS, once the forwarding headers are set.
 pub(super) fn is_https(headers: &HeaderMap) -> bool {
-    headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
+    headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https")
 }
 
 /// Writes the client's address and the scheme where handlers look for them.
@@ -59,19 +61,17 @@ pub(super) fn set_forwarded(headers: &mut HeaderMap, peer: SocketAddr, scheme: &
         headers.remove(name);
     }
     let ip = peer.ip().to_canonical();
-    let node = match ip {
-        IpAddr::V4(ip) => ip.to_string(),
-        IpAddr::V6(ip) => format!("\"[{ip}]\""),
-    };
+    let (open, close) = if ip.is_ipv6() { ("\"[", "]\"") } else { ("", "") };
+    let address = ip.to_string();
     let mut set = |name, value: String| {
         // Addresses and schemes consist of visible ASCII.
         if let Ok(value) = HeaderValue::try_from(value) {
             headers.insert(name, value);
         }
     };
-    set(FORWARDED, format!("for={node};proto={scheme}"));
-    set(HeaderName::from_static("x-forwarded-for"), ip.to_string());
-    set(HeaderName::from_static("x-forwarded-proto"), scheme.to_owned());
+    set(FORWARDED, ["for=", open, &address, close, ";proto=", scheme].concat());
+    set(FORWARDED_FOR, address);
+    set(FORWARDED_PROTO, scheme.to_owned());
 }
 
 #[cfg(test)]
