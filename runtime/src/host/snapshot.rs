@@ -112,7 +112,9 @@ pub(crate) async fn create(
     let (create, console) = found.ok_or_else(|| format_err!("it does not export `{EXPORT}`"))?;
     let create = create.typed::<(Vec<u32>,), (Memory,)>(&*store)?;
     let (memory,) = create.call_async(&mut *store, (modules.to_vec(),)).await?;
-    wasmtime::ensure!(store.data_mut().table().is_empty(), "the interpreter has kept a handle");
+    let own = store.data_mut().files().files.own_handles();
+    let handles = store.data_mut().table().iter_mut().count();
+    wasmtime::ensure!(handles <= own, "the interpreter has kept a handle");
     let bytes = memory.0.as_le_slice(&*store);
     for piece in bytes.chunks(PIECE_BYTES) {
         console.writable().await;

@@ -100,6 +100,11 @@ impl Files {
         }
     }
 
+    /// How many handles it has opened for itself.
+    pub(crate) fn own_handles(&self) -> usize {
+        self.roots.iter().flatten().count()
+    }
+
     pub(crate) fn of_task(task: &Arc<super::task::Task>) -> Self {
         Self {
             task: Some(task.clone()),
