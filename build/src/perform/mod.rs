@@ -205,10 +205,15 @@ impl Job<'_> {
         plan: Plan,
         description: &str,
     ) -> Result<Artifact> {
+        let lock = Lock::of(&facts.root, Access::Write, "this project", self.note);
         let _lock = match plan {
             // These write no output into the project.
             Plan::Python(..) | Plan::JavaScript(_, Some(_)) | Plan::Site(_, None) => None,
-            _ => Lock::of(&facts.root, Access::Write, "this project", self.note).await,
+            Plan::JavaScript(..) | Plan::Site(..) | Plan::NpmComponent(_) => {
+                lock.await.map(Lock::inherited)
+            }
+            // Unlike Node.js, these tools would pass the lock on to a daemon such as sccache.
+            _ => lock.await,
         };
         let component = match plan {
             Plan::Spin(app) => return Box::pin(spin::build(self, *app)).await.map(Artifact::App),

@@ -28,8 +28,8 @@ use crate::plan::scope;
 const PREVIOUS: &str = "node_modules.skep~";
 /// In a cached installation, what each build that uses it must say.
 const WARNING: &str = "warning.txt";
-/// The fields of package.json that choose an app's entry point. No script runs in the cache.
-const ENTRY_FIELDS: [&str; 5] = ["exports", "main", "module", "scripts", "type"];
+/// The fields of package.json that do not affect an installation in the cache, where no script runs.
+const OWN_FIELDS: [&str; 6] = ["exports", "main", "module", "scripts", "type", "version"];
 
 /// Returns the manager that runs the script.
 pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runner> {
@@ -207,7 +207,7 @@ async fn in_cache(
 fn key_of(name: &str, content: &[u8]) -> String {
     match (name == PACKAGE).then(|| serde_json::from_slice(content)) {
         Some(Ok(Value::Object(mut fields))) => {
-            fields.retain(|field, _| !ENTRY_FIELDS.contains(&field.as_str()));
+            fields.retain(|field, _| !OWN_FIELDS.contains(&field.as_str()));
             digest_of(Value::Object(fields).to_string().as_bytes()).hex()
         }
         _ => digest_of(content).hex(),
