@@ -43,7 +43,8 @@ pub(crate) fn config(target: &Target) -> Config {
     }
     #[cfg(feature = "compiler")]
     if target.tier == super::target::Tier::Baseline {
-        config.strategy(wasmtime::Strategy::Winch);
+        // Cranelift still compiles the trampolines, of which Python has ten thousand.
+        config.strategy(wasmtime::Strategy::Winch).cranelift_opt_level(wasmtime::OptLevel::None);
     }
     #[cfg(feature = "compiler")]
     for feature in target.cpu_levels().iter().flat_map(|level| level.features) {

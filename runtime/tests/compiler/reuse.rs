@@ -126,7 +126,7 @@ pub(crate) async fn reused_functions_give_the_same_code_and_a_damaged_pack_is_re
 }
 
 pub(crate) async fn the_sets_of_an_interpreter_share_one_pack() {
-    let set = |edit| [&app(edit, "")[..], b"\0\x11\x10skep-interpreter"].concat();
+    let set = |edit| [&app(edit, "")[..], b"\0\x17\x10skep-interpreterPython"].concat();
     let node = Node::new(ENOUGH);
     node.code("node", &set(1)).await;
     node.edit_pack();
@@ -134,7 +134,8 @@ pub(crate) async fn the_sets_of_an_interpreter_share_one_pack() {
     let packs = node.files(".functions");
     assert_eq!(packs.len(), 1);
     assert!(!node.reuses("ann", &set(3)).await);
-    assert!(packs[0].exists(), "a tenant's pack replaced the node's");
+    node.code("node", &[&app(4, "")[..], b"\0\x1b\x10skep-interpreterJavaScript"].concat()).await;
+    assert!(packs[0].exists(), "the pack of a tenant or another language replaced it");
 }
 
 pub(crate) async fn tenants_share_only_the_functions_of_a_skeleton() {

@@ -12,7 +12,7 @@ use wasmparser::{Parser, Payload};
 use crate::code::symbols::{MAGIC, NO_SITE, Site, is_library_path};
 
 /// Marks Skep's interpreters, whose C libraries' lines would not help an app's author.
-pub(super) const INTERPRETER_SECTION: &str = "skep-interpreter";
+const INTERPRETER_SECTION: &str = "skep-interpreter";
 
 type Dwarf<'a> = Context<gimli::EndianSlice<'a, gimli::LittleEndian>>;
 

@@ -42,8 +42,8 @@ const SIMILAR_MAX: usize = 2;
 const SPACE_PER_BYTE: u64 = 12;
 const NODE: &str = "node";
 const COMMON: &str = "common";
-/// Precedes the digest of an interpreter's skeleton in the name of its pack.
-const INTERPRETER: &str = "i";
+/// Precedes the digest of the Python interpreter's skeleton in the name of its pack.
+const PYTHON: &str = "python-";
 
 /// Whose component is compiled.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Planner {
         let (scratch, mut file) = Scratch::create(&cache, &component, "skeleton").ok()?;
         let contents = skeleton::write(wasm, &file).ok().filter(|of| of.code_bytes >= BYTES_MIN)?;
         let skeleton = Digest(file.rewind().and_then(|()| sha256(&file)).ok()?);
-        let mark = if contents.is_interpreter { INTERPRETER } else { "" };
+        let mark = if contents.is_python { PYTHON } else { "" };
         let name = format!("{mark}{}", skeleton.hex());
         let planner = Self { cache, component, owner, len, contents, skeleton: name };
         let is_snapshot = contents.data_bytes >= BYTES_MIN && !contents.is_go;
@@ -158,7 +158,7 @@ impl Planner {
         let distance = |pack: &Pack| pack.code_bytes.abs_diff(code_bytes);
         let mut packs = packs(self.cache.directory());
         let is_replaced =
-            |pack: &Pack| self.contents.is_interpreter && pack.skeleton.starts_with(INTERPRETER);
+            |pack: &Pack| self.contents.is_python && pack.skeleton.starts_with(PYTHON);
         packs.retain(|it| it.layer == layer && (is_replaced(it) || distance(it) <= code_bytes / 2));
         packs.sort_by_key(|pack| (!is_replaced(pack), distance(pack)));
         let replaced =

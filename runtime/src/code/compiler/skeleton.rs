@@ -11,7 +11,6 @@ use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use wasm_encoder::{MemorySection, MemoryType, RawSection, Section};
 use wasmparser::{BinaryReader, GlobalSectionReader, MemorySectionReader, ValType};
 
-use super::lines::INTERPRETER_SECTION;
 use crate::code::preview1::is_module;
 
 const CUSTOM: u8 = 0;
@@ -34,6 +33,8 @@ const REWRITTEN_BYTES_MAX: u64 = 1 << 20;
 const MEMORY_PAGES: u64 = 2048;
 /// The length and name with which Go's first custom section begins.
 const GO_SECTION: &[u8] = b"\x0ago:buildid";
+/// The same for the Python interpreter, with the start of the content.
+const PYTHON_SECTION: &[u8] = b"\x10skep-interpreterPython";
 
 /// What a component consists of.
 #[derive(Debug, Default, Clone, Copy)]
@@ -42,8 +43,8 @@ pub(super) struct Contents {
     pub(super) data_bytes: u64,
     /// Go also has much data, but an edit changes its code.
     pub(super) is_go: bool,
-    /// Python's interpreter, which is linked again for each set of native packages.
-    pub(super) is_interpreter: bool,
+    /// Python's interpreter is linked again for each set of native packages.
+    pub(super) is_python: bool,
 }
 
 /// Writes the skeleton of the component or module in `wasm`. Blocks.
@@ -101,9 +102,9 @@ impl<W: Write + Seek> Copier<W> {
 
     /// Only the custom sections of a plain module matter: they decide how it is compiled.
     fn custom(&mut self, size: u64, is_kept: bool) -> io::Result<()> {
-        let start = self.read(size.min(1 + INTERPRETER_SECTION.len() as u64))?;
+        let start = self.read(size.min(PYTHON_SECTION.len() as u64))?;
         self.contents.is_go |= start.starts_with(GO_SECTION);
-        self.contents.is_interpreter |= start.ends_with(INTERPRETER_SECTION.as_bytes());
+        self.contents.is_python |= start == PYTHON_SECTION;
         let rest = size - start.len() as u64;
         match is_kept {
             true => self.copy(CUSTOM, &start, rest),
