@@ -10,6 +10,7 @@ import json
 import os
 import shutil
 import sys
+import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,8 @@ from tools import progress
 
 # Projects and branches with the same dependencies share a directory.
 RESULTS_MAX = 4
+# A build reads its result only once the stack's other services are built too.
+IN_USE_SECONDS = 15 * 60
 # Enough for the cause of a failure and its place.
 SHOWN_LINES_MAX = 12
 
@@ -34,7 +37,8 @@ def build_project(request: dict[str, Any]) -> None:
         draft = run_steps(app, installed, Path(request["component"]), settings)
         result = directory / key(app, settings, inputs_of(draft))
         for old in results[RESULTS_MAX - 1 :]:
-            old.rename(Path("drafts", old.name))
+            if time.time() - old.stat().st_mtime > IN_USE_SECONDS:
+                old.rename(Path("drafts", old.name))
         os.sync()
         draft.rename(result)
     os.utime(result)
