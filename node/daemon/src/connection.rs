@@ -3,14 +3,9 @@
 use std::io;
 
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+pub use skep_runtime::Stream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::util::BoxService;
-
-/// A bidirectional byte stream.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// A connection of whatever kind.
 pub type Connection = Box<dyn Stream>;

@@ -210,7 +210,7 @@ impl Fabric {
                     let answered = visit.answer(request, origin.addr()).await;
                     answered.map_err(|back| NoResponse::Busy(Box::new(back)))
                 }
-                Some(TaskConnection::Pipe(pipe)) => request_over(pipe, request).await,
+                Some(TaskConnection::Pipe(pipe)) => request_over(Box::new(pipe), request).await,
                 Some(TaskConnection::Stream(_)) | None => {
                     Err(NoResponse::Refused(Box::new(request)))
                 }

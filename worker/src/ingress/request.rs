@@ -34,7 +34,7 @@ pub(crate) fn is_repeatable(request: &Request<HttpBody>) -> bool {
 
 /// Sends a request over a connection of its own.
 pub(crate) async fn request_over(
-    pipe: impl Stream + 'static,
+    pipe: Box<dyn Stream>,
     mut request: Request<HttpBody>,
 ) -> Result<Response<HttpBody>, NoResponse> {
     let Ok((mut sender, connection)) = http1::handshake(TokioIo::new(pipe)).await else {

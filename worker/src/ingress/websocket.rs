@@ -44,14 +44,16 @@ pub(super) async fn send(
     request: Request<HttpBody>,
 ) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
     match fabric.reach(target, port, origin).await {
-        Ok((TaskConnection::Pipe(pipe), turn)) => Ok((request_over(pipe, request).await?, turn)),
+        Ok((TaskConnection::Pipe(pipe), turn)) => {
+            Ok((request_over(Box::new(pipe), request).await?, turn))
+        }
         Ok((TaskConnection::Stream(stream), turn)) => {
             Ok((request_over(stream, request).await?, turn))
         }
         Ok((TaskConnection::Http(permit), turn)) => {
             let (near, far) = Pipe::pair();
             tokio::spawn(skep_api::boxed(permit.serve_forwarded(Box::new(far), origin.addr())));
-            Ok((request_over(near, request).await?, turn))
+            Ok((request_over(Box::new(near), request).await?, turn))
         }
         Err(_) => Err(NoResponse::Refused(Box::new(request))),
     }

@@ -127,7 +127,7 @@ pub(super) async fn answer(
                 let answered = visit.answer(request, peer).await;
                 (answered.map_err(|back| NoResponse::Busy(Box::new(back))), turn)
             }
-            Taken::Listener { pipe, turn } => (request_over(pipe, request).await, turn),
+            Taken::Listener { pipe, turn } => (request_over(Box::new(pipe), request).await, turn),
         }
     };
     // It counts as load until the response is sent.

@@ -11,13 +11,13 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_api::{HealthGrant, HealthRequest, Probe, WorkloadKind};
-use skep_runtime::Pipe;
+use skep_runtime::{HttpBody, Pipe};
 use skep_worker_core::{Health, HealthState};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock;
 use crate::fabric::Member;
-use crate::tasks::engine::Running;
+use crate::tasks::engine::{Running, Stream};
 use crate::telemetry::otlp::UNRECORDED;
 
 /// The most response bytes read. Only the status matters, but draining the body lets the task
@@ -102,11 +102,13 @@ impl Patient {
     async fn get(&self, path: &str, port: u16) -> Result<(), String> {
         let method = self.request.method.as_deref().unwrap_or("GET");
         let failed = |error: hyper::Error| format!("{method} {path}: {error}");
-        let pipe = TokioIo::new(self.connect(port)?);
+        let pipe = TokioIo::new(Box::new(self.connect(port)?) as Box<dyn Stream>);
         let (mut sender, connection) = http1::handshake(pipe).await.map_err(failed)?;
         let _driving = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(connection)));
         let request = http_request(&self.request, path, port)
             .map_err(|error| format!("{method} {path}: {error}"))?;
+        let request: Request<HttpBody> =
+            request.map(|body| body.map_err(|never| match never {}).boxed_unsync());
         let answer = sender.send_request(request).await.map_err(failed)?;
         let (head, body) = answer.into_parts();
         let body = Limited::new(body, BODY_MAX).collect().await;

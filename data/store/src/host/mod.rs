@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use skep_api::{Error, Id, Node, NodeConditions, Result, StorageGrant, StoreRecord, TenantStorage};
+pub use skep_runtime::Stream;
 use skep_runtime::{DiskReserve, FileTree, Space, Tenants};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Channel;
 
 /// The node on which stores run.
@@ -30,11 +30,6 @@ pub struct Host {
     /// Its conditions, which explain the errors that they cause.
     pub conditions: NodeConditions,
 }
-
-/// A reliable byte stream.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// Opens streams without waiting for a response. `None` means that the node is unreachable.
 #[async_trait]

@@ -44,8 +44,9 @@ const BODY_CHUNK_MAX: usize = 64 << 10;
 /// How many of a guest's open spans are remembered, the innermost ones. A guest need not end them.
 const OPEN_SPANS_MAX: usize = 64;
 
-/// A connection, encrypted or not.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+/// A reliable byte stream. Connections are boxed as this, because hyper and h2 generate their code
+/// again for each type.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 

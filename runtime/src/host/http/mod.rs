@@ -16,6 +16,7 @@ mod whole;
 pub(crate) use buffer::{Buffer, ReceiveError, whole_body};
 #[cfg(feature = "wasi-0-3")]
 pub(crate) use callers::{LastYield, add_senders_to_linker, enter_caller, note_yield};
+pub use client::Stream;
 pub(crate) use client::{AppHandler, Client, Trace};
 pub(crate) use early_body::EarlyBody;
 pub(crate) use fetch::fetch;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -23,7 +24,7 @@ use wasmtime_wasi_http::{Error, WasiBody};
 
 use super::handler::{Handler, Lane, ServeError, plain};
 use super::{Forwarded, end_with_grpc_status, http_server};
-use crate::host::http::ServedBody;
+use crate::host::http::{ServedBody, Stream};
 
 /// How long a stopping task waits for the first request on an admitted connection, which is usually
 /// already in transit.
@@ -73,6 +74,19 @@ impl Visit {
         io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         peer: SocketAddr,
     ) -> Result<(), ServeError> {
+        self.serve_boxed(Box::new(io), peer).await
+    }
+
+    /// The server's code is thus generated once, and in this crate.
+    fn serve_boxed(
+        self,
+        io: Box<dyn Stream>,
+        peer: SocketAddr,
+    ) -> BoxFuture<'static, Result<(), ServeError>> {
+        Box::pin(self.serve_stream(io, peer))
+    }
+
+    async fn serve_stream(self, io: Box<dyn Stream>, peer: SocketAddr) -> Result<(), ServeError> {
         let Self { handler, open: _open, lane, is_forwarded } = self;
         let stops = handler.stops.clone();
         let (begun, is_new) = (CancellationToken::new(), AtomicBool::new(true));

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use reqwest::{Body, Request, Response, Url};
 use skep_api::{Error, ErrorKind, GrantExtension, Result};
 use skep_backup::SendRequest;
-use skep_runtime::{Plan, ServerConnector};
+use skep_runtime::{Plan, ServerConnector, Stream};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -72,7 +72,7 @@ impl Client {
         let permit = self.connections.clone().try_acquire_owned().map_err(|_| {
             failed(format!("the task has {CONNECTIONS_MAX} transfers, which is the limit"))
         })?;
-        let stream = TokioIo::new(Box::new(self.connector.connect(url).await?));
+        let stream = TokioIo::new(Box::new(self.connector.connect(url).await?) as Box<dyn Stream>);
         let handshake = http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).handshake(stream);
         let (sender, connection) = handshake.await.map_err(failed)?;
         // Its failure also fails the request or the body.
