@@ -7,7 +7,7 @@ const Object = extern struct { references: u32, class: *Type };
 const Type = extern struct { head: [4]usize, basic_size: usize, item_size: usize };
 const Tuple = extern struct { object: Object, size: usize, hash: usize, first: *Object };
 /// Its instructions follow its fields, and it has no pointer into itself.
-const Code = extern struct { object: Object, size: usize };
+const Code = extern struct { object: Object, size: usize, tables: [3]*Object, flags: u32 };
 
 extern fn PyArg_ParseTuple(*Object, [*:0]const u8, ...) c_int;
 extern fn PyModuleDef_Init(*Module) ?*Object;
@@ -19,12 +19,13 @@ extern var PyTuple_Type: Type;
 
 const IMMORTAL_MIN = 1 << 30;
 const IMMORTAL = 5 << 28;
+const CO_OPTIMIZED = 1;
 const WASM_PAGE_BYTES = 1 << 16;
 const ARENA_BYTES = 256 << 10;
 const FIELDS = [_][*:0]const u8{ "co_consts", "co_filename", "co_name", "co_names", "co_qualname" };
 
-/// The room for further code objects.
-var arena: []u8 = &.{};
+/// The room for further code: of modules and classes, which always runs, and of functions, which mostly does not.
+var arenas: [2][]u8 = @splat(&.{});
 
 /// `grow(size) -> bool` gives the memory at least that size.
 fn grow(_: *Object, args: *Object) callconv(.c) ?*Object {
@@ -53,12 +54,14 @@ fn shared(object: *Object) *Object {
     }
     if (object.class != &PyCode_Type) return object;
     for (FIELDS) |name| _ = shared(PyObject_GetAttrString(object, name) orelse @trap());
-    const size = PyCode_Type.basic_size + PyCode_Type.item_size * @as(*Code, @ptrCast(object)).size;
+    const code: *Code = @ptrCast(object);
+    const arena = &arenas[code.flags & CO_OPTIMIZED];
+    const size = PyCode_Type.basic_size + PyCode_Type.item_size * code.size;
     if (size > ARENA_BYTES / 8) return object;
-    if (size > arena.len) arena = (malloc(ARENA_BYTES) orelse return object)[0..ARENA_BYTES];
-    const copy = arena[0..size];
+    if (size > arena.len) arena.* = (malloc(ARENA_BYTES) orelse return object)[0..ARENA_BYTES];
+    const copy = arena.*[0..size];
     @memcpy(copy, @as([*]u8, @ptrCast(object)));
-    arena = arena[(size + 7) / 8 * 8 ..];
+    arena.* = arena.*[(size + 7) / 8 * 8 ..];
     return @ptrCast(@alignCast(copy.ptr));
 }
 

@@ -86,10 +86,8 @@ with warnings.catch_warnings(action="ignore"):
 compat.install()
 deferred.install(name for name in absent if name not in sys.modules and not NOT_DEFERRED.fullmatch(name))
 handles.install()
-# Each instance would free these caches' entries, which lie all over the heap.
+# Each instance would free its entries, which lie all over the heap.
 sys.path_importer_cache.clear()
-sys._clear_internal_caches()  # type: ignore[attr-defined]  # New in Python 3.13.
-# A collection would write to the snapshot's pages, which instances share.
 gc.collect()
-heap.immortalize_constants()
+heap.immortalize_all()
 heap.freeze()

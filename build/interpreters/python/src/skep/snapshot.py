@@ -61,6 +61,7 @@ def create(offsets: list[int]) -> None:
                 code[path] = pages.share(marshal.loads(read(archive, size, offset)))
                 room -= size
     del paths
+    pages.immortalize(*index)
     heap.freeze()
     gc.enable()
 
