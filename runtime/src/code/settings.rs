@@ -100,6 +100,27 @@ pub(crate) mod tests {
         assert_ne!(needs(&compiling("3c-pulley64")), needs(&released));
     }
 
+    /// Fairness rests on this, although wasmtime's documentation says that Winch lacks epochs.
+    #[test]
+    fn an_epoch_interrupts_the_loops_and_calls_of_baseline_code() {
+        use wasmtime::{Func, Instance, Module, Store, Trap};
+
+        let baseline = crate::code::target::OWN.baseline();
+        let engine = compiling_engine(&baseline.unwrap_or(*crate::code::target::OWN)).unwrap();
+        for work in ["(loop)", "(call $empty)"] {
+            let text = format!(
+                r#"(module (import "" "" (func $tick)) (func $empty)
+                    (func $start (call $tick) {work}) (start $start))"#
+            );
+            let module = Module::new(&engine, wat::parse_str(text).unwrap()).unwrap();
+            let (mut store, ticker) = (Store::new(&engine, ()), engine.clone());
+            store.set_epoch_deadline(1);
+            let tick = Func::wrap(&mut store, move || ticker.increment_epoch());
+            let error = Instance::new(&mut store, &module, &[tick.into()]).unwrap_err();
+            assert_eq!(error.downcast_ref::<Trap>(), Some(&Trap::Interrupt), "{work}");
+        }
+    }
+
     /// The interpreter is the only other architecture that can run on the test machine.
     #[cfg(feature = "all-arch")]
     #[test]
