@@ -264,7 +264,8 @@ fn a_wsgi_app_has_its_workers_and_reads_a_body_on_demand() -> Result<()> {
     assert_eq!(Vec::from_iter(digests.lines()), [&digests[..64]; 3]);
 
     // A slow upload cannot hold the only worker.
-    server.update("--label-add skep.workers=1 --label-add skep.stall_timeout=2s")?;
+    let labels = "--label-add skep.workers=1 --label-add skep.stall_timeout=2s";
+    server.update(&format!("{labels} --stop-grace-period 0s"))?;
     server.logged("worker stopped", 2)?;
     let (only, slow) = (server.get("/")?, upload("/digest")?);
     server.logged("reading", 4)?;
@@ -283,5 +284,10 @@ fn a_wsgi_app_has_its_workers_and_reads_a_body_on_demand() -> Result<()> {
     server.logged("timer fired", 1)?;
     assert_eq!(status(server.begin("GET /write", "")?)?, "200");
     server.logged("thread ran", 1)?;
+
+    // A whole response leaves although the app then blocks.
+    server.update("")?;
+    let whole = http::send(server.port, "GET", "/whole", &[("x-name", "Zoë")], b"")?;
+    assert_eq!(whole.body, "Zoë");
     Ok(())
 }

@@ -3,6 +3,7 @@ import hashlib
 import secrets
 import threading
 import time
+from collections.abc import Iterator
 
 WORKER = secrets.token_hex(8)
 print("worker loaded")
@@ -16,11 +17,19 @@ def stream_with_lock():
             yield bytes(100_000)
 
 
+def block_after_body(name: str) -> Iterator[bytes]:
+    yield name.encode("latin-1")
+    time.sleep(3600)
+
+
 def app(environ, start_response):
     status, text = "200 OK", WORKER
     if environ["PATH_INFO"] == "/locked":
         start_response(status, [])
         return stream_with_lock()
+    if environ["PATH_INFO"] == "/whole":
+        start_response(status, [("Content-Length", str(len(name := environ["HTTP_X_NAME"])))])
+        return block_after_body(name)
     if environ["PATH_INFO"] == "/write":
         # The client gets the first part, and the thread runs, although the app has not returned.
         start_response(status, [])(b"first")

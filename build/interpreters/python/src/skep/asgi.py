@@ -1,6 +1,7 @@
 """Serves an ASGI app: the scopes `http`, `websocket` and `lifespan`."""
 
 import asyncio
+import functools
 import inspect
 import sys
 import traceback
@@ -9,7 +10,8 @@ from typing import Any
 from urllib.parse import unquote
 
 from . import calls
-from .exchange import Exchange
+from .exchange import Exchange, Headers, encoded
+from .loop import Loop
 from .websocket import Disconnected, WebSocket
 
 Message = dict[str, Any]
@@ -38,7 +40,7 @@ def adapt(app: Any) -> Any:
 
 
 class Server:
-    def __init__(self, app: Any, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, app: Any, loop: Loop) -> None:
         self.app, self.loop = app, loop
         self.state: dict[str, Any] = {}
         # Its result is the reason why start-up failed, or None.
@@ -50,19 +52,20 @@ class Server:
         self.root = loop.create_task(asyncio.Event().wait())
         self.root.add_done_callback(vars(asyncio.base_events)["_run_until_complete_cb"])
         self.life = loop.create_task(self.lifespan())
-        self.tasks: dict[int, asyncio.Task[None]] = {}
+        self.tasks: dict[int, Any] = {}
         # For each open request, what to call if its client leaves.
         self.departures: dict[int, Callable[[], None]] = {}
 
     def accept(self, exchange: Exchange, *, is_load: bool) -> None:
         async def serve() -> None:
+            self.tasks[exchange.number] = asyncio.current_task()
             # A callback would cost another iteration of the loop.
             try:
                 await self.serve(exchange, is_load=is_load)
             finally:
                 del self.tasks[exchange.number]
 
-        self.tasks[exchange.number] = self.loop.create_task(serve())
+        self.loop.start_task(serve())
 
     async def lifespan(self) -> None:
         events = self.events
@@ -129,6 +132,7 @@ class Server:
             del self.departures[exchange.number]
             connection.closed.set()
             if not exchange.has_ended:
+                connection.flush()
                 calls.spawn(exchange.reply(500, "Internal Server Error"))
 
     async def serve_websocket(self, exchange: Exchange) -> None:
@@ -159,7 +163,7 @@ class Server:
             "raw_path": exchange.path.encode(),
             "query_string": exchange.query.encode(),
             "root_path": "",
-            "headers": [(name.encode(), value) for name, value in exchange.headers],
+            "headers": [(name.encode(), value.encode("latin-1")) for name, value in exchange.headers],
             "client": (exchange.client, 0) if exchange.client else None,
             "server": exchange.server,
             "state": self.state.copy(),
@@ -172,8 +176,14 @@ class Connection:
         self.closed = asyncio.Event()
         self.has_more = True
         self.reading: asyncio.Future[bytes | None] | None = None
-        # Held until the host has a chunk, even if its sender is cancelled.
-        self.writing = asyncio.Lock()
+        # The status and headers are kept until the app waits, because the whole body usually follows first.
+        self.head: tuple[int, Headers] | None = None
+        self.has_head = False
+
+    @functools.cached_property
+    def writing(self) -> asyncio.Lock:
+        """Held until the host has a chunk, even if its sender is cancelled."""
+        return asyncio.Lock()
 
     async def receive(self) -> Message:
         while self.has_more and not self.closed.is_set():
@@ -187,18 +197,61 @@ class Connection:
         return {"type": "http.disconnect"}
 
     async def send(self, message: Message) -> None:
-        if self.exchange.has_ended:
+        exchange = self.exchange
+        if exchange.has_ended:
             return await asyncio.sleep(0)
-        expected = "http.response.body" if self.exchange.has_started else "http.response.start"
+        has_head = self.has_head or exchange.has_started
+        expected = "http.response.body" if has_head else "http.response.start"
         if message["type"] != expected:
             raise RuntimeError(f"expected the ASGI message {expected}, got {message['type']}")
-        if not self.exchange.has_started:
-            headers = [(name.decode(), bytes(value).strip(b" ")) for name, value in message.get("headers", ())]
-            return self.exchange.start(int(message["status"]), headers)
+        if not has_head:
+            return self.start(message)
+        head, start = self.take_head(), calls.spawn
+        if head and not message.get("more_body"):
+            if self.send_whole(head, message):
+                return None
+            if exchange.call is not calls.current:
+                start = exchange.call.spawn
         await self.writing.acquire()
-        await calls.as_future(self.write(message))
+        await calls.as_future(self.write(head, message), start)
         if message.get("more_body") and self.closed.is_set():  # Lets the app's other tasks see the disconnect.
             await asyncio.sleep(0)
+
+    def start(self, message: Message) -> None:
+        status, headers = int(message["status"]), []
+        # The host must check any other head at once, so that the app gets the error.
+        is_usual = 200 <= status <= 599 and not self.exchange.is_upgrade
+        for key, value in message.get("headers", ()):
+            name, text = key.decode(), bytes(value).decode("latin-1")
+            is_usual = is_usual and text.isprintable() and key.replace(b"-", b"").isalnum()
+            headers.append((name, text))
+        if not is_usual:
+            return self.exchange.start(status, encoded(headers))
+        self.head, self.has_head = (status, headers), True
+        calls.before_suspension[self] = self.flush
+
+    def take_head(self) -> tuple[int, Headers] | None:
+        head, self.head = self.head, None
+        calls.before_suspension.pop(self, None)
+        return head
+
+    def flush(self) -> None:
+        if head := self.take_head():
+            try:
+                self.exchange.start(head[0], encoded(head[1]))
+            except ValueError:
+                traceback.print_exc()
+                self.closed.set()
+                self.exchange.start(500, [])
+                self.exchange.end()
+
+    def send_whole(self, head: tuple[int, Headers], message: Message) -> bool:
+        body = message.get("body", b"")
+        if type(body) is not bytes or message.get("more_body") or not self.exchange.send_whole(*head, body):
+            return False
+        self.exchange.end()
+        self.closed.set()
+        return True
 
     async def read(self) -> bytes | None:
         try:
@@ -207,8 +260,13 @@ class Connection:
             self.closed.set()
             return None
 
-    async def write(self, message: Message) -> None:
+    async def write(self, head: tuple[int, Headers] | None, message: Message) -> None:
         try:
+            if head:
+                # The request has had another response if its task was cancelled meanwhile.
+                if self.exchange.has_started or self.send_whole(head, message):
+                    return
+                self.exchange.start(head[0], encoded(head[1]))
             body = bytes(memoryview(message.get("body", b"")))
             if not await self.exchange.write(body) or not message.get("more_body"):
                 self.exchange.end()

@@ -9,7 +9,7 @@ import contextvars
 import time
 import traceback
 import types
-from collections.abc import Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator
 from typing import Any
 
 import componentize_py_async_support as support
@@ -33,21 +33,28 @@ Job = Coroutine[Any, Any, Any]
 class Call:
     """One call of an export. It lasts until it has returned a value and its waits are over."""
 
+    # Most calls never wait, and so need no set.
+    waitables = 0
+    waker: Any = None
+    result: Any = None
+    has_returned = False
+    job: Job | None = None
+
     def __init__(self, export: int, borrows: int) -> None:
         self.export, self.borrows = export, borrows
-        self.waitables = runtime.waitable_set_new()
         self.waits: dict[int, tuple[Job, contextvars.Context]] = {}
-        self.waker: Any = None
-        self.result: Any = None
-        self.has_returned = False
 
-    def finish(self, value: Any) -> None:
+    def finish(self, value: Any, case: Any = Ok) -> None:
         """Returns `value` to the host. Only the call itself can, so another one wakes it."""
-        self.result = Ok(value)
+        self.result = case(value)
         if self is current:
             self.deliver()
-        if self.waker:
-            spawn(self.wake())
+        self.wake()
+
+    def spawn(self, job: Job) -> None:
+        """Starts a job in this call, which must not have returned."""
+        self.job = job
+        self.wake()
 
     def deliver(self) -> None:
         runtime.call_task_return(self.export, self.borrows, self.result)
@@ -58,19 +65,25 @@ class Call:
         with reader:
             await reader.read(1)
 
-    async def wake(self) -> None:
-        with self.waker:
-            await self.waker.write(b"\0")
+    def wake(self) -> None:
+        """The stream is closed with its last reference."""
+        self.waker = None
 
     def suspend(self) -> int:
+        if self.job:
+            job, self.job = self.job, None
+            spawn(job)
         while (delay := advance()) is not None and not set_timer(delay):
             pass
+        while before_suspension:
+            before_suspension.popitem()[1]()
         if self.result:
             self.deliver()
         if not self.has_returned and not self.waker:
             spawn(self.sleep())
         if not self.waits:
-            runtime.waitable_set_drop(self.waitables)
+            if self.waitables:
+                runtime.waitable_set_drop(self.waitables)
             return EXIT
         runtime.context_set(self)
         return WAIT | self.waitables << 4
@@ -80,6 +93,8 @@ current: Call
 loop: Loop | None = None
 timers: list[float] = []
 has_timer_fired = False
+# What to do before the current call returns to the host.
+before_suspension: dict[object, Callable[[], None]] = {}
 
 
 def advance() -> float | None:
@@ -94,7 +109,7 @@ def spawn(job: Job) -> None:
     resume(job, contextvars.copy_context(), None)
 
 
-def as_future(job: Job) -> asyncio.Future[Any]:
+def as_future(job: Job, start: Callable[[Job], None] = spawn) -> asyncio.Future[Any]:
     """Like `spawn`, for an asyncio task that wants the result."""
     future = asyncio.get_running_loop().create_future()
 
@@ -108,7 +123,7 @@ def as_future(job: Job) -> asyncio.Future[Any]:
             if not future.done():
                 future.set_result(result)
 
-    spawn(forward())
+    start(forward())
     return future
 
 
@@ -121,6 +136,7 @@ def resume(job: Job, context: contextvars.Context, event: int | None) -> None:
         traceback.print_exc()
         return
     current.waits[waitable] = job, context
+    current.waitables = current.waitables or runtime.waitable_set_new()
     runtime.waitable_join(waitable, current.waitables)
 
 

@@ -1,5 +1,6 @@
 """One incoming request and its response. The coroutines wait for the host; see `calls`."""
 
+import functools
 import itertools
 from collections.abc import Iterable
 from typing import Any
@@ -7,46 +8,85 @@ from typing import Any
 import componentize_py_runtime as runtime
 import skep_wit
 from componentize_py_types import Err, Ok
+from skep_wit.imports import skep_interpreter_process_0_1_0 as host
 from skep_wit.imports import wasi_http_types_0_3_0 as http
 
-from . import calls
+from . import calls, usage
 
 CHUNK_BYTES = 64 * 1024
 # The host manages connections, and refuses these headers.
 HOP_BY_HOP = {"connection", "host", "http2-settings", "keep-alive", "te", "transfer-encoding", "upgrade"}
 HOP_BY_HOP |= {"proxy-authenticate", "proxy-authorization", "proxy-connection"}
 OK = Ok(None)
+# The handler's error after `host.respond`, which the host ignores.
+SENT = http.ErrorCode_InternalError(None)
+# More names than an app is usually reached by.
+AUTHORITIES_MAX = 16
 METHODS = {kind: name.removeprefix("Method_").upper() for name, kind in vars(http).items() if "Method_" in name}
 del METHODS[http.Method_Other]
 # As the host counts requests: the one that loads the app is 0.
 NUMBERS = itertools.count()
 
+# Each character of a value is one byte.
+Headers = list[tuple[str, str]]
+
 new_outcome = skep_wit.result_unit_wasi_http_types_0_3_0_error_code_future
 new_trailers = skep_wit.result_option_wasi_http_types_0_3_0_fields_wasi_http_types_0_3_0_error_code_future
+
+
+def read_head(request: Any) -> list[str]:
+    """The method, a scheme, the target, the authority, and then the name and value of each header."""
+    if usage.is_node_current:
+        return host.read_head(request).split("\n")
+    method = request.get_method()
+    head = [METHODS.get(type(method)) or method.value, ""]
+    head += request.get_path_with_query() or "/", request.get_authority() or "localhost"
+    for name, value in request.get_headers().copy_all():
+        if name != "host":
+            head += name, value.decode("latin-1")
+    return head
+
+
+@functools.lru_cache(AUTHORITIES_MAX)
+def server_of(scheme: str, authority: str) -> tuple[str, int]:
+    name, _, port = authority.rpartition(":")
+    has_port = len(port) <= len("65535") and port.isascii() and port.isdigit()
+    return (name, int(port)) if has_port else (authority, 443 if scheme == "https" else 80)
+
+
+def encoded(headers: Headers) -> list[tuple[str, bytes]]:
+    return [(name, value.strip(" ").encode("latin-1")) for name, value in headers]
 
 
 class Exchange:
     def __init__(self, request: Any) -> None:
         self.call, self.number = calls.current, next(NUMBERS)
-        method = request.get_method()
-        self.method: str = METHODS.get(type(method)) or method.value
-        self.path, _, self.query = str(request.get_path_with_query() or "/").partition("?")
-        authority = request.get_authority() or "localhost"
-        self.headers: list[tuple[str, bytes]] = [pair for pair in request.get_headers().copy_all() if pair[0] != "host"]
-        self.headers.append(("host", authority.encode()))
+        self.method, _, target, authority, *fields = read_head(request)
+        self.path, _, self.query = target.partition("?")
+        self.headers: Headers = [*zip(fields[::2], fields[1::2]), ("host", authority)]
         # The node sets these for every request from outside the swarm.
         named = dict(self.headers)
-        self.scheme = "https" if named.get("x-forwarded-proto") == b"https" else "http"
-        self.client = named.get("x-forwarded-for", b"").rpartition(b",")[2].strip().decode("latin-1")
+        self.scheme = "https" if named.get("x-forwarded-proto") == "https" else "http"
+        self.client = named.get("x-forwarded-for", "").rpartition(",")[2].strip()
         # The host sets it in place of `Upgrade`, if the connection can become a WebSocket.
         self.is_upgrade = "skep-upgrade" in named
-        host, _, port = authority.rpartition(":")
-        has_port = len(port) <= len("65535") and port.isascii() and port.isdigit()
-        self.server = (host, int(port)) if has_port else (authority, 443 if self.scheme == "https" else 80)
+        self.server = server_of(self.scheme, authority)
         self.request = request
         self.reader: Any = None
         self.writer: Any = None
+        self.trailers: Any = None
         self.has_started = self.has_ended = False
+
+    def send_whole(self, status: int, headers: Headers, body: bytes) -> bool:
+        """Tries to do the work of `start` and `write` in one call of the host, which needs no wait."""
+        if not usage.is_node_current or self.call is not calls.current or self.method == "HEAD":
+            return False
+        room = 0 if status in (204, 304) else CHUNK_BYTES
+        if len(body) > room or not 200 <= status <= 599 or not host.respond(status, headers, body):
+            return False
+        self.has_started, self.has_body = True, False
+        self.call.finish(SENT, Err)
+        return True
 
     async def read(self, size: int = CHUNK_BYTES) -> bytes:
         """Returns the next chunk, or nothing at the end. Raises `ConnectionError` if the body was cut."""
@@ -96,7 +136,8 @@ class Exchange:
             self.has_ended = True
             # Each handle is closed with its last reference, which a pending read or write holds.
             self.request = self.reader = self.outcome = self.writer = None
-            calls.spawn(self.trailers.write(outcome))
+            if self.trailers:
+                calls.spawn(self.trailers.write(outcome))
 
     async def reply(self, status: int, text: str) -> None:
         """Sends a plain response, or breaks off the one that has started, so that it does not look whole."""

@@ -91,6 +91,19 @@ class Loop(asyncio.selector_events.BaseSelectorEventLoop):
         if is_active and self._selector.has_files():
             self.last_active = self.time()
 
+    def start_task(self, coroutine: Any) -> None:
+        """Runs a task's first step at once, unless other callbacks precede it. Most requests need no other."""
+        if self._ready or self.get_task_factory():
+            self.create_task(coroutine)
+            return
+        self._run_forever_setup()
+        try:
+            asyncio.Task(coroutine, loop=self, eager_start=True)
+        finally:
+            self._run_forever_cleanup()
+        if self._selector.has_files():
+            self.last_active = self.time()
+
     def complete_within_callback(self, awaitable: Any, task: asyncio.Task[Any] | None) -> Any:
         """Runs the loop for a callback, such as a step of `task`, that cannot return until `awaitable` is done."""
         future, cancellations = asyncio.ensure_future(awaitable, loop=self), task and task.cancelling()

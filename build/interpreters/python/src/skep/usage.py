@@ -24,6 +24,8 @@ PAGESIZE = 4096
 native_sysconf: Any = getattr(os, "sysconf", None)
 # The task's CPU time that the threads have been charged with.
 charged_nanos = 0
+# Whether the node is newer than 0.5.0.
+is_node_current = False
 
 
 def read(caller: str) -> dict[str, Any]:
@@ -35,8 +37,10 @@ def read(caller: str) -> dict[str, Any]:
 
 def declare_frames() -> None:
     """Lets the node's profiler find the app's functions (runtime/src/host/profile/frames.rs). A node of 0.5.0 has none."""
+    global is_node_current
     with contextlib.suppress(Err):
         variables.get(f'skep:frames {{"cpython-3.14":{{"thread":{fibers.locate()}}}}}')
+        is_node_current = True
 
 
 def process_time_ns() -> int:

@@ -87,7 +87,7 @@ class WebSocket:
         self.ending: Message | None = None
 
     def header(self, name: str) -> bytes:
-        return b",".join(value for key, value in self.exchange.headers if key == name)
+        return ",".join(value for key, value in self.exchange.headers if key == name).encode("latin-1")
 
     def scope(self, http: Message) -> Message:
         protocols = self.header("sec-websocket-protocol").decode("latin-1").split(",")

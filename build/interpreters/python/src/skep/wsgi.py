@@ -15,7 +15,7 @@ from skep_wit.imports import skep_interpreter_process_0_1_0 as host
 from skep_wit.imports import wasi_io_streams_0_2_6 as streams
 
 from . import scheduler
-from .exchange import CHUNK_BYTES, Exchange
+from .exchange import CHUNK_BYTES, Exchange, Headers, encoded
 
 # For reads of a line; larger ones bypass it.
 BUFFER_BYTES = 16 * 1024
@@ -122,9 +122,8 @@ def environment(exchange: Exchange) -> dict[str, Any]:
     environ["SERVER_PORT"] = str(exchange.server[1])
     environ["wsgi.url_scheme"] = exchange.scheme
     environ["wsgi.errors"] = sys.stderr
-    for name, value in exchange.headers:
+    for name, text in exchange.headers:
         if key := key_of(name):
-            text = value.decode("latin-1")
             environ[key] = environ[key] + ("; " if name == "cookie" else ",") + text if key in environ else text
     return environ
 
@@ -135,6 +134,18 @@ def key_of(header: str) -> str | None:
         return None
     key = header.upper().replace("-", "_")
     return key if key in ("CONTENT_LENGTH", "CONTENT_TYPE") else f"HTTP_{key}"
+
+
+def checked(headers: Headers) -> tuple[Headers, str | None]:
+    """Returns a copy, and the length that they state. Raises unless each value is a string of Latin-1."""
+    copy, length = [], None
+    for name, value in headers:
+        if not str.isascii(value):
+            value.encode("latin-1")
+        if str.lower(name) == "content-length":
+            length = value
+        copy.append((name, value))
+    return copy, length
 
 
 async def respond(app: Any, environ: dict[str, Any], exchange: Exchange) -> None:
@@ -150,7 +161,7 @@ async def respond(app: Any, environ: dict[str, Any], exchange: Exchange) -> None
             raise exc_info[1]
         if head and not exc_info:
             raise RuntimeError("the WSGI app called start_response() twice; pass exc_info to replace the response")
-        head[:] = int(status[:3]), [(name, value.strip(" ").encode("latin-1")) for name, value in headers]
+        head[:] = int(status[:3]), *checked(headers)
         return write
 
     def write(chunk: bytes) -> None:
@@ -168,13 +179,16 @@ async def respond(app: Any, environ: dict[str, Any], exchange: Exchange) -> None
         finally:
             fibers.leave(context)
 
-    async def send(chunk: bytes) -> bool:
+    async def send(chunk: bytes, is_last: bool = False) -> bool:
         chunk = b"".join([*pending, chunk])
         pending.clear()
         if not exchange.has_started:
             if not head:
                 raise RuntimeError("the WSGI app did not call start_response()")
-            exchange.start(*head)
+            status, headers, length = head
+            if (is_last or length == str(len(chunk))) and exchange.send_whole(status, headers, chunk):
+                return True
+            exchange.start(status, encoded(headers))
         scheduler.sending.add(own)
         try:
             return await exchange.write(chunk)
@@ -191,12 +205,13 @@ async def respond(app: Any, environ: dict[str, Any], exchange: Exchange) -> None
         fibers.run(state, scheduler.resume, True)
     chunks = result[0]
     try:
+        is_single = type(chunks) is list and len(chunks) == 1
         iterator: Any = context.run(iter, chunks)
         while (chunk := context.run(next, iterator, END)) is not END:
-            if (chunk or pending) and not await send(chunk):
+            if (chunk or pending) and not await send(chunk, is_single):
                 break
         if pending or not exchange.has_started:
-            await send(b"")
+            await send(b"", is_last=True)
         exchange.end()
     finally:
         if hasattr(chunks, "close"):
