@@ -3,7 +3,7 @@
 use std::io;
 
 use hyper_util::rt::TokioIo;
-pub use skep_runtime::Stream;
+use skep_runtime::Stream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::util::BoxService;
 
