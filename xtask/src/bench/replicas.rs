@@ -53,11 +53,14 @@ pub(super) fn run(binary: &Path) -> Result<()> {
 fn add_replica(daemon: &Daemon, snapshots: &str) -> Result<[f64; 2]> {
     let (node, port) = (daemon.pid()?, free_port()?);
     let cpu = || cpu_time::of_process(node).context("the node has ended");
+    let service = |words: String| {
+        daemon.run_within(daemon.client().arg("service").args(words.split(' ')), START_LIMIT)?.ok()
+    };
+    let options = format!("--update-monitor 1ms -p {port}:80 -e SKEP_SNAPSHOTS={snapshots}");
+    service(format!("create --name app{port} --replicas 0 {options} {APP}"))?;
+    thread::sleep(REST);
     let (started, size) = (cpu()?, memory_of(node)?.pss_kb);
-    let create = format!(
-        "service create -q --update-monitor 1ms -p {port}:80 -e SKEP_SNAPSHOTS={snapshots} {APP}"
-    );
-    daemon.run_within(daemon.client().args(create.split(' ')), START_LIMIT)?.ok()?;
+    service(format!("scale app{port}=1"))?;
     let response = http::get(port, "/")?;
     ensure!(response.status == 200, "{APP} responds with {}", response.status);
     let seconds = (cpu()? - started).as_secs_f64();
