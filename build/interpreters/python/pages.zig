@@ -12,16 +12,21 @@ const Code = extern struct { object: Object, size: usize, tables: [3]*Object, fl
 extern fn PyArg_ParseTuple(*Object, [*:0]const u8, ...) c_int;
 extern fn PyModuleDef_Init(*Module) ?*Object;
 extern fn PyObject_GetAttrString(*Object, [*:0]const u8) ?*Object;
+extern fn PyObject_Hash(*Object) isize;
+extern fn PyUnicode_GetLength(*Object) usize;
 extern fn Py_BuildValue([*:0]const u8, ...) ?*Object;
 extern fn malloc(usize) ?[*]u8;
 extern var PyCode_Type: Type;
 extern var PyTuple_Type: Type;
+extern var PyUnicode_Type: Type;
 
 const IMMORTAL_MIN = 1 << 30;
 const IMMORTAL = 5 << 28;
 const CO_OPTIMIZED = 1;
 const WASM_PAGE_BYTES = 1 << 16;
 const ARENA_BYTES = 256 << 10;
+/// A string stores its hash when it first becomes a key. Longer ones rarely do.
+const KEY_LENGTH_MAX = 40;
 const FIELDS = [_][*:0]const u8{ "co_consts", "co_filename", "co_name", "co_names", "co_qualname" };
 
 /// The room for further code: of modules and classes, which always runs, and of functions, which mostly does not.
@@ -49,6 +54,7 @@ fn share(_: *Object, args: *Object) callconv(.c) ?*Object {
 
 fn shared(object: *Object) *Object {
     if (!makeImmortal(object)) return object;
+    if (object.class == &PyUnicode_Type and PyUnicode_GetLength(object) <= KEY_LENGTH_MAX) _ = PyObject_Hash(object);
     if (object.class == &PyTuple_Type) {
         for (items(object)) |*item| item.* = shared(item.*);
     }

@@ -52,12 +52,12 @@ def occupy(end: int, create: Callable[[], object]) -> list[object]:
     return before
 
 
-def freeze() -> None:
-    """Occupies the heap's small gaps, and hides its objects from collections."""
+def freeze(*unlisted: object) -> None:
+    """Occupies the heap's small gaps, and hides its objects from collections. The collector may not list its last objects."""
     # Each instance would free these caches' entries, which lie all over the heap.
     sys._clear_internal_caches()  # type: ignore[attr-defined]  # New in Python 3.13.
     gc.collect()
-    end = max(map(id, gc.get_objects()))
+    end = max(map(id, [*gc.get_objects(), *unlisted]))
     large_gaps = occupy(end, lambda: bytes(GAP_BYTES_MIN))
     fillings.append(occupy(end, object))
     large_gaps.clear()

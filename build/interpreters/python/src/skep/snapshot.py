@@ -62,7 +62,7 @@ def create(offsets: list[int]) -> None:
                 room -= size
     del paths
     pages.immortalize(*index)
-    heap.freeze()
+    heap.freeze(*(module.co_linetable for module in code.values()))
     gc.enable()
 
 
