@@ -2,6 +2,7 @@
 // types.
 
 #include "internals.h"
+#include "copies.h"
 
 // QuickJS sees only the stack in linear memory, which some recursive functions would never use
 // while the node's own stack fills. The node's is four times as large (`INTERPRETER_STACK_MAX`), so
@@ -17,7 +18,26 @@
 // Writing the trace of a RangeError may use this much more.
 #define TRACE_RESERVE (32 * 1024)
 
+#define INLINE static inline __attribute__((always_inline))
+
+// The state of a call, for opcodes.h. It is volatile, so that its fields take no register there.
+typedef volatile struct {
+  uint8_t *pc;
+  JSValue *sp, *arguments, *locals, *constants;
+  struct JSVarRef **captured;
+  struct JSStackFrame *frame;
+  JSContext *ctx;
+  JSValue self;
+} Cursor;
+
+// A value that is returned is on the stack.
+typedef enum { UNHANDLED, THROWN, RETURNED, RETURNED_VALUE } Outcome;
+
 struct JSFunctionBytecode;
+static Outcome run_common_opcodes(Cursor *cursor);
+static void collect_at_threshold(JSRuntime *rt);
+static JSCFunction js_function_hasInstance;
+static bool JS_IsCFunction(JSContext *ctx, JSValueConst value, JSCFunction *function, int magic);
 static void build_backtrace(JSContext *ctx, JSValueConst error, JSValueConst above,
                             const char *filename, int line, int column, int flags);
 static void adopt_script(JSContext *ctx, JSValueConst script, JSAtom name, const char *text,
@@ -40,6 +60,9 @@ static int zone_offset_of_local(double local);
 #pragma clang diagnostic pop
 
 #include "allocator.h"
+#include "objects.h"
+#include "collector.h"
+#include "opcodes.h"
 #include "traces.h"
 
 #define DAY_MILLISECONDS 86400000.0
@@ -278,6 +301,7 @@ JSValue engine_class_name(JSContext *ctx, JSValueConst object) {
 EngineHeap engine_measure_heap(JSRuntime *rt) {
   EngineHeap heap = {.allocated = rt->malloc_state.malloc_size};
   struct list_head *link;
+  join_generations(rt);
   list_for_each(link, &rt->context_list) heap.realms++;
   list_for_each(link, &rt->gc_obj_list) {
     JSGCObjectHeader *header = list_entry(link, JSGCObjectHeader, link);

@@ -67,7 +67,8 @@ void *sbrk(intptr_t increment) {
 }
 
 void *resize(void *block, size_t size) {
-  void *resized = js_realloc_rt(runtime, block, size ? size : 1);
+  if (!size) size = 1;
+  void *resized = block ? js_realloc_rt(runtime, block, size) : js_malloc_rt(runtime, size);
   if (!resized) fail("out of memory");
   return resized;
 }

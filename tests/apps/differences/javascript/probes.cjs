@@ -15,6 +15,7 @@ const probes = {
   ...require("./language.cjs"),
   ...require("./modules.cjs"),
   ...require("./network.cjs"),
+  ...require("./shortcuts.cjs"),
   ...require("./system.cjs"),
   ...require("./usage.cjs"),
   ...require("./wasm.cjs"),

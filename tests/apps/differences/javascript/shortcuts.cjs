@@ -1,0 +1,96 @@
+// The edges of the engine's own fast paths: opcodes.h, objects.h, collector.h, copies.h and bytes.c.
+
+const { createHash } = require("node:crypto");
+
+const NUMBERS = [0, -0, 1, -1, 31, 32, 255, 65536, 2 ** 31 - 1, -(2 ** 31), 2 ** 31, 0.5, NaN];
+const VALUES = [...NUMBERS, "", "1", "a", "b", "ab".slice(0, 1), true, false, null, undefined];
+VALUES.push(Infinity, 1n, {}, [], Symbol.iterator, Symbol.for("a"), () => 1);
+
+/** @param {() => unknown} work */
+function outcome(work) {
+  try {
+    const value = work();
+    return Object.is(value, -0) ? "-0" : typeof value === "function" ? "function" : String(value);
+  } catch (error) {
+    return error.name;
+  }
+}
+
+/** A digest of the outcomes for all pairs. @param {string} body @param {unknown[]} lefts */
+function table(body, lefts = VALUES, rights = VALUES) {
+  const run = new Function("a", "b", `"use strict"; ${body}`);
+  const all = lefts.flatMap((a) => rights.map((b) => outcome(() => run(a, b))));
+  return createHash("sha1").update(all.join()).digest("hex").slice(0, 6);
+}
+
+/** Objects of each kind, below a prototype that has the names that some of them must not inherit. */
+function owners() {
+  const inherited = { x: 1, Infinity: 2, 5: 3, "-0": 4, [Symbol.iterator]: 5 };
+  const plain = [{ x: 0 }, [7], Uint8Array.of(7), Object("s"), new Proxy({}, { get: () => 6 })];
+  const getter = Object.defineProperty({}, "x", { get: () => 8 });
+  const fixed = [Object.freeze({ x: 9 }), Object.freeze([9]), Object.preventExtensions({})];
+  return [...plain.map((it) => Object.setPrototypeOf(it, inherited)), getter, ...fixed, "text", 1];
+}
+
+module.exports = {
+  "operators on each kind of value": () =>
+    "+ - * & | ^ << >> >>> < <= > >= === !=="
+      .split(" ")
+      .map((it) => table(`return a ${it} b`) + table(`if (a ${it} b) return 1`)),
+  "tests and steps of one value": () =>
+    [
+      ...["!a", "a ? 1 : 2", "a || 1", "a ?? 1", "a === null", "a === undefined", "typeof a"],
+      ...["typeof a === 'function'", "++a", "--a", "[a++, a]", "c++, c", "a.length"],
+    ].map((it) => table(`var c = a; return ${it}`, VALUES, [0])),
+  "properties of each kind of object": () =>
+    [
+      ...["return [a.x, a.Infinity, a.length, a[b]]", "var { 5: c, '-0': d } = a; return [c, d]"],
+      ...["a.x = 3; return a.x", "a[b] = 300; return a[b]", "a.length = 0; return a[0]"],
+    ].map((body) => table(body, owners(), [0, 1, 5, -1, Symbol.toStringTag])),
+  "objects that begin with the same properties"() {
+    const changes = [
+      (it) => delete it.p1,
+      (it) => Object.defineProperty(it, "p0", { enumerable: false }),
+      (it) => Object.setPrototypeOf(it, { inherited: 1 }),
+      Object.freeze,
+      Object,
+    ];
+    const body = `const it = {};
+      for (let at = 0; at < a; at++) it["p" + at] = at;
+      b(it);
+      it.last = it.inherited;
+      return Object.entries(it)`;
+    return table(body, [2, 2, 2, 9, 9, 9, 60, 60, 60], changes);
+  },
+  "old and young objects among much garbage"() {
+    const [kept, notes] = [[], new WeakMap()];
+    for (let at = 0; at < 20_000; at++) {
+      const cycle = { at, bytes: new ArrayBuffer(2000), self: () => cycle };
+      const older = kept[at % 97];
+      if (older && at % 7 === 0) notes.set(older, cycle);
+      if (at % 101 === 0) kept[at % 97] = Object.assign(cycle, { older });
+    }
+    return table("return [a.self().at, a.older?.self().at, b.get(a)?.self().at]", kept, [notes]);
+  },
+  async "timers with another global Promise"() {
+    const Original = Promise;
+    globalThis.Promise = function () {};
+    try {
+      return await new Original((resolve) => setTimeout(setImmediate, 5, resolve, "fired"));
+    } finally {
+      globalThis.Promise = Original;
+    }
+  },
+  "parts of buffers": () =>
+    [
+      "const it = Buffer.from('abcdé€fgh'); return [it.copy(it, a, b), it.toString('hex')]",
+      "const it = Buffer.from('abcdé€fgh'); return [it.copy(it, 1, a, b), it.toString('hex')]",
+      "const it = Buffer.alloc(9); return [it.write('aé€', a, b), it.toString('hex')]",
+      "return Buffer.from('abcdé€fgh').toString('utf8', a, b)",
+      "return Buffer.concat([Buffer.alloc(a, 1), Buffer.alloc(2, 2)], b).toString('hex')",
+      "const it = Buffer.from('é€é€'); return [it.readInt16LE(a), it.readUInt32BE(b)]",
+      "const it = Buffer.from('é€é€'); return [it.readUInt16BE(a), it.readInt32LE(b)]",
+    ].map((body) => table(body, [0, 1, 4, 8, 9], [0, 2, 5, 6, 9])),
+  "short texts of each length": () =>
+    table("return Buffer.from(b.repeat(30).slice(0, a))", [...Array(140).keys()], ["abcdefg"]),
+};
