@@ -4,12 +4,12 @@ import "./globals.js";
 
 import { adaptWorker, isWorker, runScheduled } from "./cloudflare/worker.js";
 import { captureAll, withCaptured } from "./host/context.js";
-import { IncomingRequest, respond } from "./host/http.js";
+import { IncomingRequest, respond, useShortCalls } from "./host/http.js";
 import { becomeProcess, exitWhenIdle, watchStop } from "./host/life.js";
 import { declareFrames } from "./host/profile.js";
 import { logRejection, throwRejection, watchRejections } from "./host/rejections.js";
 import { env } from "./host/skep.js";
-import { inThisTask } from "./host/tasks.js";
+import { thenInThisTask } from "./host/tasks.js";
 import { runTicks } from "./host/ticks.js";
 import { catchUp, hold, idle, nextTurn } from "./host/timers.js";
 import { settings } from "./loader/image.js";
@@ -59,8 +59,8 @@ const contextOf = (request) => ({
 });
 
 /** @returns {Promise<App>} */
-function loadApp() {
-  declareFrames();
+async function loadApp() {
+  if (declareFrames()) useShortCalls();
   startProcess();
   const { promise, resolve, reject } = Promise.withResolvers();
   watchRejections(reject);
@@ -103,36 +103,71 @@ function fail(error) {
   process.exit(1);
 }
 
-/** Lets the event loop become idle during a wait. */
-const holdNothing = () => () => {};
+/** @param {IncomingRequest} request @param {any} error */
+function respondToError(request, error) {
+  console.error(
+    "%s failed:",
+    isLoad(request) ? "Loading" : `${request.method} ${request.path.split("?")[0]}`,
+    error,
+  );
+  const text = isLoad(request)
+    ? `${error?.stack || error}`.split(/\n */, 2).join(" ")
+    : "Internal Server Error\n";
+  return respond(request, {
+    status: 500,
+    headers: [["content-type", "text/plain"]],
+    body: fromUtf8(text),
+  });
+}
+
+/** @param {IncomingRequest} request */
+const isLoad = (request) => request.number === 0 && request.path === LOAD_PATH;
+
+/** @param {IncomingRequest} request @param {Promise<Reply>} pending */
+function respondLater(request, pending) {
+  const release = hold();
+  /** @param {Reply} reply */
+  const send = (reply) => {
+    try {
+      return respond(request, reply);
+    } catch (error) {
+      return respondToError(request, error);
+    } finally {
+      release();
+    }
+  };
+  return thenInThisTask(pending, send, (error) => (release(), respondToError(request, error)));
+}
+
+/** @param {App} loaded @param {IncomingRequest} request */
+function serve(loaded, request) {
+  try {
+    catchUp();
+    const reply = withCaptured((initialContext ??= captureAll()), () => loaded(request));
+    runTicks();
+    return "then" in reply ? respondLater(request, reply) : respond(request, reply);
+  } catch (error) {
+    return respondToError(request, error);
+  }
+}
+
+/** @param {IncomingRequest} request */
+function loadAndServe(request) {
+  /** @param {App} loaded */
+  const proceed = (loaded) => {
+    app = loaded;
+    if (!isLoad(request)) return serve(loaded, request);
+    return respond(request, { status: 204, headers: [], body: null });
+  };
+  loading ??= loadApp();
+  return thenInThisTask(loading, proceed, (error) => respondToError(request, error));
+}
 
 export const handler = {
   /** @param {unknown} message */
-  async handle(message) {
+  handle(message) {
     const request = new IncomingRequest(message);
-    const isLoad = !loading && request.path === LOAD_PATH;
-    try {
-      const serve = (app ??= await inThisTask((loading ??= loadApp()), holdNothing));
-      if (isLoad) return respond(request, { status: 204, headers: [], body: null });
-      catchUp();
-      const reply = withCaptured((initialContext ??= captureAll()), () => serve(request));
-      runTicks();
-      return respond(request, reply instanceof Promise ? await inThisTask(reply, hold) : reply);
-    } catch (/** @type {any} */ error) {
-      console.error(
-        "%s failed:",
-        isLoad ? "Loading" : `${request.method} ${request.path.split("?")[0]}`,
-        error,
-      );
-      const text = isLoad
-        ? `${error?.stack || error}`.split(/\n */, 2).join(" ")
-        : "Internal Server Error\n";
-      return respond(request, {
-        status: 500,
-        headers: [["content-type", "text/plain"]],
-        body: fromUtf8(text),
-      });
-    }
+    return app ? serve(app, request) : loadAndServe(request);
   },
 };
 
@@ -157,4 +192,4 @@ async function runCommand() {
   });
 }
 
-export const run = { run: () => inThisTask(runCommand().catch(fail), holdNothing) };
+export const run = { run: () => thenInThisTask(runCommand(), () => ({ tag: "ok" }), fail) };

@@ -93,6 +93,17 @@ declare module "skep:usage" {
   export function measureHeap(): [allocated: number, buffers: number, realms: number];
   /** The bytes of the linear memory, which never shrinks. */
   export function memorySize(): number;
+  /** The monotonic clock. */
+  export function milliseconds(): number;
+}
+
+/** engine/tasks.c */
+declare module "skep:tasks" {
+  /** Keeps the current task alive. The result is valid until it is released, exactly once. */
+  export function retainTask(): number;
+  /** The callback gets a later turn of that task. */
+  export function releaseTask(task: number, callback?: () => void): void;
+  export function isCurrentTask(task: number): boolean;
 }
 
 /** The name of the script that lazy.mjs builds. */

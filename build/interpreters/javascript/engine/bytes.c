@@ -1,8 +1,7 @@
 // The module `skep:bytes`: UTF-8 and Latin-1. QuickJS itself has Base64 and hexadecimal.
 
-#include <string.h>
-
 #include "native.h"
+#include "copies.h"
 
 #define REPLACEMENT 0xfffd
 
@@ -102,9 +101,44 @@ FUNCTION(utf8_length) {
   return JS_NewUint32(ctx, size);
 }
 
+// The part of an array between two numbers, as far as it exists. NULL after an exception.
+static uint8_t *part_of(JSContext *ctx, JSValueConst *argv, size_t *length) {
+  uint32_t start = 0, end = UINT32_MAX;
+  if (JS_IsNumber(argv[1])) JS_ToUint32(ctx, &start, argv[1]);
+  if (JS_IsNumber(argv[2])) JS_ToUint32(ctx, &end, argv[2]);
+  uint8_t *bytes = JS_GetUint8Array(ctx, length, argv[0]);
+  if (!bytes) return NULL;
+  if (end > *length) end = *length;
+  if (start > end) start = end;
+  *length = end - start;
+  return bytes + start;
+}
+
+// Copies from one part to another, and returns how many bytes fitted.
+FUNCTION(copy_part) {
+  size_t length, room;
+  const uint8_t *source = part_of(ctx, argv, &length);
+  uint8_t *target = source ? part_of(ctx, argv + 3, &room) : NULL;
+  if (!target) return JS_EXCEPTION;
+  if (length > room) length = room;
+  memmove(target, source, length);
+  return JS_NewUint32(ctx, length);
+}
+
+// Writes a text to a part, and returns its size. If it does not fit, returns -1 and writes nothing.
+FUNCTION(put_utf8) {
+  JSValue string = JS_ToString(ctx, argv[3]);
+  if (JS_IsException(string)) return string;
+  size_t room;
+  uint8_t *bytes = part_of(ctx, argv, &room);
+  int size = bytes && write_utf8(string, NULL) <= room ? (int)write_utf8(string, bytes) : -1;
+  JS_FreeValue(ctx, string);
+  return bytes ? JS_NewInt32(ctx, size) : JS_EXCEPTION;
+}
+
 FUNCTION(to_utf8) {
   size_t length;
-  const uint8_t *bytes = JS_GetUint8Array(ctx, &length, argv[0]);
+  const uint8_t *bytes = part_of(ctx, argv, &length);
   if (!bytes) return JS_EXCEPTION;
   if (ascii_length(bytes, length) == length) return engine_new_latin1(ctx, bytes, length);
   if (is_valid(bytes, length)) return JS_NewStringLen(ctx, (const char *)bytes, length);
@@ -142,9 +176,30 @@ FUNCTION(to_latin1) {
   return bytes ? engine_new_latin1(ctx, bytes, length) : JS_EXCEPTION;
 }
 
+// Whether `node:http` accepts a text as a header's value.
+FUNCTION(is_header_value) {
+  JSValue string = JS_ToString(ctx, argv[0]);
+  if (JS_IsException(string)) return string;
+  size_t length, at = 0;
+  bool is_wide;
+  const uint8_t *narrow = engine_characters(string, &length, &is_wide);
+  for (; at < length; at++) {
+    uint16_t unit = is_wide ? ((const uint16_t *)narrow)[at] : narrow[at];
+    if ((unit < ' ' && unit != '\t') || unit == 0x7f || unit > 0xff) break;
+  }
+  JS_FreeValue(ctx, string);
+  return JS_NewBool(ctx, at == length);
+}
+
 static const JSCFunctionListEntry FUNCTIONS[] = {
-    JS_CFUNC_DEF("fromLatin1", 1, from_latin1), JS_CFUNC_DEF("toLatin1", 1, to_latin1),
-    JS_CFUNC_DEF("fromUtf8", 1, from_utf8),     JS_CFUNC_DEF("toUtf8", 1, to_utf8),
-    JS_CFUNC_DEF("isUtf8", 1, is_utf8),         JS_CFUNC_DEF("utf8Length", 1, utf8_length),
+    JS_CFUNC_DEF("isHeaderValue", 1, is_header_value),
+    JS_CFUNC_DEF("copyPart", 6, copy_part),
+    JS_CFUNC_DEF("putUtf8", 4, put_utf8),
+    JS_CFUNC_DEF("fromLatin1", 1, from_latin1),
+    JS_CFUNC_DEF("toLatin1", 1, to_latin1),
+    JS_CFUNC_DEF("fromUtf8", 1, from_utf8),
+    JS_CFUNC_DEF("toUtf8", 3, to_utf8),
+    JS_CFUNC_DEF("isUtf8", 1, is_utf8),
+    JS_CFUNC_DEF("utf8Length", 1, utf8_length),
 };
 NATIVE_MODULE("skep:bytes", FUNCTIONS)

@@ -45,8 +45,6 @@ wit_type_t without_alias(wit_type_t type);
 bool check_value(JSValueConst value, wit_type_t type);
 // Takes a function's result. If its type is `result`, returns its value or throws its error.
 JSValue unwrap_result(JSValue value, wit_type_t type);
-// The reverse, for a success.
-JSValue wrap_result(JSValue value, wit_type_t type);
 
 typedef enum { RESOURCE, STREAM_READER, STREAM_WRITER, FUTURE_READER, FUTURE_WRITER, KINDS } Kind;
 typedef struct Operation Operation;
@@ -90,6 +88,8 @@ void stop_waiting(Operation *operation);
 // Settles its promise, and frees it.
 void complete(Operation *operation, uint32_t status);
 Operation *find_operation(JSValueConst resolve);
+// Gives a task another turn, from any task. Takes `callback`, which may be undefined.
+void call_in(struct Task *task, JSValue callback);
 
 // The event loop is idle from each return to the host until the host's next call.
 void begin_idle(void);

@@ -73,7 +73,7 @@ static JSValue start_import(const wit_import_func_t *function, Call *call) {
 static JSValue call_import(UNUSED JSContext *ctx, JSValueConst self, UNUSED int argc,
                            JSValueConst *argv, int index) {
   const wit_import_func_t *function = &wit->import_funcs[index];
-  size_t receivers = has_prefix(function->name, "[method]");
+  size_t receivers = function->name[0] == '[' && has_prefix(function->name, "[method]");
   Call call = {0};
   checked_bytes = 0;
   for (size_t at = function->nparams; at--;) {

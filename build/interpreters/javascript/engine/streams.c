@@ -117,12 +117,11 @@ FUNCTION(write_future) {
   return await(end, future->write(end->index, operation->buffer), promise);
 }
 
-// Only the task that started an operation may cancel it.
-FUNCTION(cancel) {
-  Handle *end = any_handle(self);
-  if (!end || !end->operation) return JS_UNDEFINED;
-  if (!find_operation(end->operation->resolvers[0]))
-    return JS_ThrowTypeError(ctx, "the operation belongs to another task");
+// `data` has the end, and the function that resolves its operation.
+static JSValue cancel_now(UNUSED JSContext *ctx, UNUSED JSValueConst self, UNUSED int argc,
+                          UNUSED JSValueConst *argv, UNUSED int magic, JSValueConst *data) {
+  Handle *end = any_handle(data[0]);
+  if (!find_operation(data[1])) return JS_UNDEFINED;
   stop_waiting(end->operation);
   uint32_t (*request)(uint32_t) =
       end->kind == STREAM_READER   ? wit->streams[end->type].cancel_read
@@ -130,6 +129,17 @@ FUNCTION(cancel) {
       : end->kind == FUTURE_READER ? wit->futures[end->type].cancel_read
                                    : wit->futures[end->type].cancel_write;
   return await(end, request(end->index), JS_UNDEFINED);
+}
+
+// Takes effect in the next turn of the operation's own task, unless it has finished by then.
+FUNCTION(cancel) {
+  Handle *end = any_handle(self);
+  if (!end || !end->operation) return JS_UNDEFINED;
+  JSValueConst data[] = {self, end->operation->resolvers[0]};
+  JSValue callback = JS_NewCFunctionData(ctx, cancel_now, 0, 0, COUNT(data), data);
+  if (JS_IsException(callback)) return callback;
+  call_in(end->operation->task, callback);
+  return JS_UNDEFINED;
 }
 
 FUNCTION(drop) {

@@ -1,5 +1,5 @@
 // The tasks of the component model: one for each call of an export. All share the queue of promise
-// jobs. A task ends when its result is returned and none of its operations is left.
+// jobs. A task ends when its result is returned and nothing waits in it or retains it.
 
 #include <string.h>
 #include <unistd.h>
@@ -23,11 +23,13 @@ typedef struct Task {
   // What the export returned, until the host has it.
   JSValue result;
   bool has_returned;
-  uint32_t set;
+  uint32_t set, retainers;
   Operation *operations;
 } Task;
 
 static Task *current;
+// The empty set of the task that ended last.
+static uint32_t spare_set;
 
 Operation *new_operation(JSValue *promise) {
   if (!current) {
@@ -42,13 +44,40 @@ Operation *new_operation(JSValue *promise) {
   return operation;
 }
 
-void wait_for(Operation *operation, uint32_t waitable) {
-  if (!current->set) current->set = waitable_set_new();
-  waitable_join(waitable, current->set);
+static uint32_t set_of(Task *task) {
+  if (task->set) return task->set;
+  task->set = spare_set ? spare_set : waitable_set_new();
+  spare_set = 0;
+  return task->set;
+}
+
+static void wait_in(Task *task, Operation *operation, uint32_t waitable) {
+  waitable_join(waitable, set_of(task));
   operation->waitable = waitable;
-  operation->task = current;
-  operation->next = current->operations;
-  current->operations = operation;
+  operation->task = task;
+  operation->next = task->operations;
+  task->operations = operation;
+}
+
+void wait_for(Operation *operation, uint32_t waitable) { wait_in(current, operation, waitable); }
+
+static JSValue finish_signal(Operation *operation, UNUSED uint32_t status) {
+  ((const wit_stream_t *)operation->subject)->drop_readable(operation->waitable);
+  return JS_UNDEFINED;
+}
+
+// The task gets the end of a stream as its event.
+void call_in(Task *task, JSValue callback) {
+  static uint8_t byte;
+  const wit_stream_t *type = wit->streams;
+  while (without_alias(type->ty) != WIT_TYPE_U8) type++;
+  Operation *operation = resize(NULL, sizeof *operation);
+  *operation =
+      (Operation){.finish = finish_signal, .subject = type, .resolvers = {callback, JS_UNDEFINED}};
+  uint64_t ends = type->new();
+  type->read(ends, &byte, 1);
+  wait_in(task, operation, ends);
+  type->drop_writable(ends >> 32);
 }
 
 void stop_waiting(Operation *operation) {
@@ -69,7 +98,9 @@ void complete(Operation *operation, uint32_t status) {
   JSValue value = operation->finish(operation, status);
   bool has_failed = JS_IsException(value);
   if (has_failed) value = JS_GetException(realm);
-  JSValue result = JS_Call(realm, operation->resolvers[has_failed], JS_UNDEFINED, 1, &value);
+  JSValue callback = operation->resolvers[has_failed], result = JS_UNDEFINED;
+  if (JS_IsObject(callback)) result = JS_Call(realm, callback, JS_UNDEFINED, 1, &value);
+  if (JS_IsException(result) && operation->finish == finish_signal) report_exception();
   JS_FreeValues(realm, result, value, operation->resolvers[0], operation->resolvers[1]);
   end_call(&operation->call);
   js_free(realm, operation->buffer);
@@ -79,10 +110,9 @@ void complete(Operation *operation, uint32_t status) {
 static void return_result(Task *task) {
   JSPromiseStateEnum state = JS_PromiseState(realm, task->result);
   if (state == JS_PROMISE_PENDING) return;
-  if (state == JS_PROMISE_NOT_A_PROMISE) fail("an export must return a promise");
-  JSValue value = JS_PromiseResult(realm, task->result);
+  JSValue value = state == JS_PROMISE_NOT_A_PROMISE ? JS_DupValue(realm, task->result)
+                                                    : JS_PromiseResult(realm, task->result);
   if (state == JS_PROMISE_REJECTED) JS_Throw(realm, value);
-  else value = wrap_result(value, task->function->result);
   if (state == JS_PROMISE_REJECTED || !check_value(value, task->function->result))
     fail(task->function->name);
   Call call = {0};
@@ -98,8 +128,9 @@ static uint32_t proceed(Task *task) {
   if (!task->has_returned) return_result(task);
   current = NULL;
   begin_idle();
-  if (task->operations) return CALLBACK_WAIT | task->set << 4;
-  if (task->set) waitable_set_drop(task->set);
+  if (task->operations || task->retainers) return CALLBACK_WAIT | set_of(task) << 4;
+  if (!spare_set) spare_set = task->set;
+  else if (task->set) waitable_set_drop(task->set);
   JS_FreeValue(realm, task->result);
   js_free(realm, task);
   return CALLBACK_EXIT;
@@ -114,11 +145,15 @@ static JSValue get_member(JSValue object, const char *name, size_t length) {
   return member;
 }
 
-// `handle` of `wasi:http/handler@0.3.0` is `handler.handle` in main.js.
+// `handle` of `wasi:http/handler@0.3.0` is `handler.handle` in main.js. It is never freed.
 static JSValue find_export(const wit_export_func_t *function) {
+  static const wit_export_func_t *last;
+  static JSValue found;
+  if (function == last) return found;
+  last = function;
   const char *interface = strchr(function->interface, '/') + 1;
   JSValue object = get_member(JS_DupValue(realm, main_exports), interface, strcspn(interface, "@"));
-  return get_member(object, function->name, strlen(function->name));
+  return found = get_member(object, function->name, strlen(function->name));
 }
 
 WIT(Call *, export_start)(UNUSED size_t index) {
@@ -140,7 +175,6 @@ WIT(uint32_t, export_async_call)(Call *call, size_t index) {
   JSValue function = find_export(task->function);
   task->result = JS_Call(realm, function, JS_UNDEFINED, call->stack.count, call->stack.values);
   if (JS_IsException(task->result)) fail(task->function->name);
-  JS_FreeValue(realm, function);
   end_call(call);
   js_free(realm, call);
   return proceed(task);
@@ -161,3 +195,29 @@ WIT(uint32_t, export_async_callback)(uint32_t event, uint32_t waitable, uint32_t
   }
   return proceed(task);
 }
+
+FUNCTION(retain_task) {
+  if (!current) return JS_ThrowTypeError(ctx, "no task precedes the snapshot");
+  current->retainers++;
+  return JS_NewInt32(ctx, (intptr_t)current);
+}
+
+static Task *task_of(JSValueConst number) { return (Task *)(intptr_t)JS_VALUE_GET_INT(number); }
+
+FUNCTION(release_task) {
+  Task *task = task_of(argv[0]);
+  task->retainers--;
+  // Only the task itself can end.
+  bool must_end = task != current && !task->retainers && !task->operations;
+  if (must_end || JS_IsObject(argv[1])) call_in(task, JS_DupValue(ctx, argv[1]));
+  return JS_UNDEFINED;
+}
+
+FUNCTION(is_current_task) { return JS_NewBool(ctx, task_of(argv[0]) == current); }
+
+static const JSCFunctionListEntry FUNCTIONS[] = {
+    JS_CFUNC_DEF("isCurrentTask", 1, is_current_task),
+    JS_CFUNC_DEF("releaseTask", 2, release_task),
+    JS_CFUNC_DEF("retainTask", 0, retain_task),
+};
+NATIVE_MODULE("skep:tasks", FUNCTIONS)

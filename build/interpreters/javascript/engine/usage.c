@@ -1,4 +1,4 @@
-// The module `skep:usage`: the engine's memory, and the time that its event loop has been idle.
+// The module `skep:usage`: the engine's memory, its clock, and its event loop's idle time.
 
 #include <time.h>
 
@@ -20,6 +20,8 @@ void end_idle(void) {
   idle_since = 0;
 }
 
+FUNCTION(read_clock) { return JS_NewNumber(ctx, milliseconds()); }
+
 FUNCTION(idle_time) { return JS_NewNumber(ctx, idle_milliseconds); }
 
 FUNCTION(memory_size) {
@@ -39,5 +41,6 @@ static const JSCFunctionListEntry FUNCTIONS[] = {
     JS_CFUNC_DEF("idleTime", 0, idle_time),
     JS_CFUNC_DEF("measureHeap", 0, measure_heap),
     JS_CFUNC_DEF("memorySize", 0, memory_size),
+    JS_CFUNC_DEF("milliseconds", 0, read_clock),
 };
 NATIVE_MODULE("skep:usage", FUNCTIONS)

@@ -277,11 +277,6 @@ static JSValue new_case(const char *name, JSValue value) {
   return object;
 }
 
-JSValue wrap_result(JSValue value, wit_type_t type) {
-  bool is_result = WIT_TYPE_KIND(without_alias(type)) == WIT_TYPE_RESULT;
-  return is_result ? new_case(RESULT_CASES[0].name, value) : value;
-}
-
 JSValue unwrap_result(JSValue value, wit_type_t type) {
   if (WIT_TYPE_KIND(without_alias(type)) != WIT_TYPE_RESULT) return value;
   bool is_error = find_case(value, RESULT_CASES, 2) == 1;

@@ -2,6 +2,7 @@
 
 /* global wit */
 
+import host from "skep:interpreter/process@0.1.0";
 import client from "wasi:http/client@0.3.0";
 import types from "wasi:http/types@0.3.0";
 
@@ -32,17 +33,45 @@ const FORBIDDEN = new Set([
 /** The limit of `wasi:http`. */
 const STATUS_MAX = 599;
 const OK = { tag: "ok", val: null };
-/** @type {Record<string, string>} the standard methods, by their names in WIT */
-const METHODS = {};
+/** The handler's result after `host.respond`, which the host ignores. */
+const SENT = { tag: "err", val: { tag: "internal-error", val: null } };
+const NO_BYTES = new Uint8Array();
+/** In a request's head, the headers follow the method, the scheme, the path and the authority. */
+const FIRST_HEADER = 4;
 
-/** A received request or response. */
+let hasShortCalls = false;
+
+/** Call it if the node has `read-head` and `respond`. */
+export function useShortCalls() {
+  hasShortCalls = true;
+}
+
+/** @param {any} message @returns {HeaderList} */
+function readHeaders(message) {
+  const fields = message.getHeaders();
+  /** @type {[string, Uint8Array][]} */
+  const list = fields.copyAll();
+  fields[Symbol.dispose]();
+  return list.map((field) => [field[0], toLatin1(field[1])]);
+}
+
+/** @param {any} request @returns {string[]} */
+function readHead(request) {
+  if (hasShortCalls) return host.readHead(request).split("\n");
+  const { tag, val } = request.getMethod();
+  return [
+    val ?? tag.toUpperCase(),
+    request.getScheme()?.tag === "HTTPS" ? "https" : "http",
+    request.getPathWithQuery() ?? "/",
+    request.getAuthority() ?? "localhost",
+    ...readHeaders(request).flatMap((header) => (header[0] === "host" ? [] : header)),
+  ];
+}
+
+/** The body of a received request or response. */
 export class Incoming {
   #message;
   #type;
-  /** @type {HeaderList | undefined} */
-  #headers;
-  /** @type {[string, Uint8Array][]} */
-  #fields;
   #users = 1;
   /** @type {any} */
   #body;
@@ -54,14 +83,6 @@ export class Incoming {
   constructor(message, type) {
     this.#message = message;
     this.#type = type;
-    const fields = message.getHeaders();
-    this.#fields = fields.copyAll();
-    fields[Symbol.dispose]();
-  }
-
-  /** @returns {HeaderList} */
-  get headers() {
-    return (this.#headers ??= this.#fields.map((field) => [field[0], toLatin1(field[1])]));
   }
 
   /** Keeps the body readable until one more `release`. */
@@ -127,27 +148,24 @@ export class IncomingRequest extends Incoming {
   number = requests++;
   /** @type {(() => void) | undefined} called if the client leaves during a streamed response */
   onAbort;
+  #head;
 
   /** @param {any} request */
   constructor(request) {
     super(request, types.Request);
-    const { tag, val } = request.getMethod();
-    /** @type {string} */
-    this.method = val ?? (METHODS[tag] ??= tag.toUpperCase());
-    /** @type {string} */
-    this.path = request.getPathWithQuery() ?? "/";
-    /** @type {string} */
-    this.authority = request.getAuthority() ?? "localhost";
-    this.scheme = request.getScheme()?.tag === "HTTPS" ? "https" : "http";
+    const head = (this.#head = readHead(request));
+    this.method = head[0];
+    this.scheme = head[1];
+    this.path = head[2];
+    this.authority = head[3];
   }
 
   /** @returns {HeaderList} */
   headersWithHost() {
     /** @type {HeaderList} */
     const list = [["host", this.authority]];
-    const { headers } = this;
-    for (let at = 0; at < headers.length; at++)
-      if (headers[at][0] !== "host") list.push(headers[at]);
+    const head = this.#head;
+    for (let at = FIRST_HEADER; at < head.length; at += 2) list.push([head[at], head[at + 1]]);
     return list;
   }
 }
@@ -193,7 +211,7 @@ async function writeWhole(bytes, stream, trailers) {
 function create(type, headers, body, request) {
   const isWhole = body instanceof Uint8Array;
   const list = isWhole ? [["content-length", fromLatin1(String(body.length))]] : [];
-  // Every response passes here, and the engine creates an iterator for each `of` and `[a, b] =`.
+  // The engine creates an iterator for each `of` and `[a, b] =`.
   for (let at = 0; at < headers.length; at++) {
     const { 0: name, 1: value } = headers[at];
     if (FORBIDDEN.has(name) || (isWhole && name === "content-length")) continue;
@@ -238,7 +256,7 @@ async function pump(source, { stream, trailers, sent }, request) {
   /** @type {unknown} */
   let result = { tag: "err", val: { tag: "internal-error", val: "the body's source failed" } };
   try {
-    for (let chunk; isOpen && (chunk = await source.read());) {
+    for (let chunk; isOpen && (chunk = await source.read()); ) {
       if (!(await writeAll(stream, chunk))) abort();
     }
     if (isOpen) result = OK;
@@ -253,11 +271,21 @@ async function pump(source, { stream, trailers, sent }, request) {
   wake();
 }
 
-/** @param {IncomingRequest} request @param {Reply} reply */
+/**
+ * Call it in the request's own task.
+ * @param {IncomingRequest} request @param {Reply} reply @returns {object} the handler's result
+ */
 export function respond(request, { status, headers, body }) {
+  const isShort = !body || (body instanceof Uint8Array && body.length <= CHUNK_BYTES_MAX);
+  const mayTry = isShort && hasShortCalls && status <= STATUS_MAX;
+  if (mayTry && host.respond(status, headers, body ?? NO_BYTES)) {
+    request.release();
+    return SENT;
+  }
   let response;
   try {
-    if (status > STATUS_MAX) throw new RangeError(`a status must be at most ${STATUS_MAX}, got ${status}`);
+    if (status > STATUS_MAX)
+      throw new RangeError(`a status must be at most ${STATUS_MAX}, got ${status}`);
     response = create(types.Response, headers, body, request);
   } catch (error) {
     if (!(body instanceof Uint8Array)) body?.cancel(error);
@@ -265,7 +293,7 @@ export function respond(request, { status, headers, body }) {
   }
   if (status !== 200) response.setStatusCode(status);
   request.release();
-  return response;
+  return { tag: "ok", val: response };
 }
 
 /**
@@ -287,9 +315,10 @@ export async function send({ method, url, path, headers, body, signal }) {
   signal.addEventListener("abort", wake);
   try {
     const response = await sending;
+    const headers = readHeaders(response);
     return {
       status: Number(response.getStatusCode()),
-      message: new Incoming(response, types.Response),
+      message: Object.assign(new Incoming(response, types.Response), { headers }),
     };
   } catch (/** @type {any} */ error) {
     signal.throwIfAborted();

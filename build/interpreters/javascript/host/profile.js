@@ -5,11 +5,12 @@ import { describeFrames } from "skep:usage";
 
 const DECLARATION = `skep:frames ${describeFrames()}`;
 
-/** Each instance calls this once. */
+/** Each instance calls this once. Returns whether the node is newer than 0.5.0. */
 export function declareFrames() {
   try {
     get(DECLARATION);
+    return true;
   } catch {
-    // A node of 0.5.0 has no profiler.
+    return false;
   }
 }

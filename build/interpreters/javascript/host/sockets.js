@@ -12,6 +12,7 @@ import { hold } from "./timers.js";
 
 /** @typedef {{address: string, family: number}} Address */
 /** @typedef {{address: string, family: string, port: number}} Endpoint */
+/** @typedef {(error: any, value?: any) => void} Callback It must not throw. */
 
 /** @type {Record<string, [string, number]>} each error's code and number on Linux */
 const CODES = {
@@ -30,8 +31,7 @@ const CODES = {
   "temporary-resolver-failure": ["EAI_AGAIN", -3001],
   timeout: ["ETIMEDOUT", -110],
 };
-/** A call that the host completes at once settles within this many jobs. */
-const JOBS_MAX = 3;
+const NOTHING_WRITTEN = Promise.resolve(0);
 
 /**
  * @param {{tag: string, val?: string}} cause
@@ -101,8 +101,8 @@ class Resource {
   handles = {};
   isClosed = false;
   #calls = 0;
-  /** @type {Set<() => void>} each makes a call's own task cancel it */
-  #cancellations = new Set();
+  /** @type {(() => void) | undefined} */
+  stopConnecting;
 
   /** @param {any} tcp */
   own(tcp) {
@@ -113,37 +113,31 @@ class Resource {
   close() {
     this.isClosed = true;
     openSockets.delete(this);
-    for (const cancel of this.#cancellations) cancel();
+    this.stopConnecting?.();
+    this.handles.input?.cancelRead();
+    this.handles.ending?.cancelRead();
+    this.handles.output?.cancelWrite();
     if (this.#calls > 0) return;
     for (const name of ["output", "input", "ending", "tcp"]) this.handles[name]?.[Symbol.dispose]();
     this.handles = {};
   }
 
-  /**
-   * Waits for a call that has just started in this task.
-   * @param {Promise<any>} call @param {() => void} cancel
-   */
-  async wait(call, cancel) {
-    let isSettled = false;
-    const settle = () => void (isSettled = true);
-    call.then(settle, settle);
+  /** Keeps the handles until a call has ended. @param {Promise<any>} call @param {Callback} next */
+  after(call, next) {
     this.#calls++;
-    for (let job = 0; job < JOBS_MAX && !isSettled; job++) await undefined;
-    let wake = () => {};
-    if (!isSettled) {
-      const parked = park();
-      this.#cancellations.add((wake = parked.wake));
-      parked.woken.then(() => isSettled || cancel());
-      if (this.isClosed) wake();
-    }
-    try {
-      return await call;
-    } finally {
-      this.#cancellations.delete(wake);
-      wake();
+    /** @param {unknown} value @param {unknown} [error] */
+    const settle = (value, error) => {
       this.#calls--;
       if (this.isClosed) this.close();
-    }
+      next(error, value);
+    };
+    call.then(settle, (error) => settle(undefined, error));
+  }
+
+  /** @param {Promise<any>} call */
+  wait(call) {
+    this.after(call, () => {});
+    return call;
   }
 }
 
@@ -166,7 +160,10 @@ export class Connection extends Resource {
       const any = to.tag === "ipv4" ? "0.0.0.0" : "::";
       if (localAddress || localPort) tcp.bind(toSocketAddress(localAddress || any, localPort ?? 0));
       const connecting = tcp.connect(to);
-      await this.wait(connecting, () => connecting.cancel?.());
+      const { woken, wake } = park();
+      this.stopConnecting = wake;
+      woken.then(() => connecting.cancel?.());
+      await this.wait(connecting).finally(wake);
       if (!this.isClosed) this.start();
     } catch (/** @type {any} */ error) {
       this.close();
@@ -185,26 +182,28 @@ export class Connection extends Resource {
     return this;
   }
 
-  /** @returns {Promise<Uint8Array | undefined>} nothing at the end */
-  async read() {
+  /** @param {Callback} done gets a chunk, or nothing at the end */
+  read(done) {
     const { input, ending } = this.handles;
-    const chunk = await this.wait(input.read(CHUNK_BYTES_MAX), () => input.cancelRead());
-    if (this.isClosed) return undefined;
-    if (chunk.length > 0) return chunk;
-    const { tag, val } = await this.wait(ending.read(), () => ending.cancelRead());
-    if (tag === "err") throw systemError(val, "read");
+    this.after(input.read(CHUNK_BYTES_MAX), (error, chunk) => {
+      if (error || this.isClosed) return done(error);
+      if (chunk.length > 0) return done(undefined, chunk);
+      this.after(ending.read(), (failure, end) =>
+        done(end?.tag === "err" ? systemError(end.val, "read") : failure),
+      );
+    });
   }
 
-  /** @param {Uint8Array} bytes */
-  async write(bytes) {
-    const { output } = this.handles;
-    for (let at = 0; at < bytes.length;) {
-      const part = bytes.subarray(at, at + CHUNK_BYTES_MAX);
-      const count =
-        !this.isClosed && (await this.wait(output.write(part), () => output.cancelWrite()));
-      if (!count) throw systemError({ tag: "connection-broken" }, "write");
-      at += count;
-    }
+  /** @param {Uint8Array} bytes @param {Callback} done */
+  write(bytes, done) {
+    const { length } = bytes;
+    const output = !this.isClosed && length > 0 && this.handles.output;
+    const part = length > CHUNK_BYTES_MAX ? bytes.subarray(0, CHUNK_BYTES_MAX) : bytes;
+    this.after(output ? output.write(part) : NOTHING_WRITTEN, (error, count) => {
+      if (error || count >= bytes.length) done(error);
+      else if (count > 0) this.write(bytes.subarray(count), done);
+      else done(systemError({ tag: "connection-broken" }, "write"));
+    });
   }
 
   /** Ends the output, after the last write. */
@@ -234,8 +233,7 @@ export class Listener extends Resource {
   /** @returns {Promise<Connection | undefined>} nothing once it is closed, also by the node */
   async accept() {
     while (!this.isClosed) {
-      const { input } = this.handles;
-      const tcp = await this.wait(input.read(1), () => input.cancelRead());
+      const tcp = await this.wait(this.handles.input.read(1));
       if (!tcp) break;
       const connection = new Connection();
       connection.own(tcp);

@@ -2,45 +2,56 @@
 // call belongs to the task that happens to run when it starts. A task ends when it has no call
 // left, and only the task itself can return its result or cancel its calls.
 
-/* global wit */
+import { isCurrentTask, releaseTask, retainTask } from "skep:tasks";
 
-import { afterTicks } from "./ticks.js";
+// An app may replace the global one, and the engine knows only its own.
+const { Promise } = globalThis;
+
+/** @returns {Promise<void>} resolves after all pending promise jobs */
+export const nextTurn = () => new Promise((resolve) => releaseTask(retainTask(), resolve));
 
 /** Keeps the current task alive. After `wake`, from any task, `woken` resolves in this one. */
 export function park() {
-  const { readable, writable } = wit.Stream(wit.Stream.U8);
+  const task = retainTask();
+  /** @type {PromiseWithResolvers<void>} */
+  const { promise: woken, resolve } = Promise.withResolvers();
   let isParked = true;
   return {
-    /** @type {Promise<void>} */
-    woken: readable.read(1).then(() => readable.drop()),
+    woken,
     wake() {
-      if (isParked) writable.drop();
+      if (isParked) releaseTask(task, resolve);
       isParked = false;
     },
   };
 }
 
 /**
- * Waits for a promise that another task may settle, and continues in the current one.
- * @template T
+ * Like `then`, for a promise that another task may settle. The handlers run in the current task.
+ * @template T, R
  * @param {Promise<T>} promise
- * @param {() => () => void} hold called if the task has to wait; its result is called afterwards
+ * @param {(value: T) => R} onValue @param {(error: unknown) => R} onError
+ * @returns {Promise<R>}
  */
-export async function inThisTask(promise, hold) {
-  let isSettled = false;
-  let wake = () => {};
-  const settle = () => {
-    isSettled = true;
-    wake();
-  };
-  promise.then(settle, settle);
-  // Until no job is left, only this task can settle it, and waiting needs no call of the host.
-  await new Promise((resolve) => afterTicks((wake = () => resolve(undefined))));
-  if (!isSettled) {
-    const [parked, release] = [park(), hold()];
-    wake = parked.wake;
-    await parked.woken;
-    release();
-  }
-  return await promise;
+export function thenInThisTask(promise, onValue, onError) {
+  const task = retainTask();
+  return new Promise((resolve, reject) => {
+    /** @param {(outcome: any) => R} handler @param {unknown} outcome */
+    const run = (handler, outcome) => {
+      try {
+        resolve(handler(outcome));
+      } catch (error) {
+        reject(error);
+      }
+    };
+    /** @type {typeof run} */
+    const resume = (handler, outcome) => {
+      if (!isCurrentTask(task)) return releaseTask(task, () => run(handler, outcome));
+      releaseTask(task);
+      run(handler, outcome);
+    };
+    Promise.resolve(promise).then(
+      (value) => resume(onValue, value),
+      (error) => resume(onError, error),
+    );
+  });
 }

@@ -17,6 +17,7 @@ export function nextTick(callback, ...args) {
 
 /** Call this when the app's code has returned to the event loop. */
 export function runTicks() {
+  if (ticks.length === 0) return;
   const outer = getContext();
   while (ticks.length > 0) {
     const due = ticks;

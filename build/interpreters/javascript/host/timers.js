@@ -1,11 +1,12 @@
 // The event loop: all timers share one wait for the host's clock.
 
-import { now, waitFor } from "wasi:clocks/monotonic-clock@0.3.0";
+import { milliseconds } from "skep:usage";
+import { waitFor } from "wasi:clocks/monotonic-clock@0.3.0";
 
 import { invalidArgType, requireSignal, requireType } from "../node/errors.js";
 import { captureAll, withCaptured } from "./context.js";
-import { park } from "./tasks.js";
-import { runTicks } from "./ticks.js";
+import { nextTurn, park } from "./tasks.js";
+import { afterTicks, runTicks } from "./ticks.js";
 
 /** @type {Timeout[]} by deadline */
 const timers = [];
@@ -18,7 +19,7 @@ let isStopped = false;
 /** @type {((value?: unknown) => void)[]} */
 const onIdle = [];
 
-export const milliseconds = () => Number(now()) / 1e6;
+export { milliseconds, nextTurn };
 
 /** @type {Set<{kind: string}>} */
 const resources = new Set();
@@ -59,13 +60,6 @@ export async function idle() {
   } while (references > 0);
 }
 
-/** Resolves after all pending promise jobs. */
-export function nextTurn() {
-  const { woken, wake } = park();
-  wake();
-  return woken;
-}
-
 /** No timer fires after this. */
 export function stopTimers() {
   isStopped = true;
@@ -73,13 +67,22 @@ export function stopTimers() {
 
 function update() {
   while (references === 0 && onIdle.length > 0) onIdle.pop()?.();
-  if (references === 0 || timers.length === 0) sleep?.wake();
-  else if (!isRunning) loop();
-  else if (sleep && timers[0].deadline < sleep.deadline) sleep.wake();
+  if (references === 0) return sleep?.wake();
+  // A wait outlasts a timer that is cleared, because the next one is usually due later.
+  if (timers.length === 0) return;
+  if (sleep && timers[0].deadline < sleep.deadline) sleep.wake();
+  if (isRunning) return;
+  isRunning = true;
+  afterTicks(startLoop);
+}
+
+/** Many timers are cleared in the turn that sets them. */
+function startLoop() {
+  isRunning = references > 0 && timers.length > 0;
+  if (isRunning) loop();
 }
 
 async function loop() {
-  isRunning = true;
   await nextTurn();
   while (references > 0 && timers.length > 0) {
     const { deadline } = timers[0];
@@ -137,13 +140,17 @@ class Timeout {
     this.close();
     // Rounded, so that the same start gives the same deadline.
     this.deadline = Math.round((time + this.#options.delay) * 1024) / 1024;
-    timers.splice(timers.findLastIndex(({ deadline }) => deadline <= this.deadline) + 1, 0, this);
+    let at = timers.length;
+    while (at > 0 && timers[at - 1].deadline > this.deadline) at--;
+    if (at === timers.length) timers.push(this);
+    else timers.splice(at, 0, this);
     return this.#set(true, this.#isReferenced);
   }
 
   close() {
     if (!this.#isScheduled) return this;
-    timers.splice(timers.indexOf(this), 1);
+    if (timers[timers.length - 1] === this) timers.pop();
+    else timers.splice(timers.indexOf(this), 1);
     return this.#set(false, this.#isReferenced);
   }
 
@@ -169,7 +176,8 @@ class Timeout {
   /** @param {boolean} isScheduled @param {boolean} isReferenced */
   #set(isScheduled, isReferenced) {
     references += +(isScheduled && isReferenced) - +(this.#isScheduled && this.#isReferenced);
-    [this.#isScheduled, this.#isReferenced] = [isScheduled, isReferenced];
+    this.#isScheduled = isScheduled;
+    this.#isReferenced = isReferenced;
     update();
     return this;
   }
@@ -276,7 +284,7 @@ export const promises = {
   setImmediate: (value, options) => settleAfter("setImmediate", undefined, value, options),
   /** @param {number} delay @param {unknown} value @param {unknown} options */
   async *setInterval(delay, value, options) {
-    for (let due = milliseconds(); ;) {
+    for (let due = milliseconds(); ; ) {
       due += delay || 0;
       yield await settleAfter("setTimeout", delay && due - milliseconds(), value, options);
     }

@@ -1,6 +1,6 @@
 // `node:buffer`.
 
-import { isUtf8 as isValid } from "skep:bytes";
+import { copyPart, isUtf8 as isValid, putUtf8, toUtf8 } from "skep:bytes";
 
 import { search, utf8Length, view } from "../web/bytes.js";
 import { codecOf, CODECS } from "./encodings.js";
@@ -176,11 +176,8 @@ Object.assign(Buffer, {
     }
     if (length !== undefined && list.length > 0) total = requireInteger(length, "length");
     const bytes = allocate(total);
-    for (let index = 0, at = 0; index < list.length && at < total; at += list[index++].length)
-      bytes.set(
-        at + list[index].length > total ? part(list[index], 0, total - at) : list[index],
-        at,
-      );
+    for (let index = 0, at = 0; index < list.length && at < total; index++)
+      at += copyPart(list[index], 0, total, bytes, at, total);
     return bytes;
   },
 });
@@ -235,22 +232,28 @@ function swap(bytes, size) {
 const methods = {
   /** @param {string} [encoding] @param {any} [start] @param {any} [end] */
   toString(encoding, start, end) {
-    const { toText } = codecOf(encoding);
+    const { name, toText } = codecOf(encoding);
     if (start === undefined && end === undefined) return toText(this);
     const { length } = this;
     start = start > 0 ? Math.trunc(start) : 0;
     end = end === undefined || end > length ? length : Math.trunc(end) || 0;
-    return end > start ? toText(part(this, start, end)) : "";
+    if (!(end > start)) return "";
+    return name === "utf8" ? toUtf8(this, start, end) : toText(part(this, start, end));
   },
   /** @param {string} text @param {any} offset @param {any} [length] @param {any} [encoding] */
   write(text, offset = 0, length, encoding) {
     if (typeof offset === "string" && length === undefined) [offset, encoding] = [0, offset];
-    else if (typeof length === "string") [length, encoding] = [undefined, length];
+    else if (typeof length === "string") {
+      encoding = length;
+      length = undefined;
+    }
     const room = this.length - requireInteger(offset, "offset", 0, this.length);
     if (length !== undefined) requireInteger(length, "length", 0, this.length);
     if (typeof text !== "string")
       throw coded("ERR_INVALID_ARG_TYPE", "argument must be a string", TypeError);
     const { name, toBytes } = codecOf(encoding || "utf8");
+    const whole = name === "utf8" ? putUtf8(this, offset, offset + (length ?? room), text) : -1;
+    if (whole >= 0) return whole;
     const bytes = toBytes(text);
     let count = Math.min(bytes.length, length ?? room, room);
     // Only whole characters are written.
@@ -289,13 +292,10 @@ const methods = {
     if (from < 0 || from > byteLength)
       throw outOfRange("sourceStart", `>= 0 && <= ${byteLength}`, from);
     if (end < 0) throw outOfRange("sourceEnd", ">= 0", end);
-    const count = Math.min(Math.min(end, byteLength) - from, target.byteLength - to);
-    if (count <= 0) return 0;
-    (target instanceof Uint8Array ? target : view(target)).set(
-      part(/** @type {any} */ (this), from, from + count),
-      to,
-    );
-    return count;
+    if (end > byteLength) end = byteLength;
+    if (end <= from || to >= target.byteLength) return 0;
+    const source = this instanceof Uint8Array ? this : view(this);
+    return copyPart(source, from, end, target instanceof Uint8Array ? target : view(target), to);
   },
   /** @param {Uint8Array} other */
   equals(other) {

@@ -177,7 +177,7 @@ export class ClientRequest extends OutgoingMessage {
     };
   }
 
-  /** @param {{status: number, message: host.Incoming}} reply */
+  /** @param {{status: number, message: host.Incoming & {headers: host.HeaderList}}} reply */
   #receive({ status, message }) {
     clearTimeout(this.#timer);
     if (this.destroyed) return message.cancel();
@@ -376,7 +376,7 @@ export function send({ method, url, headers, body, signal }) {
     if (body) request.useChunkedEncodingByDefault = true;
     if (!body || body instanceof Uint8Array) return void request.end(body);
     const pump = async () => {
-      for (let chunk; (chunk = await body.read());)
+      for (let chunk; (chunk = await body.read()); )
         await new Promise((done) => request.write(chunk, done));
       request.end();
     };

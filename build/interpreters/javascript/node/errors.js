@@ -18,10 +18,10 @@ export function requireType(value, name, type) {
 
 /** @param {any} value @param {string} name @returns {number} */
 export function requireInteger(value, name, min = 0, max = Number.MAX_SAFE_INTEGER) {
+  if (Number.isInteger(value) && value >= min && value <= max) return value;
   requireType(value, name, "number");
   if (!Number.isInteger(value)) throw outOfRange(name, "an integer", value);
-  if (value < min || value > max) throw outOfRange(name, `>= ${min} && <= ${max}`, value);
-  return value;
+  throw outOfRange(name, `>= ${min} && <= ${max}`, value);
 }
 
 /** @param {any} value @param {string} name @returns {number} */

@@ -1,6 +1,7 @@
 // The messages of `node:http`. The host or a socket (http1.js) carries them.
 
 import { Readable, Stream } from "node:stream";
+import { isHeaderValue } from "skep:bytes";
 
 import { refuse } from "../host/unsupported.js";
 import { concat } from "../web/bytes.js";
@@ -15,8 +16,6 @@ const QUEUED_BYTES_MAX = 64 * 1024;
 /** Node keeps only the first of each of these headers. */
 const SINGLE =
   /^(age|authorization|content-(length|type)|etag|expires|from|host|if-(un)?modified-since|last-modified|location|max-forwards|proxy-authorization|referer|retry-after|server|user-agent)$/;
-/** What `node:http` accepts in a header's value. */
-const VALUE = /^[\t\x20-\x7e\x80-\xff]*$/;
 const DEFAULTED = ["connection", "content-length", "date", "transfer-encoding"];
 export const START = Symbol("start");
 export const ABORT = Symbol("abort");
@@ -181,7 +180,7 @@ export function validateValue(name, value, label = "header content") {
     const message = `Invalid value "undefined" for header "${name}"`;
     throw coded("ERR_HTTP_INVALID_HEADER_VALUE", message, TypeError);
   }
-  if (VALUE.test(value)) return;
+  if (isHeaderValue(value)) return;
   throw coded(
     "ERR_INVALID_CHAR",
     `Invalid character in ${label}${name && ` ["${name}"]`}`,

@@ -191,17 +191,22 @@ export class Socket extends base(Duplex) {
     if (!connection || this.connecting || this.#isReading || this.#hasEnded) return;
     this.#isReading = true;
     this.#updateHold();
-    this.#after(connection, connection.read(), (error, chunk) => {
-      this.#isReading = this.#wantsData = false;
-      if (error) return void this.destroy(error);
-      this.#hasEnded = !chunk;
-      this.bytesRead += chunk?.length ?? 0;
-      const data = chunk ? asBuffer(chunk) : null;
-      const wantsMore = this[DIVERT] ? this[DIVERT](data) : this.push(data);
-      // Without a reader, the stream would not report its end.
-      if (!chunk) this.read(0);
-      else if (wantsMore || this.#wantsData) this._read();
+    connection.read((error, chunk) => {
+      if (this.#connection === connection) this.#resume(() => this.#receive(error, chunk));
     });
+  }
+
+  /** @param {Error | undefined} error @param {Uint8Array} [chunk] */
+  #receive(error, chunk) {
+    this.#isReading = this.#wantsData = false;
+    if (error) return void this.destroy(error);
+    this.#hasEnded = !chunk;
+    this.bytesRead += chunk?.length ?? 0;
+    const data = chunk ? Object.setPrototypeOf(chunk, Buffer.prototype) : null;
+    const wantsMore = this[DIVERT] ? this[DIVERT](data) : this.push(data);
+    // Without a reader, the stream would not report its end.
+    if (!chunk) this.read(0);
+    else if (wantsMore || this.#wantsData) this._read();
   }
 
   /** @param {Buffer} chunk @param {any} encoding @param {(error?: any) => void} done */
@@ -213,13 +218,11 @@ export class Socket extends base(Duplex) {
     this.#bytesSent += chunk.length;
     this.#isWriting = true;
     this.#updateHold();
-    const written = connection.write(chunk);
-    // A stream that is destroyed still waits for this callback.
-    const finish = (/** @type {unknown} */ error) => this.#connection === connection || done(error);
-    written.then(finish, finish).catch(reportError);
-    this.#after(connection, written, (error) => {
+    connection.write(chunk, (error) => {
+      // A stream that is destroyed still waits for this callback.
+      if (this.#connection !== connection) return queueMicrotask(() => done(error));
       this.#isWriting = false;
-      done(error);
+      this.#resume(() => done(error));
     });
   }
 
@@ -249,26 +252,16 @@ export class Socket extends base(Duplex) {
     timers.setImmediate(() => this.emit("close", Boolean(error)));
   }
 
-  /**
-   * Continues in the socket's context, unless the connection is closed by then.
-   * @template T
-   * @param {Connection} connection @param {Promise<T>} call
-   * @param {(error: any, value?: T) => void} next
-   */
-  #after(connection, call, next) {
-    /** @param {unknown} error @param {T} [value] */
-    const resume = (error, value) => {
-      if (this.#connection !== connection) return;
-      this[TOUCH]();
-      try {
-        withCaptured(this.#context, () => next(error, value));
-      } catch (thrown) {
-        reportError(thrown);
-      }
-      this.#updateHold();
-      runTicks();
-    };
-    call.then((value) => resume(undefined, value), resume).catch(reportError);
+  /** Continues in the socket's context. @param {() => void} next */
+  #resume(next) {
+    this[TOUCH]();
+    try {
+      withCaptured(this.#context, next);
+    } catch (thrown) {
+      reportError(thrown);
+    }
+    this.#updateHold();
+    runTicks();
   }
 
   /** As in Node, only a socket that waits for the network keeps the event loop running. */

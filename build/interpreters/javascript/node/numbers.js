@@ -43,6 +43,13 @@ function integers(size, isSigned, isLittle) {
     /** @this {Uint8Array} */
     read(at = 0) {
       check(this, at, size);
+      if (size === 4 || size === 2) {
+        const high = at + first;
+        const half = (this[high] << 8) | this[high + step];
+        if (size === 2) return isSigned ? (half << 16) >> 16 : half;
+        const word = (half << 16) | (this[high + step + step] << 8) | this[at + 3 - first];
+        return isSigned ? word : word >>> 0;
+      }
       let value = 0;
       for (let count = size, next = at + first; count > 0; count--, next += step)
         value = value * 256 + this[next];

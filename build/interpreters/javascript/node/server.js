@@ -291,7 +291,8 @@ export function dispatch(incoming) {
   const server = serving;
   if (!server?.listening || hasExited) return { status: 503, headers: [], body: null };
   const headers = incoming.headersWithHost();
-  const mark = headers.findIndex((header) => header[0] === UPGRADE_MARK);
+  let mark = headers.length - 1;
+  while (mark >= 0 && headers[mark][0] !== UPGRADE_MARK) mark--;
   if (mark < 0) return dispatchRequest(server, incoming, headers, incoming);
   headers.splice(mark, 1, ["upgrade", "websocket"], ["connection", "Upgrade"]);
   if (server.listenerCount("upgrade") === 0)
@@ -311,9 +312,12 @@ export function dispatch(incoming) {
 
 /** @param {any} socket @param {IncomingRequest} incoming @param {HeaderList} headers @param {Source} body */
 function requestOf(socket, { method, path: url, scheme }, headers, body) {
-  const request = Object.assign(new ServerRequest(socket, body, headers), { method, url });
-  const remoteAddress = request.headers["x-forwarded-for"]?.split(",").at(-1).trim();
-  Object.assign(socket, { remoteAddress, encrypted: scheme === "https" });
+  const request = new ServerRequest(socket, body, headers);
+  request.method = method;
+  request.url = url;
+  const clients = request.headers["x-forwarded-for"];
+  socket.remoteAddress = clients?.slice(clients.lastIndexOf(",") + 1).trim();
+  socket.encrypted = scheme === "https";
   // The host removes this header, and body parsers skip a request without it or a length.
   if (request.headers["content-type"] && !request.headers["content-length"] && method !== "GET") {
     request.headers["transfer-encoding"] = "chunked";
@@ -344,7 +348,8 @@ function dispatchRequest(server, incoming, headers, body) {
   const request = requestOf(socket, incoming, headers, body);
   if (body === incoming) incoming.retain();
   const response = new ServerResponse(request);
-  response.socket = Object.assign(socket, { _httpMessage: response }).on("close", closeResponse);
+  response.socket = socket.on("close", closeResponse);
+  response.socket._httpMessage = response;
   const untrack = track(server, socket, incoming.number);
   return new Promise((resolve, reject) => {
     response[START] = (content) => {

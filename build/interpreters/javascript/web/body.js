@@ -80,7 +80,7 @@ const isType = (pair) => pair[0] === "content-type";
  * @param {string} [type]
  */
 export function fill(body, value, type) {
-  if (value instanceof FormData) value = encodeForm(value);
+  if (typeof value !== "string" && value instanceof FormData) value = encodeForm(value);
   if (typeof value === "string") {
     body[CONTENT] = fromUtf8(value);
     type ??= "text/plain;charset=UTF-8";
@@ -141,7 +141,7 @@ async function chunksOf(body) {
   const content = take(body);
   if (content instanceof Uint8Array) return [content];
   const chunks = [];
-  for (let chunk; (chunk = await content?.read());) chunks.push(chunk);
+  for (let chunk; (chunk = await content?.read()); ) chunks.push(chunk);
   return chunks;
 }
 

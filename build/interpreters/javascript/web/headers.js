@@ -1,5 +1,7 @@
 // `Headers` of the Fetch standard.
 
+import { isHeaderValue } from "skep:bytes";
+
 import { LIST, Pairs, remove, replace, valuesOf } from "./pairs.js";
 
 export const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
@@ -25,7 +27,7 @@ export function headerName(name) {
 export function headerValue(value) {
   let text = `${value}`;
   if (text.trim() !== text) text = text.replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
-  if (VALUE.test(text)) return text;
+  if (isHeaderValue(text) || VALUE.test(text)) return text;
   throw new TypeError(
     `${JSON.stringify(text)} is not a valid header value: use one line of Latin-1`,
   );
