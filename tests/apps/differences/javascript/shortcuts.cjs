@@ -74,7 +74,10 @@ module.exports = {
   },
   async "timers with another global Promise"() {
     const Original = Promise;
-    globalThis.Promise = function () {};
+    globalThis.Promise = function (start) {
+      const promise = new Original(start);
+      this.then = promise.then.bind(promise);
+    };
     try {
       return await new Original((resolve) => setTimeout(setImmediate, 5, resolve, "fired"));
     } finally {
