@@ -28,6 +28,8 @@ typedef volatile struct {
   struct JSStackFrame *frame;
   JSContext *ctx;
   JSValue self;
+  // Makes the frame of `JS_CallInternal` 240 bytes, as `RESERVE_FRAME` would.
+  uint64_t reserved, also_reserved;
 } Cursor;
 
 // A value that is returned is on the stack.
@@ -35,6 +37,9 @@ typedef enum { UNHANDLED, THROWN, RETURNED, RETURNED_VALUE } Outcome;
 
 struct JSFunctionBytecode;
 static Outcome run_common_opcodes(Cursor *cursor);
+// Each inlined copy would enlarge the frame of `JS_CallInternal`, and so limit recursion.
+__attribute__((noinline)) static JSValue JS_ThrowTypeErrorAtom(JSContext *ctx, const char *format,
+                                                               JSAtom atom);
 static void collect_at_threshold(JSRuntime *rt);
 static JSCFunction js_function_hasInstance;
 static bool JS_IsCFunction(JSContext *ctx, JSValueConst value, JSCFunction *function, int magic);
