@@ -156,3 +156,15 @@ fn a_projects_own_tools_write_its_component() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_build_without_a_usable_cache_warns_that_it_has_no_lock() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    fs::copy(guest("files")?, daemon.dir().join("a.wasm"))?;
+    let script = r#"exec 2>&1; mkdir -p a/.wash
+        echo 'build: {command: cp ../a.wasm $WASH_COMPONENT_PATH}' > a/.wash/config.yaml
+        XDG_CACHE_HOME=$PWD/a.wasm skep build -t a a"#;
+    let printed = shell(&daemon, script)?;
+    ensure!(printed.contains("a.wasm/skep/locks: not a directory; run no other"), "{printed}");
+    Ok(())
+}

@@ -48,12 +48,27 @@ impl Lock {
         Ok(Self(file).inherited())
     }
 
-    /// Locks any path, with a file in the cache. Without a usable cache, the build goes on unlocked.
+    /// Locks any path, with a file in the cache. Without a usable cache, the build warns and goes on.
     pub(crate) async fn of(path: &Path, access: Access, subject: &str, note: Note) -> Option<Self> {
+        let warn = |error: &Error| {
+            note(&format!(
+                "Warning: {error}; run no other build of {subject} meanwhile, \
+                 or set XDG_CACHE_HOME to a writable directory"
+            ));
+        };
+        Self::wait_for(path, access, subject, note).await.inspect_err(warn).ok()
+    }
+
+    async fn wait_for(path: &Path, access: Access, subject: &str, note: Note) -> Result<Self> {
         // The path itself may appear or be replaced meanwhile.
-        let path = path.parent()?.canonicalize().ok()?.join(path.file_name()?);
+        let resolved = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        let path = resolved().unwrap_or_else(|| path.to_owned());
         let name = digest_of(path.as_os_str().as_encoded_bytes()).hex();
-        let file = open(&cache_directory()?.join(format!("locks/{name:.32}"))).ok()?;
+        let cache =
+            cache_directory().ok_or_else(|| Error::new("a lock needs a cache directory"))?;
+        let locks = cache.join("locks");
+        let failed = |error: io::Error| Error::io("cannot take a lock in", &locks, &error);
+        let file = open(&locks.join(&name[..32])).map_err(failed)?;
         let mut message = Some(waiting(subject));
         loop {
             let locked = match access {
@@ -61,7 +76,7 @@ impl Lock {
                 Access::Write => file.try_lock(),
             };
             if !matches!(locked, Err(TryLockError::WouldBlock)) {
-                return locked.ok().map(|()| Self(file));
+                return locked.map(|()| Self(file)).map_err(|error| failed(error.into()));
             }
             message.take().iter().for_each(|message| note(message));
             tokio::time::sleep(RETRY_EVERY).await;
