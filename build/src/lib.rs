@@ -25,8 +25,8 @@ pub use facts::is_generated;
 pub use formats::digest_of;
 pub use perform::{
     Artifact, BuildFiles, Docker, INSTALL_RUST_TARGET, InterpretedImage, Job, KnownInterpreter,
-    SpinImage, Unchanged, ask, compose, compose_file, context_metadata, export_interpreters,
-    project_marker,
+    SpinImage, Transcript, Unchanged, ask, compose, compose_file, context_metadata,
+    export_interpreters, project_marker,
 };
 pub use plan::Service;
 pub use plan::dockerfile::start::{Invocation, Launch};

@@ -17,11 +17,11 @@ pub struct BuildFiles {
     pub inputs: RefCell<BTreeMap<PathBuf, Option<Stamp>>>,
     /// Directories that a build writes.
     pub outputs: RefCell<BTreeSet<PathBuf>>,
-    /// The interpreter of the app that is being built, as soon as it is known.
-    pub interpreter: tokio::sync::watch::Sender<Option<KnownInterpreter>>,
+    /// The interpreters of the apps that are built, as soon as they are known.
+    pub interpreters: tokio::sync::watch::Sender<Vec<KnownInterpreter>>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct KnownInterpreter {
     pub path: PathBuf,
     /// The app's native packages may yet need another one.
@@ -30,12 +30,22 @@ pub struct KnownInterpreter {
 
 impl BuildFiles {
     pub(super) fn announce_interpreter(&self, path: &Path) {
-        self.interpreter
-            .send_replace(Some(KnownInterpreter { path: path.into(), is_guess: false }));
+        let known = KnownInterpreter { path: path.into(), is_guess: false };
+        self.interpreters.send_modify(|all| all.push(known));
     }
 
     pub(super) fn guess_interpreter(&self, path: &Path) {
-        self.interpreter.send_replace(Some(KnownInterpreter { path: path.into(), is_guess: true }));
+        let known = KnownInterpreter { path: path.into(), is_guess: true };
+        self.interpreters.send_modify(|all| all.push(known));
+    }
+
+    /// All builds make the same guess.
+    pub(super) fn withdraw_guess(&self) {
+        self.interpreters.send_modify(|all| {
+            if let Some(index) = all.iter().position(|it| it.is_guess) {
+                all.remove(index);
+            }
+        });
     }
 
     pub fn add_inputs(&self, files: impl IntoIterator<Item = PathBuf>) {

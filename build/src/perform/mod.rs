@@ -14,6 +14,7 @@ mod site;
 mod sources;
 mod spin;
 mod tools;
+mod transcript;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -30,6 +31,7 @@ use self::interpreted::cache::{Access, Lock};
 pub use self::interpreted::{Image as InterpretedImage, export_interpreters};
 pub use self::spin::Image as SpinImage;
 use self::tools::read;
+pub use self::transcript::Transcript;
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
 use crate::plan::{self, Plan, Request, Service, marker, scope};
@@ -171,6 +173,7 @@ impl Job<'_> {
     }
 
     pub async fn run(&self) -> Result<Artifact> {
+        let _lock = self.wait_for_trees().await;
         let (prepared, skipped) =
             self.reported(|report| (self.prepare(report), report.guesses.skipped.clone()));
         match prepared? {

@@ -7,7 +7,7 @@ use std::process::{Output, Stdio};
 
 use tokio::process::Command;
 
-use super::{Job, Note};
+use super::{Job, Note, transcript};
 use crate::diagnostics::{Error, Result};
 
 impl Job<'_> {
@@ -17,7 +17,8 @@ impl Job<'_> {
             .current_dir(self.context)
             .envs(self.variables.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))))
             .stdin(Stdio::null())
-            .stdout(io::stderr())
+            .stdout(transcript::output())
+            .stderr(transcript::output())
             .kill_on_drop(true);
         command
     }
@@ -38,7 +39,7 @@ impl Job<'_> {
 
 pub(super) async fn execute(command: &mut Command, install_hint: &str) -> Result<Output> {
     // tokio's `Command::output` would capture standard error and so hide compiler errors.
-    let child = command.spawn().map_err(|error| {
+    let child = transcript::spawn(|| command.spawn()).map_err(|error| {
         Error::io("cannot run", command.as_std().get_program().as_ref(), &error).hint(install_hint)
     })?;
     Ok(child.wait_with_output().await?)

@@ -9,6 +9,7 @@ mod fetch;
 mod imports;
 mod load;
 mod parts;
+mod schedule;
 mod upcoming;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use self::load::load_all;
 pub(super) use self::load::{Purpose, remove_trial_images};
 pub(super) use self::parts::parts_of;
 use self::parts::{Composer, Part, Paths, compose_ready_made};
+use self::schedule::Scheduled;
 use super::files::{self, Files, Found};
 use super::push::{self, Registries};
 use crate::client::Client;
@@ -368,7 +370,7 @@ impl Builds {
             is_quiet: false,
             may_ask: self.may_ask,
             keeps_lines: self.keeps_lines,
-            note: out::note,
+            note: schedule::note,
         }
     }
 
@@ -379,17 +381,23 @@ impl Builds {
         unchanged: Unchanged,
         edited: &[PathBuf],
     ) -> CliResult<BTreeMap<String, Artifact>> {
-        let mut built = BTreeMap::new();
+        let mut all = Vec::new();
         for image in &self.images {
-            warn_of_docker_options(&image.name, &image.build);
-            let is_quiet = are_in_other_contexts(edited, &image.context, &self.contexts);
-            let job = Job { unchanged, is_quiet, ..self.job(image, files) };
-            let artifact = job.run().await.map_err(skep_api::Error::from)?;
-            let (contexts, keeps_lines) = (&self.contexts, self.keeps_lines);
-            let composer = Composer { images, contexts, files, unchanged, keeps_lines };
-            let artifact = Box::pin(composer.complete(&image.name, artifact, &image.parts)).await?;
-            built.insert(image.tag.clone(), artifact);
+            let work = Box::pin(async move {
+                warn_of_docker_options(&image.name, &image.build);
+                let is_quiet = are_in_other_contexts(edited, &image.context, &self.contexts);
+                let job = Job { unchanged, is_quiet, ..self.job(image, files) };
+                let artifact = job.run().await.map_err(skep_api::Error::from)?;
+                let (contexts, keeps_lines) = (&self.contexts, self.keeps_lines);
+                let composer = Composer { images, contexts, files, unchanged, keeps_lines };
+                Box::pin(composer.complete(&image.name, artifact, &image.parts)).await
+            });
+            let parts = image.parts.iter().filter_map(|part| part.path.as_ref());
+            let contexts = Vec::from_iter(parts.chain([&image.context]));
+            all.push(Scheduled::new(&image.name, &contexts, work));
         }
+        let artifacts = schedule::run(all).await?;
+        let built = BTreeMap::from_iter(self.images.iter().map(|it| it.tag.clone()).zip(artifacts));
         built.iter().for_each(|(tag, artifact)| imports::warn_of_missing(tag, artifact));
         Ok(built)
     }
@@ -438,7 +446,7 @@ fn warn_of_docker_options(service: &str, build: &Build) {
         ("network", build.network.is_empty()),
     ] {
         if !is_unset {
-            out::note(&format!(
+            schedule::note(&format!(
                 "Ignoring build.{key} of service {service}: it applies only to Docker's builder"
             ));
         }

@@ -168,3 +168,30 @@ fn a_build_without_a_usable_cache_warns_that_it_has_no_lock() -> Result<()> {
     ensure!(printed.contains("a.wasm/skep/locks: not a directory; run no other"), "{printed}");
     Ok(())
 }
+
+#[test]
+fn services_build_side_by_side_with_their_output_in_order() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    fs::copy(guest("files")?, daemon.dir().join("a.wasm"))?;
+    // `a` goes on only once `c` runs, which needs the place of `b`.
+    let script = r#"exec 2>&1; export COMPOSE_PARALLEL_LIMIT=2; mkfifo started
+        project() {
+            mkdir -p $1/.wash; echo "$2; cp ../a.wasm \$WASH_COMPONENT_PATH" > $1/run
+            echo 'build: {command: sh run}' > $1/.wash/config.yaml
+        }
+        echo '{name: app, services: {a: {build: a}, b: {build: b}, c: {build: c}}}' > compose.yaml
+        project a 'cat ../started; echo @a'; project b 'seq 20000; echo @b >&2'
+        project c 'echo @c; echo > ../started'
+        skep build
+        project a 'cat ../started; echo @a; exit 3'; project b 'echo @b; echo > ../started; exit 4'
+        project c 'touch ../late'
+        skep build || test ! -e late"#;
+    let printed = shell(&daemon, script)?;
+    let lines = printed.lines().filter(|it| it.starts_with(['@', 'B']));
+    assert_eq!(
+        Vec::from_iter(lines).join(", "),
+        "Building a, @a, Building b, @b, Building c, @c, Building a, @a"
+    );
+    ensure!(printed.contains("a does not build: `sh run` failed (exit status: 3)"));
+    Ok(())
+}

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::diagnostics::{Error, Result};
-use crate::perform::Job;
+use crate::perform::{Job, transcript};
 
 thread_local! {
     /// By service and candidates, so that `skep up --watch` asks only once.
@@ -24,6 +24,7 @@ pub(in crate::perform) async fn choose(job: &Job<'_>, what: &str, all: &[String]
     if !job.may_ask {
         return Err(open);
     }
+    transcript::turn().await?;
     let index = ask(job.note, name, what, all).await.ok_or(open)?;
     (job.note)(&format!("`--target {}` skips this question", all[index]));
     ANSWERS.with_borrow_mut(|answers| answers.insert(key, index));

@@ -13,6 +13,7 @@ use skep_images::SourceImage;
 use tempfile::TempDir;
 
 use self::tree::Trees;
+use super::interpreted::cache::{Access, Lock};
 use super::tools::{read, write};
 use super::{Artifact, BuildFiles, Job, Surveyed, archive, npm};
 use crate::diagnostics::{Error, Origin, Report, Result};
@@ -207,6 +208,21 @@ impl Job<'_> {
         }
     }
 
+    /// A service keeps its packages when its target changes. A single image's name may be new each time.
+    fn tree_owner(&self) -> &str {
+        if self.services.is_empty() && self.docker.service.is_none() { "" } else { self.name }
+    }
+
+    /// Waiting in [`Trees::lock`] would stop this command's other builds, whose locks the holder may need.
+    pub(super) async fn wait_for_trees(&self) -> Option<Lock> {
+        let file = match self.docker.file {
+            "" => self.context.join(DOCKERFILE).is_file().then_some(DOCKERFILE)?,
+            file => file,
+        };
+        let path = self.context.join(format!("{file}\0{}", self.tree_owner()));
+        Lock::of(&path, Access::Write, "this project", self.note).await
+    }
+
     fn lay_out(
         &self,
         context: &Context<'_>,
@@ -214,9 +230,7 @@ impl Job<'_> {
         mut layout: Layout,
         report: &mut Report,
     ) -> Result<Prepared> {
-        // A service keeps its packages when its target changes. A single image's name may be new each time.
-        let is_single = self.services.is_empty() && self.docker.service.is_none();
-        let owner = if is_single { "" } else { self.name };
+        let owner = self.tree_owner();
         let trees = Trees::lock(&facts.root, &format!("{}\0{owner}", context.name), self.note)?;
         let scripts = layout.outputs.iter().flat_map(|output| output.script.files.values());
         self.files.add_inputs(layout.files.values().chain(scripts).filter_map(
@@ -314,8 +328,8 @@ impl Prepared {
     }
 
     pub(super) async fn run(&self, outer: &Job<'_>) -> Result<Artifact> {
-        let interpreter = outer.files.interpreter.clone();
-        let (layout, files) = (&self.layout, BuildFiles { interpreter, ..BuildFiles::default() });
+        let interpreters = outer.files.interpreters.clone();
+        let (layout, files) = (&self.layout, BuildFiles { interpreters, ..BuildFiles::default() });
         let mut job = self.job(outer, &files);
         let Some(trees) = &self.trees else { return Box::pin(job.run_project()).await };
         let outside = Arc::new(TempDir::with_prefix("skep-build-")?);

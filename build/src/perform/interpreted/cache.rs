@@ -12,22 +12,22 @@
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::io::{FdFlags, fcntl_setfd};
 use tempfile::TempDir;
 
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
-use crate::perform::Note;
 use crate::perform::tools::{cache_directory, remove_directory};
+use crate::perform::{Note, transcript};
 
 /// The file that locks a directory of the cache.
 pub(super) const LOCK: &str = "lock";
 /// Unlike a blocked thread, a build that polls can be cancelled.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
-pub(crate) struct Lock(File);
+pub(crate) struct Lock(Arc<File>);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
@@ -45,7 +45,7 @@ impl Lock {
             note(&waiting(subject));
             file.lock().map_err(failed)?;
         }
-        Ok(Self(file).inherited())
+        Ok(Self(file.into()).inherited())
     }
 
     /// Locks any path, with a file in the cache. Without a usable cache, the build warns and goes on.
@@ -76,7 +76,7 @@ impl Lock {
                 Access::Write => file.try_lock(),
             };
             if !matches!(locked, Err(TryLockError::WouldBlock)) {
-                return locked.map(|()| Self(file)).map_err(|error| failed(error.into()));
+                return locked.map(|()| Self(file.into())).map_err(|error| failed(error.into()));
             }
             message.take().iter().for_each(|message| note(message));
             tokio::time::sleep(RETRY_EVERY).await;
@@ -85,8 +85,7 @@ impl Lock {
 
     /// Has the build's tools keep it if this process is killed.
     pub(crate) fn inherited(self) -> Self {
-        // This fails only for a closed file.
-        let _ = fcntl_setfd(&self.0, FdFlags::empty());
+        transcript::inherit(&self.0);
         self
     }
 }

@@ -1,9 +1,9 @@
 //! JavaScript and TypeScript. `build/interpreters/javascript/` has the interpreter and the tools.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{fs, io};
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use crate::diagnostics::{Error, Result};
 use crate::formats::decode;
 use crate::perform::npm::Built;
 use crate::perform::tools::read;
-use crate::perform::{Note, Unchanged};
+use crate::perform::{Note, Unchanged, transcript};
 use crate::plan::JavaScriptApp;
 use crate::plan::env_templates::{EXAMPLE, only_names};
 
@@ -121,18 +121,19 @@ fn command(program: &str, directory: &Path) -> Command {
     command
         .current_dir(directory)
         .stdin(Stdio::null())
-        .stdout(io::stderr())
-        .stderr(Stdio::inherit());
+        .stdout(transcript::output())
+        .stderr(transcript::output());
     command
 }
 
 /// Returns the standard output, if it is piped.
 fn run(command: &mut Command, purpose: &str) -> Result<String> {
     let program = PathBuf::from(command.get_program());
-    let output = command.output().map_err(|error| {
+    let child = transcript::spawn(|| command.spawn()).map_err(|error| {
         Error::io("cannot run", &program, &error)
             .hint("install Node.js 20 or later, with npm, from https://nodejs.org")
     })?;
+    let output = child.wait_with_output()?;
     if !output.status.success() {
         let (program, status) = (program.display(), output.status);
         return Err(Error::new(format!("cannot {purpose}: {program} failed ({status})")));

@@ -34,7 +34,7 @@ use self::project::Steps;
 use self::versions::Versions;
 use super::dockerfile::Placement;
 use super::tools::{cache_directory, read, remove_directory, write};
-use super::{Artifact, Job, Note, Unchanged, archive, npm, sources};
+use super::{Artifact, Job, Note, Unchanged, archive, npm, sources, transcript};
 use crate::diagnostics::{Error, Guesses, Result};
 use crate::facts::Facts;
 use crate::formats::digest_of;
@@ -160,6 +160,7 @@ pub(super) async fn python(
         Ok((python::prepare(&project, &app, &cache, versions, unchanged, note)?, app))
     })
     .await?;
+    job.files.withdraw_guess();
     let component = python::own_interpreter(&deps).unwrap_or(usual);
     job.files.announce_interpreter(&component);
     blocking(move || {
@@ -265,7 +266,7 @@ fn ignore_arguments(job: &Job<'_>) {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(transcript::carried(work)).await;
     done.map_err(|error| Error::new(format!("the build stopped: {error}")))?
 }
 

@@ -9,16 +9,16 @@
 //!
 //! An image reads only the second, whose files never change, and so needs no lock.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use std::{fs, io};
 
 use super::versions::{SETTING, Versions};
 use super::{cache, requirements};
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
-use crate::perform::{Note, Unchanged};
+use crate::perform::{Note, Unchanged, transcript};
 use crate::plan::PythonApp;
 use crate::plan::python::Entry;
 use crate::plan::requirements::Requirements;
@@ -30,6 +30,8 @@ pub(super) const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/
 pub(super) const WARNINGS: &str = "warnings.txt";
 /// The file with which the scripts report that the user has accepted the release's versions.
 const ACCEPTED: &str = "accepted";
+/// The value of [`SETTING`] with which the scripts stop with that file instead of asking.
+const DEFER: &str = "defer";
 /// Tells `adaptations.py` for which older Python the project is written.
 const DECLARED: &str = "SKEP_DECLARED_PYTHON";
 /// The file that tells an installation from those that it has replaced.
@@ -81,10 +83,14 @@ pub(super) fn prepare(
         let work = cache::draft(cache)?;
         let mut python = resolving_step(work.path(), "dependencies", project, app, versions)?;
         python.envs((unchanged == Unchanged::Rebuild).then_some(("UV_NO_CACHE", "1")));
-        run(&mut python, "dependencies")?;
+        let defers = versions == Versions::Ask && transcript::is_hidden();
+        run(python.envs(defers.then_some((SETTING, DEFER))), "dependencies")?;
         if work.path().join(ACCEPTED).exists() {
-            write(&accepted, "")?;
             drop((work, lock));
+            match defers {
+                true => tokio::runtime::Handle::current().block_on(transcript::turn())?,
+                false => write(&accepted, "")?,
+            }
             return prepare(project, app, caches, versions, unchanged, note);
         }
         let id = digest_of(work.path().as_os_str().as_encoded_bytes()).hex();
@@ -192,11 +198,12 @@ fn step(work: &Path, name: &str) -> Command {
 }
 
 fn run(python: &mut Command, step: &str) -> Result<()> {
-    let status = python.stdin(Stdio::null()).stdout(io::stderr()).status().map_err(|error| {
+    python.stdin(Stdio::null()).stdout(transcript::output()).stderr(transcript::output());
+    let mut child = transcript::spawn(|| python.spawn()).map_err(|error| {
         Error::new(format!("cannot run `python3`: {error}"))
             .hint("install Python 3.9 or later, with pip or venv")
     })?;
-    if status.success() {
+    if child.wait()?.success() {
         return Ok(());
     }
     Err(Error::new(format!("cannot build the Python {step}; the reason is above")))

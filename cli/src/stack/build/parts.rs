@@ -18,7 +18,6 @@ use skep_images::Composition;
 
 use super::fetch::{Images, not_a_component};
 use crate::error::{CliError, CliResult};
-use crate::out;
 use crate::stack::files::Found;
 
 /// The name of a main component that is built.
@@ -170,7 +169,7 @@ impl Composer<'_> {
             is_quiet: false,
             may_ask: false,
             keeps_lines: self.keeps_lines,
-            note: out::note,
+            note: super::schedule::note,
         };
         match Box::pin(job.run()).await.map_err(skep_api::Error::from)? {
             Artifact::Component(wasm) => Ok(loaded(part.role, &part.name, None, wasm)),

@@ -25,7 +25,8 @@ const REBUILD_DELAY: Duration = Duration::from_secs(2);
 
 /// Sends the interpreters that the builds of `tags` announce, for as long as it is polled.
 pub(super) async fn send_all(client: &Client, files: &BuildFiles, tags: &[&str]) -> Infallible {
-    let (mut announced, mut digests) = (files.interpreter.subscribe(), BTreeMap::new());
+    let (mut announced, mut digests) = (files.interpreters.subscribe(), BTreeMap::new());
+    let mut sent = Vec::new();
     while announced.changed().await.is_ok() {
         let mut delay = REBUILD_DELAY;
         for tag in tags {
@@ -34,13 +35,19 @@ pub(super) async fn send_all(client: &Client, files: &BuildFiles, tags: &[&str])
             }
         }
         tokio::time::sleep(delay).await;
-        let known = announced.borrow_and_update().clone();
-        let Some(KnownInterpreter { path, is_guess }) = known else { continue };
-        if !digests.contains_key(&path) {
-            digests.insert(path.clone(), digest(&path).await);
-        }
-        if let Some(component) = digests[&path] {
-            let _ = send(client, &path, UpcomingInterpreter { component, is_guess }).await;
+        let all = announced.borrow_and_update().clone();
+        for known in all {
+            if sent.contains(&known) {
+                continue;
+            }
+            sent.push(known.clone());
+            let KnownInterpreter { path, is_guess } = known;
+            if !digests.contains_key(&path) {
+                digests.insert(path.clone(), digest(&path).await);
+            }
+            if let Some(component) = digests[&path] {
+                let _ = send(client, &path, UpcomingInterpreter { component, is_guess }).await;
+            }
         }
     }
     std::future::pending().await

@@ -1,0 +1,188 @@
+//! Runs one command's builds side by side, with the output and the error that they would have in turn.
+//!
+//! The first unfinished build has the terminal. After a failure, later builds start no further tool.
+//! A running tool is awaited, because killing it would leave its children writing without a lock.
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use skep_build::{Artifact, Transcript};
+
+use crate::error::{CliError, CliResult};
+use crate::{escape, out};
+
+/// As in Docker Compose.
+const LIMIT: &str = "COMPOSE_PARALLEL_LIMIT";
+const OUTPUT_INTERVAL: Duration = Duration::from_millis(25);
+const CARGO: &str = "Cargo.toml";
+const PACKAGE: &str = "package.json";
+
+/// One image's build.
+pub(super) struct Scheduled<'a> {
+    name: &'a str,
+    footprint: Footprint,
+    /// `None` once it has started.
+    work: Option<LocalBoxFuture<'a, CliResult<Artifact>>>,
+    transcript: Transcript,
+    result: Option<CliResult<Artifact>>,
+}
+
+/// What a build may share with another.
+#[derive(Default)]
+struct Footprint {
+    paths: Vec<PathBuf>,
+    /// Cargo uses all cores, and projects may write the same file in one target directory.
+    has_cargo: bool,
+    /// It takes finished files, which any earlier build may write.
+    is_prebuilt: bool,
+}
+
+/// Shows a line of the calling build, in its turn.
+pub(super) fn note(text: &str) {
+    if !Transcript::add(&escape::block(text)) {
+        out::note(text);
+    }
+}
+
+/// Returns the results in the order of `builds`.
+pub(super) async fn run(mut builds: Vec<Scheduled<'_>>) -> CliResult<Vec<Artifact>> {
+    let (limit, mut running, mut shown) = (limit()?, FuturesUnordered::new(), 0);
+    let mut has_announced_wait = false;
+    loop {
+        while let Some(build) = builds.get(shown) {
+            out::raw_note(&build.transcript.show());
+            let Some(Ok(_)) = build.result else { break };
+            shown += 1;
+        }
+        let failed = builds.iter().position(|it| matches!(it.result, Some(Err(_))));
+        let end = failed.unwrap_or(builds.len());
+        builds[end..].iter().for_each(|it| it.transcript.cancel());
+        for index in shown..end {
+            if running.len() < limit
+                && let Some((build, earlier)) = builds[shown..=index].split_last_mut()
+                && let Some(work) = build.start(earlier)
+            {
+                running.push(work.map(move |result| (index, result)));
+            }
+        }
+        match tokio::time::timeout(OUTPUT_INTERVAL, running.next()).await {
+            Ok(Some((index, result))) => builds[index].result = Some(result),
+            Ok(None) => return builds.into_iter().filter_map(|it| it.result).collect(),
+            Err(_) if failed == Some(shown) && !has_announced_wait => {
+                let others = builds.iter().filter(|it| it.work.is_none() && it.result.is_none());
+                let others = Vec::from_iter(others.map(|it| it.name)).join(", ");
+                let name = builds[shown].name;
+                out::note(&format!(
+                    "The build of {name} failed; waiting for the tools of {others}"
+                ));
+                has_announced_wait = true;
+            }
+            Err(_) => builds.iter().for_each(|it| it.transcript.drain()),
+        }
+    }
+}
+
+fn limit() -> CliResult<usize> {
+    let limit = match std::env::var(LIMIT).unwrap_or_default().as_str() {
+        "" | "-1" | "0" => std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
+        text => text.parse().map_err(|_| {
+            CliError::new(format!("{LIMIT} must be a number of builds, got `{text}`"))
+                .hint("set it to 1 to build in turn, or unset it for one build per core")
+        })?,
+    };
+    Ok(limit.get())
+}
+
+impl<'a> Scheduled<'a> {
+    /// `contexts` are those of the service and its parts.
+    pub(super) fn new(
+        name: &'a str,
+        contexts: &[&PathBuf],
+        work: LocalBoxFuture<'a, CliResult<Artifact>>,
+    ) -> Self {
+        let (footprint, transcript) = (Footprint::of(contexts), Transcript::default());
+        Self { name, footprint, work: Some(work), transcript, result: None }
+    }
+
+    /// `None` if it has started or must wait. `earlier` are the builds whose output comes first.
+    fn start(&mut self, earlier: &[Self]) -> Option<LocalBoxFuture<'a, CliResult<Artifact>>> {
+        let blocks = |it: &Self| it.result.is_none() && self.footprint.follows(&it.footprint);
+        if self.work.is_none() || earlier.iter().any(blocks) {
+            return None;
+        }
+        if !earlier.is_empty() {
+            self.transcript = Transcript::hidden().ok()?;
+        }
+        Some(self.transcript.record(self.work.take()?).boxed_local())
+    }
+}
+
+impl Footprint {
+    fn of(contexts: &[&PathBuf]) -> Self {
+        let mut footprint = Self::default();
+        for context in contexts {
+            let mut path = context.canonicalize().unwrap_or_else(|_| context.to_path_buf());
+            // A Spin manifest.
+            if path.extension() == Some("toml".as_ref()) {
+                path.pop();
+            }
+            let has = |name: &str| path.join(name).exists();
+            footprint.has_cargo |= has(CARGO);
+            footprint.is_prebuilt |= !path.is_dir() || (has("index.html") && !has(PACKAGE));
+            let workspace = path.ancestors().filter(|it| has(PACKAGE) && is_workspace(it)).last();
+            footprint.paths.push(workspace.unwrap_or(&path).to_owned());
+        }
+        footprint
+    }
+
+    fn follows(&self, earlier: &Self) -> bool {
+        let overlaps = |own: &PathBuf| {
+            earlier.paths.iter().any(|other| own.starts_with(other) || other.starts_with(own))
+        };
+        self.is_prebuilt || (self.has_cargo && earlier.has_cargo) || self.paths.iter().any(overlaps)
+    }
+}
+
+/// Its members share `node_modules`, and may import each other's output.
+fn is_workspace(directory: &Path) -> bool {
+    directory.join("pnpm-workspace.yaml").exists()
+        || std::fs::read_to_string(directory.join(PACKAGE))
+            .is_ok_and(|text| text.contains("\"workspaces\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_waits_only_for_those_that_may_write_its_files() {
+        let root = tempfile::tempdir().unwrap();
+        let files = "a/app.py a/in/app.py ab/spin.toml site/index.html r/Cargo.toml s/Cargo.toml \
+                     w/pnpm-workspace.yaml w/x/package.json w/y/package.json";
+        for file in files.split(' ').map(|name| root.path().join(name)) {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "").unwrap();
+        }
+        let of = |name: &str| Footprint::of(&[&root.path().join(name)]);
+        for (earlier, later, waits) in [
+            ("a", "ab", false),
+            ("a", "ab/../a", true),
+            ("a", "a/in", true),
+            ("a/in", "a", true),
+            ("a", "ab/spin.toml", false),
+            ("a", "new.wasm", true),
+            ("a", "site", true),
+            ("site", "a", false),
+            ("r", "s", true),
+            ("r", "a", false),
+            ("w/x", "w/y", true),
+            ("w/x", "a", false),
+        ] {
+            assert_eq!(of(later).follows(&of(earlier)), waits, "{earlier}, {later}");
+        }
+    }
+}
