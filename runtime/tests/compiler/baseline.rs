@@ -41,6 +41,9 @@ pub(crate) async fn only_the_first_tasks_get_baseline_code() {
     node.runtime.prefer_baseline();
     let is_supported = cfg!(target_arch = "x86_64");
     let (digest, path) = node.large(TAIL_CALL);
+    // This failure passes.
+    let (_, other) = node.large(EXCEPTION);
+    node.runtime.precompile_interpreter(digest, &other).await.unwrap_err();
     node.runtime.precompile_interpreter(digest, &path).await.unwrap();
     assert_eq!(node.runtime.code_for(&engine_name(), &digest).is_none(), is_supported);
     let requested = node.runtime.compile_for(&(engine_name() + "-winch"), digest, &path).await;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | optimised code | that |
 //! | none | baseline code, and the optimising compiler starts in the background |
-//! | seen either compiler fail so | optimised code, once it is compiled in the ordinary way |
+//! | just seen a lasting or repeated failure of either compiler | optimised code, once it is compiled in the ordinary way |
 //!
 //! Baseline code has its own directory and fingerprint in the cache, so no lookup of optimised code
 //! finds it, and no other node can request it. It survives a restart, after which the next task starts
@@ -31,13 +31,39 @@ use crate::{Component, PrepareError};
 
 /// How often a compilation in the background gives way and starts again. Then it takes an ordinary turn.
 const YIELDS_MAX: usize = 3;
+/// How often a failure that may pass, such as a killed compiler, leaves the next task to try again.
+const RETRIES_MAX: usize = 2;
+/// How long a failure counts.
+const FAILURE_TIME: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Baselines {
     is_preferred: AtomicBool,
     loaded: tokio::sync::Mutex<BTreeMap<Digest, Weak<Prepared>>>,
     optimising: Mutex<BTreeSet<Digest>>,
-    refused: Mutex<BTreeSet<Digest>>,
+    failures: Mutex<BTreeMap<Digest, Failures>>,
+}
+
+#[derive(Default)]
+struct Failures {
+    recent: Vec<Instant>,
+    /// The component itself is the cause.
+    is_lasting: bool,
+}
+
+impl Failures {
+    fn add(&mut self, error: &PrepareError, now: Instant) {
+        self.recent.push(now);
+        self.is_lasting |= match error {
+            PrepareError::Limit(limit) => limit.is_lasting(),
+            other => matches!(other, PrepareError::Compile(_) | PrepareError::Module(_)),
+        };
+    }
+
+    fn allow_retry(&mut self, now: Instant) -> bool {
+        self.recent.retain(|at| now.duration_since(*at) < FAILURE_TIME);
+        !self.is_lasting && self.recent.len() <= RETRIES_MAX
+    }
 }
 
 impl Runtime {
@@ -60,7 +86,10 @@ impl Runtime {
                     self.optimise_later(component, wasm);
                     return Ok(loaded);
                 }
-                Err(error) => self.refuse_baseline(component, &error),
+                Err(error) => {
+                    self.remove_baseline(component);
+                    self.note_failure(component, &error);
+                }
             }
         }
         Box::pin(self.prepare(component, wasm)).await
@@ -96,7 +125,7 @@ impl Runtime {
         // No tenant is charged for it, so stopping a task must not make it start again.
         let compiled = tokio::spawn(skep_api::boxed(async move {
             let compiled = runtime.compile_baseline(&target, component, &wasm).await;
-            compiled.inspect_err(|error| runtime.refuse_baseline(component, error)).ok()?
+            compiled.inspect_err(|error| runtime.note_failure(component, error)).ok()?
         }));
         compiled.await.ok()?.filter(|_| self.needs_baseline(component))
     }
@@ -110,7 +139,7 @@ impl Runtime {
         tokio::spawn(skep_api::boxed(async move {
             match runtime.optimise(component, &wasm).await {
                 Ok(()) => runtime.remove_baseline(component),
-                Err(error) => runtime.refuse_baseline(component, &error),
+                Err(error) => runtime.note_failure(component, &error),
             }
             runtime.0.baselines.optimising.lock().remove(&component);
         }));
@@ -118,14 +147,16 @@ impl Runtime {
 
     /// Removes the baseline code that no task will start on, and forgets unwanted components. Blocks.
     pub(super) fn retain_baselines(&self, wanted: impl Fn(&Digest) -> bool) {
-        self.0.baselines.refused.lock().retain(wanted);
+        self.0.baselines.failures.lock().retain(|component, _| wanted(component));
         let mut replaced = self.code_sizes();
         replaced.retain(|component, _| self.has_code(component));
         replaced.into_keys().for_each(|component| self.remove_baseline(component));
     }
 
     fn needs_baseline(&self, component: Digest) -> bool {
-        !self.has_code(&component) && !self.0.baselines.refused.lock().contains(&component)
+        let allows = |failures: &mut Failures| failures.allow_retry(Instant::now());
+        !self.has_code(&component)
+            && self.0.baselines.failures.lock().get_mut(&component).is_none_or(allows)
     }
 
     async fn compile_baseline(
@@ -197,17 +228,39 @@ impl Runtime {
         Box::pin(compile).await.map(drop)
     }
 
-    /// Later tasks take the ordinary way, which reports a lasting failure and copes with a full disk.
-    fn refuse_baseline(&self, component: Digest, error: &PrepareError) {
-        tracing::warn!(%component, %error, "new tasks of this component wait for optimised code");
-        self.0.baselines.refused.lock().insert(component);
-        self.remove_baseline(component);
+    /// Without a retry, tasks take the ordinary way, which reports the failure and copes with a full disk.
+    fn note_failure(&self, component: Digest, error: &PrepareError) {
+        self.0.baselines.failures.lock().entry(component).or_default().add(error, Instant::now());
+        if self.needs_baseline(component) {
+            tracing::warn!(%component, %error, "cannot prepare an interpreter; its next task tries again");
+        } else {
+            tracing::warn!(%component, %error, "new tasks of this component wait for optimised code");
+            self.remove_baseline(component);
+        }
     }
 
     /// A running task keeps its mapping.
     fn remove_baseline(&self, component: Digest) {
         if let Some(target) = OWN.baseline() {
             CodeCache::at(&self.0.config.cache_dir, target.fingerprint()).remove(&component);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_fault_of_the_component_ends_retries_for_good() {
+        for (error, count, expected) in [
+            (PrepareError::Compiler("killed".into()), RETRIES_MAX, [true, true]),
+            (PrepareError::Keep("no space".into()), RETRIES_MAX + 1, [false, true]),
+            (PrepareError::Compile("unsupported".into()), 1, [false, false]),
+        ] {
+            let (mut failures, now) = (Failures::default(), Instant::now());
+            (0..count).for_each(|_| failures.add(&error, now));
+            assert_eq!([now, now + FAILURE_TIME].map(|at| failures.allow_retry(at)), expected);
         }
     }
 }
