@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skep_api::{Bytes, RoutePorts};
@@ -198,6 +199,7 @@ fn run_node(
     options: NodeOptions,
     restart: impl FnOnce() -> std::io::Error,
 ) -> CliResult<()> {
+    reap_inherited_children();
     // For the node's own work, and the connections of http tasks: guests have threads of their own.
     // Files are read and components are compiled on temporary threads.
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -219,6 +221,16 @@ fn run_node(
             let error = restart();
             Err(CliError::new(format!("cannot restart the daemon: {error}")))
         }
+    }
+}
+
+/// A restart keeps the process, and so the children that it has just killed, such as a compiler.
+fn reap_inherited_children() {
+    let children = std::fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
+    for child in children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)) {
+        // Without the thread, only a zombie remains.
+        let _ =
+            std::thread::Builder::new().spawn(move || waitpid(Some(child), WaitOptions::empty()));
     }
 }
 

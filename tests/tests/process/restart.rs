@@ -268,3 +268,11 @@ fn a_restart_survives_a_crash_and_the_loss_of_the_seal_key_and_the_access_log() 
     ensure!(http::get(port, "/")?.status == 200);
     Ok(())
 }
+
+#[test]
+fn a_child_from_before_the_start_leaves_no_zombie() -> Result<()> {
+    let launcher = ["sh", "-c", r#"true & exec "$@""#, "sh"].map(str::to_owned).to_vec();
+    let daemon = Daemon::start_with(Setup { launcher, ..Setup::default() })?;
+    let list = format!("/proc/{0}/task/{0}/children", daemon.pid()?);
+    wait_for("no child", || Ok(fs::read_to_string(&list)?), String::is_empty).map(drop)
+}
