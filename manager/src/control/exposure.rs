@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{ConfigSpec, Error, Result, ServiceSpec};
+use skep_api::{ConfigSpec, Error, FileExposure, Result, ServiceSpec};
 use skep_images::Silent;
 use skep_manager_core::{
     Change, View, check_exposure_with_templates, may_expose_files, secret_templates,
@@ -34,7 +34,9 @@ impl Inner {
             }
         };
         let templates = secret_templates(&self.view(), spec, deployed);
-        let spec = spec.clone();
+        let mut spec = spec.clone();
+        let is_site = image.app.as_ref().is_some_and(|app| app.site.is_some());
+        let unused = if is_site { take_site_files(&mut spec) } else { None };
         let checked = tokio::task::spawn_blocking(move || {
             let enclosing = |part: usize, path: &str| {
                 // An app's data usually lies beside its sources, which an interpreter does not serve.
@@ -43,7 +45,8 @@ impl Inner {
             };
             check_exposure_with_templates(&spec, image.app.as_ref(), &enclosing, templates)
         });
-        checked.await.map_err(|error| Error::internal(error.to_string()))?
+        let warnings = checked.await.map_err(|error| Error::internal(error.to_string()))??;
+        Ok(warnings.into_iter().chain(unused).collect())
     }
 
     /// Warns of the MQTT queues that `changes` to `view` leave behind.
@@ -79,4 +82,18 @@ impl Inner {
         }
         Ok(())
     }
+}
+
+/// Removes a static site's secrets and configs from the checks for Spin apps, and returns their warning.
+fn take_site_files(spec: &mut ServiceSpec) -> Option<String> {
+    let component = &mut spec.task.component;
+    let has_files = !component.secrets.is_empty() || !component.configs.is_empty();
+    (has_files && !spec.labels.contains_key(FileExposure::LABEL)).then(|| {
+        (component.secrets, component.configs) = (Vec::new(), Vec::new());
+        format!(
+            "service {}: a static site neither reads nor serves secrets and configs. Remove them \
+             from the service, and put public files into the site's directory.",
+            spec.name
+        )
+    })
 }

@@ -195,3 +195,12 @@ fn services_build_side_by_side_with_their_output_in_order() -> Result<()> {
     ensure!(printed.contains("a does not build: `sh run` failed (exit status: 3)"));
     Ok(())
 }
+
+#[test]
+fn a_site_with_a_secret_is_told_that_it_reads_none() -> Result<()> {
+    let script = "exec 2>&1; mkdir site; echo hi > site/index.html; skep build -t site site
+        echo key | skep secret create key -; skep service create -d --secret key site";
+    let printed = shell(&Daemon::start_swarm()?, script)?;
+    ensure!(printed.contains("site neither reads") && !printed.contains("expose_"), "{printed}");
+    Ok(())
+}
