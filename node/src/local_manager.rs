@@ -128,6 +128,12 @@ impl LocalManager for Local {
         view.services().find_map(|it| view.image_conflict(it, name, &is_it)).map_or(Ok(()), Err)
     }
 
+    fn is_image_for_tenants(&self, name: &str) -> bool {
+        let view = self.manager.view();
+        name.split_once('/').is_some_and(|(stack, _)| view.tenant_of_stack(stack).is_some())
+            || view.shared_image(name).is_some()
+    }
+
     fn check_volume_removal(&self, name: &str) -> Result<()> {
         self.manager.view().check_volume_removal(name)
     }

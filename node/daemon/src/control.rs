@@ -345,8 +345,9 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::TagImageRequest>,
     ) -> Reply<pb::TagImageResponse> {
+        let by = caller(&request);
         let pb::TagImageRequest { source, target } = request.into_inner();
-        self.swarm.images().tag(&source, &target).await.map_err(status)?;
+        self.swarm.tag_image(&source, &target, by).await.map_err(status)?;
         Ok(Response::new(pb::TagImageResponse {}))
     }
 

@@ -115,6 +115,17 @@ impl Swarm {
         Ok(())
     }
 
+    /// Adds a name to an image. An administrator's deploy lists it in the swarm, but a tenant's cannot.
+    pub(crate) async fn tag_image(&self, source: &str, target: &str, by: Caller) -> Result<()> {
+        self.images().tag(source, target).await?;
+        if let Some((name, image)) = self.images().loaded(target)
+            && self.manager().await.is_some_and(|manager| manager.is_image_for_tenants(&name))
+        {
+            self.publish_image(target, &image, by).await?;
+        }
+        Ok(())
+    }
+
     /// Removes a name from the swarm's list of loaded images, if present.
     pub async fn unlist_image(&self, name: &str, by: Caller) -> Result<()> {
         let Some(mut control) = self.control(by).await else { return Ok(()) };

@@ -134,6 +134,8 @@ pub trait LocalManager: Send + Sync {
     fn rollback_images(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Whether the name is a tenant's, or is shared.
+    fn is_image_for_tenants(&self, name: &str) -> bool;
     fn check_image_removal(&self, name: &str, digest: &str) -> Result<()>;
     fn check_volume_removal(&self, name: &str) -> Result<()>;
     /// Refuses to copy into a task that `caller` may not control.
