@@ -97,10 +97,11 @@ impl Source {
         let (directory, interpreter) = (&self.node.runtime.config().cache_dir, &self.digests[0]);
         let shared = CodeCache::open(directory, OWN.fingerprint());
         let layer = self.tenant.as_ref().map(|tenant| tenant_layer(&tenant.grant().id));
-        let (cache, owner) = match layer.as_deref().filter(|_| !shared.has(interpreter)) {
-            Some(layer) => (shared.private(layer), layer),
-            None => (shared, if layer.is_some() { "tenants" } else { "node" }),
-        };
+        let (cache, owner) =
+            match layer.as_deref().filter(|it| is_private(&shared, it, interpreter)) {
+                Some(layer) => (shared.private(layer), layer),
+                None => (shared, if layer.is_some() { "tenants" } else { "node" }),
+            };
         (cache.path(interpreter), snapshots::path(directory, self.digests, owner))
     }
 
@@ -226,6 +227,11 @@ impl Source {
     }
 }
 
+/// Whether the tenant with `layer` runs code of its own. Baseline code is in neither place, and is shared.
+fn is_private(shared: &CodeCache, layer: &str, interpreter: &Digest) -> bool {
+    !shared.has(interpreter) && shared.private(layer).has(interpreter)
+}
+
 impl Drop for Link {
     fn drop(&mut self) {
         // The node's next start removes what is left.
@@ -281,5 +287,22 @@ impl Network for Sink {
 
     fn send(&self, _: SocketAddr, _: SocketAddr, _: bytes::Bytes) -> Result<(), NetworkError> {
         Err(NetworkError::AccessDenied)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_private_code_has_private_snapshots() {
+        let (directory, interpreter) = (tempfile::tempdir().unwrap(), Digest([1; 32]));
+        let shared = CodeCache::open(directory.path(), 1);
+        for (cache, expected) in
+            [(shared.private("bob"), false), (shared.private("ann"), true), (shared.clone(), false)]
+        {
+            fs::write(cache.path(&interpreter), "").unwrap();
+            assert_eq!(is_private(&shared, "ann", &interpreter), expected);
+        }
     }
 }
