@@ -57,6 +57,9 @@ def advice(deps: Path, omitted: Omitted) -> str:
 def offer(deps: Path, omitted: Omitted) -> None:
     if not (found := worthwhile(deps, omitted)):
         return
+    if os.environ.get(SETTING) == "defer":
+        # Another service's build has the terminal. Skep starts again when this one may ask.
+        raise Accepted
     for recipe, version in found:
         progress(plan.obstacle(recipe, version, omitted) or f"To compile: {plan.cost(recipe, version)}")
     if os.environ.get(SETTING) == "ask" and confirms(f"Take the release's {offered(deps, omitted)} instead?"):
