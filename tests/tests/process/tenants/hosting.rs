@@ -152,3 +152,15 @@ fn a_provisioner_manages_tenants_and_a_tenant_deploys_a_new_project_as_a_preview
     assert_eq!(class.admin("tenant ls -q")?, "ann");
     Ok(())
 }
+
+#[test]
+fn a_tenant_can_run_only_the_tag_that_has_its_name() -> Result<()> {
+    let class = &Class::start("")?;
+    fs::create_dir(class.daemon.dir().join("site"))?;
+    class.write("site/index.html", "hello")?;
+    for line in ["build -t site site", "image tag site ann/web", "image tag site anna/web"] {
+        class.admin(line)?;
+    }
+    class.ann("service create -d --replicas 0 --name ann_other anna/web")?.refused()?;
+    class.ann("service create -d --replicas 0 --name ann_web ann/web")?.ok().map(drop)
+}
