@@ -17,8 +17,7 @@ pub(crate) mod spin;
 
 use std::path::{Component, Path, PathBuf};
 
-use sha2::{Digest as _, Sha256};
-use skep_api::Digest;
+pub use skep_images::digest_of;
 
 /// Decodes a file as [`skep_api::decode_text`] does, and also UTF-16 without a byte order mark. Other
 /// invalid bytes, such as a comment in Latin-1, become U+FFFD.
@@ -32,10 +31,6 @@ pub(crate) fn decode(bytes: &[u8]) -> String {
         let text = String::from_utf8_lossy(bytes);
         text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
     })
-}
-
-pub fn digest_of(bytes: &[u8]) -> Digest {
-    Digest(Sha256::digest(bytes).into())
 }
 
 /// Resolves `.` and `..` without consulting the file system.

@@ -38,6 +38,8 @@ mod store;
 
 pub use auth::{Auth, CredentialHelper, StoredCredentials, default_docker_config};
 #[doc(hidden)]
+pub use blobs::digest_of;
+#[doc(hidden)]
 pub use component::interfaces_of;
 pub use error::{ImageError, NotRunnable};
 pub use files::{FilesSource, SourceFiles, pack_files};

@@ -271,7 +271,7 @@ pub(crate) struct Entry {
 #[cfg(feature = "compiler")]
 pub(crate) fn write_entry(mut to: &File, fingerprint: u64, code: &[u8]) -> io::Result<()> {
     to.write_all(code)?;
-    to.write_all(&trailer(fingerprint, code.len() as u64, &Sha256::digest(code)))
+    to.write_all(&trailer(fingerprint, code.len() as u64, &sha256(code)?))
 }
 
 /// Reads an entry, and verifies that it is intact and for engines with that fingerprint.

@@ -4,14 +4,13 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use sha2::{Digest as _, Sha256};
 use skep_api::Digest;
 use wasmtime::Engine;
 
 use super::pack::Packs;
 use super::{footprint, lines, tail_calls};
 use crate::PrepareError;
-use crate::code::cache::write_entry;
+use crate::code::cache::{sha256, write_entry};
 use crate::code::preview1;
 use crate::code::settings::config;
 use crate::code::target::{Target, Tier};
@@ -56,7 +55,7 @@ impl OpenJob {
     pub(crate) fn compile(self, target: &Target, entry: &File) -> Result<(), PrepareError> {
         let engine = &self.engine(target).map_err(|e| PrepareError::Engine(format!("{e:#}")))?;
         let Self { component: expected, bytes, packs } = self;
-        let found = Digest(Sha256::digest(&bytes).into());
+        let found = Digest(sha256(&bytes[..]).map_err(|it| PrepareError::Read(it.to_string()))?);
         if found != expected {
             return Err(PrepareError::Digest { expected, found });
         }

@@ -166,25 +166,25 @@ impl Runtime {
         wasm: &Path,
     ) -> Result<Option<PathBuf>, PrepareError> {
         let cache = self.0.cache_of(target);
-        loop {
-            let reader = cache.clone();
-            if let Some((path, _)) = blocking(move || Ok(reader.find_own(&component))).await? {
-                return Ok(Some(path));
-            }
-            // A damaged entry that cannot be removed must not be found again and again.
-            let had_entry = cache.has(&component);
-            let _turn = self.0.compiles.baseline_turn().await;
-            if !self.needs_baseline(component) {
-                return Ok(None);
-            }
-            if had_entry || !cache.has(&component) {
-                let draft = new_draft(Some(&cache), &component)?;
-                let entry = draft.file().map_err(cache_error)?;
-                self.run(target, Plan::default().job(component, wasm), entry).await?;
-                let keep = move || Ok(Some(cache.keep(draft).map_err(cache_error)?.path));
-                return blocking(keep).await;
-            }
+        let reader = cache.clone();
+        if let Some((path, _)) = blocking(move || Ok(reader.find_own(&component))).await? {
+            return Ok(Some(path));
         }
+        // A damaged entry that cannot be removed is compiled again.
+        let had_entry = cache.has(&component);
+        let _turn = self.0.compiles.baseline_turn().await;
+        if !self.needs_baseline(component) {
+            return Ok(None);
+        }
+        if !had_entry && cache.has(&component) {
+            // The last turn wrote it, so it is as good as this one's own result.
+            return Ok(Some(cache.path(&component)));
+        }
+        let draft = new_draft(Some(&cache), &component)?;
+        let entry = draft.file().map_err(cache_error)?;
+        self.run(target, Plan::default().job(component, wasm), entry).await?;
+        let keep = move || Ok(Some(cache.keep(draft).map_err(cache_error)?.path));
+        blocking(keep).await
     }
 
     async fn load_baseline(
