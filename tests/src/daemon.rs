@@ -210,14 +210,22 @@ impl Daemon {
     /// Puts a built guest into the node's store. Under `cargo xtask test`, an ordinary single node
     /// also gets its compiled code.
     pub fn load(&self, name: &str, tag: &str) -> Result<()> {
-        let is_ordinary = self.setup.launcher.is_empty() && self.setup.data.is_none();
-        if is_ordinary && std::env::var_os(RUN).is_some() && self.binary == binary()? {
-            shared_code::copy(name, &self.data())?;
+        if self.setup.launcher.is_empty() {
+            self.share_code(name)?;
         }
         self.load_uncompiled(name, tag)
     }
 
-    /// The same, but the node always has to compile it.
+    /// Under `cargo xtask test`, saves an ordinary node from compiling a guest.
+    pub(crate) fn share_code(&self, name: &str) -> Result<()> {
+        let is_ordinary = self.setup.data.is_none() && self.binary == binary()?;
+        if is_ordinary && std::env::var_os(RUN).is_some() {
+            shared_code::copy(name, &self.data())?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::load`], but the node always has to compile the guest.
     pub fn load_uncompiled(&self, name: &str, tag: &str) -> Result<()> {
         let path = guest(name)?;
         let path = path.to_string_lossy();

@@ -8,8 +8,18 @@ use anyhow::{Context, Result};
 use crate::{Daemon, files_below, once_per_run, wait_for};
 
 /// For any other, the additional daemon would cost more than it saves.
-const GUESTS: [&str; 8] =
-    ["echo", "exit-code", "files", "hello-http", "rt-acts", "rt-http", "store-client", "trap"];
+const GUESTS: [&str; 10] = [
+    "db-client",
+    "echo",
+    "events",
+    "exit-code",
+    "files",
+    "hello-http",
+    "rt-acts",
+    "rt-http",
+    "store-client",
+    "trap",
+];
 
 /// Puts the compiled code of `guest` into the data directory `data`, if it is one of [`GUESTS`].
 pub(crate) fn copy(guest: &str, data: &Path) -> Result<()> {

@@ -236,6 +236,13 @@ impl Swarm {
         self.start_at(host, address, setup)
     }
 
+    /// Loads a guest on `m1`, and gives all nodes its compiled code, like [`Daemon::load`]. A test of
+    /// how images or code reach a node must use that instead.
+    pub fn load(&self, guest: &str, tag: &str) -> Result<()> {
+        self.nodes().try_for_each(|node| node.share_code(guest))?;
+        self["m1"].load(guest, tag)
+    }
+
     /// The network.
     pub const fn network(&self) -> &Network {
         &self.network

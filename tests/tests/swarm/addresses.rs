@@ -11,7 +11,7 @@ pub(crate) fn skep(swarm: &Swarm, node: &str, line: &str) -> Result<String> {
 
 /// Runs a web server on `node`, published on `port`.
 pub(crate) fn serve_on(swarm: &Swarm, node: &str, port: u16) -> Result<()> {
-    swarm["m1"].load("hello-http", "web:1")?;
+    swarm.load("hello-http", "web:1")?;
     let create = format!("service create -d --constraint node.hostname=={node} -p {port}:80 web:1");
     skep(swarm, "m1", &create)?;
     swarm.wait_http("m1", port).map(drop)

@@ -54,8 +54,8 @@ fn a_swarm_that_was_founded_with_its_clocks_ahead_recovers() -> Result<()> {
     let clock = Clock::new()?;
     clock.set("+200d")?;
     let mut swarm = Swarm::form_with(1, 1, &with(&clock)?, &[])?;
-    swarm["m1"].load("hello-http", "web:1")?;
-    swarm["m1"].load("exit-code", "job:1")?;
+    swarm.load("hello-http", "web:1")?;
+    swarm.load("exit-code", "job:1")?;
     skep(&swarm, "m1", "service create -d --name web -l skep.routes=shop.test web:1")?;
     let job = ["service", "create", "-d", "--name=job", "--mode=replicated-job", "-l"];
     swarm["m1"].skep(&[&job[..], &["skep.schedule=*/2 * * * * *", "job:1"]].concat())?.ok()?;

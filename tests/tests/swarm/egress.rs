@@ -134,7 +134,7 @@ fn tasks_reach_the_world_as_far_as_they_are_let_and_never_their_own_swarm() -> R
     let dir = tempfile::tempdir()?;
     let (swarm, world6) = swarm(dir.path())?;
     let manager = &swarm["m1"];
-    manager.load("rt-http", "web:1")?;
+    swarm.load("rt-http", "web:1")?;
     manager.skep(&["network", "create", "--internal", "inner"])?.ok()?;
     let create = ["service", "create", "-d", "--constraint", "node.role==worker"];
     for more in [

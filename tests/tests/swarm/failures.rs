@@ -260,7 +260,7 @@ fn a_follower_that_was_partitioned_for_a_while_changes_no_leader() -> Result<()>
 fn without_a_majority_commands_say_so_and_tasks_go_on_serving() -> Result<()> {
     const SERVED_MIN: usize = 200;
     let swarm = Swarm::form(3, 1)?;
-    swarm["m1"].load("hello-http", "web:1")?;
+    swarm.load("hello-http", "web:1")?;
     let create = ["service", "create", "-d", "--name", "web", "-p", "8080:80"];
     let place = ["--constraint", "node.role==worker", "web:1"];
     swarm["m1"].skep(&[&create[..], &place].concat())?.ok()?;

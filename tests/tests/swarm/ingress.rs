@@ -103,7 +103,7 @@ fn stop(swarm: &mut Swarm, node: &str) -> Result<()> {
 #[test]
 fn published_ports_respond_everywhere_and_lose_nothing_that_nodes_can_keep() -> Result<()> {
     let mut swarm = Swarm::form(3, 2)?;
-    swarm["m1"].load("hello-http", "web:1")?;
+    swarm.load("hello-http", "web:1")?;
     create(&swarm, "web", &["--replicas", "2", "-p", "8080:80", "--update-monitor", "0s"])?;
     swarm.wait_tasks("m1", "web", 2, |_| true)?;
     check_ports(&swarm)?;

@@ -24,7 +24,7 @@ fn log_lines_carry_the_ids_of_their_session_task_and_link() -> Result<()> {
     let mut swarm = Swarm::form_with(1, 0, &text, &[])?;
     swarm.add_with("w1", json)?;
     swarm.join("w1", "worker", "m1")?.ok()?;
-    swarm["m1"].load("hello-http", "web:1")?;
+    swarm.load("hello-http", "web:1")?;
     let create = ["service", "create", "-d", "--name", "web", "-p", "8080:80"];
     let place = ["--constraint", "node.role==worker", "web:1"];
     swarm["m1"].skep(&[&create[..], &place].concat())?.ok()?;

@@ -175,7 +175,7 @@ fn two_managers_are_warned_of() -> Result<()> {
 #[test]
 fn drained_and_paused_nodes_keep_and_take_what_they_should() -> Result<()> {
     let swarm = Swarm::form(1, 2)?;
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     let create = ["service", "create", "-d", "--name", "s", "--replicas", "4"];
     let place = ["--constraint", "node.role==worker", "echo:1"];
     on_m1(&swarm, &[&create[..], &place].concat())?.ok()?;
@@ -251,7 +251,7 @@ fn a_follower_passes_on_any_number_of_calls() -> Result<()> {
 #[test]
 fn behaviour_102_and_103_a_removed_node_is_rejected() -> Result<()> {
     let mut swarm = Swarm::form(1, 2)?;
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     let create = ["service", "create", "-d", "--name", "s", "--replicas", "2"];
     let place = ["--constraint", "node.role==worker", "echo:1"];
     on_m1(&swarm, &[&create[..], &place].concat())?.ok()?;
@@ -309,7 +309,7 @@ fn managers_are_removed_only_after_they_were_demoted() -> Result<()> {
 #[test]
 fn behaviour_162_one_manager_makes_a_swarm_of_what_it_has() -> Result<()> {
     let mut swarm = Swarm::form(3, 1)?;
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     let create = ["service", "create", "-d", "--name", "s"];
     let place = ["--constraint", "node.role==worker", "echo:1"];
     on_m1(&swarm, &[&create[..], &place].concat())?.ok()?;

@@ -95,7 +95,7 @@ fn act_through(swarm: &Swarm, node: &str, by: &Service, words: &str) -> Result<S
 /// Five nodes; every published port responds on each of them.
 fn form() -> Result<Swarm> {
     let swarm = Swarm::form(1, 4)?;
-    swarm["m1"].load("rt-acts", "acts:1")?;
+    swarm.load("rt-acts", "acts:1")?;
     swarm["m1"].skep_input(&["stack", "deploy", "-c", "-", "t"], stack().as_bytes())?.ok()?;
     for (by, node) in SERVICES.iter().flat_map(|by| swarm.nodes().map(move |node| (by, node))) {
         let there = || Ok(act_through(&swarm, node.name(), by, "cwd").unwrap_or_default());

@@ -9,7 +9,7 @@ use skep_tests::{http, wait_for, wait_for_within};
 
 /// A service of that many tasks on workers alone.
 fn serve(swarm: &Swarm, replicas: &str) -> Result<()> {
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     let create = ["service", "create", "-d", "--name", "s", "--replicas", replicas];
     let place = ["--constraint", "node.role==worker", "echo:1"];
     swarm["m1"].skep(&[&create[..], &place].concat())?.ok()?;

@@ -36,7 +36,7 @@ fn deploy(swarm: &Swarm, version: u32, affinity: &str) -> Result<Finished> {
 fn a_slot_follows_its_volume_through_a_removal_and_a_rejoin_and_warns_when_it_moves() -> Result<()>
 {
     let swarm = Swarm::form(1, 1)?;
-    swarm["m1"].load("rt-http", "web:1")?;
+    swarm.load("rt-http", "web:1")?;
     let runs_on = |node: &str| swarm.wait_tasks("m1", "app_db", 1, |name| name == node);
     skep(&swarm, "m1", "node update --availability pause m1")?.ok()?;
     deploy(&swarm, 1, "required")?.ok()?;
@@ -69,7 +69,7 @@ fn a_slot_follows_its_volume_through_a_removal_and_a_rejoin_and_warns_when_it_mo
 #[test]
 fn a_worker_keeps_a_volume_that_an_update_may_return_to() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
-    swarm["m1"].load("rt-http", "web:1")?;
+    swarm.load("rt-http", "web:1")?;
     let create = "service create --name db --constraint node.hostname==w1 --update-monitor 1ms";
     skep(&swarm, "m1", &format!("{create} --mount src=data,dst=/data web:1"))?.ok()?;
     skep(&swarm, "m1", "service update -d --update-monitor 1h --mount-rm /data db")?.ok()?;
@@ -91,7 +91,7 @@ fn a_stalled_or_full_block_device_is_reported_avoided_and_cleared() -> Result<()
     let mut swarm = Swarm::form(1, 0)?;
     swarm.add_with("w1", disk.setup())?;
     swarm.join("w1", "worker", "m1")?.ok()?;
-    swarm["m1"].load("rt-http", "web:1")?;
+    swarm.load("rt-http", "web:1")?;
     let list = "node ls --filter name=w1 --format {{.Status}}[{{.Conditions}}]";
     wait_output(&swarm, list, "Ready[]")?;
 
@@ -147,7 +147,7 @@ fn finish(mut stream: TcpStream) -> Result<()> {
 #[test]
 fn a_drain_starts_the_successor_first_and_a_scale_down_lets_a_request_finish() -> Result<()> {
     let swarm = Swarm::form(1, 1)?;
-    swarm["m1"].load("rt-http", "web:1")?;
+    swarm.load("rt-http", "web:1")?;
     skep(&swarm, "m1", "node update --availability pause m1")?.ok()?;
     skep(&swarm, "m1", "service create -d --name web -p 8080:80 web:1")?.ok()?;
     wait_for("a response", || swarm.get("m1", 8080, "/served"), |got| got.status == 200)?;

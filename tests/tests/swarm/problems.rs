@@ -109,8 +109,8 @@ fn enable_backups(swarm: &Swarm, target: &Path) -> Result<()> {
 
 /// The tasks stay on m1, which has their images, and whose disk has room.
 fn create_failing_services(swarm: &Swarm) -> Result<()> {
-    swarm["m1"].load("hello-http", "web:1")?;
-    swarm["m1"].load("exit-code", "exit:1")?;
+    swarm.load("hello-http", "web:1")?;
+    swarm.load("exit-code", "exit:1")?;
     skep(swarm, "m1", "service create -d --name stuck --constraint node.labels.a==b web:1")?;
     for rest in [
         "app web:1",

@@ -31,7 +31,7 @@ fn label(replicated: bool) -> String {
 /// One manager that runs the service, and workers of which three are labelled.
 fn swarm(workers: usize) -> Result<Swarm> {
     let swarm = Swarm::form(1, workers)?;
-    swarm["m1"].load("store-client", "app:1")?;
+    swarm.load("store-client", "app:1")?;
     let create = format!("service create -d --name app --label {} app:1", label(true));
     let refusal = skep(&swarm, &create).expect_err("too few nodes").to_string();
     assert!(refusal.contains("needs 3 nodes, and the swarm has 1 manager"), "{refusal}");
@@ -202,7 +202,7 @@ fn a_store_is_converted_both_ways_under_writes_and_its_commands_work() -> Result
 /// A tenant's store needs its policy's consent, stays within its quota, and is deleted everywhere.
 fn check_a_tenant(swarm: &Swarm) -> Result<()> {
     skep(swarm, "tenant create --ports 8080 --disk 10MB --nodes m1,w1,w2 ann")?;
-    swarm["m1"].load("store-client", "ann/app:1")?;
+    swarm.load("store-client", "ann/app:1")?;
     let file = "services: {app: {image: 'ann/app:1', ports: ['8080:80'], \
                 deploy: {placement: {constraints: [node.hostname==m1]}}}}";
     std::fs::write(swarm["m1"].dir().join("ann.yml"), file)?;

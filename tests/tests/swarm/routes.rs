@@ -199,8 +199,8 @@ fn check_options(swarm: &Swarm) -> Result<()> {
 fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
     let manager = &swarm["m1"];
-    manager.load("hello-http", "hello:1")?;
-    manager.load("rt-http", "handler:1")?;
+    swarm.load("hello-http", "hello:1")?;
+    swarm.load("rt-http", "handler:1")?;
     manager.load("http-socket", "socket:1")?;
     manager.skep_input(&["secret", "create", "users", "-"], PASSWORDS[0].0.as_bytes())?.ok()?;
     manager.skep_input(&["stack", "deploy", "-c", "-", "site"], STACK.as_bytes())?.ok()?;

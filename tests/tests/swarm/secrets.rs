@@ -19,7 +19,7 @@ fn nothing_on_disks(swarm: &Swarm, when: &str) -> Result<()> {
 
 fn on_disk(init: &[&str]) -> Result<()> {
     let mut swarm = Swarm::form_with(3, 1, &skep_tests::Setup::default(), init)?;
-    swarm["m1"].load("files", "files:1")?;
+    swarm.load("files", "files:1")?;
     swarm["m2"].skep_input(&["secret", "create", "key", "-"], SECRET)?.ok()?;
     nothing_on_disks(&swarm, "after create")?;
     let create = ["service", "create", "-d", "--name", "s", "--secret", "key"];
@@ -53,7 +53,7 @@ fn no_disk_has_a_secret_with_autolock() -> Result<()> {
 #[test]
 fn behaviour_121_and_147_a_secret_is_only_where_a_task_uses_it() -> Result<()> {
     let swarm = Swarm::form(1, 3)?;
-    swarm["m1"].load("files", "files:1")?;
+    swarm.load("files", "files:1")?;
     swarm["m1"].skep_input(&["secret", "create", "key", "-"], SECRET)?.ok()?;
     let create = ["service", "create", "-d", "--name"];
     let acts = ["files:1", "sum", "/run/secrets/key", "wait"];

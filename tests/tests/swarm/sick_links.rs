@@ -41,7 +41,7 @@ fn a_partitioned_or_frozen_follower_takes_no_healthy_node_down() -> Result<()> {
         swarm.add(worker)?;
         swarm.join(worker, "worker", follower)?.ok()?;
     }
-    swarm[&leader].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     swarm.wait_settled(&leader)?;
 
     // The follower's own agent must find another way too.

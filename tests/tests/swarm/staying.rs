@@ -8,7 +8,7 @@ use skep_tests::wait_for;
 fn a_task_stays_on_a_partitioned_node_and_is_adopted_without_a_restart() -> Result<()> {
     let swarm = Swarm::form(1, 1)?;
     let skep = |line: &str| swarm["m1"].skep(&Vec::from_iter(line.split(' ')));
-    swarm["m1"].load("rt-http", "web:1")?;
+    swarm.load("rt-http", "web:1")?;
     let flags = "-p 8080:80 --constraint node.role==worker -l skep.stay_on_disconnect=true";
     skep(&format!("service create -d --name web {flags} web:1"))?.ok()?;
     let before = swarm.wait_tasks("m1", "web", 1, |node| node == "w1")?;

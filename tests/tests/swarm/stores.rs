@@ -24,7 +24,7 @@ fn get(swarm: &Swarm, node: &str, call: &str) -> Result<String> {
 /// Six replicas on three nodes, whose store is at home on `w1`.
 fn counter() -> Result<Swarm> {
     let swarm = Swarm::form(1, 2)?;
-    swarm["m1"].load("store-client", "app:1")?;
+    swarm.load("store-client", "app:1")?;
     skep(&swarm, "service create --name app --constraint node.hostname==w1 -p 8080:80 app:1")?;
     wait_for("the store", || get(&swarm, "w1", "get/n"), |value| value == "missing")?;
     skep(&swarm, "service update -d --constraint-rm node.hostname==w1 --replicas 6 app")?;
@@ -120,7 +120,7 @@ fn a_store_moves_while_it_is_written_and_no_call_fails() -> Result<()> {
 #[test]
 fn an_open_connection_keeps_its_state_through_a_move_or_fails() -> Result<()> {
     let swarm = Swarm::form(1, 1)?;
-    swarm["m1"].load("store-client", "app:1")?;
+    swarm.load("store-client", "app:1")?;
     skep(&swarm, "service create --name app --constraint node.hostname==m1 -p 8080:80 app:1")?;
     let call = |path: &str| get(&swarm, "m1", path);
     wait_for("the store", || call("sql/CREATE+TABLE+IF+NOT+EXISTS+t(a)"), String::is_empty)?;
@@ -161,7 +161,7 @@ fn a_store_moves_off_a_block_device_without_a_free_byte() -> Result<()> {
 #[test]
 fn stores_are_adopted_after_a_restore_and_a_rejoin() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
-    swarm["m1"].load("store-client", "app:1")?;
+    swarm.load("store-client", "app:1")?;
     let label = r#"skep.stores={"own":{"scope":"node"}}"#;
     let options = format!("--constraint node.hostname==w1 -p 8080:80 -l {label}");
     skep(&swarm, &format!("service create --name app {options} app:1"))?;

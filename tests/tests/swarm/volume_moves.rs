@@ -13,7 +13,7 @@ fn skep(swarm: &Swarm, line: &str) -> Result<Finished> {
 /// Starts the service `db` on w1.
 fn start(workers: usize) -> Result<Swarm> {
     let swarm = Swarm::form(1, workers)?;
-    swarm["m1"].load("rt-http", "web:1")?;
+    swarm.load("rt-http", "web:1")?;
     swarm["w1"].skep(&["volume", "create", "data"])?.ok()?;
     wait_for("w1's report", || skep(&swarm, "volume move data w1")?.ok(), |_| true)?;
     let volume = "--mount src=data,dst=/data --label skep.backup_volumes=data";

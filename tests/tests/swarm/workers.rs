@@ -25,7 +25,7 @@ fn ready(seen: &Seen) -> bool {
 #[test]
 fn behaviour_118_a_killed_workers_tasks_run_elsewhere() -> Result<()> {
     let mut swarm = Swarm::form(1, 2)?;
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     let before = spread(&swarm, "echo:1", &[])?;
     swarm["w1"].kill()?;
     swarm.wait_seen("m1", "w1", "down", down)?;
@@ -44,7 +44,7 @@ fn behaviour_118_a_killed_workers_tasks_run_elsewhere() -> Result<()> {
 #[test]
 fn a_worker_whose_link_is_cut_loses_its_tasks_and_stops_them_when_back() -> Result<()> {
     let swarm = Swarm::form(1, 2)?;
-    swarm["m1"].load("hello-http", "web:1")?;
+    swarm.load("hello-http", "web:1")?;
     let publish = ["-p", "mode=host,target=80,published=8080"];
     spread(&swarm, "web:1", &publish)?;
     swarm.wait_http("w1", 8080)?;
@@ -72,7 +72,7 @@ fn a_worker_that_stops_says_goodbye_and_its_tasks_move() -> Result<()> {
     // With one heartbeat a minute, silence is noticed only after three.
     let mut swarm =
         Swarm::form_with(1, 2, &skep_tests::Setup::default(), &["--dispatcher-heartbeat", "60s"])?;
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     spread(&swarm, "echo:1", &[])?;
     ensure!(swarm["w1"].stop()? == 0, "a clean stop");
     swarm.wait_tasks("m1", "s", 2, |node| node == "w2")?;
@@ -85,7 +85,7 @@ fn a_worker_that_stops_says_goodbye_and_its_tasks_move() -> Result<()> {
 #[test]
 fn behaviour_142_and_146_tasks_stay_when_managers_go_and_come() -> Result<()> {
     let mut swarm = Swarm::form(3, 2)?;
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     let before = spread(&swarm, "echo:1", &[])?;
     for name in ["m1", "m2", "m3"] {
         let others = swarm.managers_but(&[name]);
@@ -117,7 +117,7 @@ fn behaviour_141_a_workers_description_follows_it() -> Result<()> {
 #[test]
 fn behaviour_135_and_136_logs_come_from_every_node() -> Result<()> {
     let mut swarm = Swarm::form(1, 2)?;
-    swarm["m1"].load("files", "files:1")?;
+    swarm.load("files", "files:1")?;
     let create = ["service", "create", "-d", "--name", "s", "--mode", "global"];
     let acts = ["--env", "WHERE={{.Node.Hostname}}", "files:1", "env", "WHERE", "wait"];
     swarm["m1"].skep(&[&create[..], &acts].concat())?.ok()?;
@@ -143,7 +143,7 @@ fn behaviour_135_and_136_logs_come_from_every_node() -> Result<()> {
 #[test]
 fn an_image_that_one_manager_was_given_runs_everywhere_after_its_end() -> Result<()> {
     let mut swarm = Swarm::form(3, 2)?;
-    swarm["m1"].load("echo", "echo:1")?;
+    swarm.load("echo", "echo:1")?;
     swarm["m1"].kill()?;
     swarm.wait_leader(&["m2", "m3"])?;
     swarm["m2"]

@@ -60,7 +60,7 @@ fn a_replicated_store_on_block_devices_is_linearizable_under_faults() -> Result<
 
 /// One task per node, each at its own port, so that a node's clients use its own view of the store.
 fn deploy(swarm: &Swarm) -> Result<()> {
-    swarm["m1"].load("store-client", "app:1")?;
+    swarm.load("store-client", "app:1")?;
     let port = format!("mode=host,target=80,published={PORT}");
     let stores = r#"skep.stores={"default": {"replicated": true}}"#;
     let options = ["--name", "app", "--mode", "global", "-p", &port, "--label", stores];
