@@ -156,6 +156,20 @@ async fn a_request_that_never_ends_is_aborted_when_the_grace_is_over() {
 }
 
 #[tokio::test]
+async fn a_guest_learns_whether_its_client_got_the_whole_response() {
+    for reuse in [true, false] {
+        let mut stage = stage();
+        stage.grant.instance_reuse = Some(reuse);
+        let output = stage.output.clone();
+        let (_bench, sandbox) = start(stage).await;
+        assert_eq!(get(&sandbox, "/sent").await.1, "data");
+        output.wait_for("transmitted: true").await;
+        drop(send(&sandbox, post("/quiet", Vec::new())).await.unwrap());
+        output.wait_for("transmitted: false").await;
+    }
+}
+
+#[tokio::test]
 async fn a_guest_goes_on_after_its_response() {
     let (_bench, sandbox) = start(stage()).await;
     assert_eq!(get(&sandbox, "/late").await.1, "early");

@@ -455,8 +455,10 @@ impl Handler {
             let Client { admission, name, delivery, sender, flag } = client;
             let Some(sender) = sender else { return };
             let lane = admission.lane;
+            let client = (&name, &delivery);
             // Allocated and freed on the guest's thread, and never copied between threads.
-            let run = pin!(Box::pin(handler.run_guest(lane, target, request, &name, sender, flag)));
+            let run =
+                pin!(Box::pin(handler.run_guest(lane, target, request, client, sender, flag)));
             tokio::select! {
                 // In this order, a request that never waits sets no timer.
                 biased;
@@ -474,7 +476,7 @@ impl Handler {
         lane: Lane,
         index: usize,
         request: Request<WasiBody>,
-        name: &RequestName,
+        (name, delivery): (&RequestName, &Arc<Delivery>),
         sender: oneshot::Sender<GuestResult>,
         flag: FailureFlag,
     ) {
@@ -496,7 +498,7 @@ impl Handler {
         let early_body = instance.early_body();
         let served = tokio::select! {
             biased;
-            served = instance.serve(request, sender) => served,
+            served = instance.serve(request, sender, delivery) => served,
             refusal = early_body.buffer(&self.task.memory) => {
                 let outcome = Outcome::from(refusal);
                 let reason = format!("{outcome}: set the response before writing its body");

@@ -14,6 +14,7 @@ use wasmtime_wasi_http::p2::types::{
 };
 use wasmtime_wasi_http::{WasiBody, WasiHttpView};
 
+use super::delivery::Delivery;
 use super::handler::GuestResult;
 use super::inbound;
 #[cfg(feature = "wasi-0-3")]
@@ -210,20 +211,23 @@ impl Instance {
         &mut self,
         request: Request<WasiBody>,
         sender: oneshot::Sender<GuestResult>,
+        delivery: &Arc<Delivery>,
     ) -> Result<(), Outcome> {
         self.served += 1;
         // The epoch has advanced while the instance was idle, so it would yield at once.
         self.store.set_epoch_deadline(1);
         self.store.data_mut().client.trace = Trace::of(request.headers());
-        self.handle(request, sender).await?;
+        self.handle(request, sender, delivery).await?;
         self.store.data().client.bodies.release_responses();
         Ok(())
     }
 
+    #[cfg_attr(not(feature = "wasi-0-3"), expect(unused_variables, reason = "only 0.3 reports it"))]
     async fn handle(
         &mut self,
         request: Request<WasiBody>,
         sender: oneshot::Sender<GuestResult>,
+        delivery: &Arc<Delivery>,
     ) -> Result<(), Outcome> {
         let Self { store, guest, responder, .. } = self;
         let handled = match &*guest {
@@ -237,7 +241,7 @@ impl Instance {
             #[cfg(feature = "wasi-0-3")]
             Guest::V3(service) => {
                 *responder = Some(sender);
-                p3::handle(store, *service, request, responder).await
+                p3::handle(store, *service, request, delivery.clone(), responder).await
             }
             Guest::Candidate(handle) => match exchange(store.data_mut(), request, sender) {
                 Ok(exchange) => handle.call_async(&mut *store, exchange).await,

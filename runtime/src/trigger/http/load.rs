@@ -31,8 +31,9 @@ pub(super) async fn load(store: &mut Store<State>, handle: Handle) -> Result<(),
     request.headers_mut().insert(HOST, HeaderValue::from_static("localhost"));
     let bodies = store.data().client.bodies.clone();
     let run = store.run_concurrent(async |store| {
-        let invocation =
-            store.with(|mut store| Invocation::start(store.as_context_mut(), handle, request))?;
+        let invocation = store.with(|mut store| {
+            Invocation::start(store.as_context_mut(), handle, request, Default::default())
+        })?;
         let (sender, response) = oneshot::channel();
         let respond = move |response: GuestResult| drop(sender.send(response));
         let ((), error) =

@@ -1,8 +1,7 @@
 //! Requests for components of WASI 0.3.
 
 use std::any::Any;
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 
 use http::Request;
@@ -16,6 +15,7 @@ use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::{self, Response};
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView};
 
+use super::delivery::Delivery;
 use super::handler::GuestResult;
 use crate::host::http::{Message, OutgoingBodies};
 use crate::host::state::State;
@@ -30,14 +30,11 @@ type Results = (Result<Resource<Response>, ErrorCode>,);
 /// Has a strong count of zero once the guest has received its request.
 pub(super) type Undelivered = Weak<Resource<p3::Request>>;
 
-/// Resolves when the request has been received completely, or has failed.
-type Received = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
-
 /// A call of the guest's handler, which the store's event loop runs.
 pub(super) struct Invocation {
     handle: Handle,
     call: TypedFuncCallConcurrent<State, Parameters, Results>,
-    received: Received,
+    delivery: Arc<Delivery>,
     pub(super) undelivered: Undelivered,
 }
 
@@ -46,19 +43,20 @@ impl Invocation {
         mut store: StoreContextMut<'_, State>,
         handle: Handle,
         request: Request<WasiBody>,
+        delivery: Arc<Delivery>,
     ) -> wasmtime::Result<Self> {
         let hooks = store.data_mut().http().hooks;
         let host = request.headers().get(HOST).and_then(|host| host.as_bytes().try_into().ok());
         let is_https = super::headers::is_https(request.headers());
-        let (mut request, received) = p3::Request::from_http(hooks, request);
-        let received = Box::pin(received) as Received;
+        // Only the response tells the client what the guest made of its request.
+        let (mut request, _processed) = p3::Request::from_http(hooks, request);
         // An HTTP/1.1 request line has neither, and SDKs build the URL from them.
         request.scheme = Some(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
         request.authority = request.authority.or(host);
         let request = Arc::new(store.data_mut().table().push(request)?);
         let undelivered = Arc::downgrade(&request);
         let call = handle.start_call_concurrent(store, (request,))?;
-        Ok(Self { handle, call, received, undelivered })
+        Ok(Self { handle, call, delivery, undelivered })
     }
 
     pub(super) fn task(&self) -> GuestTaskId {
@@ -73,17 +71,18 @@ impl Invocation {
         bodies: OutgoingBodies,
         respond: impl FnOnce(GuestResult),
     ) -> wasmtime::Result<()> {
-        let Self { handle, call, received, .. } = self;
+        let Self { handle, call, delivery, .. } = self;
         let (taking, taken) = oneshot::channel::<()>();
         match handle.finish_call_concurrent(store, call).await?.0 {
             Ok(response) => {
                 let response = store.with(|mut store| store.data_mut().table().delete(response))?;
-                let response =
-                    store.with(|store| Response::into_http(response, store, received))?;
+                let (sending, sent) = oneshot::channel();
+                let sent = transmission(sent, delivery);
+                let response = store.with(|store| Response::into_http(response, store, sent))?;
                 let response = response.map(|body| bodies.track(Message::Response, body));
                 // Dropped with the body.
                 let tied = move |error| {
-                    let _taking = &taking;
+                    let _senders = (&taking, &sending);
                     error
                 };
                 respond(Ok(response.map(|body| body.map_err(tied).boxed_unsync())));
@@ -98,18 +97,29 @@ impl Invocation {
     }
 }
 
+/// The result that a guest reads from the future of `response.new`, once the body has been dropped.
+async fn transmission(
+    dropped: oneshot::Receiver<()>,
+    delivery: Arc<Delivery>,
+) -> Result<(), Error> {
+    let _ = dropped.await;
+    if delivery.is_abandoned() { Err(Error::ConnectionTerminated) } else { Ok(()) }
+}
+
 /// Has the guest handle a request, and waits until it has finished and its response has been read.
 /// If the guest fails first, the response's sender stays in `responder`.
 pub(super) async fn handle(
     store: &mut Store<State>,
     service: Handle,
     request: Request<WasiBody>,
+    delivery: Arc<Delivery>,
     responder: &mut Option<oneshot::Sender<GuestResult>>,
 ) -> wasmtime::Result<()> {
     let bodies = store.data().client.bodies.clone();
     let done = store.run_concurrent(async |store| {
-        let invocation =
-            store.with(|mut store| Invocation::start(store.as_context_mut(), service, request))?;
+        let invocation = store.with(|mut store| {
+            Invocation::start(store.as_context_mut(), service, request, delivery)
+        })?;
         let respond = |response: GuestResult| super::instance::send(responder, response);
         invocation.finish(store, bodies, respond).await?;
         poll_fn(|cx| store.poll_no_interesting_tasks(cx)).await;

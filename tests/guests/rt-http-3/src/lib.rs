@@ -7,6 +7,7 @@
 //! - `/file/PATH`: a file's content;
 //! - `/hold`: how many such requests this instance has open. The response ends with the request's body;
 //! - `/unmodified`: status 304 with the request's headers; `/audited`: an error, and later a log line;
+//! - `/sent`, `/quiet`: logs whether its response was transmitted. The second never ends its body;
 //! - `/wait` (never responds), `/block` (blocks the instance for an hour);
 //! - `/receive`, `/upload/ENDING/AUTHORITY` and `/respond/ENDING`: as in `rt-http`, without `drop` and `leak`.
 //!   The trailers are provided first, so only the stream shows that a body is unfinished;
@@ -45,6 +46,7 @@ impl wasip3::exports::http::handler::Guest for Acts {
             }
             "/headers" => answer(headers(&request).into_bytes()),
             "/echo" => echo(request),
+            "/sent" | "/quiet" => report_transmission(path == "/quiet"),
             "/hold" => hold(request),
             "/trace" => answer(request.get_headers().get("traceparent").concat()),
             "/wait" => {
@@ -111,6 +113,18 @@ fn begin(write: impl AsyncFnOnce(StreamWriter<u8>) + 'static) -> Response {
     let (_, trailers) = wit_future::new(|| Ok(None));
     let (response, _sent) = Response::new(Fields::new(), Some(body), trailers);
     spawn_local(async move { write(writer).await });
+    response
+}
+
+fn report_transmission(is_endless: bool) -> Response {
+    let (mut writer, body) = wit_stream::new();
+    let (_, trailers) = wit_future::new(|| Ok(None));
+    let (response, sent) = Response::new(Fields::new(), Some(body), trailers);
+    spawn_local(async move {
+        writer.write_all(b"data".to_vec()).await;
+        let _open = is_endless.then_some(writer);
+        println!("transmitted: {}", sent.await.is_ok());
+    });
     response
 }
 

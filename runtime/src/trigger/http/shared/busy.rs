@@ -381,7 +381,7 @@ impl Busy<'_> {
         charge: Option<Charge>,
     ) -> wasmtime::Result<BoxFuture<'a, wasmtime::Result<()>>> {
         let bodies = OutgoingBodies::default();
-        let trace = Trace::of(request.headers());
+        let (trace, delivery) = (Trace::of(request.headers()), client.delivery.clone());
         let mut progress = self.progress.lock();
         let id = progress.members.add(client, bodies.settle_on_drop(), charge);
         progress.usage.peak = progress.usage.peak.max(progress.members.active());
@@ -390,7 +390,8 @@ impl Busy<'_> {
             if let Some(process) = &mut store.data_mut().process {
                 process.request_handles = handles;
             }
-            let invocation = Invocation::start(store.as_context_mut(), self.handle, request)?;
+            let invocation =
+                Invocation::start(store.as_context_mut(), self.handle, request, delivery)?;
             store.data_mut().switch_to(invocation.task());
             store.data_mut().client.trace = trace;
             wasmtime::error::Ok(invocation)
