@@ -15,6 +15,7 @@
 //! The layouts and opcodes are those of CPython 3.14, built without its JIT.
 
 const builtin = @import("builtin");
+const extension = @import("extension.zig");
 const Object = ?*anyopaque;
 
 extern fn PyArg_ParseTuple(Object, [*:0]const u8, ...) c_int;
@@ -32,7 +33,6 @@ extern fn PyList_Append(Object, Object) c_int;
 extern fn PyList_New(isize) Object;
 extern fn PyLong_AsVoidPtr(Object) ?*State;
 extern fn PyLong_FromVoidPtr(*State) Object;
-extern fn PyModuleDef_Init(*Module) Object;
 extern fn PyObject_CallNoArgs(Object) Object;
 extern fn PyObject_CallOneArg(Object, Object) Object;
 extern fn PyErr_GetRaisedException() Object;
@@ -293,34 +293,16 @@ fn define(_: Object, args: Object) callconv(.c) Object {
     return if (PyDict_SetItem(attributes, name, value) != 0) null else Py_BuildValue("");
 }
 
-/// `PyMethodDef` of the stable ABI, with `METH_VARARGS`.
-const Method = extern struct {
-    name: ?[*:0]const u8 = null,
-    call: ?*const fn (Object, Object) callconv(.c) Object = null,
-    flags: c_int = 1,
-    doc: usize = 0,
-};
-
-/// `PyModuleDef` of the stable ABI.
-const Module = extern struct {
-    base: [5]usize = .{ 1, 0, 0, 0, 0 },
-    name: [*:0]const u8,
-    doc: usize = 0,
-    size: isize = 0,
-    methods: [*]Method,
-    hooks: [4]usize = @splat(0),
-};
-
-var methods = [_]Method{
-    .{ .name = "create", .call = create },         .{ .name = "current", .call = current },
-    .{ .name = "destroy", .call = destroy },       .{ .name = "run", .call = run },
-    .{ .name = "suspend", .call = suspendThread }, .{ .name = "link", .call = link },
-    .{ .name = "enter", .call = enter },           .{ .name = "leave", .call = leave },
-    .{ .name = "define", .call = define },         .{ .name = "locate", .call = locate },
+var methods = [_]extension.Method{
+    .{ .name = "create", .call = &create },         .{ .name = "current", .call = &current },
+    .{ .name = "destroy", .call = &destroy },       .{ .name = "run", .call = &run },
+    .{ .name = "suspend", .call = &suspendThread }, .{ .name = "link", .call = &link },
+    .{ .name = "enter", .call = &enter },           .{ .name = "leave", .call = &leave },
+    .{ .name = "define", .call = &define },         .{ .name = "locate", .call = &locate },
     .{},
 };
-var module = Module{ .name = "_skep_fibers", .methods = &methods };
+var module = extension.Module{ .name = "_skep_fibers", .methods = &methods };
 
 export fn PyInit__skep_fibers() Object {
-    return PyModuleDef_Init(&module);
+    return extension.PyModuleDef_Init(&module);
 }

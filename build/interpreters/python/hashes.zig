@@ -4,47 +4,29 @@
 const std = @import("std");
 const hash = std.crypto.hash;
 const strings = @import("string_hash.zig");
+const extension = @import("extension.zig");
 const Object = ?*anyopaque;
 
 extern fn PyArg_ParseTuple(Object, [*:0]const u8, ...) c_int;
 extern fn PyBytes_AsString(Object) [*]u8;
 extern fn PyBytes_FromStringAndSize(?[*]const u8, usize) Object;
 extern fn PyErr_NoMemory() Object;
-extern fn PyModuleDef_Init(*Module) Object;
 extern fn Py_BuildValue([*:0]const u8, ...) Object;
 extern fn Py_DecRef(Object) void;
 extern fn malloc(usize) ?[*]u8;
 extern fn free([*]u8) void;
 
-/// `PyMethodDef` of the stable ABI, with `METH_VARARGS`.
-const Method = extern struct {
-    name: ?[*:0]const u8 = null,
-    call: ?*const fn (Object, Object) callconv(.c) Object = null,
-    flags: c_int = 1,
-    doc: usize = 0,
-};
-
-/// `PyModuleDef` of the stable ABI.
-const Module = extern struct {
-    base: [5]usize = .{ 1, 0, 0, 0, 0 },
-    name: [*:0]const u8,
-    doc: usize = 0,
-    size: isize = 0,
-    methods: [*]Method,
-    hooks: [4]usize = @splat(0),
-};
-
-var methods = [_]Method{
-    .{ .name = "pbkdf2", .call = pbkdf2 },
-    .{ .name = "room", .call = room },
-    .{ .name = "scrypt", .call = scrypt },
-    .{ .name = "seed", .call = seed },
+var methods = [_]extension.Method{
+    .{ .name = "pbkdf2", .call = &pbkdf2 },
+    .{ .name = "room", .call = &room },
+    .{ .name = "scrypt", .call = &scrypt },
+    .{ .name = "seed", .call = &seed },
     .{},
 };
-var module = Module{ .name = "_skep_hashes", .methods = &methods };
+var module = extension.Module{ .name = "_skep_hashes", .methods = &methods };
 
 export fn PyInit__skep_hashes() Object {
-    return PyModuleDef_Init(&module);
+    return extension.PyModuleDef_Init(&module);
 }
 
 const digests = .{

@@ -30,7 +30,7 @@ def zig_module(name: str, *more: str) -> Entry:
         zig("build-obj", f"{name}.zig", *options, "--cache-dir", "drafts/cache", "--global-cache-dir", "drafts/cache")
         linker.link([Path(f"drafts/{name}.o")], [f"_skep_{name}"], out)
 
-    return Entry(name, [*map(Path, (f"{name}.zig", *more)), build, *linker.INPUTS], build)
+    return Entry(name, [*map(Path, (f"{name}.zig", "extension.zig", *more)), build, *linker.INPUTS], build)
 
 
 TOOLS = download("tools", COMPONENTIZE, PACKAGING, UV, WIT)

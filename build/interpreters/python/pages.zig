@@ -3,6 +3,7 @@
 //! CPython writes to an object for each new reference, unless it is immortal, and to a code object when it runs. So code
 //! objects are moved together, away from their constants. The layouts are those of CPython 3.14 with 32 bits.
 
+const extension = @import("extension.zig");
 const Object = extern struct { references: u32, class: *Type };
 const Type = extern struct { head: [4]usize, basic_size: usize, item_size: usize };
 const Tuple = extern struct { object: Object, size: usize, hash: usize, first: *Object };
@@ -10,7 +11,6 @@ const Tuple = extern struct { object: Object, size: usize, hash: usize, first: *
 const Code = extern struct { object: Object, size: usize, tables: [3]*Object, flags: u32 };
 
 extern fn PyArg_ParseTuple(*Object, [*:0]const u8, ...) c_int;
-extern fn PyModuleDef_Init(*Module) ?*Object;
 extern fn PyObject_GetAttrString(*Object, [*:0]const u8) ?*Object;
 extern fn PyObject_Hash(*Object) isize;
 extern fn PyUnicode_GetLength(*Object) usize;
@@ -83,32 +83,14 @@ fn items(object: *Object) []*Object {
     return @as([*]*Object, @ptrCast(&tuple.first))[0..tuple.size];
 }
 
-/// `PyMethodDef` of the stable ABI, with `METH_VARARGS`.
-const Method = extern struct {
-    name: ?[*:0]const u8 = null,
-    call: ?*const fn (*Object, *Object) callconv(.c) ?*Object = null,
-    flags: c_int = 1,
-    doc: usize = 0,
-};
-
-/// `PyModuleDef` of the stable ABI.
-const Module = extern struct {
-    base: [5]usize = .{ 1, 0, 0, 0, 0 },
-    name: [*:0]const u8,
-    doc: usize = 0,
-    size: isize = 0,
-    methods: [*]Method,
-    hooks: [4]usize = @splat(0),
-};
-
-var methods = [_]Method{
-    .{ .name = "grow", .call = grow },
-    .{ .name = "immortalize", .call = immortalize },
-    .{ .name = "share", .call = share },
+var methods = [_]extension.Method{
+    .{ .name = "grow", .call = &grow },
+    .{ .name = "immortalize", .call = &immortalize },
+    .{ .name = "share", .call = &share },
     .{},
 };
-var module = Module{ .name = "_skep_pages", .methods = &methods };
+var module = extension.Module{ .name = "_skep_pages", .methods = &methods };
 
-export fn PyInit__skep_pages() ?*Object {
-    return PyModuleDef_Init(&module);
+export fn PyInit__skep_pages() ?*anyopaque {
+    return extension.PyModuleDef_Init(&module);
 }
