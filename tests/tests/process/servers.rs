@@ -193,7 +193,12 @@ fn check_server(language: &str, app: &str, command: &str) -> Result<(Daemon, u16
 #[test]
 fn an_asgi_app_is_one_program_with_websockets_and_a_shutdown() -> Result<()> {
     let (mut daemon, port) = check_server("Python", "asgi", "python worker.py")?;
-    let mut socket = Server { daemon: &daemon, name: "app", port }.chat()?;
+    let server = Server { daemon: &daemon, name: "app", port };
+    assert_eq!(http::send(port, "POST", "/echo?1", &[], b"a")?.body, "a");
+    server.logged("more_body was False, and then came http.disconnect", 1)?;
+    assert_eq!(http::send(port, "POST", "/echo?0", &[], b"a")?.status, 500);
+    server.logged("but its Content-Length is 0", 1)?;
+    let mut socket = server.chat()?;
     daemon.stop()?;
     assert_eq!(socket.close_code()?, 1012);
     Ok(())
@@ -285,8 +290,27 @@ fn a_wsgi_app_has_its_workers_and_reads_a_body_on_demand() -> Result<()> {
     assert_eq!(status(server.begin("GET /write", "")?)?, "200");
     server.logged("thread ran", 1)?;
 
+    server.update("--env-add SCRIPT_NAME=/shop")?;
+    check_wsgi_responses(&server)
+}
+
+fn check_wsgi_responses(server: &Server<'_>) -> Result<()> {
+    assert_eq!(server.get("/shop/pl%61ce?a")?, "/shop /shop/pl%61ce?a");
+    for (length, body) in [(1, "a"), (2, "ab"), (3, "abc")] {
+        assert_eq!(server.get(&format!("/length?{length}"))?, body);
+        server.logged(&format!("its Content-Length is {length}; the rest was not sent"), 1)?;
+    }
+    let _short = server.begin("GET /length?5", "")?;
+    server.logged("has only 4 bytes", 1)?;
+    assert_eq!(http::get(server.port, "/length?x")?.status, 500);
+    server.logged("Content-Length must be one number", 1)?;
+
+    let mut endless = server.begin("GET /endless", "")?;
+    endless.read_exact(&mut [0])?;
+    leave(endless)?;
+    server.logged("the client has left", 1)?;
+
     // A whole response leaves although the app then blocks.
-    server.update("")?;
     let whole = http::send(server.port, "GET", "/whole", &[("x-name", "Zoë")], b"")?;
     assert_eq!(whole.body, "Zoë");
     Ok(())

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import time
+from typing import Any
 
 count = 0
 clients = set()
@@ -54,11 +55,21 @@ async def text_for(path, receive):
     return str(count)
 
 
+async def echo(length: bytes, receive: Any, send: Any) -> None:
+    message = await receive()
+    await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", length)]})
+    await send({"type": "http.response.body", "body": message["body"], "more_body": True})
+    await send({"type": "http.response.body"})
+    print(f"more_body was {message['more_body']}, and then came {(await receive())['type']}")
+
+
 async def app(scope, receive, send):
     if scope["type"] == "lifespan":
         return await lifespan(receive, send)
     if scope["type"] == "websocket":
         return await chat(scope, receive, send)
+    if scope["path"] == "/echo":
+        return await echo(scope["query_string"], receive, send)
     text = await text_for(scope["path"], receive)
     await send({"type": "http.response.start", "status": 200, "headers": []})
     await send({"type": "http.response.body", "body": text.encode()})

@@ -30,6 +30,13 @@ def app(environ, start_response):
     if environ["PATH_INFO"] == "/whole":
         start_response(status, [("Content-Length", str(len(name := environ["HTTP_X_NAME"])))])
         return block_after_body(name)
+    if environ["PATH_INFO"] == "/length":
+        start_response(status, [("Content-Length", environ["QUERY_STRING"])])
+        return [b"ab", b"cd"]
+    if environ["PATH_INFO"] == "/endless":
+        write = start_response(status, [])
+        while True:
+            write(bytes(100_000))
     if environ["PATH_INFO"] == "/write":
         # The client gets the first part, and the thread runs, although the app has not returned.
         start_response(status, [])(b"first")
@@ -37,6 +44,8 @@ def app(environ, start_response):
         time.sleep(3600)
     elif environ["PATH_INFO"] == "/later":
         threading.Timer(0.01, print, ["timer fired"]).start()
+    elif environ["PATH_INFO"] == "/place":
+        text = f"{environ['SCRIPT_NAME']} {environ['RAW_URI']}"
     elif environ["PATH_INFO"] == "/refuse":
         status = "413 Content Too Large"
     elif environ["PATH_INFO"] == "/digest":

@@ -57,15 +57,7 @@ class Server:
         self.departures: dict[int, Callable[[], None]] = {}
 
     def accept(self, exchange: Exchange, *, is_load: bool) -> None:
-        async def serve() -> None:
-            self.tasks[exchange.number] = asyncio.current_task()
-            # A callback would cost another iteration of the loop.
-            try:
-                await self.serve(exchange, is_load=is_load)
-            finally:
-                del self.tasks[exchange.number]
-
-        self.loop.start_task(serve())
+        self.loop.start_task(self.serve(exchange, is_load))
 
     async def lifespan(self) -> None:
         events = self.events
@@ -113,26 +105,34 @@ class Server:
         await asyncio.wait([self.root])
         return has_succeeded
 
-    async def serve(self, exchange: Exchange, *, is_load: bool) -> None:
-        failure = await self.started
-        if is_load:
-            return calls.spawn(exchange.reply(500 if failure else 200, failure or ""))
-        if exchange.is_upgrade and not failure:
-            return await self.serve_websocket(exchange)
-        connection = Connection(exchange)
-        self.departures[exchange.number] = connection.closed.set
+    async def serve(self, exchange: Exchange, is_load: bool) -> None:
+        self.tasks[exchange.number] = asyncio.current_task()
+        # A callback would cost another iteration of the loop.
         try:
-            if not failure:
-                await self.app(self.scope(exchange), connection.receive, connection.send)
-                if not connection.closed.is_set():
-                    print("the ASGI app returned before it completed its response", file=sys.stderr)
-        except (Exception, SystemExit):
+            failure = self.started.result() if self.started.done() else await self.started
+            if is_load:
+                calls.spawn(exchange.reply(500 if failure else 200, failure or ""))
+            elif failure:
+                calls.spawn(exchange.reply(500, "Internal Server Error"))
+            else:
+                await (self.serve_websocket(exchange) if exchange.is_upgrade else self.serve_http(exchange))
+        finally:
+            del self.tasks[exchange.number]
+
+    async def serve_http(self, exchange: Exchange) -> None:
+        connection = Connection(exchange)
+        self.departures[exchange.number] = connection.close
+        try:
+            await self.app(self.scope(exchange), connection.receive, connection.send)
+            if not connection.is_closed:
+                print("the ASGI app returned before it completed its response", file=sys.stderr)
+        except BaseException:
             traceback.print_exc()
         finally:
             del self.departures[exchange.number]
-            connection.closed.set()
+            connection.close()
             if not exchange.has_ended:
-                connection.flush()
+                connection.take_head()
                 calls.spawn(exchange.reply(500, "Internal Server Error"))
 
     async def serve_websocket(self, exchange: Exchange) -> None:
@@ -159,7 +159,7 @@ class Server:
             "http_version": "1.1",
             "method": exchange.method.upper(),
             "scheme": exchange.scheme,
-            "path": unquote(exchange.path),
+            "path": unquote(exchange.path) if "%" in exchange.path else exchange.path,
             "raw_path": exchange.path.encode(),
             "query_string": exchange.query.encode(),
             "root_path": "",
@@ -173,9 +173,14 @@ class Server:
 class Connection:
     def __init__(self, exchange: Exchange) -> None:
         self.exchange = exchange
-        self.closed = asyncio.Event()
-        self.has_more = True
-        self.reading: asyncio.Future[bytes | None] | None = None
+        self.is_closed = False
+        # Most requests never wait in `receive`, and so need no event.
+        self.changed: asyncio.Event | None = None
+        # A cancelled `receive` leaves its message for the next one.
+        self.message: Message | None = None
+        self.can_read = True
+        self.received = self.sent = 0
+        self.length: int | None = None
         # The status and headers are kept until the app waits, because the whole body usually follows first.
         self.head: tuple[int, Headers] | None = None
         self.has_head = False
@@ -185,16 +190,35 @@ class Connection:
         """Held until the host has a chunk, even if its sender is cancelled."""
         return asyncio.Lock()
 
+    def close(self) -> None:
+        self.is_closed = True
+        if self.changed:
+            self.changed.set()
+
     async def receive(self) -> Message:
-        while self.has_more and not self.closed.is_set():
-            # A cancelled receive leaves its chunk for the next one.
-            reading = self.reading = self.reading or calls.as_future(self.read())
-            chunk = await asyncio.shield(reading)
-            if reading is self.reading and chunk is not None:
-                self.reading, self.has_more = None, bool(chunk)
-                return {"type": "http.request", "body": chunk, "more_body": self.has_more}
-        await self.closed.wait()
+        while not self.is_closed:
+            if message := self.message:
+                self.message, self.can_read = None, message["more_body"]
+                return message
+            if self.can_read:
+                self.can_read = False
+                calls.spawn(self.read())
+            else:
+                self.changed = self.changed or asyncio.Event()
+                self.changed.clear()
+                await self.changed.wait()
         return {"type": "http.disconnect"}
+
+    async def read(self) -> None:
+        try:
+            chunk = await self.exchange.read()
+        except ConnectionError:
+            return self.close()
+        self.received += len(chunk)
+        has_more = bool(chunk) and str(self.received) != self.exchange.length
+        self.message = {"type": "http.request", "body": chunk, "more_body": has_more}
+        if self.changed:
+            self.changed.set()
 
     async def send(self, message: Message) -> None:
         exchange = self.exchange
@@ -206,26 +230,29 @@ class Connection:
             raise RuntimeError(f"expected the ASGI message {expected}, got {message['type']}")
         if not has_head:
             return self.start(message)
-        head, start = self.take_head(), calls.spawn
-        if head and not message.get("more_body"):
-            if self.send_whole(head, message):
-                return None
-            if exchange.call is not calls.current:
-                start = exchange.call.spawn
+        body, has_more = message.get("body", b""), message.get("more_body", False)
+        if type(body) is not bytes:
+            body = bytes(memoryview(body))
+        sent, length = self.sent + len(body), self.length
+        if length is not None and (sent > length or (sent < length and not has_more)) and not self.is_closed:
+            raise RuntimeError(exchange.wrong_length(length, sent))
+        self.sent, head, start = sent, self.take_head(), calls.spawn
+        # Middleware often sends the whole body, and then an empty end.
+        is_whole = not has_more or sent == length
+        if is_whole and (exchange.send_whole(head[0], head[1], body) if head else exchange.is_sent):
+            return None if has_more else self.end()
+        if head and is_whole and exchange.call is not calls.current:
+            start = exchange.call.spawn
         await self.writing.acquire()
-        await calls.as_future(self.write(head, message), start)
-        if message.get("more_body") and self.closed.is_set():  # Lets the app's other tasks see the disconnect.
+        await calls.as_future(self.write(head, body, is_whole=is_whole, has_more=has_more), start)
+        if has_more and self.is_closed:  # Lets the app's other tasks see the disconnect.
             await asyncio.sleep(0)
 
     def start(self, message: Message) -> None:
-        status, headers = int(message["status"]), []
-        # The host must check any other head at once, so that the app gets the error.
-        is_usual = 200 <= status <= 599 and not self.exchange.is_upgrade
-        for key, value in message.get("headers", ()):
-            name, text = key.decode(), bytes(value).decode("latin-1")
-            is_usual = is_usual and text.isprintable() and key.replace(b"-", b"").isalnum()
-            headers.append((name, text))
-        if not is_usual:
+        status = int(message["status"])
+        headers = [(name.decode(), str(value, "latin-1")) for name, value in message.get("headers", ())]
+        self.length = self.exchange.check_head(status, headers)
+        if self.exchange.is_upgrade:
             return self.exchange.start(status, encoded(headers))
         self.head, self.has_head = (status, headers), True
         calls.before_suspension[self] = self.flush
@@ -241,35 +268,22 @@ class Connection:
                 self.exchange.start(head[0], encoded(head[1]))
             except ValueError:
                 traceback.print_exc()
-                self.closed.set()
                 self.exchange.start(500, [])
-                self.exchange.end()
+                self.end()
 
-    def send_whole(self, head: tuple[int, Headers], message: Message) -> bool:
-        body = message.get("body", b"")
-        if type(body) is not bytes or message.get("more_body") or not self.exchange.send_whole(*head, body):
-            return False
+    def end(self) -> None:
         self.exchange.end()
-        self.closed.set()
-        return True
+        self.close()
 
-    async def read(self) -> bytes | None:
+    async def write(self, head: tuple[int, Headers] | None, body: bytes, *, is_whole: bool, has_more: bool) -> None:
+        exchange = self.exchange
         try:
-            return await self.exchange.read()
-        except ConnectionError:
-            self.closed.set()
-            return None
-
-    async def write(self, head: tuple[int, Headers] | None, message: Message) -> None:
-        try:
-            if head:
-                # The request has had another response if its task was cancelled meanwhile.
-                if self.exchange.has_started or self.send_whole(head, message):
-                    return
-                self.exchange.start(head[0], encoded(head[1]))
-            body = bytes(memoryview(message.get("body", b"")))
-            if not await self.exchange.write(body) or not message.get("more_body"):
-                self.exchange.end()
-                self.closed.set()
+            # The request has had another response if its task was cancelled meanwhile.
+            if head and exchange.has_started:
+                return
+            if head and not (is_whole and exchange.send_whole(*head, body)):
+                exchange.start(head[0], encoded(head[1]))
+            if not (exchange.is_sent or await exchange.write(body)) or not has_more:
+                self.end()
         finally:
             self.writing.release()

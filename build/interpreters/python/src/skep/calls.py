@@ -33,22 +33,21 @@ Job = Coroutine[Any, Any, Any]
 class Call:
     """One call of an export. It lasts until it has returned a value and its waits are over."""
 
-    # Most calls never wait, and so need no set.
-    waitables = 0
-    waker: Any = None
-    result: Any = None
-    has_returned = False
-    job: Job | None = None
-
     def __init__(self, export: int, borrows: int) -> None:
         self.export, self.borrows = export, borrows
+        # Most calls never wait, and so need no set.
+        self.waitables = 0
+        self.waker: Any = None
+        self.result: Any = None
+        self.has_returned = False
+        self.job: Job | None = None
         self.waits: dict[int, tuple[Job, contextvars.Context]] = {}
 
-    def finish(self, value: Any, case: Any = Ok) -> None:
+    def finish(self, value: Any) -> None:
         """Returns `value` to the host. Only the call itself can, so another one wakes it."""
-        self.result = case(value)
         if self is current:
-            self.deliver()
+            return self.deliver(Ok(value))
+        self.result = Ok(value)
         self.wake()
 
     def spawn(self, job: Job) -> None:
@@ -56,9 +55,10 @@ class Call:
         self.job = job
         self.wake()
 
-    def deliver(self) -> None:
-        runtime.call_task_return(self.export, self.borrows, self.result)
+    def deliver(self, result: Any) -> None:
+        runtime.call_task_return(self.export, self.borrows, result)
         self.result, self.has_returned = None, True
+        self.wake()
 
     async def sleep(self) -> None:
         self.waker, reader = skep_wit.byte_stream()
@@ -78,7 +78,7 @@ class Call:
         while before_suspension:
             before_suspension.popitem()[1]()
         if self.result:
-            self.deliver()
+            self.deliver(self.result)
         if not self.has_returned and not self.waker:
             spawn(self.sleep())
         if not self.waits:

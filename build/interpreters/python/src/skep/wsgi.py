@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import contextvars
+import errno
 import functools
 import io
+import os
 import sys
 from typing import Any
 from urllib.parse import unquote
@@ -15,16 +17,17 @@ from skep_wit.imports import skep_interpreter_process_0_1_0 as host
 from skep_wit.imports import wasi_io_streams_0_2_6 as streams
 
 from . import scheduler
-from .exchange import CHUNK_BYTES, Exchange, Headers, encoded
+from .exchange import CHUNK_BYTES, NAMES_MAX, Exchange, Headers, encoded
 
 # For reads of a line; larger ones bypass it.
 BUFFER_BYTES = 16 * 1024
-# More header names than a client usually sends.
-NAMES_MAX = 64
+# More than an app usually has.
+STATUSES_MAX = 32
 END: Any = object()
 CONSTANTS: dict[str, Any] = {
     "SCRIPT_NAME": "",
     "SERVER_PROTOCOL": "HTTP/1.1",
+    "SERVER_SOFTWARE": "Skep",
     "wsgi.version": (1, 0),
     "wsgi.input_terminated": True,
     "wsgi.multithread": True,
@@ -102,21 +105,36 @@ class Input(io.BufferedReader):
 
 async def serve(app: Any, exchange: Exchange) -> None:
     environ = environment(exchange)
-    has_body = "CONTENT_LENGTH" in environ or exchange.method not in ("GET", "HEAD")
+    has_body = exchange.length or exchange.method not in ("GET", "HEAD")
     body = environ["wsgi.input"] = Input(Body(exchange), BUFFER_BYTES) if has_body else io.BytesIO()
-    thread.set(own := idle_threads.pop() if idle_threads else Thread())
+    scheduler.main.owner = own = idle_threads.pop() if idle_threads else Thread()
+    if own is not thread.get():
+        thread.set(own)
     try:
-        await respond(app, environ, exchange)
+        await Response(app, environ, exchange, own).produce()
     finally:
         idle_threads.append(own)
         body.close()
 
 
+@functools.cache
+def script_name() -> str:
+    """The path at which the app is mounted. Gunicorn reads the same variable."""
+    return unquote(os.environ.get("SCRIPT_NAME", "").rstrip("/").encode(), "latin-1")
+
+
 def environment(exchange: Exchange) -> dict[str, Any]:
-    environ, path = CONSTANTS.copy(), exchange.path
+    environ, target, path, query = CONSTANTS.copy(), exchange.target, exchange.path, exchange.query
+    if not target.isascii():
+        target, path, query = (text.encode().decode("latin-1") for text in (target, path, query))
+    if "%" in path:
+        path = unquote(path, "latin-1")
+    if (prefix := script_name()) and f"{path}/".startswith(f"{prefix}/"):
+        environ["SCRIPT_NAME"], path = prefix, path.removeprefix(prefix)
     environ["REQUEST_METHOD"] = exchange.method
-    environ["PATH_INFO"] = path if path.isascii() and "%" not in path else unquote(path.encode(), "latin-1")
-    environ["QUERY_STRING"] = exchange.query.encode().decode("latin-1")
+    environ["RAW_URI"] = target
+    environ["PATH_INFO"] = path
+    environ["QUERY_STRING"] = query
     environ["REMOTE_ADDR"] = exchange.client
     environ["SERVER_NAME"] = exchange.server[0]
     environ["SERVER_PORT"] = str(exchange.server[1])
@@ -136,83 +154,110 @@ def key_of(header: str) -> str | None:
     return key if key in ("CONTENT_LENGTH", "CONTENT_TYPE") else f"HTTP_{key}"
 
 
-def checked(headers: Headers) -> tuple[Headers, str | None]:
-    """Returns a copy, and the length that they state. Raises unless each value is a string of Latin-1."""
-    copy, length = [], None
-    for name, value in headers:
-        if not str.isascii(value):
-            value.encode("latin-1")
-        if str.lower(name) == "content-length":
-            length = value
-        copy.append((name, value))
-    return copy, length
+@functools.lru_cache(STATUSES_MAX)
+def code_of(status: str) -> int:
+    code = status.partition(" ")[0] if isinstance(status, str) else ""
+    if len(code) != len("200") or not code.isdecimal():
+        raise ValueError(f"a WSGI status must be a string with three digits and a reason, such as '200 OK', got {status!r}")
+    return int(code)
 
 
-async def respond(app: Any, environ: dict[str, Any], exchange: Exchange) -> None:
-    head: list[Any] = []
-    pending: list[bytes] = []
-    result: list[Any] = []
-    failures: list[Exception] = []
-    scheduler.main.owner = own = thread.get()
-    state, context = own.state, contextvars.copy_context()
+class Response:
+    def __init__(self, app: Any, environ: dict[str, Any], exchange: Exchange, own: Thread) -> None:
+        self.app, self.environ, self.exchange, self.own = app, environ, exchange, own
+        self.context = contextvars.copy_context()
+        self.is_start_called = self.has_returned = False
+        self.head: tuple[int, Headers] | None = None
+        # The bytes that the head states, and that the app has given.
+        self.length: int | None = None
+        self.count = 0
+        # What `write` has not sent yet, and what it must raise.
+        self.pending: list[bytes] = []
+        self.failure: Exception | None = None
+        self.chunks: Any = None
 
-    def start_response(status: str, headers: list[tuple[str, str]], exc_info: Any = None) -> Any:
-        if exc_info and (exchange.has_started or pending):
+    def start_response(self, status: str, headers: Headers, exc_info: Any = None) -> Any:
+        if exc_info and (self.exchange.has_started or self.pending):
             raise exc_info[1]
-        if head and not exc_info:
+        if self.is_start_called and not exc_info:
             raise RuntimeError("the WSGI app called start_response() twice; pass exc_info to replace the response")
-        head[:] = int(status[:3]), *checked(headers)
-        return write
+        self.is_start_called, code, headers = True, code_of(status), [(name, value) for name, value in headers]
+        self.length, self.head = self.exchange.check_head(code, headers), (code, headers)
+        return self.write
 
-    def write(chunk: bytes) -> None:
-        pending.append(chunk)
+    def write(self, chunk: bytes) -> None:
+        self.pending.append(bytes(memoryview(chunk)))
         # If the app is pinned, the chunk leaves with its next one.
-        if chunk and fibers.current() == state and not result:
+        if fibers.current() == self.own.state and not self.has_returned:
             fibers.suspend(scheduler.function_of)
-        if failures:
-            raise failures.pop()
+        if self.failure:
+            raise self.failure
 
-    def call() -> None:
-        fibers.enter(context)
+    def call(self) -> None:
+        fibers.enter(self.context)
         try:
-            result.append(app(environ, start_response))
+            self.chunks, self.has_returned = self.app(self.environ, self.start_response), True
         finally:
-            fibers.leave(context)
+            fibers.leave(self.context)
 
-    async def send(chunk: bytes, is_last: bool = False) -> bool:
-        chunk = b"".join([*pending, chunk])
-        pending.clear()
+    async def produce(self) -> None:
+        exchange, context = self.exchange, self.context
+        fibers.run(self.own.state, self.call, False)
+        while not self.has_returned:
+            await self.send_written()
+            fibers.run(self.own.state, scheduler.resume, True)
+        # The app's objects may refer to this one, and must not wait for a collection.
+        chunks = self.chunks
+        del self.chunks, self.environ, self.context
+        try:
+            is_single, is_wanted = type(chunks) is list and len(chunks) == 1, not self.failure
+            iterator: Any = context.run(iter, chunks)
+            while is_wanted and (chunk := context.run(next, iterator, END)) is not END:
+                if chunk or self.pending:
+                    is_wanted = await self.send(chunk, is_single)
+            if self.pending or not exchange.has_started:
+                is_wanted = await self.send(b"", is_last=True)
+            if self.length is not None and self.count > self.length:
+                print(f"{exchange.wrong_length(self.length, self.count)}; the rest was not sent", file=sys.stderr)
+            elif self.length is not None and self.count < self.length and is_wanted:
+                raise RuntimeError(exchange.wrong_length(self.length, self.count))
+            exchange.end()
+        finally:
+            if hasattr(chunks, "close"):
+                context.run(chunks.close)
+
+    async def send_written(self) -> None:
+        """Only an error can stop an app that calls `write`."""
+        try:
+            is_wanted = await self.send(b"")
+            if self.length is not None and self.count > self.length:
+                self.failure = RuntimeError(self.exchange.wrong_length(self.length, self.count))
+            elif not is_wanted and self.exchange.has_body:
+                self.failure = BrokenPipeError(errno.EPIPE, "the client has left")
+        except Exception as error:
+            self.failure = error
+
+    async def send(self, chunk: bytes, is_last: bool = False) -> bool:
+        """Returns whether more is wanted."""
+        if self.pending or type(chunk) is not bytes:
+            chunk = b"".join([*self.pending, chunk])
+            self.pending.clear()
+        exchange, fits = self.exchange, True
+        self.count += len(chunk)
+        if self.length is not None:
+            is_last, fits = self.count >= self.length, self.count <= self.length
+            chunk = chunk if fits else chunk[: self.length - self.count]
         if not exchange.has_started:
-            if not head:
+            if not self.head:
                 raise RuntimeError("the WSGI app did not call start_response()")
-            status, headers, length = head
-            if (is_last or length == str(len(chunk))) and exchange.send_whole(status, headers, chunk):
-                return True
+            status, headers = self.head
+            if is_last and exchange.send_whole(status, headers, chunk):
+                return fits
             exchange.start(status, encoded(headers))
-        scheduler.sending.add(own)
+        scheduler.sending.add(self.own)
         try:
-            return await exchange.write(chunk)
+            # The host stops reading at the stated length, but the app may have more to do.
+            return (await exchange.write(chunk) or self.count == self.length) and fits
         finally:
-            scheduler.sending.remove(own)
-            scheduler.main.owner = own
-
-    fibers.run(state, call, False)
-    while not result:
-        try:
-            await send(b"")
-        except Exception as error:  # For `write` to raise.
-            failures.append(error)
-        fibers.run(state, scheduler.resume, True)
-    chunks = result[0]
-    try:
-        is_single = type(chunks) is list and len(chunks) == 1
-        iterator: Any = context.run(iter, chunks)
-        while (chunk := context.run(next, iterator, END)) is not END:
-            if (chunk or pending) and not await send(chunk, is_single):
-                break
-        if pending or not exchange.has_started:
-            await send(b"", is_last=True)
-        exchange.end()
-    finally:
-        if hasattr(chunks, "close"):
-            context.run(chunks.close)
+            scheduler.sending.remove(self.own)
+            scheduler.main.owner = self.own
