@@ -146,6 +146,17 @@ local.user = "ann"
 other_request.run(wsgi.thread.set, wsgi.Thread())
 assert not other_request.run(hasattr, local, "user") and local.user == "ann"
 
+
+class Tally(threading.local):
+    def __init__(self, count: int) -> None:
+        self.count = count
+
+
+tally = Tally(1)
+tally.count += 1
+assert (other_request.run(vars, tally), tally.count) == ({"count": 1}, 2)
+raises(AttributeError, setattr, tally, "__dict__", {})
+
 closed = []
 handles.Finalizer(None, closed.append, "freed")
 handles.Finalizer(None, closed.append, "given to the host").detach()

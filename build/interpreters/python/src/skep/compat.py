@@ -1,6 +1,5 @@
 """Supplies what ordinary apps expect of CPython and WASI lacks."""
 
-import _threading_local
 import asyncio
 import functools
 import getpass
@@ -13,14 +12,13 @@ import site
 import socket
 import sys
 import sysconfig
-import threading
 import time
 import warnings
 from typing import Any
 
 from . import db, watching  # noqa: F401 (for the snapshot)
 from . import disk_space, docker_socket, greenlets, handles, hashes, imports, modes
-from . import relocations, sqlite_waits, system, terminal, wsgi
+from . import relocations, sqlite_waits, system, terminal, thread_locals
 from .loop import Loop
 
 
@@ -40,8 +38,7 @@ def install() -> None:
     system.install()
     modes.install()
     disk_space.install()
-    vars(_threading_local).update(current_thread=wsgi.owner_of_locals)
-    vars(threading).update(local=_threading_local.local)
+    thread_locals.install()
     vars(getpass).update(getpass=terminal.getpass)
     vars(socket).update(gethostname=lambda: os.environ.get("HOSTNAME", "localhost"))
     vars(socket).update(getfqdn=lambda name="": name or socket.gethostname())
