@@ -84,8 +84,15 @@ class Finder(machinery.FileFinder):
         super().__init__(path, (Loader, [".py"]), (machinery.SourcelessFileLoader, [".pyc"]))
 
     def find_spec(self, fullname: str, target: Any = None) -> Any:
-        stem = f"{self.path}/{fullname.rpartition('.')[2]}"
-        for file in (f"{stem}/__init__.py", f"{stem}.py"):
-            if file in index:
-                return importlib.util.spec_from_file_location(fullname, file, loader=Loader(fullname, file))
+        name = fullname.rpartition(".")[2]
+        for directory, stem in ((f"{self.path}/{name}", "__init__"), (self.path, name)):
+            if (file := f"{directory}/{stem}.py") in index:
+                # The library would take the path apart three times to find all this.
+                spec = machinery.ModuleSpec(fullname, Loader(fullname, file), origin=file)
+                spec.has_location = True
+                if sys.pycache_prefix is None:
+                    spec.cached = f"{directory}/__pycache__/{stem}.{sys.implementation.cache_tag}.pyc"
+                if directory != self.path:
+                    spec.submodule_search_locations = [directory]
+                return spec
         return super().find_spec(fullname, target)
