@@ -19,7 +19,7 @@ HELD_WHILE_SENDING = (
 def wait_until(is_done: Callable[[], object], waits: list[scheduler.Wait], deadline: float) -> bool:
     """Whoever changes the condition calls `wake` with the same list."""
     while not is_done():
-        if scheduler.now() >= deadline:
+        if deadline < math.inf and scheduler.now() >= deadline:
             return False
         waits.append(wait := scheduler.Wait(deadline))
         try:

@@ -61,8 +61,10 @@ class Loop(asyncio.selector_events.BaseSelectorEventLoop):
 
     def advance(self) -> float | None:
         """Runs what is due, and returns the seconds until it must be called again."""
-        if self._ready or self._selector.has_files() or self.until_timer() == 0:
-            self.run_due()
+        delay = 0 if self._ready or self._selector.has_files() else self.until_timer()
+        if delay != 0:
+            return delay
+        self.run_due()
         if self._ready:
             return POLL_SECONDS
         delay = self.until_timer()
@@ -165,9 +167,9 @@ def advance_server(loop: Loop | None) -> float | None:
     delay = loop.advance() if loop else None
     if not scheduler.count:
         return delay
-    end = scheduler.now() + TURNS_SECONDS_MAX
     scheduler.advance_server = (lambda: None if loop.is_running() else loop.advance()) if loop else None
     scheduler.poll(0)
+    end = scheduler.now() + TURNS_SECONDS_MAX if scheduler.ready else 0
     while scheduler.ready and scheduler.now() < end:
         earlier = {*scheduler.watched}
         scheduler.run_ready()
@@ -190,5 +192,5 @@ def threads_due() -> float | None:
     return earliest(timer, poll_period(threads_last_active) if scheduler.watches_descriptors() else None)
 
 
-def earliest(*delays: float | None) -> float | None:
-    return min((delay for delay in delays if delay is not None), default=None)
+def earliest(first: float | None, second: float | None) -> float | None:
+    return second if first is None or (second is not None and second < first) else first

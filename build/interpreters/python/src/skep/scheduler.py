@@ -164,7 +164,11 @@ def run_ready() -> None:
 def poll(seconds: float) -> None:
     """Ends the waits that are over, after blocking for the first of them, or for that long."""
     waits = [wait for wait in list(watched) if wait.ended is None]
-    seconds = max(min(seconds, SLEEP_SECONDS_MAX, next_deadline() - now()), 0)
+    # Each reading of the clock calls the host.
+    if seconds:
+        seconds = max(min(seconds, SLEEP_SECONDS_MAX, next_deadline() - now()), 0)
+    elif not waits:
+        return
     readers = {fd for wait in waits for fd in wait.readers}
     writers = {fd for wait in waits for fd in wait.writers}
     if readers or writers:
