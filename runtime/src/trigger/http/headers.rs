@@ -1,13 +1,17 @@
 //! The headers that tell a handler about the client.
 
+use std::fmt::Write;
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// The length of `Forwarded` for the longest IPv6 address and HTTPS.
+const FORWARDED_BYTES_MAX: usize = 59;
 /// Headers that proxies set. A client's own are removed, because it could forge them.
-const SPOOFABLE: [HeaderName; 6] = [
+static SPOOFABLE: [HeaderName; 6] = [
     FORWARDED,
     FORWARDED_FOR,
     HeaderName::from_static("x-forwarded-host"),
@@ -57,21 +61,28 @@ pub(super) fn is_https(headers: &HeaderMap) -> bool {
 
 /// Writes the client's address and the scheme where handlers look for them.
 pub(super) fn set_forwarded(headers: &mut HeaderMap, peer: SocketAddr, scheme: &'static str) {
-    for name in SPOOFABLE {
-        headers.remove(name);
+    // Comparing the names is cheaper than hashing them, and most requests have none of these.
+    if headers.keys().any(|name| SPOOFABLE.contains(name)) {
+        SPOOFABLE.iter().for_each(|name| drop(headers.remove(name)));
     }
     let ip = peer.ip().to_canonical();
     let (open, close) = if ip.is_ipv6() { ("\"[", "]\"") } else { ("", "") };
-    let address = ip.to_string();
-    let mut set = |name, value: String| {
+    let mut text = String::with_capacity(FORWARDED_BYTES_MAX);
+    text.extend(["for=", open]);
+    let start = text.len();
+    // Writing to a string cannot fail.
+    let _ = write!(text, "{ip}");
+    let address = start..text.len();
+    text.extend([close, ";proto=", scheme]);
+    let text = Bytes::from(text);
+    let address = text.slice(address);
+    let values = [(FORWARDED, text), (FORWARDED_FOR, address), (FORWARDED_PROTO, scheme.into())];
+    for (name, value) in values {
         // Addresses and schemes consist of visible ASCII.
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_maybe_shared(value) {
             headers.insert(name, value);
         }
-    };
-    set(FORWARDED, ["for=", open, &address, close, ";proto=", scheme].concat());
-    set(FORWARDED_FOR, address);
-    set(FORWARDED_PROTO, scheme.to_owned());
+    }
 }
 
 #[cfg(test)]
@@ -86,8 +97,8 @@ mod tests {
             ("[::ffff:192.0.2.7]:99", "for=192.0.2.7;proto=http", "192.0.2.7"),
         ] {
             let mut headers = HeaderMap::new();
-            for name in SPOOFABLE {
-                headers.append(name.clone(), HeaderValue::from_static("127.0.0.1"));
+            for name in &SPOOFABLE {
+                headers.append(name, HeaderValue::from_static("127.0.0.1"));
                 headers.append(name, HeaderValue::from_static("10.0.0.1"));
             }
             set_forwarded(&mut headers, peer.parse().unwrap(), "http");
