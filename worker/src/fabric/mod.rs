@@ -201,23 +201,22 @@ impl Fabric {
         target: &Target,
         port: u16,
         origin: Origin,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
     ) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
         let turn = self.loads.begin(target.load());
         let answered = match target.place {
             Locality::Here => match self.enter(target, port, origin) {
                 Some(TaskConnection::Http(visit)) => {
-                    let answered = visit.answer(request, origin.addr()).await;
-                    answered.map_err(|back| NoResponse::Busy(Box::new(back)))
+                    visit.answer(request, origin.addr()).await.map_err(NoResponse::Busy)
                 }
-                Some(TaskConnection::Pipe(pipe)) => request_over(Box::new(pipe), request).await,
-                Some(TaskConnection::Stream(_)) | None => {
-                    Err(NoResponse::Refused(Box::new(request)))
+                Some(TaskConnection::Pipe(pipe)) => {
+                    Box::pin(request_over(Box::new(pipe), *request)).await
                 }
+                Some(TaskConnection::Stream(_)) | None => Err(NoResponse::Refused(request)),
             },
             Locality::Elsewhere => {
                 let call = Call { task: target.task, port, origin };
-                self.mesh.ask(target.node, call, request).await
+                self.mesh.ask(target.node, call, *request).await
             }
         };
         if answered.is_err() {
@@ -378,7 +377,7 @@ struct Guest {
 impl Answerer for Guest {
     async fn answer(self: Box<Self>, request: Request<HttpBody>) -> Response<HttpBody> {
         let Self { visit, turn, addr } = *self;
-        match visit.answer(request, addr).await {
+        match visit.answer(Box::new(request), addr).await {
             Ok(answer) => answer.map(|body| Held::new(body, turn).boxed_unsync()),
             Err(_) => plain(StatusCode::SERVICE_UNAVAILABLE, TOO_MANY),
         }

@@ -12,12 +12,13 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use skep_api::TrustedProxies;
-use skep_runtime::{HttpError, ServedBody, http_server};
+use skep_runtime::{HttpBody, HttpError, ServedBody, http_server};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -26,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::clients::{Client, Clients};
 use super::forwarded::Source;
-use super::head::{self, HEAD_BYTES_MAX};
+use super::head::{self, HEAD_BYTES_MAX, Rejection};
 use super::http::{Requests, ResponseBody, own_response};
 use super::response::Held;
 use super::routes::Router;
@@ -62,6 +63,14 @@ struct Connection {
     tunnel: Mutex<Option<Tunnel>>,
     /// Whether the last request was HTTP/1.0, whose response can end by closing the connection.
     is_http_1_0: AtomicBool,
+}
+
+/// A request with a valid head.
+struct Accepted {
+    /// Each async function on its way would otherwise keep two copies of it in its future.
+    request: Box<Request<HttpBody>>,
+    source: Source,
+    upgrade: Option<OnUpgrade>,
 }
 
 impl Server {
@@ -146,12 +155,16 @@ impl Connection {
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let service = service_fn(|request: Request<Incoming>| {
             let (this, asking) = (self.clone(), self.client.ask());
+            let version = request.version();
+            this.is_http_1_0.store(version == Version::HTTP_10, Ordering::Relaxed);
+            let served = ServedBody::for_request(&request);
+            let accepted = this.accept(request);
             // In a box: hyper reserves space for this future even while the connection is idle.
             Box::pin(async move {
-                let version = request.version();
-                this.is_http_1_0.store(version == Version::HTTP_10, Ordering::Relaxed);
-                let served = ServedBody::for_request(&request);
-                let mut response = this.respond(request).await;
+                let mut response = match accepted {
+                    Ok(accepted) => this.respond(accepted).await,
+                    Err(rejection) => reject(rejection, version),
+                };
                 sockets::close_if_draining(version, &mut response);
                 Ok::<_, Infallible>(response.map(|body| Held::new(served(body), asking)))
             })
@@ -174,17 +187,11 @@ impl Connection {
         http.await
     }
 
-    async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
+    fn accept(&self, mut request: Request<Incoming>) -> Result<Accepted, Rejection> {
         let upgrade = skep_runtime::is_websocket_handshake(&request)
             .then(|| hyper::upgrade::on(&mut request));
         let (mut head, body) = request.into_parts();
-        if let Err((status, text)) = head::normalize(&mut head, self.local) {
-            let mut response = own_response(status, text);
-            if head.version < Version::HTTP_2 {
-                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            }
-            return response;
-        }
+        head::normalize(&mut head, self.local)?;
         if upgrade.is_some() {
             head.extensions.insert(Handshake);
         }
@@ -192,9 +199,14 @@ impl Connection {
         let peer = Source { addr: self.peer, is_https, is_proxied: false };
         let source = peer.resolve(&mut head, &self.server.proxies.borrow());
         let request = Request::from_parts(head, body.map_err(HttpError::from).boxed_unsync());
+        Ok(Accepted { request: Box::new(request), source, upgrade })
+    }
+
+    async fn respond(&self, accepted: Accepted) -> Response<ResponseBody> {
+        let Accepted { request, source, upgrade } = accepted;
         let response = match &self.server.destination {
             Destination::Service(requests) => requests.respond(request, source).await,
-            Destination::Routes(router, _) => router.respond(request, source).await,
+            Destination::Routes(router, _) => Box::pin(router.respond(*request, source)).await,
         };
         if !response.status().is_informational() {
             return response;
@@ -206,4 +218,12 @@ impl Connection {
         *self.tunnel.lock() = Some(tunnel);
         response.map(|body| Held::new(body, None))
     }
+}
+
+fn reject((status, text): Rejection, version: Version) -> Response<ResponseBody> {
+    let mut response = own_response(status, text);
+    if version < Version::HTTP_2 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }

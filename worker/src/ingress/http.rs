@@ -101,7 +101,7 @@ impl Requests {
     /// Has a task respond to the client of a published port.
     pub(super) async fn respond(
         &self,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
         source: Source,
     ) -> Response<ResponseBody> {
         let log = self.access_log.as_ref();
@@ -118,27 +118,23 @@ impl Requests {
     /// Has a task respond.
     pub(super) async fn answer(
         &self,
-        request: Request<HttpBody>,
+        mut request: Box<Request<HttpBody>>,
         peer: SocketAddr,
         mut delivery: Delivery,
     ) -> Outcome {
         let route = self.route();
         let (meter, began) = (&route.targets.meter, Instant::now());
         meter.request();
-        let (mut head, body) = request.into_parts();
-        let asked = (&head.method, head.uri.path());
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let asked = (&method, uri.path());
         let tracer = self.tracer.as_ref();
-        let answered =
-            tracer.and_then(|tracer| tracer.request(&route.port.name, asked, &mut head.headers));
+        let answered = tracer
+            .and_then(|tracer| tracer.request(&route.port.name, asked, request.headers_mut()));
         if route.port.kind.is_some_and(WorkloadKind::takes_requests) {
             delivery.h2c = false;
         }
-        let (method, uri) = (head.method.clone(), head.uri.clone());
-        let request = Request::from_parts(head, body);
         let answer = match self.ask(&route, request, peer, delivery).await {
-            Err(Unanswered::Refused(request)) => {
-                Box::pin(self.wait(*request, peer, delivery)).await
-            }
+            Err(Unanswered::Refused(request)) => Box::pin(self.wait(request, peer, delivery)).await,
             answer => answer,
         };
         let answer = match answer {
@@ -176,7 +172,7 @@ impl Requests {
     /// Retries for as long as the service lets clients wait for a task.
     async fn wait(
         &self,
-        mut request: Request<HttpBody>,
+        mut request: Box<Request<HttpBody>>,
         peer: SocketAddr,
         delivery: Delivery,
     ) -> Result<Response<ResponseBody>, Unanswered> {
@@ -184,18 +180,18 @@ impl Requests {
         let mut waiting = Waiting::new(self.route.clone());
         while let Some(route) = waiting.next().await {
             match self.ask(&route, request, peer, delivery).await {
-                Err(Unanswered::Refused(back)) => request = *back,
+                Err(Unanswered::Refused(back)) => request = back,
                 answer => return answer,
             }
         }
-        Err(Unanswered::Refused(Box::new(request)))
+        Err(Unanswered::Refused(request))
     }
 
     /// Sends the request to the first task that accepts it.
     async fn ask(
         &self,
         route: &Route,
-        mut request: Request<HttpBody>,
+        mut request: Box<Request<HttpBody>>,
         addr: SocketAddr,
         delivery: Delivery,
     ) -> Result<Response<ResponseBody>, Unanswered> {
@@ -208,10 +204,10 @@ impl Requests {
         while let Some(target) = attempts.next().await {
             let sent = match request.extensions().get::<Handshake>().is_some() {
                 true => {
-                    Box::pin(websocket::send(&self.fabric, target, port, origin, request)).await
+                    Box::pin(websocket::send(&self.fabric, target, port, origin, *request)).await
                 }
                 false if delivery.h2c => {
-                    Box::pin(http2::send(&self.fabric, target, port, origin, request)).await
+                    Box::pin(http2::send(&self.fabric, target, port, origin, *request)).await
                 }
                 false => self.fabric.ask(target, port, origin, request).await,
             };
@@ -223,17 +219,17 @@ impl Requests {
                     }
                     return Ok(answer.map(|body| Held::new(body, Some(turn))));
                 }
-                Err(NoResponse::Refused(back)) => *back,
+                Err(NoResponse::Refused(back)) => back,
                 // Another task would not have the session.
                 Err(NoResponse::Busy(_)) if delivery.preferred == Some(target.task) => {
                     return Err(Unanswered::Busy);
                 }
                 Err(NoResponse::Busy(back)) => {
                     is_busy = true;
-                    *back
+                    back
                 }
                 Err(NoResponse::Lost(back)) => {
-                    let mut back = *back.ok_or(Unanswered::Lost)?;
+                    let mut back = back.ok_or(Unanswered::Lost)?;
                     if back.extensions_mut().insert(Repeated).is_some() {
                         return Err(Unanswered::Lost);
                     }
@@ -243,7 +239,7 @@ impl Requests {
         }
         match is_busy {
             true => Err(Unanswered::Busy),
-            false => Err(Unanswered::Refused(Box::new(request))),
+            false => Err(Unanswered::Refused(request)),
         }
     }
 }

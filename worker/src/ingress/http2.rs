@@ -32,7 +32,9 @@ pub(super) async fn send(
     let (stream, turn): (Box<dyn Stream>, _) = match fabric.reach(target, port, origin).await {
         Ok((TaskConnection::Pipe(pipe), turn)) => (Box::new(pipe), turn),
         Ok((TaskConnection::Stream(stream), turn)) => (stream, turn),
-        Ok((TaskConnection::Http(_), _)) => return fabric.ask(target, port, origin, request).await,
+        Ok((TaskConnection::Http(_), _)) => {
+            return fabric.ask(target, port, origin, Box::new(request)).await;
+        }
         Err(_) => return Err(NoResponse::Refused(Box::new(request))),
     };
     let response = exchange(stream, request).await;

@@ -124,8 +124,8 @@ pub(super) async fn answer(
     let asking = async move {
         match taken {
             Taken::Http { visit, peer, turn } => {
-                let answered = visit.answer(request, peer).await;
-                (answered.map_err(|back| NoResponse::Busy(Box::new(back))), turn)
+                let answered = visit.answer(Box::new(request), peer).await;
+                (answered.map_err(NoResponse::Busy), turn)
             }
             Taken::Listener { pipe, turn } => (request_over(Box::new(pipe), request).await, turn),
         }

@@ -181,9 +181,9 @@ impl RequestPermit for ConfinedRequestPermit {
 
     async fn answer(
         self: Box<Self>,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
         peer: SocketAddr,
-    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
-        ConfinedRequestPermit::answer(*self, request, peer).await
+    ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>> {
+        ConfinedRequestPermit::answer(*self, *request, peer).await.map_err(Box::new)
     }
 }

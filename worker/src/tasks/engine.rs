@@ -179,9 +179,9 @@ pub(crate) trait RequestPermit: Send {
     /// Handles a request. Returns it unchanged if the queue is full.
     async fn answer(
         self: Box<Self>,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
         peer: SocketAddr,
-    ) -> Result<Response<HttpBody>, Request<HttpBody>>;
+    ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>>;
 }
 
 /// Components from the image store, run in the runtime's sandboxes.
@@ -482,10 +482,10 @@ impl RequestPermit for skep_runtime::Visit {
 
     async fn answer(
         self: Box<Self>,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
         peer: SocketAddr,
-    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
-        skep_runtime::Visit::answer(*self, request, peer).await
+    ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>> {
+        skep_runtime::Visit::answer_boxed(*self, request, peer).await
     }
 }
 

@@ -131,13 +131,13 @@ impl RequestPermit for FakePermit {
 
     async fn answer(
         self: Box<Self>,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
         _peer: SocketAddr,
-    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+    ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>> {
         if self.is_busy {
             return Err(request);
         }
-        Ok(answer(self.says.unwrap_or_default(), request).await)
+        Ok(answer(self.says.unwrap_or_default(), *request).await)
     }
 }
 

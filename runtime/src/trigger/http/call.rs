@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use http::Request;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use wasmtime_wasi_http::WasiBody;
 
 use super::body::FailureFlag;
 use super::delivery::{Delivery, Phase};
-use super::handler::{GuestResult, Lane};
+use super::handler::{BoxedRequest, GuestResult, Lane};
 use super::request_log::RequestName;
 #[cfg(feature = "wasi-0-3")]
 use super::shared::SharedComponent;
@@ -17,7 +15,7 @@ use crate::limits::slots::Slot;
 
 /// A request on its way to an instance.
 pub(super) struct Call {
-    pub(super) request: Request<WasiBody>,
+    pub(super) request: BoxedRequest,
     pub(super) client: Client,
 }
 

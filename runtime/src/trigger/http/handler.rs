@@ -45,7 +45,7 @@ use crate::limits::executor::{Executor, JobHandle};
 use crate::limits::slots::{Slot, SlotShare};
 use crate::os::panic::{PANICKED, contain_async};
 use crate::trigger::Running;
-use crate::{Outcome, Output, RequestCounts};
+use crate::{Answered, Outcome, Output, RequestCounts};
 
 /// The default limit of a task's concurrent requests, if each holds an instance with its own memory.
 pub const REQUESTS_MAX: usize = 128;
@@ -65,6 +65,8 @@ pub(super) enum Lane {
     Internal,
 }
 
+/// Each async function on a request's way would otherwise keep two copies of it in its future.
+pub(super) type BoxedRequest = Box<Request<WasiBody>>;
 pub(super) type HttpResponse = Response<WasiBody>;
 /// A guest's response, or the error that it returned instead.
 pub(super) type GuestResult = Result<HttpResponse, String>;
@@ -271,9 +273,9 @@ impl Handler {
     pub(super) async fn handle_in(
         self: Arc<Self>,
         lane: Lane,
-        request: Request<WasiBody>,
+        request: BoxedRequest,
         peer: SocketAddr,
-    ) -> Result<HttpResponse, Request<WasiBody>> {
+    ) -> Result<HttpResponse, BoxedRequest> {
         let began = Instant::now();
         let mut name = RequestName::of(&request);
         name.is_traffic = lane == Lane::Traffic;
@@ -356,15 +358,46 @@ impl Handler {
 
     async fn dispatch(
         self: &Arc<Self>,
-        request: Request<WasiBody>,
+        request: BoxedRequest,
         name: &RequestName,
         peer: SocketAddr,
         admission: Admission,
     ) -> HttpResponse {
-        let (mut parts, body) = request.into_parts();
+        let (mut request, routed, answered, is_preview) = self.route(request, peer);
+        let response = match routed {
+            #[cfg(feature = "wasi-0-3")]
+            Routed::Component(_) if self.process.settings().is_some() => {
+                self.call_process(request, name, admission).await
+            }
+            Routed::Component(target) => {
+                let upload = self.watch_upload(&mut request);
+                let response = self.call(target, request, name, admission).await;
+                upload.responded(response.unwrap_or_else(failure))
+            }
+            Routed::Site(site) => {
+                let open = self.responses.token();
+                Box::pin(async move { site.respond(&request.into_parts().0, open).await }).await
+            }
+            Routed::Response(response) => *response,
+        };
+        if let Some(answered) = answered {
+            answered(response.status());
+        }
+        if is_preview { preview::add_script(response) } else { response }
+    }
+
+    /// Completes the request's head and finds its destination. Also returns what ends its span, and
+    /// whether it is for the editor's preview.
+    fn route(
+        &self,
+        mut request: BoxedRequest,
+        peer: SocketAddr,
+    ) -> (BoxedRequest, Routed<'_>, Option<Answered>, bool) {
+        let (mut parts, body) = (*request).into_parts();
         let is_edited = self.task.extension.grant.is_edited;
         if is_edited && let Some(response) = preview::respond(&parts, &self.task) {
-            return response;
+            *request = Request::from_parts(parts, body);
+            return (request, Routed::Response(Box::new(response)), None, false);
         }
         let is_preview = is_edited && preview::prepare(&mut parts);
         crate::host::http::collapse_content_length(&mut parts.headers);
@@ -374,24 +407,16 @@ impl Handler {
         let (method, path) = (&parts.method, parts.uri.path());
         let tracer = self.task.tracer.as_ref();
         let answered = tracer.and_then(|tracer| tracer.begun(method, path, &mut parts.headers));
-        let response = match self.routes.route(&mut parts, peer) {
-            #[cfg(feature = "wasi-0-3")]
-            Routed::Component(_) if self.process.settings().is_some() => {
-                self.call_process(Request::from_parts(parts, body), name, admission).await
-            }
-            Routed::Component(target) => {
-                let (body, upload) = UploadWatch::start(body, Some(&self.task.output));
-                let request = Request::from_parts(parts, body);
-                let response = self.call(target, request, name, admission).await;
-                upload.responded(response.unwrap_or_else(failure))
-            }
-            Routed::Site(site) => Box::pin(site.respond(&parts, self.responses.token())).await,
-            Routed::Response(response) => *response,
-        };
-        if let Some(answered) = answered {
-            answered(response.status());
-        }
-        if is_preview { preview::add_script(response) } else { response }
+        let routed = self.routes.route(&mut parts, peer);
+        *request = Request::from_parts(parts, body);
+        (request, routed, answered, is_preview)
+    }
+
+    pub(super) fn watch_upload(&self, request: &mut Request<WasiBody>) -> UploadWatch {
+        let body = std::mem::take(request.body_mut());
+        let (body, watch) = UploadWatch::start(body, Some(&self.task.output));
+        *request.body_mut() = body;
+        watch
     }
 
     /// Passes the request to an instance. That runs as a separate job, because it may continue
@@ -399,7 +424,7 @@ impl Handler {
     pub(super) async fn call(
         self: &Arc<Self>,
         target: usize,
-        request: Request<WasiBody>,
+        request: BoxedRequest,
         name: &RequestName,
         admission: Admission,
     ) -> Option<HttpResponse> {
@@ -475,7 +500,7 @@ impl Handler {
         &self,
         lane: Lane,
         index: usize,
-        request: Request<WasiBody>,
+        request: BoxedRequest,
         (name, delivery): (&RequestName, &Arc<Delivery>),
         sender: oneshot::Sender<GuestResult>,
         flag: FailureFlag,

@@ -15,7 +15,7 @@ use wasmtime_wasi_http::p2::types::{
 use wasmtime_wasi_http::{WasiBody, WasiHttpView};
 
 use super::delivery::Delivery;
-use super::handler::GuestResult;
+use super::handler::{BoxedRequest, GuestResult};
 use super::inbound;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
@@ -209,7 +209,7 @@ impl Instance {
     /// Has the guest handle a request. It may keep running after its response.
     pub(super) async fn serve(
         &mut self,
-        request: Request<WasiBody>,
+        request: BoxedRequest,
         sender: oneshot::Sender<GuestResult>,
         delivery: &Arc<Delivery>,
     ) -> Result<(), Outcome> {
@@ -225,13 +225,13 @@ impl Instance {
     #[cfg_attr(not(feature = "wasi-0-3"), expect(unused_variables, reason = "only 0.3 reports it"))]
     async fn handle(
         &mut self,
-        request: Request<WasiBody>,
+        request: BoxedRequest,
         sender: oneshot::Sender<GuestResult>,
         delivery: &Arc<Delivery>,
     ) -> Result<(), Outcome> {
         let Self { store, guest, responder, .. } = self;
         let handled = match &*guest {
-            Guest::V2(proxy) => match exchange(store.data_mut(), request, sender) {
+            Guest::V2(proxy) => match exchange(store.data_mut(), *request, sender) {
                 Ok((request, out)) => {
                     let handler = proxy.wasi_http_incoming_handler();
                     handler.call_handle(&mut *store, request, out).await
@@ -241,21 +241,21 @@ impl Instance {
             #[cfg(feature = "wasi-0-3")]
             Guest::V3(service) => {
                 *responder = Some(sender);
-                p3::handle(store, *service, request, delivery.clone(), responder).await
+                Box::pin(p3::handle(store, *service, *request, delivery.clone(), responder)).await
             }
-            Guest::Candidate(handle) => match exchange(store.data_mut(), request, sender) {
+            Guest::Candidate(handle) => match exchange(store.data_mut(), *request, sender) {
                 Ok(exchange) => handle.call_async(&mut *store, exchange).await,
                 Err(error) => Err(error),
             },
             Guest::Inbound(handle) => {
                 *responder = Some(sender);
-                let response = Box::pin(inbound::handle(store, *handle, request)).await?;
+                let response = Box::pin(inbound::handle(store, *handle, *request)).await?;
                 send(responder, response);
                 Ok(())
             }
             Guest::Wagi(wagi, guest) => {
                 *responder = Some(sender);
-                let response = Box::pin(wagi.handle(store, guest, request)).await?;
+                let response = Box::pin(wagi.handle(store, guest, *request)).await?;
                 send(responder, response);
                 Ok(())
             }

@@ -272,7 +272,8 @@ impl Instances {
             if let Some((_, instance)) = self.warm.take(|(of, _)| *of == index) {
                 return Ok(instance);
             }
-            let created = create(target).await;
+            // In a box, so that requests to reused instances have small futures.
+            let created = Box::pin(create(target)).await;
             // The idle instances of the task's other components make way.
             if !is_shortage(&created) || self.warm.take(|(of, _)| *of != index).is_none() {
                 return created;

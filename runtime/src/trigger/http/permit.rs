@@ -64,6 +64,16 @@ impl Visit {
         request: Request<WasiBody>,
         peer: SocketAddr,
     ) -> Result<Response<WasiBody>, Request<WasiBody>> {
+        self.answer_boxed(Box::new(request), peer).await.map_err(|request| *request)
+    }
+
+    /// The same with a much smaller future.
+    #[doc(hidden)]
+    pub async fn answer_boxed(
+        self,
+        request: Box<Request<WasiBody>>,
+        peer: SocketAddr,
+    ) -> Result<Response<WasiBody>, Box<Request<WasiBody>>> {
         let _open = self.open;
         self.handler.handle_in(self.lane, request, peer).await
     }
@@ -139,7 +149,7 @@ async fn respond(
     if handler.takes_websocket(&request) {
         return Box::pin(handler.open_websocket(request, peer)).await;
     }
-    let response = handler.handle_in(lane, request, peer).await;
+    let response = handler.handle_in(lane, Box::new(request), peer).await;
     response
         .unwrap_or_else(|_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many queued requests\n"))
 }

@@ -209,8 +209,9 @@ impl Answerer for InternalCall {
             request.headers_mut().insert(HOST, HeaderValue::from_static("self.alt"));
         }
         request.extensions_mut().insert(chained);
-        let response =
-            handler.handle_in(Lane::Internal, request, (Ipv4Addr::LOCALHOST, 0).into()).await;
+        let response = handler
+            .handle_in(Lane::Internal, Box::new(request), (Ipv4Addr::LOCALHOST, 0).into())
+            .await;
         response.unwrap_or_else(|_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many requests\n"))
     }
 }

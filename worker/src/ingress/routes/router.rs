@@ -284,7 +284,7 @@ pub(super) async fn forward(
         }
         _ => {}
     }
-    let mut outcome = backend.answer(request, source.addr, delivery).await;
+    let mut outcome = backend.answer(Box::new(request), source.addr, delivery).await;
     if let (Err(unsent), Some((uri, prefix))) = (&mut outcome, unstripped) {
         *unsent.uri_mut() = uri;
         match prefix {

@@ -116,9 +116,9 @@ impl RequestPermit for Hangs {
 
     async fn answer(
         self: Box<Self>,
-        _: Request<HttpBody>,
+        _: Box<Request<HttpBody>>,
         _: SocketAddr,
-    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+    ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>> {
         let _waited = Waited(self.0.clone());
         self.0.notify_one();
         std::future::pending().await
@@ -178,9 +178,9 @@ impl RequestPermit for Echo {
 
     async fn answer(
         self: Box<Self>,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
         _: SocketAddr,
-    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+    ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>> {
         Ok(Response::new(request.into_body()))
     }
 }

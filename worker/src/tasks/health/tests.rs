@@ -55,9 +55,9 @@ impl RequestPermit for Page {
 
     async fn answer(
         self: Box<Self>,
-        request: Request<HttpBody>,
+        request: Box<Request<HttpBody>>,
         _: SocketAddr,
-    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+    ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>> {
         Err(request)
     }
 }

@@ -15,16 +15,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::{Request, StatusCode};
+use http::StatusCode;
 use tokio_util::task::TaskTracker;
-use wasmtime_wasi_http::WasiBody;
 
 use super::call::Admission;
-use super::handler::{Handler, HttpResponse, failure, plain};
+use super::handler::{BoxedRequest, Handler, HttpResponse, failure, plain};
 use super::instance::Instance;
 use super::request_log::RequestName;
 use super::shared::Registration;
-use super::upload::UploadWatch;
 use crate::host::process::ProcessSettings;
 use crate::host::task::Task;
 use crate::limits::executor::{Executor, OwnedJob};
@@ -218,27 +216,24 @@ impl Handler {
     /// Passes a request to one of the workers.
     pub(super) async fn call_process(
         self: &Arc<Self>,
-        request: Request<WasiBody>,
+        mut request: BoxedRequest,
         name: &RequestName,
         mut admission: Admission,
     ) -> HttpResponse {
-        let (mut head, body) = request.into_parts();
-        if websocket::mark(&mut head) {
-            let request = Request::from_parts(head, body);
+        if websocket::mark(&mut request) {
             return Box::pin(self.call(0, request, name, admission)).await.unwrap_or_else(failure);
         }
-        let (mut body, watch) = UploadWatch::start(body, Some(&self.task.output));
+        let watch = self.watch_upload(&mut request);
         let is_synchronous = self.process.settings().is_some_and(|it| it.is_synchronous);
-        if is_synchronous && !http_body::Body::is_end_stream(&body) {
-            let received = upload::receive_ahead(&mut head.headers, body, &self.task.memory);
-            (body, admission.upload) = match Box::pin(received).await {
-                Ok(received) => received,
-                Err(_) => {
-                    return plain(StatusCode::BAD_REQUEST, "the request's body is incomplete\n");
-                }
+        if is_synchronous && !http_body::Body::is_end_stream(request.body()) {
+            let body = std::mem::take(request.body_mut());
+            let received = upload::receive_ahead(request.headers_mut(), body, &self.task.memory);
+            let Ok(received) = Box::pin(received).await else {
+                return plain(StatusCode::BAD_REQUEST, "the request's body is incomplete\n");
             };
+            (*request.body_mut(), admission.upload) = received;
         }
-        let response = self.call(0, Request::from_parts(head, body), name, admission).await;
+        let response = self.call(0, request, name, admission).await;
         watch.responded(response.unwrap_or_else(failure))
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::CONTENT_LENGTH;
-use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
@@ -36,11 +35,11 @@ const READ_BYTES_MAX: usize = 4096;
 struct Upgradable;
 
 /// Sets or removes [`MARK`], and returns whether the request opens a WebSocket.
-pub(super) fn mark(head: &mut Parts) -> bool {
-    let is_upgradable = head.extensions.get::<Upgradable>().is_some();
+pub(super) fn mark(request: &mut Request<WasiBody>) -> bool {
+    let is_upgradable = request.extensions().get::<Upgradable>().is_some();
     match is_upgradable {
-        true => head.headers.insert(MARK, HeaderValue::from_static("websocket")),
-        false => head.headers.remove(MARK),
+        true => request.headers_mut().insert(MARK, HeaderValue::from_static("websocket")),
+        false => request.headers_mut().remove(MARK),
     };
     is_upgradable
 }
@@ -81,7 +80,8 @@ impl Handler {
         *request.body_mut() = StreamBody::new(frames.map(Frame::data).map(Ok)).boxed_unsync();
         request.headers_mut().remove(CONTENT_LENGTH);
         request.extensions_mut().insert(Upgradable);
-        let Ok(response) = self.clone().handle_in(Lane::Traffic, request, peer).await else {
+        let Ok(response) = self.clone().handle_in(Lane::Traffic, Box::new(request), peer).await
+        else {
             return plain(StatusCode::SERVICE_UNAVAILABLE, "too many connections\n");
         };
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {

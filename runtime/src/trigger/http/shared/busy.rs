@@ -391,7 +391,7 @@ impl Busy<'_> {
                 process.request_handles = handles;
             }
             let invocation =
-                Invocation::start(store.as_context_mut(), self.handle, request, delivery)?;
+                Invocation::start(store.as_context_mut(), self.handle, *request, delivery)?;
             store.data_mut().switch_to(invocation.task());
             store.data_mut().client.trace = trace;
             wasmtime::error::Ok(invocation)
