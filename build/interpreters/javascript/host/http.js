@@ -17,6 +17,15 @@ import { hold } from "./timers.js";
  * @typedef {{status: number, headers: HeaderList, body: Content}} Reply
  */
 
+/**
+ * @typedef {object} Exchange what a streamed body belongs to
+ * @property {(error: unknown) => void} report takes the error of the body's source
+ * @property {() => void} [abort] called if the peer leaves
+ * @property {() => void} [retain]
+ * @property {() => void} [release]
+ * @property {(reason: unknown) => void} [stop] set by `pump`, to break the body off
+ */
+
 /** The host manages connections, and refuses these headers. */
 const FORBIDDEN = new Set([
   "connection",
@@ -30,6 +39,13 @@ const FORBIDDEN = new Set([
   "transfer-encoding",
   "upgrade",
 ]);
+/** @type {Record<string, string>} Node's codes, by which clients decide to try again */
+const CODES = {
+  "connection-refused": "ECONNREFUSED",
+  "connection-terminated": "ECONNRESET",
+  "connection-timeout": "ETIMEDOUT",
+  "HTTP-response-incomplete": "ECONNRESET",
+};
 /** The limit of `wasi:http`. */
 const STATUS_MAX = 599;
 const OK = { tag: "ok", val: null };
@@ -97,14 +113,14 @@ export class Incoming {
 
   /** The next chunk, or nothing at the end. Throws if the body was cut short. */
   async read(bytesMax = CHUNK_BYTES_MAX) {
-    if (this.#end && "error" in this.#end)
-      throw this.#end.error ?? new TypeError("the body was discarded");
+    this.#requireIntact();
     if (this.#end) return undefined;
     const { stream, trailers } = (this.#body ??= this.#open());
     const release = hold();
     this.#isReading = true;
     try {
       const chunk = await stream.read(bytesMax);
+      this.#requireIntact();
       if (chunk.length > 0) return /** @type {Uint8Array} */ (chunk);
       const { tag, val } = await trailers.read();
       if (tag === "err") throw new TypeError(`the body is incomplete: ${val.tag}`);
@@ -125,7 +141,13 @@ export class Incoming {
     if (this.#end) return;
     this.#end = { error };
     if (!this.#body) this.#message[Symbol.dispose]();
-    else if (!this.#isReading) this.#close();
+    else if (this.#isReading) this.#body.stream.cancelRead();
+    else this.#close();
+  }
+
+  #requireIntact() {
+    if (this.#end && "error" in this.#end)
+      throw this.#end.error ?? new TypeError("the body was discarded");
   }
 
   #open() {
@@ -148,6 +170,7 @@ export class IncomingRequest extends Incoming {
   number = requests++;
   /** @type {(() => void) | undefined} called if the client leaves during a streamed response */
   onAbort;
+  isAborted = false;
   #head;
 
   /** @param {any} request */
@@ -158,6 +181,16 @@ export class IncomingRequest extends Incoming {
     this.scheme = head[1];
     this.path = head[2];
     this.authority = head[3];
+  }
+
+  abort() {
+    this.isAborted = true;
+    this.onAbort?.();
+  }
+
+  /** @param {unknown} error */
+  report(error) {
+    if (!this.isAborted) console.error(error);
   }
 
   /** @returns {HeaderList} */
@@ -206,9 +239,9 @@ async function writeWhole(bytes, stream, trailers) {
  * @param {any} type
  * @param {HeaderList} headers
  * @param {Content} body
- * @param {IncomingRequest} [request] the one that is answered
+ * @param {Exchange} exchange
  */
-function create(type, headers, body, request) {
+function create(type, headers, body, exchange) {
   const isWhole = body instanceof Uint8Array;
   const list = isWhole ? [["content-length", fromLatin1(String(body.length))]] : [];
   // The engine creates an iterator for each `of` and `[a, b] =`.
@@ -230,25 +263,26 @@ function create(type, headers, body, request) {
     else complete(trailers.writable, OK);
   } else {
     const ends = { stream: stream.writable, trailers: trailers.writable, sent };
-    pump(isWhole ? sourceOf([body]) : body, ends, request);
+    pump(isWhole ? sourceOf([body]) : body, ends, exchange);
   }
   return message;
 }
 
 /**
  * Sends a body as fast as the peer takes it. If the source fails, the peer sees a broken body.
- * @param {Source} source @param {Record<string, any>} ends @param {IncomingRequest} [request]
+ * @param {Source} source @param {Record<string, any>} ends @param {Exchange} exchange
  */
-async function pump(source, { stream, trailers, sent }, request) {
-  request?.retain();
+async function pump(source, { stream, trailers, sent }, exchange) {
+  exchange.retain?.();
   const [{ wake }, release] = [park(), hold()];
   let isOpen = true;
-  const abort = () => {
+  const abort = (/** @type {unknown} */ reason = undefined) => {
     if (!isOpen) return;
     isOpen = false;
-    source.cancel();
-    request?.onAbort?.();
+    source.cancel(reason);
+    exchange.abort?.();
   };
+  exchange.stop = abort;
   sent.read().then((/** @type {any} */ { tag }) => {
     sent.drop();
     if (tag === "err") abort();
@@ -261,12 +295,13 @@ async function pump(source, { stream, trailers, sent }, request) {
     }
     if (isOpen) result = OK;
   } catch (error) {
-    if (isOpen) console.error(error);
+    if (isOpen) exchange.report(error);
   }
+  exchange.stop = undefined;
   isOpen = false;
   stream.drop();
   complete(trailers, result);
-  request?.release();
+  exchange.release?.();
   release();
   wake();
 }
@@ -304,7 +339,11 @@ export async function send({ method, url, path, headers, body, signal }) {
   signal.throwIfAborted();
   if (!/^https?:$/.test(url.protocol))
     throw new TypeError(`a URL must begin with http: or https:, got ${url.protocol}`);
-  const request = create(types.Request, headers, body);
+  /** @type {unknown} */
+  let failure;
+  /** @type {Exchange} */
+  const upload = { report: (error) => (failure = error) };
+  const request = create(types.Request, headers, body, upload);
   request.setMethod({ tag: "other", val: method });
   request.setScheme({ tag: url.protocol.slice(0, -1).toUpperCase() });
   request.setAuthority(url.host);
@@ -315,16 +354,20 @@ export async function send({ method, url, path, headers, body, signal }) {
   signal.addEventListener("abort", wake);
   try {
     const response = await sending;
+    upload.report = (error) => signal.aborted || console.error(error);
+    if (failure) upload.report(failure);
     const headers = readHeaders(response);
     return {
       status: Number(response.getStatusCode()),
       message: Object.assign(new Incoming(response, types.Response), { headers }),
     };
   } catch (/** @type {any} */ error) {
-    signal.throwIfAborted();
     const reason = error.payload?.tag ?? error;
-    const code = reason === "connection-refused" ? "ECONNREFUSED" : reason;
-    throw Object.assign(new Error(`the request to ${url.host} failed: ${reason}`), { code });
+    const code = CODES[reason] ?? reason;
+    if (signal.aborted) failure = signal.reason;
+    failure ??= Object.assign(new Error(`the request to ${url.host} failed: ${reason}`), { code });
+    upload.stop?.(failure);
+    throw failure;
   } finally {
     signal.removeEventListener("abort", wake);
     wake();

@@ -375,10 +375,11 @@ export function send({ method, url, headers, body, signal }) {
     });
     if (body) request.useChunkedEncodingByDefault = true;
     if (!body || body instanceof Uint8Array) return void request.end(body);
+    request.on("close", () => body.cancel(signal.reason));
     const pump = async () => {
-      for (let chunk; (chunk = await body.read()); )
+      for (let chunk; !request.destroyed && (chunk = await body.read()); )
         await new Promise((done) => request.write(chunk, done));
-      request.end();
+      if (!request.destroyed) request.end();
     };
     pump().catch((error) => request.destroy(error));
   });

@@ -131,7 +131,7 @@ export class IncomingMessage extends base(Readable) {
 
   /** Drops an unread body, and keeps the connection. */
   [DISCARD]() {
-    this.#isDiscarded = true;
+    this.#isDiscarded = this.complete = true;
     this.destroy();
   }
 
@@ -193,6 +193,9 @@ function keyOf(name) {
   if (typeof name !== "string") requireType(name, "name", "string");
   return name.toLowerCase();
 }
+
+const writeAfterDestroy = () =>
+  coded("ERR_STREAM_DESTROYED", "Cannot call write after a stream was destroyed");
 
 export class OutgoingMessage extends base(Stream) {
   writable = true;
@@ -345,7 +348,7 @@ export class OutgoingMessage extends base(Stream) {
     if (!this[HEAD]) this._implicitHeader();
     if (this.#hasStarted) return;
     this.#hasStarted = true;
-    const sent = this[START]({ read: () => this.#read(), cancel: () => this.destroy() });
+    const sent = this[START]({ read: () => this.#read(), cancel: (why) => this.destroy(why) });
     if (sent) this.#finishAfter(sent);
     else this.#finishesAtEnd = true;
   }
@@ -356,6 +359,11 @@ export class OutgoingMessage extends base(Stream) {
     const bytes = bytesOf(chunk, encoding);
     if (this.finished || this.destroyed) return this.#refuseWrite(done);
     if (!this[HEAD]) this._implicitHeader();
+    // The host would drop the body, which looks like a client that has left.
+    if (!this.#hasStarted && !(/** @type {any} */ (this)._hasBody)) {
+      if (typeof done === "function") process.nextTick(done);
+      return true;
+    }
     this.#enqueue(bytes);
     if (typeof done === "function") this.#callbacks.push(done);
     this.flushHeaders();
@@ -394,6 +402,8 @@ export class OutgoingMessage extends base(Stream) {
     if (this.destroyed) return this;
     this.destroyed = true;
     this.errored = error;
+    while (this.#callbacks.length > 0)
+      process.nextTick(/** @type {any} */ (this.#callbacks.shift()), error ?? writeAfterDestroy());
     this.#wake?.();
     queueMicrotask(() => this[CLOSE]());
     return this;
@@ -409,7 +419,7 @@ export class OutgoingMessage extends base(Stream) {
   #refuseWrite(done) {
     const error = this.finished
       ? coded("ERR_STREAM_WRITE_AFTER_END", "write after end")
-      : coded("ERR_STREAM_DESTROYED", "Cannot call write after a stream was destroyed");
+      : writeAfterDestroy();
     const isReported = !this.destroyed && this.listenerCount("error") > 0;
     process.nextTick(() => {
       if (typeof done === "function") done(error);

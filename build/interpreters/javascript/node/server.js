@@ -365,11 +365,16 @@ function dispatchRequest(server, incoming, headers, body) {
       if (response.finished) lastResponseTime = milliseconds();
       if (!response.writableFinished) {
         if (response.errored) reject(response.errored);
-        else resolve({ status: 500, headers: [], body: null });
+        else {
+          incoming.abort();
+          resolve({ status: 500, headers: [], body: null });
+        }
+        return request[ABORT]();
       }
       const hasReader = request.listenerCount("data") + request.listenerCount("readable") > 0;
-      if (!response.writableFinished) request[ABORT]();
-      else if (!(hasReader || request.readableFlowing)) request[DISCARD]();
+      if (hasReader || request.readableFlowing) return;
+      if (request.listenerCount("end") > 0) request.resume();
+      else request[DISCARD]();
     });
     request[FAIL] = (error) =>
       response.finished || response.destroyed ? console.error(error) : response.destroy(error);

@@ -118,7 +118,8 @@ export function take(body) {
   if (!(content instanceof ReadableStream)) return content;
   const reader = content.getReader();
   return {
-    cancel: (reason) => reader.cancel(reason),
+    // This rejects if the stream has failed, which no longer matters.
+    cancel: (reason) => reader.cancel(reason).catch(() => {}),
     async read() {
       const { done, value } = await reader.read();
       if (!done) return typeof value === "string" ? fromUtf8(value) : view(value);
@@ -161,10 +162,13 @@ async function bufferOf(body) {
   return buffer.transfer(length);
 }
 
-/** @param {Source} source */
+/** @param {Source & {onError?: (error: unknown) => void}} source */
 function streamOf(source) {
   /** @type {UnderlyingDefaultSource} */
   const underlying = {
+    start(controller) {
+      if ("onError" in source) source.onError = (error) => controller.error(error);
+    },
     cancel: (reason) => void source.cancel(reason),
     async pull(controller) {
       const chunk = await source.read();

@@ -71,7 +71,8 @@ export class Request extends Body {
     const state = this[STATE];
     if (state.signal) return state.signal;
     const controller = new AbortController();
-    if (state.incoming) state.incoming.onAbort = () => controller.abort();
+    if (state.incoming?.isAborted) controller.abort();
+    else if (state.incoming) state.incoming.onAbort = () => controller.abort();
     return (state.signal = controller.signal);
   }
 
@@ -238,20 +239,31 @@ function decompress(response) {
   return response;
 }
 
-/** @param {import("../host/http.js").Source} source @param {AbortSignal} signal */
+/** @type {FinalizationRegistry<() => void>} */
+const abandoned = new FinalizationRegistry((cancel) => cancel());
+
+/**
+ * A body whose connection closes when the signal is aborted, or nothing can read it any more.
+ * @param {import("../host/http.js").Source} source @param {AbortSignal} signal
+ */
 function abortable(source, signal) {
-  const read = () =>
-    new Promise((resolve, reject) => {
-      const abort = () => {
-        source.cancel(signal.reason);
-        reject(signal.reason);
-      };
-      if (signal.aborted) return abort();
-      signal.addEventListener("abort", abort);
-      source
-        .read()
-        .then(resolve, reject)
-        .then(() => signal.removeEventListener("abort", abort));
-    });
-  return { read, cancel: () => source.cancel() };
+  const unwatch = () => weakSignal.deref()?.removeEventListener("abort", abort);
+  const cancel = () => (unwatch(), source.cancel());
+  const abort = () => (cancel(), weakBody.deref()?.onError(weakSignal.deref()?.reason));
+  const body = {
+    /** @type {(error: unknown) => void} */
+    onError() {},
+    cancel,
+    async read() {
+      const chunk = await source.read().finally(() => signal.throwIfAborted());
+      if (!chunk) unwatch();
+      return chunk;
+    },
+  };
+  // The signal may outlive the body, and its other listeners may refer to the body.
+  const [weakBody, weakSignal] = [new WeakRef(body), new WeakRef(signal)];
+  abandoned.register(body, cancel);
+  if (signal.aborted) cancel();
+  else signal.addEventListener("abort", abort);
+  return body;
 }

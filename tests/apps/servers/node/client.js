@@ -24,6 +24,11 @@ assert.deepEqual([code, reason, wasClean], [4001, "done", true]);
 
 assert.equal(await (await fetch("http://app/own")).text(), "localhost:3000: ");
 
+for (const method of ["GET", "HEAD"]) {
+  await (await fetch("http://app/parts", { method })).text();
+  assert.equal(await (await fetch("http://app/ending")).text(), "ended", method);
+}
+
 const request = http.request("http://app/echo", { method: "POST", headers: { host: "other.example" } });
 request.write("one ");
 request.end("two");

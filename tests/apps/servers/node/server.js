@@ -5,6 +5,7 @@ import http from "node:http";
 import { WebSocketServer } from "ws";
 
 let count = 0;
+let ending;
 const leaked = [];
 setTimeout(() => console.log("timer ran"), 100).unref();
 
@@ -36,6 +37,11 @@ const server = http.createServer(async (request, response) => {
     case "/echo":
       response.write(`${request.headers.host}: `);
       return request.pipe(response);
+    case "/parts":
+      ending = new Promise((resolve) => request.on("end", () => resolve("ended")).on("close", resolve));
+      return response.write("a", () => response.write("b", () => setTimeout(() => response.end(), 20)));
+    case "/ending":
+      return response.end(await ending);
     case "/own":
       return response.end(await (await fetch("http://localhost:3000/echo")).text());
     case "/huge":
