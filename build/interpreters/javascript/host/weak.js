@@ -1,11 +1,13 @@
 // QuickJS frees an object with its last strong reference. The language keeps the target of a
-// `WeakRef` until the running job ends, and undici's `fetch` relies on that.
+// `WeakRef` until the promise jobs have run, and undici's `fetch` relies on that.
+
+import { afterTicks } from "./ticks.js";
 
 const kept = new Set();
 
 /** @template T @param {T} target */
 function keep(target) {
-  if (!kept.size) queueMicrotask(() => kept.clear());
+  if (!kept.size) afterTicks(() => kept.clear());
   kept.add(target);
   return target;
 }

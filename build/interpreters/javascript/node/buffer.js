@@ -52,7 +52,8 @@ function requireBytes(value, name) {
 
 /** @param {any} data */
 function bytesOf(data) {
-  if (ArrayBuffer.isView(data) || isMemory(data)) return view(data);
+  if (ArrayBuffer.isView(data)) return view(data);
+  if (isMemory(data)) return new Uint8Array(data);
   throw invalidArgType("input", ["ArrayBuffer", "Buffer", "TypedArray"], data);
 }
 
@@ -108,7 +109,7 @@ Object.assign(Buffer, {
   /** @param {number} size @param {unknown} [value] @param {string} [encoding] */
   alloc: function (size, value, encoding) {
     const bytes = allocate(size);
-    return value === undefined || !size ? bytes : bytes.fill(value, 0, size, encoding);
+    return value === undefined || !size ? bytes : bytes.fill(value, 0, bytes.length, encoding);
   },
   of: (/** @type {number[]} */ ...bytes) => new Bytes(bytes),
   isBuffer: (/** @type {unknown} */ value) => value instanceof Buffer,
@@ -187,18 +188,23 @@ function find(bytes, value, from, encoding, isForward) {
   if (!ArrayBuffer.isView(bytes))
     throw invalidArgType("buffer", ["Buffer", "TypedArray", "DataView"], bytes);
   if (typeof from === "string") [from, encoding] = [undefined, from];
-  from = Math.trunc(+from);
+  from = Math.trunc(+from) + 0;
   if (Number.isNaN(from)) from = isForward ? 0 : bytes.length;
   if (typeof value === "number")
     return (isForward ? indexOf : lastIndexOf).call(bytes, value & 255, from);
   if (typeof value !== "string" && !isBytes(value))
     throw invalidArgType("value", ["number", "string", ...BYTES], value);
-  const codec = codecOf(encoding);
-  const wanted = typeof value === "string" ? codec.toBytes(value) : value;
-  if (from < 0) from += bytes.length;
-  if (wanted.length === 0) return Math.min(Math.max(from, 0), bytes.length);
+  const codec = codecOf(isBytes(value) && !Buffer.isEncoding(encoding) ? "utf8" : encoding);
+  let wanted = typeof value === "string" ? codec.toBytes(value) : value;
   const step = codec.name === "ucs2" ? 2 : 1;
+  const length = bytes.length - (typeof value === "string" ? bytes.length % step : 0);
+  if (from < 0) from += length;
+  if (wanted.length === 0) return Math.min(Math.max(from, 0), length);
   if (wanted.length < step) return -1;
+  if (wanted.length % step) {
+    if (isForward && Math.max(from, 0) + wanted.length > length) return -1;
+    wanted = part(wanted, 0, wanted.length - 1);
+  }
   if (isForward) {
     let at = from > bytes.length ? -1 : search(bytes, wanted, Math.max(from - (from % step), 0));
     while (at >= 0 && at % step) at = search(bytes, wanted, at + 1);
@@ -212,7 +218,7 @@ function find(bytes, value, from, encoding, isForward) {
 }
 
 /** @param {any} value */
-const toInteger = (value) => (Number.isSafeInteger(Math.floor(+value)) ? Math.floor(+value) : 0);
+const toInteger = (value) => (Number.isFinite(+value) ? Math.floor(+value) : 0);
 
 /** @param {Uint8Array} bytes @param {number} size */
 function swap(bytes, size) {
@@ -241,8 +247,12 @@ const methods = {
     return name === "utf8" ? toUtf8(this, start, end) : toText(part(this, start, end));
   },
   /** @param {string} text @param {any} offset @param {any} [length] @param {any} [encoding] */
-  write(text, offset = 0, length, encoding) {
-    if (typeof offset === "string" && length === undefined) [offset, encoding] = [0, offset];
+  write(text, offset, length, encoding) {
+    // Without an offset, Node ignores the later arguments, also in `fill`.
+    if (offset === undefined) {
+      offset = 0;
+      length = encoding = undefined;
+    } else if (typeof offset === "string" && length === undefined) [offset, encoding] = [0, offset];
     else if (typeof length === "string") {
       encoding = length;
       length = undefined;
@@ -263,11 +273,15 @@ const methods = {
     return count;
   },
   /** @param {any} value @param {any} start @param {any} [end] @param {any} [encoding] */
-  fill(value, start = 0, end, encoding) {
-    if (typeof value === "string") {
+  fill(value, start, end, encoding) {
+    if (start === undefined) {
+      start = 0;
+      end = encoding = undefined;
+    } else if (typeof value === "string") {
       if (typeof start === "string") [start, encoding, end] = [0, start, undefined];
       else if (typeof end === "string") [encoding, end] = [end, undefined];
       if (encoding) requireType(encoding, "encoding", "string");
+      codecOf(encoding || "utf8");
     }
     requireInteger(start, "offset");
     end = end === undefined ? this.length : requireInteger(end, "end", 0, this.length);
@@ -331,8 +345,9 @@ const methods = {
     return { type: "Buffer", data: Array.from(this) };
   },
   inspect() {
-    const more = this.length - INSPECT_MAX_BYTES;
-    const shown = this.toString("hex", 0, INSPECT_MAX_BYTES).replace(/..(?!$)/g, "$& ");
+    const max = process.getBuiltinModule("buffer").INSPECT_MAX_BYTES;
+    const more = this.length - max;
+    const shown = this.toString("hex", 0, max).replace(/..(?!$)/g, "$& ");
     return `<Buffer ${shown}${more > 0 ? ` ... ${more} more byte${more > 1 ? "s" : ""}` : ""}>`;
   },
 };
@@ -365,6 +380,9 @@ for (const encoding of ["ascii", "base64", "base64url", "hex", "latin1", "ucs2",
   /** @type {Record<string, any> & ThisType<any>} */
   const pair = {
     [`${encoding}Slice`](/** @type {number} */ start, /** @type {number} */ end) {
+      if (start > this.length) throw outOfBounds();
+      if (start <= -1 || end <= -1 || end > this.length)
+        throw coded("ERR_OUT_OF_RANGE", "Index out of range", RangeError);
       return /** @type {Function} */ (methods.toString).call(this, encoding, start, end);
     },
     [`${encoding}Write`](text = "", offset = 0, length = kMaxLength) {

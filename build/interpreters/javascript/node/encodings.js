@@ -13,7 +13,7 @@ function fromBase64(text) {
   try {
     return Uint8Array.fromBase64(text);
   } catch {
-    const digits = text.split("=", 1)[0].replace(/[^\w+/-]/g, "");
+    const digits = lowBytes(text).split("=", 1)[0].replace(/[^\w+/-]/g, "");
     const whole = digits.length % 4 === 1 ? digits.slice(0, -1) : digits;
     return Uint8Array.fromBase64(whole.replaceAll("-", "+").replaceAll("_", "/"));
   }
@@ -24,7 +24,8 @@ function fromHex(text) {
   try {
     return Uint8Array.fromHex(text);
   } catch {
-    return Uint8Array.fromHex(text.slice(0, text.search(/[^\da-f]|$/i) & ~1));
+    const digits = lowBytes(text);
+    return Uint8Array.fromHex(digits.slice(0, digits.search(/[^\da-f]|$/i) & ~1));
   }
 }
 
@@ -44,9 +45,11 @@ function toUtf16(bytes) {
   return text;
 }
 
+/** Node ignores a character's high byte, except in Unicode's encodings. @param {string} text */
+const lowBytes = (text) =>
+  text.replace(/[^\0-\xff]/g, (it) => String.fromCharCode(it.charCodeAt(0) & 255));
 /** @param {string} text */
-const fromLowBytes = (text) =>
-  fromLatin1(text.replace(/[^\0-\xff]/g, (it) => String.fromCharCode(it.charCodeAt(0) & 255)));
+const fromLowBytes = (text) => fromLatin1(lowBytes(text));
 
 /** @type {[string[], Codec["toBytes"], Codec["toText"]][]} */
 const ROWS = [

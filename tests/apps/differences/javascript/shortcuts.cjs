@@ -94,6 +94,32 @@ module.exports = {
       "const it = Buffer.from('é€é€'); return [it.readInt16LE(a), it.readUInt32BE(b)]",
       "const it = Buffer.from('é€é€'); return [it.readUInt16BE(a), it.readInt32LE(b)]",
     ].map((body) => table(body, [0, 1, 4, 8, 9], [0, 2, 5, 6, 9])),
+  "unusual arguments for buffers": () => [
+    table("return Buffer.from(a, b).join()", ["šŢ", "YWšj"], ["hex", "base64"]),
+    ...[
+      "it.write('6162', undefined, a, b), it",
+      "it.fill('6162', undefined, a, b)",
+      "it.copy(it, 1, 0, a)",
+      "it.indexOf(Buffer.from('abx'), a, b)",
+      "it.lastIndexOf('ab', a)",
+      "it.latin1Slice(0, a)",
+    ].map((call) => {
+      const body = `const it = Buffer.from("abcdef"); return ${call}`;
+      return table(body, [undefined, -0, 1, 2 ** 53], ["hex", "ucs2", null]);
+    }),
+  ],
+  "Buffer.inspect": () => Object.assign(Buffer.of(1), { name: "a" }),
+  "Buffer.subarray"() {
+    const memory = new ArrayBuffer(2, { maxByteLength: 4 });
+    const part = Buffer.from(memory).subarray(1);
+    memory.resize(4);
+    return part.length;
+  },
+  async "a weak reference during promise jobs"() {
+    const reference = new WeakRef({});
+    for (let count = 0; count < 3; count++) await null;
+    return reference.deref();
+  },
   "short texts of each length": () =>
     table("return Buffer.from(b.repeat(30).slice(0, a))", [...Array(140).keys()], ["abcdefg"]),
 };
