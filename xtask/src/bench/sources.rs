@@ -69,7 +69,7 @@ const APPS: [App; 8] = [
         file: "app.py",
         peers: &["uvicorn"],
         workers: 1,
-        figures: &[(Rate, "0.6")],
+        figures: &[(Rate, "0.45")],
     },
     App {
         name: "hono",
@@ -90,7 +90,7 @@ const APPS: [App; 8] = [
         file: "index.js",
         peers: &["node"],
         workers: 1,
-        figures: &[(Rate, "0.3")],
+        figures: &[(Rate, "0.2")],
     },
     App {
         name: "sveltekit",
