@@ -2,7 +2,7 @@
 
 import { copyPart, isUtf8 as isValid, putUtf8, toUtf8 } from "skep:bytes";
 
-import { search, utf8Length, view } from "../web/bytes.js";
+import { CHUNK_BYTES_MAX, search, toLatin1, utf8Length, view } from "../web/bytes.js";
 import { codecOf, CODECS } from "./encodings.js";
 import { coded, invalidArgType, invalidArgValue, outOfRange } from "./errors.js";
 import { requireInteger, requireType } from "./errors.js";
@@ -13,6 +13,8 @@ export const { atob, btoa } = globalThis;
 export const [kMaxLength, kStringMaxLength, INSPECT_MAX_BYTES] = [2 ** 31 - 1, 2 ** 30 - 1, 50];
 export const constants = { MAX_LENGTH: kMaxLength, MAX_STRING_LENGTH: kStringMaxLength };
 
+/** More are compared faster as strings. */
+const LOOPED_BYTES_MAX = 32;
 const BYTES = ["Buffer", "Uint8Array"];
 const { fill, indexOf, lastIndexOf } = Uint8Array.prototype;
 
@@ -44,6 +46,9 @@ const isBytes = (value) =>
 /** @param {any} value */
 const isMemory = (value) =>
   value instanceof ArrayBuffer || /^(Shared)?ArrayBuffer$/.test(value?.[Symbol.toStringTag]);
+
+/** @param {unknown} encoding */
+const namesUtf8 = (encoding) => encoding === undefined || encoding === "utf8" || encoding === "utf-8";
 
 /** @param {unknown} value @param {string} name */
 function requireBytes(value, name) {
@@ -92,8 +97,15 @@ function over(memory, offset, length) {
 
 /** @param {Uint8Array} a @param {Uint8Array} b */
 function compare(a, b) {
-  for (let at = 0, end = Math.min(a.length, b.length); at < end; at++)
-    if (a[at] !== b[at]) return a[at] < b[at] ? -1 : 1;
+  const end = Math.min(a.length, b.length);
+  let at = 0;
+  for (; at < end && at < LOOPED_BYTES_MAX; at++) if (a[at] !== b[at]) return a[at] < b[at] ? -1 : 1;
+  for (; at < end; at += CHUNK_BYTES_MAX) {
+    const stop = Math.min(at + CHUNK_BYTES_MAX, end);
+    const left = toLatin1(part(a, at, stop));
+    const right = toLatin1(part(b, at, stop));
+    if (left !== right) return left < right ? -1 : 1;
+  }
   return Math.sign(a.length - b.length);
 }
 
@@ -158,7 +170,7 @@ Object.assign(Buffer, {
       if (ArrayBuffer.isView(value) || isMemory(value)) return value.byteLength;
       throw invalidArgType("string", ["string", "Buffer", "ArrayBuffer"], value);
     }
-    const name = encoding ? CODECS[`${encoding}`.toLowerCase()]?.name : "utf8";
+    const name = namesUtf8(encoding) ? "utf8" : CODECS[`${encoding}`.toLowerCase()]?.name;
     if (!name || name === "utf8") return utf8Length(value);
     if (name.startsWith("base64")) return (value.replace(/==?$/, "").length * 3) >>> 2;
     return name === "hex" ? value.length >>> 1 : name === "ucs2" ? value.length * 2 : value.length;
@@ -238,6 +250,9 @@ function swap(bytes, size) {
 const methods = {
   /** @param {string} [encoding] @param {any} [start] @param {any} [end] */
   toString(encoding, start, end) {
+    if (namesUtf8(encoding) && typeof start === "number" && typeof end === "number") {
+      if (start >= 0 && start < end && end <= this.length) return toUtf8(this, start, end);
+    }
     const { name, toText } = codecOf(encoding);
     if (start === undefined && end === undefined) return toText(this);
     const { length } = this;
@@ -248,6 +263,11 @@ const methods = {
   },
   /** @param {string} text @param {any} offset @param {any} [length] @param {any} [encoding] */
   write(text, offset, length, encoding) {
+    const isPlain = typeof text === "string" && typeof offset === "number";
+    if (isPlain && this[offset] !== undefined && encoding === undefined && namesUtf8(length)) {
+      const size = putUtf8(this, offset, undefined, text);
+      if (size >= 0) return size;
+    }
     // Without an offset, Node ignores the later arguments, also in `fill`.
     if (offset === undefined) {
       offset = 0;

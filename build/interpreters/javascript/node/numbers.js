@@ -42,7 +42,9 @@ function integers(size, isSigned, isLittle) {
   return {
     /** @this {Uint8Array} */
     read(at = 0) {
-      check(this, at, size);
+      if (typeof at !== "number" || this[at] === undefined || at + size > this.length)
+        check(this, at, size);
+      if (size === 1) return isSigned ? (this[at] << 24) >> 24 : this[at];
       if (size === 4 || size === 2) {
         const high = at + first;
         const half = (this[high] << 8) | this[high + step];

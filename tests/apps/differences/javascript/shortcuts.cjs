@@ -94,6 +94,12 @@ module.exports = {
       "const it = Buffer.from('é€é€'); return [it.readInt16LE(a), it.readUInt32BE(b)]",
       "const it = Buffer.from('é€é€'); return [it.readUInt16BE(a), it.readInt32LE(b)]",
     ].map((body) => table(body, [0, 1, 4, 8, 9], [0, 2, 5, 6, 9])),
+  "long buffers that differ in one byte"() {
+    const buffers = [0, 31, 32, 65_567, 65_568, 69_999, 70_000].map((at) =>
+      Object.assign(Buffer.alloc(70_000, 1), { [at]: 200 }),
+    );
+    return table("return [a.compare(b), a.equals(b), a.compare(b, 0, 40)]", buffers, buffers);
+  },
   "unusual arguments for buffers": () => [
     table("return Buffer.from(a, b).join()", ["šŢ", "YWšj"], ["hex", "base64"]),
     ...[
