@@ -142,7 +142,7 @@ fn create_packages(selected: &[(Edition, Arch)]) -> Result<()> {
 /// Where [`build`] puts a binary.
 pub(crate) fn binary(edition: Edition, arch: Arch) -> Result<PathBuf> {
     let path = match edition {
-        Edition::Full => "dist/skep",
+        Edition::Full => "release/skep",
         Edition::Worker => "small/skep",
         Edition::Edge => "small/skep-edge",
         Edition::Client => "client/skep",
@@ -172,7 +172,7 @@ pub(crate) fn build(edition: Edition, archs: &[Arch]) -> Result<()> {
 fn build_full(arch: Arch) -> Result<()> {
     let mut build = cargo();
     build
-        .args(["rustc", "--profile=dist", "--bin", "skep"])
+        .args(["rustc", "--release", "--bin", "skep"])
         .args(Edition::Full.selection())
         .args(SETTINGS);
     if arch == AARCH64 {

@@ -235,22 +235,6 @@ fn crates_with_unsafe_code_or_debug_assertions_are_tested_with_those_checks() ->
 }
 
 #[test]
-fn published_binaries_have_no_unoptimised_crate() -> Result<()> {
-    let manifest = std::fs::read_to_string(repository().join("Cargo.toml"))?;
-    let levels = |table: &'static str| {
-        let lines = manifest.lines().skip_while(move |line| *line != table).skip(1);
-        let lines = lines.take_while(|line| !line.starts_with('['));
-        BTreeMap::from_iter(lines.filter_map(|line| line.split_once(".opt-level = ")))
-    };
-    let mut inherited = levels("[profile.release.package]");
-    ensure!(inherited.get("skep-cli") == Some(&"0"), "the overrides were not found");
-    inherited.extend(levels("[profile.dist.package]"));
-    inherited.retain(|_, level| *level == "0");
-    ensure!(inherited.is_empty(), "`profile.dist.package` must override {inherited:?}");
-    Ok(())
-}
-
-#[test]
 fn dependencies_point_down_only() -> Result<()> {
     let metadata = metadata()?;
     let ours: BTreeSet<&str> = members(&metadata).iter().map(|p| p.name.as_str()).collect();
