@@ -262,7 +262,7 @@ fn a_wsgi_app_has_its_workers_and_reads_a_body_on_demand() -> Result<()> {
     server.logged("body is incomplete", 1)?;
     let script = format!(
         "head -c 5000000 /dev/urandom | tee big | sha256sum | cut -c-64
-         for file in big -; do curl -s -X POST -T $file 127.0.0.1:{}/digest <big; echo; done",
+         for how in 'POST -Tbig' 'GET -T-'; do curl -s -X $how 127.0.0.1:{}/digest <big; echo; done",
         server.port
     );
     let digests = shell(&daemon, &script)?;

@@ -105,8 +105,7 @@ class Input(io.BufferedReader):
 
 async def serve(app: Any, exchange: Exchange) -> None:
     environ = environment(exchange)
-    has_body = exchange.length or exchange.method not in ("GET", "HEAD")
-    body = environ["wsgi.input"] = Input(Body(exchange), BUFFER_BYTES) if has_body else io.BytesIO()
+    body = environ["wsgi.input"] = Input(Body(exchange), BUFFER_BYTES)
     scheduler.main.owner = own = idle_threads.pop() if idle_threads else Thread()
     if own is not thread.get():
         thread.set(own)
