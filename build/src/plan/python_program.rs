@@ -3,6 +3,7 @@
 //!
 //! | the program | Skep |
 //! |---|---|
+//! | starts the server whenever it is imported | runs the program |
 //! | only starts the server, or the app is in `wsgi.py` or `asgi.py` | imports the app |
 //! | adds routes | runs the program, if it knows the command |
 //! | does other work in a function, with the app of a factory and without `debug=True` | the same |
@@ -76,10 +77,27 @@ struct Work {
 
 /// Has the program run, if the app is incomplete without it.
 pub(super) fn complete(facts: &Facts, entry: Entry, target: Option<&str>) -> Entry {
-    match skipped_work(facts, &entry, target).and_then(|work| work.launcher) {
+    let for_work = || skipped_work(facts, &entry, target)?.launcher;
+    match unguarded_program(facts, &entry).or_else(for_work) {
         Some(launcher) => Entry { launcher, needs_launcher: true, ..entry },
         None => entry,
     }
+}
+
+/// The command of the app's own file, if importing that would never return.
+fn unguarded_program(facts: &Facts, entry: &Entry) -> Option<Vec<String>> {
+    let file = entry.file(facts).filter(|file| python::starts_server(facts, file))?;
+    let text = facts.text(&file)?;
+    let serves = |statement: &Statement| {
+        let line = text.lines().nth(statement.line - 1).unwrap_or_default();
+        // Not in a block, a condition, an assignment or another call.
+        let callee = line.split('(').next().unwrap_or_default();
+        let is_plain = callee.chars().all(|it| it.is_alphanumeric() || "._".contains(it));
+        is_plain
+            && (python::has_server_call(&format!("{callee}(")) || line.starts_with("serve(app"))
+    };
+    let is_unguarded = entry.launcher.is_empty() && statements(&text).iter().any(serves);
+    command_of(&file, &entry.root).filter(|_| is_unguarded)
 }
 
 /// Whether the program in the app's own file must run for the app to be complete.
