@@ -29,6 +29,11 @@ fn each_request_of_a_connection_may_go_to_another_task_and_names_its_client() ->
     daemon.load("hello-http", "web:1")?;
     let port = publish(&daemon, "web", &["--replicas", "4"])?;
     daemon.wait_running("web", 4)?;
+    // A task joins its port's routing table shortly after it is reported as running.
+    for slot in 1..=4 {
+        let hello = format!("Hello from {slot}");
+        wait_for(&hello, || http::get(port, "/"), |it| it.body.starts_with(&hello))?;
+    }
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect(address)?;
     let mut seen = Vec::new();
