@@ -41,6 +41,20 @@ const NO_DERIVED_DEBUG: [&str; 27] = [
 /// The messages and enums of Skep 0.4.0, which programs may build field by field. It never changes.
 const RELEASED: &str = include_str!("released.txt");
 
+/// The unary calls that were added to a released service. Their server methods have a default,
+/// so that implementations of the released trait still compile.
+const ADDED_CALLS: [&str; 9] = [
+    "acknowledge_problem",
+    "confirm_rollback",
+    "list_acknowledged_problems",
+    "list_failing_services",
+    "pin_node_to",
+    "report_faults",
+    "report_readiness",
+    "unacknowledge_problem",
+    "update_now",
+];
+
 #[expect(clippy::disallowed_methods, reason = "a build script writes generated code")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
@@ -62,8 +76,21 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     builder.compile_fds(descriptors)?;
     let generated = out.join("skep.v1.rs");
-    std::fs::write(&generated, box_unary_calls(&std::fs::read_to_string(&generated)?))?;
+    let code = box_unary_calls(&std::fs::read_to_string(&generated)?);
+    std::fs::write(&generated, ADDED_CALLS.into_iter().try_fold(code, add_default)?)?;
     Ok(())
+}
+
+/// Lets a server trait's `method` answer as a server without the call does. Tonic's own
+/// `generate_default_stubs` would also remove the traits' stream types.
+fn add_default(code: String, method: &str) -> Result<String, String> {
+    // The client's method is `pub`.
+    let start = format!("  async fn {method}(");
+    let [before, after] = Vec::from_iter(code.split(&start))[..] else {
+        return Err(format!("`{method}` must be a method of exactly one service"));
+    };
+    let body = r#" { Err(tonic::Status::unimplemented("")) }"#;
+    Ok([before, &start, &after.replacen(';', body, 1)].concat())
 }
 
 /// The messages and enums that may gain fields and values. An attribute also reaches the types
