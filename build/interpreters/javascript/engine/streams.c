@@ -77,7 +77,8 @@ FUNCTION(read_stream) {
   return await(end, wit->streams[end->type].read(end->index, operation->buffer, count), promise);
 }
 
-// Resolves to the number of bytes that the reader took, which is 0 if it is gone.
+// Resolves to the number of bytes that the reader took, which is 0 if it is gone. If the write
+// need not wait, the promise also has that number as `count`.
 FUNCTION(write_stream) {
   size_t count;
   JSValue promise;
@@ -93,7 +94,10 @@ FUNCTION(write_stream) {
   Handle *end = any_handle(self);
   operation->buffer = copy;
   if (end->is_done) return await(end, DROPPED, promise);
-  return await(end, wit->streams[end->type].write(end->index, copy, count), promise);
+  uint32_t status = wit->streams[end->type].write(end->index, copy, count);
+  if (status != BLOCKED)
+    JS_DefinePropertyValueStr(ctx, promise, "count", JS_NewUint32(ctx, status >> 4), 0);
+  return await(end, status, promise);
 }
 
 FUNCTION(read_future) {

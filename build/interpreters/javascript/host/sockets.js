@@ -194,16 +194,23 @@ export class Connection extends Resource {
     });
   }
 
-  /** @param {Uint8Array} bytes @param {Callback} done */
+  /**
+   * @param {Uint8Array} bytes @param {Callback} done is called only if this returns false
+   * @returns {boolean} whether the node took all bytes at once
+   */
   write(bytes, done) {
     const { length } = bytes;
-    const output = !this.isClosed && length > 0 && this.handles.output;
+    if (length === 0) return true;
+    const output = !this.isClosed && this.handles.output;
     const part = length > CHUNK_BYTES_MAX ? bytes.subarray(0, CHUNK_BYTES_MAX) : bytes;
-    this.after(output ? output.write(part) : NOTHING_WRITTEN, (error, count) => {
-      if (error || count >= bytes.length) done(error);
-      else if (count > 0) this.write(bytes.subarray(count), done);
-      else done(systemError({ tag: "connection-broken" }, "write"));
+    const writing = output ? output.write(part) : NOTHING_WRITTEN;
+    if (writing.count === length) return true;
+    this.after(writing, (error, count) => {
+      if (error) done(error);
+      else if (count === 0) done(systemError({ tag: "connection-broken" }, "write"));
+      else if (count >= bytes.length || this.write(bytes.subarray(count), done)) done(undefined);
     });
+    return false;
   }
 
   /** Ends the output, after the last write. */

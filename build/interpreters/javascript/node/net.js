@@ -216,14 +216,16 @@ export class Socket extends base(Duplex) {
     if (!connection)
       return done(Object.assign(new Error("Socket is closed"), { code: "ERR_SOCKET_CLOSED" }));
     this.#bytesSent += chunk.length;
-    this.#isWriting = true;
-    this.#updateHold();
-    connection.write(chunk, (error) => {
+    this.#isWriting = !connection.write(chunk, (error) => {
       // A stream that is destroyed still waits for this callback.
       if (this.#connection !== connection) return queueMicrotask(() => done(error));
       this.#isWriting = false;
       this.#resume(() => done(error));
     });
+    if (this.#isWriting) return this.#updateHold();
+    // As in Node, the next write is then not queued, where `destroy` would discard it.
+    this[TOUCH]();
+    done();
   }
 
   /** @param {{chunk: Buffer}[]} writes @param {(error?: any) => void} done */

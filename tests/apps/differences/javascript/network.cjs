@@ -31,6 +31,26 @@ module.exports = {
     () => net.createServer((socket) => socket.pipe(socket)),
     (port) => text(net.connect(port).end("abc")),
   ),
+  "several writes before a socket is destroyed": serving(
+    () =>
+      net.createServer((socket) => {
+        for (const part of ["a", "", "b"]) socket.write(part);
+        socket.write(String(socket.writableLength));
+        socket.destroy();
+      }),
+    (port) => text(net.connect(port)),
+  ),
+  "writes that exceed a socket's buffer": serving(
+    () => net.createServer((socket) => socket.pipe(socket)),
+    async (port) => {
+      const socket = net.connect(port);
+      await once(socket, "connect");
+      const parts = [1, 70_000, 3, 2_000_000, 5].map((size, digit) => `${digit}`.repeat(size));
+      const order = [];
+      parts.forEach((part, index) => socket.write(part, () => order.push(index)));
+      return [(await text(socket.end())) === parts.join(""), order];
+    },
+  ),
   "a port that is in use": serving(net.createServer, async (port) => {
     const [{ code, syscall }] = await once(net.createServer().listen(port), "error");
     return [code, syscall];
