@@ -6,6 +6,7 @@ mod commands;
 mod earlier;
 mod exports;
 mod fetch;
+mod footprint;
 mod imports;
 mod load;
 mod parts;

@@ -4,7 +4,7 @@
 //! A running tool is awaited, because killing it would leave its children writing without a lock.
 
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -12,14 +12,13 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use skep_build::{Artifact, Transcript};
 
+use super::footprint::Footprint;
 use crate::error::{CliError, CliResult};
 use crate::{escape, out};
 
 /// As in Docker Compose.
 const LIMIT: &str = "COMPOSE_PARALLEL_LIMIT";
 const OUTPUT_INTERVAL: Duration = Duration::from_millis(25);
-const CARGO: &str = "Cargo.toml";
-const PACKAGE: &str = "package.json";
 
 /// One image's build.
 pub(super) struct Scheduled<'a> {
@@ -29,16 +28,6 @@ pub(super) struct Scheduled<'a> {
     work: Option<LocalBoxFuture<'a, CliResult<Artifact>>>,
     transcript: Transcript,
     result: Option<CliResult<Artifact>>,
-}
-
-/// What a build may share with another.
-#[derive(Default)]
-struct Footprint {
-    paths: Vec<PathBuf>,
-    /// Cargo uses all cores, and projects may write the same file in one target directory.
-    has_cargo: bool,
-    /// It takes finished files, which any earlier build may write.
-    is_prebuilt: bool,
 }
 
 /// Shows a line of the calling build, in its turn.
@@ -118,71 +107,5 @@ impl<'a> Scheduled<'a> {
             self.transcript = Transcript::hidden().ok()?;
         }
         Some(self.transcript.record(self.work.take()?).boxed_local())
-    }
-}
-
-impl Footprint {
-    fn of(contexts: &[&PathBuf]) -> Self {
-        let mut footprint = Self::default();
-        for context in contexts {
-            let mut path = context.canonicalize().unwrap_or_else(|_| context.to_path_buf());
-            // A Spin manifest.
-            if path.extension() == Some("toml".as_ref()) {
-                path.pop();
-            }
-            let has = |name: &str| path.join(name).exists();
-            footprint.has_cargo |= has(CARGO);
-            footprint.is_prebuilt |= !path.is_dir() || (has("index.html") && !has(PACKAGE));
-            let workspace = path.ancestors().filter(|it| has(PACKAGE) && is_workspace(it)).last();
-            footprint.paths.push(workspace.unwrap_or(&path).to_owned());
-        }
-        footprint
-    }
-
-    fn follows(&self, earlier: &Self) -> bool {
-        let overlaps = |own: &PathBuf| {
-            earlier.paths.iter().any(|other| own.starts_with(other) || other.starts_with(own))
-        };
-        self.is_prebuilt || (self.has_cargo && earlier.has_cargo) || self.paths.iter().any(overlaps)
-    }
-}
-
-/// Its members share `node_modules`, and may import each other's output.
-fn is_workspace(directory: &Path) -> bool {
-    directory.join("pnpm-workspace.yaml").exists()
-        || std::fs::read_to_string(directory.join(PACKAGE))
-            .is_ok_and(|text| text.contains("\"workspaces\""))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_build_waits_only_for_those_that_may_write_its_files() {
-        let root = tempfile::tempdir().unwrap();
-        let files = "a/app.py a/in/app.py ab/spin.toml site/index.html r/Cargo.toml s/Cargo.toml \
-                     w/pnpm-workspace.yaml w/x/package.json w/y/package.json";
-        for file in files.split(' ').map(|name| root.path().join(name)) {
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(file, "").unwrap();
-        }
-        let of = |name: &str| Footprint::of(&[&root.path().join(name)]);
-        for (earlier, later, waits) in [
-            ("a", "ab", false),
-            ("a", "ab/../a", true),
-            ("a", "a/in", true),
-            ("a/in", "a", true),
-            ("a", "ab/spin.toml", false),
-            ("a", "new.wasm", true),
-            ("a", "site", true),
-            ("site", "a", false),
-            ("r", "s", true),
-            ("r", "a", false),
-            ("w/x", "w/y", true),
-            ("w/x", "a", false),
-        ] {
-            assert_eq!(of(later).follows(&of(earlier)), waits, "{earlier}, {later}");
-        }
     }
 }
