@@ -33,8 +33,9 @@ impl Durations {
     pub(super) fn expected(&self, test: &Test<'_>) -> Duration {
         let assumed = match test.binary.directory.as_str() {
             _ if test.binary.is_end_to_end() => END_TO_END,
-            // Some of these wait for real timeouts, which would leave the cores idle at the end of a run.
-            "worker" => Duration::from_millis(1),
+            // Some of these compute for long or wait for real timeouts, which would leave a core idle
+            // at the end of a run.
+            "tests/sim" | "worker" => Duration::from_millis(1),
             _ => Duration::ZERO,
         };
         self.0.get(&test.id()).copied().map_or(assumed, Duration::from_millis)

@@ -54,7 +54,8 @@ impl<'a> Queue<'a> {
             Err(_) => 3 * std::thread::available_parallelism().map_or(1, usize::from),
         };
         let run = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos().to_string();
-        let spare_slots = if chosen.is_ok() { 0 } else { slots };
+        // While an interpreter builds on one core, each test that needs it waits in a slot.
+        let spare_slots = if chosen.is_ok() { 0 } else { 3 * slots };
         Ok(Self { slots, spare_slots, limit: TEST_TIME_MAX, arguments, run })
     }
 
