@@ -120,10 +120,11 @@ pub fn free_port() -> Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     static RESERVED: Mutex<VecDeque<UnixDatagram>> = Mutex::new(VecDeque::new());
     // A port that a test has just used may still have connections that are closing.
-    let start = (std::process::id() % 500) as u16 * 20;
-    for _ in 0..10_000 {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed) % 10_000;
-        let port = 20_000 + (start + step) % 10_000;
+    let start = (std::process::id() % 450) as u16 * 20;
+    for _ in 0..9_000 {
+        let step = NEXT.fetch_add(1, Ordering::Relaxed) % 9_000;
+        // Tenants get their default ports from 20000, without a reservation.
+        let port = 21_000 + (start + step) % 9_000;
         let name = SocketAddr::from_abstract_name(format!("skep-test-port-{port}"))?;
         let Ok(reservation) = UnixDatagram::bind_addr(&name) else { continue };
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
@@ -133,7 +134,7 @@ pub fn free_port() -> Result<u16> {
             return Ok(port);
         }
     }
-    bail!("there is no free port between 20000 and 30000")
+    bail!("there is no free port between 21000 and 30000")
 }
 
 /// A line of a process's `/proc` status, such as `RssAnon` or `VmHWM`.

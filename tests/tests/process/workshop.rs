@@ -1,7 +1,7 @@
 //! A visitor's versions, grace period and remixes, and the host's view of the class. The browser's
 //! steps are in `tests/browser/`.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -56,7 +56,21 @@ struct Guest {
     session: Visitor,
     token: String,
     service: String,
-    port: u16,
+    app: (Ipv4Addr, u16),
+}
+
+/// Every swarm gives its visitors the same ports, so this one publishes them at its own address.
+fn start_apart() -> Result<(Daemon, Ipv4Addr)> {
+    let at = own_address()?;
+    let daemon = Daemon::start_with(Setup { ingress: Some(at.into()), ..Setup::default() })?;
+    daemon.init_swarm()?;
+    Ok((daemon, at))
+}
+
+/// The port's reservation keeps other tests from choosing the same one.
+fn own_address() -> Result<Ipv4Addr> {
+    let [high, low] = free_port()?.to_be_bytes();
+    Ok(Ipv4Addr::new(127, high, low, 1))
 }
 
 fn invite(daemon: &Daemon, name: &str, flags: &str) -> Result<String> {
@@ -69,7 +83,7 @@ fn invite(daemon: &Daemon, name: &str, flags: &str) -> Result<String> {
 }
 
 impl Guest {
-    fn join(link: &str, name: &str) -> Result<Self> {
+    fn join(at: Ipv4Addr, link: &str, name: &str) -> Result<Self> {
         let invitation = Invitation::at(link)?;
         let token = invitation.credential()?;
         let accepted = invitation.accept(name, &token)?.json()?;
@@ -77,7 +91,7 @@ impl Guest {
         let port = url.trim_end_matches('/').rsplit(':').next().context("a port")?.parse()?;
         let address = link.split_once("/invite#").context("a link")?.0;
         let session = Visitor::enter(&format!("{address}/#{token}"))?;
-        let guest = Self { session, token, service: format!("{name}_web"), port };
+        let guest = Self { session, token, service: format!("{name}_web"), app: (at, port) };
         guest.serves("starter\n")?;
         Ok(guest)
     }
@@ -100,7 +114,8 @@ impl Guest {
     }
 
     fn serves(&self, text: &str) -> Result<()> {
-        wait_for(text, || http::get(self.port, "/"), |page| page.body == text).map(drop)
+        let get = || http::get_over(TcpStream::connect(self.app)?, "localhost", "/");
+        wait_for(text, get, |page| page.body == text).map(drop)
     }
 
     /// The image and the home page of each version.
@@ -123,10 +138,10 @@ impl Guest {
 
 #[test]
 fn saves_stay_within_their_share_and_outlast_pruning_and_expiry() -> Result<()> {
-    let daemon = start()?;
+    let (daemon, at) = start_apart()?;
     let refusal = invite(&daemon, "tight", "--set disk=4m").unwrap_err().to_string();
     assert!(refusal.contains("--set disk=5m"), "{refusal}");
-    let ann = Guest::join(&invite(&daemon, "demo", "--set disk=12m")?, "ann")?;
+    let ann = Guest::join(at, &invite(&daemon, "demo", "--set disk=12m")?, "ann")?;
     (1..=13).try_for_each(|number| ann.save(&number.to_string()))?;
     // The last version that completed its update stays too, however old it is.
     let state = || shell(&daemon, "skep service inspect -f {{.UpdateStatus.State}} ann_web");
@@ -169,8 +184,8 @@ fn saves_stay_within_their_share_and_outlast_pruning_and_expiry() -> Result<()> 
 
 #[test]
 fn earlier_saves_give_way_to_a_larger_project_within_the_quota() -> Result<()> {
-    let daemon = start()?;
-    let ann = Guest::join(&invite(&daemon, "demo", "--set disk=8m")?, "ann")?;
+    let (daemon, at) = start_apart()?;
+    let ann = Guest::join(at, &invite(&daemon, "demo", "--set disk=8m")?, "ann")?;
     let upload = |letters: usize| {
         ann.post(
             "/api/sources",
@@ -205,9 +220,9 @@ fn earlier_saves_give_way_to_a_larger_project_within_the_quota() -> Result<()> {
 
 #[test]
 fn saves_outlast_a_removed_stack_and_go_with_their_tenant() -> Result<()> {
-    let daemon = start()?;
+    let (daemon, at) = start_apart()?;
     let link = invite(&daemon, "demo", "")?;
-    let (ann, bob) = (Guest::join(&link, "ann")?, Guest::join(&link, "bob")?);
+    let (ann, bob) = (Guest::join(at, &link, "ann")?, Guest::join(at, &link, "bob")?);
     ann.save("1")?;
     let files = json!({ "files": { "index.html": "2", ".vscode/tasks.json": "{}" } });
     assert_eq!(ann.post("/api/sources", files)?.0, 200);
@@ -235,16 +250,16 @@ fn saves_outlast_a_removed_stack_and_go_with_their_tenant() -> Result<()> {
     assert!(class()?.contains(&"ann_web.last-save/app/index.html 2".to_owned()));
 
     shell(&daemon, "skep stack rm ann; skep tenant rm --force ann")?;
-    assert_eq!(Guest::join(&link, "ann")?.versions()?.len(), 1);
+    assert_eq!(Guest::join(at, &link, "ann")?.versions()?.len(), 1);
     Ok(())
 }
 
 #[test]
 fn a_manager_that_joins_later_gets_every_save() -> Result<()> {
-    let first = start()?;
-    let ann = Guest::join(&invite(&first, "demo", "")?, "ann")?;
+    let (first, at) = start_apart()?;
+    let ann = Guest::join(at, &invite(&first, "demo", "")?, "ann")?;
     (1..=3).try_for_each(|number| ann.save(&number.to_string()))?;
-    let ingress = Some(Ipv4Addr::new(127, 0, 0, 2).into());
+    let ingress = Some(own_address()?.into());
     let second = Daemon::start_with(Setup { ingress, ..Setup::default() })?;
     let join = skep_tests::swarm::printed_join(&shell(&first, "skep swarm join-token manager")?)?;
     let listen = format!("--listen-addr=127.0.0.1:{}", free_port()?);
@@ -260,10 +275,10 @@ fn a_manager_that_joins_later_gets_every_save() -> Result<()> {
 #[test]
 fn a_remix_needs_the_owners_consent_and_the_same_invitation_and_copies_nothing_private()
 -> Result<()> {
-    let daemon = start()?;
+    let (daemon, at) = start_apart()?;
     let link = invite(&daemon, "demo", "")?;
-    let (ann, bob) = (Guest::join(&link, "ann")?, Guest::join(&link, "bob")?);
-    let eve = Guest::join(&invite(&daemon, "other", "")?, "eve")?;
+    let (ann, bob) = (Guest::join(at, &link, "ann")?, Guest::join(at, &link, "bob")?);
+    let eve = Guest::join(at, &invite(&daemon, "other", "")?, "eve")?;
     let files =
         json!({ "index.html": "ann", "prod.env": "KEY=ann", "_headers": "/x\n  Basic-Auth: a:b" });
     let saved =
