@@ -9,7 +9,7 @@ use crate::test;
 
 /// Builds the release binary and returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
-    build_profile("release", "the release binary (about 25 minutes on two cores the first time)")
+    build_profile("release", "the release binary (about 45 minutes on two cores the first time)")
 }
 
 /// Builds a binary that is quick to compile and fast enough to try, and returns its path.
