@@ -348,7 +348,8 @@ export class Socket extends base(Duplex) {
   }
   get bytesWritten() {
     const waiting = /** @type {any[]} */ (/** @type {any} */ (this).writableBuffer ?? []);
-    const queued = waiting.reduce((sum, { chunk }) => sum + chunk.length, 0);
+    // While the stream passes a queued write to `_write`, its entry is null.
+    const queued = waiting.reduce((sum, write) => sum + (write?.chunk.length ?? 0), 0);
     return this.#bytesSent + (this.connecting ? this.writableLength : queued);
   }
   set bytesWritten(count) {

@@ -32,6 +32,8 @@ await maria.end();
 
 const redis = new Redis({ host, port: REDIS, password, tls: { ca } });
 assert.equal(await redis.incr("count"), 1);
+// The second write waits alone in the socket's queue.
+assert.deepEqual(await Promise.all([redis.incr("count"), redis.incr("count")]), [2, 3]);
 await redis.quit();
 
 const broker = await mqtt.connectAsync(`mqtts://app:${password}@${host}:${MQTT}`, { ca }, false);
