@@ -13,6 +13,15 @@ pub(crate) const LATEST: &str = "d984dade";
 /// All releases, oldest first.
 pub(crate) const ALL: [&str; 5] = ["9f6a239", "a78b6a10", "609ef7a0", "89de8261", LATEST];
 
+/// The crates that compile components. Unoptimised, they are too slow for an interpreter.
+const COMPILER: [&str; 5] = [
+    "cranelift-codegen",
+    "cranelift-frontend",
+    "regalloc2",
+    "wasmparser@0.254",
+    "wasmtime-internal-cranelift",
+];
+
 /// Extracts a fresh copy of a commit's files, and returns its directory.
 pub(crate) fn source(commit: &str) -> Result<PathBuf> {
     let source = directory()?.join(commit);
@@ -26,7 +35,7 @@ pub(crate) fn source(commit: &str) -> Result<PathBuf> {
     Ok(source)
 }
 
-/// Builds a commit's `skep` without optimisation, unless that was done before.
+/// Builds a commit's `skep`, unless that was done before. Only its [`COMPILER`] is optimised.
 pub(crate) fn binary(commit: &str) -> Result<PathBuf> {
     let binary = directory()?.join(format!("skep-{commit}"));
     if binary.is_file() {
@@ -40,6 +49,9 @@ pub(crate) fn binary(commit: &str) -> Result<PathBuf> {
     for setting in ["opt-level=0", "debug=0", "debug-assertions=false"] {
         build.args(["--config", &format!("profile.dev.{setting}")]);
         build.args(["--config", &format!("profile.dev.package.\"*\".{setting}")]);
+    }
+    for name in COMPILER {
+        build.args(["--config", &format!("profile.dev.package.\"{name}\".opt-level=3")]);
     }
     command::run(&mut build)?;
     fs::rename(target.join("debug/skep"), &binary)?;
