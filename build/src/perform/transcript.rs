@@ -9,6 +9,10 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
 
+/// The output that a waiting build keeps. It loses the oldest, because blocking its tool could
+/// block an earlier build that waits for the same lock.
+const UNREAD_BYTES_MAX: usize = 8 << 20;
+
 tokio::task_local! {
     static CURRENT: watch::Sender<State>;
 }
@@ -23,6 +27,8 @@ struct State {
     /// truncate a file.
     pipe: Option<(PipeReader, PipeWriter)>,
     unread: Vec<u8>,
+    /// The bytes that were dropped before `unread`.
+    omitted: usize,
     is_hidden: bool,
     is_cancelled: bool,
     /// Those that its tools inherit.
@@ -66,7 +72,11 @@ impl Transcript {
         let mut output = Vec::new();
         self.0.send_modify(|state| {
             state.drain();
-            (state.is_hidden, output) = (false, std::mem::take(&mut state.unread));
+            state.is_hidden = false;
+            if let omitted @ 1.. = std::mem::take(&mut state.omitted) {
+                output = format!("({omitted} bytes of earlier output are omitted)\n").into();
+            }
+            output.extend(std::mem::take(&mut state.unread));
         });
         output
     }
@@ -87,9 +97,11 @@ impl Drop for Transcript {
 impl State {
     fn drain(&mut self) {
         if let Some((reader, _)) = &mut self.pipe {
-            // It always ends with `WouldBlock`.
-            let _ = reader.read_to_end(&mut self.unread);
+            // An empty pipe ends it with `WouldBlock`.
+            let _ = reader.take(UNREAD_BYTES_MAX as u64).read_to_end(&mut self.unread);
         }
+        self.omitted +=
+            self.unread.drain(..self.unread.len().saturating_sub(UNREAD_BYTES_MAX)).len();
     }
 }
 
@@ -146,5 +158,27 @@ fn check_cancelled() -> io::Result<()> {
     match current().is_some_and(|it| it.borrow().is_cancelled) {
         true => Err(io::Error::other("the build was cancelled")),
         false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_build_keeps_the_end_of_a_long_output() {
+        let transcript = Transcript::hidden().unwrap();
+        let script =
+            format!("printf first; head -c {} /dev/zero; printf last", UNREAD_BYTES_MAX - 4);
+        let mut tool = std::process::Command::new("sh");
+        tool.args(["-c", &script]).stdout(CURRENT.sync_scope(transcript.0.clone(), output));
+        let mut tool = tool.spawn().unwrap();
+        while tool.try_wait().unwrap().is_none() {
+            transcript.drain();
+        }
+        let shown = transcript.show();
+        let kept = shown.strip_prefix(b"(5 bytes of earlier output are omitted)\n").unwrap();
+        assert_eq!((kept.len(), kept[0], kept.ends_with(b"last")), (UNREAD_BYTES_MAX, 0, true));
+        assert_eq!(transcript.show(), b"");
     }
 }
