@@ -175,14 +175,21 @@ export class Socket extends base(Duplex) {
   }
 
   #start() {
-    const deferred = this.#deferred;
     this.connecting = false;
-    this.#deferred = undefined;
     this[TOUCH]();
-    deferred?.();
     if (this.#wantsData || !this.isPaused()) this._read();
     this.emit("connect");
     this.emit("ready");
+  }
+
+  /** As in Node, it runs in its turn among the listeners. @param {() => void} action */
+  #defer(action) {
+    this.#deferred = action;
+    this.once("connect", () => {
+      if (this.#deferred !== action) return;
+      this.#deferred = undefined;
+      action();
+    });
   }
 
   _read() {
@@ -212,7 +219,7 @@ export class Socket extends base(Duplex) {
   /** @param {Buffer} chunk @param {any} encoding @param {(error?: any) => void} done */
   _write(chunk, encoding, done) {
     const connection = this.#connection;
-    if (this.connecting) return void (this.#deferred = () => this._write(chunk, encoding, done));
+    if (this.connecting) return this.#defer(() => this._write(chunk, encoding, done));
     if (!connection)
       return done(Object.assign(new Error("Socket is closed"), { code: "ERR_SOCKET_CLOSED" }));
     this.#bytesSent += chunk.length;
@@ -235,7 +242,7 @@ export class Socket extends base(Duplex) {
 
   /** @param {(error?: any) => void} done @returns {void} */
   _final(done) {
-    if (this.connecting) return void (this.#deferred = () => this._final(done));
+    if (this.connecting) return this.#defer(() => this._final(done));
     this.#connection?.end();
     done();
   }

@@ -40,6 +40,16 @@ module.exports = {
       }),
     (port) => text(net.connect(port)),
   ),
+  "a write before a socket has connected": serving(
+    () => net.createServer((socket) => socket.pipe(socket)),
+    async (port) => {
+      const order = [];
+      const socket = net.connect(port, () => order.push("connected") && socket.end("b"));
+      socket.write("a", () => order.push("written"));
+      socket.on("ready", () => order.push("ready"));
+      return [await text(socket), order];
+    },
+  ),
   "writes that exceed a socket's buffer": serving(
     () => net.createServer((socket) => socket.pipe(socket)),
     async (port) => {
