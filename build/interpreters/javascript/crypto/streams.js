@@ -169,11 +169,8 @@ class Ciphering extends LazyTransform {
   /** @param {Uint8Array} bytes @param {any} encoding */
   #output(bytes, encoding) {
     if (!encoding || encoding === "buffer") return encoded(bytes);
-    // The library does not know Base64's variant for URLs.
-    const isUrl = encoding === "base64url";
-    this.#decoder ??= new StringDecoder(isUrl ? "base64" : encoding);
-    const text = this.#decoder[this._cipher.isFinished ? "end" : "write"](encoded(bytes));
-    return isUrl ? Buffer.from(text, "base64").toString(encoding) : text;
+    this.#decoder ??= new StringDecoder(encoding);
+    return this.#decoder[this._cipher.isFinished ? "end" : "write"](encoded(bytes));
   }
 
   /** @param {unknown} data @param {string} [inputEncoding] @param {string} [outputEncoding] */

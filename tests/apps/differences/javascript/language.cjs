@@ -248,6 +248,18 @@ module.exports = {
     return [new Uint8Array(structuredClone(buffer, { transfer: [buffer] })), buffer.byteLength];
   },
   "utf-16le": () => new TextDecoder("utf-16le").decode(Uint8Array.of(97, 0)),
+  "StringDecoder with any view": () =>
+    ["utf8", "utf16le", "base64url", "hex"].map((encoding) => {
+      const decoder = new (require("node:string_decoder").StringDecoder)(encoding);
+      const { buffer } = new TextEncoder().encode("a€€?~~");
+      const views = [new Uint8Array(buffer, 0, 2), new DataView(buffer, 2, 4)];
+      return [...views.map((view) => decoder.write(view)), decoder.end(new Uint16Array(buffer, 6))];
+    }),
+  "a stream's text with an invalid character": async () => {
+    const chunks = ["f69b", "d1", "f4bd"].map((hex) => Buffer.from(hex, "hex"));
+    const stream = require("node:stream").Readable.from(chunks, { objectMode: false });
+    return (await stream.setEncoding("utf8").toArray()).join("");
+  },
   "TextDecoder in Latin-1": () => new TextDecoder("latin1").decode(Uint8Array.of(233)),
   shift_jis: () => new TextDecoder("shift_jis").decode(Uint8Array.of(0x82, 0xa0)),
   "Error.code": () => new TextDecoder("utf-8", { fatal: true }).decode(Uint8Array.of(255)),
