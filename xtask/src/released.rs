@@ -13,7 +13,9 @@ pub(crate) const LATEST: &str = "d984dade";
 /// All releases, oldest first.
 pub(crate) const ALL: [&str; 5] = ["9f6a239", "a78b6a10", "609ef7a0", "89de8261", LATEST];
 
-/// The crates that compile components. Unoptimised, they are too slow for an interpreter.
+/// Release 0.4.0 has interpreters, but its profile does not optimise [`COMPILER`] as later ones do.
+const WITH_SLOW_COMPILER: &str = "89de8261";
+/// The crates that compile components.
 const COMPILER: [&str; 5] = [
     "cranelift-codegen",
     "cranelift-frontend",
@@ -35,7 +37,7 @@ pub(crate) fn source(commit: &str) -> Result<PathBuf> {
     Ok(source)
 }
 
-/// Builds a commit's `skep`, unless that was done before. Only its [`COMPILER`] is optimised.
+/// Builds a commit's `skep` with little optimisation, unless that was done before.
 pub(crate) fn binary(commit: &str) -> Result<PathBuf> {
     let binary = directory()?.join(format!("skep-{commit}"));
     if binary.is_file() {
@@ -50,7 +52,7 @@ pub(crate) fn binary(commit: &str) -> Result<PathBuf> {
         build.args(["--config", &format!("profile.dev.{setting}")]);
         build.args(["--config", &format!("profile.dev.package.\"*\".{setting}")]);
     }
-    for name in COMPILER {
+    for name in COMPILER.iter().filter(|_| commit == WITH_SLOW_COMPILER) {
         build.args(["--config", &format!("profile.dev.package.\"{name}\".opt-level=3")]);
     }
     command::run(&mut build)?;
