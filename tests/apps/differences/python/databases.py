@@ -130,7 +130,13 @@ SCRIPT = """CREATE TEMP TABLE once (a); -- Not repeated;
     CREATE TRIGGER twice AFTER INSERT ON notes WHEN new.number = 1 BEGIN INSERT INTO notes VALUES (length(';;')); END;
     BEGIN; INSERT INTO notes VALUES (1); COMMIT; BEGIN; INSERT INTO notes VALUES (3)"""
 
+def name_given_to_a_factory():
+    with tempfile.TemporaryDirectory() as directory:
+        return type(sqlite3.connect(f"{directory}/db".encode(), factory=lambda name, **_: name)).__name__
+
+
 PROBES = {
+    "the name that a connection's factory gets": name_given_to_a_factory,
     "SQLite's writers on an event loop": lambda: asyncio.run(writers()),
     "SQLite's reader behind a writer": behind(WRITE, notes),
     "SQLite's commit behind a reader": behind(READ, lambda it: it.execute(ADD, (1,)).connection.commit()),

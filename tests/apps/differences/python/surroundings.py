@@ -2,6 +2,7 @@
 
 import bz2
 import contextlib
+import gc
 import hashlib
 import importlib
 import lzma
@@ -186,6 +187,8 @@ PROBES = {
     "os.times": counts_only_work(lambda: sum(os.times()[:4])),
     "resource.getrusage": counts_only_work(lambda: sum(resource.getrusage(resource.RUSAGE_SELF)[:2])),
     "time.thread_time": time_of_threads,
+    "time.get_clock_info": lambda: time.get_clock_info("thread_time").monotonic,
+    "gc.is_tracked": lambda: gc.is_tracked(gc),
     "os.fstatvfs": disk_space,
     "os.statvfs of a missing file": lambda: os.statvfs("/missing"),
     "the memory in use": memory,

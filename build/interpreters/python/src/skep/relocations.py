@@ -166,8 +166,8 @@ def connect(database: Any, *arguments: Any, **options: Any) -> Any:
             written = "" if is_read else move(unquote(name))
             if volume:
                 database = f"file:{quote(written or locate(unquote(name)))}{mark}{query}"
-    elif text not in ("", ":memory:"):
-        database = written = move(text)
+    elif text not in ("", ":memory:") and (written := move(text)) != text:
+        database = written
     connection = native["connect"](database, *arguments, **options)
     if written:
         warn_if_in_layer(os.path.abspath(written))

@@ -21,6 +21,7 @@ from .scheduler import Builtin
 # The unit in which programs count memory, and align the offsets of `mmap`.
 PAGESIZE = 4096
 
+native_clock_info: Any = time.get_clock_info
 native_sysconf: Any = getattr(os, "sysconf", None)
 # The task's CPU time that the threads have been charged with.
 charged_nanos = 0
@@ -64,6 +65,11 @@ def thread_time() -> float:
     return thread_time_ns() / 1e9
 
 
+def get_clock_info(name: str, /) -> Any:
+    """A thread's time is a share of the process's."""
+    return native_clock_info("process_time" if name == "thread_time" else name)
+
+
 def times() -> os.times_result:
     used = read("os.times")
     return os.times_result((used["user_nanos"] / 1e9, used["system_nanos"] / 1e9, 0.0, 0.0, time.monotonic()))
@@ -81,7 +87,7 @@ def sysconf(name: str | int, /) -> int:
 
 def install() -> None:
     functions: dict[Any, list[Callable[..., Any]]] = {
-        time: [process_time, process_time_ns, thread_time, thread_time_ns],
+        time: [get_clock_info, process_time, process_time_ns, thread_time, thread_time_ns],
         os: [times, getloadavg, sysconf],
     }
     for module, own in functions.items():
