@@ -218,8 +218,9 @@ impl Daemon {
 
     /// Under `cargo xtask test`, saves an ordinary node from compiling a guest.
     pub(crate) fn share_code(&self, name: &str) -> Result<()> {
-        let is_ordinary = self.setup.data.is_none() && self.binary == binary()?;
-        if is_ordinary && std::env::var_os(RUN).is_some() {
+        // Outside a test run, the tests' binary may not be built.
+        let is_test_run = std::env::var_os(RUN).is_some();
+        if is_test_run && self.setup.data.is_none() && self.binary == binary()? {
             shared_code::copy(name, &self.data())?;
         }
         Ok(())

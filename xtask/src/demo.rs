@@ -2,6 +2,7 @@
 
 use std::io::{IsTerminal, Write};
 use std::net::TcpListener;
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use skep_tests::todo::{Todo, file};
@@ -24,11 +25,13 @@ pub(crate) enum Then {
 /// Runs the demo.
 pub(crate) fn run(then: Then) -> Result<()> {
     guests::build()?;
-    let binary = release::build_for_demo()?;
+    run_with(&release::build_for_demo()?, port()?, then)
+}
+
+fn run_with(binary: &Path, port: u16, then: Then) -> Result<()> {
     println!("starting a node with a fresh data directory");
-    let setup = Setup { binary: Some(binary.clone()), ..Setup::default() };
+    let setup = Setup { binary: Some(binary.to_owned()), ..Setup::default() };
     let mut daemon = Daemon::start_with(setup)?;
-    let port = port()?;
     deploy(&daemon, port)?;
     println!("\nThe to-do list is up: http://localhost:{port}\n");
     match then {
@@ -105,4 +108,33 @@ fn stay(mut daemon: Daemon, binary: &str) -> Result<()> {
     let pid = daemon.leave()?;
     println!("To stop the node and remove its data: kill {pid}; rm -r {dir}");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+    use std::{env, fs};
+
+    use super::*;
+
+    const BINARY: &str = "SKEP_DEMO_TEST_BINARY";
+
+    /// As in a fresh clone, the demo runs in a program that has no `skep` near it: a copy of this test.
+    #[test]
+    fn the_demo_needs_no_binary_but_its_own() -> Result<()> {
+        if let Some(binary) = env::var_os(BINARY) {
+            ensure!(skep_tests::binary().is_err(), "the copy has found the tests' binary");
+            return run_with(binary.as_ref(), free_port()?, Then::Check);
+        }
+        let this = env::current_exe()?;
+        let directory = tempfile::tempdir_in(this.with_file_name(""))?;
+        let copy = directory.path().join("xtask");
+        fs::hard_link(this, &copy)?;
+        let mut demo = Command::new(copy);
+        demo.env_remove("SKEP_BIN").env_remove(skep_tests::RUN).env(BINARY, skep_tests::binary()?);
+        let output = demo.args(["--nocapture", "demo::tests::"]).output()?;
+        let has_passed = String::from_utf8_lossy(&output.stdout).contains("the check passed");
+        ensure!(output.status.success() && has_passed, "{output:?}");
+        Ok(())
+    }
 }
