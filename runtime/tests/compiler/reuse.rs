@@ -17,6 +17,9 @@ const ORIGINAL: &str = "original-content";
 const REPLACED: &str = "replaced-content";
 /// The fingerprint, length, digest and magic number that end a cached file.
 const TRAILER_LEN: usize = 56;
+/// Too little memory for a second compiler thread. Cranelift's key for a function depends on the one
+/// that was compiled before it, so with several threads any function can be missed.
+const ONE_THREAD: CompileLimits = CompileLimits { memory: Bytes::mib(127), ..ENOUGH };
 
 /// A module with enough code to be cached. `edit` changes one function, and `data` only its data.
 fn app(edit: u8, data: &str) -> Vec<u8> {
@@ -107,7 +110,7 @@ fn position(bytes: &[u8], text: &str) -> Option<usize> {
 }
 
 pub(crate) async fn reused_functions_give_the_same_code_and_a_damaged_pack_is_replaced() {
-    let [cold, warm] = [Node::new(ENOUGH), Node::new(ENOUGH)];
+    let [cold, warm] = [Node::new(ONE_THREAD), Node::new(ONE_THREAD)];
     warm.code("node", &app(1, "a")).await;
     let expected = cold.code("worker", &app(1, "b")).await;
     assert!(cold.files(".functions").is_empty());
@@ -127,7 +130,7 @@ pub(crate) async fn reused_functions_give_the_same_code_and_a_damaged_pack_is_re
 
 pub(crate) async fn the_sets_of_an_interpreter_share_one_pack() {
     let set = |edit| [&app(edit, "")[..], b"\0\x17\x10skep-interpreterPython"].concat();
-    let node = Node::new(ENOUGH);
+    let node = Node::new(ONE_THREAD);
     node.code("node", &set(1)).await;
     node.edit_pack();
     assert!(node.reuses("node", &set(2)).await);
@@ -139,7 +142,7 @@ pub(crate) async fn the_sets_of_an_interpreter_share_one_pack() {
 }
 
 pub(crate) async fn tenants_share_only_the_functions_of_a_skeleton() {
-    let node = Node::new(ENOUGH);
+    let node = Node::new(ONE_THREAD);
     node.code("ann", &snapshot('a')).await;
     assert!(node.kept().iter().any(|name| name.contains(".common.")), "{:?}", node.kept());
     node.edit_pack();
@@ -152,7 +155,7 @@ pub(crate) async fn tenants_share_only_the_functions_of_a_skeleton() {
 }
 
 pub(crate) async fn code_from_a_tenants_own_functions_is_private() {
-    let node = Node::new(ENOUGH);
+    let node = Node::new(ONE_THREAD);
     node.code("ann", &app(0, "")).await;
     node.edit_pack();
     for (other, edit) in [("bob", 1), ("worker", 2), ("node", 3)] {
