@@ -35,8 +35,10 @@ impl Log {
         // Until the next measurement, so that the file is not created again at once.
         self.free.lock().0 = 0;
         self.changed.notify_one();
-        self.has_reserve_file.store(false, Ordering::Relaxed);
         let path = self.dir.join(NAME);
-        self.writer.run(move || fs::remove_file(path)).await.is_ok()
+        let removed = self.writer.run(move || fs::remove_file(path)).await;
+        // Only now, or the removal could undo another write's creation and leave the flag set.
+        self.has_reserve_file.store(false, Ordering::Relaxed);
+        removed.is_ok()
     }
 }

@@ -225,7 +225,12 @@ async fn a_write_that_finds_no_space_uses_the_reserve_file() {
     .await;
     cluster.inject("a", |disk| *disk.error.lock() = None);
     cluster.write(page()).await;
-    assert!(reserve.exists());
+    // It returns with the first write after the free space has been measured again.
+    wait_for("its return", || {
+        cluster.group("a").probe_disk();
+        fs::metadata(&reserve).is_ok_and(|file| file.len() > 0)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
