@@ -163,6 +163,12 @@ module.exports = {
     url.domainToASCII("bücher.example"),
     url.format({ host: "a", query: { b: 1 } }),
   ],
+  "a URL with characters above U+FFFF": () =>
+    ["postgres://😀ann:a😀😀:b@c@😀/😀?😀#😀", "https://a:%😀\ud83dz@𝐀.example/%😀"].map((href) => [
+      new URL(href).href,
+      new URL("x", href).href,
+      Object.assign(new URL("a:b"), { href }).href,
+    ]),
   "util.format": () =>
     util.format("%s %d %j %o %%", 1n, "2", { a: 1 }, [new Map([[1, 2]])], Symbol("a")),
   "util.inspect": () => /^Promise {\s+1\b/.test(util.inspect(Promise.resolve(1))),
