@@ -90,7 +90,7 @@ export class Socket extends base(Duplex) {
   [DIVERT];
   /** @type {Connection | undefined} */
   #connection;
-  /** @type {(() => void) | undefined} the write or the end that waits for the connection */
+  /** @type {((error?: Error) => void) | undefined} the write or the end that waits for the connection */
   #deferred;
   /** @type {(() => void) | undefined} */
   #release;
@@ -182,7 +182,7 @@ export class Socket extends base(Duplex) {
     this.emit("ready");
   }
 
-  /** As in Node, it runs in its turn among the listeners. @param {() => void} action */
+  /** As in Node, it runs in its turn among the listeners. @param {(error?: Error) => void} action */
   #defer(action) {
     this.#deferred = action;
     this.once("connect", () => {
@@ -219,7 +219,8 @@ export class Socket extends base(Duplex) {
   /** @param {Buffer} chunk @param {any} encoding @param {(error?: any) => void} done */
   _write(chunk, encoding, done) {
     const connection = this.#connection;
-    if (this.connecting) return this.#defer(() => this._write(chunk, encoding, done));
+    if (this.connecting)
+      return this.#defer((error) => (error ? done(error) : this._write(chunk, encoding, done)));
     if (!connection)
       return done(Object.assign(new Error("Socket is closed"), { code: "ERR_SOCKET_CLOSED" }));
     this.#bytesSent += chunk.length;
@@ -249,7 +250,7 @@ export class Socket extends base(Duplex) {
 
   /** @param {Error | null} error @param {(error: Error | null) => void} done */
   _destroy(error, done) {
-    const deferred = this.#deferred;
+    const [deferred, wasConnecting] = [this.#deferred, this.connecting];
     this.#connection?.close();
     this.#closed = this.#connection;
     this.#connection = this.#deferred = undefined;
@@ -257,8 +258,12 @@ export class Socket extends base(Duplex) {
     timers.clearTimeout(this.#timer);
     this.#updateHold();
     done(error);
-    deferred?.();
-    timers.setImmediate(() => this.emit("close", Boolean(error)));
+    if (!wasConnecting) deferred?.();
+    timers.setImmediate(() => {
+      const message = "Socket closed before the connection was established";
+      if (wasConnecting) deferred?.(coded("ERR_SOCKET_CLOSED_BEFORE_CONNECTION", message));
+      this.emit("close", Boolean(error));
+    });
   }
 
   /** Continues in the socket's context. @param {() => void} next */
@@ -357,7 +362,7 @@ export class Socket extends base(Duplex) {
     const waiting = /** @type {any[]} */ (/** @type {any} */ (this).writableBuffer ?? []);
     // While the stream passes a queued write to `_write`, its entry is null.
     const queued = waiting.reduce((sum, write) => sum + (write?.chunk.length ?? 0), 0);
-    return this.#bytesSent + (this.connecting ? this.writableLength : queued);
+    return this.#bytesSent + (this.connecting || this.#deferred ? this.writableLength : queued);
   }
   set bytesWritten(count) {
     this.#bytesSent += count - this.bytesWritten;

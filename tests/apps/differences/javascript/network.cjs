@@ -44,12 +44,19 @@ module.exports = {
     () => net.createServer((socket) => socket.pipe(socket)),
     async (port) => {
       const order = [];
-      const socket = net.connect(port, () => order.push("connected") && socket.end("b"));
+      const socket = net.connect(port, () => order.push(socket.bytesWritten) && socket.end("b"));
       socket.write("a", () => order.push("written"));
       socket.on("ready", () => order.push("ready"));
       return [await text(socket), order];
     },
   ),
+  "a write to a socket that never connects": serving(net.createServer, async (port) => {
+    const order = [];
+    const socket = net.connect(port).on("error", (error) => order.push(error.message));
+    socket.write("a", (error) => order.push(error.code));
+    await new Promise((resolve) => socket.destroy(new Error("cause")).on("close", resolve));
+    return order;
+  }),
   "writes that exceed a socket's buffer": serving(
     () => net.createServer((socket) => socket.pipe(socket)),
     async (port) => {
