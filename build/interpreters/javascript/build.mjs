@@ -51,7 +51,7 @@ const MODULES = {
 };
 
 /** The libraries' files that the bundle must replace. An upgrade can rename one. */
-const unreplaced = new Set(["text-encoding.js", "inspect.js", "core.js"]);
+const unreplaced = new Set(["text-encoding.js", "inspect.js", "core.js", "punycode.mjs"]);
 
 /** @template T @param {string} file @param {T} replacement */
 function replaced(file, replacement) {
@@ -66,6 +66,8 @@ function fileOf({ path: specifier, importer }) {
   if (name === "./text-encoding.js" || name === "../text-encoding.js") {
     return importer.includes("node_modules") ? replaced(name, "./web/text.js") : undefined;
   }
+  if (name === "./punycode.mjs" && path.basename(importer) === "url.mjs")
+    return replaced(name, "./node/domains.js");
   if (name.startsWith("std:")) return `${STD}/24.x.x/${name.slice(4)}.js`;
   if (isBuiltin(specifier)) return `./node_modules/unenv/dist/runtime/node/${name}.mjs`;
 }

@@ -3,6 +3,7 @@
 import { urlToHttpOptions } from "std:url/http-options";
 import library from "unenv/node/url";
 
+import { domainToASCII, domainToUnicode } from "./domains.js";
 import { coded, invalidArgType, requireType } from "./errors.js";
 import path from "./path.js";
 
@@ -46,11 +47,21 @@ function fileURLToPath(given) {
   throw Object.assign(coded("ERR_INVALID_FILE_URL_PATH", message, TypeError), { input: url });
 }
 
+/** @param {any} url @param {{unicode?: boolean}} [options] @returns {string} */
+function format(url, options) {
+  if (!(url instanceof URL && options?.unicode))
+    return library.format(typeof url === "string" ? parse(url) : url, options);
+  const decode = (/** @type {string} */ label) => domainToUnicode(label) || label;
+  const hostname = url.hostname.replace(/(?<![^.])xn--[^.]+/g, decode);
+  const href = format(url, { ...options, unicode: false });
+  const start = /^[^:]+:\/\/(?:[^/?#]*@)?/.exec(href)?.[0] ?? "";
+  return start + hostname + href.slice(start.length + url.hostname.length);
+}
+
 export default {
   ...library,
   ...{ URL, URLSearchParams, fileURLToPath, parse, pathToFileURL, urlToHttpOptions },
-  format: (/** @type {any} */ url, /** @type {unknown} */ options) =>
-    library.format(typeof url === "string" ? parse(url) : url, options),
+  ...{ domainToASCII, domainToUnicode, format },
   resolve: (/** @type {unknown} */ from, /** @type {unknown} */ to) =>
     parse(from, false, true).resolve(to),
   resolveObject: (/** @type {unknown} */ from, /** @type {unknown} */ to) =>

@@ -97,7 +97,7 @@ export class URL {
           return this.#parts[key] ?? "";
         },
         set(value) {
-          this.#parsed()[key] = key === "href" ? encodeAstral(value) : value;
+          this.#parsed()[key] = key === "href" ? `${new URL(value)}` : value;
           if (!this.#parameters || (key !== "href" && key !== "search")) return;
           const { append, delete: remove } = URLSearchParams.prototype;
           for (const name of [...this.#parameters.keys()]) remove.call(this.#parameters, name);

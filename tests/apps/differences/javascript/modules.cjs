@@ -169,6 +169,17 @@ module.exports = {
       new URL("x", href).href,
       Object.assign(new URL("a:b"), { href }).href,
     ]),
+  "an invalid href": () => (new URL("a:b").href = "c"),
+  "international domain names": () =>
+    ["MÜNCHEN.de", "𝐚.com", "faß.de", "xn--iñvalid.com", "a", "a:80", "0x7f.1", ""].map((name) => [
+      url.domainToASCII(name),
+      url.domainToUnicode(name),
+    ]),
+  "an international host in url.parse": () => url.parse("http://𝐚Ü.com:81/").host,
+  "url.format with unicode": () =>
+    ["http://xn--e28h:b@😀.com:81/@?a#b", "a://xn--e28h.B", "a:xn--e28h", "file:///a"].map((href) =>
+      url.format(new URL(href), { unicode: true, fragment: false }),
+    ),
   "util.format": () =>
     util.format("%s %d %j %o %%", 1n, "2", { a: 1 }, [new Map([[1, 2]])], Symbol("a")),
   "util.inspect": () => /^Promise {\s+1\b/.test(util.inspect(Promise.resolve(1))),
