@@ -153,6 +153,23 @@ assert ship("hot") == [(4,)]
 connect("copy").execute("INSERT INTO a VALUES (6)")
 assert ship("source") == [(4,), (6,)]
 
+relocations.volume = "/var/tmp"
+relocations.databases.add("/app/localhost/app/old.db")
+for uri, expected in (
+    ("file:/app/a%20b.db", "/var/tmp/a b.db"),
+    ("file:///app/a%20b.db?mode=ro", "/var/tmp/a b.db"),
+    ("file://localhost/app/c.db#?mode=memory", "/var/tmp/c.db"),
+    ("file:/app/d.db?journal_mode=memory", "/var/tmp/d.db"),
+    ("file://localhost/var/tmp/e.db#f", "/var/tmp/e.db"),
+    ("file:/app/f.db?mode=memory", ""),
+    ("file://localhost/app/old.db", "/var/tmp/localhost/app/old.db"),
+):
+    assert sqlite3.connect(uri, uri=True).execute("PRAGMA database_list").fetchone()[2] == expected, uri
+positional = sqlite3.connect("file:/app/h.db", 5, 0, "", True, sqlite3.Connection, 128, True)
+assert positional.execute("PRAGMA database_list").fetchone()[2] == "/var/tmp/h.db"
+says(sqlite3.OperationalError, "authority", sqlite3.connect, "file://app/g.db", uri=True)
+relocations.volume = ""
+
 
 async def listens_on(host):
     async with await asyncio.start_server(print, host, 0) as server:

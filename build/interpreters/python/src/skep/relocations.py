@@ -12,12 +12,13 @@ import functools
 import hashlib
 import io
 import os
+import re
 import shutil
 import sqlite3
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any
-from urllib.parse import quote, unquote
+from urllib.parse import parse_qsl, quote, unquote
 
 from .posix import fcntl
 from .scheduler import Builtin
@@ -30,6 +31,10 @@ ORIGIN = "-origin"
 LOGS = ("-wal", "-journal")
 # An app may open any number of databases. Beyond this many, a warning can be repeated.
 WARNED_MAX = 1024
+# The path and the query. SQLite ignores a fragment, and refuses any other host.
+URI = re.compile(r"file:(?://(?:localhost)?(?=/)|(?!//))([^?#]*)\??([^#]*)")
+# The position of `uri` among the arguments that follow the database.
+URI_POSITION = 6
 PATH_FUNCTIONS = ("access", "listdir", "lstat", "mkdir", "open", "remove", "rmdir", "stat", "unlink", "utime")
 
 # The project's directory.
@@ -159,13 +164,11 @@ def scandir(path: Any = None) -> Any:
 
 def connect(database: Any, *arguments: Any, **options: Any) -> Any:
     text, written = os.fsdecode(database), ""
-    if options.get("uri") and text.startswith("file:"):
-        name, mark, query = text.removeprefix("file:").removeprefix("//").partition("?")
-        if name not in ("", ":memory:") and "mode=memory" not in query:
-            is_read = "mode=ro" in query or "immutable=1" in query
-            written = "" if is_read else move(unquote(name))
-            if volume:
-                database = f"file:{quote(written or locate(unquote(name)))}{mark}{query}"
+    # 0.5.0 overlooked a positional `uri`, and named the file after the whole URI.
+    is_uri = options.get("uri") or (any(arguments[URI_POSITION:]) and os.path.abspath(text) not in databases)
+    if is_uri and text.startswith("file:"):
+        moved, written = move_uri(text)
+        database = database if moved == text else moved
     elif text not in ("", ":memory:") and (written := move(text)) != text:
         database = written
     connection = native["connect"](database, *arguments, **options)
@@ -182,6 +185,23 @@ def warn_if_in_layer(path: str) -> None:
             os.close(os.open(path, os.O_RDWR))
             ways = f"mount a volume at its directory, set {VARIABLE} to a volume, or open it read-only"
             print(f"Warning: changes to the database {path} are lost when the task ends; {ways}", file=sys.stderr)
+
+
+def move_uri(uri: str) -> tuple[str, str]:
+    """Returns the URI to open, and the path of its file if that can be written."""
+    # 0.5.0 took a host or a fragment for part of the path. A database that it created stays in use.
+    name, _, parameters = uri.removeprefix("file:").removeprefix("//").partition("?")
+    if os.path.abspath(unquote(name)) not in databases:
+        if not (parts := URI.match(uri)):
+            return uri, ""
+        name, parameters = parts.groups()
+    name, query = unquote(name, errors="surrogateescape"), dict(parse_qsl(parameters.partition("#")[0]))
+    if name in ("", ":memory:") or query.get("mode") == "memory" or query.get("vfs") == "memdb":
+        return uri, ""
+    is_read = query.get("mode") == "ro" or query.get("immutable", "").lower() in ("1", "on", "true", "yes")
+    written = "" if is_read else move(name)
+    path = written or locate(name)
+    return uri if path == name else f"file:{quote(os.fsencode(path))}?{parameters}", written
 
 
 def move(name: str) -> str:
