@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+import termios
 from importlib import metadata
 from pathlib import Path
 
@@ -73,9 +74,11 @@ def confirms(question: str) -> bool:
             # Reading would suspend a job in the background.
             if os.tcgetpgrp(terminal.fileno()) != os.getpgrp():
                 return False
+            # A line that was typed during an earlier step is not an answer.
+            termios.tcflush(terminal, termios.TCIFLUSH)
             print(f"  {question} [y/N] ", end="", file=sys.stderr, flush=True)
             return terminal.readline().strip().lower() in ("y", "yes")
-    except OSError:
+    except (OSError, termios.error):
         return False
     except KeyboardInterrupt:
         # `SystemExit` would make the build try its next manifest.
