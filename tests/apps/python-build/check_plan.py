@@ -4,6 +4,8 @@ import scripts
 
 import hashlib
 import os
+import pty
+import select
 import shutil
 import tarfile
 import zipfile
@@ -77,4 +79,16 @@ with tarfile.open(PROJECT / "plain-1.tar.gz", "w:gz") as packed:
 (PROJECT / "requirements.txt").write_text("./local\nplain\nfast==1")
 expect(plan(""), "not judged\t./local: ", "not judged\tplain: ", "compile\tmsgspec 0.20.99")
 assert not (PROJECT / "ran").exists()
+
+# Only a line that follows the question answers it.
+for early, answer, is_accepted in ((b"\n", b"y\n", True), (b"y\n", b"\n", False)):
+    child, terminal = pty.fork()
+    if not child:
+        select.select([0], [], [])
+        os._exit(10 + substitutes.confirms("Replace?"))
+    os.write(terminal, early)
+    while os.read(terminal, 1) != b"]":
+        pass
+    os.write(terminal, answer)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 10 + is_accepted, early
 print("ok")
