@@ -154,7 +154,9 @@ connect("copy").execute("INSERT INTO a VALUES (6)")
 assert ship("source") == [(4,), (6,)]
 
 relocations.volume = "/var/tmp"
-relocations.databases.add("/app/localhost/app/old.db")
+os.makedirs("/var/tmp/localhost/app")
+for earlier in ("localhost/app/old.db", "old#1.db"):
+    connect(earlier).execute("CREATE TABLE a (b)")
 for uri, expected in (
     ("file:/app/a%20b.db", "/var/tmp/a b.db"),
     ("file:///app/a%20b.db?mode=ro", "/var/tmp/a b.db"),
@@ -163,6 +165,7 @@ for uri, expected in (
     ("file://localhost/var/tmp/e.db#f", "/var/tmp/e.db"),
     ("file:/app/f.db?mode=memory", ""),
     ("file://localhost/app/old.db", "/var/tmp/localhost/app/old.db"),
+    ("file:/var/tmp/old#1.db", "/var/tmp/old#1.db"),
 ):
     assert sqlite3.connect(uri, uri=True).execute("PRAGMA database_list").fetchone()[2] == expected, uri
 positional = sqlite3.connect("file:/app/h.db", 5, 0, "", True, sqlite3.Connection, 128, True)

@@ -191,7 +191,7 @@ def move_uri(uri: str) -> tuple[str, str]:
     """Returns the URI to open, and the path of its file if that can be written."""
     # 0.5.0 took a host or a fragment for part of the path. A database that it created stays in use.
     name, _, parameters = uri.removeprefix("file:").removeprefix("//").partition("?")
-    if os.path.abspath(unquote(name)) not in databases:
+    if not volume or not native["access"](locate(unquote(name)), os.F_OK):
         if not (parts := URI.match(uri)):
             return uri, ""
         name, parameters = parts.groups()
@@ -200,8 +200,7 @@ def move_uri(uri: str) -> tuple[str, str]:
         return uri, ""
     is_read = query.get("mode") == "ro" or query.get("immutable", "").lower() in ("1", "on", "true", "yes")
     written = "" if is_read else move(name)
-    path = written or locate(name)
-    return uri if path == name else f"file:{quote(os.fsencode(path))}?{parameters}", written
+    return f"file:{quote(os.fsencode(written or locate(name)))}?{parameters}" if volume else uri, written
 
 
 def move(name: str) -> str:
