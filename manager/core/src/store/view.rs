@@ -10,7 +10,7 @@ use skep_api::{
 };
 
 use super::map::Counts;
-use super::table::ambiguous;
+use super::table::{ambiguous, not_found};
 use super::{Field, FieldKey, Load, NodeSummary, Progress, Tables};
 use crate::change::Change;
 
@@ -184,6 +184,11 @@ impl View {
     /// Finds the task by ID, ID prefix or its name `service.slot.id`. `service.slot` means the
     /// newest task of that slot.
     pub fn find_task(&self, input: &str) -> Result<&Task, Error> {
+        // A service's name, such as `db`, may also begin the ID of an unrelated task.
+        if self.service_named(input).is_some() {
+            let exact = input.parse().ok().and_then(|id| self.task(id));
+            return exact.ok_or_else(|| not_found("task", input));
+        }
         match self.0.tasks.find(input) {
             Err(error) => self.task_named(input).ok_or(error),
             Ok(found) => Ok(found.as_ref()),

@@ -26,6 +26,15 @@ fn a_task_on_a_node_is_killed_once_and_faster_if_asked_again() {
 }
 
 #[test]
+fn a_services_name_is_not_taken_for_the_start_of_a_task_id() {
+    let mut cluster = cluster("node n1\nsvc web replicas=1\ntask web.1 running n1");
+    let id = cluster.find("web.1").id.to_string();
+    cluster.run(&format!("svc {} replicas=0\nsvc {id} replicas=0", &id[..2]));
+    let view = cluster.view();
+    assert_eq!([&id[..2], &id[..3], &id].map(|it| view.find_task(it).is_ok()), [false, true, true]);
+}
+
+#[test]
 fn only_running_tasks_are_killed() {
     let cluster = cluster(
         "node n1\nsvc web replicas=3\ntask web.1 pending\ntask web.2 failed n1\n\
