@@ -139,8 +139,10 @@ async fn find(client: &Client, name: &str) -> CliResult<String> {
     if found.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound)
         && let Ok(service) = Box::pin(crate::run::standalone::find(client, name)).await
     {
-        let name = format!("{}.1", service.spec.name);
-        found = client.control().get_task(pb::ByName { name }).await;
+        let tasks = Box::pin(crate::run::standalone::tasks(client, &service.spec.name)).await?;
+        if let Some(task) = skep_api::standalone::current(&tasks) {
+            found = client.control().get_task(pb::ByName { name: task.id.to_string() }).await;
+        }
     }
     let row = match found {
         Ok(row) => row.into_inner(),

@@ -230,7 +230,7 @@ async fn until<T>(
     }
 }
 
-async fn tasks(client: &Client, service: &str) -> CliResult<Vec<Task>> {
+pub(crate) async fn tasks(client: &Client, service: &str) -> CliResult<Vec<Task>> {
     let request = pb::ListTasksRequest { services: vec![service.to_owned()], ..Default::default() };
     let rows = client.control().list_tasks(request).await?.into_inner().tasks;
     let tasks = rows.into_iter().map(|row| Task::try_from(row.task.unwrap_or_default()));

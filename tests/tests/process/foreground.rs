@@ -81,6 +81,22 @@ fn a_standalone_task_keeps_its_logs_and_volume_but_not_its_layer() -> Result<()>
 }
 
 #[test]
+fn cp_finds_a_detached_job_whose_name_begins_another_tasks_id() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("files", "files:1")?;
+    let skep = |line: &str| daemon.skep(&Vec::from_iter(line.split(' ')));
+    skep("run -d --name other --restart always --stop-grace-period 1ms files:1 wait")?.ok()?;
+    let name = &skep("service ps -q other")?.ok()?[..2];
+    skep(&format!("run -d --name {name} --stop-grace-period 1ms files:1 wait"))?.ok()?;
+    let is_running = |task: &serde_json::Value| task["Status"]["State"] == "running";
+    wait_for("the job", || daemon.tasks(name), |tasks| tasks.iter().any(is_running))?;
+    daemon.skep_input(&["cp", "-", &format!("{name}:/note")], b"hello")?.ok()?;
+    assert_eq!(skep(&format!("cp {name}.0:/note -"))?.ok()?, "hello");
+    ensure!(skep("cp other:/note -")?.refused()?.contains("does not exist"));
+    Ok(())
+}
+
+#[test]
 fn files_go_into_a_tasks_directories_and_out_of_them() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("files", "files:1")?;
