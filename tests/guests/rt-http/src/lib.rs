@@ -82,6 +82,10 @@ impl wasip2::exports::http::incoming_handler::Guest for Acts {
                 Ok(bytes) => answer(out, 200, &bytes),
                 Err(_) => answer(out, 404, b""),
             },
+            path if path.starts_with("/record/") => {
+                record(&path["/record/".len()..]);
+                answer(out, 200, b"");
+            }
             path if path.starts_with("/receive") => receive(path, &request, out),
             path if path.starts_with("/upload/") => {
                 upload(&path["/upload/".len()..]);
@@ -120,6 +124,14 @@ fn count(path: &str) -> String {
     let mut file = OpenOptions::new().append(true).create(true).open(path).expect("it opens");
     file.write_all(b"x").expect("it can be written to");
     file.metadata().expect("it has a length").len().to_string()
+}
+
+/// Appends a line to a file on the volume, and syncs it.
+fn record(line: &str) {
+    let file = OpenOptions::new().append(true).create(true).open("/data/writes");
+    let mut file = file.expect("it opens");
+    file.write_all(format!("{line}\n").as_bytes()).expect("it can be written to");
+    file.sync_all().expect("it can be synced");
 }
 
 fn headers(request: &IncomingRequest) -> String {

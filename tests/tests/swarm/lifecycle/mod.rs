@@ -9,12 +9,14 @@
 //! | [`promises`] | the checks |
 //! | [`damage`] | a second soak, which damages backups and copies |
 //! | [`source_damage`] | a third, which damages the data that is backed up |
+//! | [`data`] | a fourth, which follows numbered writes through the lives of two stacks' volumes |
 //!
 //! Each round has its own swarm and seed. The seed determines the operations, but not their timing.
 #![expect(clippy::print_stdout, reason = "the soak reports its progress")]
 
 mod cluster;
 mod damage;
+mod data;
 mod guestbook;
 mod model;
 mod observe;

@@ -1,0 +1,337 @@
+//! Numbered writes to two stacks' volumes, while a random operator reboots, drains, prunes and restores.
+//!
+//! This module has the operations, and [`model`] the promises. Both use only the CLI, the ports and
+//! the nodes' disks, so that `SKEP_BIN` can be a released binary.
+
+mod model;
+
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use skep_api::IdGen;
+use skep_tests::{LIMIT, run, wait_for, wait_for_within};
+
+use self::model::{Backup, Observed, Stack, writes_on_disks};
+use super::cluster::Cluster;
+use super::plan::Random;
+use crate::failures::number;
+
+const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
+const STEPS: usize = 30;
+/// How long a service may be without its task or its data before it must be a listed problem.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// How long a node stays away after it is shown as down, unless its task is replaced sooner.
+const ABSENCE: Duration = Duration::from_secs(8);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    /// Stops the task's node until it is shown as down.
+    Reboot {
+        is_orderly: bool,
+    },
+    RestartLeader,
+    /// Drains the task's node, and may crash that node or the leader during the move.
+    Drain {
+        is_interrupted: bool,
+    },
+    /// Runs `volume prune --all` on this worker, or on all.
+    Prune(Option<&'static str>),
+    BackUp,
+    Scale(u32),
+    /// Adds a second replica and removes one again.
+    ScaleUpAndBack,
+    /// Deploys the stack, constrained to this worker or to any.
+    Deploy(Option<&'static str>),
+    RollBack,
+    Remove,
+    Restore,
+    /// Runs the command of the stack's volume problem.
+    Resolve,
+}
+
+impl Operation {
+    fn choose(random: &mut Random, stack: &Stack, seen: &Observed) -> Self {
+        let worker = (!random.one_in(3)).then(|| random.pick(&WORKERS));
+        match random.0.below(24) {
+            0..=11 if seen.replicas.is_none() => Self::Deploy(None),
+            0..=11 if seen.replicas == Some(0) => Self::Scale(1),
+            0..=7 if seen.remedy().is_some() => Self::Resolve,
+            0..=3 => Self::Reboot { is_orderly: random.one_in(2) },
+            4..=7 => Self::Drain { is_interrupted: random.one_in(4) },
+            8 => Self::Scale(0),
+            9 => Self::ScaleUpAndBack,
+            10 => Self::RollBack,
+            11 => Self::Remove,
+            12..=15 => Self::Prune(worker.filter(|_| random.one_in(2))),
+            16..=18 if stack.backup.is_some() => Self::Restore,
+            16..=19 => Self::BackUp,
+            20 => Self::RestartLeader,
+            _ => Self::Deploy(worker),
+        }
+    }
+
+    fn concerns_one_stack(self) -> bool {
+        !matches!(self, Self::Reboot { .. } | Self::RestartLeader | Self::Drain { .. })
+    }
+}
+
+struct World {
+    cluster: Cluster,
+    random: Random,
+    stacks: [Stack; 2],
+    /// The number of the last write.
+    last: u64,
+}
+
+#[test]
+#[ignore = "takes 30 minutes; `cargo xtask soak lifecycle` runs it"]
+fn no_acknowledged_write_is_lost_unseen() -> Result<()> {
+    let end = Instant::now() + Duration::from_secs(60 * number("SKEP_SOAK_MINUTES", 30));
+    let first = number("SKEP_SOAK_SEED", SystemTime::UNIX_EPOCH.elapsed()?.as_secs());
+    for seed in first.. {
+        let mut world = World::new(seed)?;
+        world.run().with_context(|| {
+            let volumes = world.cluster.query("m1", "volume ls --all").unwrap_or_default();
+            let commands = world.cluster.transcript();
+            format!(
+                "{commands}\n{volumes}\nseed {seed} failed: cargo xtask soak lifecycle 0 {seed}"
+            )
+        })?;
+        world.cluster.stop()?;
+        if Instant::now() >= end {
+            println!("seeds {first} to {seed} kept every promise about data");
+            break;
+        }
+    }
+    Ok(())
+}
+
+impl World {
+    fn new(seed: u64) -> Result<Self> {
+        let mut random = Random(IdGen::from_u64(seed));
+        let stacks = [("shop", 8080), ("shop_eu", 8081)].map(|(name, port)| {
+            let affinity = random.pick(&["preferred", "preferred", "required"]);
+            let volume = random.pick(&["", "", r#"name: "{{.Service.Name}}-{{.Task.Slot}}""#]);
+            println!("seed {seed}: {name} has the affinity {affinity} and the volume {{{volume}}}");
+            Stack::new(name, port, affinity, volume)
+        });
+        let cluster = Cluster::form(1, WORKERS.len())?;
+        cluster.swarm.load("rt-http", "web:1")?;
+        let recipient = cluster.query("m1", "backup keygen -o key")?;
+        let target = cluster.swarm["m1"].dir().join("target");
+        let enable = format!("backup enable {} --recipient {}", target.display(), recipient.trim());
+        cluster.insist("m1", &enable, "")?;
+        Ok(Self { cluster, random, stacks, last: 0 })
+    }
+
+    fn run(&mut self) -> Result<()> {
+        for index in 0..self.stacks.len() {
+            ensure!(self.deploy(index, None)?, "the first deploy failed");
+            self.write(index)?;
+        }
+        for step in 1..=STEPS {
+            let (started, before) = (Instant::now(), self.settle()?);
+            let index = self.random.pick(&[0, 0, 1]);
+            let operation =
+                Operation::choose(&mut self.random, &self.stacks[index], &before[index]);
+            let name = self.stacks[index].name;
+            self.cluster.note(&format!("# step {step}: {operation:?} for {name}"));
+            self.perform(operation, index, &before)?;
+            let after = self.settle()?;
+            if operation.concerns_one_stack() {
+                before[1 - index].check_unchanged(&after[1 - index])?;
+            }
+            let Observed { node, problems, .. } = &after[index];
+            println!(
+                "{step:4} {name} {operation:?}: {node:?} {problems:?}, {:.0?}",
+                started.elapsed()
+            );
+            if !self.random.one_in(4) {
+                self.write(index)?;
+            }
+        }
+        self.settle().map(drop)
+    }
+
+    /// Waits until both stacks keep the promises.
+    fn settle(&self) -> Result<[Observed; 2]> {
+        let settle = |stack: &Stack| {
+            // A move renames directories while they are read.
+            let intact = || stack.check_not_deleted(&writes_on_disks(&self.cluster)?);
+            wait_for_within(ABSENCE, "the acknowledged writes on the disks", intact, |()| true)?;
+            let served = || {
+                let seen = stack.observe(&self.cluster)?;
+                stack.check_served(&seen).map(|()| seen)
+            };
+            wait_for_within(PATIENCE, "the newest data or a problem", served, |_| true)
+        };
+        Ok([settle(&self.stacks[0])?, settle(&self.stacks[1])?])
+    }
+
+    fn perform(
+        &mut self,
+        operation: Operation,
+        index: usize,
+        before: &[Observed; 2],
+    ) -> Result<()> {
+        let (name, seen) = (self.stacks[index].name, &before[index]);
+        let node = seen.node.clone().unwrap_or_else(|| self.random.pick(&WORKERS).to_owned());
+        match operation {
+            Operation::Reboot { is_orderly } => self.reboot(index, &node, is_orderly),
+            Operation::RestartLeader => self.crash("m1"),
+            Operation::Drain { is_interrupted } => self.drain(&node, is_interrupted),
+            Operation::Prune(worker) => self.prune(worker, before),
+            Operation::BackUp => self.back_up(before),
+            Operation::Scale(replicas) => self.scale(name, replicas),
+            Operation::ScaleUpAndBack => self.scale(name, 2).and_then(|()| self.scale(name, 1)),
+            Operation::Deploy(worker) => self.deploy(index, worker).map(drop),
+            Operation::RollBack => {
+                self.attempt(&format!("service rollback -q --timeout 60s {name}_web")).map(drop)
+            }
+            Operation::Remove => self.cluster.insist("m1", &format!("stack rm {name}"), ""),
+            Operation::Restore => self.restore(index),
+            Operation::Resolve => self.resolve(index, seen),
+        }
+    }
+
+    /// Runs a command on the manager, and returns whether it succeeded. A refusal is no fault.
+    fn attempt(&self, line: &str) -> Result<bool> {
+        Ok(self.cluster.run("m1", line, "")?.code == 0)
+    }
+
+    fn write(&mut self, index: usize) -> Result<()> {
+        self.last += 1;
+        let stack = &mut self.stacks[index];
+        // A request to a service without a task would only wait.
+        if stack.observe(&self.cluster)?.writes.is_some() {
+            let response =
+                self.cluster.swarm.get("m1", stack.port, &format!("/record/{}", self.last));
+            let is_acknowledged = response.is_ok_and(|it| it.status == 200);
+            self.cluster
+                .note(&format!("# write {} to {}: {is_acknowledged}", self.last, stack.name));
+            stack.sent(self.last, is_acknowledged);
+        }
+        Ok(())
+    }
+
+    fn deploy(&self, index: usize, worker: Option<&str>) -> Result<bool> {
+        let stack = &self.stacks[index];
+        let line = format!("stack deploy -q --detach=false --timeout 60s -c - {}", stack.name);
+        Ok(self.cluster.run("m1", &line, &stack.compose_file(worker))?.code == 0)
+    }
+
+    fn scale(&self, name: &str, replicas: u32) -> Result<()> {
+        self.attempt(&format!("service update -q --timeout 60s --replicas {replicas} {name}_web"))
+            .map(drop)
+    }
+
+    fn crash(&mut self, node: &str) -> Result<()> {
+        self.cluster.note(&format!("# {node} crashes and restarts"));
+        self.cluster.swarm[node].kill()?;
+        self.cluster.swarm[node].restart()?;
+        self.cluster.swarm.wait_settled("m1").map(drop)
+    }
+
+    fn reboot(&mut self, index: usize, node: &str, is_orderly: bool) -> Result<()> {
+        self.cluster.note(&format!("# {node} stops; orderly: {is_orderly}"));
+        let daemon = &mut self.cluster.swarm[node];
+        if is_orderly { daemon.stop().map(drop) } else { daemon.kill() }?;
+        let state = format!("node inspect --format {{{{.Status.State}}}} {node}");
+        wait_for(
+            "the node to be down",
+            || self.cluster.query("m1", &state),
+            |it| it.trim() == "down",
+        )?;
+        let observe = || self.stacks[index].observe(&self.cluster);
+        let is_replaced = |it: &Observed| it.writes.is_some() && it.node.as_deref() != Some(node);
+        // The task may also wait for its node.
+        let replacement = wait_for_within(ABSENCE, "a replacement", observe, is_replaced);
+        if replacement.is_ok() && self.random.one_in(2) {
+            self.write(index)?;
+        }
+        self.cluster.note(&format!("# {node} starts"));
+        self.cluster.swarm[node].restart()?;
+        self.cluster.swarm.wait_settled("m1").map(drop)
+    }
+
+    fn drain(&mut self, node: &str, is_interrupted: bool) -> Result<()> {
+        if self.attempt(&format!("node update --availability drain {node}"))? {
+            if is_interrupted {
+                let victim = self.random.pick(&[node, "m1"]);
+                self.crash(victim)?;
+            }
+            for stack in &self.stacks {
+                let has_left =
+                    |it: &Observed| it.node.as_deref() != Some(node) || !it.problems.is_empty();
+                let observe = || stack.observe(&self.cluster);
+                wait_for_within(PATIENCE, "the drain or its problem", observe, has_left)?;
+            }
+            self.settle()?;
+        }
+        self.cluster.insist("m1", &format!("node update --availability active {node}"), "")
+    }
+
+    fn prune(&mut self, worker: Option<&str>, before: &[Observed; 2]) -> Result<()> {
+        for node in WORKERS.into_iter().filter(|it| worker.is_none_or(|only| only == *it)) {
+            let removed = self.cluster.run(node, "volume prune --all --force", "")?.stdout;
+            self.cluster.note(&format!("# {}", removed.replace('\n', " ")));
+        }
+        let left = writes_on_disks(&self.cluster)?;
+        for (stack, seen) in self.stacks.iter_mut().zip(before) {
+            // As in Docker, `--all` names the volumes that no service mounts.
+            if seen.replicas.is_none() {
+                stack.pruned(&left);
+            }
+        }
+        Ok(())
+    }
+
+    fn back_up(&mut self, before: &[Observed; 2]) -> Result<()> {
+        if self.attempt("backup now")? {
+            let now = run(Command::new("date").args(["-u", "+%FT%T.%6NZ"]), b"", LIMIT)?.ok()?;
+            for (stack, seen) in self.stacks.iter_mut().zip(before) {
+                // With a problem, the task's copy need not be the one that Skep backs up.
+                if let Some(writes) = seen.writes.clone().filter(|_| seen.problems.is_empty()) {
+                    stack.backup = Some(Backup { time: now.trim().to_owned(), writes });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn restore(&mut self, index: usize) -> Result<()> {
+        let stack = &self.stacks[index];
+        let Backup { time, writes } = stack.backup.clone().context("the stack has no backup")?;
+        let options = "--key-file key --force -q --detach=false --timeout 60s";
+        let succeeded =
+            self.attempt(&format!("restore stack {} --to {time} {options}", stack.name))?;
+        let observe = || stack.observe(&self.cluster);
+        let is_restored = |it: &Observed| it.writes.as_ref() == Some(&writes);
+        if succeeded {
+            // The restore keeps a service's present number of replicas, which may be zero.
+            let is_settled = |it: &Observed| is_restored(it) || it.replicas == Some(0);
+            wait_for_within(
+                ABSENCE,
+                &format!("the restored writes {writes:?}"),
+                observe,
+                is_settled,
+            )?;
+        }
+        if succeeded || is_restored(&observe()?) {
+            self.stacks[index].restored(writes);
+        }
+        Ok(())
+    }
+
+    fn resolve(&mut self, index: usize, before: &Observed) -> Result<()> {
+        let command = before.remedy().context("the stack has no volume problem")?;
+        if self.attempt(command)? && command.contains("--replace") {
+            let observe = || self.stacks[index].observe(&self.cluster);
+            let is_over = |it: &Observed| it.remedy() != Some(command);
+            wait_for_within(PATIENCE, "the problem to end", observe, is_over)?;
+            self.stacks[index].replaced(before);
+        }
+        Ok(())
+    }
+}
