@@ -110,9 +110,10 @@ fn no_acknowledged_write_is_lost_unseen() -> Result<()> {
 impl World {
     fn new(seed: u64) -> Result<Self> {
         let mut random = Random(IdGen::from_u64(seed));
-        let stacks = [("shop", 8080), ("shop_eu", 8081)].map(|(name, port)| {
+        let similar = random.pick(&["shop_eu", "shop-live"]);
+        let stacks = [("shop", 8080), (similar, 8081)].map(|(name, port)| {
             let affinity = random.pick(&["preferred", "preferred", "required"]);
-            let volume = random.pick(&["", "", r#"name: "{{.Service.Name}}-{{.Task.Slot}}""#]);
+            let volume = random.pick(&["", "", "", r#"name: "{{.Service.Name}}-{{.Task.Slot}}""#]);
             println!("seed {seed}: {name} has the affinity {affinity} and the volume {{{volume}}}");
             Stack::new(name, port, affinity, volume)
         });
@@ -306,6 +307,10 @@ impl World {
         let options = "--key-file key --force -q --detach=false --timeout 60s";
         let succeeded =
             self.attempt(&format!("restore stack {} --to {time} {options}", stack.name))?;
+        if !stack.is_backed_up() {
+            // Only its spec was restored, so it must keep its data.
+            return Ok(());
+        }
         let observe = || stack.observe(&self.cluster);
         let is_restored = |it: &Observed| it.writes.as_ref() == Some(&writes);
         if succeeded {

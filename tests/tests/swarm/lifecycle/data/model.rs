@@ -63,13 +63,19 @@ impl Stack {
         }
     }
 
+    /// A volume whose name is a template cannot be backed up.
+    pub(super) fn is_backed_up(&self) -> bool {
+        self.volume.is_empty()
+    }
+
     pub(super) fn compose_file(&self, worker: Option<&str>) -> String {
         let Self { port, affinity, volume, .. } = self;
         let constraint =
             worker.map_or("node.role==worker".into(), |it| format!("node.hostname=={it}"));
+        let backup = if self.is_backed_up() { "backup_volumes: [data], " } else { "" };
         let timing = "update_config: {monitor: 1s}, rollback_config: {monitor: 1s}, restart_policy: {delay: 1s}";
         format!(
-            r#"{{volumes: {{data: {{{volume}}}}}, services: {{web: {{image: "web:1", ports: ["{port}:80"], volumes: ["data:/data"], x-skep: {{backup_volumes: [data], volume_affinity: {affinity}}}, deploy: {{{timing}, placement: {{constraints: ["{constraint}"]}}}}}}}}}}"#
+            r#"{{volumes: {{data: {{{volume}}}}}, services: {{web: {{image: "web:1", ports: ["{port}:80"], volumes: ["data:/data"], x-skep: {{{backup}volume_affinity: {affinity}}}, deploy: {{{timing}, placement: {{constraints: ["{constraint}"]}}}}}}}}}}"#
         )
     }
 
