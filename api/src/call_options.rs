@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Record;
 
-/// With `CheckVolumeRemoval`: a prune chose the volume, and no user has named it.
+/// With `CheckVolumeRemoval` and `RemoveNetwork`: a prune chose the resource, and no user has named it.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -12,6 +12,17 @@ pub struct Pruning {}
 
 impl Record for Pruning {
     const KIND: &'static str = "pruning";
+}
+
+/// With a deploy, update or rollback: if that gives anything up, the leader writes nothing. Its
+/// response then has this record too, and the losses as its warnings.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LossesFirst {}
+
+impl Record for LossesFirst {
+    const KIND: &'static str = "losses-first";
 }
 
 /// With `PutFile`: a message without data ends a complete file. To a server, a cancelled stream

@@ -262,6 +262,7 @@ fn split_tag(name: &str) -> (&str, &str) {
 async fn rm(client: &Client, force: bool, names: &[String]) -> CliResult<()> {
     let mut errors = Errors::default();
     for name in names {
+        crate::losses::warn_of_dependents(client, pb::ResourceKind::Image, name).await;
         let request = pb::ImageByName { name: name.clone(), force };
         match client.node().remove_image(request).await {
             Ok(removed) => {

@@ -30,6 +30,7 @@ mod interrupt;
 mod invite;
 mod local_tasks;
 mod logs;
+mod losses;
 mod network;
 mod new;
 mod node;

@@ -129,6 +129,7 @@ async fn ls(client: &Client, args: &ListArgs, no_trunc: bool) -> CliResult<()> {
 async fn rm(client: &Client, force: bool, names: &[String]) -> CliResult<()> {
     let mut errors = Errors::default();
     for name in names {
+        crate::losses::warn_of_dependents(client, pb::ResourceKind::Network, name).await;
         match client.control().remove_network(pb::ByName { name: name.clone() }).await {
             Ok(_) => out::line(name)?,
             Err(status) if force && status.code() == tonic::Code::NotFound => {}
@@ -139,7 +140,8 @@ async fn rm(client: &Client, force: bool, names: &[String]) -> CliResult<()> {
 }
 
 async fn prune(client: &Client, filters: &[String], force: bool) -> CliResult<()> {
-    let warning = "WARNING! This will remove all custom networks not used by any service.";
+    let warning =
+        "WARNING! This will remove all custom networks that no service or rollback needs.";
     if !force && !system::confirmed(warning)? {
         return Ok(());
     }

@@ -175,8 +175,14 @@ async fn ls(client: &Client, kind: Kind, args: &ListArgs) -> CliResult<()> {
 
 async fn rm(client: &Client, kind: Kind, names: &[String]) -> CliResult<()> {
     out::for_each_name(names, async |name| match kind {
-        Kind::Config => client.control().remove_config(pb::ByName { name }).await,
-        Kind::Secret => client.control().remove_secret(pb::ByName { name }).await,
+        Kind::Config => {
+            crate::losses::warn_of_dependents(client, pb::ResourceKind::Config, &name).await;
+            client.control().remove_config(pb::ByName { name }).await
+        }
+        Kind::Secret => {
+            crate::losses::warn_of_dependents(client, pb::ResourceKind::Secret, &name).await;
+            client.control().remove_secret(pb::ByName { name }).await
+        }
     })
     .await
 }

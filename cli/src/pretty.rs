@@ -71,6 +71,7 @@ pub(crate) fn config(value: &Value) -> String {
     page.bullets("Labels:", &value["Spec"]["Labels"]);
     page.line(&format!("Created at:            \t{}", pretty_time(&text(value, "/CreatedAt"))));
     page.line(&format!("Updated at:            \t{}", pretty_time(&text(value, "/UpdatedAt"))));
+    page.dependents(value);
     page.line("Data:");
     let data = base64::engine::general_purpose::STANDARD.decode(text(value, "/Spec/Data"));
     page.text.push_str(&String::from_utf8_lossy(&data.unwrap_or_default()));
@@ -89,6 +90,7 @@ pub(crate) fn secret(value: &Value) -> String {
     page.line("Driver:            ");
     page.line(&format!("Created at:        {}", pretty_time(&text(value, "/CreatedAt"))));
     page.line(&format!("Updated at:        {}", pretty_time(&text(value, "/UpdatedAt"))));
+    page.dependents(value);
     page.text
 }
 
@@ -112,6 +114,13 @@ impl Page {
     fn line_if(&mut self, title: &str, value: &str) {
         if !value.is_empty() {
             self.line(&format!("{title}{value}"));
+        }
+    }
+
+    fn dependents(&mut self, value: &Value) {
+        for it in value["SkepNeededBy"].as_array().into_iter().flatten() {
+            let [kind, name, reason] = ["/Kind", "/Name", "/Reason"].map(|key| text(it, key));
+            self.line(&format!("Needed by:         {kind} {name} ({reason})"));
         }
     }
 

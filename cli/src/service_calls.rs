@@ -6,7 +6,7 @@ use skep_wire::pb;
 use crate::args::ServiceCreate;
 use crate::client::Client;
 use crate::error::CliResult;
-use crate::{out, registry_auth};
+use crate::{losses, out, registry_auth};
 
 /// Reads one service. If `name` lacks its stack's prefix, the error has a hint.
 pub(crate) async fn get(client: &Client, name: &str) -> CliResult<pb::Service> {
@@ -59,12 +59,23 @@ pub(crate) async fn change(
             resolve_image: resolve_image.to_owned(),
             ..Default::default()
         };
-        match client.control().update_service(request).await {
-            Ok(answer) => return Ok((service.id.to_string(), answer.into_inner().warnings)),
+        match update(client, request).await {
+            Ok(warnings) => return Ok((service.id.to_string(), warnings)),
             Err(status) if status.code() == tonic::Code::Aborted && attempt < ATTEMPTS_MAX => {}
             Err(status) => return Err(status.into()),
         }
     }
+}
+
+/// Shows what an update gives up, and then makes it. Returns the other warnings.
+pub(crate) async fn update(
+    client: &Client,
+    request: pb::UpdateServiceRequest,
+) -> tonic::Result<Vec<String>> {
+    let call = async |request| client.control().update_service(request).await;
+    let done =
+        losses::show_first(tonic::Request::new(request), call, |it| it.get_ref().warnings.clone());
+    Ok(Box::pin(done).await?.1)
 }
 
 /// Maps `--no-resolve-image` to a value of `stack deploy --resolve-image`.

@@ -89,6 +89,7 @@ pub(crate) async fn run(
             Box::pin(last_writes(client, &names)).await;
             let mut errors = Errors::default();
             for name in names {
+                crate::losses::warn_of_dependents(client, pb::ResourceKind::Store, &name).await;
                 match client.stores().remove_store(pb::RemoveStoreRequest { name, force }).await {
                     Ok(store) => out::line(&print_warnings(store).name)?,
                     Err(status) => errors.push(status.into()),
@@ -154,8 +155,9 @@ async fn show(client: &Client, args: &Inspect) -> CliResult<()> {
     let (mut found, mut errors) = (Vec::new(), Errors::default());
     let group = Group::get(client).await?;
     for name in args.names.iter().cloned() {
+        let dependents = skep_wire::dependents(client.node(), pb::ResourceKind::Store, &name).await;
         match client.stores().inspect_store(pb::StoreByName { name }).await {
-            Ok(store) => found.push(describe(&print_warnings(store), &group)),
+            Ok(store) => found.push(describe(&print_warnings(store), &group, &dependents)),
             Err(status) => errors.push(status.into()),
         }
     }
@@ -163,7 +165,10 @@ async fn show(client: &Client, args: &Inspect) -> CliResult<()> {
     errors.into_result()
 }
 
-fn describe(store: &pb::StoreInfo, group: &Group) -> Value {
+fn describe(store: &pb::StoreInfo, group: &Group, dependents: &[pb::Dependent]) -> Value {
+    let dependents = dependents.iter().map(|it| {
+        json!({ "Kind": it.kind, "Name": it.name, "Reason": it.reason, "BlocksRemoval": it.blocks_removal })
+    });
     json!({
         "Name": store.name,
         "ID": store.id,
@@ -174,6 +179,7 @@ fn describe(store: &pb::StoreInfo, group: &Group) -> Value {
         "Replicated": group.holds(store),
         "Copies": group.copies(store),
         "Services": store.services,
+        "SkepNeededBy": Value::from_iter(dependents),
         "SizeLimitBytes": store.size_limit_bytes,
         "Usage": store.usage.map(|usage| json!({
             "Keys": usage.keys,

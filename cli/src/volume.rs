@@ -54,17 +54,22 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
         args::Volume::Move(args) => Box::pin(moves::run(client, args)).await,
         args::Volume::Prune { all, force } => {
             let which = if all { "all volumes" } else { "all anonymous volumes" };
-            let warning = format!("WARNING! This will remove {which} that no task uses.");
+            let warning = format!(
+                "WARNING! This will remove {which} that no task, service or rollback needs."
+            );
             if !force && !system::confirmed(&warning)? {
                 return Ok(());
             }
             let request = pb::PruneVolumesRequest { all, labels: Vec::new() };
-            let pruned = client.node().prune_volumes(request).await?.into_inner();
+            let pruned = client.node().prune_volumes(request).await?;
+            skep_wire::warnings_of(&pruned).iter().flat_map(|it| it.lines()).for_each(out::note);
+            let pruned = pruned.into_inner();
             system::print_names("Deleted Volumes:", &pruned.removed.into())?;
             out::line(&format!("Total reclaimed space: {}", Bytes(pruned.freed_bytes)))
         }
         args::Volume::Rm { force, names } => {
             out::for_each_name(&names.names, async |name| {
+                crate::losses::warn_of_dependents(client, pb::ResourceKind::Volume, &name).await;
                 client.node().remove_volume(pb::VolumeByName { name, force }).await
             })
             .await

@@ -216,7 +216,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Viewer, Scope::Swarm, "/skep.v1.Backups/", &["GetBackupStatus"]),
     (Viewer, Scope::Swarm, "/skep.v1.BackupLineage/", &["GetLineage"]),
     // A web UI session has the rights of the user who opened it.
-    (Viewer, Scope::Stack, "/skep.v1.NodeControl/", &["Info", "OpenPage"]),
+    (Viewer, Scope::Stack, "/skep.v1.NodeControl/", &["Info", "OpenPage", "ListDependents"]),
     (Viewer, Scope::Stack, "/skep.v1.WebUi/", &["CreateSignInCode", "GetCaller"]),
     // Docker's client resolves a tag before it deploys.
     (Operator, Scope::Stack, "/skep.v1.NodeControl/", &["ResolveImage", "CheckLogin"]),

@@ -5,10 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use skep_api::{Caller, Digest, Error, ErrorKind, Id, Result, SecretBytes, Service};
+use skep_api::{Caller, Digest, Error, ErrorKind, Id, Node, Pruning, Result, SecretBytes, Service};
 use skep_daemon::NodeConfig;
-use skep_daemon::plugin::{LocalManager, MemberContext, NodeAddresses, Page, Scope, Swarm};
+use skep_daemon::plugin::{
+    ImageRemoval, LocalManager, MemberContext, NodeAddresses, Page, Scope, Swarm,
+};
 use skep_manager::Manager;
+use skep_manager_core::{Removal, Resource, conceal_names};
 use skep_wire::pb;
 
 use crate::ui::Ui;
@@ -110,22 +113,16 @@ impl LocalManager for Local {
         self.manager.view().images().map(|image| (image.name.clone(), image.info.digest)).collect()
     }
 
-    fn shared_images(&self) -> Vec<Digest> {
-        self.manager.view().shared_images().map(|image| image.info.digest).collect()
-    }
-
     fn needed_images(&self) -> BTreeSet<Digest> {
         self.manager.view().images_needed(None)
     }
 
-    fn rollback_images(&self) -> Vec<String> {
-        self.manager.rollback_images()
+    fn images_with_dependents(&self) -> Vec<String> {
+        self.manager.images_with_dependents()
     }
 
-    fn check_image_removal(&self, name: &str, digest: &str) -> Result<()> {
-        let view = self.manager.view();
-        let is_it = |used: &str| used.ends_with(digest);
-        view.services().find_map(|it| view.image_conflict(it, name, &is_it)).map_or(Ok(()), Err)
+    fn check_image_removal(&self, name: &str, image: &ImageRemoval) -> Result<()> {
+        self.manager.view().needs(resource(name, image)).check(Removal::Named)
     }
 
     fn is_image_for_tenants(&self, name: &str) -> bool {
@@ -134,12 +131,29 @@ impl LocalManager for Local {
             || view.shared_image(name).is_some()
     }
 
-    fn check_volume_removal(&self, name: &str) -> Result<()> {
-        self.manager.view().check_volume_removal(name)
+    fn check_volume_removal(
+        &self,
+        caller: Caller,
+        (name, node): (&str, Id<Node>),
+        pruning: Option<&Pruning>,
+    ) -> Result<()> {
+        let (view, scope) = (self.manager.view(), self.manager.rights_of(caller)?.1);
+        let needs = view.needs(Resource::Volume { name, node: Some(node) });
+        let checked = needs.check(pruning.map_or(Removal::Named, |_| Removal::Prune));
+        checked.map_err(|error| match scope {
+            Some(scope) => conceal_names(&view, &scope, error),
+            None => error,
+        })
     }
 
-    fn check_volume_prune(&self, name: &str, node: Id<skep_api::Node>) -> Result<()> {
-        self.manager.view().check_volume_prune(name, node)
+    fn dependents(
+        &self,
+        caller: Caller,
+        request: &pb::ListDependentsRequest,
+        (node, image): (Id<Node>, Option<&ImageRemoval>),
+    ) -> Result<Vec<pb::Dependent>> {
+        let image = image.map(|image| resource(&request.name, image));
+        self.manager.dependents(caller, request, (node, image))
     }
 
     fn check_file_write(&self, caller: Caller, task: Id<skep_api::Task>) -> Result<()> {
@@ -159,6 +173,10 @@ impl LocalManager for Local {
     fn scope<'a>(&self, swarm: &'a Swarm, proof: Digest) -> Option<Scope<'a>> {
         tenant::scope(&self.manager, swarm, proof)
     }
+}
+
+fn resource<'a>(name: &'a str, image: &'a ImageRemoval) -> Resource<'a> {
+    Resource::Image { name, tags: &image.tags, digest: image.digest }
 }
 
 fn count_managers(manager: &Manager) -> usize {

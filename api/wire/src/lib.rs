@@ -17,6 +17,7 @@ mod grant;
 mod image;
 mod log_source;
 pub mod mesh_ping;
+mod needs;
 mod object;
 mod packed;
 mod records;
@@ -40,8 +41,10 @@ pub use event_filters::EventFilters;
 #[doc(hidden)]
 pub use field::nanos;
 pub use log_source::LogSource;
+#[doc(hidden)]
+pub use needs::dependents;
 pub use packed::{SharedItem, Unpacker};
-pub use records::{attach_records, records_of};
+pub use records::{add_record, attach_records, records_of};
 pub use released::{is_unknown_call, is_unknown_or_denied};
 pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};

@@ -23,6 +23,14 @@ pub fn attach_records(metadata: &mut MetadataMap, records: &Records) -> Result<(
     Ok(())
 }
 
+/// Adds one record to those in `metadata`.
+#[doc(hidden)]
+pub fn add_record(metadata: &mut MetadataMap, record: &impl skep_api::Record) -> Result<()> {
+    let mut records = records_of(metadata)?;
+    records.put(record);
+    attach_records(metadata, &records)
+}
+
 /// The records that were [attached](attach_records).
 #[doc(hidden)]
 pub fn records_of(metadata: &MetadataMap) -> Result<Records> {

@@ -161,7 +161,7 @@ impl Group<'_> {
             screen.show(&self.layout.lines(member.name, lines, reason))?;
             if end.is_some() {
                 let mut warnings = observe::volume_warnings(self.client, &service).await?;
-                warnings.extend(observe::return_warning(self.client, &service).await?);
+                warnings.extend(observe::held_warning(self.client, &service).await?);
                 for text in warnings {
                     out::note(&format!("warning: {}: {text}", member.name));
                 }

@@ -44,21 +44,32 @@ fn returned_slots(service: &Service, tasks: &[Task]) -> BTreeSet<Slot> {
     if returned.len() < newest.len() { returned } else { BTreeSet::new() }
 }
 
-/// The warning about the [`returned_slots`], if there are any.
-pub(super) async fn return_warning(
-    client: &Client,
-    service: &Service,
-) -> CliResult<Option<String>> {
+/// The warning about the nodes that run another version of a global service: the [`returned_slots`],
+/// or those that a window, a lock or a pin holds back. The wait counts only up-to-date tasks.
+pub(super) async fn held_warning(client: &Client, service: &Service) -> CliResult<Option<String>> {
     if service.spec.mode != Mode::Global {
         return Ok(None);
     }
     let count = returned_slots(service, &up_to_date(client, &service.id.to_string()).await?).len();
-    Ok((count > 0).then(|| {
-        format!(
+    if count > 0 {
+        return Ok(Some(format!(
             "{count} of its nodes rolled this version back; see `skep service rollout status {}`",
             service.spec.name
-        )
-    }))
+        )));
+    }
+    let request = pb::GetRolloutRequest { service: service.id.to_string() };
+    let rollout = match client.rollouts().get_rollout(request).await {
+        Err(status) if skep_wire::is_unknown_call(&status) => return Ok(None),
+        response => response?.into_inner(),
+    };
+    let is_held = !super::current::is_updating(service)
+        && rollout.versions.iter().any(|it| it.role != "current" && it.running > 0)
+        && matches!(
+            rollout.state.as_str(),
+            "none" | "completed" | "rollback_completed" | "waiting"
+        );
+    Ok((is_held && !rollout.message.is_empty())
+        .then(|| format!("{}; see `skep node targets`", rollout.message)))
 }
 
 /// The tasks of a service that pass `filter`.

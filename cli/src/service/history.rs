@@ -62,8 +62,7 @@ pub(crate) async fn revert(client: &Client, name: &str, to: Option<u64>) -> CliR
         rollback_to: to,
         ..Default::default()
     };
-    let answer = client.control().update_service(request).await?.into_inner();
-    super::warn(&answer.warnings);
+    super::warn(&crate::service_calls::update(client, request).await?);
     Ok(id)
 }
 

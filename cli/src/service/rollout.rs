@@ -21,15 +21,22 @@ pub(super) async fn run(client: &Client, verb: ServiceRollout) -> CliResult<()> 
         }
         ServiceRollout::Promote { force, waiting, service } => {
             let request = pb::PromoteRolloutRequest { service, force };
-            (client.rollouts().promote_rollout(request).await?, After::Change, waiting)
+            let done = client.rollouts().promote_rollout(request).await?;
+            (done.into_inner(), After::Change, waiting)
         }
         ServiceRollout::Abort { waiting, service } => {
-            let request = pb::AbortRolloutRequest { service };
-            (client.rollouts().abort_rollout(request).await?, After::Rollback, waiting)
+            let request = tonic::Request::new(pb::AbortRolloutRequest { service });
+            let call = async |request| client.rollouts().abort_rollout(request).await;
+            let lines = |response: &tonic::Response<pb::Rollout>| {
+                let joined = skep_wire::warnings_of(response);
+                joined.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
+            };
+            let (rollout, warnings) = crate::losses::show_first(request, call, lines).await?;
+            super::warn(&warnings);
+            (rollout, After::Rollback, waiting)
         }
     };
-    skep_wire::warnings_of(&rollout).iter().flat_map(|text| text.lines()).for_each(out::note);
-    let pb::Rollout { service_id, service_name, .. } = rollout.into_inner();
+    let pb::Rollout { service_id, service_name, .. } = rollout;
     out::line(&service_name)?;
     super::wait(client, &service_id, &service_name, after, waiting).await
 }

@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::objects::print_dry_run;
 use crate::progress::{self, After};
-use crate::{out, registry_auth};
+use crate::{losses, out, registry_auth};
 
 pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     refuse_file(args)?;
@@ -55,7 +55,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         builds::remove_trial_images(client, &found.built).await;
     }
     let done = match done {
-        Ok(done) => done.into_inner(),
+        Ok(done) => done,
         Err(status) => return Err(Box::pin(survey.complete(&mut found, &status)).await),
     };
     for warning in &done.warnings {
@@ -130,26 +130,31 @@ fn hint_after_undo(hint: String, actions: &[pb::Action]) -> String {
     }
 }
 
-async fn send(
+/// Shows what the deploy gives up, and then makes it.
+pub(super) async fn send(
     client: &Client,
-    request: pb::DeployStackRequest,
+    deploy: pb::DeployStackRequest,
     expires: Option<String>,
     provenance: &skep_api::Records,
-) -> Result<tonic::Response<pb::DeployStackResponse>, tonic::Status> {
-    let Some(expires) = expires else {
-        return client.control().deploy_stack(revisions::described(request, provenance)?).await;
+) -> tonic::Result<pb::DeployStackResponse> {
+    let call = async |request: tonic::Request<pb::DeployStackRequest>| {
+        let Some(expires) = expires.clone() else {
+            return client.control().deploy_stack(request).await;
+        };
+        let request =
+            request.map(|it| pb::DeployExpiringStackRequest { deploy: Some(it), expires });
+        let done = client.stack_expiries().deploy_expiring_stack(request).await;
+        done.map_err(|status| match skep_wire::is_unknown_call(&status) {
+            true => tonic::Status::failed_precondition(
+                "the expiry of a stack needs feature level 6; upgrade every manager",
+            ),
+            false => status,
+        })
     };
-    let request = pb::DeployExpiringStackRequest { deploy: Some(request), expires };
-    let done = client
-        .stack_expiries()
-        .deploy_expiring_stack(revisions::described(request, provenance)?)
-        .await;
-    done.map_err(|status| match skep_wire::is_unknown_call(&status) {
-        true => tonic::Status::failed_precondition(
-            "the expiry of a stack needs feature level 6; upgrade every manager",
-        ),
-        false => status,
-    })
+    let request = revisions::described(deploy, provenance)?;
+    let (done, warnings) =
+        losses::show_first(request, call, |it| it.get_ref().warnings.clone()).await?;
+    Ok(pb::DeployStackResponse { warnings, ..done })
 }
 
 /// Rejects a file given in place of the stack's name.

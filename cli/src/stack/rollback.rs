@@ -13,7 +13,7 @@ use crate::error::{CliError, CliResult};
 use crate::objects::print_dry_run;
 use crate::progress::{self, After};
 use crate::released::history::{At, History, at};
-use crate::{out, service};
+use crate::{losses, out, service};
 
 /// Returns every service to a revision, by default the last different one that worked.
 pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> CliResult<()> {
@@ -29,8 +29,11 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
     let mut request = pb::RestoreRevisionRequest::default();
     (request.stack, request.revision) = (stack.to_owned(), args.to.clone().unwrap_or_default());
     (request.prune, request.dry_run) = (args.prune, args.dry_run);
-    let done = client.revisions().restore_revision(request).await?.into_inner();
-    done.warnings.iter().for_each(|warning| out::note(warning));
+    let call = async |request| client.revisions().restore_revision(request).await;
+    let sent =
+        losses::show_first(tonic::Request::new(request), call, |it| it.get_ref().warnings.clone());
+    let (done, warnings) = Box::pin(sent).await?;
+    warnings.iter().for_each(|warning| out::note(warning));
     if args.dry_run {
         return print_dry_run(&done.actions);
     }

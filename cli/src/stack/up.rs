@@ -286,8 +286,8 @@ impl Deployer<'_> {
         external::create_networks(client, &request.external_networks).await?;
         let pages = Box::pin(FrontPages::before_deploy(client, found, stack)).await?;
         let before = list_services(client, stack).await?;
-        let done = client.control().deploy_stack(request).await;
-        let done = done.map_err(|status| found.refusal(stack, &status))?.into_inner();
+        let done = Box::pin(super::deploy::send(client, request, None, &Default::default())).await;
+        let done = done.map_err(|status| found.refusal(stack, &status))?;
         done.warnings.iter().for_each(|warning| out::note(warning));
         let mut changed = done.actions.clone();
         changed.retain(|action| action.verb != "Updating" || !action.changes.is_empty());

@@ -37,6 +37,8 @@ pub use query::depends_on::unmet_dependencies;
 pub use query::devices::device_warnings;
 pub use query::dirty::Dirty;
 pub use query::live::live_images;
+#[doc(hidden)]
+pub use query::needs::{Dependent, Needs, Removal, Resource};
 pub use query::node_labels::node_label_warning;
 pub use query::outdated::is_up_to_date;
 pub use query::rollout::failed_requests::RequestTally;
@@ -77,6 +79,8 @@ pub use write::admit::external::bind_external;
 pub use write::admit::node_runs::admit_node_runs;
 pub use write::admit::pin::{PinOutcome, admit_pin_node, admit_unpin_node};
 pub use write::admit::rollout::{Promotion, admit_promote_rollout, note_rollouts};
+#[doc(hidden)]
+pub use write::admit::update_guard::window_notices;
 pub use write::admit::update_guard::{admit_readiness_report, admit_update_now};
 #[doc(hidden)]
 pub use write::admit::upstreams::admit_upstreams;
@@ -103,11 +107,14 @@ pub use write::decide::{
     cpu_demand, decide, decide_with, demand, disconnected_nodes, placement_warnings, renew_at,
     root_digest, rotation_progress, schedule_status, start_at, unseated, waits_for, wake_at,
 };
+pub use write::losses::removal_warnings;
+#[doc(hidden)]
+pub use write::losses::{Occasion, losses};
 pub use write::revise::REVISIONS_MAX;
 #[doc(hidden)]
 pub use write::revision;
 pub use write::rollback_workload::note_rollback_workloads;
-pub use write::routes::{admit_routes, removal_warnings};
+pub use write::routes::admit_routes;
 pub use write::scoped_images::note_scoped_images;
 pub use write::standby::record_standbys;
 pub use write::stores::{

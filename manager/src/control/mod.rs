@@ -20,8 +20,10 @@ mod image;
 mod image_defaults;
 mod image_policy;
 mod list;
+mod losses;
 mod membership;
 mod names;
+mod networks;
 mod problems;
 mod projects;
 mod pruned;
@@ -52,11 +54,10 @@ use skep_api::{
 use skep_images::ImageStore;
 use skep_manager_core::{
     Force, View, admit_create_config, admit_create_network, admit_create_secret, admit_kill_task,
-    admit_remove_access, admit_remove_config, admit_remove_image, admit_remove_network,
-    admit_remove_node, admit_remove_secret, admit_remove_service, admit_rotate_config,
-    admit_rotate_secret, admit_update_cluster, admit_update_config, admit_update_node,
-    admit_update_secret, admit_update_settings, explain_service, refuse_predefined,
-    unmet_dependencies,
+    admit_remove_access, admit_remove_config, admit_remove_image, admit_remove_node,
+    admit_remove_secret, admit_remove_service, admit_rotate_config, admit_rotate_secret,
+    admit_update_cluster, admit_update_config, admit_update_node, admit_update_secret,
+    admit_update_settings, explain_service, refuse_predefined, unmet_dependencies,
 };
 use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
@@ -90,6 +91,7 @@ struct Inner {
     by: Author,
     /// For the revisions that this call creates.
     provenance: skep_api::Provenance,
+    announcement: losses::Announcement,
     /// The caller, whose rights are checked again when it writes.
     caller: Option<skep_api::Caller>,
     /// See [`Self::write`].
@@ -117,6 +119,7 @@ impl Control {
             stack: None,
             by: Author::default(),
             provenance: Default::default(),
+            announcement: None,
             caller: None,
             write_lock: Arc::default(),
             accept_rates: Arc::default(),
@@ -313,7 +316,7 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::UpdateServiceRequest>,
     ) -> RpcResult<pb::UpdateServiceResponse> {
-        answer(self.0.update_service(request.into_inner()).await)
+        Box::pin(self.0.update_from(request)).await
     }
 
     async fn remove_service(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
@@ -516,11 +519,7 @@ impl pb::control_server::Control for Control {
     }
 
     async fn remove_network(&self, request: Request<pb::ByName>) -> RpcResult<pb::Removed> {
-        let name = request.into_inner().name;
-        let find = |view: &'_ View, name: &str| -> Result<(Id<_>, String)> {
-            view.find_network(name).map(|o| (o.id, o.spec.name.clone()))
-        };
-        answer(self.0.remove(&name, find, admit_remove_network).await)
+        answer(self.0.remove_network(request).await)
     }
 
     async fn put_image(
@@ -545,7 +544,7 @@ impl pb::control_server::Control for Control {
         request: Request<pb::DeployStackRequest>,
     ) -> RpcResult<pb::DeployStackResponse> {
         let (metadata, _, request) = request.into_parts();
-        answer(self.0.deploy_from(&metadata, request, None).await)
+        self.0.deploy_from(&metadata, request, None).await
     }
 
     async fn remove_stack(

@@ -34,11 +34,11 @@ pub(super) fn list(view: &View, stack: &str) -> Result<Vec<(Service, Time)>> {
 }
 
 impl Manager {
-    /// The images that a rollback of a service or stack needs, by name or digest.
+    /// The images that no prune may remove, by name or digest.
     #[doc(hidden)]
-    pub fn rollback_images(&self) -> Vec<String> {
+    pub fn images_with_dependents(&self) -> Vec<String> {
         let view = self.view();
-        view.rollback_images().chain(images(&view)).collect()
+        view.images_with_dependents().into_iter().chain(images(&view)).collect()
     }
 }
 

@@ -5,13 +5,14 @@ use skep_api::{
     Error, ErrorKind, IdGen, Provenance, Records, Reference, Result, ServiceSpec, excerpt,
 };
 use skep_manager_core::revision::{self, Choice, Difference, History, Pruned, StackRevision};
-use skep_manager_core::{Action, Change, Prune, View, pinned_digest};
+use skep_manager_core::{Action, Change, Occasion, Prune, View, pinned_digest};
 use skep_wire::pb;
-use tonic::Request;
 use tonic::metadata::MetadataMap;
+use tonic::{Request, Response};
 
 use super::image::Found;
-use super::write::{action, effects};
+use super::losses::effects;
+use super::write::action;
 use super::{Control, Inner, pruned};
 use crate::images::fetch_unnamed;
 use crate::response::{RpcResult, answer};
@@ -32,7 +33,7 @@ impl pb::revisions_server::Revisions for Control {
     ) -> RpcResult<pb::ListRevisionsResponse> {
         let control = self.current_for_caller(request.extensions(), "ListRevisions").await?;
         let (listed, records) = Box::pin(control.0.list_revisions(&request.get_ref().name)).await;
-        let mut response = tonic::Response::new(listed);
+        let mut response = Response::new(listed);
         answer(skep_wire::attach_records(response.metadata_mut(), &records))?;
         Ok(response)
     }
@@ -42,7 +43,8 @@ impl pb::revisions_server::Revisions for Control {
         request: Request<pb::RestoreRevisionRequest>,
     ) -> RpcResult<pb::RestoreRevisionResponse> {
         let control = self.current_for_caller(request.extensions(), "RollbackStack").await?;
-        answer(Box::pin(control.0.restore_revision(request.get_ref())).await)
+        let this = control.0.announcing(request.metadata())?;
+        this.respond(Box::pin(this.restore_revision(request.get_ref())).await.map(Response::new))
     }
 
     async fn confirm_rollback(
@@ -70,11 +72,14 @@ impl Inner {
         metadata: &MetadataMap,
         request: pb::DeployStackRequest,
         expires: Option<&str>,
-    ) -> Result<pb::DeployStackResponse> {
-        let sent: Provenance = skep_wire::records_of(metadata)?.get()?.unwrap_or_default();
-        let provenance = Provenance::new(sent.commit, sent.message)?;
-        let this = Self { provenance, ..self.clone() };
-        Box::pin(this.deploy(request, expires, &skep_manager_core::admit_stack)).await
+    ) -> RpcResult<pb::DeployStackResponse> {
+        let sent = skep_wire::records_of(metadata).and_then(|it| it.get::<Provenance>());
+        let sent = sent
+            .map(Option::unwrap_or_default)
+            .and_then(|it| Provenance::new(it.commit, it.message));
+        let this = Self { provenance: answer(sent)?.into_inner(), ..self.announcing(metadata)? };
+        let done = Box::pin(this.deploy(request, expires, &skep_manager_core::admit_stack)).await;
+        this.respond(done.map(Response::new))
     }
 
     /// The records of the revisions that `changes` create.
@@ -123,8 +128,13 @@ impl Inner {
         let (changes, mut outcome) = self.admitted(&admit)?;
         let queues = self.check_subscriptions(&view, &changes).await;
         self.group.check_proposal(changes.clone())?;
+        let first = (!request.dry_run).then(|| self.announce(&changes, Occasion::Update, &queues));
         let images = self.fetch_restored_images(changes).await?;
-        if !request.dry_run {
+        let mut response = pb::RestoreRevisionResponse::default();
+        if let Some(warnings) = first.flatten() {
+            response.warnings = warnings;
+            return Ok(response);
+        } else if !request.dry_run {
             if !outcome.0.is_empty() {
                 self.amend_history(stack, |it| it.announce_rollback(id, &request.revision)).await?;
             }
@@ -135,7 +145,6 @@ impl Inner {
                 self.confirm_rollback(stack).await?;
             }
         }
-        let mut response = pb::RestoreRevisionResponse::default();
         response.id.clone_from(id);
         response.actions = outcome.0.iter().map(action).collect();
         response.warnings =
@@ -249,7 +258,7 @@ impl Inner {
             history.admit_rollback(history.find(id)?, prune, ids)?;
         Found::default().complete(view, &*self.images, ids, &mut changes)?;
         pruned::record(&self.view(), stack, &mut changes);
-        notes.extend(effects(view, &changes));
+        notes.extend(effects(view, &changes, Occasion::Update));
         if changes.is_empty() && self.stack.is_none() {
             let origin = (self.by.name.as_str(), &self.provenance, self.group.reader().clock.now());
             changes = history.record_reset(id, origin);

@@ -2,12 +2,13 @@
 
 use skep_api::{Id, Mode, Result, Service};
 use skep_manager_core::{
-    Promotion, admit_abort_rollout, admit_promote_rollout, removal_warnings, rollout_status,
+    Occasion, Promotion, admit_abort_rollout, admit_promote_rollout, rollout_status,
 };
-use skep_wire::{pb, to_status, with_warnings};
+use skep_wire::{pb, with_warnings};
 use tonic::Request;
 
 use super::image::Found;
+use super::losses::effects;
 use super::{Control, Inner};
 use crate::response::{RpcResult, answer};
 
@@ -31,11 +32,13 @@ impl pb::rollouts_server::Rollouts for Control {
         request: Request<pb::AbortRolloutRequest>,
     ) -> RpcResult<pb::Rollout> {
         let control = self.current_for_caller(request.extensions(), "AbortRollout").await?;
-        let aborted = control.0.abort_rollout(&request.get_ref().service).await;
-        let (rollout, warnings) = aborted.map_err(|error| to_status(&error))?;
-        // A response carries only three, so they are joined.
-        let joined = warnings.chunks(warnings.len().div_ceil(3).max(1)).map(|part| part.join("\n"));
-        Ok(with_warnings(rollout, &Vec::from_iter(joined)))
+        let this = control.0.announcing(request.metadata())?;
+        let aborted = Box::pin(this.abort_rollout(&request.get_ref().service)).await;
+        this.respond(aborted.map(|(rollout, warnings)| {
+            // A response carries only three, so they are joined.
+            let parts = warnings.chunks(warnings.len().div_ceil(3).max(1));
+            with_warnings(rollout, &Vec::from_iter(parts.map(|part| part.join("\n"))))
+        }))
     }
 }
 
@@ -50,8 +53,12 @@ impl Inner {
     async fn abort_rollout(&self, name: &str) -> Result<(pb::Rollout, Vec<String>)> {
         let id = self.service_id(name)?;
         let restored = admit_abort_rollout(&self.view(), id)?;
-        let mut warnings = removal_warnings(&self.view(), &restored);
-        warnings.extend(self.check_subscriptions(&self.view(), &restored).await);
+        let queues = self.check_subscriptions(&self.view(), &restored).await;
+        if let Some(warnings) = self.announce(&restored, Occasion::Update, &queues) {
+            return Ok((pb::Rollout::default(), warnings));
+        }
+        let mut warnings = effects(&self.group.reader().view(), &restored, Occasion::Update);
+        warnings.extend(queues);
         warnings.extend(self.check_restored_images(restored).await?.warnings);
         self.write(|view, ids| {
             let mut changes = admit_abort_rollout(view, id)?;

@@ -1,9 +1,14 @@
 //! The `Stacks` service. It is separate because `Control` is a released trait that others implement.
 
+use skep_api::{Result, SpecVersion};
+use skep_manager_core::{Occasion, RollbackStep, admit_rollback_stack};
 use skep_wire::{pb, to_status};
 use tonic::Request;
 
-use super::{Control, list, pruned};
+use super::image::Found;
+use super::losses::effects;
+use super::write::action;
+use super::{Control, Inner, list, pruned};
 use crate::response::{RpcResult, answer};
 
 #[skep_async_impl::async_impl]
@@ -31,5 +36,39 @@ impl pb::stacks_server::Stacks for Control {
         let control =
             self.for_caller(request.extensions(), "RollbackStack").map_err(|e| to_status(&e))?;
         answer(control.0.rollback_stack(request.into_inner()).await)
+    }
+}
+
+impl Inner {
+    async fn rollback_stack(
+        &self,
+        request: pb::RollbackStackRequest,
+    ) -> Result<pb::DeployStackResponse> {
+        self.expect_own_stack(&request.stack)?;
+        let (view, stack) = (self.view(), &request.stack);
+        let kept = pruned::list(&view, stack)?;
+        let mut steps = Vec::new();
+        for id in &request.remove {
+            steps.push(RollbackStep::Remove(view.find_service(id)?.id));
+        }
+        for target in &request.targets {
+            let version = target.version.map(SpecVersion);
+            steps.push(match kept.iter().find(|(old, _)| old.id.to_string() == target.service) {
+                Some((old, _)) => RollbackStep::Restore(Box::new(old.clone()), version),
+                None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
+            });
+        }
+        let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids.lock())?;
+        let mut warnings = effects(&self.group.reader().view(), &restored, Occasion::Update);
+        warnings.extend(self.check_subscriptions(&view, &restored).await);
+        warnings.extend(self.check_restored_images(restored).await?.warnings);
+        let actions = self.write(|view, ids| {
+            let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;
+            Found::default().complete(view, &*self.images, ids, &mut changes)?;
+            pruned::record(&self.view(), stack, &mut changes);
+            Ok((changes, actions))
+        });
+        let actions = actions.await?.iter().map(action).collect();
+        Ok(pb::DeployStackResponse { actions, warnings })
     }
 }

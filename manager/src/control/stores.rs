@@ -14,7 +14,7 @@ use skep_api::{
 use skep_manager_core::replication::{
     LOST_GROUP, disk_condition, host_name, job_node, serving_node,
 };
-use skep_manager_core::{Retirement, StoreCopy, StoreName, View, sole_data_warnings};
+use skep_manager_core::{Removal, Retirement, StoreCopy, StoreName, View, sole_data_warnings};
 use skep_wire::pb::store_broker_server::StoreBrokerServer;
 use skep_wire::pb::store_job_reply::Reply;
 use skep_wire::{STORE_DATA_BYTES_MAX, pb, to_status};
@@ -117,10 +117,8 @@ impl StoreService {
         let removed = self.control.0.write(|view, _| {
             let record = name.find(view)?;
             let info = pb::StoreInfo { warnings: Vec::new(), ..info(view, &name, record) };
-            if !request.force && !info.services.is_empty() {
-                return Err(skep_api::ErrorCode::StoreInUse
-                    .error(&[&name.to_string(), &info.services.join(", ")])
-                    .hint("remove these services first, or add `--force`"));
+            if !request.force {
+                view.needs(name.resource()).check(Removal::Named)?;
             }
             if !request.force && !info.available {
                 return Err(unavailable(view, record)

@@ -8,12 +8,11 @@ use skep_api::{
 };
 use skep_manager_core::hosting::admit_stack_expiry;
 use skep_manager_core::{
-    Action, Admitted, Change, Content, Key, Object, Prune, RollbackStep, ServiceWrite,
-    StackRequest, Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
-    admit_remove_stack, admit_rollback_stack, admit_routes, admit_tenant_limits,
-    admit_update_service, backup, bind_external, closed_ports, conceal_names, editing,
-    excluded_imports_warning, missing_imports_warning, node_label_warning, note_scoped_deed,
-    placement_warnings, removal_warnings, revision, rotation_warnings, route_warnings,
+    Action, Admitted, Change, Content, Key, Object, Occasion, Prune, ServiceWrite, StackRequest,
+    Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
+    admit_remove_stack, admit_routes, admit_tenant_limits, admit_update_service, backup,
+    bind_external, closed_ports, conceal_names, excluded_imports_warning, missing_imports_warning,
+    node_label_warning, note_scoped_deed, revision, rotation_warnings, route_warnings,
     tenant_warnings, unapplied_network_changes, updated_template_users, volume_warnings,
 };
 use skep_wire::pb;
@@ -21,6 +20,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::image::{Found, Lookup, check_imports};
 use super::image_defaults::Write;
+use super::losses::effects;
 use super::{Inner, names, pruned};
 use crate::images::hold_by_most;
 use crate::raft::ProposeError;
@@ -259,7 +259,6 @@ impl Inner {
             found.warnings.extend(warnings);
         }
         if let Some(before) = before {
-            found.warnings.extend(editing::replacement_warning(before, image));
             found.compare(before, spec);
         }
         Ok(())
@@ -333,17 +332,22 @@ impl Inner {
         if request.rollback {
             found = self.check_restored_images(planned).await?;
         }
-        found.warnings.extend(queues);
-        found.hold(&self.group, &self.store).await?;
-        let removals = self.write(|view, ids| {
+        let admit = |view: &View, ids: &mut IdGen| -> Result<_> {
             let mut changes = admit_update_service(view, id, request.version, write.clone())?;
             found.complete(view, &*self.images, ids, &mut changes)?;
             changes.extend(view.resubmission(id, &changes));
-            let removals = effects(view, &changes);
+            let removals = effects(view, &changes, Occasion::Update);
             Ok((changes, removals))
-        });
-        let removals = removals.await?;
-        found.warnings.extend(removals);
+        };
+        if self.announcement.is_some()
+            && let Some(warnings) =
+                self.announce(&self.admitted(&admit)?.0, Occasion::Update, &queues)
+        {
+            return Ok(pb::UpdateServiceResponse { warnings });
+        }
+        found.hold(&self.group, &self.store).await?;
+        let removals = self.write(admit).await?;
+        found.warnings.extend(queues.into_iter().chain(removals));
         found.warnings.extend(rotation_warnings(&self.view(), id));
         Ok(pb::UpdateServiceResponse { warnings: found.warnings })
     }
@@ -385,7 +389,7 @@ impl Inner {
             if let Some(expires) = expires {
                 changes.extend(admit_stack_expiry(view, &stack.stack, expires, now)?);
             }
-            let removals = effects(view, &changes);
+            let removals = effects(view, &changes, Occasion::Deploy(&stack));
             Ok((changes, (actions, removals)))
         };
         let (changes, (mut actions, mut removals)) = self.admitted(&admit)?;
@@ -396,8 +400,12 @@ impl Inner {
         if is_dry_run {
             mark_new_runs(&self.view(), &changes, &mut actions);
         }
+        let first =
+            (!is_dry_run).then(|| self.announce(&changes, Occasion::Deploy(&stack), &queues));
         self.group.check_proposal(changes)?;
-        if !is_dry_run {
+        if let Some(warnings) = first.flatten() {
+            return Ok(pb::DeployStackResponse { actions: Vec::new(), warnings });
+        } else if !is_dry_run {
             found.hold(&self.group, &self.store).await?;
             (actions, removals) = self.write(admit).await?;
             let view = self.view();
@@ -433,38 +441,6 @@ impl Inner {
             }
         }
         Ok(())
-    }
-
-    pub(super) async fn rollback_stack(
-        &self,
-        request: pb::RollbackStackRequest,
-    ) -> Result<pb::DeployStackResponse> {
-        self.expect_own_stack(&request.stack)?;
-        let (view, stack) = (self.view(), &request.stack);
-        let kept = pruned::list(&view, stack)?;
-        let mut steps = Vec::new();
-        for id in &request.remove {
-            steps.push(RollbackStep::Remove(view.find_service(id)?.id));
-        }
-        for target in &request.targets {
-            let version = target.version.map(SpecVersion);
-            steps.push(match kept.iter().find(|(old, _)| old.id.to_string() == target.service) {
-                Some((old, _)) => RollbackStep::Restore(Box::new(old.clone()), version),
-                None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
-            });
-        }
-        let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids.lock())?;
-        let mut warnings = removal_warnings(&view, &restored);
-        warnings.extend(self.check_subscriptions(&view, &restored).await);
-        warnings.extend(self.check_restored_images(restored).await?.warnings);
-        let actions = self.write(|view, ids| {
-            let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;
-            Found::default().complete(view, &*self.images, ids, &mut changes)?;
-            pruned::record(&self.view(), stack, &mut changes);
-            Ok((changes, actions))
-        });
-        let actions = actions.await?.iter().map(action).collect();
-        Ok(pb::DeployStackResponse { actions, warnings })
     }
 
     /// Replaces the content of a secret or a config.
@@ -517,11 +493,6 @@ impl Inner {
         let actions = actions.await?;
         Ok(pb::RemoveStackResponse { actions: actions.iter().map(action).collect() })
     }
-}
-
-/// Warnings about the protections, values and tasks that `changes` remove.
-pub(super) fn effects(view: &View, changes: &[Change]) -> Vec<String> {
-    [removal_warnings(view, changes), placement_warnings(view, changes)].concat()
 }
 
 /// How many ports this node could publish. Nodes with a lower limit enforce their own.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{Id, Node, Pruning, RequestOutcomes, Result, Task, VolumeReport};
-use skep_manager_core::{RequestTally, View, admit_volume_report};
+use skep_manager_core::{Removal, RequestTally, Resource, View, admit_volume_report};
 use skep_wire::pb;
 use skep_wire::pb::node_reports_server::{NodeReports, NodeReportsServer};
 use skep_wire::pb::request_reports_server::{RequestReports, RequestReportsServer};
@@ -89,10 +89,9 @@ impl Dispatcher {
 
     fn check_removal(&self, request: &Request<pb::CheckVolumeRemovalRequest>) -> Result<()> {
         let (view, name) = (self.0.group.reader().view(), &request.get_ref().name);
-        match skep_wire::records_of(request.metadata())?.get::<Pruning>()? {
-            Some(_) => view.check_volume_prune(name, peer(request)?.node),
-            None => view.check_volume_removal(name),
-        }
+        let pruning = skep_wire::records_of(request.metadata())?.get::<Pruning>()?;
+        let volume = Resource::Volume { name, node: Some(peer(request)?.node) };
+        view.needs(volume).check(pruning.map_or(Removal::Named, |_| Removal::Prune))
     }
 
     /// The node repeats a report that conflicts with another write.
@@ -153,5 +152,18 @@ impl VolumeRemovals for Dispatcher {
         request: Request<pb::CheckVolumeRemovalRequest>,
     ) -> RpcResult<pb::CheckVolumeRemovalResponse> {
         answer(self.check_removal(&request).map(|()| pb::CheckVolumeRemovalResponse {}))
+    }
+
+    async fn list_volume_dependents(
+        &self,
+        request: Request<pb::CheckVolumeRemovalRequest>,
+    ) -> RpcResult<pb::ListDependentsResponse> {
+        let (view, name) = (self.0.group.reader().view(), &request.get_ref().name);
+        answer(peer(&request).map(|peer| {
+            let mut response = pb::ListDependentsResponse::default();
+            let needs = view.needs(Resource::Volume { name, node: Some(peer.node) });
+            response.dependents = crate::needs::listed(&needs);
+            response
+        }))
     }
 }

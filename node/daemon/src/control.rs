@@ -306,7 +306,7 @@ impl NodeControl for Service {
         request: Request<pb::PruneVolumesRequest>,
     ) -> Reply<pb::PruneVolumesResponse> {
         let pruned = disk_usage::prune_volumes(&self.swarm, request.into_inner()).await;
-        pruned.map(Response::new).map_err(status)
+        pruned.map(|(pruned, kept)| skep_wire::with_warnings(pruned, &kept)).map_err(status)
     }
 
     async fn prune_images(
@@ -316,6 +316,16 @@ impl NodeControl for Service {
         let by = caller(&request);
         let pruned = disk_usage::prune_images(&self.swarm, by, request.into_inner()).await;
         pruned.map(Response::new).map_err(status)
+    }
+
+    async fn list_dependents(
+        &self,
+        request: Request<pb::ListDependentsRequest>,
+    ) -> Reply<pb::ListDependentsResponse> {
+        let listed = Box::pin(self.swarm.dependents(caller(&request), request.get_ref())).await;
+        let mut response = pb::ListDependentsResponse::default();
+        response.dependents = listed.map_err(status)?;
+        Ok(Response::new(response))
     }
 
     async fn disk_usage(&self, _: Request<pb::DiskUsageRequest>) -> Reply<pb::DiskUsageResponse> {

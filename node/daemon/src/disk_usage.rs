@@ -14,6 +14,9 @@ use tonic::Status;
 
 use crate::swarm::Swarm;
 
+/// The reasons for which a prune has kept volumes travel in a header.
+const SPARED_SHOWN_MAX: usize = 10;
+
 /// Removes images that no service runs or would roll back to, and that are not shared with tenants.
 pub(crate) async fn prune_images(
     swarm: &Swarm,
@@ -49,13 +52,13 @@ async fn unlist_images(swarm: &Swarm, by: Caller, deleted: &[Digest]) -> Result<
     Ok(())
 }
 
-/// Removes volumes that no task uses and no service mounts.
+/// Removes volumes that have no dependent. Also returns why it has kept volumes that no task uses.
 pub(crate) async fn prune_volumes(
     swarm: &Swarm,
     request: pb::PruneVolumesRequest,
-) -> Result<pb::PruneVolumesResponse> {
+) -> Result<(pb::PruneVolumesResponse, Vec<String>)> {
     let volumes = swarm.volume_store().await?;
-    let mut pruned = pb::PruneVolumesResponse::default();
+    let (mut pruned, mut spared) = (pb::PruneVolumesResponse::default(), Vec::new());
     for volume in volumes.list() {
         let labelled = skep_api::has_labels(&volume.labels, &request.labels);
         let wanted = request.all || volume.anonymous_of.is_some();
@@ -75,10 +78,13 @@ pub(crate) async fn prune_volumes(
             // A task has started using it, or a service needs it.
             Err(error) => {
                 tracing::debug!(volume = volume.name, %error, "cannot prune a volume");
+                spared.push(format!("Kept: {}", error.message));
             }
         }
     }
-    Ok(pruned)
+    let rest = spared.split_off(spared.len().min(SPARED_SHOWN_MAX)).len();
+    spared.extend((rest > 0).then(|| format!("Kept {rest} more; see `skep volume inspect`")));
+    Ok((pruned, Vec::from_iter((!spared.is_empty()).then(|| spared.join("\n")))))
 }
 
 /// Creates a volume; an unnamed one gets 64 random digits, as in Docker.

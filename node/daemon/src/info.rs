@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 
 use axum::Extension;
 use skep_api::membership::{RELOAD_FAILED, is_clock_set};
-use skep_api::{
-    Caller, Digest, Error, ErrorKind, Id, ImageInfo, NodeRole, Pruning, Records, Result, Service,
-};
+use skep_api::{Caller, Digest, Error, ErrorKind, Id, ImageInfo, NodeRole, Result, Service};
 use skep_images::ImageStore;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::{from_status, pb};
-use skep_worker::{TaskHere, Volumes};
+use skep_worker::Volumes;
 use tonic::transport::Channel;
 
 use crate::routes::locked;
@@ -143,32 +141,6 @@ impl Swarm {
         Some(ControlClient::new(memory::channel(router)))
     }
 
-    /// Refuses to remove an image used by a local task or by a service known to this node.
-    pub(crate) async fn refuse_used_image(&self, name: &str) -> Result<()> {
-        let Ok(image) = self.images().inspect(name) else { return Ok(()) };
-        let by_digest = image.digest.hex().starts_with(name.trim_start_matches("sha256:"));
-        if image.tags.len() > 1 && !by_digest {
-            // It keeps other names.
-            return Ok(());
-        }
-        let digest = image.digest.to_string();
-        let tasks = self.tasks_here().await;
-        if let Some(manager) = self.manager().await {
-            manager.check_image_removal(name, &digest)?;
-        }
-        let runs = |here: &&TaskHere| {
-            !here.state.is_terminal() && here.task.grant.image.ends_with(&digest)
-        };
-        match tasks.iter().find(runs) {
-            None => Ok(()),
-            Some(here) => {
-                let message = format!("conflict: image {name} is used by task {}", here.task.name);
-                Err(Error::new(ErrorKind::AlreadyExists, message)
-                    .hint("move or remove its service first"))
-            }
-        }
-    }
-
     /// The node's volumes; there are none before it is in a swarm.
     pub(crate) async fn volumes(&self) -> Result<Vec<pb::Volume>> {
         let state = self.state().await;
@@ -196,27 +168,6 @@ impl Swarm {
         used.into_iter().map(|(_, image)| image).collect()
     }
 
-    /// The images that no clean-up may remove: those that services run, that this node may have to
-    /// start without a manager, and that a rollback needs.
-    pub(crate) async fn images_to_keep(&self) -> BTreeSet<Digest> {
-        let store = self.images();
-        // A service whose image was not pinned uses whatever that name stands for here.
-        let digest = |name: String| Some(store.inspect(&name).ok()?.digest);
-        let mut names = BTreeSet::from_iter(self.images_in_use().await);
-        if let State::Member(member) = &*self.state().await {
-            names.extend(member.worker().images());
-        }
-        let used = Vec::from_iter(names.into_iter().filter_map(digest));
-        let mut kept = BTreeSet::from_iter(used.iter().flat_map(|it| store.rollback_images(*it)));
-        kept.extend(used);
-        if let Some(manager) = self.manager().await {
-            kept.extend(manager.rollback_images().into_iter().filter_map(digest));
-            // A starter has no service until its first visitor.
-            kept.extend(manager.shared_images());
-        }
-        kept
-    }
-
     /// Fails on a manager that cannot read the swarm's state, and so does not know the services.
     pub(crate) async fn check_services_known(&self) -> Result<()> {
         match &*self.state().await {
@@ -236,64 +187,5 @@ impl Swarm {
     /// The compiled code cache.
     pub(crate) fn cache(&self) -> std::path::PathBuf {
         self.machine().data_dir.cache()
-    }
-
-    /// Removes a volume that no task uses and no update may return to.
-    pub(crate) async fn remove_volume(&self, request: &pb::VolumeByName) -> Result<()> {
-        let (volumes, name) = (self.volume_store().await?, &request.name);
-        let volume = volumes.inspect(name)?;
-        if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
-            match self.check_volume_removal(name, None).await {
-                Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}
-                checked => checked?,
-            }
-        }
-        Ok(volumes.remove(name).await?)
-    }
-
-    /// Removes a volume that no task uses and no service mounts.
-    pub(crate) async fn prune_volume(&self, name: &str) -> Result<()> {
-        let volumes = self.volume_store().await?;
-        if volumes.inspect(name)?.anonymous_of.is_none() {
-            self.check_volume_removal(name, Some(Pruning::default())).await?;
-        }
-        Ok(volumes.remove(name).await?)
-    }
-
-    async fn check_volume_removal(&self, name: &str, pruning: Option<Pruning>) -> Result<()> {
-        use tonic::Code::{FailedPrecondition, PermissionDenied, Unimplemented};
-        /// Long enough for an election.
-        const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(10);
-
-        let (channel, node) = match &*self.state().await {
-            State::Member(member) => (member.channel.clone(), member.peer().node),
-            _ => return Err(self.no_swarm()),
-        };
-        let (mut records, is_named) = (Records::default(), pruning.is_none());
-        match (self.manager().await, pruning) {
-            (Some(manager), Some(_)) => return manager.check_volume_prune(name, node),
-            (Some(manager), None) => return manager.check_volume_removal(name),
-            (None, Some(pruning)) => records.put(&pruning),
-            (None, None) => {}
-        }
-        let mut request = tonic::Request::new(pb::CheckVolumeRemovalRequest { name: name.into() });
-        skep_wire::attach_records(request.metadata_mut(), &records)?;
-        let mut leader = pb::volume_removals_client::VolumeRemovalsClient::new(channel);
-        let call = leader.check_volume_removal(request);
-        match tokio::time::timeout(WAIT_MAX, Box::pin(call)).await {
-            Ok(Ok(_)) => Ok(()),
-            // The managers predate live versions, or have removed this node. A removed node can still
-            // hold a service's only data, so the user must name the volume.
-            Ok(Err(status)) if status.code() == Unimplemented => Ok(()),
-            Ok(Err(status)) if status.code() == PermissionDenied && is_named => Ok(()),
-            Ok(Err(status)) if status.code() == FailedPrecondition => Err(from_status(&status)),
-            _ => {
-                let message =
-                    format!("remove {name}: no manager confirms that the volume is unused");
-                Err(Error::new(ErrorKind::Unavailable, message).hint(format!(
-                    "a service may need it; try again, or run `skep volume rm --force {name}`"
-                )))
-            }
-        }
     }
 }

@@ -37,6 +37,7 @@ mod local_tasks;
 mod member;
 mod memory;
 mod metrics;
+mod needs;
 #[doc(hidden)]
 pub mod plugin;
 mod port;

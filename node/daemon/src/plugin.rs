@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use futures_util::future::BoxFuture;
-use skep_api::{Caller, Digest, Error, Id, ImageInfo, Node, Result, SecretBytes, Service};
+use skep_api::{Caller, Digest, Error, Id, ImageInfo, Node, Pruning, Result, SecretBytes, Service};
 use skep_images::{Auth, ImageStore, Resolved};
 use skep_wire::pb;
 use tokio::io::AsyncRead;
@@ -34,6 +34,7 @@ pub use crate::member::{MemberContext, RETRY_MAX};
 pub use crate::memory::channel as memory_channel;
 pub use crate::metrics::page::Page;
 pub use crate::metrics::{NAMED_MAX, bounded, table};
+pub use crate::needs::ImageRemoval;
 pub use crate::port::Bound;
 pub use crate::remotes::{Remotes, separate_channel};
 pub use crate::routes::{Routes, no_swarm};
@@ -126,19 +127,27 @@ pub trait LocalManager: Send + Sync {
     fn live_images(&self) -> Vec<(Id<Service>, String)>;
     /// The name and digest of each image in the swarm's list of loaded images.
     fn listed_images(&self) -> Vec<(String, Digest)>;
-    /// The images that are shared with tenants.
-    fn shared_images(&self) -> Vec<Digest>;
     /// The listed images, and those of all services and their rollbacks.
     fn needed_images(&self) -> BTreeSet<Digest>;
-    /// The images that a rollback of a service or stack needs, by name or digest.
-    fn rollback_images(&self) -> Vec<String> {
-        Vec::new()
-    }
+    /// The images that no prune may remove, by name or digest.
+    fn images_with_dependents(&self) -> Vec<String>;
     /// Whether the name is a tenant's, or is shared.
     fn is_image_for_tenants(&self, name: &str) -> bool;
-    fn check_image_removal(&self, name: &str, digest: &str) -> Result<()>;
-    fn check_volume_removal(&self, name: &str) -> Result<()>;
-    fn check_volume_prune(&self, name: &str, node: Id<skep_api::Node>) -> Result<()>;
+    fn check_image_removal(&self, name: &str, image: &ImageRemoval) -> Result<()>;
+    /// Refuses to remove or to prune the copy on `node`, in words that `caller` may read.
+    fn check_volume_removal(
+        &self,
+        caller: Caller,
+        volume: (&str, Id<Node>),
+        pruning: Option<&Pruning>,
+    ) -> Result<()>;
+    /// The dependents that `caller` may see. `image` is set if the request names one on `node`.
+    fn dependents(
+        &self,
+        caller: Caller,
+        request: &pb::ListDependentsRequest,
+        place: (Id<Node>, Option<&ImageRemoval>),
+    ) -> Result<Vec<pb::Dependent>>;
     /// Refuses to copy into a task that `caller` may not control.
     fn check_file_write(&self, _caller: Caller, _task: Id<skep_api::Task>) -> Result<()> {
         Ok(())

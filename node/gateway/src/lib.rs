@@ -22,6 +22,7 @@ mod generic;
 mod image;
 mod json;
 mod logs;
+mod needs;
 mod network;
 mod node;
 mod object;

@@ -76,7 +76,8 @@ pub(crate) async fn inspect(
         true => Some(verbose::services(&api, &network).await?),
         false => None,
     };
-    Ok(Json(Network { services, ..Network::from(&network) }))
+    let (id, shown) = (network.id.to_string(), Network { services, ..Network::from(&network) });
+    Ok(crate::needs::inspected(&api, (pb::ResourceKind::Network, &id), shown).await)
 }
 
 /// `POST /networks/create`
@@ -120,7 +121,7 @@ pub(crate) async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `POST /networks/prune`: removes unused user-created networks.
+/// `POST /networks/prune`: removes the user-created networks that have no dependent.
 pub(crate) async fn prune(
     State(api): State<Api>,
     params: Params,
@@ -132,16 +133,13 @@ pub(crate) async fn prune(
         return Ok(Json(Pruned { networks_deleted: None }));
     }
     let request = pb::ListRequest { labels: filters.take("label"), ..Default::default() };
-    let used = used(&api).await?;
     let mut deleted = Vec::new();
-    for network in fetch(&api, request).await? {
-        let id = network.id.to_string();
-        if kind(&network) != "custom" || used.contains(&id) {
-            continue;
-        }
-        match api.control().remove_network(pb::ByName { name: id }).await {
+    for network in fetch(&api, request).await?.into_iter().filter(|it| kind(it) == "custom") {
+        let mut removal = tonic::Request::new(pb::ByName { name: network.id.to_string() });
+        skep_wire::add_record(removal.metadata_mut(), &skep_api::Pruning::default())?;
+        match api.control().remove_network(removal).await {
             Ok(_) => deleted.push(network.spec.name),
-            // A stopping task still uses it.
+            // It has a dependent.
             Err(status) => tracing::debug!(%status, "cannot prune a network"),
         }
     }

@@ -64,12 +64,16 @@ pub(crate) async fn inspect(
     State(api): State<Api>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
-    let (mut control, name) = (api.control(), pb::ByName { name });
+    let (mut control, request) = (api.control(), pb::ByName { name: name.clone() });
     let shown = match kind {
-        Kind::Secret => Object::try_from(control.get_secret(name).await?.into_inner()),
-        Kind::Config => Object::try_from(control.get_config(name).await?.into_inner()),
+        Kind::Secret => Object::try_from(control.get_secret(request).await?.into_inner()),
+        Kind::Config => Object::try_from(control.get_config(request).await?.into_inner()),
+    }?;
+    let kind = match kind {
+        Kind::Secret => pb::ResourceKind::Secret,
+        Kind::Config => pb::ResourceKind::Config,
     };
-    Ok(Json(shown?))
+    Ok(crate::needs::inspected(&api, (kind, &name), shown).await)
 }
 
 /// `POST /secrets/create`, `POST /configs/create`

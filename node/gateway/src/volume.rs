@@ -46,8 +46,9 @@ pub(crate) async fn inspect(
     State(api): State<Api>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Failure> {
-    let request = pb::VolumeByName { name, force: false };
-    Ok(Json(Volume::from(api.node().get_volume(request).await?.into_inner())))
+    let request = pb::VolumeByName { name: name.clone(), force: false };
+    let volume = Volume::from(api.node().get_volume(request).await?.into_inner());
+    Ok(crate::needs::inspected(&api, (pb::ResourceKind::Volume, &name), volume).await)
 }
 
 /// `POST /volumes/create`. Services create their named volumes automatically.

@@ -1,7 +1,7 @@
 //! `POST /api/act`: the web UI's equivalents of commands.
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use serde::{Deserialize, Serialize};
 use skep_api::{Availability, Error, Mode, Node, NodeRole, NodeSpec, Result, Service, ServiceSpec};
 use skep_wire::{from_status, pb};
@@ -60,10 +60,19 @@ pub(crate) struct Done {
     pub(crate) warnings: Vec<String>,
 }
 
+#[derive(Deserialize)]
+pub(crate) struct Options {
+    /// Whether an update that gives anything up responds with `losses`, and is not made.
+    #[serde(default)]
+    ask: bool,
+}
+
 pub(crate) async fn act(
     State(api): State<Api>,
+    Query(Options { ask }): Query<Options>,
     Json(act): Json<Act>,
-) -> std::result::Result<Json<Done>, Failure> {
+) -> std::result::Result<Json<serde_json::Value>, Failure> {
+    let api = api.announcing(ask);
     let warnings = match act {
         Act::Scale { service, replicas } => {
             update(&api, &service, |spec| scale(&mut spec.mode, replicas)).await?
@@ -104,7 +113,8 @@ pub(crate) async fn act(
             change_node(&api, &node, |spec| spec.role = role).await?
         }
     };
-    Ok(Json(Done { warnings }))
+    let key = if api.has_announced() { "losses" } else { "warnings" };
+    Ok(Json(serde_json::json!({ key: warnings })))
 }
 
 fn scale(mode: &mut Mode, count: u64) -> Result<()> {
@@ -136,8 +146,8 @@ pub(crate) async fn update(
             spec: Some((&spec).into()),
             ..Default::default()
         };
-        match api.control().update_service(request).await {
-            Ok(answer) => return Ok(answer.into_inner().warnings),
+        match api.update_service(request).await {
+            Ok(warnings) => return Ok(warnings),
             Err(status) if status.code() == Code::Aborted && attempt < ATTEMPTS_MAX => {}
             Err(status) => return Err(from_status(&status)),
         }
@@ -151,8 +161,7 @@ pub(crate) async fn roll_back(api: &Api, service: &Service) -> Result<Vec<String
         rollback: true,
         ..Default::default()
     };
-    let answer = api.control().update_service(request).await;
-    answer.map(|answer| answer.into_inner().warnings).map_err(|status| from_status(&status))
+    api.update_service(request).await.map_err(|status| from_status(&status))
 }
 
 pub(crate) async fn find(api: &Api, name: String) -> Result<Service> {

@@ -1,19 +1,56 @@
 //! The services behind the web UI.
 
-use skep_wire::{ANSWER_BYTES_MAX, UserChannel, user_channel};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use skep_api::LossesFirst;
+use skep_wire::{ANSWER_BYTES_MAX, UserChannel, pb, to_status, user_channel};
 use tonic::transport::Channel;
 
 /// Clients of the node's services. Cheap to clone: they share one connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Api(UserChannel);
+pub(crate) struct Api {
+    channel: UserChannel,
+    /// Set if an update is to respond with its losses first. It becomes true once one has.
+    announcement: Option<Arc<AtomicBool>>,
+}
 
 impl Api {
     pub(crate) fn new(channel: Channel) -> Self {
-        Self(user_channel(channel, None))
+        Self { channel: user_channel(channel, None), announcement: None }
     }
 
     fn user_channel(&self) -> UserChannel {
-        self.0.clone()
+        self.channel.clone()
+    }
+
+    /// Clients for one request, whose update is left out if it `asks` first and gives anything up.
+    pub(crate) fn announcing(self, asks: bool) -> Self {
+        Self { announcement: asks.then(Arc::default), ..self }
+    }
+
+    /// Whether an update was left out, so that its warnings are its losses.
+    pub(crate) fn has_announced(&self) -> bool {
+        self.announcement.as_ref().is_some_and(|it| it.load(Relaxed))
+    }
+
+    /// Returns the warnings.
+    pub(crate) async fn update_service(
+        &self,
+        request: pb::UpdateServiceRequest,
+    ) -> tonic::Result<Vec<String>> {
+        let mut request = tonic::Request::new(request);
+        if self.announcement.is_some() {
+            let asked = skep_wire::add_record(request.metadata_mut(), &LossesFirst::default());
+            asked.map_err(|error| to_status(&error))?;
+        }
+        let response = self.control().update_service(request).await?;
+        let mark =
+            skep_wire::records_of(response.metadata()).and_then(|it| it.get::<LossesFirst>());
+        let is_made = mark.map_err(|error| to_status(&error))?.is_some();
+        self.announcement.iter().for_each(|it| it.store(is_made, Relaxed));
+        Ok(response.into_inner().warnings)
     }
 
     skep_wire::user_clients!(pub(crate), {

@@ -1,6 +1,9 @@
 //! Removes an object, as the `rm` command of its kind does without `--force`.
 
+use axum::Json;
+use axum::extract::{Query, State};
 use serde::Deserialize;
+use serde_json::{Value, json};
 use skep_api::{ErrorCode, Result};
 use skep_wire::{code_of, from_status, pb};
 use tonic::Status;
@@ -20,6 +23,33 @@ pub(crate) enum Kind {
     Tenant,
     /// On this node.
     Volume,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Named {
+    kind: Kind,
+    name: String,
+}
+
+/// `GET /api/needs`: the dependents that a removal would affect.
+pub(crate) async fn needs(
+    State(api): State<Api>,
+    Query(Named { kind, name }): Query<Named>,
+) -> Json<Value> {
+    let kind = match kind {
+        Kind::Config => pb::ResourceKind::Config,
+        Kind::Image => pb::ResourceKind::Image,
+        Kind::Secret => pb::ResourceKind::Secret,
+        Kind::Store => pb::ResourceKind::Store,
+        Kind::Volume => pb::ResourceKind::Volume,
+        Kind::Invitation | Kind::Service | Kind::Stack | Kind::Tenant => return Json(json!([])),
+    };
+    let all = skep_wire::dependents(api.node(), kind, &name).await;
+    Json(
+        all.iter()
+            .map(|it| json!({ "text": it.to_string(), "blocks": it.blocks_removal }))
+            .collect(),
+    )
 }
 
 /// Returns the warnings.

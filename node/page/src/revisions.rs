@@ -19,6 +19,8 @@ pub(crate) struct Wanted {
 pub(crate) struct Rollback {
     stack: String,
     revision: String,
+    #[serde(default)]
+    dry_run: bool,
 }
 
 pub(crate) async fn list(
@@ -31,10 +33,10 @@ pub(crate) async fn list(
 
 pub(crate) async fn restore(
     State(api): State<Api>,
-    Json(Rollback { stack, revision }): Json<Rollback>,
+    Json(Rollback { stack, revision, dry_run }): Json<Rollback>,
 ) -> Result<Json<Done>, Failure> {
     let mut request = pb::RestoreRevisionRequest::default();
-    (request.stack, request.revision) = (stack, revision);
+    (request.stack, request.revision, request.dry_run) = (stack, revision, dry_run);
     let done = api.revisions().restore_revision(request).await.map_err(refused)?;
     Ok(Json(Done { warnings: done.into_inner().warnings }))
 }

@@ -49,6 +49,7 @@ impl Backend {
             .route("/api/secrets", get(resources::secrets).post(resources::create_secret))
             .route("/api/images", get(resources::images))
             .route("/api/volumes", get(resources::volumes))
+            .route("/api/needs", get(crate::removal::needs))
             .route("/api/problems", get(crate::problems::list))
             .route("/api/revisions", get(revisions::list).post(revisions::restore))
             .route("/api/rollout", get(rollout::status).post(rollout::act))

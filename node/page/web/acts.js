@@ -1,6 +1,7 @@
 // What can be done to a service, a node, a config or a secret, each beside the command that does the same.
 
 import { post, say } from "./ask.js";
+import { confirmedAct } from "./confirm.js";
 import { h } from "./dom.js";
 import { may } from "./swarm.js";
 import { image } from "./words.js";
@@ -75,7 +76,7 @@ export function rotateAct(kind, name, text) {
 
 const section = (title, acts) => h("details", { key: "acts", class: "acts" }, h("summary", null, title), acts);
 
-function act({ label, command, idle, what, key = what.act, look, send = () => post("/api/act", what), done }, ...inputs) {
+function act({ label, command, idle, what, key = what.act, look, send = () => confirmedAct(what), done }, ...inputs) {
   const run = async (event) => {
     event.preventDefault();
     const form = event.target;

@@ -1,19 +1,20 @@
 // Asks before an action that cannot be undone.
 
+import { post } from "./ask.js";
 import { h, render } from "./dom.js";
 
 /**
  * Shows a modal question. Cancel has the focus, so Enter alone destroys nothing.
- * @param {{title: string, text: string, action: string}} question
+ * @param {{title: string, text: string, action: string, items?: string[]}} question `items` are listed below the text.
  * @returns {Promise<boolean>}
  */
-export function confirmed({ title, text, action }) {
+export function confirmed({ title, text, action, items = [] }) {
   const dialog = document.createElement("dialog");
   dialog.setAttribute("aria-labelledby", "question");
   dialog.setAttribute("aria-describedby", "consequence");
   render(dialog,
     h("h2", { id: "question" }, title),
-    h("p", { id: "consequence" }, text),
+    h("div", { id: "consequence" }, h("p", null, text), items.length > 0 && h("ul", null, items.map((item) => h("li", null, item)))),
     h("p", { class: "actions" },
       h("button", { type: "button", class: "quiet", autofocus: true, onclick: () => dialog.close() }, "Cancel"),
       h("button", { type: "button", class: "danger", onclick: () => dialog.close("yes") }, action)));
@@ -27,4 +28,18 @@ export function confirmed({ title, text, action }) {
       resolve(dialog.returnValue === "yes");
     };
   });
+}
+
+/**
+ * Posts an action. If it would give anything up, the user first has to confirm that list.
+ * @param {object} act
+ * @returns {Promise<{warnings: string[]}>}
+ */
+export async function confirmedAct(act) {
+  const first = await post("/api/act?ask=true", act);
+  if (!first.losses) return first;
+  const question = { title: "Make this change?", text: "Nothing has changed yet.", action: "Continue", items: first.losses };
+  if (!(await confirmed(question))) throw new Error("Nothing was changed.");
+  const { warnings } = await post("/api/act", act);
+  return { warnings: warnings.filter((/** @type {string} */ line) => !first.losses.includes(line)) };
 }

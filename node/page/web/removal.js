@@ -3,6 +3,7 @@
 import { post, say } from "./ask.js";
 import { confirmed } from "./confirm.js";
 import { h } from "./dom.js";
+import { get } from "./poll.js";
 import { may } from "./swarm.js";
 
 /** The role that each kind needs, and what its removal means. */
@@ -34,9 +35,9 @@ export function perform(success, action) {
  * A button that asks, and then removes an object. A user without the role gets none.
  * @param {keyof typeof KINDS} kind
  * @param {string} name
- * @param {{ids?: string[], next?: string}} [options] What to remove if not `name`, and the address to go to.
+ * @param {{ids?: string[], whole?: string, next?: string}} [options] What to remove if not `name`, one name for all of that, and the address to go to.
  */
-export function removeButton(kind, name, { ids = [name], next } = {}) {
+export function removeButton(kind, name, { ids = [name], whole = ids[0], next } = {}) {
   const [role, text] = KINDS[kind];
   const remove = async () => {
     const warnings = [];
@@ -44,7 +45,11 @@ export function removeButton(kind, name, { ids = [name], next } = {}) {
     return { warnings };
   };
   const onclick = async () => {
-    if (!(await confirmed({ title: `Remove ${kind} ${name}?`, text, action: `Remove ${kind}` }))) return;
+    /** @type {{text: string, blocks: boolean}[]} */
+    const needs = await get(`/api/needs?kind=${kind}&name=${encodeURIComponent(whole)}`)
+      .catch((error) => [{ text: `unknown (${error.message})`, blocks: false }]);
+    const items = needs.map((need) => `Needed by ${need.text}${need.blocks ? ", which prevents the removal" : ""}`);
+    if (!(await confirmed({ title: `Remove ${kind} ${name}?`, text, action: `Remove ${kind}`, items }))) return;
     const { hash } = location;
     // The user may have gone to another view meanwhile.
     if (!(await perform(`Removed ${kind} ${name}`, remove)) || location.hash !== hash) return;
@@ -59,7 +64,7 @@ export function serviceButtons({ id, name, mode, finished, sources }) {
   const isOver = finished > 0 || mode.endsWith("job");
   const action = isOver ? "Run again" : "Restart";
   const restart = async () => {
-    const text = isOver ? "Its command starts again." : "Its tasks are replaced, and lose what they hold in memory.";
+    const text = isOver ? "Its command starts again." : "Its tasks are replaced, and lose what they hold in memory or have written outside their volumes.";
     if (!(await confirmed({ title: isOver ? `Run ${name} again?` : `Restart ${name}?`, text, action }))) return;
     perform(`Restarting ${name}`, () => post("/api/act", { act: "restart", service: id }));
   };

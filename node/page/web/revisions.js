@@ -44,10 +44,14 @@ function row(stack, revision, current) {
   const source = commit && `commit ${commit.replace(/^(\w{8})\w*/, "$1")}`;
   const onclick = async () => {
     const text = "Its services get the code and the settings of that revision. Data and secrets stay as they are.";
-    if (!(await confirmed({ title: `Roll ${stack} back to ${id}?`, text, action: "Roll back" }))) return;
-    await post("/api/revisions", { stack, revision: id }).then(
-      ({ warnings }) => say([`Rolling ${stack} back to ${id}.`, ...warnings].join("\n")),
-      (error) => say(error.message, "bad"));
+    try {
+      const { warnings: items } = await post("/api/revisions", { stack, revision: id, dry_run: true });
+      if (!(await confirmed({ title: `Roll ${stack} back to ${id}?`, text, action: "Roll back", items }))) return;
+      const { warnings } = await post("/api/revisions", { stack, revision: id });
+      say([`Rolling ${stack} back to ${id}.`, ...warnings].join("\n"));
+    } catch (error) {
+      say(/** @type {Error} */ (error).message, "bad");
+    }
   };
   return h("li", { key: `${at} ${id}` },
     h("p", { class: "heading" }, h("strong", null, message || id), revision === current && h("span", { class: "soft" }, "current")),

@@ -58,7 +58,7 @@ function usedBy(kind, name) {
 const removal = {
   configs: ({ name }) => removeButton("config", name),
   secrets: ({ name }) => removeButton("secret", name),
-  images: ({ name, tags, digest, shared }) => !(shared && link.stack) && removeButton("image", name, { ids: tags.length > 0 ? tags : [digest] }),
+  images: ({ name, tags, digest, shared }) => !(shared && link.stack) && removeButton("image", name, { ids: tags.length > 0 ? tags : [digest], whole: digest }),
   volumes: ({ name, local }) => local && removeButton("volume", name),
 };
 

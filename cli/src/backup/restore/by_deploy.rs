@@ -74,13 +74,11 @@ async fn show_warnings(
         Ok(response) => response.into_inner().warnings,
         Err(status) if is_transient(&status) => return Err(status.into()),
         Err(status) => vec![format!(
-            "cannot tell whether the restore removes a route's protection: {}",
+            "warning: cannot tell whether the restore removes a route's protection: {}",
             CliError::from(status).message
         )],
     };
-    for warning in &warnings {
-        out::note(&format!("warning: {}", warning.trim_start_matches("warning: ")));
-    }
+    warnings.iter().for_each(|warning| out::note(warning));
     Ok(warnings)
 }
 

@@ -64,7 +64,8 @@ pub(super) async fn run(
     };
     Box::pin(attempt.replace(data, &status)).await.map_err(unfinished)?;
     let done = client.restores().finish_restore(request).await;
-    let done = done.map_err(|error| unfinished(error.into()))?.into_inner();
+    let mut done = done.map_err(|error| unfinished(error.into()))?.into_inner();
+    done.warnings.retain(|warning| !earlier.plan.contains(warning));
     // Otherwise the next seconds would have the restored data and the later code in the backups.
     if let Err(error) = attempt.undo.save(client, Vec::new(), true).await {
         out::note(&format!("warning: the stack is restored, but {}", error.message));

@@ -8,6 +8,7 @@
 //! | `nodes`, `constraint`, `capabilities`, `devices` | Which nodes suit a service |
 //! | `tasks`, `standing`, `owned_slot`, `orphans`, `stop` | Whether a task is restarted, run by its node alone, given up or kept stopped |
 //! | `mounts`, `moves` | Which volumes a slot mounts, and which are moving |
+//! | `needs`, `stores` | Which services and operations need a volume, store, image, secret, config or network |
 //! | `secrets`, `expand`, `node_labels` | Which version of a secret a service gets, and what its templates expand to |
 //! | `tenancy` | What a tenant's policy allows |
 //! | `dirty` | Which objects need reconciling |
@@ -23,6 +24,7 @@ pub(crate) mod live;
 pub(crate) mod migration;
 pub(crate) mod mounts;
 pub(crate) mod moves;
+pub(crate) mod needs;
 pub(crate) mod node_labels;
 pub(crate) mod nodes;
 pub(crate) mod orphans;
@@ -32,6 +34,7 @@ pub(crate) mod rollout;
 pub(crate) mod secrets;
 pub(crate) mod standing;
 pub(crate) mod stop;
+pub(crate) mod stores;
 pub(crate) mod targets;
 pub(crate) mod tasks;
 pub(crate) mod tenancy;

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, MountKind, Node, Service, ServiceSpec, Slot, StorageGrant, Task, Tenant};
+use skep_api::{
+    Id, Mode, MountKind, Node, STACK_LABEL, Service, ServiceSpec, Slot, StorageGrant, Task, Tenant,
+};
 
 use crate::query::expand::{Context, expand};
 use crate::state::View;
+
+/// Stands for any slot's number in a name. No volume's name contains it.
+const ANY_SLOT: char = '#';
 
 /// The volumes of one numbered slot under one spec. A global service's slots never move.
 #[derive(Clone)]
@@ -121,4 +126,54 @@ fn sources(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
 /// Whether a template in `source` starts with `field`.
 fn refers_to(source: &str, field: &str) -> bool {
     source.split("{{").skip(1).any(|action| action.trim_start().starts_with(field))
+}
+
+/// The volumes that `spec` can mount on today's nodes, and whether each is declared as its stack's own.
+pub(crate) fn mounted_by(
+    view: &View,
+    (service, stack): (Id<Service>, &str),
+    spec: &ServiceSpec,
+) -> BTreeSet<(String, bool)> {
+    let mut names = BTreeSet::new();
+    let is_numbered = matches!(spec.mode, Mode::Replicated { .. } | Mode::ReplicatedJob { .. });
+    for mount in &spec.task.component.mounts {
+        let MountKind::Volume { source: Some(source), labels } = &mount.kind else { continue };
+        let is_declared = labels.get(STACK_LABEL).is_some_and(|it| it == stack);
+        if !source.contains("{{") {
+            names.insert((source.clone(), is_declared));
+            continue;
+        }
+        let varies_by_node = !is_numbered || source.contains(".Node.");
+        for node in view.nodes().take(if varies_by_node { usize::MAX } else { 1 }) {
+            let context = Context {
+                service_id: service.to_string(),
+                service_name: &spec.name,
+                service_labels: &spec.labels,
+                node_id: node.id.to_string(),
+                node_hostname: &node.description.hostname,
+                node_os: &node.description.os,
+                node_arch: &node.description.arch,
+                node_labels: None,
+                // Like a task's ID, the service's is in no name that another stack chose.
+                task_id: service.to_string(),
+                task_name: format!("{}.{}", spec.name, service),
+                task_slot: if is_numbered { ANY_SLOT.to_string() } else { node.id.to_string() },
+            };
+            names.extend(expand(source, &context.for_spec(spec)).map(|name| (name, is_declared)));
+        }
+    }
+    names
+}
+
+/// Whether two names are equal, if a number that contains [`ANY_SLOT`] equals every number.
+pub(crate) fn may_be_equal(a: &str, b: &str) -> bool {
+    fn is_numeric(byte: &u8) -> bool {
+        byte.is_ascii_digit() || char::from(*byte) == ANY_SLOT
+    }
+    fn runs(name: &str) -> impl Iterator<Item = &[u8]> {
+        name.as_bytes().chunk_by(|a, b| is_numeric(a) == is_numeric(b))
+    }
+    let covers = |a: &[u8], b: &[u8]| a.contains(&(ANY_SLOT as u8)) && b.iter().all(is_numeric);
+    runs(a).zip(runs(b)).all(|(a, b)| a == b || covers(a, b) || covers(b, a))
+        && runs(a).count() == runs(b).count()
 }

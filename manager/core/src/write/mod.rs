@@ -6,6 +6,7 @@
 //! | `decide` | The leader's pass: scheduling, updates, restarts and scaling |
 //! | `revision`, `editing` | A stack's history and rollbacks, and the editor's saves |
 //! | `revise`, `resubmission`, `rollback_workload`, `undone` | What a service keeps for a rollback, and of one |
+//! | `losses` | What a deploy, rollback or restore gives up |
 //! | `secret_rotation` | How a rotation reaches a service's earlier versions |
 //! | `routes`, `certificates`, `web_ui` | HTTP hosts and their certificates |
 //! | `stores`, `replication`, `volumes`, `backup` | Where data is, and its backups and restores |
@@ -22,6 +23,7 @@ pub(crate) mod decide;
 pub mod editing;
 pub mod enrolment;
 pub mod hosting;
+pub(crate) mod losses;
 mod released;
 pub mod replication;
 pub(crate) mod resubmission;

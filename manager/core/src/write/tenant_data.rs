@@ -55,19 +55,6 @@ impl View {
         listed.chain(run).chain(saved).chain(revisions.map(|it| it.0)).collect()
     }
 
-    /// The images that services would roll back to, by digest or as their specs name them.
-    #[doc(hidden)]
-    pub fn rollback_images(&self) -> impl Iterator<Item = String> {
-        let revisions = self.revision_specs().map(|(_, spec)| spec.task.component.image.clone());
-        #[cfg(feature = "planted-bugs")]
-        let revisions = revisions
-            .filter(|_| !crate::planted::is_planted(crate::planted::Bug::RevisionImagesPruned));
-        revisions.chain(self.services().flat_map(|service| {
-            let pinned = image_history(service).into_iter().take(2).map(|it| it.to_string());
-            pinned.chain(service.previous.as_ref().map(|spec| spec.task.component.image.clone()))
-        }))
-    }
-
     /// The images that a stack's services run or have run.
     pub fn images_run_by(&self, stack: &str) -> BTreeSet<Digest> {
         let services = self.services().filter(|service| service.meta.stack == stack);

@@ -11,8 +11,8 @@
 use skep_api::levels::UI_HOST_LEVEL;
 use skep_api::{Error, ErrorKind, NodeState, Protocol, Result, RoutePorts, SwarmSettings};
 
+use crate::query::secrets::named::resolve_in;
 use crate::state::View;
-use crate::write::admit::route_secret::resolve_in;
 
 impl View {
     /// The web UI's public URL, without a final slash, if the swarm has a host name for it.

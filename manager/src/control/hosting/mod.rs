@@ -168,7 +168,7 @@ impl pb::stack_expiries_server::StackExpiries for Control {
         let (metadata, _, pb::DeployExpiringStackRequest { deploy, expires }) =
             request.into_parts();
         crate::timekeeper::catch_up(&self.0.group).await;
-        answer(control.0.deploy_from(&metadata, deploy.unwrap_or_default(), Some(&expires)).await)
+        control.0.deploy_from(&metadata, deploy.unwrap_or_default(), Some(&expires)).await
     }
 
     async fn list_stack_expiries(

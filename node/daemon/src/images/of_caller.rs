@@ -60,6 +60,6 @@ impl Swarm {
         {
             return Err(skep_worker::VolumeError::NotFound(request.name.clone()).into());
         }
-        self.remove_volume(request).await
+        self.remove_volume(caller, request).await
     }
 }

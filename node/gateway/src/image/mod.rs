@@ -43,7 +43,9 @@ pub(crate) async fn get(
     Path(path): Path<String>,
 ) -> Result<Response, Failure> {
     if let Some(name) = path.strip_suffix("/json") {
-        return Ok(Json(Image::from(find(&api, name).await?)).into_response());
+        let image = find(&api, name).await?;
+        let whole = (pb::ResourceKind::Image, &*image.digest.to_string());
+        return Ok(crate::needs::inspected(&api, whole, Image::from(image)).await.into_response());
     }
     if let Some(name) = path.strip_suffix("/history") {
         return Ok(Json([Layer::from(find(&api, name).await?)]).into_response());

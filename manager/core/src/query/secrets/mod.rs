@@ -2,5 +2,6 @@
 
 pub(crate) mod current_version;
 pub(crate) mod kept_secrets;
+pub(crate) mod named;
 pub(crate) mod replaced_content;
 pub(crate) mod version;

@@ -1,6 +1,6 @@
-//! The nodes and tasks that a tenant's policy allows.
+//! The nodes and tasks that a tenant's policy allows, and the users that are limited to a stack.
 
-use skep_api::{Node, Task, TaskState, Tenant};
+use skep_api::{AccessSpec, Node, Role, Task, TaskState, Tenant};
 
 use crate::query::constraint::Constraint;
 use crate::query::stop;
@@ -46,4 +46,17 @@ pub(crate) fn policy_allows(tenant: &Tenant, node: &Node) -> bool {
 
 pub(crate) fn is_named(node: &Node, name: &str) -> bool {
     node.description.hostname.eq_ignore_ascii_case(name) || name.parse() == Ok(node.id)
+}
+
+/// Names a user that can write to `stack`, but cannot see the whole swarm.
+pub(crate) fn limited_writer(view: &View, stack: &str) -> Option<String> {
+    if let Some(tenant) = view.tenant_of_stack(stack) {
+        return Some(format!("the tenant {}", tenant.name));
+    }
+    let access = view.accesses().find(|it| written_stack(&it.spec) == Some(stack))?;
+    Some(format!("the credential {}", access.spec.name))
+}
+
+pub(crate) fn written_stack(spec: &AccessSpec) -> Option<&str> {
+    spec.stack.as_deref().filter(|_| spec.role > Role::Viewer)
 }

@@ -58,11 +58,6 @@ pub fn place_blobs(
         warnings.extend(volume_warnings(view, spec));
     }
     let name = &spec.name;
-    if let Some((old, new)) = earlier.zip(place(spec)).filter(|(old, new)| old != new) {
-        warnings.push(format!(
-            "service {name} now keeps its blobs in {new}; those in {old} are not copied"
-        ));
-    }
     warnings.extend(risk(view, spec).map(|risk| format!("service {name} {risk}")));
     warnings
 }
@@ -86,7 +81,7 @@ fn default_mount(spec: &ServiceSpec) -> Mount {
     Mount { kind, target: BLOBS_DIRECTORY.to_owned(), read_only: false }
 }
 
-fn mount(spec: &ServiceSpec) -> Option<&Mount> {
+pub(crate) fn mount(spec: &ServiceSpec) -> Option<&Mount> {
     let mut mounts = spec.task.component.mounts.iter();
     mounts.find(|mount| path::mount_point(&mount.target).is_ok_and(|it| it == BLOBS_DIRECTORY))
 }
@@ -176,8 +171,8 @@ mod tests {
             (Some("plain"), "scaled", Some(IMPORT), None, None),
             (None, "scaled", Some(IMPORT), volume, Some("separate blobs on each node")),
             (None, "anonymous", Some(IMPORT), Some("a temporary mount"), Some("loses its blobs")),
-            (Some("default"), "bucket", Some(IMPORT), Some("s3://b"), Some("web-blobs are not")),
-            (Some("bucket"), "plain", Some(IMPORT), volume, Some("s3://b are not copied")),
+            (Some("default"), "bucket", Some(IMPORT), Some("s3://b"), None),
+            (Some("bucket"), "plain", Some(IMPORT), volume, None),
         ] {
             let (mut new, imports) = (spec(form), Vec::from_iter(import.map(str::to_owned)));
             let said = place_blobs(&view, &mut new, before.map(spec).as_ref(), &imports).concat();

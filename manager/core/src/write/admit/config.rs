@@ -2,7 +2,8 @@
 
 use skep_api::{Config, ConfigSpec, Error, ErrorKind, Id, IdGen, Meta, Result};
 
-use super::{Admitted, name, out_of_sequence, reference, templating};
+use super::{Admitted, name, out_of_sequence, templating};
+use crate::query::needs::{Removal, Resource};
 use crate::state::{Change, Key, Object, View, not_found};
 
 /// Configs are smaller than this, as Swarm's.
@@ -61,8 +62,6 @@ pub fn admit_update_config(
 /// Admits a config's removal, unless a service uses it.
 pub fn admit_remove_config(view: &View, id: Id<Config>) -> Result<Vec<Change>> {
     let config = view.config(id).ok_or_else(|| not_found("config", &id.to_string()))?;
-    reference::refuse_if_used("config", &config.spec.name, view, |spec| {
-        spec.task.component.configs.iter().any(|reference| reference.id == id)
-    })?;
+    view.needs(Resource::Config(config)).check(Removal::Named)?;
     Ok(vec![Change::Remove(Key::Config(id))])
 }

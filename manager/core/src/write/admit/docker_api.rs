@@ -19,6 +19,7 @@ use skep_api::{
 
 use crate::query::capabilities::check_level;
 use crate::query::live::live_versions;
+use crate::query::tenancy::allowed::{limited_writer, written_stack};
 use crate::state::{Change, Object, View};
 
 impl View {
@@ -126,19 +127,6 @@ fn only_scales_or_restarts(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let mut allowed = old.clone();
     (allowed.mode, allowed.task.force_update) = (new.mode, new.task.force_update);
     allowed == *new
-}
-
-/// Names a user that can write to `stack`, but cannot see the whole swarm.
-pub(crate) fn limited_writer(view: &View, stack: &str) -> Option<String> {
-    if let Some(tenant) = view.tenant_of_stack(stack) {
-        return Some(format!("the tenant {}", tenant.name));
-    }
-    let access = view.accesses().find(|it| written_stack(&it.spec) == Some(stack))?;
-    Some(format!("the credential {}", access.spec.name))
-}
-
-fn written_stack(spec: &AccessSpec) -> Option<&str> {
-    spec.stack.as_deref().filter(|_| spec.role > Role::Viewer)
 }
 
 fn conflict(service: &str, stack: &str, writer: &str) -> Error {

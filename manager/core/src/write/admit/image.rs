@@ -2,6 +2,7 @@
 
 use skep_api::{Error, ErrorKind, Id, IdGen, Image, ImageInfo, Meta, Result};
 
+use crate::query::needs::{Removal, Resource};
 use crate::state::{Change, Key, Object, View, not_found};
 use crate::write::tenant_data::namespace;
 
@@ -39,22 +40,16 @@ pub fn admit_put_image(
 pub fn admit_remove_image(view: &View, id: Id<Image>) -> Result<Vec<Change>> {
     let image = view.images().find(|image| image.id == id);
     let image = image.ok_or_else(|| not_found("image", &id.to_string()))?;
-    let digest = image.info.digest.to_string();
     // Other tenants may have the same content, which must neither keep it nor show in the error.
     let counts =
         |of: &Meta| image.meta.stack.is_empty() || view.is_in_scope(&image.meta.stack, &of.stack);
     let mut names = view.images().filter(|other| counts(&other.meta));
     let others = names.any(|other| other.id != id && other.info.digest == image.info.digest);
-    // A name without a digest finds the image under no other name.
-    let is_it = |used: &str| match used.contains('@') {
-        true => !others && used.ends_with(&digest),
-        false => image.name.strip_prefix(used).is_some_and(|tag| matches!(tag, "" | ":latest")),
-    };
-    let mut services = view.services().filter(|service| counts(&service.meta));
-    match services.find_map(|service| view.image_conflict(service, &image.name, &is_it)) {
-        None => Ok(vec![Change::Remove(Key::Image(id))]),
-        Some(conflict) => Err(conflict),
-    }
+    let (name, digest) = (&image.name, (!others).then_some(image.info.digest));
+    let needs = view.needs(Resource::Image { name, tags: std::slice::from_ref(name), digest });
+    let owner = Some(image.meta.stack.as_str()).filter(|stack| !stack.is_empty());
+    needs.within(owner).check(Removal::Named)?;
+    Ok(vec![Change::Remove(Key::Image(id))])
 }
 
 #[cfg(test)]

@@ -2,12 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use skep_api::{
-    Error, ErrorKind, Id, IdGen, Ipam, Meta, Network, NetworkSpec, PublishMode, Result, Service,
-    ServiceSpec, Subnet, TaskState,
-};
+use skep_api::{Error, ErrorKind, Id, IdGen, Ipam, Meta, Network, NetworkSpec, Result, Subnet};
 
 use super::{Admitted, name};
+use crate::query::needs::{Removal, Resource};
 use crate::state::stack_view::INGRESS_NETWORK;
 use crate::state::{Change, Key, Object, View, not_found};
 
@@ -139,40 +137,6 @@ fn check_overlap(view: &View, subnet: Subnet) -> Result<()> {
 /// Admits a network's removal, unless a service or one of its live tasks uses it.
 pub fn admit_remove_network(view: &View, id: Id<Network>) -> Result<Vec<Change>> {
     let network = view.network(id).ok_or_else(|| not_found("network", &id.to_string()))?;
-    let refuse = |message: String| Err(Error::new(ErrorKind::FailedPrecondition, message));
-    if let Some(service) = view.services_on(id).next() {
-        return refuse(format!("network {id} is in use by service {}", service.id));
-    }
-    if network.spec.name == INGRESS_NETWORK {
-        let mut users = view.published().filter(|port| port.2 == PublishMode::Ingress);
-        if let Some((.., service)) = users.next() {
-            return refuse(format!(
-                "ingress network cannot be removed because service {service} depends on it"
-            ));
-        }
-    }
-    // Scanning all tasks is expensive, so first check whether any address is in use.
-    let lived_in = view.addresses().keys().any(|(_, network)| *network == id);
-    let mut tasks = lived_in.then(|| view.tasks()).into_iter().flatten().filter(|task| {
-        let is_live = task.is_wanted() && task.status.state <= TaskState::Running;
-        // The leader loop may not have stopped the tasks of a removed service yet.
-        is_live
-            && view.service(task.service).is_some()
-            && task.addresses.iter().any(|address| address.network == id)
-    });
-    match (tasks.next(), user(view, id)) {
-        (Some(task), _) => refuse(format!("network {id} is in use by task {}", task.id)),
-        (None, Some(service)) => {
-            refuse(format!("network {id} is in use by service {}", service.id))
-                .map_err(|error| error.hint(crate::query::live::earlier_version_hint(service)))
-        }
-        (None, None) => Ok(vec![Change::Remove(Key::Network(id))]),
-    }
-}
-
-/// A service with a live version on the network.
-pub(super) fn user(view: &View, id: Id<Network>) -> Option<&Service> {
-    let uses = |spec: &ServiceSpec| crate::state::networks(spec).any(|network| network == id);
-    let earlier = view.services().filter(|service| crate::query::live::needs(view, service, &uses));
-    view.services_on(id).chain(earlier).next()
+    view.needs(Resource::Network(network)).check(Removal::Named)?;
+    Ok(vec![Change::Remove(Key::Network(id))])
 }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{ComponentSpec, Error, Id, Result, ServiceSpec};
 
 use super::refuse_predefined;
-use crate::query::live;
 use crate::state::stack_view::INGRESS_NETWORK;
 use crate::state::{View, path};
 
@@ -107,29 +106,4 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<()> {
         attachment.target = network.id.to_string();
     }
     Ok(())
-}
-
-/// Refuses to remove an object that a live version of a service uses.
-pub(super) fn refuse_if_used(
-    kind: &str,
-    name: &str,
-    view: &View,
-    uses: impl Fn(&ServiceSpec) -> bool,
-) -> Result<()> {
-    let users = Vec::from_iter(view.services().filter(|it| live::needs(view, it, &uses)));
-    let hint = match users.iter().find(|service| !uses(&service.spec)) {
-        Some(service) => live::earlier_version_hint(service),
-        None => format!("first remove the service, or detach the {kind} from it"),
-    };
-    let mut users: Vec<_> = users.iter().map(|service| service.spec.name.as_str()).collect();
-    users.sort_unstable();
-    let plural = if users.len() > 1 { "services" } else { "service" };
-    match users.is_empty() {
-        true => Ok(()),
-        false => Err(Error::invalid(format!(
-            "{kind} '{name}' is in use by the following {plural}: {}",
-            users.join(", ")
-        ))
-        .hint(hint)),
-    }
 }

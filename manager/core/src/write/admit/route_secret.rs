@@ -1,10 +1,11 @@
 //! The secrets that routes take their certificates and passwords from. Tasks never receive them.
 
-use skep_api::{Error, Result, RouteSpec, RouteTls, Secret, Service};
+use skep_api::{Error, Result, RouteSpec, RouteTls, Secret};
 
 use super::action::Actions;
 use crate::query::live::retention::{needed, needed_by};
-use crate::query::secrets::version::{self, Version};
+use crate::query::secrets::named::resolve;
+use crate::query::secrets::version::Version;
 use crate::state::{Change, Key, Object, View};
 use crate::write::certificates::wildcard_refusal;
 use crate::write::routes::passwords;
@@ -70,22 +71,6 @@ pub fn admit_route_secrets(
         }
     }
     Ok(())
-}
-
-/// The newest version of the secret that a route of `service` calls `name`: its stack's, or else one
-/// that belongs to no stack.
-pub(crate) fn resolve<'a>(view: &'a View, service: &Service, name: &str) -> Option<&'a Secret> {
-    resolve_in(view, &service.meta.stack, name)
-}
-
-/// Like [`resolve`], for the routes of `stack`.
-pub(crate) fn resolve_in<'a>(view: &'a View, stack: &str, name: &str) -> Option<&'a Secret> {
-    let scoped = format!("{stack}_{name}");
-    [(stack, scoped.as_str()), (stack, name), ("", name)].into_iter().find_map(|(stack, name)| {
-        let versions = version::secrets(view, stack, name, |_| false);
-        let secret = view.secret_named(versions.first().map_or(name, |newest| &newest.name))?;
-        (!versions.is_empty() || secret.meta.stack == stack).then_some(secret)
-    })
 }
 
 /// Routes and upstreams use a secret's newest version, so earlier content must get a new one.

@@ -2,7 +2,8 @@
 
 use skep_api::{Error, ErrorKind, Id, IdGen, Meta, Result, Secret, SecretSpec};
 
-use super::{Admitted, name, out_of_sequence, reference, templating};
+use super::{Admitted, name, out_of_sequence, templating};
+use crate::query::needs::{Removal, Resource};
 use crate::query::secrets::replaced_content;
 use crate::state::{Change, Key, Object, View, not_found};
 
@@ -62,12 +63,10 @@ pub fn admit_update_secret(
     Ok(vec![Change::Update(Object::Secret(next))])
 }
 
-/// Admits a secret's removal, unless a service uses it.
+/// Admits a secret's removal, unless it is in use.
 pub fn admit_remove_secret(view: &View, id: Id<Secret>) -> Result<Vec<Change>> {
     let secret = view.secret(id).ok_or_else(|| not_found("secret", &id.to_string()))?;
-    reference::refuse_if_used("secret", &secret.spec.name, view, |spec| {
-        spec.task.component.secrets.iter().any(|reference| reference.id == id)
-    })?;
+    view.needs(Resource::Secret(secret)).check(Removal::Named)?;
     let mut changes = vec![Change::Remove(Key::Secret(id))];
     changes.extend(replaced_content::forget(view, secret));
     Ok(changes)

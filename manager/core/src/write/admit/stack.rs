@@ -183,14 +183,8 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
         view.networks().filter(|o| is_part(&o.meta, &o.spec.labels)).collect();
     networks.sort_by_key(|o| &o.spec.name);
     for network in networks {
-        // The stack's own tasks are still live here; outside services still count.
-        let after = deploy.acts.view();
-        if let Some(user) = network::user(&after, network.id) {
-            let message = format!("network {} is in use by service {}", network.id, user.id);
-            return Err(refused(Error::invalid(message)));
-        }
-        drop(after);
-        let changes = vec![Change::Remove(Key::Network(network.id))];
+        let changes = network::admit_remove_network(&deploy.acts.view(), network.id)
+            .map_err(|error| refused(Error::invalid(error.message)))?;
         deploy.acts.write(Verb::Remove, Key::Network(network.id), &network.spec.name, changes);
     }
     Ok(deploy.acts.finish())

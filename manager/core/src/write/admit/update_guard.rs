@@ -3,12 +3,13 @@
 use skep_api::levels::UPDATE_GUARD_LEVEL;
 use skep_api::{
     Compat, Error, ErrorKind, Id, Mode, Node, NodeState, ReadinessReport, Result, ServiceSpec,
-    Slot, UpdateGuard, UpdateWindow,
+    Slot, Task, UpdateGuard, UpdateWindow,
 };
 
 use super::pin::{PinOutcome, services_of};
 use crate::query::capabilities::check_level;
 use crate::query::targets::guard;
+use crate::query::updates::replaces_tasks;
 use crate::state::{Change, Readiness, UpdateOverride, View, not_found};
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
@@ -31,6 +32,24 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
         return Ok(());
     };
     Err(Error::invalid(format!("label {label} {rule}")).hint(hint))
+}
+
+/// A notice for each update in `changes` that has to wait for windows. Clients that do not follow a
+/// roll-out, or follow it by Docker's rules, would otherwise take it for complete.
+#[doc(hidden)]
+pub fn window_notices(view: &View, changes: &[Change]) -> Vec<String> {
+    let notices = changes.iter().filter_map(Change::written_service).filter_map(|next| {
+        let (name, window) = (&next.spec.name, next.spec.labels.get(UpdateWindow::LABEL)?);
+        let is_outdated =
+            |it: &Task| view.spec_of(it).is_some_and(|it| replaces_tasks(it, &next.spec));
+        view.tasks_of(next.id).any(|it| it.is_active() && is_outdated(it)).then(|| {
+            format!(
+                "service {name}: each node keeps its version until the update window ({window}); \
+                 `skep node targets` lists those that wait"
+            )
+        })
+    });
+    notices.collect()
 }
 
 /// The change that stores a node's report, if it has news. Other nodes' services are ignored.

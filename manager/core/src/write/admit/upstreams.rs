@@ -1,13 +1,5 @@
 //! The secrets of upstreams. A spec names one without a version, so a rotation changes no spec and
-//! restarts no task.
-//!
-//! A user who can change an upstream's URL can obtain its key. The secret is therefore:
-//!
-//! | the upstream of | its secret |
-//! |---|---|
-//! | an invitation, or a service outside any stack | belongs to no stack |
-//! | a stack with a tenant, or with a credential of its own that can write | is that stack's |
-//! | another stack | is that stack's, or else belongs to no stack |
+//! restarts no task. [`of_upstream`] says whose secret it can be.
 
 use skep_api::{
     Error, FileSource, Result, Secret, ServiceSpec, Task, Tenant, Upstream, UpstreamGrant,
@@ -15,11 +7,9 @@ use skep_api::{
 };
 
 use super::action::Actions;
-use super::route_secret::resolve_in;
-use crate::query::live::live_versions;
+use crate::query::secrets::named::{self, of_upstream};
 use crate::query::secrets::version;
 use crate::state::{Change, Key, Loan, Object, View};
-use crate::write::admit::docker_api::limited_writer;
 
 /// Refuses changes that leave an upstream without a usable key, or that return it to a replaced one.
 #[doc(hidden)]
@@ -49,11 +39,11 @@ pub fn admit_upstreams(view: &View, changes: &[Change]) -> Result<()> {
             ..error
         })?;
     }
-    for (user, stack, upstream) in all(&after) {
-        let Some(old) = secret(view, stack, &upstream) else { continue };
+    for (user, stack, upstream) in named::upstreams(&after) {
+        let Some(old) = of_upstream(view, stack, &upstream) else { continue };
         let used =
             format!("secret '{}' is in use by upstream {} of {user}", old.spec.name, upstream.name);
-        match secret(&after, stack, &upstream) {
+        match of_upstream(&after, stack, &upstream) {
             Some(new) if new.id == old.id => {}
             Some(new) if view.secret(new.id).is_none() => {
                 check_secret(&after, stack, &upstream)?;
@@ -77,7 +67,7 @@ pub(crate) fn check_secret<'a>(
     upstream: &Upstream,
 ) -> Result<&'a Secret> {
     let found =
-        secret(view, stack, upstream).ok_or_else(|| {
+        of_upstream(view, stack, upstream).ok_or_else(|| {
             upstream.invalid("its secret was not found").hint(match stack {
             "" => "set `secret` to the NAME of `skep secret create NAME FILE`, outside any stack",
             _ => "declare it under the top-level `secrets`; a stack with a tenant or a credential \
@@ -98,7 +88,7 @@ pub(crate) fn has_any(view: &View, task: &Task) -> bool {
 
 /// Whether the swarm has an upstream.
 pub(crate) fn any_exists(view: &View) -> bool {
-    all(view).next().is_some()
+    named::upstreams(view).next().is_some()
 }
 
 /// The upstreams of a placed task. Its service's own hide those of its invitation.
@@ -116,15 +106,16 @@ pub(crate) fn grants(view: &View, task: &Task) -> Vec<UpstreamGrant> {
     Vec::from_iter(own.chain(lent.map(|it| ("", it))).map(|(stack, upstream)| {
         let mut grant = UpstreamGrant::default();
         grant.upstream = upstream.clone();
-        grant.key = secret(view, stack, upstream).map(|it| it.id);
+        grant.key = of_upstream(view, stack, upstream).map(|it| it.id);
         grant
     }))
 }
 
 /// Whether an upstream uses this version of a secret.
 pub(super) fn uses(view: &View, key: Key) -> bool {
-    all(view)
-        .any(|(_, stack, it)| secret(view, stack, &it).is_some_and(|it| Key::Secret(it.id) == key))
+    named::upstreams(view).any(|(_, stack, it)| {
+        of_upstream(view, stack, &it).is_some_and(|it| Key::Secret(it.id) == key)
+    })
 }
 
 fn check_spec(view: &View, stack: &str, spec: &ServiceSpec) -> Result<()> {
@@ -139,31 +130,4 @@ fn check_spec(view: &View, stack: &str, spec: &ServiceSpec) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Applies the module's table. A name of an earlier version also gives the newest.
-fn secret<'a>(view: &'a View, stack: &str, upstream: &Upstream) -> Option<&'a Secret> {
-    let named = resolve_in(view, stack, &upstream.secret).or_else(|| {
-        // Rotations remove old versions.
-        let (base, number) = upstream.secret.rsplit_once("-v")?;
-        resolve_in(view, stack, base)
-            .filter(|it| number.parse::<u64>().is_ok() && it.spec.name != base)
-    })?;
-    let (owner, base) = version::line(&named.meta, &named.spec.name, &named.spec.labels);
-    let newest =
-        view.secret_named(&version::secrets(view, owner, base, |_| false).first()?.name)?;
-    (newest.meta.stack == stack || limited_writer(view, stack).is_none()).then_some(newest)
-}
-
-/// The upstreams of all invitations and live versions, each with its user and that user's stack.
-fn all(view: &View) -> impl Iterator<Item = (String, &str, Upstream)> {
-    let lent = view.all::<Loan>().flat_map(|(name, loan)| {
-        loan.upstreams.iter().map(move |it| (format!("invitation {name}"), "", it.clone()))
-    });
-    lent.chain(view.services().flat_map(move |service| {
-        let live = live_versions(view, service).into_iter();
-        live.flat_map(|version| Upstream::declared(&version.spec.labels)).map(move |it| {
-            (format!("service {}", service.spec.name), service.meta.stack.as_str(), it)
-        })
-    }))
 }

@@ -2,8 +2,8 @@
 
 use skep_api::{AcmeSettings, CertificateSource, RouteCertificate, RouteTls, Secret, Service};
 
+use crate::query::secrets::named::{resolve, resolve_in};
 use crate::state::View;
-use crate::write::admit::route_secret::{resolve, resolve_in};
 
 /// Top-level domains for which no public CA issues certificates.
 const PRIVATE_DOMAINS: [&str; 9] =

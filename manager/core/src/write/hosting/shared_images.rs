@@ -12,13 +12,6 @@ use crate::write::tenant_data::{pinned_digest, tagged};
 const SHARED_IMAGES_MAX: usize = 200;
 
 impl View {
-    /// The shared images, by name.
-    pub fn shared_images(&self) -> impl Iterator<Item = &Image> {
-        let all = self.get::<SharedImages>(SharedImages::KEY).into_iter().flat_map(|all| &all.0);
-        all.filter_map(|(name, id)| self.image_named(name).filter(|image| image.id == *id))
-            .filter(|image| self.tenant_of_stack(&image.meta.stack).is_none())
-    }
-
     /// The digests of the shared images' interpreters, which have both entry points of WASI 0.3.
     pub(crate) fn shared_interpreters(&self) -> Vec<String> {
         let is_interpreter = |image: &&Image| {

@@ -1,9 +1,8 @@
-//! HTTP routes: which ones may be written, and what a write or a rollback does to their protection.
+//! HTTP routes: which ones may be written, and what a rollback does to their protection.
 
 mod admit;
 pub(crate) mod maintenance;
 pub(crate) mod passwords;
-pub(crate) mod removals;
 #[cfg(test)]
 mod retention_tests;
 pub(crate) mod rollback;
@@ -12,7 +11,6 @@ mod tests;
 pub(crate) mod traefik;
 
 pub use self::admit::admit_routes;
-pub use self::removals::removal_warnings;
 
 use skep_api::RouteSpec;
 
@@ -28,7 +26,11 @@ pub(crate) fn protections_differ(route: &RouteSpec, other: &RouteSpec) -> bool {
 /// Whether `route` drops the password of the web UI's form from the `stored` routes of its service,
 /// and only such a password sets `other` apart. The form edits one service at a time, and no deploy
 /// removes its password, so the services of a shared route must be able to drop it in turn.
-fn drops_shared_login(stored: &[RouteSpec], route: &RouteSpec, other: &RouteSpec) -> bool {
+pub(crate) fn drops_shared_login(
+    stored: &[RouteSpec],
+    route: &RouteSpec,
+    other: &RouteSpec,
+) -> bool {
     let has_login = |it: &RouteSpec| merge::key(it) == merge::key(route) && it.login().is_some();
     route.basic_auth.is_none()
         && route.allow_from == other.allow_from

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use skep_api::{Error, PasswordFile, Result, RouteSpec, Secret, Service};
 
 use crate::query::live::retention::{needed, needed_by};
+use crate::query::secrets::named::of_password;
 use crate::state::View;
-use crate::write::admit::route_secret::resolve;
 
 /// Checks the `basic_auth` of the routes in `after`, the outcome of a write to `before`. `scope` is the
 /// only stack that the caller may use.
@@ -25,8 +25,8 @@ pub(crate) fn check(before: &View, after: &View, scope: Option<&str>) -> Result<
             continue;
         };
         let was_named = needed_by(before, service.id).any(|old| secret_name(&old) == Some(name));
-        let old = find(before, service, name).filter(|_| was_named);
-        let new = find(after, service, name);
+        let old = of_password(before, service, name).filter(|_| was_named);
+        let new = of_password(after, service, name);
         if was_named && old.map(|old| old.id) == new.map(|new| new.id) {
             continue;
         }
@@ -56,19 +56,12 @@ pub(crate) fn check(before: &View, after: &View, scope: Option<&str>) -> Result<
 /// The valid htpasswd file that the routes of `service` call `name`. An automatic rollback can restore
 /// a route without one.
 pub(crate) fn file<'a>(view: &'a View, service: &Service, name: &str) -> Option<&'a Secret> {
-    find(view, service, name).filter(|secret| validate(view, service, secret).is_ok())
+    of_password(view, service, name).filter(|secret| validate(view, service, secret).is_ok())
 }
 
 /// The name in a route's `basic_auth`.
 pub(crate) fn secret_name(route: &RouteSpec) -> Option<&str> {
     route.basic_auth.as_ref().map(|auth| auth.secret.as_str())
-}
-
-/// A tenant could otherwise test guesses against the passwords in a secret that belongs to no stack.
-fn find<'a>(view: &'a View, service: &Service, name: &str) -> Option<&'a Secret> {
-    let tenant = view.tenant_of_stack(&service.meta.stack);
-    resolve(view, service, name)
-        .filter(|secret| tenant.is_none_or(|tenant| tenant.stacks.contains(&secret.meta.stack)))
 }
 
 fn validate(view: &View, service: &Service, secret: &Secret) -> Result<()> {

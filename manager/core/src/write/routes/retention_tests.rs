@@ -4,8 +4,9 @@
 use serde_json::json;
 use skep_api::{Item, ItemDecoder, RouteSpec, UpdateState};
 
+use super::admit_routes;
 use super::passwords::secret_name;
-use super::{admit_routes, removal_warnings};
+use crate::removal_warnings;
 use crate::state::{Change, Key, Object, RetainedRoutes};
 use crate::tests::{Cluster, cluster, service_spec};
 use crate::write::certificates::admit_route_secrets;

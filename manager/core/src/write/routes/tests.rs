@@ -207,7 +207,7 @@ fn the_services_of_a_shared_route_remove_the_forms_password_in_turn() {
     }
     let view = swarm.view();
     let first = vec![write(&view, "old", &open)];
-    let warnings = removal_warnings(&view, &first);
+    let warnings = crate::removal_warnings(&view, &first);
     assert!(warnings.iter().any(|it| it.starts_with("service new shares route")), "{warnings:?}");
     swarm.apply(first);
     let view = swarm.view();

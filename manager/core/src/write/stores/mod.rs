@@ -32,15 +32,13 @@ pub use self::lifecycle::{Retirement, sole_data_warnings};
 pub use self::per_node::admit_store_scopes;
 pub use self::plan::StorePlan;
 pub use self::report::{HeldStore, ReportOutcome, StoreReport};
+use crate::query::needs::Resource;
 use crate::query::nodes::places;
+use crate::query::stores::{self, LONE, lone_name, owner};
 use crate::query::tenancy::allowed::allows_node;
-use crate::state::labels::RunOf;
 use crate::state::path::{self, SECRETS_DIR};
 use crate::state::{Change, ServiceSettings, StoreSurvey, View, refused};
 use crate::write::replication;
-
-/// Marks an owner that is a service outside any stack.
-const LONE: &str = "service:";
 
 /// The name of a store.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,6 +177,12 @@ impl StoreName {
             .hint("use `redis-cli` for them; `skep store sql` reaches the store's SQL database"))
     }
 
+    /// The store, for [`View::needs`].
+    #[doc(hidden)]
+    pub fn resource(&self) -> Resource<'_> {
+        Resource::Store { owner: &self.owner, label: &self.label, node: self.node }
+    }
+
     /// The services with a live version that may open the store.
     pub fn services<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a Service> {
         view.services().filter(|service| self.settings_in(view, service).is_some())
@@ -192,8 +196,7 @@ impl StoreName {
             None => self.owner.strip_prefix(LONE) == Some(lone_name(&service.spec)),
         };
         let may_open = |settings: &&ServiceSettings| {
-            let is_per_node = per_node::is_per_node(settings, &self.label);
-            opens(settings, &self.label) && is_per_node == self.node.is_some()
+            stores::may_open(&settings.stores, &self.label, self.node.is_some())
         };
         let earlier = || {
             let live = crate::query::live::live_versions(view, service).into_iter();
@@ -449,15 +452,6 @@ fn stack<'a>(service: &'a Service, settings: &'a ServiceSettings) -> Option<&'a 
 
 fn stack_label(settings: &ServiceSettings) -> Option<&str> {
     Some(settings.stack.as_str()).filter(|stack| !stack.is_empty())
-}
-
-fn owner(stack: Option<&str>, spec: &ServiceSpec) -> String {
-    stack.map_or_else(|| format!("{LONE}{}", lone_name(spec)), str::to_owned)
-}
-
-/// A command has the stores of its service.
-fn lone_name(spec: &ServiceSpec) -> &str {
-    RunOf::of(spec).map_or(&spec.name, |origin| origin.name)
 }
 
 fn task_owner(view: &View, task: &Task) -> Option<String> {

@@ -17,16 +17,10 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use skep_api::{
-    Error, ErrorKind, Id, Mode, MountKind, Node, Result, STACK_LABEL, Service, ServiceSpec, excerpt,
-};
+use skep_api::{Error, ErrorKind, Result, Service, excerpt};
 
-use crate::query::expand::{Context, expand};
-use crate::query::updates::is_rolling_back;
+use crate::query::mounts::{may_be_equal, mounted_by};
 use crate::state::{Change, Key, Object, ScopedVolumes, View, VolumeHome};
-
-/// Stands for any slot's number in a name. No volume's name contains it.
-const ANY_SLOT: char = '#';
 
 struct Claim {
     volume: String,
@@ -109,42 +103,6 @@ fn admit_service(view: &View, scope: Option<&str>, service: &Service) -> Result<
     Ok(view.remove_record::<ScopedVolumes>(&key).filter(|_| may_share))
 }
 
-impl View {
-    /// Refuses to remove a moving volume, or one of a version that an unfinished update may return to.
-    pub fn check_volume_removal(&self, name: &str) -> Result<()> {
-        self.check_volume_at_rest(name)?;
-        let needs = |service: &&Service| {
-            // The target of a rollback is the current version, before all its tasks exist.
-            let current = usize::from(!is_rolling_back(service));
-            let earlier =
-                crate::query::live::live_versions(self, service).into_iter().skip(current);
-            let mut volumes = earlier.flat_map(|it| mounted_by(self, service, it.spec));
-            volumes.any(|(volume, _)| may_be_equal(&volume, name))
-        };
-        let Some(service) = self.services().find(needs) else { return Ok(()) };
-        let user = &service.spec.name;
-        let message = format!("remove {name}: volume is in use by an earlier version of {user}");
-        Err(Error::new(ErrorKind::FailedPrecondition, message).hint("finish that update first"))
-    }
-
-    /// Also refuses the copy on `node` if a service mounts the volume, even one without a task. The
-    /// copy that a move left behind may go, unless the node with the data is lost.
-    #[doc(hidden)]
-    pub fn check_volume_prune(&self, name: &str, node: Id<Node>) -> Result<()> {
-        self.check_volume_removal(name)?;
-        if self.volume_moved_to(name, node).is_some_and(|successor| !self.is_lost(successor)) {
-            return Ok(());
-        }
-        let needs = |service: &&Service| {
-            mounted(self, service).iter().any(|(volume, _)| may_be_equal(volume, name))
-        };
-        let Some(service) = self.services().find(needs) else { return Ok(()) };
-        let message = format!("prune {name}: volume is in use by {}", service.spec.name);
-        Err(Error::new(ErrorKind::FailedPrecondition, message)
-            .hint(format!("to delete its data, run `skep volume rm {name}`")))
-    }
-}
-
 impl<'a> Claims<'a> {
     pub(crate) fn on(view: &View, stack: &'a str) -> Self {
         let mut all = Vec::new();
@@ -208,54 +166,9 @@ impl<'a> Claims<'a> {
 /// The volumes that the service's tasks can mount on today's nodes, and whether its compose file
 /// declares each as the stack's own instead of `external`.
 pub(crate) fn mounted(view: &View, service: &Service) -> BTreeSet<(String, bool)> {
-    mounted_by(view, service, &service.spec)
-}
-
-fn mounted_by(view: &View, service: &Service, spec: &ServiceSpec) -> BTreeSet<(String, bool)> {
-    let mut names = BTreeSet::new();
-    let is_numbered = matches!(spec.mode, Mode::Replicated { .. } | Mode::ReplicatedJob { .. });
-    for mount in &spec.task.component.mounts {
-        let MountKind::Volume { source: Some(source), labels } = &mount.kind else { continue };
-        let is_declared = labels.get(STACK_LABEL) == Some(&service.meta.stack);
-        if !source.contains("{{") {
-            names.insert((source.clone(), is_declared));
-            continue;
-        }
-        let varies_by_node = !is_numbered || source.contains(".Node.");
-        for node in view.nodes().take(if varies_by_node { usize::MAX } else { 1 }) {
-            let context = Context {
-                service_id: service.id.to_string(),
-                service_name: &spec.name,
-                service_labels: &spec.labels,
-                node_id: node.id.to_string(),
-                node_hostname: &node.description.hostname,
-                node_os: &node.description.os,
-                node_arch: &node.description.arch,
-                node_labels: None,
-                // Like a task's ID, the service's is in no name that another stack chose.
-                task_id: service.id.to_string(),
-                task_name: format!("{}.{}", spec.name, service.id),
-                task_slot: if is_numbered { ANY_SLOT.to_string() } else { node.id.to_string() },
-            };
-            names.extend(expand(source, &context.for_spec(spec)).map(|name| (name, is_declared)));
-        }
-    }
-    names
+    mounted_by(view, (service.id, &service.meta.stack), &service.spec)
 }
 
 fn is_named_after(volume: &str, stack: &str) -> bool {
     volume.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
-}
-
-/// Whether two names are equal, if a number that contains [`ANY_SLOT`] equals every number.
-fn may_be_equal(a: &str, b: &str) -> bool {
-    fn is_numeric(byte: &u8) -> bool {
-        byte.is_ascii_digit() || char::from(*byte) == ANY_SLOT
-    }
-    fn runs(name: &str) -> impl Iterator<Item = &[u8]> {
-        name.as_bytes().chunk_by(|a, b| is_numeric(a) == is_numeric(b))
-    }
-    let covers = |a: &[u8], b: &[u8]| a.contains(&(ANY_SLOT as u8)) && b.iter().all(is_numeric);
-    runs(a).zip(runs(b)).all(|(a, b)| a == b || covers(a, b) || covers(b, a))
-        && runs(a).count() == runs(b).count()
 }

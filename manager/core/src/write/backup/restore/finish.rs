@@ -12,7 +12,7 @@ use crate::query::live::retention::applied;
 use crate::query::nodes::could_host;
 use crate::query::{orphans, stop};
 use crate::state::{Change, Key, Object, Rollout, Rotation, StackRestore, View, refused};
-use crate::write::routes::removals;
+use crate::write::losses::{Occasion, losses};
 use crate::{Action, Prune, StackRequest, admit_stack, is_command_job};
 
 /// Admits the specs of the backup, once `attempt` has replaced the data.
@@ -75,7 +75,7 @@ pub fn draft_finish(
     Ok((changes, actions))
 }
 
-/// A line of the plan for each password, address list and secret value that the restore removes.
+/// A line of the plan for each thing that the restore gives up.
 #[doc(hidden)]
 pub fn plan_removals(
     view: &View,
@@ -83,11 +83,10 @@ pub fn plan_removals(
     data: &RestoredData,
     ids: &mut IdGen,
 ) -> Vec<String> {
-    let warnings = match draft_finish(view, request, data, ids) {
-        Ok((changes, _)) => removals::warnings(view, &changes, true),
-        Err(error) => vec![format!("the restore would be refused: {}", error.message)],
-    };
-    warnings.iter().map(|warning| format!("warning: {warning}")).collect()
+    match draft_finish(view, request, data, ids) {
+        Ok((changes, _)) => losses(view, &changes, Occasion::Restore),
+        Err(error) => vec![format!("warning: the restore would be refused: {}", error.message)],
+    }
 }
 
 /// Ends the restore of `stack` once it has its specs, or has lost its services and its tenant.

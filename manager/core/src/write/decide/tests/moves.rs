@@ -267,7 +267,9 @@ fn a_prune_spares_the_data_of_a_service_without_tasks_and_a_removal_by_name_does
         let mut swarm = swarm("");
         play(&mut swarm, script);
         let view = swarm.view();
-        let pruned = view.check_volume_prune(name, view.find_node("n3").unwrap().id);
+        let node = Some(view.find_node("n3").unwrap().id);
+        let pruned =
+            view.needs(crate::Resource::Volume { name, node }).check(crate::Removal::Prune);
         assert_eq!(pruned.is_err(), is_spared, "{script}");
         assert_eq!(view.check_volume_removal(name), Ok(()), "{script}");
     }

@@ -1,30 +1,61 @@
-//! Names the protections, pins and secret values that a write removes.
+//! The one list of what a deploy, rollback or restore gives up. A change that only brings new code
+//! or settings has an empty list.
+//!
+//! | a service loses | unless |
+//! |---|---|
+//! | a route's password, address list, rate limit, certificate or maintenance | another service of the request takes over the route with it |
+//! | a middleware, a secret, a secret's newer value, or a variable's value | |
+//! | a mounted volume or host path | the service is removed, and another mounts the volume |
+//! | a volume's backups | another service chooses the volume, or backups are disabled |
+//! | its blobs | a new service has the same place |
+//! | the address of an external server | the service is removed |
+//! | the files in its tasks' writable layers | no node has reported any |
+//! | code from the editor, or its pins | |
+
+mod data;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 
-use skep_api::{ComponentSpec, ComposedPart, PartRole, Reference, RouteSpec, Service};
+use skep_api::{ComponentSpec, ComposedPart, PartRole, Reference, RouteSpec, RouteTls, Service};
 
-use super::drops_shared_login;
-use super::passwords::secret_name;
 use crate::query::live::retention::applied;
 use crate::query::secrets::version::are_versions;
-use crate::query::updates::is_rolling_back;
+use crate::query::updates::{is_rolling_back, replaces_tasks};
 use crate::state::routes::merge::{RouteTable, key};
 use crate::state::{Change, Key, Object, Rollout, View};
-use crate::write::admit::blobs;
+use crate::write::admit::StackRequest;
 use crate::write::admit::rollout::note_rollouts;
+use crate::write::editing::replacement_warning;
+use crate::write::routes::drops_shared_login;
+use crate::write::routes::passwords::secret_name;
 
 /// Parts of the names of environment variables that usually hold secrets. Every Spin variable counts,
 /// because the app falls back to its default without an error.
 const SECRET_NAMES: [&str; 6] = ["SPIN_VARIABLE_", "PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL"];
 
-/// A warning for each password, address list and secret value that `changes` take from a service.
-pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
-    warnings(view, changes, false)
+/// The kind of request that makes the changes.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Occasion<'a> {
+    /// An update of one service, or any rollback.
+    Update,
+    Deploy(&'a StackRequest),
+    /// It ends every task, so none remains for which a protection would stay.
+    Restore,
 }
 
-/// The same. With `ends_tasks`, no task remains for which a protection would stay.
-pub(crate) fn warnings(view: &View, changes: &[Change], ends_tasks: bool) -> Vec<String> {
+/// A warning for each password, address list, secret value, mount and so on that `changes` take from
+/// a service.
+pub fn removal_warnings(view: &View, changes: &[Change]) -> Vec<String> {
+    losses(view, changes, Occasion::Update)
+}
+
+/// Applies the module's table to the whole swarm's `view`. Each line names its service.
+#[doc(hidden)]
+pub fn losses(view: &View, changes: &[Change], occasion: Occasion<'_>) -> Vec<String> {
     let service_of = |change: &Change| match change {
         Change::Create(Object::Service(it)) | Change::Update(Object::Service(it)) => Some(it.id),
         Change::Remove(Key::Service(id)) => Some(*id),
@@ -36,19 +67,17 @@ pub(crate) fn warnings(view: &View, changes: &[Change], ends_tasks: bool) -> Vec
     let after = applied(view, &changes);
     // A route may move to another service of the request.
     let declared = RouteTable::new(written.iter().flat_map(|id| after.declared_routes(*id)));
-    let mut warnings = Vec::new();
-    for stored in written.iter().filter_map(|id| view.service(*id)) {
-        let mut removed = protections(view, &after, stored, &declared, ends_tasks);
-        if let Some(next) = after.service(stored.id) {
-            removed.extend(values(&stored.spec.task.component, &next.spec.task.component));
-            removed.extend(restored_secrets(view, stored, next));
-            removed.extend(middleware(stored, next));
-            removed.extend(restored_blobs(stored, next));
-        } else if crate::query::targets::pin::all(view).any(|pin| pin.service == stored.id) {
-            removed.push("removes it from pinned nodes too, and ends those pins".to_owned());
-        }
-        let name = &stored.spec.name;
-        warnings.extend(removed.iter().map(|what| format!("service {name}: this change {what}")));
+    let added = written.iter().filter_map(|id| after.service(*id));
+    let added = Vec::from_iter(added.filter(|it| view.service_named(&it.spec.name).is_none()));
+    let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+    for stored in written.iter().filter(|id| seen.insert(**id)).filter_map(|id| view.service(*id)) {
+        let mut lost = protections(view, &after, stored, &declared, occasion);
+        lost.extend(of_service((view, &after), stored, &added, occasion));
+        warnings.extend(lost.iter().map(|what| line(stored, what)));
+        // A rollback's history has that code.
+        let next = after.service(stored.id).filter(|next| !is_rolling_back(next));
+        warnings
+            .extend(next.and_then(|it| replacement_warning(stored, &it.spec.task.component.image)));
         for route in after.declared_routes(stored.id) {
             for (owner, other) in after.declared_routes_at(&route.host) {
                 if drops_shared_login(view.declared_routes(stored.id), route, other) {
@@ -61,7 +90,50 @@ pub(crate) fn warnings(view: &View, changes: &[Change], ends_tasks: bool) -> Vec
             }
         }
     }
+    // Without `--prune`, a renamed service stays under its old name too.
+    if let Occasion::Deploy(request) = occasion
+        && added.iter().any(|it| crate::write::admit::blobs::place(&it.spec).is_some())
+    {
+        let is_left_out =
+            |it: &&Service| request.services.iter().all(|spec| spec.name != it.spec.name);
+        let left = after.stack_services(&request.stack).filter(is_left_out);
+        warnings.extend(left.filter_map(|it| Some(line(it, &data::blobs(it, None, &added)?))));
+    }
     warnings
+}
+
+fn line(service: &Service, what: &str) -> String {
+    format!("service {}: this change {what}", service.spec.name)
+}
+
+/// The losses of one service, except those of its routes.
+fn of_service(
+    (view, after): (&View, &View),
+    stored: &Service,
+    added: &[&Service],
+    occasion: Occasion<'_>,
+) -> Vec<String> {
+    // Another kind of mode needs a new service of the same name.
+    let (same, next) = (after.service(stored.id), after.service_named(&stored.spec.name));
+    let mut lost = Vec::new();
+    if let Some(next) = next {
+        lost.extend(values(&stored.spec.task.component, &next.spec.task.component));
+        lost.extend(restored_secrets(view, stored, next));
+        lost.extend(middleware(stored, next));
+        lost.extend(data::servers(&stored.spec, &next.spec));
+    }
+    if same.is_none() && crate::query::targets::pin::all(view).any(|pin| pin.service == stored.id) {
+        lost.push("removes it from pinned nodes too, and ends those pins".to_owned());
+    }
+    lost.extend(data::mounts(after, stored, next));
+    lost.extend(data::blobs(stored, next, added));
+    lost.extend(data::backups(after, stored));
+    lost.extend(data::layers(
+        view,
+        stored,
+        same.filter(|_| !matches!(occasion, Occasion::Restore)),
+    ));
+    lost
 }
 
 fn protections(
@@ -69,8 +141,14 @@ fn protections(
     after: &View,
     stored: &Service,
     declared: &RouteTable<'_>,
-    ends_tasks: bool,
+    occasion: Occasion<'_>,
 ) -> Vec<String> {
+    let ends_tasks = matches!(occasion, Occasion::Restore);
+    // `route maintenance off` is an update that changes nothing else.
+    let is_switch = matches!(occasion, Occasion::Update)
+        && after.service(stored.id).is_some_and(|next| {
+            !is_rolling_back(next) && !replaces_tasks(&stored.spec, &next.spec)
+        });
     let [before, in_force] = [view, after].map(|view| RouteTable::new(view.routes_of(stored.id)));
     let mut until =
         "; the protection stays until the tasks that were deployed with it have gone".to_owned();
@@ -82,16 +160,22 @@ fn protections(
     let mut found = Vec::new();
     for at @ (host, path) in BTreeSet::from_iter(routes.map(key)) {
         let Some(old) = before.find(at) else { continue };
-        let lost_now = losses(old, in_force.find(at));
-        for loss in losses(old, declared.find(at)) {
+        let lost_now = of_route(old, in_force.find(at));
+        for loss in of_route(old, declared.find(at)) {
             let until = if ends_tasks || lost_now.contains(&loss) { "" } else { &until };
             found.push(format!("{loss} of route {host}{path}{until}"));
         }
+        let is_opened = old.maintenance.is_some()
+            && declared.find(at).is_some_and(|new| new.maintenance.is_none());
+        found.extend(
+            (is_opened && !is_switch)
+                .then(|| format!("ends the maintenance of route {host}{path}")),
+        );
     }
     found
 }
 
-fn losses(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<String> {
+fn of_route(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<String> {
     let password = secret_name(old).and_then(|old| match new.and_then(secret_name) {
         None => Some(format!("removes the password (`basic_auth: {old}`)")),
         Some(new) => (new != old).then(|| format!("replaces {old} with {new} as the `basic_auth`")),
@@ -104,7 +188,11 @@ fn losses(old: &RouteSpec, new: Option<&RouteSpec>) -> Vec<String> {
         };
         Some(format!("{verb} the address list (`allow_from`)"))
     });
-    password.into_iter().chain(addresses).collect()
+    let limit = new.filter(|new| old.rate_limit.is_some() && new.rate_limit.is_none());
+    let limit = limit.map(|_| "removes the `rate_limit`".to_owned());
+    let tls = new.filter(|new| old.tls != RouteTls::Off && new.tls == RouteTls::Off);
+    let tls = tls.map(|_| "turns off the `tls`".to_owned());
+    [password, addresses, limit, tls].into_iter().flatten().collect()
 }
 
 /// Middleware often checks a login. Another tag of its image is not a removal.
@@ -117,13 +205,6 @@ fn middleware(stored: &Service, next: &Service) -> Vec<String> {
     let is_replaced = stored.spec.task.component.image != next.spec.task.component.image;
     let removed = old.difference(&new).filter(|_| is_replaced);
     removed.map(|name| format!("removes the middleware {name}")).collect()
-}
-
-/// Any other update gets this warning when its blobs are placed.
-fn restored_blobs(stored: &Service, next: &Service) -> Option<String> {
-    let (old, new) = (blobs::place(&stored.spec)?, blobs::place(&next.spec)?);
-    (is_rolling_back(next) && old != new)
-        .then(|| format!("returns to the blobs in {new}; those in {old} are not copied"))
 }
 
 /// The undoing of a failed or aborted update takes back the secret values that it brought.

@@ -1,0 +1,44 @@
+//! The dependents of a resource, as every client requests and shows them.
+
+use std::fmt;
+
+use crate::{UserChannel, pb};
+
+/// Asks a node for the dependents of a resource. A failure gives one entry which says so.
+#[doc(hidden)]
+pub async fn dependents(
+    mut node: pb::node_control_client::NodeControlClient<UserChannel>,
+    kind: pb::ResourceKind,
+    name: &str,
+) -> Vec<pb::Dependent> {
+    let request = pb::ListDependentsRequest { name: name.to_owned(), kind: kind.into() };
+    match Box::pin(node.list_dependents(request)).await {
+        Ok(response) => response.into_inner().dependents,
+        Err(status) if crate::is_unknown_call(&status) => {
+            vec![pb::Dependent::unknown("this node needs an upgrade to tell")]
+        }
+        Err(status) => vec![pb::Dependent::unknown(status.message())],
+    }
+}
+
+#[doc(hidden)]
+impl pb::Dependent {
+    /// The kind of an entry that stands for dependents which could not be listed.
+    pub const UNKNOWN: &'static str = "unknown";
+
+    pub fn new(kind: &str, name: &str, reason: &str, blocks_removal: bool) -> Self {
+        Self { kind: kind.into(), name: name.into(), reason: reason.into(), blocks_removal }
+    }
+
+    pub fn unknown(reason: &str) -> Self {
+        Self::new(Self::UNKNOWN, "", reason, false)
+    }
+}
+
+/// As in `service web (asleep)`.
+impl fmt::Display for pb::Dependent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let space = if self.name.is_empty() { "" } else { " " };
+        write!(f, "{}{space}{} ({})", self.kind, self.name, self.reason)
+    }
+}

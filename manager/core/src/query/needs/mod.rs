@@ -1,0 +1,263 @@
+//! Which services and operations need a volume, store, image, secret, config or network. Every `rm`,
+//! `prune` and `inspect` asks this.
+//!
+//! | dependent | volume | store, image, secret, config, network |
+//! |---|---|---|
+//! | a service's current version | blocks while a task runs on that node | blocks |
+//! | an earlier [live version](super::live), such as a pinned one | blocks | blocks |
+//! | the target of a rollback: a previous version, a revision or a save | spares | spares |
+//! | a move | blocks, once it has a destination | |
+//! | an unfinished restore of the stack | blocks | blocks a store |
+//! | a route, an upstream or loan, the web UI, the backups | | blocks a secret |
+//! | the tenants, with which it is shared | | spares an image |
+//!
+//! Every dependent spares the resource from a prune. One that *blocks* also refuses its removal by
+//! name. With `--compat swarm`, only blocking ones count for secrets, configs and networks.
+
+mod kinds;
+mod refusal;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use skep_api::{
+    Compat, Config, Digest, Error, Id, Image, Network, Node, RevisionOrigin, Secret, Service,
+    ServiceSpec, Task, TaskState,
+};
+
+pub use self::refusal::Removal;
+use super::live::{self, live_versions};
+use super::moves::hostname;
+use super::targets::pin;
+use super::updates::is_rolling_back;
+use crate::state::{RevisionSpec, SharedImages, StackRevision, View};
+
+/// Something that can be removed.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Resource<'a> {
+    /// The copy on `node`, or any copy.
+    Volume {
+        name: &'a str,
+        node: Option<Id<Node>>,
+    },
+    /// `node` is set for a per-node store.
+    Store {
+        owner: &'a str,
+        label: &'a str,
+        node: Option<Id<Node>>,
+    },
+    /// The tags that would go, and the content if that would go too. Errors call it `name`.
+    Image {
+        name: &'a str,
+        tags: &'a [String],
+        digest: Option<Digest>,
+    },
+    Secret(&'a Secret),
+    Config(&'a Config),
+    Network(&'a Network),
+}
+
+/// A service, revision or operation that needs a resource.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Dependent {
+    /// A noun such as `service`, `revision` or `route`.
+    pub kind: &'static str,
+    pub name: String,
+    /// Its state, or how it uses the resource.
+    pub reason: String,
+    /// Whether it refuses a removal by name.
+    pub blocks: bool,
+    /// The stack that owns it; empty for the swarm.
+    stack: String,
+    cause: Cause,
+}
+
+#[derive(Debug, Clone)]
+enum Cause {
+    Current(Id<Service>),
+    Earlier(Id<Service>),
+    Rollback,
+    /// With its refusal, if it blocks.
+    Other(Option<Error>),
+}
+
+/// The dependents of one resource.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Needs<'a> {
+    /// Those that block come first.
+    pub dependents: Vec<Dependent>,
+    view: &'a View,
+    resource: Resource<'a>,
+}
+
+impl View {
+    /// Applies the module's table.
+    #[doc(hidden)]
+    pub fn needs<'a>(&'a self, resource: Resource<'a>) -> Needs<'a> {
+        let mut needs = Needs { dependents: Vec::new(), view: self, resource };
+        let mut live = BTreeSet::new();
+        for service in self.services() {
+            let found = needs.of_live_version(service);
+            live.extend(found.is_some().then_some(service.spec.name.as_str()));
+            let found = found.or_else(|| needs.of_previous_version(service));
+            needs.dependents.extend(found);
+        }
+        needs.dependents.sort_by(|a, b| a.name.cmp(&b.name));
+        needs.add_revisions(&live);
+        needs.add_others();
+        let is_dockers =
+            matches!(resource, Resource::Secret(_) | Resource::Config(_) | Resource::Network(_));
+        needs.dependents.retain(|it| it.blocks || !is_dockers || self.compat() == Compat::Skep);
+        needs.dependents.sort_by_key(|it| (!it.blocks, !matches!(it.cause, Cause::Current(_))));
+        needs
+    }
+
+    /// The images that rollbacks need, as their specs name them and by digest.
+    #[doc(hidden)]
+    pub fn rollback_images(&self) -> impl Iterator<Item = String> {
+        let revisions = self.revision_specs().map(|(_, spec)| spec);
+        #[cfg(feature = "planted-bugs")]
+        let revisions = revisions
+            .filter(|_| !crate::planted::is_planted(crate::planted::Bug::RevisionImagesPruned));
+        let earlier = self.services().flat_map(|service| rollback_specs(service, true));
+        revisions.chain(earlier).flat_map(|spec| {
+            let image = &spec.task.component.image;
+            [image.as_str()].into_iter().chain(digest_in(image)).map(str::to_owned)
+        })
+    }
+
+    /// The shared images, by name.
+    pub fn shared_images(&self) -> impl Iterator<Item = &Image> {
+        let all = self.get::<SharedImages>(SharedImages::KEY).into_iter().flat_map(|all| &all.0);
+        all.filter_map(|(name, id)| self.image_named(name).filter(|image| image.id == *id))
+            .filter(|image| self.tenant_of_stack(&image.meta.stack).is_none())
+    }
+
+    /// All images that have a dependent. A prune would otherwise ask for each of thousands.
+    #[doc(hidden)]
+    pub fn images_with_dependents(&self) -> BTreeSet<String> {
+        let shared = self.shared_images().map(|image| image.info.digest.to_string());
+        let live = live::live_images(self).map(str::to_owned);
+        live.chain(self.rollback_images()).chain(shared).collect()
+    }
+}
+
+impl Needs<'_> {
+    /// Keeps the dependents that a credential for the stack `scope` may see.
+    #[must_use]
+    pub fn within(mut self, scope: Option<&str>) -> Self {
+        let view = self.view;
+        self.dependents.retain(|it| scope.is_none_or(|scope| view.is_in_scope(scope, &it.stack)));
+        self
+    }
+
+    fn of_live_version(&self, service: &Service) -> Option<Dependent> {
+        let view = self.view;
+        let uses = |spec: &ServiceSpec| self.is_used_by(Some(service), spec);
+        // Finding the live versions reads every task.
+        let mut known = view.specs_of(service.id).chain([&service.spec]).chain(&service.previous);
+        known.find(|spec| uses(spec))?;
+        let is_earlier = live_versions(view, service).iter().skip(1).any(|it| uses(it.spec));
+        let is_current = uses(&service.spec);
+        let has_task = self.task_of(service).is_some();
+        let blocks = match self.resource {
+            // The target of a rollback is the current version, before all its tasks exist.
+            Resource::Volume { .. } => is_earlier || has_task || is_rolling_back(service),
+            Resource::Store { .. } | Resource::Image { .. } => true,
+            _ => has_task || live::needs(view, service, &uses),
+        };
+        let (cause, reason) = match (is_current, is_earlier) {
+            (true, _) => (Cause::Current(service.id), state_of(view, service).to_owned()),
+            (false, true) => (Cause::Earlier(service.id), self.why_earlier(service)),
+            (false, false) => return None,
+        };
+        Some(Dependent { blocks, ..Dependent::service(service, reason, cause) })
+    }
+
+    fn why_earlier(&self, service: &Service) -> String {
+        let mut pins = pin::all(self.view).filter(|pin| pin.service == service.id);
+        let pin = pins.find(|pin| {
+            let spec = self.view.spec(service.id, pin.version());
+            spec.is_some_and(|spec| self.is_used_by(Some(service), spec))
+        });
+        match pin {
+            Some(pin) => format!("its version that is pinned on {}", hostname(self.view, pin.node)),
+            None => "an earlier version that is still live".to_owned(),
+        }
+    }
+
+    fn of_previous_version(&self, service: &Service) -> Option<Dependent> {
+        let is_image = matches!(self.resource, Resource::Image { .. });
+        rollback_specs(service, is_image).find(|spec| self.is_used_by(Some(service), spec))?;
+        Some(Dependent::service(service, "for a rollback".to_owned(), Cause::Rollback))
+    }
+
+    /// A revision adds nothing about a service in `live`, which needs the resource anyway.
+    fn add_revisions(&mut self, live: &BTreeSet<&str>) {
+        let view = self.view;
+        let specs = view.all::<RevisionSpec>().filter(|(_, stored)| {
+            let service = view.service_named(&stored.spec.name);
+            !live.contains(stored.spec.name.as_str()) && self.is_used_by(service, &stored.spec)
+        });
+        let specs = BTreeSet::from_iter(specs.filter_map(|(key, _)| key.rsplit_once('/')));
+        let mut seen = BTreeSet::new();
+        for (key, entry) in view.all::<StackRevision>() {
+            let stack = key.rsplit_once('/').map_or(key, |(stack, _)| stack);
+            if entry.services.values().any(|digest| specs.contains(&(stack, digest.as_str())))
+                && seen.insert((stack, &entry.id))
+            {
+                let is_save = matches!(entry.provenance.origin, Some(RevisionOrigin::Save(_)));
+                self.dependents.push(Dependent {
+                    kind: if is_save { "save" } else { "revision" },
+                    name: entry.id.clone(),
+                    reason: format!("for a rollback of stack {stack}"),
+                    blocks: false,
+                    stack: stack.to_owned(),
+                    cause: Cause::Rollback,
+                });
+            }
+        }
+    }
+}
+
+impl Dependent {
+    fn service(service: &Service, reason: String, cause: Cause) -> Self {
+        let (name, stack) = (service.spec.name.clone(), service.meta.stack.clone());
+        Self { kind: "service", name, reason, blocks: false, stack, cause }
+    }
+}
+
+/// Whether a service runs, or how it rests.
+fn state_of(view: &View, service: &Service) -> &'static str {
+    let runs = |task: &Task| task.is_wanted() && task.status.state == TaskState::Running;
+    match service.replicas() {
+        _ if view.tasks_of(service.id).any(runs) => "running",
+        _ if service.is_asleep() => "asleep",
+        Some(0) if skep_api::standalone::is_marked(&service.spec) => "stopped",
+        Some(0) => "scaled to zero",
+        _ if service.spec.mode.is_job() => "between runs",
+        _ => "not running",
+    }
+}
+
+/// The previous spec of a service and, `with_other_image`, the last one that had another image.
+fn rollback_specs(service: &Service, with_other_image: bool) -> impl Iterator<Item = &ServiceSpec> {
+    let current = digest_in(&service.spec.task.component.image);
+    let mut history = service.history.iter().rev().map(|it| &*it.spec);
+    let other = history.find(|it| {
+        with_other_image
+            && digest_in(&it.task.component.image).is_some_and(|it| Some(it) != current)
+    });
+    service.previous.as_deref().into_iter().chain(other)
+}
+
+fn digest_in(image: &str) -> Option<&str> {
+    Some(image.rsplit_once('@')?.1)
+}

@@ -1,0 +1,140 @@
+//! The data that a service stops using, backing up or keeping.
+
+use std::collections::BTreeSet;
+
+use skep_api::{
+    BLOBS_DIRECTORY, ExternalServer, Mount, MountKind, Service, ServiceSpec, StoreSpec, Task,
+};
+
+use crate::query::mounts::mounted_by;
+use crate::query::nodes::suits;
+use crate::query::updates::replaces_tasks;
+use crate::state::labels::volumes_of;
+use crate::state::{BackupSettings, NodeFaults, Pin, View, name_some};
+use crate::write::admit::blobs;
+
+/// The volumes and host paths that `next` no longer mounts. For a removed service, only the volumes
+/// count that no other service mounts.
+pub(super) fn mounts(after: &View, stored: &Service, next: Option<&Service>) -> Vec<String> {
+    let mut lost = Vec::new();
+    for mount in &stored.spec.task.component.mounts {
+        let Some(source) = source(mount).filter(|_| blobs::mount(&stored.spec) != Some(mount))
+        else {
+            continue;
+        };
+        let target = &mount.target;
+        let Some(next) = next else {
+            let is_left = is_abandoned(after, stored, mount);
+            lost.extend(is_left.then(|| format!("leaves {source} unused; its files stay")));
+            continue;
+        };
+        let mut kept = next.spec.task.component.mounts.iter();
+        if kept.clone().all(|it| self::source(it).as_ref() != Some(&source)) {
+            lost.push(match kept.find(|it| it.target == *target).and_then(self::source) {
+                Some(new) => {
+                    format!("mounts {new} instead of {source} at {target}; no file is copied")
+                }
+                None => format!("removes the mount of {source} at {target}; its files stay"),
+            });
+        }
+    }
+    lost
+}
+
+fn source(mount: &Mount) -> Option<String> {
+    match &mount.kind {
+        MountKind::Volume { source, .. } => source.as_ref().map(|name| format!("volume {name}")),
+        MountKind::Bind { source } => Some(source.clone()),
+        MountKind::Tmpfs { .. } => None,
+    }
+}
+
+/// Whether `mount` of the removed service `stored` has a volume that no service mounts.
+fn is_abandoned(after: &View, stored: &Service, mount: &Mount) -> bool {
+    let names = |service: &Service, spec: &ServiceSpec| {
+        BTreeSet::from_iter(mounted_by(after, (service.id, ""), spec).into_iter().map(|it| it.0))
+    };
+    let mut alone = ServiceSpec::clone(&stored.spec);
+    alone.task.component.mounts = vec![mount.clone()];
+    let own = names(stored, &alone);
+    !own.is_empty() && after.services().all(|it| names(it, &it.spec).is_disjoint(&own))
+}
+
+/// The blobs that stay behind. Their default volume is named after the service, so a rename, which
+/// adds one of the services in `added`, starts without them.
+pub(super) fn blobs(
+    stored: &Service,
+    next: Option<&Service>,
+    added: &[&Service],
+) -> Option<String> {
+    let old = blobs::place(&stored.spec)?;
+    if let Some(next) = next {
+        return match blobs::place(&next.spec) {
+            Some(new) if new == old => None,
+            Some(new) => Some(format!("keeps its blobs in {new}; those in {old} are not copied")),
+            None => Some(format!("leaves its blobs in {old} unused")),
+        };
+    }
+    let places =
+        added.iter().filter_map(|it| Some((it.spec.name.clone(), blobs::place(&it.spec)?)));
+    let (heirs, others): (Vec<_>, Vec<_>) = places.partition(|(_, place)| *place == old);
+    let fix = match blobs::mount(&stored.spec) {
+        Some(_) => format!("mount that at {BLOBS_DIRECTORY}"),
+        None => "name that bucket in the option `blobs`".to_owned(),
+    };
+    heirs.is_empty().then(|| match name_some(others.into_iter().map(|it| it.0)) {
+        Some(new) => format!(
+            "leaves its blobs in {old}, and starts {new} without them; after a rename, {fix}"
+        ),
+        None => format!("leaves its blobs in {old} unused"),
+    })
+}
+
+/// The volumes that no service chooses for backups any more.
+pub(super) fn backups(after: &View, stored: &Service) -> Vec<String> {
+    let mut lost = volumes_of(&stored.spec);
+    lost.retain(|name| {
+        BackupSettings::of(after).is_some()
+            && after.services().all(|it| !after.service_settings(it).backup_volumes.contains(name))
+    });
+    lost.iter().map(|name| format!("ends the backups of volume {name}")).collect()
+}
+
+/// The addresses of external servers that `new` no longer uses, as after a failover that only
+/// `service update` knows of.
+pub(super) fn servers(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    let [old, new] = [old, new].map(|spec| {
+        let bound = ExternalServer::of(spec).into_iter().flat_map(|it| it.addresses);
+        let stores = StoreSpec::declared(&spec.labels).into_values().filter_map(|it| it.redis);
+        let stores = stores.map(|it| format!("{}:{}", it.host, it.port));
+        BTreeSet::from_iter(bound.map(|it| it.to_string()).chain(stores))
+    });
+    let lost = name_some(old.difference(&new).cloned())?;
+    Some(match name_some(new.difference(&old).cloned()) {
+        Some(new) => format!("replaces {lost} with {new} as the address of its external server"),
+        None => format!("stops using the external server at {lost}"),
+    })
+}
+
+/// The tasks that end although their nodes report files in their writable layers. `next` is `None`
+/// if all end.
+pub(super) fn layers(view: &View, stored: &Service, next: Option<&Service>) -> Option<String> {
+    let has_written = |task: &Task| {
+        let faults = task.node.and_then(|node| view.get::<NodeFaults>(&node.to_string()));
+        faults.is_some_and(|it| it.written_layers.contains(&task.id))
+    };
+    let ends = |task: &Task| {
+        let Some(next) = next else { return true };
+        let is_surplus = next.replicas() == Some(0) && !next.is_asleep();
+        let is_excluded =
+            task.node.and_then(|it| view.node(it)).is_some_and(|it| !suits(view, next, it));
+        let is_replaced = view.spec_of(task).is_some_and(|own| replaces_tasks(own, &next.spec));
+        (is_surplus || is_excluded || is_replaced) && Pin::of_task(view, task).is_none()
+    };
+    let tasks = view.tasks_of(stored.id).filter(|it| it.is_active() && has_written(it) && ends(it));
+    let tasks = name_some(tasks.map(|task| task.short_name(&stored.spec.name)))?;
+    Some(format!(
+        "deletes the files that {tasks} wrote outside its volumes (the writable layer); to keep such \
+         files, mount a volume there"
+    ))
+}

@@ -1,0 +1,185 @@
+//! The dependents of a resource, and the removal of the node's volumes and images that have none.
+//!
+//! A manager answers from its own state. A worker asks the leader about a volume, which may be the
+//! only copy. Its images can be downloaded again, so only its own tasks count for those.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skep_api::{Caller, Digest, Error, ErrorKind, ImageInfo, Pruning, Records, Result};
+use skep_wire::from_status;
+use skep_wire::pb::volume_removals_client::VolumeRemovalsClient;
+use skep_wire::pb::{self, Dependent, ResourceKind};
+
+use crate::swarm::{State, Swarm};
+
+/// How long an `inspect` on a worker waits for the leader.
+const LIST_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The part of an image that goes when one of its names is removed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ImageRemoval {
+    /// The tags that go.
+    pub tags: Vec<String>,
+    /// The image's digest, unless it keeps another tag.
+    pub digest: Option<Digest>,
+}
+
+impl ImageRemoval {
+    fn of(name: &str, ImageInfo { mut tags, digest, .. }: ImageInfo) -> Self {
+        let is_whole =
+            tags.len() <= 1 || digest.hex().starts_with(name.trim_start_matches("sha256:"));
+        tags.retain(|tag| is_whole || matches!(tag.strip_prefix(name), Some("" | ":latest")));
+        Self { tags, digest: is_whole.then_some(digest) }
+    }
+}
+
+impl Swarm {
+    pub(crate) async fn dependents(
+        &self,
+        by: Caller,
+        request: &pb::ListDependentsRequest,
+    ) -> Result<Vec<Dependent>> {
+        let (name, kind) = (request.name.as_str(), request.kind());
+        let (channel, node, is_managed) = match &*self.state().await {
+            State::Member(it) => (it.channel.clone(), it.peer().node, it.worker().is_managed()),
+            State::Locked(_) => return Err(crate::routes::locked()),
+            _ => return Ok(Vec::new()),
+        };
+        let image = match self.tenant_call(by).await? {
+            _ if kind != ResourceKind::Image => None,
+            Some(tenant) => tenant.image(name).ok(),
+            None => self.images().inspect(name).ok(),
+        };
+        let image = image.map(|image| ImageRemoval::of(name, image));
+        if let Some(manager) = self.manager().await {
+            return manager.dependents(by, request, (node, image.as_ref()));
+        }
+        if kind == ResourceKind::Image {
+            return Ok(self.image_dependents_here(image.and_then(|it| it.digest)).await);
+        }
+        if kind == ResourceKind::Volume && is_managed {
+            let mut leader = VolumeRemovalsClient::new(channel);
+            let call =
+                leader.list_volume_dependents(pb::CheckVolumeRemovalRequest { name: name.into() });
+            if let Ok(Ok(listed)) = tokio::time::timeout(LIST_WAIT_MAX, Box::pin(call)).await {
+                return Ok(listed.into_inner().dependents);
+            }
+        }
+        let volumes = self.volumes().await?.into_iter();
+        let own = volumes.filter(|it| kind == ResourceKind::Volume && it.name == name);
+        let tasks =
+            own.flat_map(|it| it.used_by).map(|id| Dependent::new("task", &id, "running", true));
+        Ok(tasks.chain([Dependent::unknown("no manager has told this node")]).collect())
+    }
+
+    /// The tasks on this node that run an image, or else the node if it keeps that.
+    async fn image_dependents_here(&self, image: Option<Digest>) -> Vec<Dependent> {
+        let Some(image) = image else { return Vec::new() };
+        let (tasks, digest) = (self.tasks_here().await, image.to_string());
+        let tasks = tasks
+            .iter()
+            .filter(|it| !it.state.is_terminal() && it.task.grant.image.ends_with(&digest));
+        let mut found =
+            Vec::from_iter(tasks.map(|it| Dependent::new("task", &it.task.name, "running", true)));
+        if found.is_empty() && Box::pin(self.images_to_keep()).await.contains(&image) {
+            found.push(Dependent::new("node", "", "to start or roll back a task", false));
+        }
+        found
+    }
+
+    /// Refuses to remove an image used by a local task or by a service known to this node.
+    pub(crate) async fn refuse_used_image(&self, name: &str) -> Result<()> {
+        let Ok(image) = self.images().inspect(name) else { return Ok(()) };
+        let image = ImageRemoval::of(name, image);
+        if let Some(manager) = self.manager().await {
+            manager.check_image_removal(name, &image)?;
+        }
+        let here = self.image_dependents_here(image.digest).await;
+        let Some(task) = here.iter().find(|it| it.blocks_removal) else { return Ok(()) };
+        let message = format!("conflict: image {name} is used by task {}", task.name);
+        Err(Error::new(ErrorKind::AlreadyExists, message).hint("move or remove its service first"))
+    }
+
+    /// The images that no clean-up may remove: those that services run, that this node may have to
+    /// start without a manager, and that a rollback needs.
+    pub(crate) async fn images_to_keep(&self) -> BTreeSet<Digest> {
+        let store = self.images();
+        // A service whose image was not pinned uses whatever that name stands for here.
+        let digest = |name: String| Some(store.inspect(&name).ok()?.digest);
+        let mut names = BTreeSet::from_iter(self.images_in_use().await);
+        if let State::Member(member) = &*self.state().await {
+            names.extend(member.worker().images());
+        }
+        let used = Vec::from_iter(names.into_iter().filter_map(digest));
+        let mut kept = BTreeSet::from_iter(used.iter().flat_map(|it| store.rollback_images(*it)));
+        kept.extend(used);
+        if let Some(manager) = self.manager().await {
+            kept.extend(manager.images_with_dependents().into_iter().filter_map(digest));
+        }
+        kept
+    }
+
+    /// Removes a volume that no dependent blocks.
+    pub(crate) async fn remove_volume(&self, by: Caller, request: &pb::VolumeByName) -> Result<()> {
+        let (volumes, name) = (self.volume_store().await?, &request.name);
+        let volume = volumes.inspect(name)?;
+        if volume.anonymous_of.is_none() && volume.used_by.is_empty() {
+            match self.check_volume_removal(by, name, None).await {
+                Err(error) if request.force && error.kind == ErrorKind::Unavailable => {}
+                checked => checked?,
+            }
+        }
+        Ok(volumes.remove(name).await?)
+    }
+
+    /// Removes a volume that has no dependent.
+    pub(crate) async fn prune_volume(&self, name: &str) -> Result<()> {
+        let volumes = self.volume_store().await?;
+        if volumes.inspect(name)?.anonymous_of.is_none() {
+            self.check_volume_removal(Caller::Local, name, Some(Pruning::default())).await?;
+        }
+        Ok(volumes.remove(name).await?)
+    }
+
+    async fn check_volume_removal(
+        &self,
+        by: Caller,
+        name: &str,
+        pruning: Option<Pruning>,
+    ) -> Result<()> {
+        use tonic::Code::{FailedPrecondition, PermissionDenied, Unimplemented};
+        /// Long enough for an election.
+        const WAIT_MAX: Duration = Duration::from_secs(10);
+
+        let (channel, node) = match &*self.state().await {
+            State::Member(member) => (member.channel.clone(), member.peer().node),
+            _ => return Err(self.no_swarm()),
+        };
+        if let Some(manager) = self.manager().await {
+            return manager.check_volume_removal(by, (name, node), pruning.as_ref());
+        }
+        let (mut records, is_named) = (Records::default(), pruning.is_none());
+        pruning.iter().for_each(|pruning| records.put(pruning));
+        let mut request = tonic::Request::new(pb::CheckVolumeRemovalRequest { name: name.into() });
+        skep_wire::attach_records(request.metadata_mut(), &records)?;
+        let mut leader = VolumeRemovalsClient::new(channel);
+        let call = leader.check_volume_removal(request);
+        match tokio::time::timeout(WAIT_MAX, Box::pin(call)).await {
+            Ok(Ok(_)) => Ok(()),
+            // The managers predate live versions, or have removed this node. A removed node can still
+            // hold a service's only data, so the user must name the volume.
+            Ok(Err(status)) if status.code() == Unimplemented => Ok(()),
+            Ok(Err(status)) if status.code() == PermissionDenied && is_named => Ok(()),
+            Ok(Err(status)) if status.code() == FailedPrecondition => Err(from_status(&status)),
+            _ => {
+                let message =
+                    format!("remove {name}: no manager confirms that the volume is unused");
+                Err(Error::new(ErrorKind::Unavailable, message).hint(format!(
+                    "a service may need it; try again, or run `skep volume rm --force {name}`"
+                )))
+            }
+        }
+    }
+}
