@@ -87,6 +87,9 @@ pub const STANDARD_TYPES: &str = "standard-types";
 pub const STANDBY: &str = "standby";
 /// The node runs Spin apps that have no component.
 pub const STATIC_APPS: &str = "static-apps";
+/// The node applies the option `static_files`.
+#[doc(hidden)]
+pub const STATIC_FILES: &str = "static-files";
 /// The node serves static sites.
 pub const STATIC_SITES: &str = "static-sites";
 /// The node can be the home node of a store.
@@ -145,6 +148,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (RUN_0_3_FIRST, 6),
     (SCHEDULES, 9),
     (STATIC_APPS, 6),
+    (STATIC_FILES, 10),
     (STATIC_SITES, 7),
     (SITE_RULES, 7),
     (STANDARD_TYPES, 7),

@@ -71,6 +71,10 @@ pub struct GrantExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stall_timeout: Option<std::time::Duration>,
+    /// The option `static_files`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub static_files: Vec<crate::StaticFiles>,
     /// The option `any_listener`.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -119,3 +119,8 @@ pub const UPSTREAMS_LEVEL: u32 = 9;
 pub const VOLUME_FILL_LEVEL: u32 = 9;
 /// Managers record the moves of volumes, and nodes run their jobs.
 pub const VOLUME_MOVES_LEVEL: u32 = 9;
+
+// Release 0.7.0
+
+/// Managers pass the option `static_files` to workers.
+pub const STATIC_FILES_LEVEL: u32 = 10;

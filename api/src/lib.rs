@@ -77,6 +77,7 @@ mod spec;
 pub mod spin_abi;
 #[doc(hidden)]
 pub mod standalone;
+mod static_files;
 mod storage;
 mod store;
 mod store_group;
@@ -190,6 +191,8 @@ pub use spec::{
     Resources, RestartCondition, RestartPolicy, SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
     UpdateFailureAction, UpdateOrder,
 };
+#[doc(hidden)]
+pub use static_files::StaticFiles;
 pub use storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
 pub use store::{
     HostedStore, NodeStoreGrant, RedisServer, STORES_MAX, StoreHome, StoreIdentity, StoreLocation,

@@ -422,6 +422,16 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "static_files",
+        kind: Kind::List(|value| crate::StaticFiles::parse_list(value).map(drop)),
+        example: r#"["/static=/app/static"]"#,
+        help: "The directories of a task whose files the node serves before an HTTP component or \
+               a Node.js or Python server gets the request, as `PREFIX=DIRECTORY`. See \
+               [Static files](apps/servers.md#static-files).",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "stay_on_disconnect",
         kind: Kind::Flag,
         default: Some("false"),

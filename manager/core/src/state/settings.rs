@@ -76,6 +76,7 @@ pub(crate) struct ServiceSettings {
     pub(crate) nocopy: Vec<String>,
     pub(crate) fills_image_volumes: bool,
     pub(crate) any_listener: bool,
+    pub(crate) static_files: Vec<skep_api::StaticFiles>,
     pub(crate) layer_mib: Option<u32>,
     pub(crate) workers: Option<u32>,
     /// Whether it runs again before each update of a service that waits for it to complete.
@@ -164,6 +165,10 @@ impl ServiceSettings {
             fills_image_volumes: crate::ImageDefaults::of(&component)
                 .is_some_and(|it| it.fills_volumes),
             any_listener: labels.get("skep.any_listener").is_some_and(|text| text == "true"),
+            static_files: labels
+                .get(skep_api::StaticFiles::LABEL)
+                .and_then(|text| skep_api::StaticFiles::parse_list(text).ok())
+                .unwrap_or_default(),
             layer_mib: labels.get("skep.layer_mib").and_then(|text| text.parse().ok()),
             workers: labels.get("skep.workers").and_then(|text| text.parse().ok()),
             runs_before_update: spec.runs_before_update(),

@@ -35,6 +35,7 @@ mod overlay;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod port;
+mod public;
 mod range_locks;
 mod read_stream;
 mod resolve;

@@ -36,6 +36,7 @@ use super::request_log::{RequestName, Stopwatch};
 use super::routes::{Routed, Routes, Target};
 #[cfg(feature = "wasi-0-3")]
 use super::shared::{SHARED_REQUESTS_MAX, SharedComponent};
+use super::site::mapped::Mapped;
 use super::upload::UploadWatch;
 use crate::host::engine::Engines;
 use crate::host::http::AppHandler;
@@ -89,6 +90,7 @@ pub enum ServeError {
 pub(crate) struct Handler {
     pub(super) engines: Arc<Engines>,
     pub(super) routes: Routes,
+    static_files: Option<Arc<Mapped>>,
     /// Whether any component's instances are shared. The node's slots are then taken by instances,
     /// and not at admission.
     shares_instances: bool,
@@ -167,6 +169,7 @@ impl Handler {
             engines,
             shares_instances: routes.targets().iter().any(Target::is_shared),
             routes,
+            static_files: Mapped::new(&task.extension.grant.static_files, &task.tree),
             stops: task.stops.clone(),
             task,
             open: TaskTracker::new(),
@@ -358,11 +361,19 @@ impl Handler {
 
     async fn dispatch(
         self: &Arc<Self>,
-        request: BoxedRequest,
+        mut request: BoxedRequest,
         name: &RequestName,
         peer: SocketAddr,
         admission: Admission,
     ) -> HttpResponse {
+        // A health check is about the app.
+        if let Some(files) = self.static_files.as_ref().filter(|_| admission.lane == Lane::Traffic)
+        {
+            match Box::pin(files.serve(request, self.responses.token())).await {
+                Ok(response) => return response,
+                Err(unserved) => request = unserved,
+            }
+        }
         let (mut request, routed, answered, is_preview) = self.route(request, peer);
         let response = match routed {
             #[cfg(feature = "wasi-0-3")]

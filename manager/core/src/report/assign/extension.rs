@@ -17,6 +17,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.labels = settings.task_labels(spec, view.compat());
     extension.stores = settings.stores.clone();
     extension.any_listener = settings.any_listener;
+    extension.static_files.clone_from(&settings.static_files);
     extension.hosts = settings.extra_hosts.clone();
     extension.connections = settings.connections.clone();
     extension.devices = settings.devices.clone();

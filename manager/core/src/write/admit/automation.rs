@@ -72,6 +72,9 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     if spec.labels.contains_key(FileExposure::LABEL) {
         check_level(view, FileExposure::LABEL, NAMES_LEVEL)?;
     }
+    if spec.labels.contains_key(skep_api::StaticFiles::LABEL) {
+        check_level(view, skep_api::StaticFiles::LABEL, skep_api::levels::STATIC_FILES_LEVEL)?;
+    }
     if spec.labels.contains_key(skep_api::Upstream::LABEL) {
         check_level(view, skep_api::Upstream::LABEL, UPSTREAMS_LEVEL)?;
     }

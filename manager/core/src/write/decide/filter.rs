@@ -78,6 +78,7 @@ impl Filter {
             (capability::LAYERS, settings.is_some_and(|it| it.fills_image_volumes)),
             (capability::BLOB_BUCKETS, settings.is_some_and(|it| it.blobs.is_some())),
             (capability::UPSTREAMS, crate::write::admit::upstreams::has_any(view, task)),
+            (capability::STATIC_FILES, settings.is_some_and(|it| !it.static_files.is_empty())),
             (capability::LLM, settings.is_some_and(|it| it.llm.is_some())),
             (
                 capability::REPLICATED_STORES,

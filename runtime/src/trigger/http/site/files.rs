@@ -29,13 +29,13 @@ use crate::limits::memory::{Charge, MemoryBudget};
 /// The contents that a task keeps in memory, unless half of its limit is less.
 const CACHE_MAX: u64 = 32 << 20;
 /// What is read at once, and the largest file that is kept uncompressed.
-const CHUNK_MAX: u64 = 64 << 10;
+pub(super) const CHUNK_MAX: u64 = 64 << 10;
 /// The sizes that are compressed: worth the header, and quick enough for a request to wait.
 const COMPRESSED_SIZES: Range<u64> = 256..(8 << 20);
 /// The memory of a cache entry, without its path and contents.
 const ENTRY_COST: usize = 512;
 /// A task's share of the node's blocking threads.
-const READS_MAX: usize = 4;
+pub(super) const READS_MAX: usize = 4;
 /// The links in one path, as in Linux.
 const LINKS_MAX: usize = 40;
 
@@ -199,7 +199,7 @@ pub(super) fn real_path(root: &Dir, path: &Path) -> io::Result<String> {
 }
 
 /// A link that leaves the root is reported as a denied permission.
-fn is_missing(error: &io::Error) -> bool {
+pub(super) fn is_missing(error: &io::Error) -> bool {
     use ErrorKind::{InvalidFilename, NotADirectory, NotFound, PermissionDenied};
 
     matches!(error.kind(), NotFound | NotADirectory | InvalidFilename | PermissionDenied)

@@ -14,6 +14,7 @@
 
 mod files;
 mod logins;
+pub(super) mod mapped;
 mod request;
 mod rules;
 #[cfg(test)]
