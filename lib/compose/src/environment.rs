@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::budget::Budget;
-use crate::load::{Dialect, Options, ReadFile, read, text_of};
+use crate::load::{Compat, Dialect, Options, ReadFile, read, text_of};
 use crate::model::{EnvFile, Service};
 use crate::spec::dotenv;
 use crate::{ComposeError, path};
@@ -11,7 +11,7 @@ use crate::{ComposeError, path};
 type Variables = BTreeMap<String, Option<String>>;
 
 /// Merges a service's `env_file`s in order, then its own variables, and fills missing or empty
-/// values from the deployer's environment.
+/// values from the deployer's environment. So it does for build arguments without a value.
 ///
 /// The compose specification keeps an explicit value, even if empty.
 pub(crate) fn resolve(
@@ -40,6 +40,15 @@ pub(crate) fn resolve(
         }
     }
     service.environment = all;
+    // `docker stack deploy` builds nothing.
+    for (name, value) in service.build.args.iter_mut().filter(|_| options.compat != Compat::Swarm) {
+        if value.is_none()
+            && let Some(own) = deployer.get(name)
+        {
+            budget.charge_texts([own])?;
+            *value = Some(own.clone());
+        }
+    }
     Ok(())
 }
 
