@@ -96,6 +96,12 @@ variables! {
         meaning: "Whether the project's Dockerfile applies. `keep` is for a project whose last image \
                   was built without it, and ignores it while the project still builds that way.",
     }
+    SKEP_ACCEPT {
+        set_by: "You, usually in the override file of `skep up`",
+        read_by: "The build",
+        values: "The keys that the build's error gives, separated by commas",
+        meaning: "Accepts lines that Skep cannot follow, although that could lose or expose data.",
+    }
     SKEP_COPY {
         set_by: "You, the override file of `skep up`",
         read_by: "The build",
@@ -158,7 +164,7 @@ variables! {
         meaning: "`0` turns off snapshots of the app's dependencies.",
     }
     SKEP_UWSGI_STATIC {
-        set_by: "The build, from uWSGI's settings; the override file of `skep up`, in place of a proxy",
+        set_by: "The build, from uWSGI's settings; the override file of Skep 0.6.0",
         read_by: "The Python interpreter",
         values: "JSON, such as `[[\"static-map\", \"/static=/app/static\"]]`",
         meaning: "Serves static files before the app. Each pair is one of uWSGI's settings \

@@ -20,7 +20,7 @@ mod formats;
 mod perform;
 mod plan;
 
-pub use diagnostics::{Error, Guesses, Report, Result};
+pub use diagnostics::{Error, Guesses, Report, Result, Unknowns};
 pub use facts::{Disk, LocalDisk, is_generated};
 pub use formats::digest_of;
 pub use perform::{

@@ -11,6 +11,7 @@ import { resolve } from "./loader/resolve.mjs";
 import { writeArchive } from "./pack/archive.mjs";
 import { dependencies } from "./pack/dependencies.mjs";
 import { askFor, generate } from "./pack/development.mjs";
+import { addMigrationTools } from "./pack/migrations.mjs";
 import { findPackage } from "./pack/packages.mjs";
 import { addNames, CERTAIN, POSSIBLE, Sources } from "./pack/sources.mjs";
 import { Tree } from "./pack/tree.mjs";
@@ -116,6 +117,8 @@ async function addCommand([first, ...rest]) {
     return addCommand(rest.slice(1));
   }
   const names = [first];
+  if (/\/\.bin\/(prisma|drizzle-kit)$/.test(first))
+    for (const file of toolSettings) await sources.add(file, POSSIBLE);
   if (first.startsWith("node_modules/")) {
     names.push(
       ...rest.map((it) => it.replace(/^-.*=/, "")).filter((it) => /\.[cm]?[jt]s$/.test(it)),
@@ -130,6 +133,7 @@ async function addCommand([first, ...rest]) {
 }
 
 linkCommands();
+const toolSettings = addMigrationTools(job.dependencies, tree);
 for (const warning of generate(job, tree)) sources.warnings.add(warning);
 await addPrograms();
 for (const error of sources.errors) console.error(`error: ${error}`);

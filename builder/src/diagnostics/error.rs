@@ -11,13 +11,15 @@ use std::path::Path;
 pub struct Error {
     pub(crate) message: String,
     pub(crate) hint: Option<String>,
+    /// The value of `SKEP_ACCEPT` with which the build would go on.
+    pub acceptance: Option<Box<str>>,
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), hint: None }
+        Self { message: message.into(), hint: None, acceptance: None }
     }
 
     pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
@@ -49,7 +51,7 @@ impl From<io::Error> for Error {
 
 impl From<skep_api::Error> for Error {
     fn from(error: skep_api::Error) -> Self {
-        Self { message: error.message, hint: error.hint }
+        Self { message: error.message, hint: error.hint, acceptance: None }
     }
 }
 

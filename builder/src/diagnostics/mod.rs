@@ -2,7 +2,10 @@
 
 mod error;
 mod report;
+mod unknowns;
 
 pub use self::error::{Error, Result};
 pub(crate) use self::report::Origin;
 pub use self::report::{Guesses, Report};
+pub use self::unknowns::Unknowns;
+pub(crate) use self::unknowns::{ACCEPT_ARGUMENT, Effect};

@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Display};
 
+use super::unknowns::{Effect, Item, Unknowns};
+
 /// The cause of a choice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -51,12 +53,15 @@ pub struct Guesses {
     pub skipped: Vec<String>,
 }
 
-/// What `skep build --plan` prints. A build prints only the messages.
+/// What `skep build --plan` prints. A build prints only the notes and the unknown items.
 #[derive(Debug, Default)]
 pub struct Report {
     choices: Vec<[String; 3]>,
+    notes: Vec<String>,
+    #[cfg(test)]
     messages: Vec<String>,
     pub(crate) guesses: Guesses,
+    pub(crate) unknowns: Unknowns,
 }
 
 impl Report {
@@ -66,7 +71,13 @@ impl Report {
     }
 
     /// Warnings and notes, one line each.
-    pub fn messages(&self) -> &[String] {
+    pub fn notes(&self) -> &[String] {
+        &self.notes
+    }
+
+    /// The notes, with each unknown item as a warning in its place.
+    #[cfg(test)]
+    pub(crate) fn messages(&self) -> &[String] {
         &self.messages
     }
 
@@ -79,21 +90,37 @@ impl Report {
         self.note(format!("Warning: {origin}: {text}"));
     }
 
-    /// Warns of a step that does not run.
+    /// Lists a step that does not run, if nothing is known of its effect.
     pub(crate) fn skip(&mut self, origin: &Origin, text: impl Display) {
+        self.unknown(origin, text, Effect::SKIPPED);
+    }
+
+    /// Lists a line that is not followed. `text` is only the fact.
+    pub(crate) fn unknown(&mut self, origin: &Origin, text: impl Display, effect: Effect) {
         self.guesses.skipped.push(format!("{origin}: {text}"));
-        self.warn(origin, text);
+        #[cfg(test)]
+        add_new(&mut self.messages, format!("Warning: {origin}: {text}"));
+        self.unknowns.add(Item { origin: origin.clone(), text: text.to_string(), effect });
     }
 
     pub(crate) fn extend(&mut self, other: Self) {
         self.choices.extend(other.choices);
         self.guesses.skipped.extend(other.guesses.skipped);
-        other.messages.into_iter().for_each(|text| self.note(text));
+        self.unknowns.append(&other.unknowns);
+        #[cfg(test)]
+        other.messages.into_iter().for_each(|text| add_new(&mut self.messages, text));
+        other.notes.into_iter().for_each(|text| add_new(&mut self.notes, text));
     }
 
     pub(crate) fn note(&mut self, text: String) {
-        if !self.messages.contains(&text) {
-            self.messages.push(text);
-        }
+        #[cfg(test)]
+        add_new(&mut self.messages, text.clone());
+        add_new(&mut self.notes, text);
+    }
+}
+
+fn add_new(all: &mut Vec<String>, text: String) {
+    if !all.contains(&text) {
+        all.push(text);
     }
 }

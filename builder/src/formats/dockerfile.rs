@@ -8,6 +8,13 @@ use parse_dockerfile::{
 use crate::diagnostics::{Error, Result};
 
 pub(crate) const DOCKERFILE: &str = "Dockerfile";
+/// Docker's default names, and Podman's.
+const NAMES: [&str; 3] = [DOCKERFILE, "dockerfile", "Containerfile"];
+
+/// The file that a build uses unless the user names one.
+pub(crate) fn default_name(exists: impl Fn(&str) -> bool) -> Option<&'static str> {
+    NAMES.into_iter().find(|name| exists(name))
+}
 
 #[derive(Default)]
 pub(crate) struct Instruction {

@@ -409,6 +409,7 @@ mod tests {
             variables: &BTreeMap::new(),
             contexts: &[project.clone(), project.join("api")],
             files: &BuildFiles::default(),
+            unknowns: &crate::Unknowns::default(),
             unchanged: Unchanged::Skip,
         };
         let shipped = || Vec::from_iter(project.join("dist/index.html").canonicalize());

@@ -32,8 +32,9 @@ pub use self::interpreted::{Image as InterpretedImage, export_interpreters};
 pub use self::spin::Image as SpinImage;
 use self::tools::read;
 pub use self::transcript::Transcript;
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{ACCEPT_ARGUMENT, Error, Origin, Report, Result, Unknowns};
 use crate::facts::{Facts, Purpose};
+use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
 use crate::plan::{self, Plan, Request, Service, marker, scope};
 
 pub const INSTALL_RUST_TARGET: &str = "rustup target add wasm32-wasip2";
@@ -55,6 +56,8 @@ pub struct Job<'a> {
     /// The stack's services that use this context or its images.
     pub services: &'a [Service],
     pub files: &'a BuildFiles,
+    /// Receives the lines that are not followed. The caller prints them.
+    pub unknowns: &'a Unknowns,
     pub unchanged: Unchanged,
     /// Only other projects were edited. Cargo and Go still check their inputs, which may lie there,
     /// but say nothing unless they fail.
@@ -125,10 +128,11 @@ impl Job<'_> {
     /// Fills `report` with the plan, as far as it can be made. None of the project's code runs,
     /// but a Python app's wheels are downloaded.
     pub fn explain(&self, report: &mut Report) -> Result<()> {
-        match self.prepare(report)? {
+        let planned = self.prepare(report).and_then(|prepared| match prepared {
             Some(prepared) => prepared.explain(self, report),
             None => self.explain_project(report),
-        }
+        });
+        planned.and(self.list_accepted(report))
     }
 
     fn explain_project(&self, report: &mut Report) -> Result<()> {
@@ -158,10 +162,12 @@ impl Job<'_> {
 
     /// Fails if the project has no plan. Nothing runs or is downloaded.
     pub fn check(&self) -> Result<()> {
-        match self.prepare(&mut Report::default())? {
-            Some(prepared) => prepared.check(self),
-            None => self.check_project(),
+        let mut report = Report::default();
+        match self.prepare(&mut report)? {
+            Some(prepared) => prepared.check(self)?,
+            None => self.check_project()?,
         }
+        self.list_accepted(&report)
     }
 
     fn check_project(&self) -> Result<()> {
@@ -175,12 +181,17 @@ impl Job<'_> {
     pub async fn run(&self) -> Result<Artifact> {
         let _lock = self.wait_for_trees().await;
         let (prepared, skipped) =
-            self.reported(|report| (self.prepare(report), report.guesses.skipped.clone()));
-        match prepared? {
+            self.checked(|report| Ok((self.prepare(report)?, report.guesses.skipped.clone())))?;
+        match prepared {
             Some(prepared) => {
                 Ok(interpreted::with_skipped(Box::pin(prepared.run(self)).await?, skipped))
             }
-            None => Box::pin(self.run_project()).await,
+            None => {
+                // These would count as changed inputs.
+                let mut variables = self.variables.clone();
+                variables.retain(|name, _| name != DOCKERFILE_ARGUMENT && name != ACCEPT_ARGUMENT);
+                Box::pin(Job { variables: &variables, ..*self }.run_project()).await
+            }
         }
     }
 
@@ -298,8 +309,25 @@ impl Job<'_> {
     fn reported<T>(&self, decide: impl FnOnce(&mut Report) -> T) -> T {
         let mut report = Report::default();
         let decided = decide(&mut report);
-        report.messages().iter().for_each(|message| (self.note)(message));
+        report.notes().iter().for_each(|message| (self.note)(message));
+        self.unknowns.append(&report.unknowns);
         decided
+    }
+
+    /// The same for a decision that may report a risky item.
+    fn checked<T>(&self, decide: impl FnOnce(&mut Report) -> Result<T>) -> Result<T> {
+        self.reported(|report| {
+            let decided = decide(report)?;
+            self.list_accepted(report).map(|()| decided)
+        })
+    }
+
+    /// Moves the report's unknown items to the command's list. Fails if one needs to be accepted.
+    fn list_accepted(&self, report: &Report) -> Result<()> {
+        let accepted = self.variables.get(ACCEPT_ARGUMENT).and_then(Option::as_deref);
+        let checked = report.unknowns.require_accepted(self.name, accepted.unwrap_or_default());
+        self.unknowns.append(&report.unknowns);
+        checked
     }
 
     fn announce(&self) {

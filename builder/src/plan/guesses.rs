@@ -9,12 +9,16 @@ use super::kind::{App, Kind};
 use super::processes::Processes;
 use super::project::{Project, Web};
 use super::{javascript, launch, python, python_command};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Effect, Origin, Report};
 use crate::facts::Facts;
-use crate::formats::dockerfile::DOCKERFILE;
+use crate::formats::dockerfile::default_name;
 
 /// A directory of examples can have any number of apps.
 const ALTERNATIVES_MAX: usize = 8;
+const UNMIGRATED: Effect = Effect::new(
+    "the database may lack the app's tables",
+    "put it in a `release` line of a Procfile, or in a service with `before_update`",
+);
 
 pub(super) fn record(
     project: &Project<'_>,
@@ -27,22 +31,19 @@ pub(super) fn record(
         report.guesses.entry = Some(format!("{kind} ({origin})"));
         report.guesses.alternatives = alternatives(facts, app);
     }
-    let Some(dockerfile) = facts.text(DOCKERFILE).filter(|_| project.request.start.is_none())
-    else {
-        return;
-    };
+    let name = default_name(|name| facts.has_file(name));
+    let Some(name) = name.filter(|_| project.request.start.is_none()) else { return };
     let mut words = project.request.services.iter().flat_map(|service| &service.command);
     if processes.migrations.is_empty()
         && !words.any(|word| word.contains("migrate") || word.contains("upgrade"))
-        && let Some((step, origin)) = migration(facts, &dockerfile)
+        && let Some((step, origin)) = migration(facts, name)
     {
-        let fix = "put it in a `release` line of a Procfile, or in a service with `before_update`";
-        report.skip(&origin, format!("the migration `{step}` does not run; {fix}"));
+        report.unknown(&origin, format!("the migration `{step}` does not run"), UNMIGRATED);
     }
-    report.guesses.skipped.push(format!("{DOCKERFILE}: Skep does not run its commands"));
+    report.guesses.skipped.push(format!("{name}: Skep does not run its commands"));
 }
 
-fn is_declared(project: &Project<'_>, app: &App) -> bool {
+pub(super) fn is_declared(project: &Project<'_>, app: &App) -> bool {
     let facts = project.facts;
     let names =
         |line: &Web| matches!(line, Some((Ok(it), _)) if it.app == *app && it.doubt.is_none());
@@ -67,13 +68,14 @@ fn alternatives(facts: &Facts, app: &App) -> Vec<String> {
 }
 
 /// The first migration in the Dockerfile, or in a shell script that it names.
-fn migration(facts: &Facts, dockerfile: &str) -> Option<(String, Origin)> {
+fn migration(facts: &Facts, name: &str) -> Option<(String, Origin)> {
+    let dockerfile = facts.text(name)?;
     let lines = dockerfile.lines().filter(|line| !line.trim_start().starts_with('#'));
     let words = lines.flat_map(|line| line.split([' ', '"', '\'']));
     let scripts = words.filter(|word| word.ends_with(".sh"));
     // A path in the container often ends with that in the project.
     let scripts = scripts.flat_map(|path| [path, path.rsplit('/').next().unwrap_or(path)]);
-    [DOCKERFILE].into_iter().chain(scripts).find_map(|file| {
+    [name].into_iter().chain(scripts).find_map(|file| {
         let text = facts.text(file)?;
         let (step, number) =
             text.lines().zip(1..).find_map(|(line, at)| Some((migration_in(facts, line)?, at)))?;

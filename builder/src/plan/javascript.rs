@@ -214,7 +214,10 @@ fn direct_program(facts: &Facts, step: &Step) -> Option<Result<Program, String>>
     let command = format!("{COMMANDS}{name}");
     if own.as_ref().is_some_and(has_node) {
         words.insert(0, "node");
-    } else if directory.is_empty() && program_of(facts, &command).is_some() {
+    } else if directory.is_empty()
+        && program_of(facts, &command).is_some()
+        && !tools::exceeds_stand_in(facts, step)
+    {
         words.splice(..1, ["node", &command]);
     } else if !RUNNERS.contains(&step.program()) {
         return None;

@@ -15,7 +15,7 @@ use super::project::{COMMAND, Project, WEB};
 use super::python::Entry;
 use super::worker::Worker;
 use super::{Service, javascript, python, python_command, tools, translations};
-use crate::diagnostics::{Origin, Report};
+use crate::diagnostics::{Effect, Origin, Report};
 use crate::facts::Facts;
 
 const RELEASE: &str = "release";
@@ -65,6 +65,7 @@ impl Processes {
         for (line, origin) in project.procfile.processes().filter(|(line, _)| line.name != WEB) {
             let name = line.name.as_str();
             let steps = launch::steps(project.facts, &project.procfile.directory, &line.command);
+            let advice = steps.iter().flatten().find_map(tools::advice);
             let added = match kind {
                 Kind::App(app) => steps.and_then(|steps| {
                     all.add(&Line { project, app, name, origin: &origin }, steps, report)
@@ -72,7 +73,8 @@ impl Processes {
                 _ => Err(format!("only a Python or JavaScript app has commands; building: {kind}")),
             };
             if let Err(reason) = added {
-                report.skip(&origin, format!("`{name}` does not run: {reason}"));
+                let effect = advice.unwrap_or(Effect::SKIPPED);
+                report.unknown(&origin, format!("`{name}` does not run: {reason}"), effect);
             }
         }
         if let (Kind::App(app), Some((Ok(server), origin))) = (kind, &project.web)
@@ -393,7 +395,12 @@ fn explain(
         report.choose("run by the build", step.shown(), origin);
     }
     let earlier = server.earlier.iter().filter(|step| !runs(step) && !is_generator(step));
-    for skipped in earlier.map(|it| format!("`{}`", it.shown())).chain(server.skipped.clone()) {
+    let earlier = earlier.map(|it| (format!("`{}`", it.shown()), tools::advice(it)));
+    for (skipped, advice) in earlier.chain(server.skipped.iter().map(|it| (it.clone(), None))) {
+        if let Some(effect) = advice {
+            report.unknown(origin, format!("{skipped} does not run"), effect);
+            continue;
+        }
         report.skip(origin, format!(
             "{skipped} does not run; if it is a migration, move it to a `{RELEASE}` line of a Procfile"
         ));

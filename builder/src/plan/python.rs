@@ -63,6 +63,8 @@ pub(crate) struct Entry {
 pub(crate) struct ServerOptions {
     pub(crate) workers: Option<u32>,
     pub(crate) timeout_seconds: Option<u32>,
+    /// When Django serves its static files: `debug` or `always`.
+    pub(crate) static_files: Option<&'static str>,
 }
 
 impl Entry {

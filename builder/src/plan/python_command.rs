@@ -127,12 +127,7 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
             let usual = fastapi_app(facts, &step.directory);
             from_target(facts, &step.directory, file.or(usual.as_deref()), rest, file.as_slice())
         }
-        (Form::File, [file, "runserver", rest @ ..]) => {
-            let options = Vec::from_iter(rest.iter().copied().filter(|word| word.starts_with('-')));
-            let directory = file.rsplit_once('/').map_or(".", |(directory, _)| directory);
-            launch::subdirectory(facts, &step.directory, directory)
-                .and_then(|root| from_target(facts, &root, None, &options, &[]))
-        }
+        (Form::File, [file, "runserver", rest @ ..]) => runserver(facts, step, file, rest),
         (Form::File | Form::Module, [name, rest @ ..]) => {
             let target = name.strip_prefix("/app/").unwrap_or(name);
             if starts_server(facts, &step.directory, form, target) {
@@ -155,6 +150,19 @@ pub(super) fn served(facts: &Facts, step: &Step) -> Option<Result<Server, String
         _ => return None,
     };
     Some(server.map(|server| Server { unused: [unused, server.unused].concat(), ..server }))
+}
+
+/// Django's own server also serves the static files.
+fn runserver(facts: &Facts, step: &Step, file: &str, words: &[&str]) -> Result<Server, String> {
+    let options = Vec::from_iter(words.iter().copied().filter(|word| word.starts_with('-')));
+    let directory = file.rsplit_once('/').map_or(".", |(directory, _)| directory);
+    let root = launch::subdirectory(facts, &step.directory, directory)?;
+    let mut server = from_target(facts, &root, None, &options, &["--insecure", "--nostatic"])?;
+    if let (App::Python(entry), false) = (&mut server.app, options.contains(&"--nostatic")) {
+        entry.server.static_files =
+            Some(if options.contains(&"--insecure") { "always" } else { "debug" });
+    }
+    Ok(server)
 }
 
 /// Whether a file, a module or a package's `__main__` starts a server.

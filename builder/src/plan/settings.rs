@@ -92,7 +92,7 @@ pub(super) fn exposure(facts: &Facts, name: &str) -> &'static str {
 
 /// The older Python that a version manager's file names, or else a Dockerfile that is not followed.
 pub(super) fn declared_python(facts: &Facts, root: &str) -> Option<u8> {
-    let others = [("Pipfile", "python_"), ("Dockerfile", "python:")];
+    let others = [("Pipfile", "python_"), ("Dockerfile", "python:"), ("Containerfile", "python:")];
     let mut files = PYTHON_FILES.map(|name| (name, "3.")).into_iter().chain(others);
     let line = files.find_map(|(name, sign)| {
         let text = facts.text(format!("{root}{name}")).or_else(|| facts.text(name))?;

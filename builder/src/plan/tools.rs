@@ -5,22 +5,34 @@
 use serde_json::{Value, json};
 
 use super::launch::{self, Step};
+use crate::diagnostics::Effect;
 use crate::facts::Facts;
 
 /// The commands that work without further processes, with their packages.
-const COMMANDS: [(&str, &str); 11] = [
+const COMMANDS: [(&str, &str); 13] = [
     ("db-migrate", "db-migrate"),
+    ("drizzle-kit", "drizzle-orm"),
     ("fastify", "fastify-cli"),
     ("knex", "knex"),
     ("micro", "micro"),
     ("migrate-mongo", "migrate-mongo"),
     ("node-pg-migrate", "node-pg-migrate"),
+    ("prisma", "@prisma/client"),
     ("react-router-serve", "@react-router/serve"),
     ("remix-serve", "@remix-run/serve"),
     ("sequelize", "sequelize-cli"),
     ("sequelize-cli", "sequelize-cli"),
     ("typeorm", "typeorm"),
 ];
+/// The image has a stand-in for one command of each of these, which needs one of the drivers.
+const STAND_INS: [(&[&str], &[&str]); 2] = [
+    (
+        &["prisma", "migrate", "deploy"],
+        &["@prisma/adapter-pg", "@prisma/adapter-mariadb", "@prisma/adapter-better-sqlite3"],
+    ),
+    (&["drizzle-kit", "migrate"], &["pg", "postgres", "mysql2", "better-sqlite3"]),
+];
+const UNMIGRATED: Effect = Effect::new("the database may lack the app's tables", "");
 /// The commands that only turn the project's files into others, with their packages.
 const GENERATORS: [(&str, &str); 10] = [
     ("apidoc", "apidoc"),
@@ -46,6 +58,28 @@ pub(super) fn package_of(facts: &Facts, file: &str) -> Option<&'static str> {
             && (path.starts_with(&format!("{package}/")) || path == format!(".bin/{command}"))
     };
     COMMANDS.into_iter().find(has).map(|(_, package)| package)
+}
+
+/// Whether the step needs more of a migration tool than its stand-in has.
+pub(super) fn exceeds_stand_in(facts: &Facts, step: &Step) -> bool {
+    STAND_INS.iter().any(|(words, drivers)| {
+        step.program() == words[0]
+            && !(step.texts()[1..].starts_with(&words[1..])
+                && drivers.iter().any(|it| facts.package.lists(it)))
+    })
+}
+
+/// The effect of leaving out a step, if that is a migration tool's.
+pub(super) fn advice(step: &Step) -> Option<Effect> {
+    let changes_tables = |word: &&str| ["migrate", "db", "push"].contains(word);
+    let is_tool = STAND_INS.iter().any(|it| it.0[0] == step.program());
+    (is_tool && step.texts().iter().any(changes_tables)).then(|| {
+        UNMIGRATED.with_fix(format!(
+            "run `skep port-forward DATABASE_SERVICE PORT`, and then `npx {}` on this machine, with \
+             localhost in the database's address",
+            step.shown()
+        ))
+    })
 }
 
 /// A step before the server as `pack/development.mjs` runs it, if it only writes the server's files.

@@ -13,7 +13,7 @@ use crate::facts::Facts;
 use crate::formats::{names, spin};
 
 /// Without a target, these decide how a project is built.
-const MANIFESTS: [&str; 4] = [spin::MANIFEST, CARGO, "Dockerfile", "go.mod"];
+const MANIFESTS: [&str; 5] = [spin::MANIFEST, CARGO, "Dockerfile", "Containerfile", "go.mod"];
 const PYTHON_FILES: [&str; 8] = [
     "Pipfile",
     "Pipfile.lock",

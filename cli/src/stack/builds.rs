@@ -15,11 +15,13 @@ mod upcoming;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use skep_build::stack::commands::of_image;
 use skep_build::stack::context;
 use skep_build::{
-    Artifact, BuildFiles, Docker, Invocation, Job, Report, Service, Unchanged, context_metadata,
+    Artifact, BuildFiles, Docker, Invocation, Job, Report, Service, Unchanged, Unknowns,
+    context_metadata,
 };
 use skep_compose::{Build, Interpolation, Warning, discover};
 
@@ -40,10 +42,12 @@ use crate::error::{CliError, CliResult};
 use crate::{args, out};
 
 /// The images to build, with all that their jobs borrow.
+#[derive(Default)]
 struct Builds {
     images: Vec<Image>,
     /// Also those of the services that are not built now.
     contexts: Vec<PathBuf>,
+    unknowns: Rc<Unknowns>,
     may_ask: bool,
     keeps_lines: bool,
 }
@@ -103,7 +107,10 @@ pub(crate) fn print_plans(args: &args::Build) -> CliResult<()> {
         let rows = rows.chain(image.parts.iter().map(Part::choice)).map(Vec::from).collect();
         let table = out::table(["CHOICE", "VALUE", "CAUSE"].map(str::to_owned).into(), rows);
         out::raw(format!("{}{table}", if index > 0 { "\n" } else { "" }).as_bytes())?;
-        report.messages().iter().for_each(|message| out::note(message));
+        report.notes().iter().for_each(|message| out::note(message));
+        if planned.is_err() || index + 1 == builds.images.len() {
+            builds.unknowns.take_text(true).iter().for_each(|text| out::note(text));
+        }
         planned.map_err(skep_api::Error::from)?;
     }
     Ok(())
@@ -197,10 +204,7 @@ fn single(args: &args::Build, tag: &str) -> CliResult<(Builds, BuildFiles)> {
         invocation: None,
         parts: Vec::new(),
     };
-    Ok((
-        Builds { images: vec![image], contexts: Vec::new(), may_ask: false, keeps_lines: false },
-        files,
-    ))
+    Ok((Builds { images: vec![image], ..Builds::default() }, files))
 }
 
 /// The values of `--build-arg`. One without a value is inherited.
@@ -297,6 +301,7 @@ pub(super) async fn compose_images(
     stack: &str,
     purpose: Purpose<'_>,
 ) -> CliResult<()> {
+    found.unknowns.take_text(false).iter().for_each(|text| out::note(text));
     let (from, mut images) = (Images::Daemon(client), BTreeMap::new());
     Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Skip, &mut images)).await?;
     found.built = load_all(client, images, Unchanged::Skip, purpose).await?;
@@ -310,6 +315,7 @@ impl Builds {
         let mut builds = Self {
             images: Vec::new(),
             contexts: Vec::new(),
+            unknowns: found.unknowns.clone(),
             may_ask: found.may_ask,
             keeps_lines: found.is_development,
         };
@@ -370,6 +376,7 @@ impl Builds {
             contexts: &self.contexts,
             services: &image.services,
             files,
+            unknowns: &self.unknowns,
             unchanged: Unchanged::Skip,
             is_quiet: false,
             may_ask: self.may_ask,
@@ -393,14 +400,18 @@ impl Builds {
                 let job = Job { unchanged, is_quiet, ..self.job(image, files) };
                 let artifact = job.run().await.map_err(skep_api::Error::from)?;
                 let (contexts, keeps_lines) = (&self.contexts, self.keeps_lines);
-                let composer = Composer { images, contexts, files, unchanged, keeps_lines };
+                let unknowns = &*self.unknowns;
+                let composer =
+                    Composer { images, contexts, files, unknowns, unchanged, keeps_lines };
                 Box::pin(composer.complete(&image.name, artifact, &image.parts)).await
             });
             let parts = image.parts.iter().filter_map(|part| part.path.as_ref());
             let contexts = Vec::from_iter(parts.chain([&image.context]));
             all.push(Scheduled::new(&image.name, &contexts, work));
         }
-        let artifacts = schedule::run(all).await?;
+        let artifacts = schedule::run(all).await;
+        self.unknowns.take_text(false).iter().for_each(|text| out::note(text));
+        let artifacts = artifacts?;
         let built = BTreeMap::from_iter(self.images.iter().map(|it| it.tag.clone()).zip(artifacts));
         built.iter().for_each(|(tag, artifact)| imports::warn_of_missing(tag, artifact));
         Ok(built)

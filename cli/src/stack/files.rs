@@ -3,11 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::OnceLock;
 
 use skep_api::{SecretBytes, Tenant};
+use skep_build::stack::containers::FailedPlan;
 use skep_build::stack::{Stack, context};
-use skep_build::{BuildFiles, Guesses, Invocation, LocalDisk, project_marker};
+use skep_build::{BuildFiles, Guesses, Invocation, LocalDisk, Unknowns, project_marker};
 use skep_compose::{
     Compat, ComposeError, Conversion, Interpolation, Loaded, Options, Project, ReadFile,
     SourceFile, StackSpec, discover,
@@ -98,6 +100,10 @@ pub(super) struct Found {
     pub(super) guesses: BTreeMap<String, Guesses>,
     /// How the file starts each service with a built image, from before its command was adapted.
     pub(super) invocations: BTreeMap<String, Invocation>,
+    /// The lines that the plans do not follow.
+    pub(super) unknowns: Rc<Unknowns>,
+    /// The services that cannot start until the user accepts a risk.
+    pub(super) unaccepted: Vec<FailedPlan>,
     /// The name and text of each file, to find the lines of later errors.
     texts: Vec<(String, String)>,
 }
@@ -257,7 +263,7 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     let named = secrets.chain(env_files.map(|file| &file.path)).map(|file| working_dir.join(file));
     let private = given.chain(&args.env_files).map(PathBuf::from).chain(named).collect();
     let build_files = BuildFiles { private, ..BuildFiles::default() };
-    let (may_ask, built, guesses, invocations) = Default::default();
+    let (may_ask, built, guesses, invocations, unknowns, unaccepted) = Default::default();
     Ok(Found {
         loaded,
         dir,
@@ -269,6 +275,8 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
         built,
         guesses,
         invocations,
+        unknowns,
+        unaccepted,
         texts,
     })
 }

@@ -58,7 +58,11 @@ impl Survey<'_> {
         if found.compat == Compat::Swarm || found.is_generated {
             return Vec::new();
         }
-        let plans = if self.builds { builds::failed_plans(found, self.stack) } else { Vec::new() };
+        let plans = if self.builds {
+            builds::failed_plans(found, self.stack)
+        } else {
+            found.unaccepted.clone()
+        };
         let mut all = containers::of_plans(&found.stack(), plans);
         let is_thorough = self.builds || depth == Depth::Full;
         if self.resolves_images {

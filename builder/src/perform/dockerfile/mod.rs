@@ -1,8 +1,6 @@
 //! Lays out the files that a Dockerfile copies, and builds the project among them.
-//!
-//! A Dockerfile that cannot be followed never fails a project that builds without it, unless that is a
-//! site which could then publish more.
 
+mod choice;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -15,20 +13,15 @@ use tempfile::TempDir;
 
 use self::tree::Trees;
 use super::interpreted::cache::{Access, Lock};
-use super::tools::{read, write};
-use super::{Artifact, BuildFiles, Job, Surveyed, archive, npm};
+use super::tools::write;
+use super::{Artifact, BuildFiles, Job, archive, npm};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
-use crate::formats::decode;
-use crate::formats::dockerfile::{self, DOCKERFILE};
-use crate::formats::dockerignore::Rules;
+use crate::formats::dockerfile::DOCKERFILE;
 use crate::formats::names::DOCKERIGNORE;
-use crate::plan::dockerfile::files::{self, Context, Source};
+use crate::plan::dockerfile::files::{Context, Source};
 use crate::plan::dockerfile::start::{self, Invocation, Launch, Start};
-use crate::plan::dockerfile::{
-    Base, DOCKERFILE_ARGUMENT, KEEP_BUILD, Layout, Output, check_fallback, for_tools, is_final,
-    is_project, precedence,
-};
+use crate::plan::dockerfile::{Base, Layout, Output, for_tools};
 use crate::plan::packages::{Needs, Packages};
 use crate::plan::scope;
 
@@ -82,140 +75,10 @@ pub(super) struct Prepared {
 impl Job<'_> {
     /// What the service runs instead of its own command. `None` if that stays as it is.
     pub fn launch(&self) -> Result<Option<Launch>> {
-        Ok(self.prepare(&mut Report::default())?.map(|prepared| prepared.start.launch))
-    }
-
-    /// `None` if neither a Dockerfile nor the service's command concerns the build.
-    pub(super) fn prepare(&self, report: &mut Report) -> Result<Option<Prepared>> {
-        let Docker { file, service, .. } = self.docker;
-        let name = match file {
-            "" => DOCKERFILE,
-            _ if file.contains('\n') => "dockerfile_inline",
-            _ => file.trim_start_matches("./"),
-        };
-        let has_file =
-            (!file.is_empty() || self.context.join(name).is_file()) && self.may_follow(report)?;
-        let is_indirect = self.target.is_empty()
-            && service.is_some_and(|it| !it.is_generated && it.is_indirect());
-        if !self.context.is_dir() || !(has_file || is_indirect) {
-            return Ok(None);
-        }
-        let (surveyed, mut own) = (self.survey_context(name)?, Report::default());
-        let facts = &surveyed.facts;
-        let arguments = self.variables.iter().filter_map(|(name, value)| {
-            Some((name.clone(), value.clone().or_else(|| std::env::var(name).ok())?))
-        });
-        let text = |path: &Path| Some(decode(&read(&facts.root.join(path)).ok()?));
-        let mut context =
-            Context { name, files: BTreeMap::new(), arguments: arguments.collect(), read: &text };
-        let listed = files::of_context(facts, self.request(&surveyed), &mut own)
-            .map(|all| context.files = all);
-        if has_file {
-            match listed.and_then(|()| self.layout(&context, facts, &mut own)) {
-                Ok(layout) => {
-                    report.extend(own);
-                    return self.lay_out(&context, facts, layout, report).map(Some);
-                }
-                Err(error) if is_project(facts, self.target) && !is_final(&error, file) => {
-                    check_fallback(&context, facts, self.target, self.instructions(name), service)
-                        .map_err(|it| {
-                            let it =
-                                if it.message == error.message { it } else { it.within(&error) };
-                            it.within(&format!("cannot build {}", self.name))
-                        })?;
-                    report.note(format!("Building {} without its Dockerfile: {error}", self.name));
-                }
-                Err(error) => return Err(error.within(&format!("cannot build {}", self.name))),
-            }
-        }
-        let layout = is_indirect.then(|| start::plain_layout(&context, facts)).flatten();
-        let Some((layout, service)) = layout.zip(service) else { return Ok(None) };
-        let start = start::decide(&context, &layout, facts, service, report)?;
-        let (directory, variables) = (self.context.to_owned(), self.variables.clone());
-        Ok(Some(Prepared { layout, start, directory, variables, trees: None }))
-    }
-
-    fn dockerfile_argument(&self) -> Option<&str> {
-        self.variables.get(DOCKERFILE_ARGUMENT)?.as_deref()
-    }
-
-    fn may_follow(&self, report: &mut Report) -> Result<bool> {
-        match self.dockerfile_argument() {
-            Some("ignore") => Ok(false),
-            Some(KEEP_BUILD) if self.check_project().is_ok() => {
-                report.note(format!(
-                    "Building {} without its Dockerfile, like its last image, because other paths and \
-                     variables could hide its data. To choose, set the build argument \
-                     {DOCKERFILE_ARGUMENT} to `follow` or `ignore`",
-                    self.name
-                ));
-                Ok(false)
-            }
-            None | Some("follow" | KEEP_BUILD) => Ok(true),
-            Some(other) => Err(Error::new(format!(
-                "the build argument {DOCKERFILE_ARGUMENT} must be `follow` or `ignore`, got `{other}`"
-            ))),
-        }
-    }
-
-    /// `NAME.dockerignore` beside the Dockerfile replaces the context's rules.
-    fn survey_context(&self, name: &str) -> Result<Surveyed> {
-        let rules = self.context.join(format!("{name}{DOCKERIGNORE}"));
-        self.files.add_inputs([
-            self.context.join(name),
-            self.context.join(DOCKERIGNORE),
-            rules.clone(),
-        ]);
-        // With a target, the directories of a Rust project are read too.
-        let mut surveyed = Job { target: self.target_or(DOCKERFILE), ..*self }.survey()?;
-        if rules.is_file() {
-            surveyed.facts = Facts::read(self.context, Purpose::Build, &scope::whole)?;
-            surveyed.facts.dockerignore =
-                Ok(Rules::parse(&skep_api::decode_text(&read(&rules)?).map_err(Error::from)?)?);
-        }
-        Ok(surveyed)
-    }
-
-    fn instructions(&self, name: &str) -> Result<Vec<dockerfile::Instruction>> {
-        match self.docker.file {
-            inline if inline.contains('\n') => dockerfile::parse(name, inline),
-            _ => dockerfile::parse(name, &decode(&read(&self.context.join(name))?)),
-        }
-    }
-
-    fn layout(&self, context: &Context<'_>, facts: &Facts, report: &mut Report) -> Result<Layout> {
-        let (Docker { file, service, .. }, name, target) = (self.docker, context.name, self.target);
-        if file.is_empty()
-            && target.is_empty()
-            && self.dockerfile_argument() != Some("follow")
-            && !self.variables.contains_key(crate::plan::dockerfile::MOUNTS_ARGUMENT)
-            && let Some(reason) = precedence(facts, service)
-        {
-            return Err(Error::new(format!("{reason}; `build.dockerfile` or -f selects it")));
-        }
-        if service.is_some_and(Invocation::keeps_sqlite) {
-            return Err(Error::new(
-                "the service sets SKEP_SQLITE_DIRECTORY, and its databases could move",
-            ));
-        }
-        let instructions = self.instructions(name)?;
-        let stages = instructions.iter().filter(|it| it.name == "FROM");
-        let stages = Vec::from_iter(stages.filter_map(|it| it.words.get(1).cloned()));
-        if !target.is_empty() && !stages.contains(&target.to_lowercase()) {
-            let stages =
-                if stages.is_empty() { "it names none".to_owned() } else { stages.join(", ") };
-            return Err(Error::new(format!("the target `{target}` is not a stage of {name}"))
-                .hint(format!("name an entry point, or one of its stages: {stages}")));
-        }
-        let mut layout = Layout::of(context, &instructions, target, report)?;
-        layout.refuse_protection(context, service, report)?;
-        match service.and_then(|service| layout.stranded(service)) {
-            Some(mount) => Err(Error::new(format!(
-                "the service mounts {mount}, but {name} puts the project in {}",
-                layout.home
-            ))),
-            None => Ok(layout),
-        }
+        let mut report = Report::default();
+        let prepared = self.prepare(&mut report)?;
+        self.list_accepted(&report)?;
+        Ok(prepared.map(|prepared| prepared.start.launch))
     }
 
     /// A service keeps its packages when its target changes. A single image's name may be new each time.
@@ -225,10 +88,7 @@ impl Job<'_> {
 
     /// Waiting in [`Trees::lock`] would stop this command's other builds, whose locks the holder may need.
     pub(super) async fn wait_for_trees(&self) -> Option<Lock> {
-        let file = match self.docker.file {
-            "" => self.context.join(DOCKERFILE).is_file().then_some(DOCKERFILE)?,
-            file => file,
-        };
+        let file = self.dockerfile()?;
         let path = self.context.join(format!("{file}\0{}", self.tree_owner()));
         Lock::of(&path, Access::Write, "this project", self.note).await
     }

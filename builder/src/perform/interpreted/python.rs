@@ -111,6 +111,9 @@ fn settings(app: &PythonApp) -> String {
         "app": name, "launcher": launcher, "root": root,
         "workers": server.workers, "timeout": server.timeout_seconds,
     });
+    if let Some(when) = server.static_files {
+        settings["static_files"] = when.into();
+    }
     if let Some(home) = &app.home {
         settings["home"] = home.as_str().into();
     }

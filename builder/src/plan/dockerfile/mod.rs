@@ -4,6 +4,7 @@
 //! the project among them. The build lays those files out in a directory, and builds that like any
 //! other project, with the entry point that `start` finds in the command.
 
+pub(crate) mod choice;
 mod exclusion;
 pub(crate) mod files;
 mod health;
@@ -12,6 +13,7 @@ mod privacy;
 mod pyproject;
 mod run;
 pub(super) mod shell;
+mod site;
 mod stage;
 pub(crate) mod start;
 mod supervisor;
@@ -24,30 +26,22 @@ use serde_json::{Value, json};
 use skep_api::KnownServer;
 
 use self::files::{Context, Files, Source};
+use self::privacy::PathRules;
 pub(crate) use self::privacy::check_fallback;
-use self::privacy::{ACCESS_HINT, CANDIDATES_HINT, PathRules};
 use self::run::Installs;
 pub(crate) use self::run::{Output, Script};
 pub(crate) use self::stage::Base;
 use self::stage::Stage;
 use self::start::Invocation;
-use super::project::Project;
 use super::requirements::{LOCKS, OF_DOCKERFILE};
-use super::{Request, kind};
 use crate::diagnostics::{Error, Origin, Report, Result};
-use crate::facts::Facts;
 use crate::formats::dockerfile::Instruction;
 use crate::formats::names;
 use crate::formats::package::PACKAGE;
-use crate::formats::proxy::nginx;
 use crate::formats::script::{Variables, substitute};
 
 /// Where a project is unless a Dockerfile says otherwise.
 pub(crate) const HOME: &str = "/app";
-/// The build argument that says whether the Dockerfile applies: `follow`, `ignore` or [`KEEP_BUILD`].
-pub(crate) const DOCKERFILE_ARGUMENT: &str = skep_api::variables::SKEP_DOCKERFILE;
-/// The project was built without its Dockerfile before, and still is if that is possible.
-pub(crate) const KEEP_BUILD: &str = "keep";
 /// The build argument with the `SOURCE:TARGET` of each mount that the image replaces, between commas.
 pub(crate) const MOUNTS_ARGUMENT: &str = skep_api::variables::SKEP_COPY;
 /// A task has its own directories at these paths.
@@ -77,36 +71,6 @@ pub(crate) struct Layout {
     /// A site's built files must pass these.
     pub(crate) path_rules: PathRules,
     stage: Stage,
-}
-
-/// Why a project is built without its default Dockerfile, as releases before 0.6.0 built it.
-pub(crate) fn precedence(facts: &Facts, service: Option<&Invocation>) -> Option<&'static str> {
-    let project = Project::new(facts, Request::default());
-    let is_plain = service
-        .is_none_or(|it| it.command.is_empty() && it.entrypoint.is_empty() && it.mounts.is_empty());
-    if kind::has_own_manifest(&project) {
-        Some("the project is a component, a Spin app or a Worker")
-    } else if is_plain && matches!(project.web, Some((Ok(_), _))) {
-        Some("the Procfile comes first")
-    } else if service.is_some_and(|it| it.is_generated) && is_project(facts, "") {
-        Some("the project has no compose file")
-    } else {
-        None
-    }
-}
-
-/// Whether it can be built without a Dockerfile.
-pub(crate) fn is_project(facts: &Facts, target: &str) -> bool {
-    let project = Project::new(facts, Request { target, ..Request::default() });
-    !matches!(kind::decide(&project, &mut Report::default()), Ok(None))
-}
-
-/// Whether the context's project must not be built instead. `file` is empty unless the user named it.
-pub(crate) fn is_final(error: &Error, file: &str) -> bool {
-    match error.hint.as_deref() {
-        Some(SERVER_HINT | PROXY_HINT) => !file.is_empty(),
-        hint => matches!(hint, Some(ACCESS_HINT | CANDIDATES_HINT)),
-    }
 }
 
 /// The variables that a build's tools get.
@@ -364,72 +328,6 @@ impl Layout {
                 "only the project's manifest is installed; add the packages of `pip install` to it",
             );
         }
-    }
-
-    fn find_site(&mut self, context: &Context<'_>, usual: &str, report: &mut Report) -> Result<()> {
-        let (mut roots, mut kind) = (Vec::new(), "static");
-        let settings = self
-            .files
-            .keys()
-            .filter(|it| it.starts_with("/etc") || it.starts_with("/usr/local/apache2/conf"));
-        for (name, text) in settings.filter_map(|path| context.text(&self.files, path)) {
-            report.warn(
-                &Origin::file(&name),
-                "only `root` and `try_files` apply; put other rules in `_headers` and `_redirects`",
-            );
-            for (number, line) in (1..).zip(text.lines()) {
-                for directive in line.split('#').take(1).flat_map(nginx::directives) {
-                    let origin = Origin::line(&name, number);
-                    match directive.words()[..] {
-                        ["root", path] => {
-                            roots.push(files::absolute(Path::new("/"), path.trim_matches('"')))
-                        }
-                        ["try_files" | "error_page", ref rest @ ..]
-                            if rest.contains(&"/index.html") =>
-                        {
-                            kind = "spa"
-                        }
-                        [name @ ("proxy_pass" | "uwsgi_pass" | "fastcgi_pass"), ..] => {
-                            let fix = "`x-skep.routes` replaces it";
-                            report.skip(&origin, format!("`{name}` does not apply; {fix}"));
-                        }
-
-                        _ => {}
-                    }
-                }
-            }
-        }
-        let has_pages = |root: &PathBuf| {
-            files::below(&self.files, root).any(|it| *it.1 != Source::Directory)
-                || self.outputs.iter().any(|it| it.to.starts_with(root))
-        };
-        self.root = roots.into_iter().chain([usual.into()]).find(has_pages).ok_or_else(|| {
-            Error::new(format!(
-                "{}: {} gets no pages, and Skep runs no proxy",
-                self.origin, self.stage.image
-            ))
-            .hint(PROXY_HINT)
-        })?;
-        // The pages are finished, so no build script may run among them.
-        self.files.remove(&self.root.join(PACKAGE));
-        self.target.1 = format!("{kind}:.");
-        Ok(())
-    }
-
-    /// Fails if the server's settings keep visitors from a file that a site would serve.
-    pub(crate) fn refuse_protection(
-        &mut self,
-        context: &Context<'_>,
-        service: Option<&Invocation>,
-        report: &mut Report,
-    ) -> Result<()> {
-        if let Base::Site(_) = self.base {
-            self.path_rules =
-                privacy::refuse_rules(context, &self.stage, Some(&self.root), service, report)?;
-        }
-        let mut pages =
-            files::below(&self.files, &self.root).filter(|it| *it.1 != Source::Directory);
-        pages.try_for_each(|it| self.path_rules.check(it.0))
     }
 
     /// A mount that only makes sense if the project is at [`HOME`], which it would leave.

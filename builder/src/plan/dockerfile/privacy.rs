@@ -260,6 +260,7 @@ pub(crate) fn check_fallback(
     target: &str,
     instructions: Result<Vec<Instruction>>,
     service: Option<&Invocation>,
+    _: &mut Report,
 ) -> Result<()> {
     let project = Project::new(facts, Request { target, ..Request::default() });
     let report = &mut Report::default();
@@ -284,7 +285,7 @@ pub(crate) fn check_fallback(
     let top = files::absolute(Path::new("/"), &directory);
     let extra = files::below(&context.files, &top).filter_map(|it| file_of(it.1)).find(|path| {
         let is_usual = |name: &str| {
-            [".", "_headers", "_redirects", "Dockerfile", "README", "LICENSE"]
+            [".", "_headers", "_redirects", "Dockerfile", "Containerfile", "README", "LICENSE"]
                 .iter()
                 .any(|it| name.starts_with(it))
         };

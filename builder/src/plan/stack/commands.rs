@@ -89,6 +89,7 @@ pub fn invocation(stack: &Stack<'_>, name: &str, service: &Service) -> Invocatio
             || !service.expose.is_empty()
             || has_option(service, "routes"),
         is_generated: stack.is_generated,
+        had_dockerfile: service.deploy.labels.contains_key(earlier::LABEL),
     }
 }
 
@@ -130,9 +131,6 @@ pub fn apply(project: &mut Project, stack: &str, name: &str, context: &Path, mut
             restart: false,
             required: true,
         });
-    }
-    if launch.has_dockerfile {
-        service.deploy.labels.insert(earlier::LABEL.to_owned(), "followed".to_owned());
     }
     if let Some((check, test)) = service.healthcheck.as_mut().zip(launch.health.take()) {
         check.test = test;

@@ -21,11 +21,14 @@ use super::{Stack, mounts, proxies};
 const CLIENTS: &str = "true echo psql mysql mongo mongosh mongoimport mongorestore redis-cli";
 
 /// A service whose build cannot start.
+#[derive(Clone)]
 pub struct FailedPlan {
     pub service: String,
     pub error: Error,
     /// No earlier build may create what it lacks.
     pub is_certain: bool,
+    /// The value of `SKEP_ACCEPT` with which it would start.
+    pub acceptance: Option<Box<str>>,
 }
 
 /// The services whose ready-made image is to be resolved.
@@ -60,7 +63,7 @@ pub fn of_image(stack: &Stack<'_>, name: &str, why: &str, is_certain: bool) -> O
     fix += &proxies::losses(stack, service);
     let directory = Path::new(stack.directory);
     if directory.ends_with(base_name(image))
-        && stack.disk.has_file(&directory.join("Dockerfile"))
+        && super::dockerfile_name(stack.disk, directory, &Build::default()).is_some()
         && !is_known(image)
         && !stack.project.services.values().any(has_build)
     {
@@ -75,7 +78,9 @@ pub fn of_image(stack: &Stack<'_>, name: &str, why: &str, is_certain: bool) -> O
 
 pub fn of_plans(stack: &Stack<'_>, plans: Vec<FailedPlan>) -> Vec<Obstacle> {
     let built = stack.project.services.iter().filter(|(name, it)| {
-        has_build(it) && !it.is_external() && plans.iter().all(|plan| plan.service != **name)
+        has_build(it)
+            && !it.is_external()
+            && plans.iter().all(|plan| plan.service != **name || plan.acceptance.is_some())
     });
     let built = Vec::from_iter(built.map(|(name, _)| name.clone()));
     plans.into_iter().map(|plan| of_plan(stack, plan, &built)).collect()
@@ -83,7 +88,12 @@ pub fn of_plans(stack: &Stack<'_>, plans: Vec<FailedPlan>) -> Vec<Obstacle> {
 
 /// A build that cannot start. Its Dockerfile may only configure a server.
 fn of_plan(stack: &Stack<'_>, plan: FailedPlan, built: &[String]) -> Obstacle {
-    let FailedPlan { service: name, error, is_certain } = plan;
+    let FailedPlan { service: name, error, is_certain, acceptance } = plan;
+    if let Some(keys) = acceptance {
+        let remedy = Remedy::Accept { keys: keys.into(), reason: error.message.clone() };
+        let error = stack.locate(error, &["services", &name, "build"]);
+        return Obstacle { error, is_certain: true, remedy: Some((name, remedy)) };
+    }
     let project = stack.project;
     let configured = project.services.get(&name).and_then(|service| {
         let mut stages = stack.instructions(&service.build, "FROM");

@@ -21,6 +21,7 @@ use skep_api::Error;
 use skep_compose::{Build, Project, SourceFile};
 
 use crate::facts::Disk;
+use crate::formats::dockerfile::default_name;
 
 /// Loaded compose files, and the files around them.
 pub struct Stack<'a> {
@@ -38,25 +39,38 @@ impl Stack<'_> {
         context(self.directory, build)
     }
 
+    /// The text of the build's Dockerfile. It is empty if there is none.
+    fn dockerfile(&self, build: &Build) -> String {
+        if build.dockerfile.contains('\n') {
+            return build.dockerfile.clone();
+        }
+        let Some(context) = self.context(build) else { return String::new() };
+        let name = dockerfile_name(self.disk, &context, build);
+        name.and_then(|name| self.disk.text(&context.join(name))).unwrap_or_default()
+    }
+
     /// The first operand of each such instruction in the build's Dockerfile, as it is written. It
     /// serves only advice, also about a file that cannot be planned.
     fn instructions(&self, build: &Build, name: &str) -> Vec<String> {
-        let file =
-            if build.dockerfile.is_empty() { "Dockerfile" } else { build.dockerfile.as_str() };
-        let bytes = self.context(build).and_then(|it| self.disk.bytes(&it.join(file), u64::MAX));
-        let text = bytes.and_then(|it| String::from_utf8(it).ok()).unwrap_or_default();
         let operand = |line: &str| {
             let mut words = line.split_whitespace();
             words.next().filter(|word| word.eq_ignore_ascii_case(name))?;
             words.find(|word| !word.starts_with("--")).map(|word| word.trim_matches('"').to_owned())
         };
-        text.lines().filter_map(operand).collect()
+        self.dockerfile(build).lines().filter_map(operand).collect()
     }
 
     /// Adds the line of the setting at `path` to an error.
     fn locate(&self, error: Error, path: &[&str]) -> Error {
         let path = Vec::from_iter(path.iter().map(|key| (*key).to_owned()));
         skep_compose::locate_at(error, &path, &self.sources)
+    }
+}
+
+fn dockerfile_name<'a>(disk: &dyn Disk, context: &Path, build: &'a Build) -> Option<&'a str> {
+    match build.dockerfile.as_str() {
+        "" => default_name(|name| disk.has_file(&context.join(name))),
+        name => Some(name),
     }
 }
 

@@ -8,7 +8,7 @@ use skep_compose::{Service, VolumeMount};
 use super::Stack;
 use super::obstacles::{Obstacle, Remedy};
 use crate::facts::Disk;
-use crate::plan::dockerfile::DOCKERFILE_ARGUMENT;
+use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
 
 /// The directories that such files shield from a mount of the source.
 const GENERATED: [&str; 5] = ["node_modules", ".venv", "venv", ".next", ".nuxt"];

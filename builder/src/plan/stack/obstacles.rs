@@ -44,6 +44,11 @@ pub enum Remedy {
     /// The mount with this target is removed.
     Unmount(String),
     DisableHealthCheck,
+    /// A comment explains a risk, and has the build argument that accepts it.
+    Accept {
+        keys: String,
+        reason: String,
+    },
     /// The network loses `driver: bridge`, which is the default of Docker Compose anyway.
     DefaultDriver,
 }

@@ -87,7 +87,7 @@ fn scripts(stack: &Stack<'_>, source: &Path, target: &Path) -> Texts {
 /// Describes the first of the proxy's access rules, or settings that may have one.
 pub(super) fn access_rule(stack: &Stack<'_>, proxy: &Service) -> Option<String> {
     let (kind, mut all) = (server(stack, proxy)?, mounted(stack, proxy));
-    let file = dockerfile(stack, proxy);
+    let file = stack.dockerfile(&proxy.build);
     let context = stack.context(&proxy.build).unwrap_or_default();
     for line in file.replace("\\\n", " ").lines().filter(|it| !it.contains("--from")) {
         let words = line
@@ -133,18 +133,9 @@ pub(super) fn access_rule(stack: &Stack<'_>, proxy: &Service) -> Option<String> 
         .or(unread.map(|it| format!("settings in {} that Skep cannot read", it.0)))
 }
 
-fn dockerfile(stack: &Stack<'_>, service: &Service) -> String {
-    let name = match service.build.dockerfile.as_str() {
-        "" => "Dockerfile",
-        inline if inline.contains('\n') => return inline.to_owned(),
-        name => name,
-    };
-    stack.context(&service.build).and_then(|it| stack.disk.text(&it.join(name))).unwrap_or_default()
-}
-
 /// The web server that the service's image or one of its stages has.
 fn server(stack: &Stack<'_>, service: &Service) -> Option<&'static str> {
-    let file = dockerfile(stack, service).to_lowercase();
+    let file = stack.dockerfile(&service.build).to_lowercase();
     let images = file
         .lines()
         .filter(|line| ["from", "arg"].iter().any(|it| line.trim_start().starts_with(it)));

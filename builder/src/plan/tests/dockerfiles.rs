@@ -1,8 +1,9 @@
 use super::*;
 use crate::formats::dockerfile::parse;
+use crate::plan::dockerfile::choice::{is_final, precedence};
 use crate::plan::dockerfile::files::{Context, Source, of_context};
 use crate::plan::dockerfile::start::{self, Invocation, Launch};
-use crate::plan::dockerfile::{Layout, check_fallback, is_final, precedence};
+use crate::plan::dockerfile::{Layout, check_fallback};
 
 const PYTHON: &str = "app.py>app = 1|a.py>|b.py>|manage.py>|requirements.txt>flask";
 
@@ -425,7 +426,8 @@ fn a_site_without_its_dockerfile_publishes_no_more_than_with_it() {
         ("FROM nginx\nCOPY . /www\nRUN echo 'root /www/a;' >/etc/nginx/a", "", true),
         ("FROM nginx\nCPOY . .", "static:.", false),
     ] {
-        let checked = check_fallback(&context, &facts, target, parse("", text), None);
+        let checked =
+            check_fallback(&context, &facts, target, parse("", text), None, &mut Report::default());
         assert_eq!(checked.is_err(), is_refused, "{text}");
     }
 }

@@ -1,8 +1,9 @@
 //! Plans how each service with a built image starts.
 
 use skep_build::stack::commands::{apply, build_of, invocation};
-use skep_build::stack::context;
-use skep_build::{Docker, Job, Unchanged};
+use skep_build::stack::containers::FailedPlan;
+use skep_build::stack::{context, earlier};
+use skep_build::{Docker, Job, LocalDisk, Unchanged};
 use skep_compose::Build;
 
 use crate::out;
@@ -28,6 +29,7 @@ pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
             contexts: &[],
             services: &[],
             files: &found.build_files,
+            unknowns: &found.unknowns,
             unchanged: Unchanged::Skip,
             is_quiet: true,
             may_ask: false,
@@ -35,13 +37,26 @@ pub(in crate::stack) fn adapt(found: &mut Found, stack: &str) {
             note: out::note,
         };
         match job.launch() {
-            Ok(Some(launch)) => {
-                apply(&mut found.loaded.project, stack, name, &context, launch);
+            Ok(launch) => {
+                let is_followed = launch.as_ref().is_some_and(|it| it.has_dockerfile);
+                if let Some(own) = found.loaded.project.services.get_mut(name) {
+                    earlier::record(&LocalDisk, &context, own, is_followed);
+                }
+                if let Some(launch) = launch {
+                    apply(&mut found.loaded.project, stack, name, &context, launch);
+                }
+            }
+            Err(error) if error.acceptance.is_some() => {
+                let owner =
+                    project.services.iter().find(|it| std::ptr::eq(&raw const it.1.build, build));
+                let service = owner.map_or(name, |it| it.0).clone();
+                let (acceptance, error) = (error.acceptance.clone(), error.into());
+                found.unaccepted.push(FailedPlan { service, error, is_certain: true, acceptance });
             }
             Err(error) if service.build == Build::default() => {
                 out::note(&format!("Warning: {error}"))
             }
-            _ => {}
+            Err(_) => {}
         }
         found.invocations.insert(name.clone(), invocation);
     }

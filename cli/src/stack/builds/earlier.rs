@@ -4,12 +4,23 @@ use std::collections::BTreeMap;
 
 use skep_api::{ImageSettings, Reference, Service};
 use skep_build::LocalDisk;
-use skep_build::stack::earlier::{LABEL, is_undecided, keep};
+use skep_build::stack::earlier::{LABEL, is_newly_named, is_undecided, keep, keep_following};
+use skep_compose::Build;
 use skep_wire::pb;
 
 use crate::client::Client;
 use crate::error::CliResult;
 use crate::stack::files::Found;
+
+/// How a project was built before.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Earlier {
+    WithoutDockerfile,
+    /// Its service exists, and may have data at the Dockerfile's paths.
+    WithDockerfile,
+    /// It is new, or the user has changed its build since.
+    Open,
+}
 
 /// Marks those builds of the stack. Unless it `builds`, the deploy takes the images as they are.
 pub(in crate::stack) async fn keep_builds(
@@ -21,17 +32,22 @@ pub(in crate::stack) async fn keep_builds(
     let mut users = BTreeMap::<String, Vec<String>>::new();
     for (name, service) in &found.loaded.project.services {
         let context = super::context(&found.dir, &service.build);
-        if !found.is_generated
-            && context.is_some_and(|it| is_undecided(&LocalDisk, &it, &service.build))
-        {
+        if context.is_some_and(|it| is_undecided(&LocalDisk, &it, &service.build)) {
             users.entry(super::tag_of(found, stack, name)).or_default().push(name.clone());
         }
     }
     for (tag, names) in users {
         let full = Vec::from_iter(names.iter().map(|name| format!("{stack}_{name}")));
-        if !had_dockerfile(client, &tag, &full, builds).await? {
-            let services = found.loaded.project.services.iter_mut();
-            services.filter(|it| names.contains(it.0)).for_each(|it| keep(&mut it.1.build));
+        let build = &found.loaded.project.services[&names[0]].build;
+        let earlier = earlier_build(client, (&tag, build), &full, builds).await?;
+        for (_, service) in
+            found.loaded.project.services.iter_mut().filter(|it| names.contains(it.0))
+        {
+            match earlier {
+                Earlier::WithoutDockerfile => keep(&mut service.build),
+                Earlier::WithDockerfile => keep_following(service),
+                Earlier::Open => {}
+            }
         }
     }
     Ok(())
@@ -41,7 +57,8 @@ pub(in crate::stack) async fn keep_builds(
 pub(super) async fn keep_single(client: &Client, image: &mut super::Image) -> CliResult<()> {
     if image.build.dockerfile.is_empty()
         && is_undecided(&LocalDisk, &image.context, &image.build)
-        && !had_dockerfile(client, &image.tag, &[], true).await?
+        && earlier_build(client, (&image.tag, &image.build), &[], true).await?
+            == Earlier::WithoutDockerfile
     {
         keep(&mut image.build);
     }
@@ -49,13 +66,13 @@ pub(super) async fn keep_single(client: &Client, image: &mut super::Image) -> Cl
 }
 
 /// Asks the image of the service with one of these `names`, or else that of the tag, or of a service
-/// with another version of it. It is true for a new project.
-async fn had_dockerfile(
+/// with another version of it.
+async fn earlier_build(
     client: &Client,
-    tag: &str,
+    (tag, build): (&str, &Build),
     names: &[String],
     builds: bool,
-) -> CliResult<bool> {
+) -> CliResult<Earlier> {
     let rows = match client.control().list_services(pb::ListRequest::default()).await {
         Ok(listed) => listed.into_inner().services,
         // A node that is not a manager builds too, and a deploy lists the services again.
@@ -67,7 +84,13 @@ async fn had_dockerfile(
     if let Some(own) = all.iter().find(|it| names.contains(&it.spec.name)) {
         let running = settings(client, &own.spec.task.component.image).await;
         let known = known.filter(|_| !builds).or(running);
-        return Ok(own.spec.labels.contains_key(LABEL) || known == Some(true));
+        return Ok(if own.spec.labels.contains_key(LABEL) {
+            Earlier::WithDockerfile
+        } else if known == Some(true) || is_newly_named(&own.spec.labels, build) {
+            Earlier::Open
+        } else {
+            Earlier::WithoutDockerfile
+        });
     }
     for service in &all {
         let image = &service.spec.task.component.image;
@@ -75,7 +98,7 @@ async fn had_dockerfile(
             known = settings(client, image).await;
         }
     }
-    Ok(known != Some(false))
+    Ok(if known == Some(false) { Earlier::WithoutDockerfile } else { Earlier::Open })
 }
 
 /// Whether the image has a Dockerfile's settings, if the node can tell.

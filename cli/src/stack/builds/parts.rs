@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use skep_api::{ComposedPart, PartRole, ServiceOption};
-use skep_build::{Artifact, BuildFiles, Docker, Job, Unchanged, digest_of};
+use skep_build::{Artifact, BuildFiles, Docker, Job, Unchanged, Unknowns, digest_of};
 use skep_compose::{Build, Service};
 use skep_images::Composition;
 
@@ -51,6 +51,7 @@ pub(super) struct Composer<'a> {
     pub(super) images: Images<'a>,
     pub(super) contexts: &'a [PathBuf],
     pub(super) files: &'a BuildFiles,
+    pub(super) unknowns: &'a Unknowns,
     pub(super) unchanged: Unchanged,
     pub(super) keeps_lines: bool,
 }
@@ -91,8 +92,8 @@ pub(super) async fn compose_ready_made(
     built: &mut BTreeMap<String, Artifact>,
 ) -> CliResult<()> {
     let (files, unchanged) = (&found.build_files, Unchanged::Skip);
-    let composer =
-        Composer { images, contexts: &[], files, unchanged, keeps_lines: found.is_development };
+    let (unknowns, keeps_lines) = (&*found.unknowns, found.is_development);
+    let composer = Composer { images, contexts: &[], files, unknowns, unchanged, keeps_lines };
     for (name, service) in &mut found.loaded.project.services {
         let parts = parts_of(&found.dir, service);
         let waits = paths == Paths::Skip && parts.iter().any(|part| part.path.is_some());
@@ -165,6 +166,7 @@ impl Composer<'_> {
             contexts: self.contexts,
             services: &[],
             files: self.files,
+            unknowns: self.unknowns,
             unchanged: self.unchanged,
             is_quiet: false,
             may_ask: false,

@@ -87,6 +87,7 @@ def load() -> Any:
     if not callable(loaded):
         raise TypeError(f"{entry} is not a WSGI or ASGI app; set the build target to MODULE:NAME")
     if (asynchronous := asgi.adapt(loaded)) is None:
-        return static_files.around(loaded)
+        return static_files.around(static_files.of_runserver(loaded, "StaticFilesHandler"))
     calls.loop = loop
+    asynchronous = static_files.of_runserver(asynchronous, "ASGIStaticFilesHandler")
     return asgi.Server(static_files.around_asgi(asynchronous), loop)

@@ -1,6 +1,7 @@
-"""Serves files before an app, as uWSGI's `static-map`, `check-static` and routes with `addheader` do."""
+"""Serves files before an app, as Django's `runserver` and uWSGI's `static-map`, `check-static` and `addheader` do."""
 
 import email.utils
+import importlib
 import json
 import mimetypes
 import os
@@ -8,9 +9,22 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from . import compat
+
 # `builder/src/plan/dockerfile/supervisor.rs` sets it.
 VARIABLE = "SKEP_UWSGI_STATIC"
 CHUNK_BYTES = 64 << 10
+
+
+def of_runserver(app: Any, handler: str) -> Any:
+    """Adds the `handler` with which Django's `runserver` serves the apps' static files, if that is the command."""
+    if not (when := compat.settings().get("static_files")):
+        return app
+    settings = importlib.import_module("django.conf").settings
+    is_installed = importlib.import_module("django.apps").apps.is_installed("django.contrib.staticfiles")
+    if not is_installed or not settings.STATIC_URL or not (settings.DEBUG or when == "always"):
+        return app
+    return getattr(importlib.import_module("django.contrib.staticfiles.handlers"), handler)(app)
 
 
 def around(app: Any) -> Any:

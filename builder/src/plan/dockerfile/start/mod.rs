@@ -56,6 +56,8 @@ pub struct Invocation {
     pub is_reached: bool,
     /// Skep wrote the compose file.
     pub is_generated: bool,
+    /// The service exists, and its last image followed a Dockerfile.
+    pub had_dockerfile: bool,
 }
 
 /// What replaces a service's `entrypoint` and `command`.

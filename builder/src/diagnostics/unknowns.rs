@@ -1,0 +1,184 @@
+//! The lines of a project that Skep cannot follow, as one list for a whole command.
+//!
+//! Items with the same effect form one entry. A risky item stops the build until the user accepts its key.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+
+use sha2::{Digest, Sha256};
+
+use super::{Error, Origin, Result};
+
+/// The build argument with the keys of the accepted items, between commas.
+pub(crate) const ACCEPT_ARGUMENT: &str = skep_api::variables::SKEP_ACCEPT;
+/// A generated file can have any number. Risky items are never dropped.
+const ITEMS_MAX: usize = 1000;
+/// The lines of one entry in a short list.
+const SHOWN_MAX: usize = 4;
+
+/// The consequence of an item, and its fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Effect {
+    consequence: &'static str,
+    fix: Cow<'static, str>,
+    is_risky: bool,
+}
+
+impl Effect {
+    /// For a step of which nothing is known.
+    pub(crate) const SKIPPED: Self = Self::new(
+        "the app may lack what that step provides",
+        "if it needs the step, do it before the build, or run it with `skep service run`",
+    );
+
+    pub(crate) const fn new(consequence: &'static str, fix: &'static str) -> Self {
+        Self { consequence, fix: Cow::Borrowed(fix), is_risky: false }
+    }
+
+    /// For an item that could lose or expose data.
+    pub(crate) const fn risky(consequence: &'static str, fix: &'static str) -> Self {
+        Self { consequence, fix: Cow::Borrowed(fix), is_risky: true }
+    }
+
+    pub(crate) fn with_fix(self, fix: String) -> Self {
+        Self { fix: fix.into(), ..self }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Item {
+    pub(super) origin: Origin,
+    pub(super) text: String,
+    pub(super) effect: Effect,
+}
+
+impl Item {
+    /// It stays the same when the line moves within its file.
+    fn key(&self) -> String {
+        let file = match &self.origin {
+            Origin::File { name, .. } => name.as_str(),
+            _ => "",
+        };
+        let hash = Sha256::digest(format!("{file}\n{}", self.text));
+        hash[..4].iter().fold(String::new(), |key, byte| format!("{key}{byte:02x}"))
+    }
+}
+
+/// The builds of one command share it.
+#[derive(Debug, Default)]
+pub struct Unknowns(pub(super) RefCell<Vec<Item>>);
+
+impl Unknowns {
+    pub(super) fn add(&self, item: Item) {
+        let mut all = self.0.borrow_mut();
+        if (item.effect.is_risky || all.len() < ITEMS_MAX) && !all.contains(&item) {
+            all.push(item);
+        }
+    }
+
+    /// Moves the items of `other` here.
+    pub(crate) fn append(&self, other: &Self) {
+        other.0.take().into_iter().for_each(|item| self.add(item));
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_risk(&self) -> bool {
+        self.0.borrow().iter().any(|item| item.effect.is_risky)
+    }
+
+    /// Turns the risky items whose keys are not `accepted` into an error.
+    pub(crate) fn require_accepted(&self, name: &str, accepted: &str) -> Result<()> {
+        let accepted = Vec::from_iter(accepted.split([',', ' ']).filter(|key| !key.is_empty()));
+        let stops = |it: &mut Item| it.effect.is_risky && !accepted.contains(&it.key().as_str());
+        let items = Vec::from_iter(self.0.borrow_mut().extract_if(.., stops));
+        if items.is_empty() {
+            return Ok(());
+        }
+        let mut keys = Vec::from_iter(accepted.iter().map(|key| (*key).to_owned()));
+        keys.extend(items.iter().map(Item::key));
+        keys.dedup();
+        let (keys, list) = (keys.join(","), entries(&items, usize::MAX));
+        let error = Error::new(format!("building {name} could lose or expose data:{list}"))
+            .hint(format!("to go on anyway, set the build argument {ACCEPT_ARGUMENT}={keys}"));
+        Err(Error { acceptance: Some(keys.into()), ..error })
+    }
+
+    /// Empties the list, and returns its text. Unless it `is_complete`, long entries are cut.
+    pub fn take_text(&self, is_complete: bool) -> Option<String> {
+        let items = self.0.take();
+        let list = entries(&items, if is_complete { usize::MAX } else { SHOWN_MAX });
+        (!items.is_empty()).then(|| format!("Warning: Skep does not follow these lines:{list}"))
+    }
+}
+
+fn entries(items: &[Item], shown_max: usize) -> String {
+    let mut groups = Vec::<Vec<&Item>>::new();
+    for item in items {
+        match groups.iter_mut().find(|group| group[0].effect == item.effect) {
+            Some(group) => group.push(item),
+            None => groups.push(vec![item]),
+        }
+    }
+    groups.sort_by_key(|group| !group[0].effect.is_risky);
+    let mut text = String::new();
+    for group in groups {
+        let lines = group.iter().take(shown_max).map(|it| format!("{}: {}", it.origin, it.text));
+        let mut lines = Vec::from_iter(lines);
+        if group.len() > shown_max {
+            let count = group.len() - shown_max;
+            lines.push(format!("and {count} more, which `skep build --plan` lists"));
+        }
+        let Effect { consequence, fix, .. } = &group[0].effect;
+        text += &format!("\n - {}\n     so: {consequence}\n     fix: {fix}", lines.join("\n   "));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LACKS: Effect = Effect::new("a file is missing", "copy it");
+    const SHOWS: Effect = Effect::risky("a file is public", "remove it");
+
+    fn list(items: &[(usize, &str, Effect)]) -> Unknowns {
+        let all = Unknowns::default();
+        for (line, text, effect) in items.iter().cloned() {
+            all.add(Item { origin: Origin::line("f", line), text: text.to_owned(), effect });
+        }
+        all
+    }
+
+    #[test]
+    fn items_with_one_effect_form_one_short_entry() {
+        let mut items = Vec::from_iter([1, 1, 2, 3, 4, 5, 6].map(|line| (line, "a", LACKS)));
+        items.push((7, "b", SHOWS));
+        let expected = "Warning: Skep does not follow these lines:
+ - f:7: b
+     so: a file is public
+     fix: remove it
+ - f:1: a
+   f:2: a
+   f:3: a
+   f:4: a
+   and 2 more, which `skep build --plan` lists
+     so: a file is missing
+     fix: copy it";
+        assert_eq!(list(&items).take_text(false).unwrap(), expected);
+        assert!(list(&items).take_text(true).unwrap().contains("f:6: a"));
+        assert_eq!(list(&[]).take_text(false), None);
+    }
+
+    #[test]
+    fn a_key_accepts_one_item_on_any_line() {
+        let needed = |items: &[(usize, &str, Effect)], accepted: &str| {
+            list(items).require_accepted("web", accepted).err().and_then(|it| it.acceptance)
+        };
+        assert_eq!(needed(&[(1, "a", LACKS)], ""), None);
+        let key = needed(&[(1, "a", SHOWS)], "").unwrap();
+        assert_eq!(needed(&[(2, "a", SHOWS)], &key), None);
+        let both = needed(&[(1, "a", SHOWS), (2, "b", SHOWS)], &key).unwrap();
+        assert_eq!(both.split(',').count(), 2);
+        assert_eq!(needed(&[(1, "a", SHOWS), (2, "b", SHOWS)], &both), None);
+    }
+}

@@ -1,0 +1,213 @@
+//! Finds a build's Dockerfile, and applies the rule that says whether it is followed.
+//!
+//! A Dockerfile that cannot be followed never fails a project that builds without it, unless that is a
+//! site which could then publish more. It becomes an unknown item instead.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::Prepared;
+use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::facts::{Facts, Purpose};
+use crate::formats::decode;
+use crate::formats::dockerfile::{self, DOCKERFILE};
+use crate::formats::dockerignore::Rules;
+use crate::formats::names::DOCKERIGNORE;
+use crate::perform::tools::read;
+use crate::perform::{Job, Surveyed};
+use crate::plan::dockerfile::choice::{
+    ABANDONED, DOCKERFILE_ARGUMENT, KEEP_BUILD, MOVES_DATA, UNUSED, is_final, is_project,
+    precedence,
+};
+use crate::plan::dockerfile::files::{self, Context};
+use crate::plan::dockerfile::start::{self, Invocation};
+use crate::plan::dockerfile::{Layout, MOUNTS_ARGUMENT, check_fallback};
+use crate::plan::scope;
+
+/// Podman reads it in place of `.dockerignore`.
+const CONTAINERIGNORE: &str = ".containerignore";
+
+impl<'a> Job<'a> {
+    /// The path or text of the file that the user names, or else the context's own.
+    pub(super) fn dockerfile(&self) -> Option<&'a str> {
+        match self.docker.file {
+            "" => dockerfile::default_name(|name| self.context.join(name).is_file()),
+            file => Some(file),
+        }
+    }
+
+    /// `None` if neither a Dockerfile nor the service's command concerns the build.
+    pub(in crate::perform) fn prepare(&self, report: &mut Report) -> Result<Option<Prepared>> {
+        let (file, service) = (self.dockerfile(), self.docker.service);
+        let name = match file.unwrap_or(DOCKERFILE) {
+            inline if inline.contains('\n') => "dockerfile_inline",
+            file => file.trim_start_matches("./"),
+        };
+        let has_file = file.is_some() && self.may_follow(report)?;
+        let is_indirect = self.target.is_empty()
+            && service.is_some_and(|it| !it.is_generated && it.is_indirect());
+        if !self.context.is_dir() || !(has_file || is_indirect) {
+            return Ok(None);
+        }
+        let (surveyed, mut own) = (self.survey_context(name)?, Report::default());
+        let facts = &surveyed.facts;
+        let arguments = self.variables.iter().filter_map(|(name, value)| {
+            Some((name.clone(), value.clone().or_else(|| std::env::var(name).ok())?))
+        });
+        let text = |path: &Path| Some(decode(&read(&facts.root.join(path)).ok()?));
+        let mut context =
+            Context { name, files: BTreeMap::new(), arguments: arguments.collect(), read: &text };
+        let listed = files::of_context(facts, self.request(&surveyed), &mut own)
+            .map(|all| context.files = all);
+        if has_file {
+            let reason = self.reason_to_pass(facts, name).map(Error::new);
+            let layout = reason.clone().map_or(listed, Err).and_then(|()| {
+                let layout = self.layout(&context, facts, &mut own)?;
+                // Without a compose file, the project is as valid a description as the Dockerfile.
+                match self.lay_out(&context, facts, layout, &mut own) {
+                    Err(error) if service.is_some_and(|it| it.is_generated) => Err(error),
+                    prepared => Ok(prepared),
+                }
+            });
+            match layout {
+                Ok(prepared) => {
+                    report.extend(own);
+                    return prepared.map(Some);
+                }
+                Err(error) => self
+                    .fall_back(&context, facts, (error, reason.is_some()), report)
+                    .map_err(|it| it.within(&format!("cannot build {}", self.name)))?,
+            }
+        }
+        let layout = is_indirect.then(|| start::plain_layout(&context, facts)).flatten();
+        let Some((layout, service)) = layout.zip(service) else { return Ok(None) };
+        let start = start::decide(&context, &layout, facts, service, report)?;
+        let (directory, variables) = (self.context.to_owned(), self.variables.clone());
+        Ok(Some(Prepared { layout, start, directory, variables, trees: None }))
+    }
+
+    /// Fails unless the project may be built without its Dockerfile, for the cause in `error`.
+    fn fall_back(
+        &self,
+        context: &Context<'_>,
+        facts: &Facts,
+        (error, is_by_rule): (Error, bool),
+        report: &mut Report,
+    ) -> Result<()> {
+        let (name, service) = (context.name, self.docker.service);
+        if !is_project(facts, self.target) || is_final(&error, self.docker.file) {
+            return Err(error);
+        }
+        check_fallback(context, facts, self.target, self.instructions(name), service, report)
+            .map_err(|it| if it.message == error.message { it } else { it.within(&error) })?;
+        if is_by_rule {
+            report.note(format!("Building {} without its Dockerfile: {error}", self.name));
+        } else {
+            let had_it = service.is_some_and(|it| it.had_dockerfile);
+            let text = format!("it is not used: {error}");
+            report.unknown(&Origin::file(name), text, if had_it { ABANDONED } else { UNUSED });
+        }
+        Ok(())
+    }
+
+    fn dockerfile_argument(&self) -> Option<&str> {
+        self.variables.get(DOCKERFILE_ARGUMENT)?.as_deref()
+    }
+
+    fn may_follow(&self, report: &mut Report) -> Result<bool> {
+        match self.dockerfile_argument() {
+            Some("ignore") => Ok(false),
+            Some(KEEP_BUILD) if self.check_project().is_ok() => {
+                report.note(format!(
+                    "Building {} without its Dockerfile, like its last image, because other paths and \
+                     variables could hide its data. To choose, set the build argument \
+                     {DOCKERFILE_ARGUMENT} to `follow` or `ignore`",
+                    self.name
+                ));
+                Ok(false)
+            }
+            None | Some("follow" | KEEP_BUILD) => Ok(true),
+            Some(other) => Err(Error::new(format!(
+                "the build argument {DOCKERFILE_ARGUMENT} must be `follow` or `ignore`, got `{other}`"
+            ))),
+        }
+    }
+
+    /// Why the rule prefers another description of the project to the file `name`.
+    fn reason_to_pass(&self, facts: &Facts, name: &str) -> Option<String> {
+        let (target, service) = (self.target, self.docker.service);
+        if self.dockerfile_argument() == Some("follow") {
+            return None;
+        } else if service.is_some_and(Invocation::keeps_sqlite) {
+            return Some(
+                "the service sets SKEP_SQLITE_DIRECTORY, and its databases could move".into(),
+            );
+        } else if !target.is_empty() {
+            let is_entry = is_project(facts, target) && self.check_stage(name).is_err();
+            return is_entry.then(|| format!("the target `{target}` is not a stage of {name}"));
+        }
+        let is_named = !self.docker.file.is_empty() || self.variables.contains_key(MOUNTS_ARGUMENT);
+        let reason = precedence(facts, service).filter(|_| !is_named)?;
+        Some(format!("{reason}; the build argument {DOCKERFILE_ARGUMENT}=follow selects it"))
+    }
+
+    /// `NAME.dockerignore` beside the Dockerfile replaces the context's rules.
+    fn survey_context(&self, name: &str) -> Result<Surveyed> {
+        let mut names = vec![format!("{name}{DOCKERIGNORE}")];
+        if name.contains("Containerfile") {
+            names.extend([format!("{name}{CONTAINERIGNORE}"), CONTAINERIGNORE.to_owned()]);
+        }
+        let paths = Vec::from_iter(names.iter().map(|it| self.context.join(it)));
+        self.files.add_inputs([name, DOCKERIGNORE].map(|it| self.context.join(it)));
+        self.files.add_inputs(paths.clone());
+        // With a target, the directories of a Rust project are read too.
+        let mut surveyed = Job { target: self.target_or(DOCKERFILE), ..*self }.survey()?;
+        if let Some(rules) = paths.iter().find(|it| it.is_file()) {
+            surveyed.facts = Facts::read(self.context, Purpose::Build, &scope::whole)?;
+            surveyed.facts.dockerignore =
+                Ok(Rules::parse(&skep_api::decode_text(&read(rules)?).map_err(Error::from)?)?);
+        }
+        Ok(surveyed)
+    }
+
+    fn instructions(&self, name: &str) -> Result<Vec<dockerfile::Instruction>> {
+        match self.docker.file {
+            inline if inline.contains('\n') => dockerfile::parse(name, inline),
+            _ => dockerfile::parse(name, &decode(&read(&self.context.join(name))?)),
+        }
+    }
+
+    /// The file's instructions, if the target is empty or one of its stages.
+    fn check_stage(&self, name: &str) -> Result<Vec<dockerfile::Instruction>> {
+        let (instructions, target) = (self.instructions(name)?, self.target);
+        let stages = instructions.iter().filter(|it| it.name == "FROM");
+        let stages = Vec::from_iter(stages.filter_map(|it| it.words.get(1).cloned()));
+        if !target.is_empty() && !stages.contains(&target.to_lowercase()) {
+            let stages =
+                if stages.is_empty() { "it names none".to_owned() } else { stages.join(", ") };
+            return Err(Error::new(format!("the target `{target}` is not a stage of {name}"))
+                .hint(format!("name an entry point, or one of its stages: {stages}")));
+        }
+        Ok(instructions)
+    }
+
+    fn layout(&self, context: &Context<'_>, facts: &Facts, report: &mut Report) -> Result<Layout> {
+        let (service, name) = (self.docker.service, context.name);
+        let mut layout = Layout::of(context, &self.check_stage(name)?, self.target, report)?;
+        layout.refuse_protection(context, service, report)?;
+        let stranded = service.and_then(|service| layout.stranded(service)).map(|mount| {
+            format!("the service mounts {mount}, but {name} puts the project in {}", layout.home)
+        });
+        let sqlite = service.filter(|it| it.keeps_sqlite()).map(|_| {
+            "the service sets SKEP_SQLITE_DIRECTORY, and its databases could move".to_owned()
+        });
+        match stranded.or(sqlite.filter(|_| layout.home != crate::plan::dockerfile::HOME)) {
+            Some(text) if self.dockerfile_argument() == Some("follow") => {
+                report.unknown(&layout.origin, text, MOVES_DATA);
+            }
+            Some(text) if is_project(facts, self.target) => return Err(Error::new(text)),
+            _ => {}
+        }
+        Ok(layout)
+    }
+}
