@@ -11,6 +11,10 @@
 
 /// The node runs images with several components, with files, or with imports beyond core WASI.
 pub const APPS: &str = "apps";
+/// The node declares the directories that tasks may bind, each as `bind:HASH`. It also mounts single
+/// files, and creates the missing directories of `run --volume`.
+#[doc(hidden)]
+pub const BINDS: &str = "binds";
 /// The node keeps a service's blobs in a bucket, and its credentials from the task.
 #[doc(hidden)]
 pub const BLOB_BUCKETS: &str = "blob-buckets";

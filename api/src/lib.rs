@@ -16,6 +16,7 @@ mod assignment;
 mod authority;
 mod autoscale;
 mod backup;
+mod binds;
 mod blobs;
 #[doc(hidden)]
 pub mod bus;

@@ -156,7 +156,7 @@ pub enum MountKind {
         /// Labels for the volume if it is created.
         labels: BTreeMap<String, String>,
     },
-    /// A host directory; refused unless the node allows it.
+    /// A directory or a file of the host; refused unless the node allows it.
     Bind {
         /// The path on the host.
         source: String,

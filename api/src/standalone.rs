@@ -15,6 +15,10 @@ pub const LABEL: &str = "skep.standalone";
 pub const KEEP: &str = "keep";
 /// Its value for a task that a stop removes.
 pub const REMOVE: &str = "remove";
+/// The task label with the targets of the binds from `--volume`, separated by colons. A node creates
+/// their sources if they are missing.
+#[doc(hidden)]
+pub const CREATED_BINDS: &str = "skep.created_binds";
 /// The warning for [`REMOVE`].
 pub const REMOVE_WARNING: &str = "--rm removes the task when you stop it, but not when it exits";
 
@@ -95,11 +99,29 @@ pub fn set_restart(spec: &mut ServiceSpec, text: &str) -> Result<()> {
     Ok(())
 }
 
+/// Adds a [`mount`] of `--volume`.
+#[doc(hidden)]
+pub fn add_mount(spec: &mut ServiceSpec, mount: Mount) {
+    let component = &mut spec.task.component;
+    if matches!(mount.kind, MountKind::Bind { .. }) {
+        let targets = component.labels.entry(CREATED_BINDS.to_owned());
+        targets.and_modify(|it| it.push(':')).or_default().push_str(&mount.target);
+    }
+    component.mounts.push(mount);
+}
+
+/// Whether a task with these labels has the source of its bind at `target` created.
+#[doc(hidden)]
+pub fn creates_bind(labels: &std::collections::BTreeMap<String, String>, target: &str) -> bool {
+    let mut targets = labels.get(CREATED_BINDS).into_iter().flat_map(|it| it.split(':'));
+    targets.any(|it| std::path::Path::new(it) == std::path::Path::new(target))
+}
+
 /// Parses the value of `--volume`.
 pub fn mount(text: &str) -> Result<Mount> {
     let invalid = || {
         Error::invalid(format!(
-            "invalid volume {:?}: write NAME:/PATH or /DIRECTORY:/PATH, and `:ro` for read-only",
+            "invalid volume {:?}: write NAME:/PATH or /SOURCE:/PATH, and `:ro` for read-only",
             excerpt(text)
         ))
     };

@@ -6,7 +6,7 @@ mod terminal;
 
 use std::time::Duration;
 
-use skep_api::standalone::{KEEP, LABEL, REMOVE, REMOVE_WARNING, mount};
+use skep_api::standalone::{KEEP, LABEL, REMOVE, REMOVE_WARNING, add_mount, mount};
 use skep_api::{STACK_LABEL, Service, ServiceSpec, Task, TaskCause, TaskState};
 use skep_wire::pb;
 
@@ -65,18 +65,18 @@ pub(crate) async fn run(client: &Client, mut args: args::Run) -> CliResult<()> {
 
 fn spec(args: &args::Run) -> CliResult<ServiceSpec> {
     let mut spec = crate::spec::created(&args.job)?;
-    let component = &mut spec.task.component;
     for text in &args.volumes {
         let text = match text.split_once(':').filter(|_| text.starts_with('.')) {
             Some((source, rest)) => {
-                let found = std::fs::canonicalize(source);
+                let found = std::fs::canonicalize(source).or_else(|_| std::path::absolute(source));
                 let found = found.map_err(|error| CliError::io("open", source.as_ref(), &error))?;
                 format!("{}:{rest}", found.display())
             }
             None => text.clone(),
         };
-        component.mounts.push(mount(&text)?);
+        add_mount(&mut spec, mount(&text)?);
     }
+    let component = &mut spec.task.component;
     if args.job.waiting.detach {
         component.labels.insert(LABEL.to_owned(), if args.rm { REMOVE } else { KEEP }.to_owned());
         if args.rm {

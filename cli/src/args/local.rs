@@ -81,7 +81,7 @@ pub(crate) struct Run {
     /// With --detach, when to restart the task: no, always, unless-stopped or `on-failure[:COUNT]`
     #[arg(long, value_name = "POLICY", conflicts_with = "rm")]
     pub(crate) restart: Option<String>,
-    /// Mount a volume or a directory of the node: `SOURCE:/PATH[:ro]`
+    /// Mount a volume, or a directory or file of the node: `SOURCE:/PATH[:ro]`
     #[arg(short = 'v', long = "volume", value_name = "VOLUME")]
     pub(crate) volumes: Vec<String>,
     #[command(flatten)]

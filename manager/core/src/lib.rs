@@ -32,6 +32,7 @@ mod state;
 mod tests;
 mod write;
 
+pub use query::binds::check_binds;
 pub use query::capabilities::{excluded_imports_warning, note_interfaces, usable_imports};
 pub use query::depends_on::unmet_dependencies;
 pub use query::devices::device_warnings;

@@ -7,6 +7,7 @@ mod access;
 mod authorized;
 mod backup;
 mod backup_lineage;
+mod binds;
 mod calendar;
 mod certificates;
 mod commands;

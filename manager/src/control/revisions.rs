@@ -78,7 +78,15 @@ impl Inner {
             .map(Option::unwrap_or_default)
             .and_then(|it| Provenance::new(it.commit, it.message));
         let this = Self { provenance: answer(sent)?.into_inner(), ..self.announcing(metadata)? };
-        let done = Box::pin(this.deploy(request, expires, &skep_manager_core::admit_stack)).await;
+        let tried = if request.dry_run { request.services.clone() } else { Vec::new() };
+        let done = Box::pin(async {
+            let done = this.deploy(request, expires, &skep_manager_core::admit_stack).await?;
+            for spec in tried {
+                this.check_binds(&ServiceSpec::try_from(spec)?).await?;
+            }
+            Ok::<_, Error>(done)
+        });
+        let done = done.await;
         this.respond(done.map(Response::new))
     }
 

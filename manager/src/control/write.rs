@@ -223,6 +223,7 @@ impl Inner {
         if skep_api::ExternalServer::is_bound(spec) {
             return Ok(());
         }
+        found.warnings.extend(self.check_binds(spec).await.err().map(|error| error.message));
         let had = before.map(|service| service.spec.as_ref());
         let sends_back = !found.is_deploy
             && had.is_some_and(|had| had.task.component.image == spec.task.component.image);

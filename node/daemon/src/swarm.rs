@@ -87,6 +87,10 @@ impl Swarm {
             description.set_engine(skep_runtime::engine_name(), &[]);
         }
         description.set_kept_compilers(&machine.runtime.kept_engines());
+        // A spec may name a directory as the flag does, or by its real path.
+        let stated = machine.config.allow_binds.iter().flat_map(std::path::absolute);
+        let real = machine.binds.directories().iter().cloned();
+        description.allow_binds(std::collections::BTreeSet::from_iter(stated.chain(real)));
         crate::devices::advertise(&machine.options, &mut description);
         let swarm = Arc::new(Self {
             machine: Arc::new(machine),

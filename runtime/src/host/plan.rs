@@ -137,6 +137,7 @@ pub struct PlanDir {
 #[derive(Debug)]
 pub enum PlanDirSource {
     /// A directory of the host, and how much may be written to it. No path leads out of it.
+    /// If both were created from the descriptor of a regular file, that file alone is mounted.
     HostDir(cap_std::fs::Dir, Arc<Space>),
     /// A file system in memory of this size, shared by the task's instances and freed with the
     /// task. Each file and directory is charged its blocks and a small overhead. Zero stands for

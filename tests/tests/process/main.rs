@@ -4,6 +4,7 @@ mod access;
 mod archives;
 mod automation;
 mod backups;
+mod binds;
 mod blobs;
 mod bodies;
 mod build;

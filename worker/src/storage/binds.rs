@@ -1,6 +1,6 @@
-//! The host directories that the node's operator allows tasks to bind.
+//! The host directories and files that the node's operator allows tasks to bind.
 //!
-//! The directory is opened first, and its real path is then read from the kernel and checked, so a
+//! The source is opened first, and its real path is then read from the kernel and checked, so a
 //! concurrently changed symlink cannot redirect it.
 
 use std::fs;
@@ -9,8 +9,8 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cap_std::ambient_authority;
 use cap_std::fs::Dir;
+use rustix::fs::{Mode, OFlags};
 use skep_api::Error;
 
 /// The directory trees that may be bound; none by default.
@@ -47,7 +47,27 @@ impl Binds {
         Self { is_for_tenant: true, ..self }
     }
 
-    /// Opens a directory for a task, if it is in an allowed tree.
+    /// The real paths of the allowed directories.
+    #[doc(hidden)]
+    pub fn directories(&self) -> &[PathBuf] {
+        &self.allowed
+    }
+
+    /// Creates a missing directory whose nearest existing parent may be bound. [`Self::open`] reports
+    /// any other path. An allowed directory itself is never created: its disk may not be mounted.
+    pub(crate) fn create(&self, source: &str) -> Result<(), Error> {
+        let path = Path::new(source);
+        if let Some(parent) = path.ancestors().find(|it| it.exists()).filter(|it| *it != path)
+            && let Ok(rest) = path.strip_prefix(parent)
+            && let Ok(parent) = self.open(&parent.to_string_lossy(), "")
+        {
+            let failed = |error| refused(&format!("cannot create {source}: {error}"));
+            parent.create_dir_all(rest).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Opens a directory or a regular file for a task, if it is in an allowed tree.
     pub(crate) fn open(&self, source: &str, target: &str) -> Result<Dir, Error> {
         if self.allowed.is_empty() {
             return Err(refused(&format!(
@@ -55,27 +75,29 @@ impl Binds {
             ))
             .hint("use a volume or a config, or start the daemon with --allow-bind PATH"));
         }
-        let dir =
-            Dir::open_ambient_dir(source, ambient_authority()).map_err(|error| {
-                match error.kind() {
-                    io::ErrorKind::NotFound => {
-                        refused(&format!("bind source path does not exist: {source}"))
-                            .hint("create the directory on this node first")
-                    }
-                    io::ErrorKind::NotADirectory => {
-                        refused(&format!("bind source path is not a directory: {source}"))
-                            .hint("use a config for a single file")
-                    }
-                    _ => refused(&format!("{source}: {error}")),
-                }
-            })?;
-        let real = real_path(&dir).map_err(|error| refused(&format!("{source}: {error}")))?;
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::NotFound => {
+                refused(&format!("bind source path does not exist: {source}"))
+                    .hint("create it on this node first, within a directory of --allow-bind")
+            }
+            _ => refused(&format!("{source}: {error}")),
+        };
+        // This neither waits for a pipe nor starts a device.
+        let opened = rustix::fs::open(source, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        let file = fs::File::from(opened.map_err(|errno| failed(errno.into()))?);
+        let real = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).map_err(failed)?;
         if self.is_for_tenant && real != Path::new(source) {
             return Err(refused(&format!("`{source}` contains a symbolic link"))
-                .hint("a tenant must name the directory by its real path"));
+                .hint("a tenant must name the source by its real path"));
         }
         if self.allowed.iter().any(|allowed| real.starts_with(allowed)) {
-            return Ok(dir);
+            let kind = file.metadata().map_err(failed)?.file_type();
+            if kind.is_dir() || kind.is_file() {
+                return Ok(Dir::from_std_file(file));
+            }
+            return Err(refused(&format!("`{source}` is not a directory or a regular file")).hint(
+                "a task cannot use the host's sockets or pipes; for a device, use --device",
+            ));
         }
         let error = refused(&format!("`{source}` is not in a directory that this node allows"));
         if self.is_for_tenant {
@@ -112,11 +134,6 @@ fn check_overlap(path: &Path, real: PathBuf, data_root: &Path) -> Result<PathBuf
     Ok(real)
 }
 
-/// The real path of an open directory.
-fn real_path(dir: &Dir) -> io::Result<PathBuf> {
-    fs::read_link(format!("/proc/self/fd/{}", dir.as_raw_fd()))
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
@@ -133,12 +150,17 @@ mod tests {
         fs::write(at("srv/file"), "x").expect("written");
         symlink(at("srv-other"), at("srv/away")).expect("linked");
         symlink(at("srv/web"), at("into")).expect("linked");
+        fs::write(at("srv-other/file"), "x").expect("written");
+        symlink(at("srv-other/file"), at("srv/file-away")).expect("linked");
+        drop(std::os::unix::net::UnixListener::bind(at("srv/socket")).expect("bound"));
         let binds = Binds::new(&[at("srv")], &at("data")).expect("fine");
         let open = |path: PathBuf| {
             let opened = binds.open(path.to_str().expect("text"), "/x");
             opened.map(drop).map_err(|error| error.message)
         };
-        for path in ["srv", "srv/", "srv/web/sub", "srv/web/..", "into", "srv/./web//sub/"] {
+        for path in
+            ["srv", "srv/", "srv/web/sub", "srv/web/..", "into", "srv/./web//sub/", "srv/file"]
+        {
             assert_eq!(open(at(path)), Ok(()), "{path}");
         }
         for (path, reason) in [
@@ -147,13 +169,44 @@ mod tests {
             ("srv/away", "is not in a directory"),
             ("srv/web/../../data", "is not in a directory"),
             ("srv/none", "bind source path does not exist"),
-            ("srv/file", "bind source path is not a directory"),
+            ("srv/file-away", "is not in a directory"),
+            ("srv/file/", "Not a directory"),
+            ("srv/socket", "is not a directory or a regular file"),
         ] {
             let error = open(at(path)).expect_err(path);
             assert!(error.contains(reason), "{path}: {error}");
         }
         let error = Binds::default().open("/srv", "/x").expect_err("none are allowed");
         assert!(error.message.contains("bind mounts are not allowed on this node"), "{error}");
+    }
+
+    #[test]
+    fn a_missing_directory_is_created_only_within_an_allowed_one() {
+        let host = tempfile::tempdir().unwrap();
+        let at = |path: &str| host.path().canonicalize().unwrap().join(path);
+        for directory in ["srv/bob", "other"] {
+            fs::create_dir_all(at(directory)).unwrap();
+        }
+        for (target, link) in [("../other", "srv/away"), ("bob", "srv/in"), ("../x", "srv/none")] {
+            symlink(target, at(link)).unwrap();
+        }
+        let binds = Binds::new(&[at("srv")], &at("data")).unwrap();
+        let binds = binds.with_absent(&[at("usb")], &at("data")).unwrap();
+        for (binds, path, is_created) in [
+            (binds.clone(), "srv/a/b", true),
+            (binds.clone(), "srv/in/a", true),
+            (binds.clone().for_tenant(), "srv/c", true),
+            (binds.clone().for_tenant(), "srv/in/b", false),
+            (binds.clone(), "other/a", false),
+            (binds.clone(), "srv/away/a", false),
+            (binds.clone(), "srv/none", false),
+            (binds.clone(), "srv/d/../../e", false),
+            (binds.clone(), "usb/a", false),
+        ] {
+            let source = at(path).to_string_lossy().into_owned();
+            let opened = binds.create(&source).and_then(|()| binds.open(&source, "/x"));
+            assert_eq!([opened.is_ok(), at(path).is_dir()], [is_created; 2], "{path}");
+        }
     }
 
     #[test]

@@ -119,6 +119,13 @@ pub(super) fn disk(
     binds: &Binds,
 ) -> Result<Disk, Error> {
     volumes.claim(task.task, &task.grant.dirs, &granted.storage)?;
+    for dir in &task.grant.dirs {
+        if let DirSource::Host(source) = &dir.source
+            && skep_api::standalone::creates_bind(&granted.labels, &dir.path)
+        {
+            binds.create(source)?;
+        }
+    }
     let dirs = dirs(task, volumes, binds)?;
     skep_runtime::delete_abandoned_blobs(&dirs);
     for dir in task.grant.dirs.iter().filter(|dir| !granted.nocopy.contains(&dir.path)) {

@@ -33,6 +33,8 @@ pub(super) fn find(stack: &Stack<'_>, is_local: bool) -> Vec<Obstacle> {
             let is_bind = is_local && mount.kind == "bind" && !source.ends_with("docker.sock");
             let hiding = hides_build(stack, service, mount);
             let is_zone = is_bind && ["/etc/localtime", "/etc/timezone"].contains(&source.as_str());
+            let is_read = mount.read_only || SETTINGS.iter().any(|it| source.contains(it));
+            let is_outside = !path.starts_with(stack.directory);
             let unmount = Some(Remedy::Unmount(target.clone()));
             let (why, fix, remedy) = match hiding {
                 Some(_) => ("hides what the build puts there", WATCH, unmount),
@@ -50,10 +52,9 @@ pub(super) fn find(stack: &Stack<'_>, is_local: bool) -> Vec<Obstacle> {
                         is_own.then_some(Remedy::Create(path)),
                     )
                 }
-                None if is_bind && stack.disk.has_file(&path) => {
-                    let is_read = mount.read_only || SETTINGS.iter().any(|it| source.contains(it));
-                    let remedy = is_read.then(|| Remedy::PassFile(target.clone()));
-                    ("is a single file", "pass it in `configs` or `secrets`", remedy)
+                None if is_bind && is_read && is_outside && stack.disk.has_file(&path) => {
+                    let remedy = Some(Remedy::PassFile(target.clone()));
+                    ("is a file outside the project", "pass it in `configs` or `secrets`", remedy)
                 }
                 None => continue,
             };

@@ -96,21 +96,23 @@ fn read(mut body: Value, headers: &HeaderMap) -> Result<Read, Failure> {
             spec.endpoint.ports.push(port(target, binding)?);
         }
     }
-    let component = &mut spec.task.component;
+    // A client may have copied it from another container.
+    spec.task.component.labels.remove(standalone::CREATED_BINDS);
+    let mut options = spec.task.component.labels.clone();
     let anonymous = body["Volumes"].as_object().into_iter().flat_map(|all| all.keys());
     for (index, text) in host.binds.iter().chain(anonymous).enumerate() {
         let mount = standalone::mount(text)?;
         // SDKs repeat the targets of `Binds` in `Volumes`.
-        if index < host.binds.len() || component.mounts.iter().all(|it| it.target != mount.target) {
-            component.mounts.push(mount);
+        let is_new = spec.task.component.mounts.iter().all(|it| it.target != mount.target);
+        if index < host.binds.len() || is_new {
+            standalone::add_mount(&mut spec, mount);
         }
     }
-    let mut options = component.labels.clone();
     options.retain(|key, _| key.starts_with(ServiceOptions::PREFIX) || key == STACK_LABEL);
     options.remove(standalone::LABEL);
     spec.labels.extend(options);
     let mark = if host.auto_remove { standalone::REMOVE } else { standalone::KEEP };
-    component.labels.insert(standalone::LABEL.to_owned(), mark.to_owned());
+    spec.task.component.labels.insert(standalone::LABEL.to_owned(), mark.to_owned());
     warnings.extend(host.auto_remove.then(|| standalone::REMOVE_WARNING.to_owned()));
     warnings.extend(unused(&body).map(|field| format!("{} has no effect", excerpt(field))));
     Ok(Read { spec, warnings })
@@ -250,6 +252,12 @@ mod tests {
         assert!(standalone::is_marked(&spec));
         assert_eq!((spec.endpoint.ports[0].published, spec.task.component.mounts.len()), (8080, 1));
         assert_eq!(warnings, ["ShmSize has no effect"]);
+        let mounts = json!([{ "Type": "bind", "Source": "/srv/c", "Target": "/c" }]);
+        let host = json!({ "Binds": ["/srv/a:/a/", "/srv/b:/b:ro"], "Mounts": mounts });
+        let spec = with(host).unwrap().spec;
+        let creates = |target| standalone::creates_bind(&spec.task.component.labels, target);
+        assert_eq!(["/a", "/b", "/c"].map(creates), [true, true, false]);
+        assert!(!spec.labels.contains_key(standalone::CREATED_BINDS));
         for (host, words) in [
             (json!({ "Privileged": true }), "HostConfig.Privileged is not supported"),
             (json!({ "NetworkMode": "none" }), "network mode"),

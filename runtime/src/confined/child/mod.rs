@@ -133,7 +133,13 @@ fn confine(setup: &Setup) -> io::Result<BTreeMap<Directory, File>> {
     let open = |path| rustix::fs::open(path, OFlags::DIRECTORY, Mode::empty()).map(File::from);
     let mut directories = BTreeMap::new();
     for directory in &setup.directories {
-        let file = open(&directory.path)?;
+        let file = match open(&directory.path) {
+            // A single file, whose rule then covers nothing else.
+            Err(rustix::io::Errno::NOTDIR) => {
+                rustix::fs::open(&directory.path, OFlags::PATH, Mode::empty())?.into()
+            }
+            opened => opened?,
+        };
         if file.metadata().map(|found| (found.dev(), found.ino()))? != directory.identity {
             return Err(io::Error::other("a mounted directory was replaced"));
         }

@@ -156,7 +156,11 @@ fn layer(client: Client, spec: LayerSpec) -> std::io::Result<Arc<WritableLayer>>
 }
 
 fn directory(client: Client, directory: &Directory) -> std::io::Result<Dir> {
-    Dir::reopen_dir(client.child.directories.get(directory).ok_or(std::io::ErrorKind::NotFound)?)
+    let granted = client.child.directories.get(directory).ok_or(std::io::ErrorKind::NotFound)?;
+    match granted.metadata()?.is_dir() {
+        true => Dir::reopen_dir(granted),
+        false => granted.try_clone().map(Dir::from_std_file),
+    }
 }
 
 fn cannot_mount(error: std::io::Error) -> Error {

@@ -88,6 +88,9 @@ impl FileTree {
         if let Some(exchange) = self.delegate(Transfer::Replace, path)? {
             return TaskFile::remote(path, exchange).await;
         }
+        if let Some(file) = self.0.mounted_file(path, Access::Write)? {
+            return Ok(TaskFile::new(path, copy::Opened::Replacement(file, Vec::new()), None));
+        }
         let place = self.0.find_outside(path, Access::Write)?;
         let (tree, whole, tokio) = (self.0.clone(), normalize(path)?, Handle::current());
         match blocking(move || Staged::create(tree, whole, place, &tokio)).await {

@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cap_std::fs::OpenOptions;
+use rustix::fs::OFlags;
 use skep_api::Error;
 use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, OpenFlags, PathFlags};
 
 use super::archive::{Exchange, Journals, Staged};
 use super::database_locks::MAGIC;
 use super::memory::Open;
+use super::mounted_file::{MountedFile, REPLACEMENT_BYTES_MAX};
 use super::space::Space;
 use super::tree::{Found, MountPath, MountSource, Tree, components};
 
@@ -57,6 +59,8 @@ impl std::panic::RefUnwindSafe for TaskFile {}
 pub(super) enum Opened {
     Host(Arc<std::fs::File>, Arc<Space>),
     Memory(Arc<Open>),
+    /// The next content of a mounted file.
+    Replacement(MountedFile, Vec<u8>),
     /// In a confined process.
     Remote(Exchange),
 }
@@ -64,6 +68,20 @@ pub(super) enum Opened {
 impl Tree {
     pub(super) fn is_layer(&self, place: &MountPath) -> bool {
         matches!(self.mounts()[place.mount].source, MountSource::Overlay(_))
+    }
+
+    /// The host's file that is mounted at an absolute path of the task, if any.
+    pub(super) fn mounted_file(
+        &self,
+        path: &str,
+        access: Access,
+    ) -> Result<Option<MountedFile>, Error> {
+        let names = Vec::from_iter(components(path)?.into_iter().map(str::to_owned));
+        let Found::File(file) = self.find(&names) else { return Ok(None) };
+        if access == Access::Write && file.mounted.as_ref().is_some_and(|it| it.read_only) {
+            return Err(Error::invalid(format!("`{path}` is a read-only mount")));
+        }
+        Ok(file.mounted.clone())
     }
 
     /// The place of an absolute path of the task, if it allows that access.
@@ -94,6 +112,14 @@ impl Tree {
 
     /// Opens the file at an absolute path of the task.
     pub(crate) async fn open_outside(&self, path: &str, access: Access) -> Result<TaskFile, Error> {
+        if let Some(MountedFile { space, .. }) = self.mounted_file(path, access)? {
+            let flags = match access {
+                Access::Read => OFlags::RDONLY,
+                Access::Write => OFlags::WRONLY | OFlags::TRUNC,
+            };
+            let place = blocking(move || Ok(Opened::Host(Arc::new(space.reopen(flags)?), space)));
+            return Ok(TaskFile::new(path, place.await.map_err(|it| failed(path, &it))?, None));
+        }
         let MountPath { mount, path: names } = self.find_outside(path, access)?;
         let place = match &self.mounts()[mount].source {
             MountSource::Host(_, space) => open_host(names, space.clone(), access).await,
@@ -102,7 +128,7 @@ impl Tree {
                 blocking(move || {
                     if access == Access::Write {
                         let path = format!("./{}", names.join("/"));
-                        let file = overlay.create_file(&path, rustix::fs::OFlags::TRUNC)?;
+                        let file = overlay.create_file(&path, OFlags::TRUNC)?;
                         return Ok(Opened::Host(Arc::new(file), overlay.layer.space.clone()));
                     }
                     let (root, path) =
@@ -181,7 +207,7 @@ impl TaskFile {
             blocking(move || stale.remove()).await.map_err(|error| failed(&self.path, &error))?;
         }
         let len = bytes.len() as u64;
-        let written = match &self.place {
+        let written = match &mut self.place {
             Opened::Host(file, space) => match space.take(len).await {
                 Err(errno) => Err(errno.into()),
                 Ok(()) => {
@@ -190,6 +216,15 @@ impl TaskFile {
                 }
             },
             Opened::Memory(open) => write_memory(open, self.at, &bytes),
+            Opened::Replacement(_, all) if all.len() + bytes.len() > REPLACEMENT_BYTES_MAX => {
+                let mib = REPLACEMENT_BYTES_MAX >> 20;
+                let why = format!("a copy to a mounted file is limited to {mib} MiB");
+                Err(io::Error::other(format!("{why}; write it on the node")))
+            }
+            Opened::Replacement(file, all) => {
+                all.extend_from_slice(&bytes);
+                file.space.take(len).await.map_err(io::Error::from)
+            }
             Opened::Remote(exchange) => {
                 exchange.write(bytes).await?;
                 return exchange.flush().await;
@@ -214,6 +249,11 @@ impl TaskFile {
         if let Opened::Remote(exchange) = &self.place {
             return exchange.finish().await;
         }
+        if let Opened::Replacement(file, all) = &mut self.place {
+            let (file, all) = (file.clone(), std::mem::take(all));
+            let replaced = blocking(move || file.replace(&all)).await;
+            return replaced.map_err(|error| failed(&self.path, &error));
+        }
         self.sync().await?;
         let Some(staged) = self.staged.take() else { return Ok(()) };
         blocking(move || staged.commit()).await.map_err(|error| failed(&self.path, &error))
@@ -232,6 +272,7 @@ impl TaskFile {
                 .await
             }
             Opened::Memory(open) => open.read(self.at, CHUNK_MAX).map_err(in_memory),
+            Opened::Replacement(..) => Err(rustix::io::Errno::BADF.into()),
             Opened::Remote(exchange) => return exchange.read().await,
         };
         let piece = read.map_err(|error| failed(&self.path, &error))?;

@@ -530,6 +530,11 @@ impl FilesView<'_> {
         accessed: NewTimestamp,
         modified: NewTimestamp,
     ) -> FsResult<()> {
+        if let Target::File(file) = &target
+            && let Some(mounted) = &file.mounted
+        {
+            return Box::pin(self.set_times_of_mounted(mounted, accessed, modified)).await;
+        }
         let target = target.existing()?.writable()?;
         if let Some(mode) = self.files.mode_in(accessed, modified) {
             return Box::pin(self.set_mode(target, flags, mode)).await;

@@ -25,7 +25,10 @@ impl FilesView<'_> {
     ) -> FsResult<DescriptorStat> {
         let started = self.files.tree.started();
         match target {
-            Target::File(file) => Ok(self.files.stat_virtual(&file)),
+            Target::File(file) => match &file.mounted {
+                Some(mounted) => Box::pin(self.stat_mounted(mounted)).await,
+                None => Ok(self.files.stat_virtual(&file)),
+            },
             Target::Memory(target) => {
                 Ok(self.files.stat_memory(&target.base.stat(&target.followed(flags)?)?))
             }
@@ -85,7 +88,10 @@ impl FilesView<'_> {
                 Ok(memory_identity(&target.base, target.base.number(&target.followed(flags)?)?))
             }
             Target::Overlay(target) => Ok(self.stat_overlay(target, flags).await?.1),
-            Target::File(file) => Ok(file_identity(&file)),
+            Target::File(file) => match &file.mounted {
+                Some(mounted) => Box::pin(self.identity_of_mounted(mounted)).await,
+                None => Ok(file_identity(&file)),
+            },
             Target::Device(device) => Ok(device_identity(device)),
             Target::Directory(path, _) => Ok(directory_identity(&path)),
             Target::Missing => Err(ErrorCode::NoEntry.into()),

@@ -2,7 +2,7 @@
 //!
 //! A guest gets one directory, `/`, whose paths are resolved by name in the host's memory. It holds
 //! read-only files and their parent directories ([`tree`]), file systems in memory ([`memory`]),
-//! and directories of the host. In those, wasmtime-wasi takes over: it resolves paths beneath an
+//! and single files ([`mounted_file`]) and directories of the host. In those, wasmtime-wasi takes over: it resolves paths beneath an
 //! open directory, so that neither `..` nor a link leads out of it. The upper layer wins: a config
 //! placed inside a volume hides the volume's own file, and listings show both layers.
 //!
@@ -29,6 +29,7 @@ mod memory;
 mod memory_streams;
 mod merged;
 mod modes;
+mod mounted_file;
 mod open;
 mod open_files;
 mod overlay;

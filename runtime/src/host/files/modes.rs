@@ -162,7 +162,7 @@ impl FilesView<'_> {
         self.blocking(move || space.set_mode(&file, mode)).await
     }
 
-    async fn blocking<T: Send + 'static>(
+    pub(super) async fn blocking<T: Send + 'static>(
         &mut self,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> FsResult<T> {

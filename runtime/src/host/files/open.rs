@@ -34,14 +34,15 @@ impl FilesView<'_> {
             Target::File(_) | Target::Device(_) if open.contains(OpenFlags::DIRECTORY) => {
                 Err(ErrorCode::NotDirectory.into())
             }
-            Target::File(file) => match &file.port {
-                Some(port) => {
+            Target::File(file) => match (&file.mounted, &file.port) {
+                (Some(mounted), _) => self.open_mounted(mounted, open, granted(open, flags)).await,
+                (_, Some(port)) => {
                     let port = port.open(file.clone(), granted(open, flags)).await?;
                     self.push(Descriptor::Port(port))
                 }
-                None if changes => Err(ErrorCode::ReadOnly.into()),
-                None if file.mode & 0o444 == 0 => Err(ErrorCode::Access.into()),
-                None => self.push(Descriptor::File(file)),
+                _ if changes => Err(ErrorCode::ReadOnly.into()),
+                _ if file.mode & 0o444 == 0 => Err(ErrorCode::Access.into()),
+                _ => self.push(Descriptor::File(file)),
             },
             Target::Directory(..) if changes || creates => Err(ErrorCode::IsDirectory.into()),
             Target::Directory(path, _) => {

@@ -216,6 +216,7 @@ impl Target {
     pub(super) fn change(self, fixed: ErrorCode) -> FsResult<Change> {
         match self {
             Self::Directory(..) => Err(fixed.into()),
+            Self::File(file) if file.mounted.is_some() => Err(ErrorCode::Busy.into()),
             Self::Memory(target) if target.path.is_empty() => Err(fixed.into()),
             Self::Host(target) if target.is_root() => Err(fixed.into()),
             target => target.writable(),

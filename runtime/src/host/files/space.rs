@@ -12,7 +12,7 @@ mod modes;
 mod shared;
 mod unlinked;
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -53,6 +53,8 @@ const BACKUP_POLL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct Space {
     directory: Arc<OwnedFd>,
+    /// Whether `directory` is a single file instead.
+    pub(super) is_file: bool,
     reserve: DiskReserve,
     state: Mutex<State>,
     /// Whether a measurement is queued or running. All writers wait for the same one.
@@ -138,9 +140,13 @@ impl Space {
     ) -> std::io::Result<Arc<Self>> {
         // A descriptor of its own, because the caller's task may close the original at any time.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let directory = rustix::fs::openat(directory, ".", flags, Mode::empty())?;
+        let (directory, is_file) = match rustix::fs::openat(directory, ".", flags, Mode::empty()) {
+            Err(Errno::NOTDIR) => (directory.as_fd().try_clone_to_owned()?, true),
+            opened => (opened?, false),
+        };
         Ok(Arc::new(Self {
             directory: Arc::new(directory),
+            is_file,
             reserve,
             state: Mutex::new(State { limit, ..State::default() }),
             is_measuring: watch::Sender::new(false),
@@ -163,6 +169,7 @@ impl Space {
         let (limit, directories) = (Some(limit), Some(vec![path]));
         Arc::new(Self {
             directory: self.directory.clone(),
+            is_file: false,
             reserve: self.reserve,
             state: Mutex::new(State { limit, directories, used: Some(0), ..State::default() }),
             is_measuring: watch::Sender::new(false),
@@ -189,6 +196,12 @@ impl Space {
     /// Opens the directory again.
     pub(crate) fn directory(&self) -> std::io::Result<cap_std::fs::Dir> {
         cap_std::fs::Dir::reopen_dir(&self.directory)
+    }
+
+    /// Opens a single file again, whatever its name is now. Blocks.
+    pub(super) fn reopen(&self, access: OFlags) -> std::io::Result<std::fs::File> {
+        let link = format!("/proc/self/fd/{}", self.directory.as_raw_fd());
+        Ok(rustix::fs::open(link, access | OFlags::CLOEXEC, Mode::empty())?.into())
     }
 
     /// Whether the disk has that many bytes beyond its reserve.

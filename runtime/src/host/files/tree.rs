@@ -10,6 +10,7 @@ use wasmtime_wasi::filesystem::{Dir, FsPerms, OpenMode};
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 
 use super::memory::MemoryFs;
+use super::mounted_file::MountedFile;
 use super::open_files::FileQuota;
 use super::overlay::{Cover, Overlay};
 use super::port::Port;
@@ -30,16 +31,21 @@ pub(crate) struct Tree {
     layer: Option<Arc<WritableLayer>>,
 }
 
-/// A read-only file, or a serial port.
+/// A read-only file, a serial port, or a file of the host.
 pub(crate) struct VirtualFile {
     pub(crate) data: FileData,
     pub(crate) mode: u32,
     /// Its number, unique in the tree.
     pub(crate) number: u64,
     pub(super) port: Option<Port>,
+    pub(super) mounted: Option<MountedFile>,
 }
 
 impl VirtualFile {
+    fn new(data: FileData, mode: u32, number: u64) -> Self {
+        Self { data, mode, number, port: None, mounted: None }
+    }
+
     pub(super) const fn kind(&self) -> DescriptorType {
         match self.port {
             Some(_) => DescriptorType::CharacterDevice,
@@ -117,6 +123,15 @@ impl Tree {
         tree.directory(&components(cwd)?, cwd)?.is_working_directory = true;
         for dir in dirs {
             let path = dir.path.clone();
+            if let PlanDirSource::HostDir(_, space) = &dir.source
+                && space.is_file
+            {
+                let mounted = Some(MountedFile { space: space.clone(), read_only: dir.read_only });
+                // The host has its content, mode and identity.
+                let empty = VirtualFile::new(FileData::Public(Arc::default()), 0, u64::MAX);
+                tree.insert(path, VirtualFile { mounted, ..empty })?;
+                continue;
+            }
             let number = tree.mounts.len();
             tree.mounts.push(Mount::new(dir));
             let mount = &mut tree.directory(&components(&path)?, &path)?.mount;
@@ -126,7 +141,7 @@ impl Tree {
         }
         for (number, file) in files.into_iter().enumerate() {
             let PlanFile { path, mode, data } = file;
-            tree.insert(path, VirtualFile { data, mode, number: number as u64, port: None })?;
+            tree.insert(path, VirtualFile::new(data, mode, number as u64))?;
         }
         tree.create_covered_directories();
         Ok(tree)
@@ -145,6 +160,7 @@ impl Tree {
                 // The plan's files count from zero.
                 number: u64::MAX - index as u64,
                 port: Some(Port::new(index, device, network.clone())),
+                mounted: None,
             };
             self.insert(device.target.clone(), file)?;
         }

@@ -8,6 +8,7 @@ Neither applies to a path that is on a volume already.
 
 import builtins
 import contextlib
+import errno
 import functools
 import hashlib
 import io
@@ -81,12 +82,24 @@ def install(project: str) -> None:
 
 def is_writable(path: str) -> bool:
     """Whether it is on a volume. It need not exist."""
+    if is_mounted_file(path):
+        return True
     while path != "/" and not os.path.isdir(path):
         path = os.path.dirname(path)
     with contextlib.suppress(OSError):
         os.mkdir(probe := f"{path}/.skep-{os.urandom(8).hex()}")
         os.rmdir(probe)
         return True
+    return False
+
+
+def is_mounted_file(path: str) -> bool:
+    """`rmdir` removes no file, and says that a mount point is busy."""
+    try:
+        if os.path.isfile(path):
+            os.rmdir(path)
+    except OSError as error:
+        return error.errno == errno.EBUSY
     return False
 
 

@@ -17,7 +17,7 @@ use crate::query::node_labels::LabelReads;
 use crate::query::nodes::is_ready;
 use crate::query::tenancy::allowed::policy_allows;
 use crate::query::updates::is_same_image;
-use crate::query::{devices, rollout};
+use crate::query::{binds, devices, rollout};
 use crate::state::{NodeSummary, View, host_ports};
 use crate::write::backup::Hold;
 
@@ -125,8 +125,9 @@ pub(super) struct Want<'a> {
     pub(super) ports: Vec<(Protocol, u16)>,
     pub(super) devices: &'a [skep_api::Device],
     pub(super) tenant: Option<&'a skep_api::Tenant>,
-    /// Whether [`Self::next_failure`] rejects the nodes that have a condition. They are the last
-    /// resort, so this is not among the reasons why a task waits.
+    mounts: &'a binds::Mounts,
+    /// Whether [`Self::next_failure`] rejects the nodes that are [the last resort](Self::is_last_resort).
+    /// This is not among the reasons why a task waits.
     pub(super) avoids_conditions: bool,
     hold: Hold,
     compat: Compat,
@@ -152,6 +153,7 @@ impl<'a> Want<'a> {
             ports: host_ports(ports).collect(),
             devices: devices::of(view, task),
             tenant: view.tenant_of_service(task.service),
+            mounts: view.task_settings(task).map(|it| it.mounts.as_slice()).unwrap_or_default(),
             avoids_conditions: true,
             hold: Hold::of(view, task.service),
             compat: view.compat(),
@@ -200,7 +202,7 @@ impl<'a> Want<'a> {
         if !self.is_in_stage(&candidates.summary(index).node) {
             return Some(Filter::Constraints);
         }
-        if self.avoids_conditions && candidates.summary(index).has_condition {
+        if self.avoids_conditions && self.is_last_resort(candidates.summary(index)) {
             return Some(Filter::Ready);
         }
         if !self.can_get_code(candidates.summary(index)) {
@@ -210,6 +212,11 @@ impl<'a> Want<'a> {
             return Some(Filter::Resources);
         }
         self.port_or_replica_failure(candidates, index, None)
+    }
+
+    /// Whether the node has a condition, or is likely to refuse a bind mount.
+    pub(super) fn is_last_resort(&self, summary: &NodeSummary) -> bool {
+        summary.has_condition || binds::refused_in(self.mounts, &summary.node).is_some()
     }
 
     /// Whether the node passes the filters that do not depend on its tasks.

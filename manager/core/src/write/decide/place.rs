@@ -219,7 +219,7 @@ impl<'a> Pass<'a, '_> {
         }
         let left = self.distribute(tasks, &want);
         if left.is_empty()
-            || !self.candidates.summaries().iter().any(|summary| summary.has_condition)
+            || !self.candidates.summaries().iter().any(|summary| want.is_last_resort(summary))
         {
             return left;
         }
@@ -272,7 +272,7 @@ impl<'a> Pass<'a, '_> {
         let Some(at) = node.and_then(|node| self.candidates.find(node)) else {
             return Some(waiting);
         };
-        if want.avoids_conditions && self.candidates.summary(at).has_condition {
+        if want.avoids_conditions && want.is_last_resort(self.candidates.summary(at)) {
             return Some(waiting);
         }
         match want.first_failure(self.candidates, at, before) {

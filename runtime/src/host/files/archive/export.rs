@@ -67,9 +67,13 @@ impl Export<'_> {
         let (tree, names) = (self.tree, split(path));
         match tree.find(&names) {
             Found::Missing | Found::NotDirectory => {}
-            Found::File(_) => {
-                self.writer.warn(format!("skipped {path:?}: it is a config or a secret"))
-            }
+            Found::File(file) => match &file.mounted {
+                Some(mounted) => {
+                    let mut content = mounted.space.reopen(rustix::fs::OFlags::RDONLY)?;
+                    self.writer.append(path, &Stat::of_mounted(mounted)?, &mut content)?;
+                }
+                None => self.writer.warn(format!("skipped {path:?}: it is a config or a secret")),
+            },
             Found::Directory(_, below) => {
                 self.writer.append(path, &Stat::directory(tree.started()), &mut io::empty())?;
                 for (name, _) in tree.names(&names) {

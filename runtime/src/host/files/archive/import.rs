@@ -273,6 +273,9 @@ impl Import<'_> {
                 }
                 "the mount is read-only"
             }
+            Found::File(file) if file.mounted.is_some() => {
+                "it is a mounted file, which only `skep cp FILE TASK:PATH` can overwrite"
+            }
             Found::File(_) => "it is a config or a secret",
             _ => "the path is not in a volume or another writable mount",
         };

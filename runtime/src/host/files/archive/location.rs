@@ -14,6 +14,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, OpenFlags, 
 
 use crate::host::files::copy::{in_memory, write_memory};
 use crate::host::files::memory::Open;
+use crate::host::files::mounted_file::MountedFile;
 use crate::host::files::overlay::Overlay;
 use crate::host::files::space::Space;
 use crate::host::files::tree::{MountPath, MountSource, Tree};
@@ -72,6 +73,12 @@ pub(super) enum Zeros {
 impl Stat {
     pub(super) fn directory(modified: SystemTime) -> Self {
         Self { kind: Kind::Directory, size: 0, mode: 0o755, modified, inode: None }
+    }
+
+    pub(super) fn of_mounted(file: &MountedFile) -> io::Result<Self> {
+        let found = file.space.reopen(OFlags::PATH)?.metadata()?;
+        let mode = found.permissions().mode() & PERMISSION_BITS;
+        Ok(Self { mode, ..Self::file(found.len(), found.modified()?) })
     }
 
     pub(super) fn file(size: u64, modified: SystemTime) -> Self {

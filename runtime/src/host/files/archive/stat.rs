@@ -83,7 +83,10 @@ fn stat(tree: &Tree, names: &[String]) -> io::Result<Stat> {
     match tree.find(names) {
         Found::Missing => Err(ErrorKind::NotFound.into()),
         Found::NotDirectory => Err(ErrorKind::NotADirectory.into()),
-        Found::File(_) => Err(io::Error::other("it is a config or a secret")),
+        Found::File(file) => match &file.mounted {
+            Some(mounted) => Stat::of_mounted(mounted),
+            None => Err(io::Error::other("it is a config or a secret")),
+        },
         Found::Directory(..) => Ok(Stat::directory(tree.started())),
         Found::MountPath(place) => Location::new(tree, place)?.stat(),
     }

@@ -283,3 +283,30 @@ fn a_single_file_is_replaced_only_by_a_complete_one() {
         assert!(fixture.import(root, &archive(&[(Regular, "second", &old)])).is_err());
     }
 }
+
+#[test]
+fn a_mounted_file_changes_only_when_its_replacement_is_complete() {
+    let mut fixture = Fixture::new();
+    let path = fixture.host.path().join("app.yml");
+    fs::write(&path, "old").unwrap();
+    let file = cap_std::fs::Dir::from_std_file(fs::File::open(&path).unwrap());
+    let space = Space::new(&file, None, DiskReserve::Bytes(Bytes(0))).unwrap();
+    let source = PlanDirSource::HostDir(file, space);
+    let mount = PlanDir { path: "/etc/app.yml".into(), source, read_only: false };
+    fixture.tree = FileTree(Arc::new(Tree::new(Vec::new(), vec![mount], "/").unwrap()), None);
+    for (content, is_finished, expected) in
+        [("dropped", false, "old"), ("longer", true, "longer"), ("new", true, "new")]
+    {
+        fixture.tokio.block_on(async {
+            let mut file = fixture.tree.replace_file("/etc/app.yml").await.unwrap();
+            file.write(content.into()).await.unwrap();
+            if is_finished {
+                file.finish().await.unwrap();
+            }
+        });
+        assert_eq!(fs::read_to_string(&path).unwrap(), expected);
+    }
+    let error = fixture.import("/etc", &archive(&[(Regular, "app.yml", "x")])).unwrap_err();
+    assert!(error.message.contains("it is a mounted file"), "{error}");
+    assert_eq!(fixture.export("/etc"), ["app.yml=new"]);
+}

@@ -42,7 +42,10 @@ impl Space {
     pub(crate) fn change_mode(&self, change: &ModeChange) -> io::Result<()> {
         let mut options = OpenOptions::new();
         options.read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
-        let file = self.directory()?.open_with(&change.path, &options)?.into_std();
+        let file = match self.is_file {
+            true => self.reopen(rustix::fs::OFlags::RDONLY)?,
+            false => self.directory()?.open_with(&change.path, &options)?.into_std(),
+        };
         if file.metadata()?.ino() != change.inode {
             return Err(Errno::NOENT.into());
         }
