@@ -285,9 +285,12 @@ pub(super) async fn services(
     };
     Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Build, &mut images)).await?;
     for (tag, artifact) in &images {
-        if let Artifact::Interpreted(app) = artifact {
-            found.guesses.insert(tag.clone(), app.guesses.clone());
-        }
+        let guesses = match artifact {
+            Artifact::Interpreted(app) => app.guesses.clone(),
+            Artifact::Archive { .. } => skep_build::Guesses::default(),
+            Artifact::Component(_) | Artifact::App(_) => continue,
+        };
+        found.guesses.insert(tag.clone(), guesses);
     }
     Box::pin(follow_exports(client, found, stack, &images)).await?;
     found.built = load_all(client, images, Unchanged::Skip, purpose).await?;

@@ -1,4 +1,5 @@
-//! Requests the front page of an app whose build guessed its entry point or left out a step.
+//! Requests the front page, with its own stylesheets and scripts, if a build guessed the entry point,
+//! left out a step or followed a Dockerfile.
 //!
 //! A deploy counts as the first if it creates or changes a service that has no running task, so the
 //! check also follows an attempt that failed. The result is only a warning, because an API may have
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use skep_api::{Node, Notice, Protocol, PublishMode, RoutePorts, Service, Task, TaskState};
 use skep_build::Guesses;
+use skep_build::stack::earlier;
 use skep_images::{HttpOptions, http_error_cause};
 use skep_wire::pb;
 
@@ -28,6 +30,10 @@ const RETRIES_MAX: usize = 4;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Enough for a language, a login and a set-up page.
 const REDIRECTS_MAX: usize = 5;
+/// A page names its files in this much of its start.
+const PAGE_BYTES_MAX: usize = 512 << 10;
+/// One missing file usually stands for all.
+const ASSETS_MAX: usize = 12;
 
 #[derive(Default)]
 pub(super) struct FrontPages {
@@ -44,6 +50,15 @@ struct Page {
     path: String,
 }
 
+#[derive(Debug, Default)]
+struct Outcome {
+    /// Where the redirects end.
+    path: String,
+    status: u16,
+    /// What is wrong with each of its files.
+    faults: Vec<String>,
+}
+
 impl FrontPages {
     pub(super) async fn before_deploy(
         client: &Client,
@@ -52,7 +67,8 @@ impl FrontPages {
     ) -> CliResult<Self> {
         let guesses = found.loaded.project.services.iter().filter_map(|(name, service)| {
             let guesses = found.guesses.get(&service.image)?;
-            (service.command.is_empty() && *guesses != Guesses::default())
+            let is_adapted = service.deploy.labels.contains_key(earlier::LABEL);
+            (service.command.is_empty() && (is_adapted || *guesses != Guesses::default()))
                 .then(|| (format!("{stack}_{name}"), guesses.clone()))
         });
         let mut pages = Self { stack: stack.to_owned(), guesses: guesses.collect() };
@@ -94,7 +110,7 @@ impl FrontPages {
                 Err(error) => Err(error.message),
             };
             let lines = match response {
-                Ok((path, status)) => warning(name, &path, status, &guesses),
+                Ok(outcome) => warning(name, &outcome, &guesses),
                 Err(reason) => vec![format!("The front page of {name} was not checked: {reason}")],
             };
             lines.iter().for_each(|line| out::note(line));
@@ -205,8 +221,7 @@ fn machine(daemon: &Address, bound: Option<IpAddr>) -> Option<String> {
 }
 
 impl Page {
-    /// The path and the status at which its redirects end.
-    async fn follow(self) -> Result<(String, u16), String> {
+    async fn follow(self) -> Result<Outcome, String> {
         let Self { address, host, mut path } = self;
         let mut options = HttpOptions::default();
         options.ignores_http_proxy = true;
@@ -228,11 +243,34 @@ impl Page {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            let response = response.map_err(|it| format!("{address}: {}", http_error_cause(it)))?;
+            let mut response =
+                response.map_err(|it| format!("{address}: {}", http_error_cause(it)))?;
             let location = response.headers().get("location").and_then(|it| it.to_str().ok());
             let next = location.and_then(|location| response.url().join(location).ok());
             let Some(next) = next.filter(|_| response.status().is_redirection()) else {
-                return Ok((response.url().path().to_owned(), response.status().as_u16()));
+                let (url, status) = (response.url().clone(), response.status().as_u16());
+                let (mut body, mut faults) = (Vec::new(), Vec::new());
+                let is_html = |kind: &[u8]| kind.starts_with(b"text/html");
+                let kind = response.headers().get("content-type");
+                let has_files = status == 200 && kind.is_some_and(|it| is_html(it.as_bytes()));
+                while has_files
+                    && body.len() < PAGE_BYTES_MAX
+                    && let Ok(Some(chunk)) = response.chunk().await
+                {
+                    body.extend_from_slice(&chunk);
+                }
+                for (path, query) in own_files(&String::from_utf8_lossy(&body), url.as_str(), &host)
+                {
+                    let request = client.get(format!("http://{address}{path}{query}"));
+                    let Ok(file) = request.header("host", &host).send().await else { break };
+                    let (code, kind) = (file.status().as_u16(), file.headers().get("content-type"));
+                    if code == 404 || code >= 500 {
+                        faults.push(format!("`GET {path}` returns {code}"));
+                    } else if code == 200 && kind.is_some_and(|it| is_html(it.as_bytes())) {
+                        faults.push(format!("`GET {path}` returns a page"));
+                    }
+                }
+                return Ok(Outcome { path: url.path().to_owned(), status, faults });
             };
             let origin = next.origin().ascii_serialization();
             if next.origin() != response.url().origin() && origin != format!("http://{host}") {
@@ -245,9 +283,50 @@ impl Page {
     }
 }
 
-/// Empty unless the status casts doubt on the guesses.
-fn warning(service: &str, path: &str, status: u16, guesses: &Guesses) -> Vec<String> {
-    if status != 404 && status < 500 {
+/// The path and query of each stylesheet and script that the page at `url` loads from its own `host`.
+fn own_files(html: &str, url: &str, host: &str) -> Vec<(String, String)> {
+    let (Ok(page), mut all) = (url::Url::parse(url), Vec::new()) else { return Vec::new() };
+    let mut base = page.clone();
+    let code = html.split("<!--").map(|part| part.rsplit("-->").next().unwrap_or(part));
+    for tag in code.flat_map(|it| it.split('<')).filter_map(|it| Some(it.split_once('>')?.0)) {
+        let value = |name: &str| {
+            let word = tag.split_whitespace().find_map(|it| it.strip_prefix(name))?;
+            word.split(['"', '\'']).find(|it| !it.is_empty()).map(|it| it.replace("&amp;", "&"))
+        };
+        let target = |name: &str| base.join(&value(name)?).ok();
+        let file = match tag.split_whitespace().next() {
+            Some("script") => target("src="),
+            Some("link") if value("rel=").is_some_and(|it| it == "stylesheet") => target("href="),
+            Some("base") => {
+                base = target("href=").unwrap_or_else(|| page.clone());
+                None
+            }
+            _ => None,
+        };
+        let is_own = |it: &url::Url| {
+            it.origin() == page.origin()
+                || it.origin().ascii_serialization() == format!("http://{host}")
+        };
+        let query = |it: &url::Url| it.query().map(|query| format!("?{query}")).unwrap_or_default();
+        all.extend(file.filter(is_own).map(|it| (it.path().to_owned(), query(&it))));
+    }
+    all.truncate(ASSETS_MAX);
+    all
+}
+
+/// Empty unless the page lacks its files, fails, or is missing although the entry point is a guess.
+fn warning(service: &str, outcome: &Outcome, guesses: &Guesses) -> Vec<String> {
+    let Outcome { path, status, faults } = outcome;
+    if !faults.is_empty() {
+        let mut lines =
+            vec![format!("Warning: {service} runs, but its page {path} lacks styles or scripts")];
+        lines.extend(faults.iter().map(|fault| format!("  {fault}")));
+        lines.extend(guesses.skipped.iter().map(|step| format!("  Left out: {step}")));
+        lines.push(
+            "  If a web server had those files, serve them with `x-skep.static_files`".to_owned(),
+        );
+        return lines;
+    } else if *status < 500 && (*status != 404 || *guesses == Guesses::default()) {
         return Vec::new();
     }
     let mut lines = vec![format!("Warning: {service} runs, but `GET {path}` returns {status}")];
@@ -291,16 +370,35 @@ mod tests {
     #[test]
     fn only_a_missing_page_or_a_server_error_is_reported() {
         let mut statuses = vec![200, 304, 401, 403, 404, 405, 500, 503];
-        statuses.retain(|status| !warning("web", "/", *status, &Guesses::default()).is_empty());
-        assert_eq!(statuses, [404, 500, 503]);
+        let guessed = Guesses { entry: Some("app.py".to_owned()), ..Guesses::default() };
+        for (guesses, expected) in
+            [(guessed, &[404, 500, 503][..]), (Guesses::default(), &[500, 503])]
+        {
+            statuses.retain(|&status| {
+                !warning("web", &Outcome { status, ..Outcome::default() }, &guesses).is_empty()
+            });
+            assert_eq!(statuses, expected);
+        }
+    }
+
+    #[test]
+    fn a_pages_own_files_are_its_stylesheets_and_scripts_on_the_same_host() {
+        let html = r#"<link rel="icon" href="/a.ico"><link href='b.css?v=1&amp;x' rel=stylesheet>
+            <!-- <script src="/old.js"></script> --><script src="https://cdn.test/c.js"></script>
+            <base href="/app/"><script defer src=d.js></script><script src="http://shop.test/e.js">"#;
+        let files = own_files(html, "http://127.0.0.1:8/en/", "shop.test");
+        let files = Vec::from_iter(files.into_iter().map(|(path, query)| path + &query));
+        assert_eq!(files, ["/en/b.css?v=1&x", "/app/d.js", "/e.js"]);
     }
 
     #[tokio::test]
     async fn redirects_are_followed_only_within_the_app() {
         for (responses, expected) in [
-            (vec!["503 No", "200 OK"], r#"Ok(("/", 200))"#),
-            (vec!["302 Go\r\nlocation: in?key=1", "500 No"], r#"Ok(("/in", 500))"#),
-            (vec!["302 Go\r\nlocation: http://shop.test/en", "404 No"], r#"Ok(("/en", 404))"#),
+            (vec!["503 No", "200 OK"], r#""/", status: 200"#),
+            (vec!["302 Go\r\nlocation: in?key=1", "500 No"], r#""/in", status: 500"#),
+            (vec!["302 Go\r\nlocation: http://shop.test/en", "404 No"], r#""/en", status: 404"#),
+            (vec!["200 OK\r\ncontent-type: text/html", "404 No"], "`GET /a.js` returns 404"),
+            (vec!["200 OK\r\ncontent-type: text/html"; 2], "`GET /a.js` returns a page"),
             (vec!["308 Go\r\nlocation: https://shop.test/"], "redirects to https://shop.test"),
             (vec!["302 Go\r\nlocation: /"; REDIRECTS_MAX + 1], "keeps redirecting"),
         ] {
@@ -310,7 +408,8 @@ mod tests {
                 for response in responses {
                     let (mut stream, _) = listener.accept().unwrap();
                     assert!(BufReader::new(&stream).lines().any(|it| it.unwrap().is_empty()));
-                    write!(stream, "HTTP/1.1 {response}\r\ncontent-length: 0\r\n\r\n").unwrap();
+                    let rest = "connection: close\r\ncontent-length: 17\r\n\r\n<script src=a.js>";
+                    stream.write_all(format!("HTTP/1.1 {response}\r\n{rest}").as_bytes()).unwrap();
                 }
             });
             let page = Page { address, host: "shop.test".to_owned(), path: "/".to_owned() };
