@@ -24,6 +24,13 @@ impl Origin {
         Self::File { name: name.into(), line: Some(line) }
     }
 
+    /// `place` is `NAME` or `NAME:LINE`.
+    pub(crate) fn of_place(place: &str) -> Self {
+        let split =
+            place.rsplit_once(':').and_then(|it| Some(Self::line(it.0, it.1.parse().ok()?)));
+        split.unwrap_or_else(|| Self::file(place))
+    }
+
     /// The first line of the file that contains `needle`.
     pub(crate) fn of_text(name: impl Into<String>, text: &str, needle: &str) -> Self {
         let line = text.lines().position(|line| line.contains(needle)).map(|index| index + 1);

@@ -159,6 +159,25 @@ impl Found {
         Ok(files.replaced.take().is_empty().then_some(spec))
     }
 
+    /// The same files with a variant of their project, of which nothing is planned yet.
+    #[cfg(feature = "node")]
+    pub(super) fn with_project(&self, project: Project) -> Self {
+        let private = self.build_files.private.clone();
+        let (built, guesses, invocations, unknowns, unaccepted) = Default::default();
+        Self {
+            loaded: Loaded { project, ..self.loaded.clone() },
+            dir: self.dir.clone(),
+            build_files: BuildFiles { private, ..BuildFiles::default() },
+            texts: self.texts.clone(),
+            built,
+            guesses,
+            invocations,
+            unknowns,
+            unaccepted,
+            ..*self
+        }
+    }
+
     /// What the plans see of it.
     pub(super) fn stack(&self) -> Stack<'_> {
         let (project, sources) = (&self.loaded.project, sources(&self.texts));

@@ -23,7 +23,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf, absolute};
 
 use skep_api::{RoutePorts, Service, Time};
-use skep_build::stack::override_file::host_ports;
+use skep_build::stack::override_file::{host_ports, http_port};
 use skep_build::stack::{context, single_node};
 use skep_compose::Interpolation;
 use skep_wire::pb;
@@ -161,7 +161,9 @@ fn prepare(args: &args::Up, found: &Found) -> CliResult<(Project, Record)> {
     let directory = Path::new(&found.dir).canonicalize()?;
     let project = Project::new(&directory, &stack)?;
     project.create()?;
-    let mut flags = node::resolve_flags(&args.node, &directory, &project)?;
+    let mut flags = args.node.clone();
+    flags.http_port = flags.http_port.or_else(|| http_port(&found.loaded.project));
+    let mut flags = node::resolve_flags(&flags, &directory, &project)?;
     for port in host_ports(&found.loaded.project) {
         if !flags.allow_host_port.contains(&port) {
             out::note(&format!("Allowing host port {port}, which a bound service publishes"));

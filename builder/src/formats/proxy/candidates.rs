@@ -26,7 +26,7 @@ type Entry = (PathBuf, bool);
 
 #[derive(Default)]
 pub(crate) struct Servers {
-    all: Vec<(Source, Node)>,
+    pub(super) all: Vec<(Source, Node)>,
     /// The directory of each `root`, and then that of the image's own server.
     pub(crate) roots: Vec<PathBuf>,
     prefixes: BTreeSet<String>,

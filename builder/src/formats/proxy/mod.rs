@@ -3,7 +3,9 @@
 pub(crate) mod access;
 pub(crate) mod candidates;
 mod conditions;
+pub(crate) mod doubts;
 pub(crate) mod nginx;
+pub(crate) mod routes;
 pub(crate) mod servers;
 #[cfg(test)]
 mod tests;

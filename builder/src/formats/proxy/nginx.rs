@@ -1,11 +1,9 @@
-//! Splits nginx's settings into directives, and reads routes from them.
+//! Splits nginx's settings into directives.
 
 use std::path::Path;
 
-use super::{Rule, is_prefix};
+use super::is_prefix;
 
-/// A proxy's own work, which the services behind it do not take over.
-const OWN_WORK: [&str; 3] = ["alias", "root", "return"];
 const ENDS: [char; 3] = [';', '{', '}'];
 
 /// The text up to and including the next of the [`ENDS`].
@@ -25,12 +23,6 @@ impl<'a> Directive<'a> {
     pub(super) fn opens_block(&self) -> bool {
         self.text.ends_with('{')
     }
-}
-
-pub(crate) struct Routes {
-    pub(crate) rules: Vec<Rule>,
-    /// The name, block and value of each directive that no rule stands for.
-    pub(crate) lost: Vec<[String; 3]>,
 }
 
 /// `code` has no comments. It need not be valid, because it may be a template or a single line.
@@ -110,8 +102,8 @@ pub(crate) fn has_only_extra_servers(settings: &str) -> bool {
         })
 }
 
-fn without_comments(settings: &str) -> String {
-    Vec::from_iter(settings.lines().filter_map(|it| it.split('#').next())).join(" ")
+pub(super) fn without_comments(settings: &str) -> String {
+    Vec::from_iter(settings.lines().filter_map(|it| it.split('#').next())).join("\n")
 }
 
 /// The prefix of each location that has an `alias`, without a final slash.
@@ -119,39 +111,4 @@ pub(super) fn aliases(all: &[Directive<'_>]) -> Vec<String> {
     let own = all.iter().filter(|it| it.words().first() == Some(&"alias"));
     let prefixes = own.filter_map(|it| all[it.block?].words().pop()).filter(|it| is_prefix(it));
     prefixes.map(|it| it.trim_end_matches('/').to_owned()).collect()
-}
-
-pub(crate) fn routes(settings: &str) -> Routes {
-    let code = without_comments(settings);
-    let all = directives(&code);
-    // Each directive comes with the last word before its block.
-    let block = |it: &Directive<'_>| it.block.and_then(|at| all[at].words().pop());
-    let plain = all.iter().filter(|it| !it.text.ends_with(['{', '}']));
-    let directives = Vec::from_iter(plain.map(|it| (block(it).unwrap_or_default(), it.words())));
-    let within = |block: &str, name: &str| {
-        let own = directives.iter().filter(|it| it.0 == block && it.1.len() > 1 && it.1[0] == name);
-        Vec::from_iter(own.map(|it| it.1[1..].to_vec()))
-    };
-    let (mut rules, mut lost) = (Vec::new(), Vec::new());
-    for (block, words) in &directives {
-        let [name, value] = [0, 1].map(|at: usize| words.get(at).copied().unwrap_or_default());
-        let url = value.trim_start_matches("http://");
-        let (address, rest) = url.split_at(url.find('/').unwrap_or(url.len()));
-        // A named location gets what `try_files` does not find.
-        let path = if block.starts_with('@') { "/" } else { *block };
-        let rewrites = within(block, "rewrite");
-        if ["proxy_pass", "uwsgi_pass"].contains(&name)
-            && is_prefix(path)
-            && ["", path.trim_end_matches('/')].contains(&rest.trim_end_matches('/'))
-            && rewrites.iter().all(|it| matches!(it[..], [_, "/$1" | "$1", ..]))
-        {
-            let mut addresses = Vec::from_iter(within(address, "server").iter().map(|it| it[0]));
-            addresses.extend(addresses.is_empty().then_some(address));
-            let strips_path = rest == "/" || !rewrites.is_empty();
-            rules.extend(addresses.iter().map(|it| Rule::new(path, it, strips_path)));
-        } else if OWN_WORK.contains(&name) || name.ends_with("_pass") {
-            lost.push([name, *block, value].map(str::to_owned));
-        }
-    }
-    Routes { rules, lost }
 }

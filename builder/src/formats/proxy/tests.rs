@@ -21,16 +21,63 @@ fn each_location_of_nginx_is_a_rule_or_is_named() {
         ),
         ("/a/ { proxy_pass http://b/; }", vec![rule("/a", "b", true)], ""),
         ("/a { rewrite /a/(.*) /$1; proxy_pass http://b; }", vec![rule("/a", "b", true)], ""),
-        ("/a { proxy_pass http://b/c; }", vec![], "`proxy_pass` in /a"),
-        ("~ x$ { proxy_pass http://b; }", vec![], "`proxy_pass` in x$"),
-        ("/a { alias /b; # proxy_pass http://b;\n}", vec![], "`alias` in /a"),
+        (
+            "/a { rewrite ^/b/(.*) /$1 break; proxy_pass http://b; }",
+            vec![rule("/a", "b", false)],
+            "",
+        ),
+        (
+            "/ { rewrite ^/a/(.*)$ /$1 break; proxy_pass http://b; }",
+            vec![rule("", "b", false), rule("/a", "b", true)],
+            "",
+        ),
+        (
+            "~ ^/(a|b)/ { proxy_pass http://b; }",
+            vec![rule("/a", "b", false), rule("/b", "b", false)],
+            "",
+        ),
+        ("/a { rewrite ^/a/(.*) /v1/$1 break; proxy_pass http://b; }", vec![], "proxy_pass"),
+        ("/a { rewrite ^/a/(.*) /$1 last; proxy_pass http://b; }", vec![], "proxy_pass"),
+        ("/a { proxy_pass http://b/c; }", vec![], "proxy_pass"),
+        ("~ x$ { proxy_pass http://b; }", vec![], "proxy_pass"),
+        ("/a { return 302 /b; } rewrite ^/c /d;", vec![], "return rewrite"),
     ] {
-        let found =
-            nginx::routes(&format!("upstream up {{ server x:1; server y; }} location {location}"));
-        let named =
-            String::from_iter(found.lost.iter().map(|it| format!("`{}` in {}", it[0], it[1])));
+        let text = format!("upstream up {{ server x:1; server y; }} location {location}");
+        let found = routes::of_nginx(&text);
+        let named = Vec::from_iter(found.lost.iter().map(|it| it.1.as_str())).join(" ");
         assert_eq!((found.rules, named.as_str()), (rules, lost), "{location}");
     }
+}
+
+#[test]
+fn a_directory_is_mapped_only_if_nginx_serves_all_of_it() {
+    for (locations, expected) in [
+        ("location /a/ { alias /b/; # proxy_pass http://b;\n}", Some("/a/=/b/")),
+        (
+            "root /b; location /a { expires 1y; } location / { proxy_pass http://b; }",
+            Some("/a=/b/a"),
+        ),
+        (
+            "root /b; location / { try_files $uri @c; } location @c { proxy_pass http://b; }",
+            Some("/=/b/"),
+        ),
+        ("location /a/ { alias /b/; } location /a/own/ { proxy_pass http://b; }", None),
+        (r"location /a/ { alias /b/; } location ~ \.pdf$ { proxy_pass http://b; }", None),
+        ("location /a/ { alias /b/; try_files $uri.html =404; }", None),
+        ("location ~ ^/a/(.*) { alias /b/$1; }", None),
+    ] {
+        let found = routes::of_nginx(&format!("server {{\n{locations} }}"));
+        let mapped = found.files.first().map(|it| format!("{}={}", it.1, it.2));
+        assert_eq!(mapped.as_deref(), expected, "{locations}");
+        assert_eq!(found.lost.contains(&(2, "location".into())), expected.is_none(), "{locations}");
+    }
+}
+
+#[test]
+fn only_a_single_upstream_of_caddy_gives_a_rule() {
+    let rules = |text: &str| routes::of_caddy(text).rules;
+    assert_eq!(rules(":80 {\n reverse_proxy app:81\n}"), [Rule::new("", "app:81", false)]);
+    assert_eq!(rules("reverse_proxy /a/* a:1\nreverse_proxy b:1"), []);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! other project, with the entry point that `start` finds in the command.
 
 pub(crate) mod choice;
+mod doubts;
 mod exclusion;
 pub(crate) mod files;
 mod health;

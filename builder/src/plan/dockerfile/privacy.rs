@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use skep_api::site_rules::is_rule_file;
 
+use super::doubts::{MAY_PUBLISH, Settings};
 use super::files::{self, Context, Source};
 use super::shell::is_among;
 use super::stage::{self, Base, Stage};
 use super::start::Invocation;
-use crate::diagnostics::{Error, Report, Result};
+use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
 use crate::formats::dockerfile::Instruction;
 use crate::formats::proxy::access::{AccessRule, is_server_setting, site_rules, without_comment};
@@ -57,7 +58,7 @@ impl PathRules {
 
     /// `place` is the file's path in the container.
     fn check_served(&self, file: &Path, place: &Path) -> Result<()> {
-        if is_hidden(file) || is_among(USUAL, &file.to_string_lossy()) {
+        if is_exempt(file) {
             return Ok(());
         }
         self.servers.borrow_mut().add(place).map_err(|it| Error::new(it).hint(CANDIDATES_HINT))
@@ -113,6 +114,10 @@ impl PathRules {
     }
 }
 
+pub(super) fn is_exempt(file: &Path) -> bool {
+    is_hidden(file) || is_among(USUAL, &file.to_string_lossy())
+}
+
 /// Whether a site does not serve it either.
 fn is_hidden(file: &Path) -> bool {
     let path = format!("/{}", file.display());
@@ -140,7 +145,7 @@ pub(super) fn refuse_rules(
         texts.push(("the container's command".to_owned(), words.join(" ")));
     }
     let commands = texts.len();
-    for (name, text) in service.settings {
+    for (name, text) in service.settings.clone() {
         let text = text.ok_or_else(|| {
             Error::new(format!(
                 "Skep cannot read the mounted settings {name}, which may have an access rule"
@@ -158,29 +163,53 @@ pub(super) fn refuse_rules(
     }
     sources.resize(texts.len(), servers::Source::Image);
     let all = sources.iter().copied().zip(&texts).map(|(source, it)| (source, &*it.0, &*it.1));
-    let variables = BTreeMap::from_iter(stage.variables().into_iter().chain(service.variables));
+    let variables =
+        BTreeMap::from_iter(stage.variables().into_iter().chain(service.variables.clone()));
     let own = root.or(usual).unwrap_or(Path::new("/var/www/html")).to_owned();
-    let servers = RefCell::new(Servers::read(&Vec::from_iter(all), &variables, &own));
+    let all = Vec::from_iter(all);
+    let servers = Servers::read(&all, &variables, &own);
+    let settings = Settings { texts: &all, variables: &variables, root: &own, servers: &servers };
+    settings.list(context, stage, &service, report);
+    let is_edited = settings.is_edited();
     // A template can take a whole rule from a variable.
     for (name, value) in variables {
         if texts.iter().any(|it| it.1.contains(&name)) {
             texts.push((format!("the variable {name}"), value));
         }
     }
+    let rules = path_rules(&texts, &sources, root, is_edited, report)?;
+    Ok(PathRules { rules, servers: RefCell::new(servers), root: own })
+}
+
+/// The rules that concern only some paths. The `texts` beyond the `sources` are variables.
+fn path_rules(
+    texts: &[(String, String)],
+    sources: &[servers::Source],
+    root: Option<&Path>,
+    is_edited: bool,
+    report: &mut Report,
+) -> Result<Vec<(String, AccessRule)>> {
     // The path of a location then does not tell which of the site's files it has.
     let is_moved = root.is_some_and(|root| texts.iter().any(|it| nginx::moves_files(&it.1, root)));
     let lines = texts.iter().flat_map(|it| it.1.lines().map(without_comment).chain([";"]));
     let (code, mut rules) = (Vec::from_iter(lines).join("\n"), Vec::new());
     for (index, (name, text)) in texts.iter().enumerate() {
-        let found = site_rules(text).into_iter().filter(|it| !is_idle(it));
-        for rule in found.filter_map(|it| it.narrowed(&code)) {
-            let place =
-                if index < commands { name.clone() } else { format!("{name}:{}", rule.line) };
+        for rule in site_rules(text).into_iter().filter(|it| !is_idle(it)) {
+            let is_command = sources.get(index) == Some(&servers::Source::Command);
+            let place = if is_command { name.clone() } else { format!("{name}:{}", rule.line) };
+            let (origin, label) = (Origin::of_place(&place), rule.label());
+            let Some(rule) = rule.narrowed(&code) else {
+                if is_edited {
+                    let text = format!("a command edits the settings, and may switch on {label}");
+                    report.unknown(&origin, text, MAY_PUBLISH);
+                }
+                continue;
+            };
             // The servers tell whether other locations serve the files.
             let is_default = rule.name == "return" && rule.block == ["location", "/"];
             let is_followed = is_default || rule.hides_index_name(&code);
             if rule.is_filter(&code) {
-                report.note(format!("Warning: {place}: a site does not apply {}", rule.label()));
+                report.warn(&origin, format!("a site does not apply {label}"));
             } else if !(is_followed && root.is_some() && index < sources.len()) {
                 if rule.covers("/index.html") || (is_moved && rule.name == "deny") {
                     return Err(refusal(&place, &rule, "its files"));
@@ -189,7 +218,7 @@ pub(super) fn refuse_rules(
             }
         }
     }
-    Ok(PathRules { rules, servers, root: own })
+    Ok(rules)
 }
 
 /// Whether the `default.conf` of nginx's image still serves the pages beside the copied settings.
@@ -260,7 +289,7 @@ pub(crate) fn check_fallback(
     target: &str,
     instructions: Result<Vec<Instruction>>,
     service: Option<&Invocation>,
-    _: &mut Report,
+    outer: &mut Report,
 ) -> Result<()> {
     let project = Project::new(facts, Request { target, ..Request::default() });
     let report = &mut Report::default();
@@ -272,11 +301,18 @@ pub(crate) fn check_fallback(
     let instructions = instructions.map_err(|it| it.hint(FALLBACK_HINT))?;
     let (stage, _) =
         stage::read(context, &instructions, target, report).map_err(|it| it.hint(FALLBACK_HINT))?;
-    let mut rules = refuse_rules(context, &stage, None, service, report)?;
+    let mut rules = refuse_rules(context, &stage, None, service, outer)?;
     rules.check_sources(context, &stage)?;
     // A language's image may have the settings among its sources, and no nginx.
     if matches!(stage.base, None | Some(Base::Site(_))) {
         rules.check_places(context, &stage, site.directory.as_deref().unwrap_or("public"))?;
+        if let Some(place) =
+            rules.servers.borrow().first_choice().filter(|_| !stage.outputs.is_empty())
+        {
+            let text =
+                "without the Dockerfile, Skep cannot check the built files against this line";
+            outer.unknown(&Origin::of_place(place), text, MAY_PUBLISH);
+        }
     }
     let chooses =
         stage.outputs.is_empty() && instructions.iter().any(|it| is_among("COPY ADD", &it.name));

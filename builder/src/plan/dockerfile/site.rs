@@ -5,9 +5,24 @@ use std::path::{Path, PathBuf};
 use super::files::{self, Context, Source};
 use super::start::Invocation;
 use super::{Base, Layout, PROXY_HINT, privacy};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::formats::package::PACKAGE;
 use crate::formats::proxy::nginx;
+
+const UNROUTED: Effect = Effect::new(
+    "those requests reach the other service only through a route",
+    "unless it has one, run `skep up --write-override`, or add `x-skep.routes`",
+);
+const UNAPPLIED: Effect = Effect::new(
+    "the site's responses lack that change",
+    "put the rule in `_headers` or `_redirects`",
+);
+
+/// Whether the settings are those of a single-page app.
+fn has_fallback(text: &str) -> bool {
+    let mut all = text.lines().flat_map(|line| line.split('#').take(1)).flat_map(nginx::directives);
+    all.any(|it| matches!(it.words()[..], ["try_files" | "error_page", ref rest @ ..] if rest.contains(&"/index.html")))
+}
 
 impl Layout {
     pub(super) fn find_site(
@@ -22,10 +37,7 @@ impl Layout {
             .keys()
             .filter(|it| it.starts_with("/etc") || it.starts_with("/usr/local/apache2/conf"));
         for (name, text) in settings.filter_map(|path| context.text(&self.files, path)) {
-            report.warn(
-                &Origin::file(&name),
-                "only `root` and `try_files` apply; put other rules in `_headers` and `_redirects`",
-            );
+            kind = if has_fallback(&text) { "spa" } else { kind };
             for (number, line) in (1..).zip(text.lines()) {
                 for directive in line.split('#').take(1).flat_map(nginx::directives) {
                     let origin = Origin::line(&name, number);
@@ -33,16 +45,12 @@ impl Layout {
                         ["root", path] => {
                             roots.push(files::absolute(Path::new("/"), path.trim_matches('"')))
                         }
-                        ["try_files" | "error_page", ref rest @ ..]
-                            if rest.contains(&"/index.html") =>
-                        {
-                            kind = "spa"
-                        }
                         [name @ ("proxy_pass" | "uwsgi_pass" | "fastcgi_pass"), ..] => {
-                            let fix = "`x-skep.routes` replaces it";
-                            report.skip(&origin, format!("`{name}` does not apply; {fix}"));
+                            report.unknown(&origin, format!("`{name}` does not apply"), UNROUTED);
                         }
-
+                        [name @ ("add_header" | "rewrite" | "return" | "sub_filter"), ..] => {
+                            report.unknown(&origin, format!("`{name}` does not apply"), UNAPPLIED);
+                        }
                         _ => {}
                     }
                 }
@@ -73,6 +81,10 @@ impl Layout {
         report: &mut Report,
     ) -> Result<()> {
         if let Base::Site(_) = self.base {
+            let mut mounted = service.iter().flat_map(|it| &it.settings);
+            if mounted.any(|it| it.1.as_deref().is_some_and(has_fallback)) {
+                "spa:.".clone_into(&mut self.target.1);
+            }
             self.path_rules =
                 privacy::refuse_rules(context, &self.stage, Some(&self.root), service, report)?;
         }

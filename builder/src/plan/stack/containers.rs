@@ -2,20 +2,21 @@
 //!
 //! the service | remedy
 //! --- | ---
-//! is a web server or a proxy | it is omitted
+//! runs the project's own published image | the source beside the compose file is built
+//! is a web server with mounted pages | they are built as a site
+//! is any other web server, or a proxy | it is omitted
 //! runs a language's own image | the source that it mounts is built
+//! shares the network, processes or volumes of another | it is left to Docker
 //! has ports, and is no administration tool | it is bound
 //! is anything else | it is left to Docker
 //!
 //! Docker also gets a Dockerfile that Skep cannot build, if Skep builds others and it needs none of them.
 
-use std::path::Path;
-
 use skep_api::{Error, KnownServer, Reference};
 use skep_compose::{Build, Project, Service};
 
 use super::obstacles::{Obstacle, Remedy};
-use super::{Stack, mounts, proxies};
+use super::{Stack, proxies, sources};
 
 /// With one of these commands, a server's image only holds or fills a database.
 const CLIENTS: &str = "true echo psql mysql mongo mongosh mongoimport mongorestore redis-cli";
@@ -60,14 +61,9 @@ pub fn of_image(stack: &Stack<'_>, name: &str, why: &str, is_certain: bool) -> O
     let service = &stack.project.services[name];
     let image = &service.image;
     let (mut remedy, mut fix) = remedy(stack, service, image);
-    fix += &proxies::losses(stack, service);
-    let directory = Path::new(stack.directory);
-    if directory.ends_with(base_name(image))
-        && super::dockerfile_name(stack.disk, directory, &Build::default()).is_some()
-        && !is_known(image)
-        && !stack.project.services.values().any(has_build)
-    {
-        (remedy, fix) = (Some(Remedy::BuildProject), "add `build: .`".to_owned());
+    fix += &proxies::guard_note(stack, service);
+    if let Some(own) = sources::of_published(stack, base_name(image)).filter(|_| !is_known(image)) {
+        (remedy, fix) = (Some(own), "add `build:` with the directory of its Dockerfile".to_owned());
     } else if !is_certain {
         fix = format!("build or load it; if it is a Linux container, {fix}");
     }
@@ -110,7 +106,7 @@ fn of_plan(stack: &Stack<'_>, plan: FailedPlan, built: &[String]) -> Obstacle {
         if ["nginx", "httpd"].iter().any(|it| image.contains(it)) {
             why += &format!(" ({})", error.message);
         }
-        Some((Error::invalid(why).hint(fix + &proxies::losses(stack, service)), remedy?))
+        Some((Error::invalid(why).hint(fix + &proxies::guard_note(stack, service)), remedy?))
     });
     let (error, remedy) = match configured {
         Some((error, remedy)) => (error, Some((name.clone(), remedy))),
@@ -138,12 +134,16 @@ pub(super) fn remedy(
     image: &str,
 ) -> (Option<Remedy>, String) {
     if KnownServer::is_proxy(image) {
+        if let Some(site) = sources::of_mount(stack, service, true) {
+            let fix = "replace `image` and the mount of the pages with `build: DIRECTORY`";
+            return (Some(site), fix.to_owned());
+        }
         let fix = "omit it, and give the services behind it `ports` or `x-skep.routes`; `build: DIRECTORY` serves static files";
         return (Some(Remedy::OmitProxy), fix.to_owned());
     }
     if KnownServer::is_language(image) {
         return (
-            mounts::of_source(stack.disk, service).map(|_| Remedy::BuildMounted),
+            sources::of_mount(stack, service, false),
             "replace `image` and the mount of the source with `build: DIRECTORY`".into(),
         );
     }
@@ -152,7 +152,9 @@ pub(super) fn remedy(
     let program = service.entrypoint.iter().chain(&service.command).next();
     let is_tool = KnownServer::is_tool(image)
         || program.is_some_and(|it| CLIENTS.split(' ').any(|name| name == base_name(it)));
-    match ports.first().copied().filter(|_| !is_tool) {
+    // It can neither publish a port, nor be without the profile of the other.
+    let is_shared = service.volumes_from.is_some() || shared_with(service).next().is_some();
+    match ports.first().copied().filter(|_| !is_tool && !is_shared) {
         Some(port) => {
             let what = server.map_or("it", |it| it.name);
             let fix =
@@ -164,6 +166,13 @@ pub(super) fn remedy(
             (Some(Remedy::LeaveToDocker), fix.to_owned())
         }
     }
+}
+
+/// Each key with which the service shares a namespace, and the other service.
+pub(super) fn shared_with(service: &Service) -> impl Iterator<Item = (&'static str, &str)> {
+    let all =
+        [("network_mode", &service.network_mode), ("pid", &service.pid), ("ipc", &service.ipc)];
+    all.into_iter().filter_map(|(key, value)| Some((key, value.strip_prefix("service:")?)))
 }
 
 /// The TCP ports on which a container listens, the main one first.
@@ -184,9 +193,14 @@ fn ports(service: &Service, usual: &[u16]) -> Vec<u16> {
 }
 
 /// Whether the service's command or one of its variables has this word.
-fn mentions(service: &Service, word: &str) -> bool {
+pub(super) fn mentions(service: &Service, word: &str) -> bool {
     let is_break = |c: char| !c.is_alphanumeric() && c != '-' && c != '_';
-    let mut texts = service.environment.values().flatten().chain(&service.command);
+    let mut texts = service
+        .environment
+        .values()
+        .chain(service.build.args.values())
+        .flatten()
+        .chain(&service.command);
     texts.any(|text| text.split(is_break).any(|it| it == word))
 }
 

@@ -12,6 +12,7 @@ pub mod override_file;
 mod proxies;
 mod settings;
 pub mod single_node;
+mod sources;
 #[cfg(test)]
 mod tests;
 

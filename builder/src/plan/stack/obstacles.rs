@@ -33,10 +33,11 @@ pub enum Remedy {
     OmitProxy,
     /// Routes replace the rules with which this site passes requests on.
     Route,
-    /// The source that the service mounts into a language's image is built.
-    BuildMounted,
-    /// The image is named after the project, whose Dockerfile no service builds.
-    BuildProject,
+    /// The service is built from its source. `dockerfile` is a path, a text, or empty for the default.
+    Build {
+        context: std::path::PathBuf,
+        dockerfile: String,
+    },
     /// The single file that is mounted at this target becomes a secret.
     PassFile(String),
     /// A mount's missing source is created, as Docker does.
@@ -51,6 +52,29 @@ pub enum Remedy {
     },
     /// The network loses `driver: bridge`, which is the default of Docker Compose anyway.
     DefaultDriver,
+}
+
+impl Obstacle {
+    /// Whether the override file removes it without a further edit.
+    pub fn is_removable(&self) -> bool {
+        !matches!(self.remedy, None | Some((_, Remedy::Accept { .. })))
+    }
+}
+
+/// Keeps the obstacles that a build removes, and gives their services that build.
+pub fn add_builds(project: &mut Project, all: &mut Vec<Obstacle>) {
+    all.retain(|obstacle| {
+        let Some((name, Remedy::Build { context, dockerfile })) = &obstacle.remedy else {
+            return false;
+        };
+        let Some(service) = project.services.get_mut(name) else { return false };
+        service.build.context = context.display().to_string();
+        service.build.dockerfile.clone_from(dockerfile);
+        if dockerfile.contains('\n') {
+            service.image.clear();
+        }
+        true
+    });
 }
 
 /// A copy of the project, from which each setting that is an obstacle is taken out.
@@ -76,7 +100,8 @@ impl Trial {
     pub fn new(stack: Stack<'_>, mut all: Vec<Obstacle>, deploy: Deploy) -> Self {
         let mut project = stack.project.clone();
         // An unknown image may be a component, unless an override file is about to leave it out.
-        let left_out = all.iter().filter(|it| it.is_certain || deploy.is_for_override);
+        let left_out =
+            all.iter().filter(|it| it.is_removable() && (it.is_certain || deploy.is_for_override));
         for (name, _) in left_out.filter_map(|it| it.remedy.as_ref()) {
             project.services.insert(name.clone(), stand_in());
         }
@@ -122,11 +147,13 @@ impl Trial {
 /// One error that lists them. A single one stays as it is, unless an override file removes it.
 pub fn answer(stack: &str, all: &[Obstacle], builds: bool) -> Error {
     let certain = Vec::from_iter(all.iter().filter(|it| it.is_certain));
-    let removable = all.iter().filter(|it| it.remedy.is_some()).count();
+    let removable = all.iter().filter(|it| it.is_removable()).count();
     if let [
         Obstacle {
             error,
-            remedy: None | Some((_, Remedy::DisableHealthCheck | Remedy::DefaultDriver)),
+            remedy:
+                None
+                | Some((_, Remedy::DisableHealthCheck | Remedy::DefaultDriver | Remedy::Accept { .. })),
             ..
         },
     ] = certain[..]

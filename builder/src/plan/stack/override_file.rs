@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use skep_api::ServiceOption;
 use skep_compose::{Project, Service, VolumeMount};
 
 use super::obstacles::Remedy;
-use super::{Stack, mounts, proxies};
+use super::proxies::{self, StaticFiles};
+use super::{Stack, containers};
+use crate::diagnostics::{ACCEPT_ARGUMENT, Effect, Origin, Report};
 use crate::formats::proxy::Rule;
 use crate::plan::dockerfile::MOUNTS_ARGUMENT;
 
@@ -17,6 +19,22 @@ const HOST: &str = "host.docker.internal";
 const COMMAND_PREFIX: &str = "#   docker compose ";
 /// Added to a port that is privileged or in use.
 const PORT_OFFSET: u16 = 10_000;
+
+/// The top-level key with the settings of the node.
+const NODE_KEY: &str = "x-skep-up";
+const NO_EGRESS: Effect = Effect::new(
+    "its connections would bypass that service, so the override file blocks all that leave the stack",
+    "remove its `egress: []` there to allow them, and give it the ports that the other publishes for it",
+);
+const MOVED: Effect = Effect::new(
+    "an address with the earlier port leads nowhere",
+    "change such addresses, or free the port and restore it in the override file",
+);
+
+/// The port at which the node serves the routes that replace a proxy.
+pub fn http_port(project: &Project) -> Option<u16> {
+    project.extensions.0.get(NODE_KEY)?["http_port"].as_u64()?.try_into().ok()
+}
 
 /// The ports of this machine that a service both publishes and is bound to.
 pub fn host_ports(project: &Project) -> Vec<u16> {
@@ -32,20 +50,23 @@ pub fn host_ports(project: &Project) -> Vec<u16> {
     all
 }
 
-/// The file's text. `is_free` tells whether a port of this machine is unused.
+/// The file's text, and the list of what it does not replace. `is_free` tells whether a port of this machine is unused.
 pub fn text(
     stack: &Stack<'_>,
     remedies: &[(String, Remedy)],
     command: Option<&str>,
     is_free: fn(u16) -> bool,
-) -> String {
+) -> (String, Option<String>) {
     let mut text = "# `skep up` wrote this file, and reads it after the compose file.\n".to_owned();
     if let Some(rest) = command {
         text +=
             &format!("# Docker Compose 2.24.4 or later starts the rest:\n{COMMAND_PREFIX}{rest}\n");
     }
-    let services = Draft::new(stack, remedies, is_free).text();
-    text + if services.is_empty() { "services: {}\n" } else { &services }
+    let mut draft = Draft::new(stack, remedies, is_free);
+    let services = draft.text();
+    let list = draft.report.unknowns.take_text(true);
+    text.extend(list.iter().flat_map(|it| it.lines()).map(|line| format!("# {line}\n")));
+    (text + if services.is_empty() { "services: {}\n" } else { &services }, list)
 }
 
 /// The [`command`] in a file's text.
@@ -85,7 +106,13 @@ struct Draft<'a> {
     rules: Vec<Rule>,
     /// One of those has access rules.
     is_guarded: bool,
+    /// The port of this machine that takes the place of theirs.
+    port: Option<u64>,
+    files: Vec<StaticFiles>,
+    /// The `x-skep` of the service that is being written.
+    options: Map<String, Value>,
     secrets: String,
+    report: Report,
 }
 
 impl<'a> Draft<'a> {
@@ -116,28 +143,106 @@ impl<'a> Draft<'a> {
                 rules.append(&mut new);
             }
         }
-        Self {
-            rules,
-            is_guarded,
-            secrets: String::new(),
+        let (port, files, options, secrets, report) = Default::default();
+        let taken = ports.map(|it| it.published).collect();
+        let mut draft = Self {
             stack,
             remedies,
             is_free,
-            taken: ports.map(|it| it.published).collect(),
+            taken,
+            rules,
+            is_guarded,
+            port,
+            files,
+            options,
+            secrets,
+            report,
+        };
+        for (name, _) in draft.replaced() {
+            let main =
+                draft.rules.iter().find(|it| it.path.is_empty()).map(|it| it.service.as_str());
+            let owner = if draft.has(name, &Remedy::Route) { Some(name.as_str()) } else { main };
+            draft.files.extend(proxies::other_work(stack, name, owner, &mut draft.report));
         }
+        draft.port = draft.proxy_port();
+        draft
     }
 
-    fn text(mut self) -> String {
+    fn has(&self, name: &str, remedy: &Remedy) -> bool {
+        self.remedies.iter().any(|it| it.0 == name && it.1 == *remedy)
+    }
+
+    /// The proxies whose work others take over.
+    fn replaced(&self) -> Vec<(&'a String, &'a Service)> {
+        let is_replaced =
+            |name: &str| self.has(name, &Remedy::OmitProxy) || self.has(name, &Remedy::Route);
+        self.stack
+            .project
+            .services
+            .iter()
+            .filter(|it| !self.is_guarded && is_replaced(it.0))
+            .collect()
+    }
+
+    /// The rule of the only service behind them, which then needs no routes.
+    fn only_rule(&self) -> Option<&Rule> {
+        let is_like = |first: &Rule, it: &Rule| {
+            it.service == first.service && it.port == first.port && !it.strips_path
+        };
+        self.rules.first().filter(|first| self.rules.iter().all(|it| is_like(first, it)))
+    }
+
+    /// The proxies that other services name, and that must therefore lead to the routes.
+    fn called(&self) -> Vec<&'a String> {
+        let is_called = |(name, proxy): &(&String, &Service)| {
+            let mut others = self.stack.project.services.values().filter(|it| it != proxy);
+            self.has(name, &Remedy::OmitProxy) && others.any(|it| containers::mentions(it, name))
+        };
+        let has_routes = !self.rules.is_empty() && self.only_rule().is_none();
+        self.replaced()
+            .into_iter()
+            .filter(|it| has_routes && is_called(it))
+            .map(|it| it.0)
+            .collect()
+    }
+
+    fn proxy_port(&mut self) -> Option<u64> {
+        let published = self
+            .replaced()
+            .into_iter()
+            .flat_map(|(name, it)| it.ports.iter().map(move |port| (name, port)));
+        let plain = published.filter(|it| it.1.target != 443).min_by_key(|it| it.1.target != 80);
+        self.rules.first()?;
+        let Some((name, port)) = plain else {
+            return (!self.called().is_empty()).then(|| self.free_port(80));
+        };
+        let wanted = u16::try_from(port.published).ok()?;
+        if wanted > 0 && (self.is_free)(wanted) {
+            return Some(wanted.into());
+        }
+        let other = self.free_port(wanted);
+        if wanted > 0 {
+            let text = format!("its port {wanted} is privileged or in use, so {other} replaces it");
+            self.report.unknown(&Origin::file(format!("service {name}")), text, MOVED);
+        }
+        Some(other)
+    }
+
+    fn text(&mut self) -> String {
         let mut text = String::new();
         for (name, service) in &self.stack.project.services {
-            let lines = self.lines(name, service);
+            let mut lines = self.lines(name, service);
+            let options = Value::from(std::mem::take(&mut self.options));
+            lines.extend((options != json!({})).then(|| format!("x-skep: {options}")));
             if !lines.is_empty() {
                 text += &format!("  {name:?}:\n    {}\n", lines.join("\n    ").replace('$', "$$"));
             }
         }
         let networks = self.remedies.iter().filter(|it| it.1 == Remedy::DefaultDriver);
         let networks = networks.map(|(name, _)| format!("  {name:?}:\n    driver: !reset null\n"));
+        let port = self.port.filter(|_| self.only_rule().is_none());
         let sections = [
+            ("", port.map(|it| format!("{NODE_KEY}: {{http_port: {it}}}\n")).unwrap_or_default()),
             ("services:\n", text),
             ("networks:\n", networks.collect::<String>()),
             ("secrets:\n", self.secrets.replace('$', "$$")),
@@ -148,7 +253,7 @@ impl<'a> Draft<'a> {
     fn lines(&mut self, name: &str, service: &Service) -> Vec<String> {
         let own = Vec::from_iter(self.remedies.iter().filter(|it| it.0 == name).map(|it| &it.1));
         let mut lines = match own[..] {
-            [Remedy::OmitProxy, ..] => return vec!["profiles: !override [unused]".to_owned()],
+            [Remedy::OmitProxy, ..] => return self.omitted(name, service),
             [Remedy::LeaveToDocker, ..] => vec!["profiles: !override [docker]".to_owned()],
             [Remedy::Bind(ports), ..] => self.binding(service, ports),
             _ if self.is_guarded => Vec::new(),
@@ -157,9 +262,11 @@ impl<'a> Draft<'a> {
         if own.contains(&&Remedy::DisableHealthCheck) {
             lines.push("healthcheck: !override {disable: true}".to_owned());
         }
-        lines.extend(own.contains(&&Remedy::BuildProject).then(|| "build: .".to_owned()));
-        lines.extend(self.static_files(name));
         lines.extend(self.mounts(name, service, &own));
+        if !matches!(own[..], [Remedy::LeaveToDocker | Remedy::Bind(_), ..]) {
+            lines.extend(self.build(name, service, &own));
+        }
+        lines.extend(self.unshared(name, service));
         let is_gone = |other: &str| {
             self.remedies.iter().filter(|it| it.0 == other).any(|(_, remedy)| match remedy {
                 Remedy::LeaveToDocker => !own.contains(&remedy),
@@ -189,39 +296,98 @@ impl<'a> Draft<'a> {
     }
 
     fn relative(&self, path: &str) -> String {
-        let inside = Path::new(path).strip_prefix(self.stack.directory);
-        inside.map_or_else(|_| path.to_owned(), |it| format!("./{}", it.display()))
+        let mut tops = Path::new(self.stack.directory).ancestors().zip(["./", "../", "../../"]);
+        let inside = tops.find_map(|(top, start)| {
+            Some((
+                start,
+                Path::new(path).strip_prefix(top).ok().filter(|_| top.parent().is_some())?,
+            ))
+        });
+        inside.map_or_else(|| path.to_owned(), |(start, it)| format!("{start}{}", it.display()))
     }
 
-    /// Removes mounts, and provides their files in another way.
+    /// A proxy that others call stays as an external service, which leads to the node's routes.
+    fn omitted(&mut self, name: &str, service: &Service) -> Vec<String> {
+        let Some(port) = self.port.filter(|_| self.called().iter().any(|it| *it == name)) else {
+            return vec!["profiles: !override [unused]".to_owned()];
+        };
+        let own = service.ports.iter().map(|it| it.target).filter(|it| *it != 443);
+        let own = BTreeSet::from_iter(own.chain([80])).into_iter();
+        self.options
+            .insert("external".to_owned(), own.map(|it| format!("{it}={HOST}:{port}")).collect());
+        let reset = ["healthcheck", "depends_on"].map(|key| format!("{key}: !reset null"));
+        [format!("ports: !override [\"127.0.0.1:{port}:80\"]")].into_iter().chain(reset).collect()
+    }
+
+    /// Compose refuses a reference to a service in another profile, and Skep shares no namespace.
+    fn unshared(&mut self, name: &str, service: &Service) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (key, other) in containers::shared_with(service) {
+            let is_proxy = self.has(other, &Remedy::OmitProxy);
+            if is_proxy || !self.has(name, &Remedy::LeaveToDocker) {
+                lines.push(format!("{key}: !reset null"));
+                if key == "network_mode" && !is_proxy {
+                    self.options.insert("egress".to_owned(), json!([]));
+                    let text = format!("it cannot share the network of {other}");
+                    self.report.unknown(&Origin::file(format!("service {name}")), text, NO_EGRESS);
+                }
+            }
+        }
+        lines
+    }
+
+    /// Removes mounts, and provides their files in another way. Adds those with a proxy's files.
     fn mounts(&mut self, name: &str, service: &Service, own: &[&Remedy]) -> Vec<String> {
         let (mut lines, mut kept, mut secrets) = (Vec::new(), Vec::new(), Vec::new());
-        let code = mounts::of_source(self.stack.disk, service)
-            .filter(|_| own.contains(&&Remedy::BuildMounted));
-        for mount in &service.volumes {
+        let files = Vec::from_iter(self.files.iter().filter(|it| it.service == name));
+        let added = Vec::from_iter(files.iter().filter_map(|it| it.mount.clone()));
+        if !files.is_empty() {
+            self.options.insert(
+                "static_files".to_owned(),
+                files.iter().flat_map(|it| it.entries.clone()).collect(),
+            );
+        }
+        for mount in service.volumes.iter().chain(&added) {
             let (source, target) = (self.relative(&mount.source), &mount.target);
-            if code == Some(mount) {
-                let text = format!("FROM {}\nWORKDIR {target}\nCOPY . .\n", service.image);
-                lines.push("image: !reset null".to_owned());
-                lines.push(format!(
-                    "build: {}",
-                    json!({ "context": source, "dockerfile_inline": text })
-                ));
-            } else if own.contains(&&Remedy::PassFile(target.clone())) {
+            if own.contains(&&Remedy::PassFile(target.clone())) {
                 let key = format!("{name}-file-{}", secrets.len() + 1);
                 self.secrets += &format!("  {key:?}: {}\n", json!({ "file": source }));
                 secrets.push(json!({ "source": key, "target": target }));
             } else if !own.contains(&&Remedy::Unmount(target.clone()))
-                && (code.is_none() || !target.contains("node_modules"))
+                && kept.iter().all(|it: &VolumeMount| it.target != *target)
             {
                 kept.push(VolumeMount { source, ..mount.clone() });
             }
         }
-        if kept.len() < service.volumes.len() {
+        if kept.len() < service.volumes.len() || !added.is_empty() {
             lines.push(format!("volumes: !override {}", json!(kept)));
         }
         lines.extend((!secrets.is_empty()).then(|| format!("secrets: {}", json!(secrets))));
-        lines.extend(self.copies(name, service));
+        lines
+    }
+
+    /// The user must accept a risk, so the file only prepares that.
+    fn build(&self, name: &str, service: &Service, own: &[&Remedy]) -> Vec<String> {
+        let (mut lines, mut keys) = (Vec::new(), Vec::new());
+        let mut arguments = Vec::from_iter(self.copies(name, service));
+        for remedy in own {
+            if let Remedy::Build { context, dockerfile } = remedy {
+                let is_inline = dockerfile.contains('\n');
+                let key = if is_inline { "dockerfile_inline" } else { "dockerfile" };
+                keys.push(format!("context: {}", json!(self.relative(&context.to_string_lossy()))));
+                keys.extend(
+                    (!dockerfile.is_empty()).then(|| format!("{key}: {}", json!(dockerfile))),
+                );
+                lines.extend(is_inline.then(|| "image: !reset null".to_owned()));
+            } else if let Remedy::Accept { keys, reason } = remedy {
+                arguments.extend(reason.lines().map(|line| format!("# {line}")));
+                arguments.push(format!("{ACCEPT_ARGUMENT}: \"\"  # to accept that: \"{keys}\""));
+            }
+        }
+        keys.extend((!arguments.is_empty()).then(|| "args:".to_owned()));
+        keys.extend(arguments.iter().map(|line| format!("  {line}")));
+        lines.extend((!keys.is_empty()).then(|| "build:".to_owned()));
+        lines.extend(keys.iter().map(|line| format!("  {line}")));
         lines
     }
 
@@ -244,45 +410,20 @@ impl<'a> Draft<'a> {
             }
         }
         let (key, list) = (MOUNTS_ARGUMENT, Vec::from_iter(all).join(","));
-        (!list.is_empty()).then(|| format!("build: {{args: {{{key}: {}}}}}", json!(list)))
-    }
-
-    /// The Python interpreter serves directories as uWSGI would.
-    fn static_files(&self, name: &str) -> Option<String> {
-        let omitted = self.remedies.iter().filter(|it| it.1 == Remedy::OmitProxy);
-        let omitted = omitted.filter_map(|it| self.stack.project.services.get(&it.0));
-        let all = omitted.flat_map(|it| proxies::static_files(self.stack, it));
-        let own = all.filter(|it| it.service == name);
-        let maps = Vec::from_iter(
-            own.map(|it| ("static-map", format!("{}={}", it.path, it.directory.display()))),
-        );
-        let value = json!(maps).to_string().replace('\'', "''");
-        (!maps.is_empty()).then(|| format!("environment: {{SKEP_UWSGI_STATIC: '{value}'}}"))
+        (!list.is_empty()).then(|| format!("{key}: {}", json!(list)))
     }
 
     /// A proxy's only service takes its port. Several get routes.
     fn behind_proxy(&mut self, name: &str, service: &Service) -> Vec<String> {
-        let Some(Rule { service: first, port, .. }) = self.rules.first().cloned() else {
+        if self.rules.is_empty() {
             return Vec::from_iter(self.port_behind_proxy(service));
-        };
-        if self.rules.iter().all(|it| it.service == first && it.port == port && !it.strips_path) {
-            let proxies =
-                self.remedies.iter().filter(|it| it.1 == Remedy::OmitProxy && first == name);
-            let ports = proxies
-                .filter_map(|it| self.stack.project.services.get(&it.0))
-                .flat_map(|it| &it.ports);
-            let mut plain = ports
-                .filter(|it| it.target != 443)
-                .filter_map(|it| u16::try_from(it.published).ok());
-            let Some(wanted) = plain.next() else { return Vec::new() };
-            let host = if wanted > 0 && (self.is_free)(wanted) {
-                u64::from(wanted)
-            } else {
-                self.free_port(wanted)
-            };
-            return vec![format!("ports: [\"127.0.0.1:{host}:{port}\"]")];
+        } else if let Some(only) = self.only_rule() {
+            let host = self.port.filter(|_| only.service == name);
+            return Vec::from_iter(
+                host.map(|host| format!("ports: [\"127.0.0.1:{host}:{}\"]", only.port)),
+            );
         }
-        let mut routes = Vec::new();
+        let (mut routes, mut lines) = (Vec::new(), Vec::new());
         for Rule { host, path, port, strips_path, .. } in
             self.rules.iter().filter(|it| it.service == name)
         {
@@ -294,11 +435,15 @@ impl<'a> Draft<'a> {
             if self.rules.iter().filter(|it| it.host == *host && it.path == *path).count() > 1 {
                 route["weight"] = json!(1);
             }
-            routes.push(route);
+            routes.push(route.clone());
+            for proxy in self.called().into_iter().filter(|_| host == "localhost") {
+                route["host"] = json!(proxy);
+                routes.push(route.clone());
+            }
         }
-        let mut lines = Vec::from_iter(
-            (!routes.is_empty()).then(|| format!("x-skep: {{routes: {}}}", json!(routes))),
-        );
+        if !routes.is_empty() {
+            self.options.insert("routes".to_owned(), json!(routes));
+        }
         // Routes need these ports, and a site's own port would lack the other service's paths.
         let is_site = self.remedies.iter().any(|it| it.0 == name && it.1 == Remedy::Route);
         if is_site || service.ports.iter().any(|it| [80, 443].contains(&it.published)) {
@@ -325,10 +470,8 @@ impl<'a> Draft<'a> {
         }
         let udp = service.ports.iter().filter(|it| it.protocol == "udp");
         published.extend(udp.map(|it| format!("127.0.0.1:{}:{}/udp", it.published, it.target)));
-        vec![
-            format!("ports: !override {}", json!(published)),
-            format!("x-skep: {{external: {}}}", json!(addresses)),
-        ]
+        self.options.insert("external".to_owned(), json!(addresses));
+        vec![format!("ports: !override {}", json!(published))]
     }
 
     fn port_behind_proxy(&mut self, service: &Service) -> Option<String> {
@@ -341,16 +484,23 @@ impl<'a> Draft<'a> {
         Some(format!("ports: [\"127.0.0.1:{}:{port}\"]", self.free_port(port)))
     }
 
-    /// Compose also resolves a container's name, its host name and the names of links.
+    /// Compose also resolves a container's name, its host name and the names of links. A proxy's only
+    /// service takes its names and networks too.
     fn aliases(&self, name: &str, service: &Service) -> Option<String> {
-        let links = self.stack.project.services.values().flat_map(|it| &it.links);
-        let links = links.filter_map(|link| link.strip_prefix(name)?.strip_prefix(':'));
-        let names = links.chain([service.container_name.as_str(), service.hostname.as_str()]);
-        let names =
-            BTreeSet::from_iter(names.filter(|it| !["", name].contains(it) && !it.contains('{')));
-        let default = service.networks.is_empty().then_some("default");
-        let networks = service.networks.keys().map(String::as_str).chain(default);
-        let networks = Value::from_iter(networks.map(|key| (key, json!({ "aliases": names }))));
+        let is_only = self.only_rule().is_some_and(|it| it.service == name);
+        let proxies =
+            self.replaced().into_iter().filter(|_| is_only).map(|it| (it.0.as_str(), it.1));
+        let (mut names, mut networks) = (BTreeSet::new(), BTreeSet::new());
+        for (own, service) in proxies.chain([(name, service)]) {
+            let links = self.stack.project.services.values().flat_map(|it| &it.links);
+            names.extend(links.filter_map(|link| link.strip_prefix(own)?.strip_prefix(':')));
+            names.extend([own, service.container_name.as_str(), service.hostname.as_str()]);
+            networks.extend(service.networks.keys().map(String::as_str));
+            networks.extend(service.networks.is_empty().then_some("default"));
+        }
+        names.retain(|it| !["", name].contains(it) && !it.contains('{'));
+        let networks =
+            Value::from_iter(networks.into_iter().map(|key| (key, json!({ "aliases": names }))));
         (!names.is_empty() && service.network_mode.is_empty())
             .then(|| format!("networks: {networks}"))
     }

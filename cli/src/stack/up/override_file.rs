@@ -4,8 +4,9 @@ use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
-use skep_build::stack::obstacles::Remedy;
+use skep_build::stack::obstacles::{Obstacle, Remedy, add_builds};
 use skep_build::stack::{Stack, override_file};
+use skep_compose::Project;
 
 use crate::args::{self, ComposeFiles};
 use crate::error::{CliError, CliResult};
@@ -56,9 +57,7 @@ pub(super) async fn offer(
     }
     builds::set_target(found, args.target.as_deref(), &[])?;
     Box::pin(builds::keep_builds(survey.client, found, survey.stack, true)).await?;
-    // The survey adds services of its own, which Docker does not know.
-    let project = found.loaded.project.clone();
-    let mut all = Box::pin(survey.obstacles(found, Depth::Full)).await;
+    let (project, mut all) = Box::pin(obstacles(survey, found)).await;
     let remedies = Vec::from_iter(all.iter().filter_map(|it| it.remedy.clone()));
     if !args.write_override && (remedies.is_empty() || !all.iter().any(|it| it.is_certain)) {
         return Ok(false);
@@ -67,7 +66,8 @@ pub(super) async fn offer(
         out::note("No obstacle needs an override file");
     } else {
         out::note(&format!("{}\n", survey.answer(&all).message));
-        let question = format!("Skep will write {name}, which removes {} of them.", remedies.len());
+        let count = all.iter().filter(|it| it.is_removable()).count();
+        let question = format!("Skep will write {name}, which removes {count} of them.");
         if !args.write_override && !system::confirmed(&question)? {
             return Err(CliError::silent(1));
         }
@@ -81,11 +81,26 @@ pub(super) async fn offer(
         let paths = [files::paths(&args.files)?, vec![name.clone()]].concat();
         let command = override_file::command(&paths, env_files, profiles, &remedies);
         let stack = Stack { project: &project, ..found.stack() };
-        let text = override_file::text(&stack, &remedies, command.as_deref(), is_free);
+        let (text, list) = override_file::text(&stack, &remedies, command.as_deref(), is_free);
+        list.iter().for_each(|text| out::note(text));
         save(&name, command, &text)?;
     }
-    all.retain(|it| it.remedy.is_none());
+    all.retain(|it| !it.is_removable());
     if all.is_empty() { Ok(true) } else { Err(survey.answer(&all)) }
+}
+
+/// All obstacles, also those of the builds that the file adds, and the project with those builds.
+async fn obstacles(survey: Survey<'_>, found: &mut Found) -> (Project, Vec<Obstacle>) {
+    // The survey adds services of its own, which Docker does not know.
+    let mut project = found.loaded.project.clone();
+    let mut all = Box::pin(survey.obstacles(found, Depth::Full)).await;
+    if all.iter().any(|it| matches!(it.remedy, Some((_, Remedy::Build { .. })))) {
+        add_builds(&mut project, &mut all);
+        let mut built = found.with_project(project.clone());
+        // If a build cannot start, its own remedy comes first.
+        all.splice(..0, Box::pin(survey.obstacles(&mut built, Depth::Full)).await);
+    }
+    (project, all)
 }
 
 fn save(name: &str, command: Option<String>, text: &str) -> CliResult<()> {

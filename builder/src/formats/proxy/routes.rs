@@ -1,0 +1,202 @@
+//! Reads what a proxy does for each path: nginx's locations, and Caddy's only upstream.
+//!
+//! A location's rewrites are applied to a sample path. A route can stand for the location only if
+//! that reaches the service whole, or without its prefix.
+
+use regex::Regex;
+
+use super::nginx::{self, Directive};
+use super::{Rule, is_prefix};
+
+/// The end of a sample path. No pattern names it.
+const SAMPLE: &str = "/zq/zq";
+
+#[derive(Default)]
+pub(crate) struct Routes {
+    pub(crate) rules: Vec<Rule>,
+    /// The line, prefix and directory of each location that serves every file there.
+    pub(crate) files: Vec<(usize, String, String)>,
+    /// The line and name of each directive that neither stands for.
+    pub(crate) lost: Vec<(usize, String)>,
+}
+
+struct Settings<'a> {
+    code: &'a str,
+    all: Vec<Directive<'a>>,
+}
+
+pub(crate) fn of_nginx(text: &str) -> Routes {
+    let code = nginx::without_comments(text);
+    let settings = Settings { code: &code, all: nginx::directives(&code) };
+    let mut routes = Routes::default();
+    for (at, it) in settings.all.iter().enumerate() {
+        let words = it.words();
+        let name = words.first().copied().unwrap_or_default();
+        let is_replaced = match (name, it.block) {
+            ("proxy_pass" | "uwsgi_pass", Some(block)) => {
+                let found = settings.rules(block, words.get(1).copied().unwrap_or_default());
+                found.map(|rules| routes.rules.extend(rules)).is_some()
+            }
+            ("rewrite", Some(block)) => settings.passes(block),
+            ("location", _)
+                if !settings.passes(at) || settings.inner(at, "try_files").next().is_some() =>
+            {
+                let found = settings.files(at);
+                let is_idle =
+                    settings.root(at).is_none() || settings.inner(at, "return").next().is_some();
+                found.map(|it| routes.files.push((settings.line(at), it.0, it.1))).is_some()
+                    || is_idle
+            }
+            // A redirect to the same path only changes the scheme or host.
+            ("return", _) => it.text.contains("$request_uri"),
+            _ => !name.ends_with("_pass") && name != "rewrite",
+        };
+        routes.lost.extend((!is_replaced).then(|| (settings.line(at), name.to_owned())));
+    }
+    routes
+}
+
+impl<'a> Settings<'a> {
+    fn line(&self, at: usize) -> usize {
+        let Directive { start, text, .. } = self.all[at];
+        self.code[..start + text.len() - text.trim_start().len()].matches('\n').count() + 1
+    }
+
+    /// The arguments of each such directive in a block, without quotes.
+    fn inner(&self, block: usize, name: &'a str) -> impl Iterator<Item = Vec<&'a str>> {
+        let own = self.all.iter().filter(move |it| it.block == Some(block)).map(Directive::words);
+        let named = own.filter(move |words| words.len() > 1 && words[0] == name);
+        named.map(|words| words[1..].iter().map(|it| it.trim_matches(['"', '\''])).collect())
+    }
+
+    fn passes(&self, block: usize) -> bool {
+        self.inner(block, "proxy_pass").chain(self.inner(block, "uwsgi_pass")).next().is_some()
+    }
+
+    /// The prefixes of a location. A pattern has some only in the forms `^/a` and `^/(a|b)`.
+    fn prefixes(&self, block: usize) -> Option<Vec<String>> {
+        let words = self.all[block].words();
+        let all = match nginx::location(&words) {
+            // A named location gets what `try_files` does not find.
+            None => vec![words.last().filter(|it| it.starts_with('@')).map(|_| "/".to_owned())?],
+            Some(("~" | "~*", pattern)) => {
+                let names = pattern.strip_prefix("^/")?.trim_end_matches('/');
+                let group = names.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
+                let names = group
+                    .map_or(vec![names], |it| it.trim_start_matches("?:").split('|').collect());
+                names.iter().map(|name| format!("/{name}")).collect()
+            }
+            Some((_, path)) => vec![path.to_owned()],
+        };
+        all.iter().all(|it| is_prefix(it)).then_some(all)
+    }
+
+    /// `None` if routes cannot do what the location does.
+    fn rules(&self, block: usize, url: &str) -> Option<Vec<Rule>> {
+        let url = url.trim_start_matches("http://");
+        let (address, uri) = url.split_at(url.find('/').unwrap_or(url.len()));
+        let group = self.all.iter().position(|it| it.words() == ["upstream", address]);
+        let mut addresses =
+            Vec::from_iter(group.iter().flat_map(|at| self.inner(*at, "server")).map(|it| it[0]));
+        addresses.extend(addresses.is_empty().then_some(address));
+        let rewrites = Vec::from_iter(self.inner(block, "rewrite"));
+        let mut rules = Vec::new();
+        for prefix in self.prefixes(block).filter(|_| !url.contains('$'))? {
+            // A rewrite may concern only a part of the location.
+            let parts = rewrites.iter().filter_map(|it| {
+                it[0].trim_start_matches('^').split(['(', '$', '?', '.', '\\']).next()
+            });
+            let parts = parts.filter(|it| is_prefix(it) && it.starts_with(&prefix));
+            for path in
+                [prefix.as_str()].into_iter().chain(parts).map(|it| it.trim_end_matches('/'))
+            {
+                let sample = format!("{path}{SAMPLE}");
+                let sent = match rewritten(&sample, &rewrites)? {
+                    Some(sent) => sent,
+                    None if uri.is_empty() => sample.clone(),
+                    None => format!("{uri}{}", sample.strip_prefix(&prefix)?),
+                };
+                let sent = format!("/{}", sent.trim_start_matches('/'));
+                (sent == sample || sent == SAMPLE).then_some(())?;
+                let new = addresses.iter().map(|it| Rule::new(path, it, sent == SAMPLE));
+                let new = Vec::from_iter(new.filter(|it| !rules.contains(it)));
+                rules.extend(new);
+            }
+        }
+        Some(rules)
+    }
+
+    fn root(&self, block: usize) -> Option<(&'a str, bool)> {
+        let mut blocks = std::iter::successors(Some(block), |at| self.all[*at].block);
+        let alias = self.inner(block, "alias").next().map(|it| (it[0], true));
+        alias.or_else(|| blocks.find_map(|at| Some((self.inner(at, "root").next()?[0], false))))
+    }
+
+    /// `None` unless the location serves each file of one directory, and no other location takes some.
+    fn files(&self, block: usize) -> Option<(String, String)> {
+        let ("" | "^~" | "=", prefix) = nginx::location(&self.all[block].words())? else {
+            return None;
+        };
+        let (directory, is_alias) = self.root(block)?;
+        let is_plain = |at: usize| {
+            let mut others =
+                self.all.iter().filter(|it| it.block == Some(at)).map(Directive::words);
+            !others.any(|it| {
+                it.first().is_some_and(|name| {
+                    ["rewrite", "return", "if"].contains(name) || name.ends_with("_pass")
+                })
+            }) && self.inner(at, "try_files").all(|it| it[0] == "$uri")
+        };
+        let takes_some = |at: usize| match nginx::location(&self.all[at].words()) {
+            Some(("~" | "~*", _)) => self.prefixes(at).is_none_or(|all| {
+                all.iter().any(|it| it.starts_with(prefix) || prefix.starts_with(it))
+            }),
+            other => other.is_some_and(|it| it.1.starts_with(prefix) && it.1 != prefix),
+        };
+        let is_whole =
+            (0..self.all.len()).filter(|at| *at == block || takes_some(*at)).all(is_plain);
+        let directory = if is_alias {
+            directory.to_owned()
+        } else {
+            format!("{}{prefix}", directory.trim_end_matches('/'))
+        };
+        (is_whole && is_prefix(prefix) && is_prefix(&directory))
+            .then(|| (prefix.to_owned(), directory))
+    }
+}
+
+/// The path after a location's rewrites, if one matches. The outer `None` is for one that is not followed.
+fn rewritten(path: &str, rewrites: &[Vec<&str>]) -> Option<Option<String>> {
+    for words in rewrites {
+        let Some(found) = Regex::new(words[0]).ok()?.captures(path) else { continue };
+        let ([_, to] | [_, to, "break"]) = words[..] else { return None };
+        let mut sent = String::new();
+        found.expand(to.split('?').next()?, &mut sent);
+        return Some(Some(sent));
+    }
+    Some(None)
+}
+
+/// Caddy's matchers are not read, so only a single upstream gives a rule.
+pub(crate) fn of_caddy(text: &str) -> Routes {
+    let mut routes = Routes::default();
+    for (number, line) in (1..).zip(text.lines()) {
+        match Vec::from_iter(line.split_whitespace())[..] {
+            ["reverse_proxy", address] | ["reverse_proxy", address, "{"]
+                if routes.rules.is_empty() =>
+            {
+                routes.rules.push(Rule::new("", address.trim_start_matches("http://"), false));
+            }
+            [
+                name @ ("reverse_proxy" | "file_server" | "handle_path" | "redir" | "rewrite"
+                | "uri"),
+                ..,
+            ] => {
+                routes.lost.push((number, name.to_owned()));
+            }
+            _ => {}
+        }
+    }
+    routes.rules.retain(|_| routes.lost.iter().all(|it| it.1 != "reverse_proxy"));
+    routes
+}

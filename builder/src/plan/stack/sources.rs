@@ -1,0 +1,68 @@
+//! Finds the source of a service that names a ready-made image.
+
+use std::path::{Path, PathBuf};
+
+use skep_compose::Service;
+
+use super::obstacles::Remedy;
+use super::{Stack, mounts};
+use crate::formats::dockerfile::default_name;
+use crate::formats::names::INDEX;
+
+/// A compose file for users often lies in a directory such as `docker/postgres`.
+const DEPTH_MAX: usize = 3;
+const PAGES: [&str; 2] = ["/usr/share/nginx/html", "/usr/local/apache2/htdocs"];
+
+/// The build of the code or the pages that the service mounts into a language's or a web server's image.
+pub(super) fn of_mount(stack: &Stack<'_>, service: &Service, is_site: bool) -> Option<Remedy> {
+    let mut binds =
+        service.volumes.iter().filter(|it| it.kind == "bind" && service.build.context.is_empty());
+    let mount = match is_site {
+        true => binds.find(|it| {
+            PAGES.contains(&it.target.trim_end_matches('/'))
+                && stack.disk.has_file(&Path::new(&it.source).join(INDEX))
+        }),
+        false => mounts::of_source(stack.disk, service),
+    }?;
+    let dockerfile = format!("FROM {}\nWORKDIR {}\nCOPY . .\n", service.image, mount.target);
+    Some(Remedy::Build { context: mount.source.clone().into(), dockerfile })
+}
+
+/// The build of the image `name`, if it is the project's own, or that of a part such as `PROJECT-backend`.
+pub(super) fn of_published(stack: &Stack<'_>, name: &str) -> Option<Remedy> {
+    let (disk, name) = (stack.disk, simple(name));
+    let mut tops = Vec::from_iter(Path::new(stack.directory).ancestors().take(DEPTH_MAX));
+    // Outside a repository, a parent directory may have any project.
+    tops.truncate(tops.iter().position(|it| disk.has(&it.join(".git"))).map_or(2, |at| at + 1));
+    let build = |context: PathBuf| {
+        let dockerfile = ["", "docker/"].into_iter().find_map(|inner| {
+            let file = default_name(|it| disk.has_file(&context.join(inner).join(it)))?;
+            Some(if inner.is_empty() { String::new() } else { format!("{inner}{file}") })
+        })?;
+        Some(Remedy::Build { context, dockerfile })
+    };
+    tops.into_iter().find_map(|top| {
+        names(stack, top).into_iter().find_map(|own| match name.strip_prefix(&own)? {
+            "" => build(top.to_owned()),
+            part => build(top.join(part.strip_prefix('-')?)),
+        })
+    })
+}
+
+/// The names of the project in a directory: its own, its manifest's and its repository's.
+fn names(stack: &Stack<'_>, top: &Path) -> Vec<String> {
+    let text = |name: &str| stack.disk.text(&top.join(name)).unwrap_or_default();
+    let package: serde_json::Value =
+        serde_json::from_str(&text("package.json")).unwrap_or_default();
+    let python: serde_json::Value = toml::from_str(&text("pyproject.toml")).unwrap_or_default();
+    let git = text(".git/config");
+    let remotes = git.lines().filter_map(|line| line.trim().strip_prefix("url = "));
+    let stated = [&package["name"], &python["project"]["name"], &python["tool"]["poetry"]["name"]];
+    let all = stated.into_iter().filter_map(|it| it.as_str()).chain(remotes).chain(top.to_str());
+    let last = all.filter_map(|it| it.trim_end_matches(".git").rsplit('/').next());
+    last.filter(|it| !it.is_empty()).map(simple).collect()
+}
+
+fn simple(name: &str) -> String {
+    name.to_lowercase().replace('_', "-")
+}
