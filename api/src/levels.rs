@@ -124,3 +124,5 @@ pub const VOLUME_MOVES_LEVEL: u32 = 9;
 
 /// Managers pass the option `static_files` to workers.
 pub const STATIC_FILES_LEVEL: u32 = 10;
+/// Managers keep one record for each volume, and nodes check a move before it stops a task.
+pub const VOLUME_RECORDS_LEVEL: u32 = 10;
