@@ -150,3 +150,30 @@ async fn the_last_pruned_services_are_kept_until_their_stack_is_removed() {
     assert!(pruned(&world).await.is_empty());
     world.manager.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_write_that_gives_something_up_is_left_out_while_its_client_wants_the_list_first() {
+    let world = World::new().await;
+    let deploy = async |env: &str, asks: bool| {
+        let mut spec = spec("s_web", 0);
+        spec.task.component.env = vec![env.to_owned()];
+        let (stack, services) = ("s".into(), vec![(&spec).into()]);
+        let message = pb::DeployStackRequest { stack, services, ..Default::default() };
+        let mut request = tonic::Request::new(message);
+        if asks {
+            let record = skep_api::LossesFirst::default();
+            skep_wire::add_record(request.metadata_mut(), &record).unwrap();
+        }
+        let response = world.control().deploy_stack(request).await.expect("admitted");
+        let marks = skep_wire::records_of(response.metadata()).unwrap().encode();
+        let listed = response.get_ref().warnings.iter().any(|it| it.contains("variable TOKEN"));
+        let view = world.manager.view();
+        let stored = view.service_named("s_web").expect("there").spec.task.component.env.concat();
+        (String::from_utf8(marks).unwrap(), listed, stored)
+    };
+    let (none, marked) = ("{}".to_owned(), r#"{"losses-first":{}}"#.to_owned());
+    assert_eq!(deploy("TOKEN=1", true).await, (none.clone(), false, "TOKEN=1".to_owned()));
+    assert_eq!(deploy("A=1", true).await, (marked, true, "TOKEN=1".to_owned()));
+    assert_eq!(deploy("A=1", false).await, (none, true, "A=1".to_owned()));
+    world.manager.shutdown().await;
+}

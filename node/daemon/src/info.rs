@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Extension;
 use skep_api::membership::{RELOAD_FAILED, is_clock_set};
-use skep_api::{Caller, Digest, Error, ErrorKind, Id, ImageInfo, NodeRole, Result, Service};
+use skep_api::{Caller, Error, ErrorKind, Id, ImageInfo, NodeRole, Result, Service};
 use skep_images::ImageStore;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::{from_status, pb};

@@ -1,6 +1,7 @@
 // Edits a service's environment, routes, ports and secrets.
 
-import { post, say } from "./ask.js";
+import { say } from "./ask.js";
+import { confirmedAct } from "./confirm.js";
 import { h } from "./dom.js";
 import { get, poll } from "./poll.js";
 import { link, may, swarm } from "./swarm.js";
@@ -112,7 +113,7 @@ export function edit(id, changed) {
     changed();
     try {
       const after = byPart((part) => own.rows[part].map((row) => (row.isEdited ? PARTS[part].write(row.fields, row.stored) : row.stored)));
-      const { warnings } = await post("/api/act", { act: "edit", service: id, before: own.before, after });
+      const { warnings } = await confirmedAct({ act: "edit", service: id, before: own.before, after });
       say([`Saved. ${service.name} is being updated.`, ...warnings].join("\n"));
       leave();
     } catch (error) {

@@ -45,6 +45,7 @@ mod limits;
 mod lists;
 mod live_versions;
 mod metrics;
+mod needs;
 mod node_loading;
 mod notes_app;
 mod options;

@@ -18,7 +18,12 @@ fn an_update_waits_for_the_local_window_and_the_lock_unless_it_is_overridden() -
         wait_for(act, || result(send(port, act)?), |said| said.contains(expected)).map(drop)
     };
     let waits = |update: &str, reason: &str| -> Result<()> {
-        skep(&format!("service update {update} meter"))?;
+        let line = format!("service update {update} meter");
+        let said = daemon.skep(&Vec::from_iter(line.split_whitespace()))?;
+        ensure!(said.stderr.contains("held back on 1 of 1 nodes"), "{update}: {}", said.stderr);
+        let has_notice = said.stderr.contains("keeps its version until the update window");
+        ensure!(has_notice || reason != "window", "{update}: {}", said.stderr);
+        said.ok()?;
         let shown = skep("node targets --format {{.State}}/{{.Held}}")?;
         ensure!(shown.trim() == format!("waiting/{reason}"), "{update}: {shown}");
         Ok(())
@@ -34,6 +39,7 @@ fn an_update_waits_for_the_local_window_and_the_lock_unless_it_is_overridden() -
     act("http update-lock.internal:80 PUT /", "200")?;
 
     waits(&format!("--env-add V=two {}", window(hour)), "window")?;
+    waits("--label-add note=unchanged-tasks", "window")?;
     waits(&window(hour + 9), "locked")?;
     act("env V", "one")?;
     act("http update-lock.internal:80 DELETE /", "204")?;

@@ -19,7 +19,8 @@ const FILTERED: &str = "
     GET /api/routes | GET /api/tenants | GET /api/tenants/usage | GET /api/live
     GET /api/me?app=a | GET /api/stacks | GET /api/stores | GET /api/live?poll=true
     GET /api/visitors | GET /api/visitors/download
-    GET /api/revisions?stack=neighbour | GET /api/problems";
+    GET /api/revisions?stack=neighbour | GET /api/problems
+    GET /api/needs?kind=store&name=neighbour/default";
 
 /// Requests that are refused. `@` stands for each reference in turn.
 const REFUSED: &str = r#"

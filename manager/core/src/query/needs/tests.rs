@@ -1,1 +1,165 @@
-//! Tests follow.
+use skep_api::{Provenance, RouteSpec, STACK_LABEL};
+
+use super::*;
+use crate::state::{Loan, StackRestore};
+use crate::tests::{Cluster, cluster, service_spec};
+use crate::{Change, Content, FEATURE_LEVEL, Prune, StackRequest, StoreName, admit_stack};
+
+const SETTLE: &str = "run\nwait 30\nrun";
+const USES: &str = "image=web:1 volume=data secret=key config=file net=back";
+
+fn swarm() -> Cluster {
+    let mut swarm = cluster("node n1\nsecret key\nconfig file\nnet back");
+    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
+    swarm
+}
+
+/// Deploys the stack `s` with one service, and records its revision.
+fn deploy(swarm: &mut Cluster, settings: &str) {
+    let request = StackRequest {
+        stack: "s".to_owned(),
+        networks: Vec::new(),
+        secrets: Vec::new(),
+        configs: Vec::new(),
+        services: vec![service_spec("s_web", &Vec::from_iter(settings.split(' ')))],
+        external_networks: Vec::new(),
+        prune: Prune::Remove,
+        content: Content::Rotates,
+    };
+    let view = swarm.view();
+    let (mut changes, _) = admit_stack(&view, request, &mut swarm.ids).unwrap();
+    crate::admit_owner(&view, None, &mut changes).unwrap();
+    let origin = ("ann", &Provenance::default(), swarm.now);
+    changes.extend(crate::revision::record(&view, &changes, origin, &|_| Vec::new()));
+    swarm.write(changes);
+    swarm.run(SETTLE);
+}
+
+fn volume<'a>(view: &View, name: &'a str) -> Resource<'a> {
+    Resource::Volume { name, node: Some(view.find_node("n1").unwrap().id) }
+}
+
+/// Each dependent's kind and reason, with `!` if it blocks. The checks must agree.
+fn shown(needs: &Needs<'_>) -> String {
+    let all = &needs.dependents;
+    assert_eq!(needs.check(Removal::Named).is_err(), all.iter().any(|it| it.blocks));
+    assert_eq!(needs.check(Removal::Prune).is_err(), !all.is_empty());
+    let line =
+        |it: &Dependent| format!("{}{} {}", it.kind, if it.blocks { "!" } else { "" }, it.reason);
+    Vec::from_iter(all.iter().map(line)).join(", ")
+}
+
+/// The answers for the volume, and for the image, secret, config and network of [`USES`].
+fn answers(view: &View) -> (String, [String; 4]) {
+    let tags = ["web:1".to_owned()];
+    let others = [
+        Resource::Image { name: "web:1", tags: &tags, digest: None },
+        Resource::Secret(view.secret_named("key").unwrap()),
+        Resource::Config(view.config_named("file").unwrap()),
+        Resource::Network(view.network_named("back").unwrap()),
+    ];
+    let others = others.map(|it| shown(&view.needs(it)));
+    assert_eq!(view.images_with_dependents().contains("web:1"), !others[0].is_empty());
+    (shown(&view.needs(volume(view, "data"))), others)
+}
+
+#[test]
+fn a_resting_service_spares_its_volume_and_blocks_everything_else() {
+    for (script, state, keeps_volume) in [
+        ("svc web USES\nrun", "running", "!"),
+        ("svc web USES replicas=0\nrun", "scaled to zero", ""),
+        ("svc web USES replicas=0 label=skep.standalone:keep", "stopped", ""),
+        ("svc web USES mode=job:1/1\nrun\nstate web.0 complete\nrun", "between runs", ""),
+        ("svc web USES constraint=node.hostname==n2\nrun", "not running", ""),
+    ] {
+        let mut swarm = swarm();
+        swarm.run(&script.replace("USES", USES));
+        let (volume, others) = answers(&swarm.view());
+        assert_eq!(volume, format!("service{keeps_volume} {state}"), "{script}");
+        assert_eq!(others, [(); 4].map(|()| format!("service! {state}")), "{script}");
+    }
+}
+
+#[test]
+fn a_rollbacks_target_spares_until_the_history_forgets_it() {
+    let mut swarm = swarm();
+    deploy(&mut swarm, USES);
+    deploy(&mut swarm, "image=web:2");
+    let both = "service for a rollback, revision for a rollback of stack s".to_owned();
+    assert_eq!(answers(&swarm.view()), (both.clone(), [(); 4].map(|()| both.clone())));
+    deploy(&mut swarm, "image=web:3");
+    let revision = "revision for a rollback of stack s".to_owned();
+    assert_eq!(answers(&swarm.view()), (revision.clone(), [(); 4].map(|()| revision.clone())));
+
+    let mut dockers = Cluster::new();
+    dockers.run(&format!("compat swarm\nnode n1\nnet back\nsvc web net=back\n{SETTLE}"));
+    dockers.run(&format!("update web no-net\n{SETTLE}"));
+    let view = dockers.view();
+    assert_eq!(shown(&view.needs(Resource::Network(view.network_named("back").unwrap()))), "");
+
+    (4..=9).for_each(|version| deploy(&mut swarm, &format!("image=web:{version}")));
+    assert_eq!(answers(&swarm.view()), Default::default());
+}
+
+#[test]
+fn a_stacks_credential_sees_only_its_own_dependents() {
+    let mut swarm = swarm();
+    deploy(&mut swarm, "volume=data replicas=0");
+    swarm.run("svc other volume=data replicas=0");
+    let view = swarm.view();
+    let names = |scope| {
+        let needs = view.needs(volume(&view, "data")).within(scope);
+        Vec::from_iter(needs.dependents.into_iter().map(|it| it.name))
+    };
+    assert_eq!(names(None), ["other", "s_web"]);
+    assert_eq!(names(Some("s")), ["s_web"]);
+    assert_eq!(names(Some("t")), [""; 0]);
+}
+
+#[test]
+fn an_unfinished_restore_keeps_the_data_of_its_stack_even_without_services() {
+    let mut swarm = swarm();
+    swarm.run(&format!("svc lone replicas=0 label={STACK_LABEL}:t"));
+    deploy(&mut swarm, "volume=data replicas=0");
+    let view = swarm.view();
+    swarm.apply(["s", "gone"].map(|it| view.put_record(it, it, &StackRestore::default())).into());
+    let view = swarm.view();
+    for (name, expected) in [
+        ("data", "restore! unfinished, service scaled to zero"),
+        ("gone_data", "restore unfinished"),
+        ("gone-live_data", ""),
+    ] {
+        assert_eq!(shown(&view.needs(volume(&view, name))), expected, "{name}");
+    }
+    for (name, expected) in [
+        ("gone/default", "restore! unfinished"),
+        ("t/default", "service! scaled to zero"),
+        ("t/other", ""),
+    ] {
+        let store = StoreName::parse(name).unwrap();
+        assert_eq!(shown(&view.needs(store.resource())), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_secret_that_no_task_receives_has_dependents_too() {
+    let mut swarm = swarm();
+    let routes =
+        r#"[{"host":"a.test","basic_auth":"key"},{"host":"b.test","tls":{"secret":"key"}}]"#;
+    swarm.run(&format!("svc web replicas=0 label={}:{routes}", RouteSpec::LABEL));
+    let set = ["name=api,url=https://api.test,secret=key".to_owned()];
+    let view = swarm.view();
+    let mut settings = crate::backup::BackupSettings::default();
+    (settings.enabled, settings.secret) = (true, view.secret_named("key").map(|it| it.id));
+    let loan = Loan::admit(&view, ("class", 1), &set, &[]).unwrap().0;
+    swarm.apply(vec![loan, view.put_record("swarm", "", &settings)]);
+    let view = swarm.view();
+    let needs = view.needs(Resource::Secret(view.secret_named("key").unwrap()));
+    assert_eq!(
+        shown(&needs),
+        "route! its passwords, route! its certificate, upstream! of invitation class, backup! its \
+         credentials"
+    );
+    let refusal = needs.check(Removal::Named).unwrap_err();
+    assert_eq!(refusal.message, "secret 'key' is in use by route a.test");
+}

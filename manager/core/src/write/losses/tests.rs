@@ -1,1 +1,127 @@
-//! Tests follow.
+use skep_api::{BLOBS_DIRECTORY, MountKind};
+
+use super::*;
+use crate::state::{BackupSettings, NodeFaults};
+use crate::tests::{Cluster, cluster, service_spec};
+use crate::{Content, FEATURE_LEVEL, Prune, admit_stack};
+
+/// Each service is a name and its settings. The volume `blobs` becomes the default one for blobs.
+fn request(services: &[&str], prune: Prune) -> StackRequest {
+    let spec = |text: &&str| {
+        let words = Vec::from_iter(text.split(' '));
+        let mut spec = service_spec(&format!("s_{}", words[0]), &words[1..]);
+        for mount in spec.task.component.mounts.iter_mut().filter(|it| it.target == "/blobs") {
+            BLOBS_DIRECTORY.clone_into(&mut mount.target);
+            if let MountKind::Volume { source: Some(source), .. } = &mut mount.kind {
+                *source = source.replace("blobs-own", &format!("{}-blobs", spec.name));
+            }
+        }
+        spec
+    };
+    StackRequest {
+        stack: "s".to_owned(),
+        networks: Vec::new(),
+        secrets: Vec::new(),
+        configs: Vec::new(),
+        services: services.iter().map(spec).collect(),
+        external_networks: Vec::new(),
+        prune,
+        content: Content::Rotates,
+    }
+}
+
+fn deployed(services: &[&str]) -> Cluster {
+    let mut swarm = cluster("node n1");
+    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
+    let settings = BackupSettings { enabled: true, ..Default::default() };
+    swarm.apply(vec![swarm.view().put_record("swarm", "", &settings)]);
+    let admitted = admit_stack(&swarm.view(), request(services, Prune::Keep), &mut swarm.ids);
+    swarm.write(admitted.unwrap().0);
+    swarm.run("run\nwait 30\nrun");
+    swarm
+}
+
+fn listed(swarm: &mut Cluster, services: &[&str], prune: Prune) -> String {
+    let (view, request) = (swarm.view(), request(services, prune));
+    let (changes, _) = admit_stack(&view, request.clone(), &mut swarm.ids).unwrap();
+    let lines = losses(&view, &changes, Occasion::Deploy(&request));
+    lines.join("\n").replace("service s_web: this change ", "")
+}
+
+#[test]
+fn a_deploy_lists_what_it_gives_up_and_an_ordinary_one_nothing() {
+    let saved = "web volume=data label=skep.backup_volumes:data";
+    let route = |keys: &str| format!(r#"web label=skep.routes:[{{"host":"a.test"{keys}}}]"#);
+    let server = |at: &str| format!("web image=external.invalid/redis label=skep.external:{at}");
+    for (before, after, expected) in [
+        (saved, &*format!("{saved} image=web:2 env=A=1 replicas=2 volume=more"), ""),
+        (saved, "web volume=data", "ends the backups of volume data"),
+        (saved, &saved.replace("web", "renamed"), ""),
+        ("web volume=data", "web", "removes the mount of volume data at /data; its files stay"),
+        ("web volume=data", "renamed", "leaves volume data unused; its files stay"),
+        (
+            "web volume=data",
+            "web volume=data-new",
+            "mounts volume data-new instead of volume data at /data; no file is copied",
+        ),
+        (
+            "web volume=blobs-own",
+            "web volume=blobs-other",
+            "keeps its blobs in volume blobs-other; those in volume s_web-blobs are not copied",
+        ),
+        ("web volume=blobs-shared", "renamed volume=blobs-shared", ""),
+        (&route(r#","maintenance":true"#), &route(""), "ends the maintenance of route a.test"),
+        (&route(""), &route(r#","maintenance":true"#), ""),
+        (&route(""), &route(r#","tls":"off""#), "turns off the `tls` of route a.test"),
+        (
+            &server("new.test:7000"),
+            &server("old.test:7000"),
+            "replaces new.test:7000 with old.test:7000 as the address of its external server",
+        ),
+        (&server("db.test:7000"), &server("db.test:7000,db.test:7001"), ""),
+        (&server("db.test:7000"), "web", "stops using the external server at db.test:7000"),
+    ] {
+        assert_eq!(listed(&mut deployed(&[before]), &[after], Prune::Remove), expected, "{after}");
+    }
+}
+
+#[test]
+fn a_renamed_service_starts_without_its_blobs_whether_or_not_the_old_one_stays() {
+    let mut swarm = deployed(&["web volume=blobs-own"]);
+    let expected = format!(
+        "leaves its blobs in volume s_web-blobs, and starts s_app without them; after a rename, \
+         mount that at {BLOBS_DIRECTORY}"
+    );
+    for prune in [Prune::Remove, Prune::Keep] {
+        assert_eq!(listed(&mut swarm, &["app volume=blobs-own"], prune), expected);
+    }
+    let both = ["web volume=blobs-own", "app volume=blobs-own"];
+    assert_eq!(listed(&mut swarm, &both, Prune::Keep), "");
+}
+
+#[test]
+fn only_a_task_that_has_written_and_will_end_loses_its_layer() {
+    let mut swarm = deployed(&["web replicas=2"]);
+    assert_eq!(listed(&mut swarm, &["web replicas=2 image=web:2"], Prune::Keep), "");
+    let task = swarm.find("s_web.2");
+    let faults = NodeFaults { written_layers: [task.id].into(), ..Default::default() };
+    swarm.apply(Vec::from_iter(faults.admit(&swarm.view(), task.node.unwrap()).unwrap()));
+    for (after, is_lost) in [
+        ("web replicas=2 image=web:2", true),
+        ("web replicas=0", true),
+        ("other", true),
+        ("web replicas=2", false),
+        ("web replicas=3 label=note:x", false),
+    ] {
+        let said = listed(&mut swarm, &[after], Prune::Remove);
+        assert_eq!(
+            said.starts_with("deletes the files that s_web.2 wrote"),
+            is_lost,
+            "{after}: {said}"
+        );
+        assert_eq!(said.is_empty(), !is_lost, "{after}: {said}");
+    }
+    let view = swarm.view();
+    let unchanged = Change::Update(Object::Service(view.service(task.service).unwrap().clone()));
+    assert_eq!(losses(&view, &[unchanged], Occasion::Restore).len(), 1);
+}

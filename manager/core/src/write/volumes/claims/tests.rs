@@ -1,4 +1,4 @@
-use skep_api::{Mount, ReportedVolume, VolumeReport};
+use skep_api::{Mount, MountKind, ReportedVolume, STACK_LABEL, ServiceSpec, VolumeReport};
 
 use super::*;
 use crate::tests::{Cluster, cluster, service_spec};
