@@ -45,6 +45,14 @@ pub(crate) enum ShellBug {
     NoRoutes,
     /// New tasks are moved to a node with a condition.
     IgnoresConditions,
+    /// A node deletes every volume that no task has open.
+    PruneAsksNobody,
+    /// The list of problems lacks those of volumes.
+    HidesVolumeProblems,
+    /// Removing a stack also removes those whose names begin with its name.
+    RemovesByPrefix,
+    /// A restore writes the files to another node than the one that it names.
+    RestoresElsewhere,
 }
 
 /// Fault rates per thousand ticks or messages; zero is never.

@@ -12,6 +12,7 @@
 //! [`run_schedules`] does so under a scheduled job, and also disturbs its clock and its disk.
 //! In [`run_updates`], that device also has an update window, and its app takes locks.
 //! [`run_moves`] has an operator who moves volumes and drains nodes while tasks write.
+//! [`run_volumes`] follows each write of two stacks through reboots, drains, prunes and restores.
 //!
 //! [`run_data`] is a world of its own, in which stores move between nodes while clients write.
 //! [`run_backups`] is another, with one store's uploads and retention on a disk that fails.
@@ -56,5 +57,5 @@ pub use skep_manager_core::planted;
 pub use trace::Trace;
 pub use world::{
     Report, Setting, run, run_basic_operator, run_device, run_fleet, run_moves, run_operator,
-    run_restores, run_schedules, run_updates,
+    run_restores, run_schedules, run_updates, run_volumes,
 };

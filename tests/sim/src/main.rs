@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use sim::{
     Report, Setting, run, run_backups, run_data, run_device, run_moves, run_operator, run_restores,
-    run_schedules, run_updates,
+    run_schedules, run_updates, run_volumes,
 };
 
 const USAGE: &str = "\
@@ -21,7 +21,7 @@ sim [--seed N] [--seeds COUNT] [--ticks T] [--only WORLD] [--without INVARIANT] 
   --seed N             the seed, or the first of them; 1 unless stated
   --seeds COUNT        how many seeds, one after the other; 1 unless stated
   --ticks T            how many ticks faults go on; 700 unless stated
-  --only WORLD         `users`, `operator`, `restore`, `device`, `schedules`, `updates`, `moves`, `data` or `backups`; by default, users on every seed and the others on every fifth
+  --only WORLD         `users`, `operator`, `restore`, `device`, `schedules`, `updates`, `moves`, `volumes`, `data` or `backups`; by default, users on every seed and the others on every fifth
   --without INVARIANT  leave that one out, to look past what is known; may be repeated
   --all                go on after a failure, and list the seeds that failed
   --log                print the log of every run
@@ -33,7 +33,7 @@ const THREADS: u64 = 2;
 type Run = fn(u64, &Setting) -> Report;
 
 /// The worlds, and the distance between the seeds that run each by default.
-const WORLDS: [(&str, Run, u64); 9] = [
+const WORLDS: [(&str, Run, u64); 10] = [
     ("users", run, 1),
     ("operator", run_operator, 5),
     ("restore", run_restores, 5),
@@ -41,6 +41,7 @@ const WORLDS: [(&str, Run, u64); 9] = [
     ("updates", run_updates, 5),
     ("schedules", run_schedules, 5),
     ("moves", run_moves, 5),
+    ("volumes", run_volumes, 5),
     ("data", run_data, 5),
     ("backups", run_backups, 5),
 ];

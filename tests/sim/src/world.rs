@@ -10,6 +10,7 @@ mod operate;
 mod schedules;
 #[cfg(test)]
 mod tests;
+mod volumes;
 mod words;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ pub use self::fleet::run_fleet;
 pub use self::moves::run_moves;
 pub use self::operate::{run_basic_operator, run_operator, run_restores};
 pub use self::schedules::run_schedules;
+pub use self::volumes::run_volumes;
 use crate::agent::Agent;
 use crate::chance::Chance;
 use crate::clients::NANO_CPUS_PER_REQUEST;

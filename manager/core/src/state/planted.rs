@@ -44,6 +44,8 @@ pub enum Bug {
     RestoreKeepsMigration,
     /// A service whose tasks run has no problem, even if a device has rolled its version back.
     RunningTaskHasNoProblem,
+    /// A prune takes whatever could be removed by name, such as the volume of a service without tasks.
+    PruneForgetsRestingServices,
 }
 
 thread_local! {

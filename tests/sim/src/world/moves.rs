@@ -215,7 +215,7 @@ fn operate(world: &mut World) {
     }
 }
 
-fn toggle_drain(world: &mut World, node: &Node) {
+pub(super) fn toggle_drain(world: &mut World, node: &Node) {
     let mut next = node.clone();
     next.spec.availability =
         if is_drained(node) { Availability::Active } else { Availability::Drain };
@@ -223,13 +223,13 @@ fn toggle_drain(world: &mut World, node: &Node) {
     submit(world, words, Ok(vec![Change::Update(Object::Node(next))]));
 }
 
-fn submit(world: &mut World, words: String, changes: skep_api::Result<Vec<Change>>) {
+pub(super) fn submit(world: &mut World, words: String, changes: skep_api::Result<Vec<Change>>) {
     if let Some(leader) = world.leader {
         world.submit(Command { words, changes }, world.clock(leader));
     }
 }
 
-fn is_drained(node: &Node) -> bool {
+pub(super) fn is_drained(node: &Node) -> bool {
     node.spec.availability == Availability::Drain
 }
 
@@ -242,6 +242,6 @@ fn runs_orphan(world: &World, view: &View, node: Id<Node>) -> bool {
     running.any(|id| view.task(id).is_none_or(|task| task.status.state == TaskState::Orphaned))
 }
 
-fn is_online(world: &World, node: Id<Node>) -> bool {
+pub(super) fn is_online(world: &World, node: Id<Node>) -> bool {
     !world.network.is_cut(node) && !world.down.contains_key(&node)
 }

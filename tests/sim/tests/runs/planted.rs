@@ -96,6 +96,18 @@ fn the_operator_finds_a_drain_that_leaves_its_data_within_200_seeds() {
 }
 
 #[test]
+fn the_numbered_writes_show_a_prune_that_forgets_resting_services_within_200_seeds() {
+    let failed =
+        |seed| sim::run_volumes(seed, &Setting::default()).violation.map(|it| it.invariant);
+    assert!((1..=SEEDS).any(|seed| {
+        plant(Some(Bug::PruneForgetsRestingServices));
+        let found = failed(seed);
+        plant(None);
+        found == Some("kept") && failed(seed).is_none()
+    }));
+}
+
+#[test]
 fn the_backup_world_finds_its_bugs_within_200_seeds() {
     let failed =
         |seed| sim::run_backups(seed, &Setting::default()).violation.map(|it| it.invariant);

@@ -19,6 +19,16 @@ fn some_seeds_hold_every_invariant_and_come_to_rest() {
 }
 
 #[test]
+fn some_months_with_volumes_lose_no_write() {
+    for seed in 1..=5 {
+        let report = sim::run_volumes(seed, &Setting::default());
+        if let Some(violation) = report.violation {
+            panic!("{}\nseed {seed}: {violation}", report.trace);
+        }
+    }
+}
+
+#[test]
 fn a_late_report_of_a_replaced_task_leaves_the_home_of_its_volume() {
     let violation = sim::run_moves(3901, &Setting::default()).violation;
     assert_eq!(violation.map(|it| it.to_string()), None);

@@ -28,6 +28,12 @@ impl View {
 impl Needs<'_> {
     /// Fails if a dependent keeps the resource from that kind of removal.
     pub fn check(&self, removal: Removal) -> Result<()> {
+        #[cfg(feature = "planted-bugs")]
+        let removal =
+            match crate::planted::is_planted(crate::planted::Bug::PruneForgetsRestingServices) {
+                true => Removal::Named,
+                false => removal,
+            };
         let first = self.dependents.first().filter(|it| it.blocks || removal == Removal::Prune);
         let Some(first) = first else { return Ok(()) };
         let refusal = match &first.cause {

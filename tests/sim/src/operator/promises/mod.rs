@@ -19,8 +19,9 @@ mod whole;
 
 use skep_api::{Availability, Id, Node, NodeState, Task, TaskState, Time};
 use skep_manager_core::View;
+use skep_manager_core::backup::restore::StackRestore;
 
-use super::Model;
+use super::{Model, STACK};
 use crate::group::Applied;
 use crate::invariants::Checked;
 
@@ -39,13 +40,11 @@ pub(crate) fn commanded(model: &Model, view: &View) -> Verdicts {
 
 /// After an entry was applied.
 pub(crate) fn applied(model: &Model, applied: &Applied) -> Verdicts {
-    // A restore stops healthy tasks on purpose, and takes back what these promises remember.
-    if model.restores.has_begun() {
-        return Vec::new();
-    }
+    // A restore stops healthy tasks on purpose.
+    let is_restoring = applied.before.get::<StackRestore>(STACK).is_some();
     vec![
-        ("placed", placed::stops(model, applied)),
-        ("serving", serving::stops(model, applied)),
+        ("placed", if is_restoring { Ok(()) } else { placed::stops(model, applied) }),
+        ("serving", if is_restoring { Ok(()) } else { serving::stops(model, applied) }),
         ("pinned", pinned::tasks(model, applied)),
         ("unchanged", unchanged::write(model, applied)),
         ("unchanged", unchanged::afterwards(model, applied)),

@@ -1,0 +1,264 @@
+//! The operator's commands, and the client's part in a restore.
+
+use std::collections::BTreeMap;
+
+use skep_api::{
+    Id, Mode, Mount, MountKind, Node, Provenance, Result, STACK_LABEL, ServiceSpec, Time,
+};
+use skep_manager_core::backup::restore::{self, Order, RestoredData, StackRestore};
+use skep_manager_core::volume_moves::{self, MoveRequest};
+use skep_manager_core::{
+    Change, Content, Removal, ServiceWrite, StackRequest, View, admit_owner, admit_remove_stack,
+    admit_stack, admit_update_service, admit_volumes, backup, note_rollouts, revision,
+};
+
+use super::Site;
+use super::promises::{Backup, Observed};
+use crate::features::ShellBug;
+use crate::sandbox::Image;
+use crate::worker::Worker;
+use crate::world::moves::{is_drained, is_online, submit, toggle_drain};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    /// Stops the task's node for seconds or minutes.
+    Reboot,
+    /// Drains the task's node, or activates a drained one.
+    Drain,
+    /// `volume prune --all` on every node.
+    Prune,
+    /// `volume rm` of one of the stack's copies.
+    RemoveVolume,
+    Move,
+    /// Runs the command of the stack's volume problem.
+    Resolve,
+    /// Scales to zero, or back.
+    Scale,
+    /// Deploys a new image, on any node.
+    Deploy,
+    /// The same on one node.
+    Constrain,
+    RollBack,
+    RemoveStack,
+    Restore,
+}
+
+const WEIGHTS: [(Operation, usize); 12] = [
+    (Operation::Reboot, 5),
+    (Operation::Drain, 4),
+    (Operation::Prune, 5),
+    (Operation::RemoveVolume, 1),
+    (Operation::Move, 1),
+    (Operation::Resolve, 2),
+    (Operation::Scale, 3),
+    (Operation::Deploy, 2),
+    (Operation::Constrain, 3),
+    (Operation::RollBack, 2),
+    (Operation::RemoveStack, 1),
+    (Operation::Restore, 3),
+];
+
+impl Operation {
+    pub(super) fn concerns_one_stack(self) -> bool {
+        !matches!(self, Self::Reboot | Self::Drain)
+    }
+}
+
+impl Site {
+    /// An operation, and the index of its stack.
+    pub(super) fn draw(&mut self) -> (Operation, usize) {
+        let all = WEIGHTS.into_iter().flat_map(|(it, weight)| std::iter::repeat_n(it, weight));
+        (self.world.chance.pick(&Vec::from_iter(all)), self.world.chance.pick(&[0, 0, 1]))
+    }
+
+    pub(super) fn perform(&mut self, operation: Operation, stack: usize) {
+        let (view, seen) = (self.world.group.view(), self.observe(stack));
+        let any = self.world.chance.pick(&Vec::from_iter(view.nodes()));
+        let node = seen.task.as_ref().and_then(|it| view.node(it.1)).unwrap_or(any);
+        let host = &any.description.hostname;
+        let changes = match (operation, view.service_named(&self.stacks[stack].service())) {
+            (Operation::Reboot, _) => return self.reboot(node.id),
+            (Operation::Drain, _) => {
+                let drained = view.nodes().find(|it| is_drained(it));
+                return toggle_drain(&mut self.world, drained.unwrap_or(node));
+            }
+            (Operation::Prune | Operation::RemoveVolume, _) => {
+                return self.remove(operation, stack);
+            }
+            (Operation::Restore, _) => self.begin_restore(&view, stack),
+            (Operation::Constrain, _) => self.deploy(&view, stack, Some(host)),
+            (Operation::Deploy, _) | (_, None) => self.deploy(&view, stack, None),
+            (Operation::Move, _) => {
+                let volume = seen.task.map(|it| it.2).unwrap_or_default();
+                let request = MoveRequest { volume, to: host.clone(), ..MoveRequest::default() };
+                volume_moves::admit_move(&view, &request).map(|it| it.0)
+            }
+            (Operation::Resolve, _) => self.resolve(&view, stack, &seen),
+            (Operation::Scale, Some(web)) => {
+                let replicas = u64::from(web.replicas() == Some(0));
+                let spec =
+                    ServiceSpec { mode: Mode::Replicated { replicas }, ..(*web.spec).clone() };
+                let write = ServiceWrite::Spec(Box::new(spec));
+                admit_update_service(&view, web.id, web.meta.version, write)
+            }
+            (Operation::RollBack, Some(web)) => {
+                admit_update_service(&view, web.id, web.meta.version, ServiceWrite::Rollback)
+            }
+            (Operation::RemoveStack, _) => self.remove_stack(&view, stack),
+        };
+        let words = format!("{operation:?} for {} ({host})", self.stacks[stack].name);
+        submit(&mut self.world, words, changes.and_then(|all| admitted(&view, all)));
+    }
+
+    fn reboot(&mut self, node: Id<Node>) {
+        let world = &mut self.world;
+        let seconds = world.chance.pick(&[5, 30, 30, 90, 400]);
+        world.note(format!("user: {} reboots for {seconds} s", Worker::name(node)));
+        let now = world.now;
+        world.agents.entry(node).and_modify(|agent| agent.crash(now));
+        world.down.insert(node, now.after(std::time::Duration::from_secs(seconds)));
+    }
+
+    fn remove(&mut self, operation: Operation, stack: usize) {
+        if self.world.leader.is_none() {
+            return;
+        }
+        let copies = self.disks.copies.iter();
+        if operation == Operation::Prune {
+            let places = Vec::from_iter(copies.map(|it| it.0.clone()));
+            return places.iter().for_each(|place| self.delete(place, Removal::Prune));
+        }
+        let own = Vec::from_iter(copies.filter(|it| it.1.stack == stack).map(|it| it.0));
+        if let Some(place) = self.world.chance.any(&own).cloned() {
+            self.delete(&place, Removal::Named);
+        }
+    }
+
+    fn deploy(&mut self, view: &View, stack: usize, host: Option<&String>) -> Result<Vec<Change>> {
+        let stack = &self.stacks[stack];
+        let owner = BTreeMap::from([(STACK_LABEL.to_owned(), stack.name.to_owned())]);
+        let mut spec =
+            ServiceSpec { name: stack.service(), labels: owner.clone(), ..ServiceSpec::default() };
+        spec.labels.insert("skep.volume_affinity".to_owned(), stack.affinity.to_owned());
+        spec.task.placement.constraints.extend(host.map(|it| format!("node.hostname=={it}")));
+        spec.task.component.image = Image::Good.reference(view.version());
+        let kind = MountKind::Volume { source: Some(stack.source.clone()), labels: owner };
+        spec.task.component.mounts.push(Mount { kind, target: "/data".into(), read_only: false });
+        let (stack, services) = (stack.name.to_owned(), vec![spec]);
+        let request = StackRequest { stack, services, ..StackRequest::default() };
+        admit_stack(view, request, &mut self.world.ids).map(|it| it.0)
+    }
+
+    fn remove_stack(&self, view: &View, stack: usize) -> Result<Vec<Change>> {
+        let own = self.stacks[stack].name;
+        let is_by_prefix = self.world.features.bug == Some(ShellBug::RemovesByPrefix);
+        let names = self.stacks.iter().map(|it| it.name);
+        let mut changes = Vec::new();
+        for name in names.filter(|it| *it == own || (is_by_prefix && it.starts_with(own))) {
+            changes.extend(admit_remove_stack(view, name)?.0);
+            changes.extend(restore::forget(view, name));
+        }
+        Ok(changes)
+    }
+
+    fn resolve(&mut self, view: &View, stack: usize, seen: &Observed) -> Result<Vec<Change>> {
+        let command = seen.volume_problem().map_or("", |it| it.command.as_str());
+        let words = Vec::from_iter(command.split(' '));
+        let ["skep", "volume", "move", "--replace", "--from", from, volume, to] = words[..] else {
+            return Ok(Vec::new());
+        };
+        self.world.note(format!("user: {command}"));
+        self.stacks[stack].replacing = Some((view.find_node(from)?.id, view.find_node(to)?.id));
+        let (volume, to, from) = (volume.to_owned(), to.to_owned(), Some(from.to_owned()));
+        let request = MoveRequest { volume, to, from, replaces: true };
+        volume_moves::admit_move(view, &request).map(|it| it.0)
+    }
+
+    /// Now and then, backs up each stack that runs well. A template's volumes have no backups.
+    pub(super) fn back_up(&mut self, seen: &[Observed; 2]) {
+        let view = self.world.group.view();
+        for (stack, seen) in self.stacks.iter_mut().zip(seen) {
+            if let Some((_, node, volume)) = seen.task.clone()
+                && let Some(web) = view.service_named(&stack.service())
+                && (seen.problems.is_empty() && volume == stack.source)
+                && (stack.backup.is_none() || self.world.chance.permille(200))
+            {
+                let request = StackRequest {
+                    stack: stack.name.to_owned(),
+                    services: vec![restore::saved_spec(&view, web)],
+                    content: Content::Fixed,
+                    ..StackRequest::default()
+                };
+                stack.backup = Some(Backup { request, volume, node, writes: seen.writes.clone() });
+                self.world.note(format!("user: back up {}: {:?}", stack.name, seen.writes));
+            }
+        }
+    }
+
+    fn begin_restore(&self, view: &View, stack: usize) -> Result<Vec<Change>> {
+        let stack = &self.stacks[stack];
+        let Some(backup) = &stack.backup else { return Ok(Vec::new()) };
+        view.check_volume_at_rest(&backup.volume)?;
+        let mut order = Order::default();
+        order.replaces_data = true;
+        restore::admit_begin(view, stack.name, order).map(|it| it.0)
+    }
+
+    /// The client's next step, once the stack has stopped.
+    pub(super) fn continue_restore(&mut self, index: usize) {
+        let (view, stack) = (self.world.group.view(), &self.stacks[index]);
+        let record = view.get::<StackRestore>(stack.name).filter(|it| it.is_stopped);
+        let record = record.filter(|_| self.world.commands.is_empty());
+        let Some((record, backup)) = record.and_then(|it| Some((it, stack.backup.clone()?))) else {
+            return;
+        };
+        let (name, attempt) = (stack.name, record.attempt);
+        if !record.is_saved {
+            let changes = restore::admit_saved(&view, name, attempt, None);
+            return submit(&mut self.world, format!("save {name} for its restore"), changes);
+        }
+        let node = view.volume_moved_to(&backup.volume, backup.node).unwrap_or(backup.node);
+        if stack.restored_by != Some(attempt) {
+            return self.replace_files(index, (node, attempt), backup);
+        }
+        let mut data = RestoredData::default();
+        data.volumes.push((backup.volume, node, Time::ZERO));
+        let ids = &mut self.world.ids;
+        let finished = restore::admit_finish(&view, backup.request, (attempt, &data), ids);
+        let changes = finished.and_then(|it| admitted(&view, it.0));
+        submit(&mut self.world, format!("finish the restore of {name}"), changes);
+    }
+
+    fn replace_files(
+        &mut self,
+        index: usize,
+        (mut node, attempt): (Id<Node>, u64),
+        backup: Backup,
+    ) {
+        if self.world.features.bug == Some(ShellBug::RestoresElsewhere) {
+            node = self.world.agents.keys().copied().find(|it| *it != node).unwrap_or(node);
+        }
+        let place = (node, backup.volume);
+        if !is_online(&self.world, node) || self.is_in_use(&place) {
+            return;
+        }
+        self.world.note(format!("user: restore {} on {}", place.1, Worker::name(node)));
+        self.disks.open(place, index, self.world.now).writes.clone_from(&backup.writes);
+        let stack = &mut self.stacks[index];
+        (stack.owed, stack.restored_by) = (backup.writes, Some(attempt));
+        stack.restores += 1;
+    }
+}
+
+/// The steps of the managers' write path that concern volumes and stacks.
+fn admitted(view: &View, mut changes: Vec<Change>) -> Result<Vec<Change>> {
+    if !changes.is_empty() {
+        admit_owner(view, None, &mut changes)?;
+        admit_volumes(view, None, &mut changes)?;
+        note_rollouts(view, &mut changes);
+        backup::admit(view, &changes)?;
+        let origin = ("operator", &Provenance::default(), view.time());
+        changes.extend(revision::record(view, &changes, origin, &|_| Vec::new()));
+    }
+    Ok(changes)
+}

@@ -1,0 +1,172 @@
+//! The writes that each stack must keep, and the checks. These read the disks and what users see,
+//! and never ask the cores which copy is the current one.
+//!
+//! | promise | |
+//! |---|---|
+//! | `kept` | Some disk has each acknowledged write, until the operator names its data |
+//! | `listed` | At rest, a service without a task or without those writes has a problem |
+//! | `separate` | No task sees another stack's writes, and a command for one stack changes no other |
+//! | `restored` | After a restore, the task has the writes of the backup, and no later ones |
+//!
+//! The operator names data with `volume rm`, `volume move --replace` and a restore. As in Docker,
+//! `volume prune --all` names that of a removed stack.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_api::{Id, Node, ServiceSpec, Task, TaskState};
+use skep_manager_core::backup::restore::StackRestore;
+use skep_manager_core::problems::{self, Problem};
+use skep_manager_core::{StackRequest, View};
+
+use super::Site;
+use super::disks::Disks;
+use crate::chance::Chance;
+use crate::features::ShellBug;
+use crate::invariants::Checked;
+
+/// The numbers of some writes. No two writes of a run have the same number.
+pub(super) type Writes = BTreeSet<u64>;
+
+#[derive(Debug)]
+pub(super) struct Stack {
+    pub(super) name: &'static str,
+    pub(super) affinity: &'static str,
+    /// The source of its mount, which may be a template.
+    pub(super) source: String,
+    /// The acknowledged writes whose data the operator has not named.
+    pub(super) owed: Writes,
+    pub(super) backup: Option<Backup>,
+    /// How often a restore has replaced its files.
+    pub(super) restores: u64,
+    /// The attempt that last did so.
+    pub(super) restored_by: Option<u64>,
+    /// The source and the destination of the operator's last `volume move --replace`.
+    pub(super) replacing: Option<(Id<Node>, Id<Node>)>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Backup {
+    pub(super) request: StackRequest,
+    pub(super) volume: String,
+    pub(super) node: Id<Node>,
+    pub(super) writes: Writes,
+}
+
+/// A stack at rest.
+#[derive(Default)]
+pub(super) struct Observed {
+    pub(super) spec: Option<Arc<ServiceSpec>>,
+    is_wanted: bool,
+    /// Whether a task is about to start or to end.
+    pub(super) is_changing: bool,
+    /// The task that runs, its node and its volume.
+    pub(super) task: Option<(Id<Task>, Id<Node>, String)>,
+    /// The writes in that copy.
+    pub(super) writes: Writes,
+    pub(super) problems: Vec<Problem>,
+}
+
+impl Stack {
+    pub(super) fn new(name: &'static str, chance: &mut Chance) -> Self {
+        let source = match chance.permille(250) {
+            true => "{{.Service.Name}}-{{.Task.Slot}}".to_owned(),
+            false => format!("{name}_data"),
+        };
+        let affinity = chance.pick(&["preferred", "preferred", "required"]);
+        let (owed, backup, restores, restored_by, replacing) = Default::default();
+        Self { name, affinity, source, owed, backup, restores, restored_by, replacing }
+    }
+
+    pub(super) fn service(&self) -> String {
+        format!("{}_web", self.name)
+    }
+
+    pub(super) fn is_restoring(&self, view: &View) -> bool {
+        view.get::<StackRestore>(self.name).is_some()
+    }
+
+    /// The operator has named the data with these writes.
+    pub(super) fn give_up(&mut self, writes: &Writes) {
+        self.owed.retain(|number| !writes.contains(number));
+    }
+
+    pub(super) fn check_kept(&self, disks: &Disks) -> Checked {
+        let is_lost = |number: &&u64| disks.copies.values().all(|it| !it.writes.contains(*number));
+        match Vec::from_iter(self.owed.iter().filter(is_lost)) {
+            lost if lost.is_empty() => Ok(()),
+            lost => Err(format!("no disk has the writes {lost:?} of {}", self.name)),
+        }
+    }
+
+    pub(super) fn check_listed(&self, seen: &Observed) -> Checked {
+        let (name, missing) = (self.name, &self.owed - &seen.writes);
+        match &seen.task {
+            None if seen.is_wanted && seen.problems.is_empty() => {
+                Err(format!("{name} has no task, and no problem"))
+            }
+            Some(_) if !missing.is_empty() && seen.volume_problem().is_none() => {
+                Err(format!("{name} runs without the writes {missing:?}, and has no problem"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// `last` is the number of the last write before the restore.
+    pub(super) fn check_restored(&self, seen: &Observed, last: u64) -> Checked {
+        let found = Writes::from_iter(seen.writes.range(..=last).copied());
+        match self.backup.as_ref().filter(|it| seen.task.is_some() && it.writes != found) {
+            Some(it) => Err(format!("{} has {found:?} instead of {:?}", self.name, it.writes)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Observed {
+    pub(super) fn volume_problem(&self) -> Option<&Problem> {
+        self.problems.iter().find(|it| it.kind.starts_with("volume-"))
+    }
+
+    /// A stack with a problem may recover at any time, so only its spec must stay.
+    pub(super) fn check_unchanged(&self, after: &Self) -> Checked {
+        let runs_on = self.task == after.task && self.writes.is_subset(&after.writes);
+        match self.spec == after.spec && (runs_on || !self.problems.is_empty()) {
+            true => Ok(()),
+            false => Err(format!("the other stack went from {:?} to {:?}", self.task, after.task)),
+        }
+    }
+}
+
+impl Site {
+    pub(super) fn observe(&self, stack: usize) -> Observed {
+        let (stack, view) = (&self.stacks[stack], self.world.group.view());
+        let mut problems = problems::list(&view, &[], view.time().max(self.swarm_time()));
+        let is_hidden = self.world.features.bug == Some(ShellBug::HidesVolumeProblems);
+        problems
+            .retain(|it| it.stack == stack.name && !(is_hidden && it.kind.starts_with("volume")));
+        let Some(service) = view.service_named(&stack.service()) else {
+            return Observed { problems, ..Observed::default() };
+        };
+        let tasks = || view.tasks_of(service.id);
+        let runs = |task: &Task| task.is_wanted() && task.status.state == TaskState::Running;
+        let is_changing = tasks().any(|it| {
+            it.node.is_some() && !it.status.state.is_terminal() && !runs(it) && problems.is_empty()
+        });
+        let task = tasks()
+            .filter(|it| runs(it))
+            .find_map(|it| Some((it.id, it.node?, self.disks.mounts.get(&it.id)?.1.clone())));
+        let copy = task.as_ref().and_then(|it| self.disks.copies.get(&(it.1, it.2.clone())));
+        Observed {
+            spec: Some(service.spec.clone()),
+            is_wanted: service.replicas() != Some(0),
+            is_changing,
+            writes: copy.map(|it| it.writes.clone()).unwrap_or_default(),
+            task,
+            problems,
+        }
+    }
+
+    fn swarm_time(&self) -> skep_api::Time {
+        self.world.leader.map_or(self.world.now, |leader| self.world.clock(leader))
+    }
+}
