@@ -30,6 +30,9 @@ pub const CPU_LOAD: &str = "cpu-load";
 pub const DOCKER_API: &str = "docker-api";
 /// The node stops an event handler at its [time limit](crate::GrantExtension::event_timeout).
 pub const EVENT_TIMEOUT: &str = "event-timeout";
+/// The node runs users' commands in its tasks, and forwards their connections, unless it has [`NO_EXEC`].
+#[doc(hidden)]
+pub const EXEC: &str = "exec";
 /// The node reads the [items](crate::Item) that Skep 0.1.0 lacks, and so binds a published port to
 /// its host address.
 pub const EXTENSIONS: &str = "extensions";
@@ -57,6 +60,9 @@ pub const LOCAL_TRAFFIC: &str = "local-traffic";
 pub const MIDDLEWARE: &str = "middleware";
 /// The node reports its named volumes and its busy tasks.
 pub const NODE_REPORTS: &str = "node-reports";
+/// The node's daemon has turned off [`EXEC`].
+#[doc(hidden)]
+pub const NO_EXEC: &str = "no-exec";
 /// The node keeps the slots with a [grant](crate::SlotGrant) running while it is offline.
 pub const OWNED_SLOTS: &str = "owned-slots";
 /// The node reads assignment items that are sent as compressed deltas.
@@ -139,6 +145,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (PROFILES, 9),
     (IDLE_STOP, 6),
     (EVENT_TIMEOUT, 7),
+    (EXEC, 10),
     (EXTERNAL_SERVERS, 9),
     (INBOUND_HTTP, 6),
     (INVOKE, 9),

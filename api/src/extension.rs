@@ -174,6 +174,10 @@ pub struct NodeExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_layers: bool,
+    /// The ID and the subnet of the ingress network, which a worker lists.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ingress_network: Option<(crate::Id<crate::Network>, String)>,
     /// The services whose updates the node may delay. Unlike a grant, this outlasts the order to stop.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

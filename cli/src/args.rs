@@ -37,7 +37,7 @@ pub(crate) use backup::{
 };
 pub(crate) use context::{Context, ContextSettings};
 pub(crate) use invite::{Invite, InviteCreate};
-pub(crate) use local::{Build, Cp, Language, New, Run, StarterKind};
+pub(crate) use local::{Build, Cp, Exec, Language, New, PortForward, Run, StarterKind};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};
 pub(crate) use restore::{
@@ -115,6 +115,14 @@ pub(crate) enum Verb {
     Down(Down),
     /// Copy files or directories between a task and the local file system
     Cp(Cp),
+    /// Run a command in a running task, on any node
+    ///
+    /// The command has the task's files, variables, secrets and network.
+    Exec(Exec),
+    /// Forward a port of this machine's loopback to a task, on any node
+    ///
+    /// The task's port need not be published. It runs until Ctrl-C.
+    PortForward(PortForward),
     /// Manage the swarm
     #[command(subcommand, arg_required_else_help = true)]
     Swarm(Box<Swarm>),

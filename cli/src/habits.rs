@@ -10,7 +10,6 @@ use crate::out;
 const COMMANDS: &[(&str, &str)] = &[
     ("compose", "use `skep up` to develop, and `skep stack deploy` to deploy"),
     ("deploy", "use `skep stack deploy`"),
-    ("exec", "a component has no shell; see `skep service run`, `skep service logs` and `skep cp`"),
     ("restart", "use `skep service restart`"),
 ];
 

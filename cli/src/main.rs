@@ -75,6 +75,7 @@ use skep_cli_base::{client, connection, error, escape, info, membership, out, re
 use args::{Cli, Verb};
 use client::Client;
 use error::{CliError, CliResult};
+use interrupt::until_interrupted;
 
 #[cfg(all(
     not(any(feature = "compiler", feature = "worker")),
@@ -225,6 +226,10 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         }
         Verb::Build(args) => Box::pin(stack::builds::run(client, &args)).await,
         Verb::Cp(args) => cp::run(client, &args).await,
+        Verb::Exec(args) => until_interrupted(Box::pin(run::exec::run(client, args))).await,
+        Verb::PortForward(args) => {
+            until_interrupted(Box::pin(run::port_forward::run(client, args))).await
+        }
         Verb::Swarm(verb) => swarm::run(client, *verb).await,
         Verb::Access(verb) => access::run(client, verb).await,
         Verb::Tenant(verb) => Box::pin(tenant::run(client, verb)).await,

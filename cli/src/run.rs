@@ -1,6 +1,8 @@
 //! `skep run`: runs one attached job, forwarding its output and exit code.
 
+pub(crate) mod exec;
 pub(crate) mod in_service;
+pub(crate) mod port_forward;
 pub(crate) mod standalone;
 mod terminal;
 

@@ -80,6 +80,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Profiles/", &[User]),
     rule("/skep.v1.Commands/AttachCommand", &[Manager, Worker]),
     rule("/skep.v1.Commands/", &[User]),
+    rule("/skep.v1.TaskStreams/", &[User]),
     rule("/skep.v1.Rollouts/", &[User]),
     rule("/skep.v1.Schedules/ReportRuns", &[Manager, Worker]),
     rule("/skep.v1.Targets/ReportCronOutcomes", &[Manager, Worker]),
@@ -172,6 +173,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     ]),
     // An operator could create the same job.
     (Operator, Scope::Stack, "/skep.v1.Commands/", &["RunCommand"]),
+    (Operator, Scope::Stack, "/skep.v1.TaskStreams/", &["OpenTaskStream"]),
     (Operator, Scope::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
     (Viewer, Scope::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
     (Viewer, Scope::Stack, "/skep.v1.Invitations/", &["PreviewInvitation", "AcceptInvitation"]),

@@ -229,6 +229,7 @@ impl Manager {
                 stores.clone(),
             ))
             .add_service(stores.clone().data_server())
+            .add_service(stores.clone().task_streams_server())
             .add_service(stores.broker_server())
             .add_service(pb::rollouts_server::RolloutsServer::new(self.control.clone()))
             .add_service(pb::routes_server::RoutesServer::new(self.control.clone()))

@@ -1,5 +1,7 @@
 //! The worker as the node sees it.
 
+mod options;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -19,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
 
-use crate::agent::detour::DetourDialer;
+pub use self::options::WorkerOptions;
 use crate::agent::membership::{Parting, Standing};
 use crate::agent::node_reports::NodeReports;
 use crate::agent::reports::Reports;
@@ -27,8 +29,8 @@ use crate::agent::{AdvertisedAddress, Agent, Ends, Line, conditions};
 use crate::clock::Clock;
 use crate::fabric::Fabric;
 use crate::ingress::Publisher;
-use crate::ingress::routes::{AccessLog, RouteTraffic, Router};
-use crate::mesh::{Alone, Links, MeshConfig, PeerLoad, RelayDialer};
+use crate::ingress::routes::{RouteTraffic, Router};
+use crate::mesh::{Alone, Links, MeshConfig, PeerLoad};
 use crate::storage::assignment_cache::{AssignmentCache, SealKey};
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
@@ -79,39 +81,6 @@ pub struct WorkerConfig {
     pub clock: Clock,
     /// The telemetry collector, if any.
     pub otlp: Option<Exporter>,
-}
-
-/// Settings that [`WorkerConfig`], a released type, has no field for.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct WorkerOptions {
-    /// The TCP ports of this machine that tasks may connect to.
-    pub host_ports: BTreeSet<u16>,
-    /// The serial ports that tasks may request.
-    pub serial_ports: Vec<skep_api::SerialPort>,
-    #[doc(hidden)]
-    pub buses: crate::Buses,
-    /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
-    pub swarm_ports: BTreeSet<u16>,
-    /// Replaces [`WorkerConfig::addr`] for a node whose address may change.
-    pub addr: Option<watch::Receiver<String>>,
-    /// Without it, the mesh uses only direct connections.
-    pub relay: Option<RelayDialer>,
-    /// Without it, heartbeats use only the connection of the session.
-    pub detours: Option<DetourDialer>,
-    /// The ports on which routes are served.
-    pub route_ports: skep_api::RoutePorts,
-    /// Where requests to routes are logged.
-    pub access_log: Option<AccessLog>,
-    /// A separate channel to the managers, for requests to the web UI's host.
-    pub web_ui: Option<Channel>,
-    /// The node's conditions, which the worker reports to the managers.
-    pub conditions: skep_api::NodeConditions,
-    /// Whether managers compile for the node even if this build has a compiler.
-    pub never_compiles: bool,
-    /// Serves the tasks that are granted the Docker API.
-    #[doc(hidden)]
-    pub docker_api: Option<crate::DockerApiServer>,
 }
 
 /// A task as its node sees it.
@@ -386,6 +355,14 @@ impl Worker {
         // A stopped supervisor has no tasks.
         let _ = self.asks.send(Request::List(only, reply)).await;
         answer.await.unwrap_or_default()
+    }
+
+    /// The ID and the subnet of the swarm's ingress network, if managers have named one.
+    #[doc(hidden)]
+    pub async fn ingress_network(&self) -> Option<(Id<skep_api::Network>, String)> {
+        let (reply, response) = oneshot::channel();
+        self.asks.send(Request::Ingress(reply)).await.ok()?;
+        response.await.ok()?
     }
 
     /// How many tasks run.

@@ -30,6 +30,8 @@ mod service;
 mod spec;
 mod status;
 mod task;
+#[doc(hidden)]
+pub mod task_stream;
 mod unary;
 mod usage;
 mod user_channel;

@@ -135,6 +135,9 @@ pub struct Daemon {
     /// TCP port of this machine that tasks may reach as host.docker.internal (default none)
     #[arg(long = "allow-host-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub allow_host_ports: Vec<u16>,
+    /// Refuse `exec` and `port-forward` for the tasks of this node
+    #[arg(long)]
+    pub no_exec: bool,
     #[command(flatten)]
     pub join: JoinFlags,
     /// Port for routes over HTTP, opened once a route exists; 0 disables it (default 80)

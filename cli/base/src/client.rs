@@ -142,6 +142,7 @@ impl Client {
         certificates: certificates_client::CertificatesClient;
         web_ui: web_ui_client::WebUiClient;
         commands: commands_client::CommandsClient;
+        task_streams: task_streams_client::TaskStreamsClient;
         targets: targets_client::TargetsClient, ANSWER_BYTES_MAX;
         volume_moves: volume_moves_client::VolumeMovesClient, ANSWER_BYTES_MAX;
         rollouts: rollouts_client::RolloutsClient;

@@ -65,6 +65,8 @@ struct Settings {
     allow_host_port: Vec<u16>,
     #[serde(default)]
     allow_device: Vec<String>,
+    #[serde(default)]
+    no_exec: bool,
     http_port: Option<u16>,
     https_port: Option<u16>,
     access_log: Option<PathBuf>,
@@ -243,6 +245,7 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     args.join.clone().apply(file, &mut options);
     options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
+    options.no_exec = args.no_exec || file.no_exec;
     options.acme_dns_hook = args.acme_dns_hook.clone().or_else(|| file.acme_dns_hook.clone());
     options.releases_dir = args.releases_dir.clone().or_else(|| file.releases_dir.clone());
     for text in args.allow_devices.iter().chain(&file.allow_device) {

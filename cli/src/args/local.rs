@@ -1,4 +1,4 @@
-//! The flags of `skep new`, `skep build`, `skep run` and `skep cp`.
+//! The flags of `skep new`, `skep build`, `skep run`, `skep exec`, `skep port-forward` and `skep cp`.
 
 use std::path::PathBuf;
 
@@ -96,4 +96,39 @@ pub(crate) struct Cp {
     /// TASK:/PATH, a local path, or `-` for standard output
     #[arg(value_name = "TO")]
     pub(crate) to: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Exec {
+    /// Pass standard input to the command
+    #[arg(short, long)]
+    pub(crate) interactive: bool,
+    /// Give the command a terminal
+    #[arg(short, long)]
+    pub(crate) tty: bool,
+    /// Set an additional environment variable (repeatable)
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    pub(crate) env: Vec<String>,
+    /// Working directory (default: the task's)
+    #[arg(short, long, value_name = "DIRECTORY")]
+    pub(crate) workdir: Option<String>,
+    /// Use the service's task on this node (default: its first running task)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// The task or service, then the command and its arguments. Options for Skep go first
+    #[arg(required = true, trailing_var_arg = true, num_args = 2.., value_names = ["TASK|SERVICE", "COMMAND"])]
+    pub(crate) words: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PortForward {
+    /// Use the service's task on this node (default: its first running task)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Service or task, by name or ID
+    #[arg(value_name = "SERVICE|TASK")]
+    pub(crate) target: String,
+    /// The task's TCP port. The local one is the same by default, and 0 chooses a free one
+    #[arg(value_name = "[LOCAL:]PORT")]
+    pub(crate) ports: String,
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::stream;
 use skep_api::{Task, capability};
 use skep_wire::pb;
+use skep_wire::task_stream::HEARTBEAT_PERIOD;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -19,8 +20,6 @@ use crate::error::{CliError, CliResult};
 use crate::interrupt::interruption;
 use crate::{args, flags, out};
 
-/// How often the leader is told that this process is still there. It waits six times as long.
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(10);
 /// How long to wait for the status of a task whose output is complete: its node may be lost.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for the job's removal. The leader completes it without this process.
@@ -170,7 +169,7 @@ async fn relay(call: &mut Call) -> CliResult<()> {
 }
 
 /// Writes without blocking the heartbeats, because a pager may take its time.
-async fn print(to: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> CliResult<()> {
+pub(super) async fn print(to: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> CliResult<()> {
     match async { to.write_all(data).await.and(to.flush().await) }.await {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
             Err(CliError::silent(CODE_BROKEN_PIPE))

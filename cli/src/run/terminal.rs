@@ -8,13 +8,7 @@ use std::sync::mpsc;
 
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 use rustix::termios::{tcgetattr, tcsetattr};
-
-/// Keys are sent at once and not shown. Ctrl-C still stops the command.
-const ECHO_OFF: &[u8] = b"\x1b[12h";
-/// The terminal shows and edits each line again.
-const ECHO_ON: &[u8] = b"\x1b[12l";
-/// The most input in one message.
-const INPUT_BYTES_MAX: usize = 256 << 10;
+use skep_wire::task_stream::{INPUT_BYTES_MAX, split_modes};
 
 /// The terminal on standard input. Dropping it restores its modes.
 pub(super) struct Terminal {
@@ -25,6 +19,14 @@ pub(super) struct Terminal {
 impl Terminal {
     pub(super) fn of_stdin() -> Option<Self> {
         Some(Self { original: tcgetattr(io::stdin()).ok()?, is_changed: false })
+    }
+
+    /// Passes every key on, and prints output as it is.
+    pub(super) fn make_raw(&mut self) -> io::Result<()> {
+        let mut modes = self.original.clone();
+        modes.make_raw();
+        self.is_changed = true;
+        Ok(tcsetattr(io::stdin(), OptionalActions::Now, &modes)?)
     }
 
     /// Applies the modes that `output` sets, and returns the rest of it.
@@ -51,20 +53,6 @@ impl Drop for Terminal {
             let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.original);
         }
     }
-}
-
-/// The output without its modes, and whether the last of those turns the echo on.
-fn split_modes(mut output: &[u8]) -> (Vec<u8>, Option<bool>) {
-    let (mut text, mut echoes) = (Vec::with_capacity(output.len()), None);
-    while let Some(at) =
-        output.windows(ECHO_ON.len()).position(|it| [ECHO_ON, ECHO_OFF].contains(&it))
-    {
-        text.extend_from_slice(&output[..at]);
-        echoes = Some(output[at..].starts_with(ECHO_ON));
-        output = &output[at + ECHO_ON.len()..];
-    }
-    text.extend_from_slice(output);
-    (text, echoes)
 }
 
 /// Reads standard input once for each request. A read cannot be cancelled, so it has its own thread.

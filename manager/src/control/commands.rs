@@ -22,9 +22,9 @@ use super::{Control, Inner};
 use crate::response::{Messages, RpcResult, answer};
 
 /// A client that sends nothing for this long is lost. It sends something every ten seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The messages that may wait in each direction. Peers that wait for responses have at most three.
-const MESSAGES_MAX: usize = 8;
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The messages that may wait in each direction. Peers that wait for responses have at most five.
+pub(super) const MESSAGES_MAX: usize = 8;
 /// How often the leader looks for a job whose creation took effect after it was reported as unknown.
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 /// The delay after a removal that failed.
@@ -44,9 +44,9 @@ pub(super) struct Sessions {
 struct Session(Arc<Sessions>, Id<Service>);
 
 /// One side of the relay.
-struct Call<In, Out> {
-    from: Box<Streaming<In>>,
-    to: Sender<Out>,
+pub(super) struct Call<In, Out> {
+    pub(super) from: Box<Streaming<In>>,
+    pub(super) to: Sender<Out>,
 }
 
 type UserCall = Call<pb::CommandInput, pb::CommandOutput>;
@@ -193,13 +193,13 @@ impl Drop for Session {
 }
 
 impl<In, Out: Send + 'static> Call<In, Out> {
-    fn new(from: Streaming<In>) -> (Self, Messages<Out>) {
+    pub(super) fn new(from: Streaming<In>) -> (Self, Messages<Out>) {
         let (to, mut queued) = mpsc::channel(MESSAGES_MAX);
         (Self { from: Box::new(from), to }, stream::poll_fn(move |cx| queued.poll_recv(cx)).boxed())
     }
 
     /// Never waits: a stream that is not read would hold up a connection that other calls share.
-    fn send(&self, message: Out) -> Result<()> {
+    pub(super) fn send(&self, message: Out) -> Result<()> {
         match self.to.try_send(Ok(message)) {
             Err(mpsc::error::TrySendError::Full(_)) => {
                 Err(Error::invalid("the client sent responses that the command did not request"))
@@ -248,7 +248,9 @@ async fn relay(
     }
 }
 
-async fn first<T: Default>(messages: &mut Streaming<T>) -> std::result::Result<T, Status> {
+pub(super) async fn first<T: Default>(
+    messages: &mut Streaming<T>,
+) -> std::result::Result<T, Status> {
     let message = tokio::time::timeout(SILENCE_MAX, messages.message()).await;
     Ok(message.map_err(|_| Status::invalid_argument("the request is empty"))??.unwrap_or_default())
 }

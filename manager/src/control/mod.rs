@@ -38,6 +38,7 @@ mod sources;
 mod stacks;
 mod stores;
 mod targets;
+mod task_streams;
 mod tenants;
 mod volume_moves;
 mod write;
@@ -99,6 +100,7 @@ struct Inner {
     write_lock: Arc<tokio::sync::Mutex<()>>,
     accept_rates: Arc<hosting::AcceptRates>,
     commands: Arc<commands::Sessions>,
+    forwards: task_streams::Forwards,
 }
 
 impl Control {
@@ -125,6 +127,7 @@ impl Control {
             write_lock: Arc::default(),
             accept_rates: Arc::default(),
             commands: Arc::default(),
+            forwards: Arc::default(),
         }))
     }
 

@@ -6,13 +6,14 @@
 //! | `NodeJob` | later jobs | in the first chunk, after an offer without a kind |
 //! | `GroupJob` | later jobs for the store group | inside a `NodeJob` |
 //! | `VolumeJob` | one end of a volume's move | in place of a `NodeJob` |
+//! | `TaskStreamStart` | a user's stream into a task | in the first chunk, after an offer of its own kind |
 
 use prost::Message;
 use skep_api::{Error, Id, Result, StoreHome, StoreRecord, TenantGrant};
-use skep_wire::pb;
 use skep_wire::pb::group_job::Job as GroupJob;
 use skep_wire::pb::node_job::Job as NodeJob;
 use skep_wire::pb::store_job::Kind;
+use skep_wire::{pb, task_stream};
 
 /// A job for a node. With a grant, the tenant's confined process opens the store.
 pub(crate) enum Job {
@@ -41,6 +42,7 @@ pub(crate) enum Job {
     Access(StoreRecord, pb::access_store::Access),
     RestoreVolume(pb::RestoreVolumeJob),
     MoveVolume(pb::VolumeJob),
+    TaskStream(pb::TaskStreamStart),
 }
 
 impl Job {
@@ -85,6 +87,10 @@ impl Job {
             }),
             Self::RestoreVolume(job) => NodeJob::RestoreVolume(job),
             Self::MoveVolume(job) => return Ok((without_kind, Some(job.encode_to_vec()))),
+            Self::TaskStream(start) => {
+                let offer = pb::StoreJob { kind: task_stream::JOB_KIND, ..without_kind };
+                return Ok((offer, Some(start.encode_to_vec())));
+            }
         };
         Ok((without_kind, Some(pb::NodeJob { job: Some(job) }.encode_to_vec())))
     }

@@ -107,6 +107,9 @@ pub struct NodeOptions {
     pub acme_dns_hook: Option<PathBuf>,
     /// The directory with the binaries of other releases; by default the one that the packages fill.
     pub releases_dir: Option<PathBuf>,
+    /// Whether `exec` and port forwards are refused for the node's tasks.
+    #[doc(hidden)]
+    pub no_exec: bool,
     /// Whether interpreters start on baseline code, as on the node of `skep up`.
     #[doc(hidden)]
     pub prefers_baseline_code: bool,

@@ -129,6 +129,7 @@ impl Member {
         options.addr = Some(addr.subscribe());
         options.docker_api = Some(docker_api);
         options.never_compiles = !machine.edition.compiles();
+        options.no_exec = machine.options.no_exec;
         options.buses = machine.buses.clone();
         options.conditions = machine.conditions.clone();
         options.relay = Some(relay_dialer(remotes.clone(), identity.clone()));

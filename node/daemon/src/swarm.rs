@@ -86,6 +86,9 @@ impl Swarm {
             description.add_capability(skep_api::capability::WORKER_ONLY);
             description.set_engine(skep_runtime::engine_name(), &[]);
         }
+        if machine.options.no_exec {
+            description.add_capability(skep_api::capability::NO_EXEC);
+        }
         description.set_kept_compilers(&machine.runtime.kept_engines());
         // A spec may name a directory as the flag does, or by its real path.
         let stated = machine.config.allow_binds.iter().flat_map(std::path::absolute);

@@ -6,6 +6,7 @@ use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::local_tasks_client::LocalTasksClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::task_streams_client::TaskStreamsClient;
 use skep_wire::{UserChannel, pb, user_channel};
 use tonic::transport::Channel;
 
@@ -61,6 +62,11 @@ impl Api {
     /// The service that reads their paths.
     pub(crate) fn archive_paths(&self) -> ArchivePathsClient<UserChannel> {
         ArchivePathsClient::new(self.channel.clone())
+    }
+
+    /// The service that runs commands in the tasks of any node.
+    pub(crate) fn task_streams(&self) -> TaskStreamsClient<UserChannel> {
+        TaskStreamsClient::new(self.channel.clone())
     }
 
     /// The stored swarm object.

@@ -4,7 +4,7 @@
 //! Only this crate knows Docker's JSON: field order, omitted empty fields, and time and duration
 //! formats. Paths are served unversioned and under `/v1.24` to `/v1.49` (semantics part 13). It
 //! reads everything from its node over gRPC, like any other client, so it never receives or returns
-//! a stored secret's content. It is stateless and must not depend on the store, Raft or a worker.
+//! a stored secret's content. It remembers only recent `exec` commands and removals, and must not depend on the store, Raft or a worker.
 //!
 //! Docker endpoints that have no meaning for components return 501 with an explanation; unknown
 //! paths return 404, as in Docker. Spec fields are accepted, ignored with a warning, or rejected;
@@ -45,7 +45,7 @@ use axum::routing::{get, post};
 use tonic::transport::Channel;
 
 use crate::api::Api;
-use crate::container::archive;
+use crate::container::{archive, exec};
 use crate::object::Kind;
 
 /// Docker's API over the services behind `channel`.
@@ -148,4 +148,9 @@ fn containers() -> Router<Api> {
         .route("/containers/{id}/stop", post(container::stop))
         .route("/containers/{id}/restart", post(container::restart))
         .route("/containers/{id}/wait", post(container::wait))
+        .route("/containers/{id}/attach", post(container::attach))
+        .route("/containers/{id}/exec", post(exec::create))
+        .route("/exec/{id}/start", post(exec::start))
+        .route("/exec/{id}/resize", post(exec::resize))
+        .route("/exec/{id}/json", get(exec::inspect))
 }

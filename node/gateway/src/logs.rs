@@ -22,8 +22,8 @@ use crate::filters::{Params, flag, moment};
 use crate::stream::body;
 use crate::version::{FRAMES_NAMED, RequestedVersion};
 
-const STDOUT: u8 = 1;
-const STDERR: u8 = 2;
+pub(crate) const STDOUT: u8 = 1;
+pub(crate) const STDERR: u8 = 2;
 const SYSTEM_ERROR: u8 = 3;
 /// How long the last lines of a task may arrive after its end, since they travel separately.
 const LAST_LINES_WAIT: Duration = Duration::from_secs(2);
@@ -143,16 +143,20 @@ async fn answer(
     request: pb::LogsRequest,
     form: Form,
 ) -> Result<Response, Failure> {
-    let content_type = if asked.is_at_least(FRAMES_NAMED) {
-        "application/vnd.docker.multiplexed-stream"
-    } else {
-        "application/vnd.docker.raw-stream"
-    };
+    let content_type = stream_type(asked, false);
     if request.tasks.is_empty() && request.services.is_empty() {
         return Ok(body(content_type, stream::empty()));
     }
     let lines = api.logs().read(request).await?.into_inner();
     Ok(body(content_type, frames(lines, form)))
+}
+
+/// The content type of output with frames, or without.
+pub(crate) fn stream_type(version: RequestedVersion, is_raw: bool) -> &'static str {
+    match version.is_at_least(FRAMES_NAMED) && !is_raw {
+        true => "application/vnd.docker.multiplexed-stream",
+        false => "application/vnd.docker.raw-stream",
+    }
 }
 
 /// Reads lines and buffers those not yet sent.
@@ -211,7 +215,7 @@ impl Form {
     }
 }
 
-fn framed(stream: u8, text: &[u8]) -> Vec<u8> {
+pub(crate) fn framed(stream: u8, text: &[u8]) -> Vec<u8> {
     // A line of a component is bounded far below this.
     let length = u32::try_from(text.len()).unwrap_or(u32::MAX);
     let mut frame = vec![stream, 0, 0, 0];

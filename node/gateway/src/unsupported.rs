@@ -19,7 +19,7 @@ const fn known(method: &'static str, path: &'static str, instead: &'static str) 
     Endpoint { method, path, instead }
 }
 
-const KNOWN: [Endpoint; 25] = [
+const KNOWN: [Endpoint; 20] = [
     known("POST", "/networks/*/connect", "skep service update --network-add"),
     known("POST", "/networks/*/disconnect", "skep service update --network-rm"),
     known("PUT", "/volumes/*", ""),
@@ -31,13 +31,8 @@ const KNOWN: [Endpoint; 25] = [
     known("POST", "/containers/*/unpause", "skep service scale"),
     known("POST", "/containers/*/rename", ""),
     known("POST", "/containers/*/update", "skep service update"),
-    known("POST", "/containers/*/attach", "skep service logs -f"),
     known("GET", "/containers/*/attach/ws", "skep service logs -f"),
     known("POST", "/containers/*/resize", ""),
-    known("POST", "/containers/*/exec", ""),
-    known("POST", "/exec/*/start", ""),
-    known("POST", "/exec/*/resize", ""),
-    known("GET", "/exec/*/json", ""),
     known("GET", "/containers/*/top", ""),
     known("GET", "/containers/*/changes", ""),
     known("GET", "/containers/*/export", ""),

@@ -1,4 +1,5 @@
 //! Connects the task of `skep service run` to its user, through the leader. Nothing is logged.
+//! `exec` and port forwards use the same [`Streams`].
 //!
 //! The task is killed when the connection ends. Its input does not end then, because the command would
 //! take the part that it has read for the whole.
@@ -6,14 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{Stream, StreamExt};
 use skep_api::{Error, Id, Task, WorkloadKind};
 use skep_runtime::{Console, Output, OutputStream};
 use skep_wire::pb::commands_client::CommandsClient;
 use skep_wire::{from_status, pb};
-use tokio::sync::{Mutex, Notify, mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::engine::Running;
@@ -28,18 +29,24 @@ const TEXT_COST: usize = 64;
 /// A task's connection to its user. Dropping it tells the user that the output is complete.
 pub(crate) struct Attachment(Arc<Streams>);
 
-struct Streams {
+/// The node's end of a user's standard streams.
+pub(super) struct Streams {
     terminals: [bool; 3],
     queued: watch::Sender<Queued>,
-    input: Mutex<mpsc::Receiver<Vec<u8>>>,
+    typed: mpsc::Sender<Vec<u8>>,
+    /// The flag is set from a request until its piece is taken, so that a read may be cancelled.
+    input: Mutex<(mpsc::Receiver<Vec<u8>>, bool)>,
     lost: CancellationToken,
 }
 
-/// The next message to the user.
 #[derive(Default)]
 struct Queued {
+    /// The next message to the user.
     message: pb::CommandOutput,
     bytes: usize,
+    /// The messages that the user has not confirmed.
+    unconfirmed: usize,
+    has_ended: bool,
 }
 
 impl Attachment {
@@ -56,25 +63,14 @@ impl Attachment {
         };
         let (start, received) = call.await.map_err(|status| from_status(&status))?;
         let start = start.ok_or_else(|| Error::not_found("the command's user has left"))?;
-        let (typed, input) = mpsc::channel(1);
-        let streams = Arc::new(Streams {
-            terminals: [
-                start.stdin_is_terminal,
-                start.stdout_is_terminal,
-                start.stderr_is_terminal,
-            ],
-            queued: watch::Sender::default(),
-            input: Mutex::new(input),
-            lost: CancellationToken::new(),
-        });
+        let streams = Streams::new([
+            start.stdin_is_terminal,
+            start.stdout_is_terminal,
+            start.stderr_is_terminal,
+        ]);
         let relayed = streams.clone();
         tokio::spawn(skep_api::boxed(async move {
-            let (_lost, acknowledged) = (relayed.lost.drop_guard_ref(), Notify::new());
-            tokio::select! {
-                () = relayed.send(sender, &acknowledged) => {}
-                () = receive(received, typed, &acknowledged) => {}
-                () = relayed.lost.cancelled() => {}
-            }
+            relayed.relay(&sender, |output| output, received.map(Result::ok)).await;
         }));
         Ok(Self(streams))
     }
@@ -106,37 +102,83 @@ impl Attachment {
 
 impl Drop for Attachment {
     fn drop(&mut self) {
-        self.0.queued.send_modify(|queued| queued.message.is_last = true);
+        self.0.end_output();
     }
 }
 
 impl Streams {
-    /// Sends all that is queued, each time that the user has received the previous message.
-    async fn send(&self, sender: mpsc::Sender<pb::CommandOutput>, acknowledged: &Notify) {
-        let (mut changes, empty) = (self.queued.subscribe(), pb::CommandOutput::default());
-        while changes.wait_for(|queued| queued.message != empty).await.is_ok() {
-            if sender.send(self.queued.send_replace(Queued::default()).message).await.is_err() {
+    pub(super) fn new(terminals: [bool; 3]) -> Arc<Self> {
+        let ((typed, input), lost) = (mpsc::channel(1), CancellationToken::new());
+        let (queued, input) = (watch::Sender::default(), Mutex::new((input, false)));
+        Arc::new(Self { terminals, queued, typed, input, lost })
+    }
+
+    /// Exchanges messages with the user, until `received` fails or ends, or a limit is exceeded.
+    pub(super) async fn relay<T>(
+        &self,
+        sender: &mpsc::Sender<T>,
+        wrap: fn(pb::CommandOutput) -> T,
+        received: impl Stream<Item = Option<pb::CommandInput>> + Unpin,
+    ) {
+        let _lost = self.lost.drop_guard_ref();
+        tokio::select! {
+            () = self.send(sender, wrap) => {}
+            () = self.receive(received) => {}
+            () = self.lost.cancelled() => {}
+        }
+    }
+
+    pub(super) fn end_output(&self) {
+        self.queued.send_modify(|queued| {
+            queued.message.is_last |= !std::mem::replace(&mut queued.has_ended, true);
+        });
+    }
+
+    /// Waits until the user has received all that was written.
+    pub(super) async fn delivered(&self) {
+        let mut changes = self.queued.subscribe();
+        drop(changes.wait_for(|queued| queued.unconfirmed == 0 && !queued.has_output()).await);
+    }
+
+    /// Sends all queued output, each time that the user has received the previous messages. A request
+    /// for input does not wait, because the user may read output only after it has sent its input.
+    async fn send<T>(&self, sender: &mpsc::Sender<T>, wrap: fn(pb::CommandOutput) -> T) {
+        let mut changes = self.queued.subscribe();
+        let is_due =
+            |it: &Queued| it.message.wants_input || (it.unconfirmed == 0 && it.has_output());
+        while changes.wait_for(is_due).await.is_ok() {
+            let Ok(permit) = sender.reserve().await else { return };
+            self.queued.send_modify(|queued| permit.send(wrap(queued.take())));
+        }
+    }
+
+    async fn receive(&self, mut received: impl Stream<Item = Option<pb::CommandInput>> + Unpin) {
+        while let Some(Some(message)) = received.next().await {
+            if message.is_received {
+                self.queued.send_modify(|it| it.unconfirmed = it.unconfirmed.saturating_sub(1));
+            }
+            // Only input that was not requested finds no room.
+            if message.data.is_some_and(|data| self.typed.try_send(data).is_err()) {
                 return;
             }
-            acknowledged.notified().await;
         }
     }
 }
 
-/// Reads the user's responses until the leader ends the call.
-async fn receive(
-    mut received: Streaming<pb::CommandInput>,
-    typed: mpsc::Sender<Vec<u8>>,
-    acknowledged: &Notify,
-) {
-    while let Ok(Some(message)) = received.message().await {
-        if message.is_received {
-            acknowledged.notify_one();
+impl Queued {
+    fn has_output(&self) -> bool {
+        self.message.is_last || !self.message.texts.is_empty()
+    }
+
+    fn take(&mut self) -> pb::CommandOutput {
+        let mut message = pb::CommandOutput::default();
+        if self.unconfirmed == 0 {
+            (message, self.bytes) = (std::mem::take(&mut self.message), 0);
+        } else {
+            message.wants_input = std::mem::take(&mut self.message.wants_input);
         }
-        // Only input that was not requested finds no room.
-        if message.data.is_some_and(|data| typed.try_send(data).is_err()) {
-            return;
-        }
+        self.unconfirmed += 1;
+        message
     }
 }
 
@@ -147,17 +189,23 @@ impl Console for Streams {
     }
 
     async fn read(&self) -> Vec<u8> {
-        let mut input = self.input.lock().await;
-        self.queued.send_modify(|queued| queued.message.wants_input = true);
-        match input.recv().await {
-            Some(data) => data,
-            None => std::future::pending().await,
+        let (input, is_requested) = &mut *self.input.lock().await;
+        if !std::mem::replace(is_requested, true) {
+            self.queued.send_modify(|queued| queued.message.wants_input = true);
         }
+        // The sender lives as long as the receiver.
+        let data = input.recv().await.unwrap_or_default();
+        *is_requested = false;
+        data
     }
 
     fn write(&self, stream: OutputStream, bytes: &[u8]) {
         let stderr = stream == OutputStream::Stderr;
         self.queued.send_modify(|queued| {
+            // A descendant that is being killed may still write.
+            if queued.has_ended {
+                return;
+            }
             if queued.bytes + bytes.len() > QUEUED_BYTES_MAX {
                 return self.lost.cancel();
             }

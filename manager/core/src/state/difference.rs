@@ -32,6 +32,8 @@ impl View {
         let new = self.tables();
         let old = before.tables();
         let records = new.records.changed_since(&old.records);
+        let ingress =
+            |view: &Self| view.network_named(super::stack_view::INGRESS_NETWORK).map(|it| it.id);
         Difference {
             before,
             records: records.into_iter().flatten().flatten().map(recompute).collect(),
@@ -44,6 +46,8 @@ impl View {
             other: differs(&new.accesses, &old.accesses)
                 || differs(&new.images, &old.images)
                 || is_rewritten(&new.networks, &old.networks)
+                // Every node is told about this one.
+                || ingress(self) != ingress(before)
                 || is_rewritten(&new.secrets, &old.secrets)
                 || is_rewritten(&new.configs, &old.configs),
             secrets: differs(&new.secrets, &old.secrets),

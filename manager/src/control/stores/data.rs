@@ -109,7 +109,7 @@ impl StoreService {
     }
 
     /// Logs a change before it is made, since the managers do not see it.
-    async fn audit(&self, action: String) -> Result<()> {
+    pub(in crate::control) async fn audit(&self, action: String) -> Result<()> {
         let control = &self.control.0;
         // Concurrent entries would each remove the oldest one of a full log, and conflict.
         let _turn = control.write_lock.lock().await;

@@ -39,9 +39,13 @@ impl LocalTasks for Service {
         let active = tasks.iter().filter(|task| !task.here.status.state.is_terminal());
         let granted = active.flat_map(|task| &task.here.task.grant.networks);
         let networks: BTreeMap<_, _> = granted.map(|grant| (grant.id, grant)).collect();
+        let ingress = member.worker().ingress_network().await.map(|(id, subnet)| {
+            let spec = NetworkSpec { name: "ingress".to_owned(), ..Default::default() };
+            pb::Network::from(&Network { id, meta: Meta::default(), spec, subnet })
+        });
         Ok(Response::new(pb::ListLocalTasksResponse {
             tasks: tasks.iter().map(|task| row(node, task)).collect(),
-            networks: networks.into_values().map(network).collect(),
+            networks: networks.into_values().map(network).chain(ingress).collect(),
         }))
     }
 

@@ -23,11 +23,10 @@ use crate::filters::Params;
 use crate::json::Json;
 use crate::service::{Read, read_new};
 
-const DETACH: &str = "use `docker run --detach`, or `skep run` to see the output";
+const NO_INPUT: &str = "omit -i and -t, or use `docker run --detach` and then `docker exec -it`";
 /// The fields that are unsafe to ignore, with the fix.
-const REFUSED: [(&str, &str); 8] = [
-    ("/AttachStdout", DETACH),
-    ("/AttachStderr", DETACH),
+const REFUSED: [(&str, &str); 7] = [
+    ("/AttachStdin", NO_INPUT),
     ("/NetworkDisabled", "use an internal network"),
     ("/HostConfig/Privileged", "a component can access only what its spec grants"),
     ("/HostConfig/VolumesFrom", "mount a named volume in both"),
@@ -85,6 +84,10 @@ fn read(mut body: Value, headers: &HeaderMap) -> Result<Read, Failure> {
         let field = path[1..].replace('/', ".");
         return Err(Failure::invalid(format!("{field} is not supported: {fix}")));
     }
+    let is_attached = ["AttachStdout", "AttachStderr"].iter().any(|field| is_set(&body[field]));
+    if is_attached && is_set(&body["Tty"]) {
+        return Err(Failure::invalid(format!("Tty is not supported: {NO_INPUT}")));
+    }
     let host: Host = body.get("HostConfig").cloned().map(typed).transpose()?.unwrap_or_default();
     let service = as_service(&mut body, &host)?;
     let Read { mut spec, mut warnings } =
@@ -113,7 +116,9 @@ fn read(mut body: Value, headers: &HeaderMap) -> Result<Read, Failure> {
     spec.labels.extend(options);
     let mark = if host.auto_remove { standalone::REMOVE } else { standalone::KEEP };
     spec.task.component.labels.insert(standalone::LABEL.to_owned(), mark.to_owned());
-    warnings.extend(host.auto_remove.then(|| standalone::REMOVE_WARNING.to_owned()));
+    if host.auto_remove && !is_attached {
+        warnings.push(standalone::REMOVE_WARNING.to_owned());
+    }
     warnings.extend(unused(&body).map(|field| format!("{} has no effect", excerpt(field))));
     Ok(Read { spec, warnings })
 }
@@ -204,7 +209,9 @@ fn port(target: &str, binding: &Binding) -> Result<PortConfig, Failure> {
 }
 
 fn unused(body: &Value) -> impl Iterator<Item = &String> {
-    const KNOWN: [&str; 9] = [
+    const KNOWN: [&str; 11] = [
+        "AttachStdout",
+        "AttachStderr",
         "HostConfig",
         "Binds",
         "PortBindings",

@@ -6,15 +6,19 @@
 //! in Docker.
 
 pub(crate) mod archive;
+mod attach;
 mod create;
 pub(crate) mod events;
+pub(crate) mod exec;
 mod filter;
 mod id;
 mod inspect;
 mod standalone;
 mod stats;
 mod stop;
+mod upgrade;
 
+pub(crate) use self::attach::attach;
 pub(crate) use self::create::create;
 pub(crate) use self::id::{container_id, task_of};
 pub(crate) use self::standalone::start;

@@ -9,6 +9,7 @@ use futures_util::TryStreamExt;
 use skep_api::{Id, Mode, Service, ServiceSpec, Slot, Task, standalone};
 use skep_wire::pb;
 
+use super::attach::exit_before_removal;
 use super::stop::{END_WAIT_MAX, own_grace};
 use super::{Row, ended, find};
 use crate::api::Api;
@@ -82,9 +83,10 @@ pub(super) async fn launch(
     change(api, service, standalone::start).await?;
     let mut changes = Source::of(api).await?.changes().await?;
     while changes.try_next().await?.is_some() {
-        // This fails once another client has removed it.
-        api.control().get_service(pb::ByName { name: service.to_string() }).await?;
-        let mut new = tasks(api, service).await?;
+        let mut new = match tasks_unless_removed(api, service).await {
+            Err(_) if exit_before_removal(service).is_some() => return Ok(StatusCode::NO_CONTENT),
+            found => found?,
+        };
         new.retain(|task| before.iter().all(|old| old.id != task.id));
         let outcome = new.iter().find_map(standalone::start_outcome);
         match outcome {
@@ -150,12 +152,10 @@ pub(super) async fn next_exit(
 ) -> Result<i32, Failure> {
     let (mut changes, mut code) = (Source::of(api).await?.changes().await?, 0);
     while changes.try_next().await?.is_some() {
-        let found = async {
-            api.control().get_service(pb::ByName { name: service.to_string() }).await?;
-            tasks(api, service).await
-        };
-        let mut exited = match found.await {
-            Err(failure) if failure.is_not_found() => return Ok(code),
+        let mut exited = match tasks_unless_removed(api, service).await {
+            Err(failure) if failure.is_not_found() => {
+                return Ok(exit_before_removal(service).unwrap_or(code));
+            }
             found => found?,
         };
         exited.retain(|task| {
@@ -168,6 +168,12 @@ pub(super) async fn next_exit(
         }
     }
     Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "the daemon stopped during the wait"))
+}
+
+/// Fails once another request has removed the container.
+pub(super) async fn tasks_unless_removed(api: &Api, id: Id<Service>) -> Result<Vec<Task>, Failure> {
+    api.control().get_service(pb::ByName { name: id.to_string() }).await?;
+    tasks(api, id).await
 }
 
 pub(super) async fn tasks(api: &Api, service: Id<Service>) -> Result<Vec<Task>, Failure> {

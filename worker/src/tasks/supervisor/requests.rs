@@ -26,6 +26,8 @@ pub struct TaskDetails {
 pub(crate) enum Request {
     /// One task, or all.
     List(Option<Id<Task>>, oneshot::Sender<Vec<TaskDetails>>),
+    /// The ID and the subnet of the ingress network.
+    Ingress(oneshot::Sender<Option<(Id<skep_api::Network>, String)>>),
     /// With a grace period.
     Kill(Id<Task>, Duration, oneshot::Sender<Result<(), Error>>),
 }
@@ -37,6 +39,11 @@ impl<E: Engine> Supervisor<E> {
             Request::List(only, reply) => {
                 let tasks = self.wanted.tasks().filter(|it| only.is_none_or(|id| id == it.task));
                 drop(reply.send(tasks.filter_map(|task| self.details(task)).collect()));
+            }
+            Request::Ingress(reply) => {
+                drop(
+                    reply.send(self.wanted.node_extension().ok().and_then(|it| it.ingress_network)),
+                );
             }
             Request::Kill(id, grace, reply) => drop(reply.send(self.kill(id, grace))),
         }

@@ -62,6 +62,10 @@ fn node_extension(
     extension.tenant_domain.clone_from(&view.swarm_settings().tenant_domain);
     extension.allows_layers =
         view.node(node).is_some_and(|it| it.description.has(capability::LAYERS));
+    extension.ingress_network = view
+        .network_named(crate::INGRESS_NETWORK)
+        .filter(|_| view.node(node).is_some_and(|it| it.description.has(capability::EXEC)))
+        .map(|network| (network.id, network.subnet.clone()));
     extension.update_guards = crate::query::targets::guard::of_node(view, node);
     extension.backup = crate::write::backup::plan(view);
     extension

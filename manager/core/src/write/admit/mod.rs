@@ -49,6 +49,7 @@ pub(crate) mod stack_rollback;
 mod subscriptions;
 mod swarm;
 mod task;
+mod task_stream;
 mod templating;
 #[cfg(test)]
 mod tests;
@@ -91,6 +92,7 @@ pub use self::stack_rollback::{RollbackStep, admit_rollback_stack};
 pub use self::subscriptions::{subscriber_updates, subscription_warnings};
 pub use self::swarm::{admit_init, admit_update_cluster};
 pub use self::task::admit_kill_task;
+pub use self::task_stream::{StreamRequest, StreamTarget, admit_task_stream, check_exec};
 
 use skep_api::{Error, ErrorKind, Id, Meta, Result, SpecVersion};
 

@@ -1,0 +1,65 @@
+//! `skep exec`: a command in a running task, with this process's standard streams.
+
+use std::io::{self, IsTerminal};
+
+use futures_util::{StreamExt, TryFutureExt, stream};
+use skep_wire::pb;
+use skep_wire::task_stream::TaskStream;
+use tokio::sync::mpsc;
+
+use super::CODE_NOT_RUN;
+use super::in_service::print;
+use super::terminal::{self, Terminal};
+use crate::client::Client;
+use crate::error::{CliError, CliResult};
+use crate::{args, flags};
+
+pub(crate) async fn run(client: &Client, args: args::Exec) -> CliResult<()> {
+    let has_keys = args.tty && args.interactive;
+    if has_keys && !io::stdin().is_terminal() {
+        let error = CliError::new("the input device is not a TTY");
+        return Err(error.hint("to pass a file or a pipe, use -i without -t").code(CODE_NOT_RUN));
+    }
+    let start = start(&args).map_err(|error| error.code(CODE_NOT_RUN))?;
+    let opened = TaskStream::open(client.task_streams(), start).await.map_err(CliError::from);
+    let stream = opened.map_err(|error| error.code(CODE_NOT_RUN))?;
+    // The node echoes and edits the keys, and handles Ctrl-C.
+    let mut terminal = Terminal::of_stdin().filter(|_| has_keys);
+    terminal.as_mut().map(Terminal::make_raw).transpose()?;
+    let typed = stream::unfold(terminal::input(), |(request, mut pieces)| async move {
+        request.send(()).ok()?;
+        Some((pieces.recv().await?, (request, pieces)))
+    });
+    let input = if args.interactive { typed.left_stream() } else { stream::empty().right_stream() };
+    let (texts, mut received) = mpsc::channel::<pb::CommandText>(1);
+    let printing = async {
+        let (mut stdout, mut stderr) = (tokio::io::stdout(), tokio::io::stderr());
+        while let Some(text) = received.recv().await {
+            match text.stderr {
+                true => print(&mut stderr, &text.data).await?,
+                false => print(&mut stdout, &text.data).await?,
+            }
+        }
+        Ok::<_, CliError>(())
+    };
+    let relayed = stream.relay(input, texts).map_err(|it| CliError::from(it).code(CODE_NOT_RUN));
+    let (end, ()) = tokio::try_join!(relayed, printing)?;
+    match end.exit_code {
+        0 => Ok(()),
+        // An exit code is one byte; the fallback at least signals failure.
+        code => Err(CliError::new(end.reason).code(u8::try_from(code).unwrap_or(CODE_NOT_RUN))),
+    }
+}
+
+fn start(args: &args::Exec) -> CliResult<pb::TaskStreamStart> {
+    let (mut start, mut command) = (pb::TaskStreamStart::default(), pb::TaskCommand::default());
+    let mut words = args.words.iter().cloned();
+    start.target = words.next().unwrap_or_default();
+    start.node = args.node.clone().unwrap_or_default();
+    command.args = words.skip_while(|word| word == "--").collect();
+    command.env = args.env.iter().map(|line| flags::variable(line)).collect::<CliResult<_>>()?;
+    command.dir = args.workdir.clone().unwrap_or_default();
+    command.has_terminal = args.tty;
+    start.command = Some(command);
+    Ok(start)
+}

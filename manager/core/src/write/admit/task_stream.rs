@@ -1,0 +1,164 @@
+//! The task that `exec` or a port forward reaches, and the rights that this needs.
+//!
+//! A command can read all that its task can. So the user must be allowed to write the task's spec, as
+//! for `skep service run`.
+
+use skep_api::{
+    Error, ErrorKind, ExternalServer, Id, Node, NodeState, Result, Role, Service, Task, TaskState,
+    capability, excerpt,
+};
+
+use super::admit_owner;
+use crate::state::{Change, Object, View, refused};
+
+/// The arguments, variables and directory of one command. The gateway keeps them until its start.
+const COMMAND_BYTES_MAX: usize = 64 << 10;
+
+/// What a user wants to reach.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct StreamRequest<'a> {
+    /// A task, or a service.
+    pub target: &'a str,
+    pub node: Option<&'a str>,
+    pub is_exec: bool,
+    pub role: Role,
+    /// The stack to which the user is limited.
+    pub stack: Option<&'a str>,
+}
+
+/// The task that a stream reaches.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamTarget {
+    pub task: Id<Task>,
+    pub name: String,
+    pub node: Id<Node>,
+    /// Set if the user named the service, so that any of its tasks will do.
+    pub service: Option<(Id<Service>, String)>,
+}
+
+/// Chooses the task: of a service, the first one that runs on a node that can serve the stream.
+#[doc(hidden)]
+pub fn admit_task_stream(swarm: &View, request: StreamRequest<'_>) -> Result<StreamTarget> {
+    let own = request.stack.map_or_else(|| swarm.clone(), |stack| swarm.of_stack(stack));
+    let (service, only) = find(&own, request.target)?;
+    let wanted = request.node.map(|name| own.find_node(name)).transpose()?;
+    let started = swarm.tasks_of(service.id).filter(|task| {
+        // An app that is slow to load, or not healthy yet, is still starting.
+        matches!(task.status.state, TaskState::Starting | TaskState::Running)
+            && only.is_none_or(|id| id == task.id)
+            && wanted.is_none_or(|node| task.node == Some(node.id))
+    });
+    let placed = started.filter_map(|task| Some((task, swarm.node(task.node?)?)));
+    let best = placed.min_by_key(|(task, node)| {
+        let is_starting = task.status.state != TaskState::Running;
+        (check_node(node).is_err(), !task.is_wanted(), is_starting, task.slot)
+    });
+    let Some((task, node)) = best else {
+        let (target, name) = (request.target, &service.spec.name);
+        let place = wanted.map(|it| format!(" on node {}", it.description.hostname));
+        let fault = match only {
+            Some(_) => format!("task {target} is not running"),
+            None => format!("service {name} has no running task"),
+        };
+        return Err(refused(fault + &place.unwrap_or_default())
+            .hint(format!("`skep service ps {name}` shows its tasks")));
+    };
+    check_task(swarm, service, task, request)?;
+    check_node(node)?;
+    Ok(StreamTarget {
+        task: task.id,
+        name: task.name(&service.spec.name),
+        node: node.id,
+        service: only.is_none().then(|| (service.id, service.spec.name.clone())),
+    })
+}
+
+/// Checks the command of an `exec`.
+#[doc(hidden)]
+pub fn check_exec(args: &[String], env: &[String], dir: &str) -> Result<()> {
+    if args.first().is_none_or(String::is_empty) {
+        return Err(Error::invalid("the command is empty").hint("name it after the task"));
+    }
+    let texts = || args.iter().chain(env).map(String::as_str).chain([dir]);
+    let size: usize = texts().map(|text| text.len() + 1).sum();
+    if size > COMMAND_BYTES_MAX {
+        let message = format!("the command has {size} bytes; the limit is {COMMAND_BYTES_MAX}");
+        return Err(Error::invalid(message).hint("pass large values through standard input"));
+    }
+    if texts().any(|text| text.contains('\0')) {
+        return Err(Error::invalid("the command contains a NUL character")
+            .hint("pass binary data through standard input"));
+    }
+    if !dir.is_empty() && !dir.starts_with('/') {
+        let message = format!("the working directory {:?} is not an absolute path", excerpt(dir));
+        return Err(Error::invalid(message).hint("begin it with `/`"));
+    }
+    match env.iter().find(|it| it.is_empty() || it.starts_with('=')) {
+        Some(bad) => {
+            Err(Error::invalid(format!("invalid environment variable: {:?}", excerpt(bad)))
+                .hint("write KEY=VALUE"))
+        }
+        None => Ok(()),
+    }
+}
+
+fn find<'a>(view: &'a View, target: &str) -> Result<(&'a Service, Option<Id<Task>>)> {
+    let found = match view.find_task(target) {
+        Ok(task) => view.service(task.service).map(|service| (service, Some(task.id))),
+        Err(error) => match view.find_service(target) {
+            Ok(service) => Some((service, None)),
+            Err(other) => {
+                match [error, other].into_iter().find(|it| it.kind != ErrorKind::NotFound) {
+                    Some(ambiguous) => return Err(ambiguous),
+                    None => None,
+                }
+            }
+        },
+    };
+    found.ok_or_else(|| {
+        Error::not_found(format!("no such task or service: {}", excerpt(target)))
+            .hint("`skep service ls` lists the services")
+    })
+}
+
+fn check_task(
+    swarm: &View,
+    service: &Service,
+    task: &Task,
+    request: StreamRequest<'_>,
+) -> Result<()> {
+    let (name, spec) = (&service.spec.name, swarm.spec_of(task).unwrap_or(&service.spec));
+    let version = Service { spec: spec.clone(), ..service.clone() };
+    admit_owner(swarm, request.stack, &mut [Change::Update(Object::Service(version))])?;
+    let has_api = swarm.task_settings(task).is_some_and(|it| it.docker_api.is_some());
+    if has_api && request.role < Role::Admin {
+        let message = format!(
+            "Permission denied: service {name} has the option `docker_api`, so reaching into its \
+             tasks requires the role admin"
+        );
+        return Err(Error::new(ErrorKind::PermissionDenied, message).hint("ask an administrator"));
+    }
+    if request.is_exec && ExternalServer::is_bound(spec) {
+        return Err(refused(format!("service {name} is external, so it cannot run a command"))
+            .hint(format!("use `skep port-forward {name} PORT` and the server's own client")));
+    }
+    Ok(())
+}
+
+fn check_node(node: &Node) -> Result<()> {
+    let (fault, fix) = if node.status.state != NodeState::Ready {
+        ("is not ready", "try again when `skep node ls` shows it as ready")
+    } else if !node.description.has(capability::EXEC) {
+        (
+            "runs a release of Skep that lacks `exec` and `port-forward`",
+            "upgrade that node; `skep node ls` shows the versions",
+        )
+    } else if node.description.has(capability::NO_EXEC) {
+        ("has turned off `exec` and `port-forward`", "its daemon was started with `--no-exec`")
+    } else {
+        return Ok(());
+    };
+    Err(refused(format!("node {} {fault}", node.description.hostname)).hint(fix))
+}

@@ -1,0 +1,225 @@
+//! Users' streams into running tasks: commands, and forwarded connections. The leader audits them, and
+//! relays each to its node as a job. It stores nothing that it relays.
+//!
+//! A node kills the command or resets the connection when its job ends. The job ends with the user's
+//! call, and so with the user's credential, and with this manager's leadership.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future;
+use parking_lot::Mutex;
+use prost::Message;
+use skep_api::{Caller, CodedError, Error, ErrorKind, Result, excerpt};
+use skep_manager_core::{StreamRequest, StreamTarget, admit_task_stream, check_exec};
+use skep_wire::pb::store_job_reply::Reply;
+use skep_wire::pb::task_streams_server::{TaskStreams, TaskStreamsServer};
+use skep_wire::task_stream::INPUT_BYTES_MAX;
+use skep_wire::{coded_status, pb, to_status};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::commands::{Call, MESSAGES_MAX, SILENCE_MAX, first};
+use super::{Control, StoreService};
+use crate::response::{Messages, RpcResult};
+use crate::store_jobs::{Job, RunningJob};
+
+type UserCall = Call<pb::TaskInput, pb::TaskOutput>;
+/// The open port forwards, by ID. Each belongs to an open call.
+pub(super) type Forwards = Arc<Mutex<BTreeMap<u64, Forward>>>;
+
+pub(crate) struct TaskStreamService(StoreService);
+
+#[derive(Clone)]
+pub(super) struct Forward {
+    caller: Option<Caller>,
+    /// Names the target by its ID.
+    start: pb::TaskStreamStart,
+    ended: CancellationToken,
+}
+
+/// An admitted stream.
+#[derive(Default)]
+struct Opened {
+    first: pb::TaskOutput,
+    job: Option<RunningJob>,
+    /// The end of the forward that a connection belongs to.
+    forward_ended: CancellationToken,
+    /// Set for the call that begins a forward.
+    listing: Option<Listing>,
+}
+
+/// Lists a forward until it is dropped.
+struct Listing(Forwards, u64);
+
+#[skep_async_impl::async_impl]
+impl TaskStreams for TaskStreamService {
+    type OpenTaskStreamStream = Messages<pb::TaskOutput>;
+
+    async fn open_task_stream(
+        &self,
+        request: Request<Streaming<pb::TaskInput>>,
+    ) -> RpcResult<Self::OpenTaskStreamStream> {
+        let (_, caller, mut from) = request.into_parts();
+        let start = first(&mut from).await?.start;
+        let start = start.ok_or_else(|| Status::invalid_argument("the request has no target"))?;
+        let control = self.0.control.current_for_caller(&caller, "OpenTaskStream").await?;
+        let opened = Box::pin(self.open(&control, start)).await;
+        let opened = opened.map_err(|error| coded_status(&error))?;
+        let (mut user, messages) = Call::new(from);
+        tokio::spawn(skep_api::boxed(async move {
+            if let Err(error) = serve(&control, &mut user, opened).await {
+                let _ = user.to.try_send(Err(to_status(&error)));
+            }
+        }));
+        Ok(Response::new(messages))
+    }
+}
+
+impl StoreService {
+    pub(crate) fn task_streams_server(self) -> TaskStreamsServer<TaskStreamService> {
+        let server = TaskStreamsServer::new(TaskStreamService(self));
+        server.max_decoding_message_size(2 * INPUT_BYTES_MAX)
+    }
+}
+
+impl TaskStreamService {
+    async fn open(
+        &self,
+        control: &Control,
+        mut start: pb::TaskStreamStart,
+    ) -> std::result::Result<Opened, CodedError> {
+        let (mut opened, is_connection) = (Opened::default(), start.forward != 0);
+        if is_connection {
+            let forward = control.0.forwards.lock().get(&start.forward).cloned();
+            let forward = forward.filter(|it| it.caller == control.0.caller);
+            let forward = forward.ok_or_else(|| Error::not_found("the port forward has ended"))?;
+            (start, opened.forward_ended) = (forward.start, forward.ended);
+        }
+        let target = admit(control, &start)?;
+        opened.first.task.clone_from(&target.name);
+        if start.is_check {
+            return Ok(opened);
+        }
+        if !is_connection {
+            let stores = StoreService { control: control.clone(), ..self.0.clone() };
+            stores.audit(describe(&start, &target)).await?;
+        }
+        if is_connection || start.command.is_some() {
+            start.target = target.task.to_string();
+            opened.job = Some(self.0.jobs.begin(target.node, Job::TaskStream(start)).await?);
+            return Ok(opened);
+        }
+        start.target =
+            target.service.map_or_else(|| target.task.to_string(), |it| it.0.to_string());
+        let id = getrandom::u64().map_err(|error| Error::internal(error.to_string()))?.max(1);
+        let forward = Forward { caller: control.0.caller, start, ended: CancellationToken::new() };
+        control.0.forwards.lock().insert(id, forward);
+        (opened.first.forward, opened.listing) =
+            (id, Some(Listing(control.0.forwards.clone(), id)));
+        Ok(opened)
+    }
+}
+
+impl Drop for Listing {
+    fn drop(&mut self) {
+        if let Some(forward) = self.0.lock().remove(&self.1) {
+            forward.ended.cancel();
+        }
+    }
+}
+
+fn admit(control: &Control, start: &pb::TaskStreamStart) -> Result<StreamTarget> {
+    match (&start.command, start.port) {
+        (Some(command), 0) => check_exec(&command.args, &command.env, &command.dir)?,
+        (None, 1..=65535) => {}
+        _ => return Err(Error::invalid("the request needs a command, or a port from 1 to 65535")),
+    }
+    let swarm = control.0.group.reader().view();
+    let request = StreamRequest {
+        target: &start.target,
+        node: Some(start.node.as_str()).filter(|node| !node.is_empty()),
+        is_exec: start.command.is_some(),
+        role: control.0.role(&swarm)?,
+        stack: control.0.stack.as_deref(),
+    };
+    admit_task_stream(&swarm, request)
+}
+
+/// The audit entry. It omits arguments and variables, because they can hold secrets.
+fn describe(start: &pb::TaskStreamStart, target: &StreamTarget) -> String {
+    let (port, task) = (start.port, &target.name);
+    match (start.command.as_ref().and_then(|it| it.args.first()), &target.service) {
+        (Some(program), _) => format!("exec {:?} in task {task}", excerpt(program)),
+        (None, Some((_, service))) => format!("forward port {port} of service {service}"),
+        (None, None) => format!("forward port {port} of task {task}"),
+    }
+}
+
+async fn serve(control: &Control, user: &mut UserCall, opened: Opened) -> Result<()> {
+    let Opened { first, job, forward_ended, listing } = opened;
+    user.send(first)?;
+    if job.is_none() && listing.is_none() {
+        return Ok(());
+    }
+    let mut leadership = control.0.group.watch_leadership();
+    tokio::select! {
+        relayed = relay(user, job) => relayed,
+        () = forward_ended.cancelled() => Err(lost("the port forward has ended")),
+        _ = leadership.wait_for(|now| now.own_term.is_none()) => Err(lost("the leader has changed")),
+        () = control.0.stop.cancelled() => Err(lost("the leader is stopping")),
+    }
+}
+
+/// Passes messages both ways until either side leaves. Like [`Call::send`], it never waits for one.
+async fn relay(user: &mut UserCall, job: Option<RunningJob>) -> Result<()> {
+    let (upload, mut replies) = job.map(|job| (job.upload, job.replies)).unzip();
+    let (to_node, mut queued) = mpsc::channel::<pb::TaskInput>(MESSAGES_MAX);
+    let mut uploading = std::pin::pin!(async {
+        while let Some((upload, input)) = upload.as_ref().zip(queued.recv().await) {
+            // If the node has gone, its replies end.
+            let _ = upload.send(pb::StoreChunk { data: input.encode_to_vec(), end: false }).await;
+        }
+        future::pending::<()>().await;
+    });
+    let mut heard = Instant::now();
+    loop {
+        tokio::select! {
+            input = user.from.message() => {
+                let Ok(Some(input)) = input else { return Ok(()) };
+                heard = Instant::now();
+                if input.input.is_some() && to_node.try_send(input).is_err() {
+                    return Err(Error::invalid("the client sent input that was not requested"));
+                }
+            }
+            Some(reply) = async { Some(replies.as_mut()?.message().await) } => {
+                let output = output_of(reply.ok().flatten().and_then(|it| it.reply))?;
+                let is_last = output.end.is_some();
+                user.send(output)?;
+                if is_last {
+                    return Ok(());
+                }
+            }
+            () = &mut uploading => {}
+            () = user.to.closed() => return Ok(()),
+            () = tokio::time::sleep_until(heard + SILENCE_MAX) => {
+                return Err(lost(&format!("the client was silent for {} s", SILENCE_MAX.as_secs())));
+            }
+        }
+    }
+}
+
+fn output_of(reply: Option<Reply>) -> Result<pb::TaskOutput> {
+    match reply {
+        Some(Reply::Data(data)) => pb::TaskOutput::decode(&data[..])
+            .map_err(|error| Error::internal(format!("the node's output is invalid: {error}"))),
+        Some(Reply::Error(text)) => Err(Error::new(ErrorKind::FailedPrecondition, text)),
+        _ => Err(lost("the task's node was disconnected")),
+    }
+}
+
+fn lost(cause: &str) -> Error {
+    Error::new(ErrorKind::Unavailable, format!("{cause}, so the session was ended"))
+}
