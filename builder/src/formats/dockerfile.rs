@@ -16,7 +16,13 @@ pub(crate) fn default_name(exists: impl Fn(&str) -> bool) -> Option<&'static str
     NAMES.into_iter().find(|name| exists(name))
 }
 
-#[derive(Default)]
+/// Marks an error for which BuildKit would fail too.
+pub(crate) const INVALID_HINT: &str =
+    "correct the Dockerfile, or set the build argument SKEP_DOCKERFILE=ignore to build without it";
+/// The largest known ones have a tenth of it.
+const BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Default)]
 pub(crate) struct Instruction {
     pub(crate) line: usize,
     /// In upper case.
@@ -36,11 +42,48 @@ impl Instruction {
 
 /// `name` is for errors.
 pub(crate) fn parse(name: &str, text: &str) -> Result<Vec<Instruction>> {
-    let file = parse_dockerfile::parse(text).map_err(|it| Error::new(format!("{name}: {it}")))?;
+    let invalid = |reason: String| Error::new(format!("{name}: {reason}")).hint(INVALID_HINT);
+    if text.len() > BYTES_MAX {
+        return Err(invalid(format!("it has {} bytes, and the limit is {BYTES_MAX}", text.len())));
+    }
+    // BuildKit trims any white space from the start of a line.
+    let trimmed = |line: &str| match line.trim_start_matches([' ', '\t']).starts_with('\u{a0}') {
+        true => line.trim_start_matches(|it: char| it != '\n' && it.is_whitespace()).to_owned(),
+        false => line.to_owned(),
+    };
+    let text = &String::from_iter(text.split_inclusive('\n').map(trimmed));
+    let file = parse_dockerfile::parse(text).map_err(|it| invalid(it.to_string()))?;
     let escape = file.parser_directives.escape.as_ref().map_or('\\', |it| it.value.value);
-    let all = file.instructions.iter().map(|parsed| convert(text, escape, parsed));
-    all.collect::<Option<_>>()
-        .ok_or_else(|| Error::new(format!("{name} has an instruction that Skep does not know")))
+    let all = file.instructions.iter().map(|parsed| {
+        let mut it = convert(text, escape, parsed)?;
+        if escape != '\\'
+            && !["RUN", "CMD", "ENTRYPOINT", "HEALTHCHECK"].contains(&it.name.as_str())
+        {
+            it.words.iter_mut().for_each(|word| *word = with_backslashes(word, escape));
+        }
+        Some(it)
+    });
+    all.collect::<Option<_>>().ok_or_else(|| invalid("an instruction is unknown".to_owned()))
+}
+
+/// The same word for the usual escape character.
+fn with_backslashes(word: &str, escape: char) -> String {
+    let (mut text, mut quote, mut chars) = (String::new(), None, word.chars());
+    while let Some(next) = chars.next() {
+        match (next, quote) {
+            (_, Some(open)) if next == open => quote = None,
+            (_, Some('\'')) => {}
+            ('\'' | '"', None) => quote = Some(next),
+            ('\\', _) => text.push(next),
+            _ if next == escape => {
+                text.extend(['\\'].into_iter().chain(chars.next()));
+                continue;
+            }
+            _ => {}
+        }
+        text.push(next);
+    }
+    text
 }
 
 fn convert(text: &str, escape: char, parsed: &Parsed<'_>) -> Option<Instruction> {

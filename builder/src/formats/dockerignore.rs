@@ -16,6 +16,8 @@ struct Rule {
     text: String,
     line: usize,
     pattern: Regex,
+    /// The text before its first and after its last special character, which is faster to compare.
+    ends: (String, String),
     is_exception: bool,
 }
 
@@ -32,9 +34,9 @@ impl Rules {
         rules.collect::<Result<_>>().map(Self)
     }
 
-    /// The patterns of `COPY --exclude`, in which only `^` negates a class. `None` if one is invalid.
+    /// The patterns of `COPY --exclude`. `None` if one is invalid.
     pub(crate) fn of_patterns(patterns: &[String]) -> Option<Self> {
-        let rules = patterns.iter().map(|it| Rule::parse(0, &it.trim().replace("[!", "[\\!")));
+        let rules = patterns.iter().map(|it| Rule::parse(0, it.trim()));
         rules.collect::<Option<_>>().map(Self)
     }
 
@@ -71,12 +73,19 @@ impl Rule {
             _ => translate(&text),
         };
         let pattern = Regex::new(&format!("(?s)^{expression}$")).ok()?;
-        Some(Self { text, line: number, pattern, is_exception: line.starts_with('!') })
+        let mut parts = text.split(['*', '?', '[', ']', '\\']);
+        let first = parts.next().unwrap_or_default().to_owned();
+        let ends =
+            (first, parts.next_back().unwrap_or_default().trim_start_matches('/').to_owned());
+        Some(Self { text, line: number, pattern, ends, is_exception: line.starts_with('!') })
     }
 
     fn matches(&self, name: &Path) -> bool {
+        let text = name.to_string_lossy();
         let mut paths = name.ancestors().filter(|path| !path.as_os_str().is_empty());
-        paths.any(|path| self.matches_exactly(path))
+        text.starts_with(&self.ends.0)
+            && text.contains(&self.ends.1)
+            && paths.any(|path| self.matches_exactly(path))
     }
 
     fn matches_exactly(&self, name: &Path) -> bool {
@@ -98,8 +107,7 @@ fn translate(text: &str) -> String {
             _ if in_class => expression += &literal(next),
             '[' => {
                 in_class = true;
-                expression +=
-                    if chars.next_if(|it| "^!".contains(*it)).is_some() { "[^" } else { "[" };
+                expression += if chars.next_if(|it| *it == '^').is_some() { "[^" } else { "[" };
             }
             '*' if chars.next_if_eq(&'*').is_some() => {
                 chars.next_if_eq(&'/');
@@ -130,6 +138,7 @@ mod tests {
             ("a**c", "ac", "abc"),
             ("/a/../b/", "b/c", "a/b"),
             ("[^a]b", "cb", "ab"),
+            ("[!a]b", "ab", "cb"),
             ("[a-c].(1)", "b.(1)", "d.(1)"),
             (r"\#a\ b", "#a b", "a b"),
             (r"\[id\]\*", "[id]*", "[id]a"),

@@ -14,7 +14,6 @@ pub(crate) mod python;
 pub(crate) mod script;
 pub(crate) mod script_tree;
 pub(crate) mod server;
-pub(crate) mod shell;
 pub(crate) mod spin;
 
 use std::path::{Component, Path, PathBuf};

@@ -1,7 +1,5 @@
 //! A `Procfile`: lines of `NAME: COMMAND`, and comments that start with `#`.
 
-use super::shell::is_unusual_space;
-
 pub(crate) const PROCFILE: &str = "Procfile";
 /// A stack's name is added to it, and the result is a label in DNS.
 const NAME_CHARS_MAX: usize = 40;
@@ -42,6 +40,12 @@ pub(crate) fn parse(text: &str) -> Vec<Line> {
     let mut lines = Vec::from_iter(lines);
     lines.reverse();
     lines
+}
+
+/// Whether it looks like a space or like nothing, although a shell takes it for part of a word.
+pub(super) fn is_unusual_space(character: char) -> bool {
+    (character.is_whitespace() && !character.is_ascii())
+        || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}')
 }
 
 /// Trims a line, and corrects the spaces that come with text from a web page or a word processor.

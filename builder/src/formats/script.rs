@@ -1,7 +1,6 @@
 //! Splits a shell script into statements, and replaces variables as a shell and a Dockerfile do.
 //!
-//! Any text is accepted, so that the part of a script that is not understood can be named and passed
-//! over. A shell's full grammar would refuse the whole file.
+//! Any text is accepted, so that a script's programs can be listed although a part is not understood.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -21,7 +20,7 @@ const OPERATORS: &str = ";&|()<>";
 /// Each is a statement by itself.
 const KEYWORDS: [&str; 10] = ["if", "in", "then", "elif", "else", "while", "until", "do", "{", "!"];
 /// Bounds a variable that doubles itself in each line.
-const VALUE_BYTES_MAX: usize = 128 << 10;
+pub(crate) const VALUE_BYTES_MAX: usize = 128 << 10;
 /// A pattern is tried on each part of a value.
 const MATCHED_BYTES_MAX: usize = 1024;
 /// Bounds the nesting of `${A:-${B}}`.
@@ -38,6 +37,34 @@ pub(crate) struct Statement {
     pub(crate) files: Vec<(String, bool)>,
     /// The text of its here-documents.
     pub(crate) input: Option<String>,
+}
+
+/// An argument of a program.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Word {
+    /// Without its quotes.
+    pub(crate) text: String,
+    /// A shell would replace part of it: a variable, a command's output or a pattern.
+    pub(crate) is_expanded: bool,
+}
+
+impl Word {
+    pub(crate) fn fixed(text: String) -> Self {
+        Self { text, is_expanded: false }
+    }
+
+    pub(crate) fn known(&self) -> Option<&str> {
+        (!self.is_expanded).then_some(&self.text)
+    }
+
+    /// As a script would have it.
+    pub(crate) fn quoted(&self) -> String {
+        match self.is_expanded {
+            true if self.text.contains('$') => format!("\"{}\"", self.text),
+            true => self.text.clone(),
+            false => format!("'{}'", self.text.replace('\'', r"'\''")),
+        }
+    }
 }
 
 /// A part of a word that can have an effect besides its value.
@@ -153,9 +180,8 @@ impl Lexer {
             word_length(after, OPERATORS)
         };
         let target = &after[..length];
-        let is_stream = matches!(target, "" | "-")
-            || target.parse::<u8>().is_ok()
-            || (target.starts_with("/dev/") && !target.starts_with("/dev/tcp/"));
+        let is_stream = rest[..rest.len() - after.len()].contains('&')
+            || ["", "/dev/null", "/dev/stdout", "/dev/stderr"].contains(&target);
         if rest.starts_with("<<") {
             self.next.input = Some(String::new());
             let document =
@@ -296,16 +322,29 @@ pub(crate) fn value(word: &str, variables: &Variables) -> Option<String> {
 
 /// The arguments that a word becomes.
 pub(crate) fn fields(word: &str, variables: &Variables) -> Option<Vec<String>> {
-    let (text, may_be_empty) = (expand(word, variables, Form::Fields)?, word.contains(['"', '\'']));
-    let keeps_empty = may_be_empty && !(word.contains('@') && text.is_empty());
-    let all = text.split(SEPARATOR).filter(|it| !it.is_empty() || keeps_empty);
-    Some(all.map(str::to_owned).collect())
+    let text = expand(word, variables, Form::Fields)?;
+    let all = Vec::from_iter(text.split(SEPARATOR).map(str::to_owned));
+    match word {
+        "\"$@\"" | "\"${@}\"" if variables.get("#").is_some_and(|it| it == "0") => Some(Vec::new()),
+        "\"$@\"" | "\"${@}\"" => Some(all),
+        _ if !word.contains(['"', '\'']) => {
+            Some(all.into_iter().filter(|it| !it.is_empty()).collect())
+        }
+        // The text no longer shows which of its empty fields had quotes.
+        _ if all.len() > 1 || word.contains('@') => {
+            Some(all).filter(|it| !it.contains(&String::new()))
+        }
+        _ => Some(all),
+    }
 }
 
 /// The same, but `None` if a shell would also replace a file name pattern, braces or `~`.
 pub(crate) fn arguments(word: &str, variables: &Variables) -> Option<Vec<String>> {
     let bare = expand(word, variables, Form::Unquoted)?;
-    fields(word, variables).filter(|_| !bare.contains(['*', '?', '[', '{', '~']))
+    let has_class = bare.contains('[') && bare.contains(']') && !bare.contains("[:");
+    let has_braces = bare.contains('{') && (bare.contains(',') || bare.contains(".."));
+    let is_replaced = bare.contains(['*', '?']) || bare.starts_with('~') || has_class || has_braces;
+    fields(word, variables).filter(|_| !is_replaced)
 }
 
 /// The word as a pattern of `case`, in which quoted characters stand for themselves.
@@ -382,7 +421,7 @@ fn expand(word: &str, variables: &Variables, form: Form) -> Option<String> {
             text.extend((form == Form::Pattern).then(|| glob::Pattern::escape(&quoted)));
         }
     }
-    Some(text)
+    quote.is_none().then_some(text)
 }
 
 /// A Dockerfile has no arguments or other special parameters.
@@ -434,19 +473,30 @@ fn parameter(
         .filter(|it| !it.is_empty() || !modifier.starts_with(':'))
         .map(|it| if name == "*" { it.replace(SEPARATOR, " ") } else { it.clone() });
     let (operator, word) = modifier.trim_start_matches(':').split_at_checked(1).unwrap_or_default();
-    let operand = |word: &str| match is_quoted && is_shell(variables) && word.contains('\'') {
-        true if word.contains('"') => None,
-        true => substitute(word, variables),
-        false => value(word, variables),
+    // In a shell, the meaning of these depends on the quotes around the expansion.
+    let operand = |word: &str| match is_shell(variables) && word.contains(['\'', '"', '\\']) {
+        true if !is_quoted || word.contains(['\'', '\\']) => None,
+        _ => value(word, variables),
     };
     match operator {
         _ if word.matches('{').count() > DEFAULTS_MAX => None,
-        "" => Some(set.unwrap_or_default()),
+        "" if modifier.is_empty() => Some(set.unwrap_or_default()),
         "-" | "=" => set.or_else(|| operand(word)),
         "+" => operand(if set.is_some() { word } else { "" }),
         "?" => set,
-        "," if word == "," => Some(set.unwrap_or_default().to_lowercase()),
-        "#" | "%" => trimmed(&set.unwrap_or_default(), operator, &value(word, variables)?),
+        "/" if !is_shell(variables) && !word.contains(['*', '?', '\\']) => {
+            let (old, new) = word.trim_start_matches('/').split_once('/')?;
+            let (text, new) = (set.unwrap_or_default(), value(new, variables)?);
+            let count = if word.starts_with('/') {
+                text.len().min(VALUE_BYTES_MAX / new.len().max(1) + 1)
+            } else {
+                1
+            };
+            Some(text.replacen(&value(old, variables)?, &new, count))
+        }
+        "#" | "%" if !modifier.starts_with(':') && !word.contains(['"', '\'', '\\']) => {
+            trimmed(&set.unwrap_or_default(), operator, &value(word, variables)?)
+        }
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::script::{self, Statement};
 
 /// Bounds the recursion of the parser, and of all that walks its result.
-const NESTING_MAX: usize = 24;
+pub(crate) const NESTING_MAX: usize = 24;
 const ENDS: [&str; 10] = ["then", "elif", "else", "fi", "do", "done", "esac", "}", ")", ";;"];
 
 pub(crate) enum Node {
@@ -34,11 +34,10 @@ pub(crate) struct Loop {
     pub(crate) condition: Node,
     pub(crate) body: Node,
     pub(crate) sleeps: bool,
-    /// It has a round for each line or option.
-    pub(crate) reads: bool,
 }
 
-pub(crate) fn parse(text: &str) -> Node {
+/// `None` past [`NESTING_MAX`].
+pub(crate) fn parse(text: &str) -> Option<Node> {
     let mut parser = Parser { all: script::statements(text), at: 0, depth: 0 };
     let mut nodes = Vec::new();
     while let Some(line) = parser.all.get(parser.at).map(|it| it.line) {
@@ -48,7 +47,7 @@ pub(crate) fn parse(text: &str) -> Node {
         };
         nodes.push(node);
     }
-    Node::Sequence(nodes)
+    (parser.depth < NESTING_MAX).then_some(Node::Sequence(nodes))
 }
 
 struct Parser {
@@ -118,8 +117,7 @@ impl Parser {
                 let (condition, body) = (self.until("do")?, self.until("done")?);
                 let sleeps =
                     self.all[start..self.at].iter().any(|it| it.words[0].ends_with("sleep"));
-                let reads = self.all[start].words.iter().any(|it| it == "read" || it == "getopts");
-                Node::Loop(Box::new(Loop { head, condition, body, sleeps, reads }))
+                Node::Loop(Box::new(Loop { head, condition, body, sleeps }))
             }
             word if ENDS.contains(&word) || ["!", ";&"].contains(&word) => return None,
             _ => Node::Simple(head),

@@ -192,7 +192,7 @@ pub(super) fn program(facts: &Facts, step: &Step) -> Option<Result<Program, Stri
         ("yarn" | "pnpm", [_, ..]) => return direct_program(facts, &after(1)),
         _ => return direct_program(facts, step),
     };
-    let inner = launch::unwrapped(after(length));
+    let inner = super::follow::unwrapped(after(length));
     let is_code = file.ends_with("js") || file.ends_with(".json");
     if is_code || inner.words.is_empty() || inner.variables.len() > step.variables.len() {
         return None;

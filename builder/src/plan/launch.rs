@@ -1,25 +1,19 @@
 //! Follows a command line of a Procfile or of `package.json` to the programs that it starts.
 
-use super::dockerfile::shell::is_routine;
+use std::path::Path;
+
+use super::follow::{self, Command, World, is_routine};
 use super::javascript::Options;
 use super::kind::App;
 use super::{javascript, python_command};
+use crate::diagnostics::Origin;
 use crate::facts::Facts;
 use crate::formats::normalized;
-use crate::formats::package::PACKAGE;
-use crate::formats::shell::{self, Word};
+use crate::formats::script::Word;
 
-/// Scripts can call each other, and themselves.
-const COMMANDS_MAX: usize = 64;
-const SHELLS: [&str; 3] = ["sh", "bash", "dash"];
-/// A line runs these only for their status, which decides whether its later steps run.
-const CONDITIONS: [&str; 10] =
-    ["!", "[", "[[", "cmp", "diff", "exit", "false", "grep", "if", "test"];
 /// Django's commands that usually precede a migration.
 const PREPARATIONS: [&str; 4] =
     ["collectstatic", "compilemessages", "makemigrations", "wait_for_db"];
-const PACKAGE_MANAGERS: [&str; 4] = ["npm", "pnpm", "yarn", "bun"];
-const PYTHON_MANAGERS: [&str; 4] = ["poetry", "pipenv", "uv", "pdm"];
 
 /// One program with its arguments, without the commands that only lead to it.
 #[derive(Clone, Default)]
@@ -87,7 +81,7 @@ impl Step {
 
 /// The server that `line` starts in `directory`, or why it is not understood.
 pub(super) fn server(facts: &Facts, directory: &str, line: &str) -> Result<Server, String> {
-    let followed = steps(facts, directory, line).and_then(|steps| last_server(facts, &steps));
+    let followed = commands(facts, directory, line).and_then(|all| last_server(facts, &all));
     followed.or_else(|reason| {
         let python = || python_command::mentioned_app(facts, directory, line).map(App::Python);
         let script = || javascript::mentioned_file(facts, line).map(App::JavaScript);
@@ -96,13 +90,13 @@ pub(super) fn server(facts: &Facts, directory: &str, line: &str) -> Result<Serve
     })
 }
 
-fn last_server(facts: &Facts, steps: &[Step]) -> Result<Server, String> {
+fn last_server(facts: &Facts, all: &[Command]) -> Result<Server, String> {
     // An earlier step that looks like a server is a migration or a build.
-    let Some(at) = steps.iter().rposition(|step| !has_no_effect(step) && !step.is_afterwards)
+    let Some(at) = all.iter().rposition(|it| !has_no_effect(&it.step) && !it.step.is_afterwards)
     else {
         return Err("it starts no program".to_owned());
     };
-    let step = &steps[at];
+    let step = &all[at].step;
     let served = |step: &Step| {
         javascript::served(facts, step).or_else(|| python_command::served(facts, step))
     };
@@ -122,14 +116,13 @@ fn last_server(facts: &Facts, steps: &[Step]) -> Result<Server, String> {
     server.unused.extend(unused);
     let build = facts.package.script("build").and_then(|it| self::steps(facts, "", it).ok());
     let is_built = |step: &Step| build.iter().flatten().any(|it| it.texts() == step.texts());
-    let (mut follows_condition, mut follows_unknown) = (false, false);
-    for step in &steps[..at] {
-        follows_condition |= CONDITIONS.contains(&step.program());
+    let mut follows_unknown = false;
+    for Command { step, is_certain, .. } in &all[..at] {
         follows_unknown &= step.is_chained;
         if has_no_effect(step) || is_built(step) {
             continue;
         }
-        if follows_condition || (follows_unknown && python_command::is_migration(step)) {
+        if !is_certain || (follows_unknown && python_command::is_migration(step)) {
             server.skipped.push(format!("`{}`", step.shown()));
         } else {
             server.earlier.push(step.clone());
@@ -150,119 +143,35 @@ fn is_preparation(step: &Step) -> bool {
 
 /// Skep compiles TypeScript itself.
 pub(super) fn has_no_effect(step: &Step) -> bool {
-    ["echo", "true", ":", "set", "tsc"].contains(&step.program())
+    step.program() == "tsc"
 }
 
 /// The programs that `line` runs one after another, or why it needs a shell.
 pub(super) fn steps(facts: &Facts, directory: &str, line: &str) -> Result<Vec<Step>, String> {
-    let mut walk = Walk { facts, steps: Vec::new(), commands_left: COMMANDS_MAX };
-    walk.line(Step { directory: directory.to_owned(), ..Step::default() }, line, &[])?;
-    Ok(walk.steps)
+    let step = |it: Command| match it.is_certain {
+        true => Ok(it.step),
+        false => Err(format!("the condition of `{}` needs a shell", it.step.shown())),
+    };
+    commands(facts, directory, line)?.into_iter().map(step).collect()
 }
 
-struct Walk<'a> {
-    facts: &'a Facts,
-    steps: Vec<Step>,
-    commands_left: usize,
-}
-
-impl Walk<'_> {
-    /// `shell` has the directory and the exported variables. The last command gets the `arguments`.
-    fn line(&mut self, mut shell: Step, line: &str, arguments: &[Word]) -> Result<(), String> {
-        let mut commands = shell::parse(line)?;
-        commands.last_mut().into_iter().for_each(|last| last.words.extend_from_slice(arguments));
-        for shell::Command { words, is_chained } in commands {
-            self.commands_left =
-                self.commands_left.checked_sub(1).ok_or("it runs too many scripts")?;
-            let is_chained = is_chained || shell.is_chained;
-            let step = unwrapped(Step { words, is_chained, ..shell.clone() });
-            match step.texts().as_slice() {
-                [] => shell.variables = step.variables,
-                ["cd", path] => shell.directory = subdirectory(self.facts, &shell.directory, path)?,
-                [_, "-c" | "-ec" | "-lc", inner] if SHELLS.contains(&step.program()) => {
-                    self.line(step.clone(), inner, &[])?;
-                }
-                _ => self.program(step)?,
-            }
-        }
-        Ok(())
+fn commands(facts: &Facts, directory: &str, line: &str) -> Result<Vec<Command>, String> {
+    let root = Path::new(super::dockerfile::HOME);
+    let world = World {
+        directory: &normalized(&root.join(directory)),
+        environment: None,
+        scripts: &|_| None,
+        package: Some((facts, root)),
+        build: None,
+        has_bash: true,
+    };
+    let words = ["sh", "-c", line].map(str::to_owned);
+    let mut reading = follow::read(&words, &Origin::Default, world).map_err(|it| it.message)?;
+    reading.obstacle.map_or(Ok(()), Err)?;
+    for Command { step, directory, .. } in &mut reading.commands {
+        step.directory = subdirectory(facts, "", &directory.to_string_lossy())?;
     }
-
-    fn program(&mut self, step: Step) -> Result<(), String> {
-        let package = &self.facts.package;
-        let is_filler =
-            |word: &&Word| ["run", "run-script", "--run", "-s", "--silent"].contains(&&*word.text);
-        let mut rest = step.words[1..].iter().skip_while(is_filler);
-        let runs_scripts = PACKAGE_MANAGERS.contains(&step.program())
-            || step.texts().starts_with(&["node", "--run"]);
-        let Some(name) = rest.next().map(|word| word.text.as_str()).filter(|_| runs_scripts) else {
-            self.steps.push(step);
-            return Ok(());
-        };
-        if !step.directory.is_empty() && self.facts.has(format!("{}{PACKAGE}", step.directory)) {
-            return Err(format!(
-                "{} is a project of its own; make it the build context",
-                step.directory
-            ));
-        }
-        let default =
-            (name == "start" && self.facts.has_file("server.js")).then_some("node server.js");
-        let Some(script) = package.script(name).or(default) else {
-            self.steps.push(step);
-            return Ok(());
-        };
-        let arguments = script_arguments(step.program(), &Vec::from_iter(rest.cloned()))?;
-        let shell = Step { directory: String::new(), ..step.clone() };
-        if let Some(before) = package.script(&format!("pre{name}")) {
-            self.line(shell.clone(), before, &[])?;
-        }
-        self.line(shell.clone(), script, &arguments)?;
-        match package.script(&format!("post{name}")) {
-            Some(after) => self.line(Step { is_afterwards: true, ..shell }, after, &[]),
-            None => Ok(()),
-        }
-    }
-}
-
-/// The words after a script's name that reach the script. npm keeps the options before `--`.
-fn script_arguments(manager: &str, words: &[Word]) -> Result<Vec<Word>, String> {
-    let end = words.iter().position(|word| word.text == "--").unwrap_or(words.len());
-    let (mut own, rest) = (words[..end].to_vec(), words.get(end + 1..).unwrap_or_default());
-    if manager == "npm" {
-        own.retain(|word| !["-s", "--silent", "--if-present"].contains(&word.text.as_str()));
-        if let Some(option) = own.iter().find(|word| word.text.starts_with('-')) {
-            let name = option_names([option.text.as_str()]).concat();
-            return Err(format!("Skep does not follow npm's option `{name}`"));
-        }
-    }
-    Ok([&own, rest].concat())
-}
-
-/// Removes assignments, and programs that only start the next word.
-pub(super) fn unwrapped(mut step: Step) -> Step {
-    loop {
-        let length = match step.texts().as_slice() {
-            ["npx", "-y" | "--yes", ..] | ["pnpm" | "yarn" | "npm", "exec", ..] => 2,
-            [manager, "run", ..] if PYTHON_MANAGERS.contains(manager) => 2,
-            [
-                "exec" | "export" | "env" | "/usr/bin/env" | "cross-env" | "npx" | "bunx" | "--",
-                ..,
-            ] => 1,
-            // Options of `uv run`, which concern only the installation.
-            ["--frozen" | "--locked" | "--no-dev" | "--no-sync", ..] => 1,
-            [first, ..] => {
-                let is_name =
-                    |it: &str| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
-                let assigned = first.split_once('=').filter(|it| !it.0.is_empty() && is_name(it.0));
-                let Some((name, value)) = assigned else { return step };
-                let value = Word { text: value.to_owned(), ..step.words[0] };
-                step.variables.push((name.to_owned(), value));
-                1
-            }
-            [] => return step,
-        };
-        step.words.drain(..length);
-    }
+    Ok(reading.commands)
 }
 
 /// `path` below `directory`, in the form of [`Step::directory`].

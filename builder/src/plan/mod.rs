@@ -10,6 +10,7 @@ pub(crate) mod component;
 pub(crate) mod dockerfile;
 pub(crate) mod env_templates;
 pub(crate) mod files;
+pub(crate) mod follow;
 mod framework;
 mod guesses;
 mod install_scripts;
@@ -211,7 +212,12 @@ fn javascript_app(
         it.launch.variables.get("NODE_ENV").is_none_or(|mode| !mode.starts_with("prod"))
     });
     let words = scripts.values().flatten().chain([&entry]);
-    let dependencies = tools::dependencies(facts, words, is_development);
+    let dependencies = tools::dependencies(
+        facts,
+        words,
+        is_development,
+        start.is_some_and(|it| it.has_development),
+    );
     env_templates::warn(facts, &entry, project.request.private, report);
     let mut options = processes.options;
     options.generators.extend(start.into_iter().flat_map(|start| start.generators.clone()));

@@ -8,7 +8,7 @@ use super::{python_program, requirements};
 use crate::facts::Facts;
 
 /// Skep takes their place. Their first plain argument is the app.
-const SERVERS: [&str; 6] =
+pub(super) const SERVERS: [&str; 6] =
     ["daphne", "granian", "gunicorn", "hypercorn", "uvicorn", "waitress-serve"];
 /// Programs and Django commands that need child processes or parallel threads.
 const NEED_THREADS: [&str; 9] = [

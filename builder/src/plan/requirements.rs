@@ -10,6 +10,8 @@ use crate::formats::document::Document;
 
 /// What a Dockerfile installs with pip, unless that is requirements.txt.
 pub(super) const OF_DOCKERFILE: &str = "Dockerfile.requirements.txt";
+/// The groups and extras that a Dockerfile installs with another tool, for `groups.py`.
+pub(crate) const GROUPS: &str = "Dockerfile.groups.txt";
 /// The first that declares dependencies is used.
 const MANIFESTS: [&str; 18] = [
     OF_DOCKERFILE,

@@ -4,6 +4,7 @@
 
 use serde_json::{Value, json};
 
+use super::follow::is_among;
 use super::launch::{self, Step};
 use crate::diagnostics::Effect;
 use crate::facts::Facts;
@@ -49,6 +50,11 @@ const GENERATORS: [(&str, &str); 10] = [
 /// Another package loads each of these by a name in the app's settings, so no import shows the need.
 const PLUGINS: &str = "better-sqlite3 db-migrate-mysql db-migrate-pg ejs hbs mariadb mysql mysql2 pg \
     pg-hstore pino-pretty pug sqlite3 tedious";
+/// A package with one of these in its name tests, checks or compiles code, which no task does.
+const DEVELOPER_TOOLS: &str = "ava babel biomejs c8 chai cli commitlint concurrently cypress electron eslint \
+    esbuild grunt gulp husky jasmine jest karma lint loader mocha next nodemon nx nyc playwright postcss \
+    prettier prisma puppeteer rimraf rollup sass schematics sinon standard storybook stylelint supertest swc \
+    tailwindcss tap testing ts tsup tsx turbo types typescript vite vitest webpack wrangler xo";
 
 /// The project's package with this program, if a task can run it.
 pub(super) fn package_of(facts: &Facts, file: &str) -> Option<&'static str> {
@@ -101,11 +107,16 @@ pub(super) fn dependencies<'a>(
     facts: &Facts,
     words: impl Iterator<Item = &'a String>,
     is_development: bool,
+    has_development: bool,
 ) -> Vec<String> {
     let listed = facts.package.dependencies().chain(facts.package.optional_dependencies());
     let mut all = Vec::from_iter(listed.map(|it| it.0.to_owned()));
     let plugins = PLUGINS.split_whitespace().filter(|it| is_development && facts.package.lists(it));
-    for name in words.filter_map(|word| package_of(facts, word)).chain(plugins) {
+    let is_tool =
+        |name: &str| name.split(['@', '/', '-', '.']).any(|it| is_among(DEVELOPER_TOOLS, it));
+    let others = facts.package.build_dependencies().map(|it| it.0);
+    let others = others.filter(|name| has_development && !is_tool(name));
+    for name in words.filter_map(|word| package_of(facts, word)).chain(plugins).chain(others) {
         if !all.iter().any(|it| it == name) {
             all.push(name.to_owned());
         }

@@ -54,9 +54,21 @@ impl<'a> Job<'a> {
         let arguments = self.variables.iter().filter_map(|(name, value)| {
             Some((name.clone(), value.clone().or_else(|| std::env::var(name).ok())?))
         });
-        let text = |path: &Path| Some(decode(&read(&facts.root.join(path)).ok()?));
-        let mut context =
-            Context { name, files: BTreeMap::new(), arguments: arguments.collect(), read: &text };
+        let text = |path: &Path| {
+            self.files.add_inputs([self.context.join(path)]);
+            Some(decode(&read(&facts.root.join(path)).ok()?))
+        };
+        let exists = |path: &Path| {
+            let is_kept = facts.dockerignore.as_ref().is_ok_and(|it| it.ignoring(path).is_none());
+            is_kept && facts.root.join(path).symlink_metadata().is_ok()
+        };
+        let mut context = Context {
+            name,
+            files: BTreeMap::new(),
+            arguments: arguments.collect(),
+            read: &text,
+            exists: &exists,
+        };
         let listed = files::of_context(facts, self.request(&surveyed), &mut own)
             .map(|all| context.files = all);
         if has_file {
@@ -83,7 +95,7 @@ impl<'a> Job<'a> {
         let Some((layout, service)) = layout.zip(service) else { return Ok(None) };
         let start = start::decide(&context, &layout, facts, service, report)?;
         let (directory, variables) = (self.context.to_owned(), self.variables.clone());
-        Ok(Some(Prepared { layout, start, directory, variables, trees: None }))
+        Ok(Some(Prepared { layout, start, directory, variables, stages: None }))
     }
 
     /// Fails unless the project may be built without its Dockerfile, for the cause in `error`.
@@ -170,7 +182,7 @@ impl<'a> Job<'a> {
         Ok(surveyed)
     }
 
-    fn instructions(&self, name: &str) -> Result<Vec<dockerfile::Instruction>> {
+    pub(super) fn instructions(&self, name: &str) -> Result<Vec<dockerfile::Instruction>> {
         match self.docker.file {
             inline if inline.contains('\n') => dockerfile::parse(name, inline),
             _ => dockerfile::parse(name, &decode(&read(&self.context.join(name))?)),

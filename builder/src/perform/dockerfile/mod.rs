@@ -1,6 +1,7 @@
 //! Lays out the files that a Dockerfile copies, and builds the project among them.
 
 mod choice;
+mod scripts;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -11,18 +12,18 @@ use serde_json::Value;
 use skep_images::SourceImage;
 use tempfile::TempDir;
 
+pub(super) use self::scripts::LastStage;
+use self::scripts::Stages;
 use self::tree::Trees;
 use super::interpreted::cache::{Access, Lock};
 use super::tools::write;
-use super::{Artifact, BuildFiles, Job, archive, npm};
+use super::{Artifact, BuildFiles, Job, archive};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
 use crate::formats::dockerfile::DOCKERFILE;
-use crate::formats::names::DOCKERIGNORE;
-use crate::plan::dockerfile::files::{Context, Source};
+use crate::plan::dockerfile::files::{self, Context, Source};
 use crate::plan::dockerfile::start::{self, Invocation, Launch, Start};
 use crate::plan::dockerfile::{Base, Layout, Output, for_tools};
-use crate::plan::packages::{Needs, Packages};
 use crate::plan::scope;
 
 /// The tree of the image's own stage.
@@ -38,6 +39,8 @@ pub struct Docker<'a> {
     pub(super) placement: Option<&'a Placement>,
     /// Those of the build script.
     pub(super) arguments: &'a [String],
+    /// For an app whose own script runs in that build.
+    pub(super) last_stage: Option<&'a LastStage<'a>>,
 }
 
 impl<'a> Docker<'a> {
@@ -69,7 +72,7 @@ pub(super) struct Prepared {
     directory: PathBuf,
     variables: BTreeMap<String, Option<String>>,
     /// `None` without a Dockerfile.
-    trees: Option<Trees>,
+    stages: Option<Stages>,
 }
 
 impl Job<'_> {
@@ -97,12 +100,13 @@ impl Job<'_> {
         &self,
         context: &Context<'_>,
         facts: &Facts,
-        mut layout: Layout,
+        layout: Layout,
         report: &mut Report,
     ) -> Result<Prepared> {
         let owner = self.tree_owner();
         let trees = Trees::lock(&facts.root, &format!("{}\0{owner}", context.name), self.note)?;
-        let scripts = layout.outputs.iter().flat_map(|output| output.script.files.values());
+        let stages = Stages::new(trees, context, facts, self.instructions(context.name)?);
+        let scripts = layout.pending.iter().flat_map(|script| script.files.values());
         self.files.add_inputs(layout.files.values().chain(scripts).filter_map(
             |source| match source {
                 Source::File(path) => Some(self.context.join(path)),
@@ -112,18 +116,8 @@ impl Job<'_> {
         let (mut variables, mut staged) = (self.variables.clone(), None);
         let mut directory = PathBuf::from_iter(self.context.join(&layout.target.0).components());
         if layout.base != Base::Compiled {
-            // The context's rules have chosen these files, including any key that they name.
-            let keys = layout
-                .files
-                .iter()
-                .filter(|it| matches!(it.1, Source::File(path) if facts.is_key(path)));
-            let keys = keys.filter_map(|it| {
-                Some(format!("\n!{}", it.0.strip_prefix(&layout.root).ok()?.display()))
-            });
-            let rules = format!("!**{}", String::from_iter(keys));
-            layout.files.insert(layout.root.join(DOCKERIGNORE), Source::Text(rules));
-            trees.update(IMAGE, &layout.files)?;
-            directory = trees.path(IMAGE, &layout.root);
+            stages.write_image(&layout, layout.files.clone())?;
+            directory = stages.trees.path(IMAGE, &layout.root);
             staged = Some(Facts::read(&directory, Purpose::Build, &scope::of_project(DOCKERFILE))?);
             variables.extend(for_tools(&layout.build_variables(self.docker.service)));
         }
@@ -139,7 +133,7 @@ impl Job<'_> {
             );
             report.warn(&Origin::file(context.name), text);
         }
-        Ok(Prepared { layout, start, directory, variables, trees: Some(trees) })
+        Ok(Prepared { layout, start, directory, variables, stages: Some(stages) })
     }
 }
 
@@ -150,7 +144,7 @@ impl Prepared {
             context: &self.directory,
             target: &self.layout.target.1,
             variables: &self.variables,
-            files: if self.trees.is_some() && self.layout.base != Base::Compiled {
+            files: if self.stages.is_some() && self.layout.base != Base::Compiled {
                 files
             } else {
                 outer.files
@@ -170,7 +164,7 @@ impl Prepared {
 
     /// Names the image's directory instead of its copy in the cache.
     fn located(&self, error: Error) -> Error {
-        let Some(trees) = &self.trees else { return error };
+        let Some(Stages { trees, .. }) = &self.stages else { return error };
         let root = trees.path(IMAGE, Path::new("/")).display().to_string();
         Error { message: error.message.replace(&root, "the Dockerfile's "), ..error }
     }
@@ -201,12 +195,15 @@ impl Prepared {
         let interpreters = outer.files.interpreters.clone();
         let (layout, files) = (&self.layout, BuildFiles { interpreters, ..BuildFiles::default() });
         let mut job = self.job(outer, &files);
-        let Some(trees) = &self.trees else { return Box::pin(job.run_project()).await };
-        let outside = Arc::new(TempDir::with_prefix("skep-build-")?);
-        tree::write(outer.context, &layout.outside(), outside.path())?;
-        Box::pin(self.add_outputs(&Job { files: &files, ..job }, trees, outside.path())).await?;
+        let Some(stages) = &self.stages else { return Box::pin(job.run_project()).await };
+        let (outside, trees) = (Arc::new(TempDir::with_prefix("skep-build-")?), &stages.trees);
+        let own = Job { files: &files, ..job };
+        let last = Box::pin(stages.run_scripts(outer, &own, layout, outside.path())).await?;
+        job.docker.last_stage = Some(&last).filter(|_| layout.script.is_some());
         if let Base::Site(_) = layout.base {
-            self.check_pages(Path::new(""))?;
+            let pages =
+                files::below(&last.files, &layout.root).filter(|it| *it.1 != Source::Directory);
+            Vec::from_iter(pages).iter().try_for_each(|it| layout.path_rules.check(it.0))?;
         }
         let process = layout.process(&self.start, outer.docker.service);
         let older_python = layout.older_python();
@@ -220,77 +217,5 @@ impl Prepared {
             }
             artifact => Ok(artifact),
         }
-    }
-
-    /// Fails if the server would withhold a file in this directory of the built site.
-    fn check_pages(&self, directory: &Path) -> Result<()> {
-        for entry in self.directory.join(directory).read_dir()? {
-            let entry = entry?;
-            let path = directory.join(entry.file_name());
-            match entry.file_type()?.is_dir() {
-                true => self.check_pages(&path)?,
-                false => self.layout.path_rules.check(&path)?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs the scripts of other projects than the image's own, and copies their results.
-    async fn add_outputs(&self, job: &Job<'_>, trees: &Trees, outside: &Path) -> Result<()> {
-        let Layout { outputs, root, base, .. } = &self.layout;
-        let place = |to: &Path| match to.starts_with(root) && *base != Base::Compiled {
-            true => trees.path(IMAGE, to),
-            false => tree::within(outside, to),
-        };
-        for (index, output) in outputs.iter().enumerate() {
-            let Output { script, from, to, is_spread, .. } = output;
-            // Scripts that follow each other in one project share its tree.
-            let first = outputs.iter().position(|it| {
-                it.script.directory == script.directory && it.script.files == script.files
-            });
-            let name = format!("script-{}", first.unwrap_or(index));
-            let directory = trees.path(&name, &script.directory);
-            if !outputs[..index].iter().any(|it| std::rc::Rc::ptr_eq(&it.script, script)) {
-                trees.update(&name, &script.files)?;
-                let variables = for_tools(&script.variables);
-                let docker = Docker { arguments: &script.arguments, ..job.docker };
-                let job = Job { context: &directory, variables: &variables, docker, ..*job };
-                let facts = Facts::read(&directory, Purpose::Build, &scope::of_project(""))?;
-                let packages =
-                    job.reported(|report| Packages::checked(&facts, Needs::Build, report))?;
-                job.announce_as(&format!("the script `{}` ({})", script.name, script.origin));
-                npm::build(&job, &script.name, &packages).await?;
-            }
-            if outputs[index + 1..].iter().any(|it| {
-                it.is_whole() && it.from == *from && it.to == *to && it.script.files == script.files
-            }) {
-                continue;
-            }
-            trees.forget(IMAGE)?;
-            let top = trees.path(&name, Path::new("/"));
-            let has = |file: &Path| {
-                output.has(&Path::new("/").join(file.strip_prefix(&top).unwrap_or(file)))
-            };
-            let beside = trees.written_beside(&name, &script.files, &script.directory)?;
-            if *to == script.directory {
-                beside
-                    .iter()
-                    .try_for_each(|it| tree::copy(&trees.path(&name, it), &place(it), &has))?;
-            } else if let Some(first) = beside.first().filter(|_| !from.starts_with("..")) {
-                (job.note)(&format!(
-                    "Warning: {}: the image lacks what `{}` wrote outside its project, such as {}",
-                    script.origin,
-                    script.name,
-                    first.display()
-                ));
-            }
-            let copy = if *is_spread { tree::spread } else { tree::copy };
-            copy(&directory.join(from), &place(to), &has).map_err(|error| {
-                Error::io("copy", from, &error)
-                    .within(&script.origin)
-                    .hint(format!("check that the script `{}` writes it", script.name))
-            })?;
-        }
-        Ok(())
     }
 }

@@ -74,36 +74,37 @@ impl Trees {
         fs::write(&record, digest).map_err(|error| Error::io("write", &record, &error))
     }
 
-    /// The image paths of the files that a script in `own` has created or changed outside it.
-    pub(super) fn written_beside(
-        &self,
-        name: &str,
-        files: &Files,
-        own: &Path,
-    ) -> io::Result<Vec<PathBuf>> {
-        let (mut written, mut pending) = (Vec::new(), vec![PathBuf::from("/")]);
+    /// The files below `top` in the tree `name`, after a script has run among those that were `given`.
+    pub(super) fn list(&self, name: &str, top: &Path, given: &Files) -> io::Result<Files> {
+        let is_package = |path: &Path| path.iter().any(|name| name == PACKAGES);
+        let mut files = given.clone();
+        files.retain(|path, _| is_package(path) || !path.starts_with(top));
+        let mut pending = vec![top.to_owned()];
         while let Some(path) = pending.pop() {
             let file = self.path(name, &path);
             let kind = file.symlink_metadata()?;
-            if kind.is_dir() && path != own && !path.ends_with(PACKAGES) {
+            if kind.is_dir() && !is_package(&path) {
                 for entry in file.read_dir()? {
                     pending.push(path.join(entry?.file_name()));
                 }
+                files.insert(path, Source::Directory);
             } else if kind.is_file() {
-                let before = match files.get(&path) {
-                    Some(Source::File(from)) => Some(fs::read(self.context.join(from))?),
-                    Some(Source::Text(text)) => Some(text.clone().into_bytes()),
-                    _ => None,
+                let is_same = match given.get(&path) {
+                    Some(Source::File(from)) => {
+                        fs::read(self.context.join(from))? == fs::read(&file)?
+                    }
+                    Some(Source::Text(text)) => text.as_bytes() == fs::read(&file)?,
+                    _ => false,
                 };
-                written.extend((before != Some(fs::read(&file)?)).then_some(path));
+                let source = if is_same { given[&path].clone() } else { Source::File(file) };
+                files.insert(path, source);
             }
         }
-        written.sort();
-        Ok(written)
+        Ok(files)
     }
 
     /// Has the next update replace the tree.
-    pub(super) fn forget(&self, name: &str) -> Result<()> {
+    fn forget(&self, name: &str) -> Result<()> {
         skep_durable::remove_if_exists(&self.directory.join(format!("{name}.digest")))?;
         Ok(())
     }
@@ -123,7 +124,7 @@ fn prune(stages: &Path) {
     }
 }
 
-pub(super) fn within(root: &Path, path: &Path) -> PathBuf {
+fn within(root: &Path, path: &Path) -> PathBuf {
     root.components().chain(path.components().skip(1)).collect()
 }
 
@@ -144,29 +145,7 @@ pub(super) fn write(context: &Path, files: &Files, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Copies a script's output, without packages and links.
-pub(super) fn copy(from: &Path, to: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> io::Result<()> {
-    let kind = from.symlink_metadata()?;
-    if kind.is_file() && is_wanted(from) {
-        let to =
-            if to.is_dir() { to.join(from.file_name().unwrap_or_default()) } else { to.to_owned() };
-        fs::create_dir_all(to.with_file_name(""))?;
-        fs::copy(from, to)?;
-    } else if kind.is_dir() && !from.ends_with(PACKAGES) {
-        for entry in from.read_dir()? {
-            let name = entry?.file_name();
-            copy(&from.join(&name), &to.join(&name), is_wanted)?;
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn spread(from: &Path, to: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    from.read_dir()?.try_for_each(|entry| copy(&entry?.path(), to, is_wanted))
-}
-
-fn clear(directory: &Path) -> io::Result<()> {
+pub(super) fn clear(directory: &Path) -> io::Result<()> {
     for entry in directory.read_dir()? {
         let path = entry?.path();
         if !path.symlink_metadata()?.is_dir() {
@@ -201,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_new_and_changed_files_outside_the_scripts_project_are_found() -> io::Result<()> {
+    fn a_listing_refers_to_the_tree_only_for_new_and_changed_files() -> io::Result<()> {
         let cache = tempfile::tempdir()?;
         let (directory, context) = (cache.path().to_owned(), PathBuf::new());
         let trees = Trees { directory, context, _lock: tempfile::tempfile()? };
@@ -213,8 +192,10 @@ mod tests {
         for files in [&given, &written] {
             assert!(write(&trees.context, files, &cache.path().join("tree")).is_ok());
         }
-        let found = trees.written_beside("tree", &given, Path::new("/app/ui"))?;
-        assert_eq!(found, ["/app/changed", "/app/public/new"].map(PathBuf::from));
+        let mut found = trees.list("tree", Path::new("/"), &given)?;
+        assert_eq!(found[Path::new("/app/same")], Source::Text("old".to_owned()));
+        found.retain(|_, it| matches!(it, Source::File(_)));
+        assert!(found.keys().eq(written.keys()));
         Ok(())
     }
 }

@@ -196,6 +196,9 @@ pub(super) async fn javascript(
             npm::Built::of_sources(copy_sources(job, facts, &files)?, &app.entry)
         }
     };
+    if let Some(stage) = job.docker.last_stage {
+        stage.apply(job, &built)?;
+    }
     let mut installed = match &built.installed {
         Some(installed) => installed.clone(),
         None => Box::pin(npm::install_for_app(job, &app.packages, &cache)).await?,

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::diagnostics::{Error, Result};
 use crate::formats::{decode, normalized};
-use crate::plan::requirements::LOCKS;
+use crate::plan::requirements::{GROUPS, LOCKS};
 
 /// With these, pip and uv name an index, or a file that may.
 const INDEX_VARIABLES: [&str; 13] = [
@@ -37,8 +37,9 @@ pub(super) fn cache_key(project: &Path, manifest: Option<&str>, settings: &str) 
     if manifest.is_some() {
         hash.update(index_settings(project, |name| env::var_os(name)));
     }
-    let shared =
-        ["Pipfile", "pyproject.toml", "setup.cfg", "setup.py", "uv.toml"].into_iter().chain(LOCKS);
+    let shared = ["Pipfile", "pyproject.toml", "setup.cfg", "setup.py", "uv.toml", GROUPS]
+        .into_iter()
+        .chain(LOCKS);
     let mut pending: Vec<PathBuf> =
         manifest.into_iter().chain(shared).map(|name| project.join(name)).collect();
     // The project's own sources are in another layer.

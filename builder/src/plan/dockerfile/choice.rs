@@ -15,6 +15,8 @@ use super::start::Invocation;
 use super::{PROXY_HINT, SERVER_HINT};
 use crate::diagnostics::{Effect, Error, Report};
 use crate::facts::Facts;
+use crate::formats::dockerfile::INVALID_HINT;
+use crate::plan::follow::LIMIT_HINT;
 use crate::plan::kind::{self, Kind};
 use crate::plan::project::Project;
 use crate::plan::{Request, guesses};
@@ -71,6 +73,6 @@ pub(crate) fn is_project(facts: &Facts, target: &str) -> bool {
 pub(crate) fn is_final(error: &Error, file: &str) -> bool {
     match error.hint.as_deref() {
         Some(SERVER_HINT | PROXY_HINT) => !file.is_empty(),
-        hint => matches!(hint, Some(ACCESS_HINT | CANDIDATES_HINT)),
+        hint => matches!(hint, Some(ACCESS_HINT | CANDIDATES_HINT | INVALID_HINT | LIMIT_HINT)),
     }
 }

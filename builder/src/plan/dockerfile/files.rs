@@ -1,6 +1,6 @@
-//! The files of a stage, as references to those of the build context.
+//! The files of a stage, as references to those of the build context and to scripts' results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
@@ -14,12 +14,17 @@ use crate::plan::{self, Request};
 /// Package managers read these. Like env files, they reach a build but no image.
 const TOOL_SETTINGS: [&str; 3] = [".npmrc", ".yarnrc", ".yarnrc.yml"];
 
+/// The directories that the usual base images have, with all above them.
+const OF_BASE: &str = "/bin /etc/nginx/conf.d /home/node /mnt /opt /root /srv /tmp /usr/bin /usr/lib \
+    /usr/local/apache2/conf /usr/local/apache2/htdocs /usr/local/bin /usr/local/etc /usr/local/lib \
+    /usr/local/sbin /usr/local/src /usr/sbin /usr/share/nginx/html /usr/src /var/lib /var/log /var/tmp";
+
 /// By absolute path. A directory with files need not have an entry.
 pub(crate) type Files = BTreeMap<PathBuf, Source>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A path in the build context.
+    /// A path in the build context, or the absolute path of a file that a script has written.
     File(PathBuf),
     Text(String),
     Directory,
@@ -32,6 +37,8 @@ pub(crate) struct Context<'a> {
     pub(crate) arguments: Variables,
     /// The text of one of the `files`. Scripts and servers' settings can have any name.
     pub(crate) read: &'a dyn Fn(&Path) -> Option<String>,
+    /// Whether Docker would have a path of the context. Skep leaves out more.
+    pub(crate) exists: &'a dyn Fn(&Path) -> bool,
 }
 
 impl Context<'_> {
@@ -55,7 +62,18 @@ pub(crate) fn of_context(
     request: Request<'_>,
     report: &mut Report,
 ) -> Result<Files> {
-    let mut entries = plan::sources(facts, request, &[], report)?.entries;
+    let leaves = |path: &&Path| {
+        let target = facts.entry(path).and_then(|it| it.link.as_ref());
+        target
+            .is_some_and(|it| !it.starts_with(&facts.root) || facts.root.join(path).starts_with(it))
+    };
+    let links = Vec::from_iter(facts.paths().filter(leaves).map(|it| facts.root.join(it)));
+    for link in links.iter().filter_map(|it| it.strip_prefix(&facts.root).ok()) {
+        if facts.dockerignore.as_ref().is_ok_and(|rules| rules.ignoring(link).is_none()) {
+            report.note(format!("Leaving out {}, which links outside the project", link.display()));
+        }
+    }
+    let mut entries = plan::sources(facts, request, &links, report)?.entries;
     for path in facts.paths() {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if (names::is_env_file(&name) || TOOL_SETTINGS.contains(&&*name))
@@ -85,7 +103,7 @@ pub(super) fn is_file(files: &Files, path: &Path) -> bool {
 }
 
 /// The entries in `directory`, and its own, by their relative paths.
-pub(super) fn below<'a>(
+pub(crate) fn below<'a>(
     files: &'a Files,
     directory: &'a Path,
 ) -> impl Iterator<Item = (&'a Path, &'a Source)> {
@@ -98,56 +116,51 @@ pub(super) fn moved(files: &Files, from: &Path, to: &Path) -> Files {
     below(files, from).map(|(path, source)| (normalized(&to.join(path)), source.clone())).collect()
 }
 
+/// The existing paths that a pattern stands for. A shell's wildcards match no leading dot.
+pub(super) fn matching(files: &Files, path: &Path, is_shell: bool) -> BTreeSet<PathBuf> {
+    let text = path.to_string_lossy().replace("**", "*").replace("[^", "[!");
+    let is_plain = |it: &&Path| !it.to_string_lossy().contains(['*', '?', '[']);
+    let (Ok(pattern), Some(top), None) =
+        (Pattern::new(&text), path.ancestors().find(is_plain), below(files, path).next())
+    else {
+        return below(files, path).take(1).map(|_| path.to_owned()).collect();
+    };
+    let options = MatchOptions {
+        require_literal_separator: true,
+        require_literal_leading_dot: is_shell,
+        ..MatchOptions::new()
+    };
+    let depth = path.iter().count() - top.iter().count();
+    let all = below(files, top).map(|it| top.join(PathBuf::from_iter(it.0.iter().take(depth))));
+    BTreeSet::from_iter(all)
+        .into_iter()
+        .filter(|it| pattern.matches_path_with(it, options))
+        .collect()
+}
+
 /// The entries that `COPY from to` adds to `existing`. Of a directory, only the content is copied.
 pub(super) fn copied(files: &Files, from: &Path, to: &Path, existing: &Files) -> Files {
-    let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
-    let text = from.to_string_lossy().replace("**", "*").replace("[^", "[!");
-    let pattern = Pattern::new(&text).ok().filter(|_| text.contains(['*', '?', '[']));
-    let matches = match pattern.filter(|_| !files.contains_key(from)) {
-        Some(it) => files
-            .keys()
-            .map(PathBuf::as_path)
-            .filter(|path| it.matches_path_with(path, options))
-            .collect(),
-        None => vec![from],
-    };
+    let matches = matching(files, from, false);
     let is_into = matches.len() > 1 || is_directory(existing, to);
-    let copy = |path: &Path| match path.file_name().filter(|_| is_into && is_file(files, path)) {
+    let copy = |path: &PathBuf| match path.file_name().filter(|_| is_into && is_file(files, path)) {
         Some(name) => moved(files, path, &to.join(name)),
         None => moved(files, path, to),
     };
-    matches.into_iter().flat_map(copy).collect()
+    matches.iter().flat_map(copy).collect()
 }
 
 /// The same with `--parents`, which keeps the directories after any `/./` in `source`.
 pub(super) fn with_parents(files: &Files, source: &str, to: &Path) -> Option<Files> {
     let (root, top) = (Path::new("/"), source.split_once("/./").unwrap_or_default().0);
     let pattern = Pattern::new(absolute(root, source).to_str()?).ok()?;
+    let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
     let mut chosen = files.clone();
-    chosen.retain(|path, _| is_matched(&pattern, path));
+    chosen.retain(|path, _| path.ancestors().any(|part| pattern.matches_path_with(part, options)));
     Some(moved(&chosen, &absolute(root, top), to))
 }
 
-/// Whether the pattern matches the path or a directory above it.
-pub(super) fn is_matched(pattern: &Pattern, path: &Path) -> bool {
-    let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
-    path.ancestors().any(|part| pattern.matches_path_with(part, options))
-}
-
 pub(super) fn is_directory(files: &Files, path: &Path) -> bool {
-    let of_base = [
-        "/tmp",
-        "/opt",
-        "/srv",
-        "/home",
-        "/bin",
-        "/usr/bin",
-        "/usr/src",
-        "/usr/local/bin",
-        "/etc/nginx/conf.d",
-        "/usr/share/nginx/html",
-        "/usr/local/apache2/htdocs",
-    ];
-    of_base.iter().any(|it| Path::new(it).starts_with(path))
-        || (!is_file(files, path) && below(files, path).next().is_some())
+    !is_file(files, path)
+        && (below(files, path).next().is_some()
+            || OF_BASE.split_whitespace().any(|it| Path::new(it).starts_with(path)))
 }

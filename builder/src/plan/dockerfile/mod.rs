@@ -1,19 +1,18 @@
 //! Reads a Dockerfile as settings.
 //!
-//! `stage` works out which files of the context each stage would have, and where. This module finds
-//! the project among them. The build lays those files out in a directory, and builds that like any
-//! other project, with the entry point that `start` finds in the command.
+//! `stage` works out which files each stage has, and where. This module finds the project among them.
+//! The build runs each script in a directory with its stage's files, and reads the Dockerfile again with
+//! the results, so that later instructions apply to them. It builds the last stage like any other
+//! project, with the entry point that `start` finds in the command.
 
 pub(crate) mod choice;
 mod doubts;
-mod exclusion;
 pub(crate) mod files;
-mod health;
 mod native;
+mod packages;
 mod privacy;
 mod pyproject;
 mod run;
-pub(super) mod shell;
 mod site;
 mod stage;
 pub(crate) mod start;
@@ -30,12 +29,13 @@ use self::files::{Context, Files, Source};
 use self::privacy::PathRules;
 pub(crate) use self::privacy::check_fallback;
 use self::run::Installs;
-pub(crate) use self::run::{Output, Script};
+pub(crate) use self::run::{Output, Results, Script};
 pub(crate) use self::stage::Base;
 use self::stage::Stage;
 use self::start::Invocation;
-use super::requirements::{LOCKS, OF_DOCKERFILE};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use super::follow::is_among;
+use super::requirements::{GROUPS, LOCKS, OF_DOCKERFILE};
+use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::names;
 use crate::formats::package::PACKAGE;
@@ -50,6 +50,15 @@ const RESERVED: [&str; 7] = ["/deps", "/dev", "/proc", "/run", "/tmp", "/var/tmp
 /// These describe the container's own tools, and would mislead those of this machine.
 const TOOL_VARIABLES: &str = "PATH HOME USER SHELL TMPDIR NODE_ENV NODE_PATH LD_* NPM_* YARN_* PNPM_* \
     COREPACK_* XDG_* PIP_* UV_* POETRY_* PYTHONHOME VIRTUAL_ENV";
+
+const MAY_PUBLISH: Effect = Effect::risky(
+    "the site may publish the files that the line would delete",
+    "delete them with a plain `rm`, or in the build script",
+);
+const NO_PACKAGES: Effect = Effect::new(
+    "the app cannot import those packages",
+    "if it needs them, add them to the project's main dependencies",
+);
 
 const SERVER_HINT: &str = "run it outside Skep, and give the service `x-skep.external`";
 const PROXY_HINT: &str = "remove the service, and give those behind it `ports` or `x-skep.routes`";
@@ -71,6 +80,10 @@ pub(crate) struct Layout {
     pub(crate) origin: Origin,
     /// A site's built files must pass these.
     pub(crate) path_rules: PathRules,
+    /// The scripts that have to run, in order.
+    pub(crate) pending: Vec<Rc<Script>>,
+    /// The files that Skep adds to the stage's.
+    added: Files,
     stage: Stage,
 }
 
@@ -91,7 +104,8 @@ impl Layout {
         target: &str,
         report: &mut Report,
     ) -> Result<Self> {
-        let (stage, mut installs) = stage::read(context, instructions, target, report)?;
+        let (stage, mut installs) =
+            stage::read(context, instructions, target, &Results::new(), report)?;
         let origin = context.origin(stage.line);
         let Some(base) = stage.base else {
             let image = &stage.image;
@@ -110,9 +124,14 @@ impl Layout {
         if !idle.is_empty() {
             report.note(format!("{}: without effect in a task: {}", context.name, idle.join(", ")));
         }
+        for (origin, text) in &installs.removals {
+            let effect = if let Base::Site(_) = base { MAY_PUBLISH } else { run::NO_FILES };
+            report.unknown(origin, text, effect);
+        }
         let (files, outputs, root) =
             (stage.files.clone(), stage.outputs.clone(), stage.directory.clone());
         let mut layout = Self { files, outputs, root, origin, stage, ..Self::plain(base) };
+        let copied = layout.files.clone();
         match base {
             Base::Site(root) => layout.find_site(context, root, report)?,
             Base::Compiled => {
@@ -127,13 +146,47 @@ impl Layout {
                 layout.add_mounts(context, report);
                 layout.add_mounted_code(context, report);
                 layout.find_app(report)?;
-                match base {
-                    Base::Node => layout.take_script(report),
-                    _ => layout.add_requirements(context, &installs, report),
+                if base == Base::Python {
+                    layout.add_requirements(context, &installs, report);
                 }
             }
         }
+        layout.added.clone_from(&layout.files);
+        layout.added.retain(|path, source| copied.get(path) != Some(&*source));
+        if base == Base::Node {
+            layout.take_script();
+            let named = packages::with_named(context, &layout.files, &layout.root);
+            layout.added.extend(named.clone());
+            layout.files.extend(named);
+        }
+        layout.pending = installs.pending;
         Ok(layout)
+    }
+
+    /// The last stage's files and the scripts that remain, once some have these `results`.
+    pub(crate) fn with_results(
+        &self,
+        context: &Context<'_>,
+        (instructions, target): (&[Instruction], &str),
+        results: &Results,
+        report: &mut Report,
+    ) -> Result<(Files, Vec<Rc<Script>>)> {
+        let (mut stage, installs) = stage::read(context, instructions, target, results, report)?;
+        stage.files.extend(self.added.clone());
+        if let Base::Site(_) = self.base {
+            stage.files.remove(&self.root.join(PACKAGE));
+        }
+        Ok((stage.files, installs.pending))
+    }
+
+    /// The `files` of the last stage, and those that the app's own script needs in the same directory.
+    pub(crate) fn with_sources(&self, mut files: Files, script: &Script) -> Files {
+        files.extend(match script.directory == self.root {
+            true => script.files.clone(),
+            false => files::moved(&script.files, &script.directory, &self.root),
+        });
+        files.extend(files::moved(&script.named, &script.directory, &self.root));
+        files
     }
 
     /// That of a project without a Dockerfile.
@@ -150,6 +203,8 @@ impl Layout {
             target,
             origin: Origin::Default,
             path_rules: PathRules::default(),
+            pending: Vec::new(),
+            added: Files::new(),
             stage,
         }
     }
@@ -188,7 +243,7 @@ impl Layout {
         let is_code = |path: &PathBuf| {
             let (name, end) =
                 (path.to_string_lossy(), path.extension().unwrap_or_default().to_string_lossy());
-            shell::is_among("py js mjs cjs jsx ts tsx", &end) && !name.contains("config.")
+            is_among("py js mjs cjs jsx ts tsx", &end) && !name.contains("config.")
         };
         if !self.outputs.is_empty() || self.files.keys().any(is_code) {
             return;
@@ -260,36 +315,15 @@ impl Layout {
     }
 
     /// Skep builds an app and packs it in one directory, so that gets the sources of its build stage.
-    fn take_script(&mut self, report: &mut Report) {
+    fn take_script(&mut self) {
         let own = self.files.get(&self.root.join(PACKAGE)).cloned();
-        let is_own = |it: &Output| {
+        let is_own = |it: &&Output| {
             own.is_none() || it.script.files.get(&it.script.directory.join(PACKAGE)) == own.as_ref()
         };
-        let Some(script) = self.outputs.iter().rfind(|it| is_own(it)).map(|it| it.script.clone())
-        else {
-            return;
-        };
-        if self.outputs.iter().any(|it| Rc::ptr_eq(&it.script, &script) && !it.is_whole()) {
-            let text = "`--exclude` does not apply to the app's own build stage; list sources in .dockerignore, and have the script delete its output";
-            report.skip(&script.origin, text);
+        self.script = self.outputs.iter().rfind(is_own).map(|it| it.script.clone());
+        if let Some(script) = &self.script {
+            self.files = self.with_sources(self.files.clone(), script);
         }
-        let sources = match script.directory == self.root {
-            true => script.files.clone(),
-            false => files::moved(&script.files, &script.directory, &self.root),
-        };
-        self.files = sources.into_iter().chain(std::mem::take(&mut self.files)).collect();
-        for Output { from, to, .. } in
-            self.outputs.extract_if(.., |it| Rc::ptr_eq(&it.script, &script))
-        {
-            if self.root.join(&from) != to && !from.starts_with(".next") {
-                let (from, to) = (from.display(), to.display());
-                report.warn(
-                    &script.origin,
-                    format!("its output stays in {}/{from}, and is not moved to {to}", self.home),
-                );
-            }
-        }
-        self.script = Some(script);
     }
 
     fn add_requirements(
@@ -307,8 +341,14 @@ impl Layout {
             self.files.entry(path).or_insert(source);
         }
         for word in &installs.omitted {
-            let fix = "if the app needs them, add them to its main dependencies";
-            report.skip(&self.origin, format!("the packages of `{word}` are not installed; {fix}"));
+            report.unknown(
+                &self.origin,
+                format!("the packages of `{word}` are not installed"),
+                NO_PACKAGES,
+            );
+        }
+        if !installs.groups.is_empty() {
+            self.files.insert(self.root.join(GROUPS), Source::Text(installs.groups.join("\n")));
         }
         let usual =
             context.text(&self.files, &self.root.join("requirements.txt")).unwrap_or_default().1;
@@ -324,10 +364,9 @@ impl Layout {
             let lines = [own.unwrap_or_default(), installs.requirements.clone()].concat();
             self.files.insert(self.root.join(OF_DOCKERFILE), Source::Text(lines.join("\n")));
         } else {
-            report.skip(
-                &self.origin,
-                "only the project's manifest is installed; add the packages of `pip install` to it",
-            );
+            let text =
+                "only the project's manifest is installed, and not the packages of `pip install`";
+            report.unknown(&self.origin, text, NO_PACKAGES);
         }
     }
 
@@ -346,9 +385,8 @@ impl Layout {
         super::settings::older_python(&self.stage.image)
     }
 
-    /// The image's files beside the project.
-    pub(crate) fn outside(&self) -> Files {
-        let mut files = self.stage.files.clone();
+    /// Those of the last stage's `files` that are beside the project.
+    pub(crate) fn outside(&self, mut files: Files) -> Files {
         files.retain(|path, _| {
             let is_built = match self.base {
                 Base::Compiled => path.extension().is_some_and(|it| it == "rs" || it == "go"),
@@ -382,9 +420,7 @@ impl Layout {
         known.extend(launch.variables.clone().into_iter().filter(|it| it.0.ends_with("PORT")));
         let (mut healthcheck, launch) =
             (self.stage.healthcheck.clone(), service.is_none().then_some(launch));
-        if let Some(test) = &start.health {
-            healthcheck["Test"] = json!(test);
-        } else if healthcheck["Test"][0] == "CMD-SHELL"
+        if healthcheck["Test"][0] == "CMD-SHELL"
             && let Some(line) =
                 healthcheck["Test"][1].as_str().and_then(|it| substitute(it, &known))
         {

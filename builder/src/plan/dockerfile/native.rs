@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::files::{self, Context};
-use super::shell::{Command, is_among};
 use super::start::{Invocation, Launch};
 use super::{Base, Layout};
 use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::plan::follow::{Command, is_among};
 
 const GO_LISTENERS: &str =
     "ListenAndServe net.Listen( gin.Default( gin.New( echo.New( fiber.New( grpc.NewServer(";

@@ -8,7 +8,6 @@ use skep_api::site_rules::is_rule_file;
 
 use super::doubts::{MAY_PUBLISH, Settings};
 use super::files::{self, Context, Source};
-use super::shell::is_among;
 use super::stage::{self, Base, Stage};
 use super::start::Invocation;
 use crate::diagnostics::{Error, Origin, Report, Result};
@@ -18,6 +17,7 @@ use crate::formats::proxy::access::{AccessRule, is_server_setting, site_rules, w
 use crate::formats::proxy::candidates::Servers;
 use crate::formats::proxy::{nginx, servers};
 use crate::plan::Request;
+use crate::plan::follow::is_among;
 use crate::plan::kind::{self, Kind};
 use crate::plan::project::Project;
 
@@ -299,8 +299,8 @@ pub(crate) fn check_fallback(
         return Ok(());
     }
     let instructions = instructions.map_err(|it| it.hint(FALLBACK_HINT))?;
-    let (stage, _) =
-        stage::read(context, &instructions, target, report).map_err(|it| it.hint(FALLBACK_HINT))?;
+    let (stage, _) = stage::read(context, &instructions, target, &super::Results::new(), report)
+        .map_err(|it| it.hint(FALLBACK_HINT))?;
     let mut rules = refuse_rules(context, &stage, None, service, outer)?;
     rules.check_sources(context, &stage)?;
     // A language's image may have the settings among its sources, and no nginx.

@@ -1,42 +1,32 @@
 //! Maps the commands of `RUN` to Skep's own steps. None of them is executed as it is written.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::exclusion::Exclusion;
 use super::files::{self, Context, Files, Source};
-use super::pyproject;
-use super::shell::{self, Command, Container, Handling, is_among};
-use super::stage::{Base, Stage};
-use crate::diagnostics::{Origin, Report};
+use super::packages;
+use super::stage::Stage;
+use crate::diagnostics::{Effect, Origin, Report, Result};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::normalized;
 use crate::formats::package::PACKAGE;
 use crate::formats::script::Variables;
-use crate::plan::requirements::LOCKS;
+use crate::plan::follow::{self, Command, Usage, World, is_among};
 use crate::plan::{launch, translations};
 
 /// A task has no system packages, users or file modes.
 const SYSTEM: &str = "apt apt-get apk yum dnf addgroup adduser groupadd useradd usermod groupmod \
-    update-ca-certificates corepack rustup dos2unix virtualenv pipx";
-/// A build takes these to succeed, like those of [`SYSTEM`].
-const FOLLOWED: &str =
-    "mkdir touch rm cp mv pip pip3 poetry pipenv uv pdm npm npx yarn pnpm bun go cargo";
-/// Python packages that only install or check others.
-const PYTHON_TOOLS: &str =
-    "pip wheel setuptools poetry poetry-plugin-export pipenv uv pdm virtualenv flake8";
-/// Skep does their work, or fetches them itself.
-const NODE_TOOLS: &str = "npm pnpm yarn nodemon pm2 serve ts-node tsx typescript forever \
-    knex sequelize-cli typeorm @angular/cli @nestjs/cli @vue/cli";
-/// pip's options with a value that only says where the result goes.
-const PIP_OPTIONS: &str = "-t --target --prefix -w --wheel-dir -f --find-links --timeout \
-    --default-timeout --retries --trusted-host --cache-dir --root-user-action --python";
-/// A script of package.json with one of these in its name writes files.
-const BUILD_WORDS: &str = "build bundle compile dist export generate prod production tsc webpack";
-/// With these, uv, Poetry and PDM install more than a project's main dependencies.
-const LIST_OPTIONS: &str = "--extra --extras --all-extras -E --group --all-groups --with -G";
-/// Requirements files can include each other.
-const INCLUDES_MAX: usize = 32;
+    update-ca-certificates corepack rustup virtualenv pipx chmod chown chgrp ls ulimit";
+/// After one of these, `test` cannot rely on the stage's files.
+const CHANGING: &str = "mkdir touch rm cp mv ln";
+pub(super) const NO_FILES: Effect = Effect::new(
+    "the image lacks what that line would add or change",
+    "if the app needs it, do it before the build and `COPY` the result, or move it to the script `build`",
+);
+
+/// The files of a stage after each script that has run, by [`Script::id`].
+pub(crate) type Results = BTreeMap<(usize, usize), Files>;
 
 /// What all stages ask of Skep's own steps.
 #[derive(Default)]
@@ -45,6 +35,12 @@ pub(super) struct Installs {
     pub(super) requirements: Vec<String>,
     /// The arguments that ask for extras or groups which are not installed.
     pub(super) omitted: Vec<String>,
+    /// The lines of [`crate::plan::requirements::GROUPS`].
+    pub(super) groups: Vec<String>,
+    /// The scripts that have no result yet, in order.
+    pub(super) pending: Vec<Rc<Script>>,
+    /// The commands that would delete files of the project, and do not run.
+    pub(super) removals: Vec<(Origin, String)>,
     /// The manifests from which another tool installs, below the root.
     pub(super) manifests: Files,
     /// The files of the directory that `pip install .` installs, likewise.
@@ -57,24 +53,25 @@ pub(super) struct Installs {
 
 /// A run of a script of package.json.
 pub(crate) struct Script {
+    /// The line of its instruction, and the command's position there.
+    pub(crate) id: (usize, usize),
     pub(crate) name: String,
     pub(crate) arguments: Vec<String>,
     pub(crate) directory: PathBuf,
     pub(crate) files: Files,
+    /// What replaces its package.json for the installation.
+    pub(crate) named: Files,
     pub(crate) variables: Variables,
     pub(crate) origin: Origin,
 }
 
-/// A place with files that a script may have written.
+/// A place for the files of a script that has not run yet. A plan looks for the project there too.
 #[derive(Clone)]
 pub(crate) struct Output {
     pub(crate) script: Rc<Script>,
     /// Relative to the script's directory.
     pub(crate) from: PathBuf,
     pub(crate) to: PathBuf,
-    /// It is `from/*`, which takes only the content of each directory there.
-    pub(crate) is_spread: bool,
-    pub(super) exclusions: Vec<Exclusion>,
 }
 
 impl Output {
@@ -91,44 +88,36 @@ impl Output {
 
     /// The part of it that `COPY from to` takes.
     pub(super) fn copied(&self, from: &Path, to: &Path) -> Option<Self> {
-        let is_spread = from.ends_with("*");
-        let from = if is_spread { from.parent()? } else { from };
+        let from = from.ancestors().find(|it| !it.to_string_lossy().contains('*'))?;
         let (from, to) = match from.strip_prefix(&self.to) {
             Ok(rest) => (self.from.join(rest), to.to_owned()),
             Err(_) => (self.from.clone(), to.join(self.to.strip_prefix(from).ok()?)),
         };
-        let is_output = !from.starts_with("node_modules") && !from.to_string_lossy().contains('*');
-        is_output.then(|| Self {
-            script: self.script.clone(),
-            from: normalized(&from),
-            to,
-            is_spread,
-            exclusions: self.exclusions.clone(),
-        })
+        let script = self.script.clone();
+        (!from.starts_with("node_modules")).then(|| Self { script, from: normalized(&from), to })
     }
 }
 
-struct Run<'a> {
-    context: &'a Context<'a>,
-    stage: &'a mut Stage,
+pub(super) struct Run<'a> {
+    pub(super) context: &'a Context<'a>,
+    pub(super) stage: &'a mut Stage,
     /// What `--mount` shows of the context.
-    mounted: Files,
-    installs: &'a mut Installs,
+    pub(super) mounted: Files,
+    pub(super) installs: &'a mut Installs,
+    results: &'a Results,
+    id: (usize, usize),
     /// The last command stands for a script that differs from it.
     loses_options: bool,
 }
 
 pub(super) fn follow(
-    context: &Context<'_>,
+    (context, results): (&Context<'_>, &Results),
     stage: &mut Stage,
     instruction: &Instruction,
     installs: &mut Installs,
     report: &mut Report,
-) {
-    let commands = certain_commands(context, stage, instruction, report);
-    installs
-        .without_effect
-        .extend(commands.is_empty().then(|| (instruction.line, "RUN".to_owned())));
+) -> Result<()> {
+    let (commands, line) = (read(context, stage, instruction, report)?, instruction.line);
     let mut mounted = Files::new();
     for (_, mount) in instruction.options.iter().filter(|it| !it.1.contains("from=")) {
         let field = |names: &str| {
@@ -144,60 +133,84 @@ pub(super) fn follow(
             ));
         }
     }
-    let mut run = Run { context, stage, mounted, installs, loses_options: false };
+    let mut run =
+        Run { context, stage, mounted, installs, results, id: (line, 0), loses_options: false };
+    // A command that does not run may be the condition of those that are chained to it.
+    let mut is_guarded = false;
     for command in &commands {
-        let Command { step, origin, .. } = command;
-        let fixes_line_ends = step.program() == "sed" && step.texts().concat().contains("\\r");
-        if is_among(SYSTEM, step.program()) || fixes_line_ends {
-            run.installs.without_effect.push((instruction.line, format!("RUN {}", step.program())));
-        } else if step.words.iter().all(|word| !word.is_expanded) && run.command(command).is_some()
-        {
+        let Command { step, origin, usage, is_certain, .. } = command;
+        let (program, words) = (step.program(), step.texts());
+        is_guarded &= step.is_chained;
+        run.id.1 += 1;
+        let is_known = *is_certain && !is_guarded && step.words.iter().all(|it| !it.is_expanded);
+        if is_among(SYSTEM, program) || words.last().is_some_and(|it| it.ends_with("/activate")) {
+            run.installs.without_effect.push((line, format!("RUN {program}")));
+        } else if is_known && run.command(command).is_some() {
             report.choose("followed", step.shown(), origin);
             let loses_all = std::mem::take(&mut run.loses_options);
-            let names = launch::option_names(step.texts());
-            for name in names.iter().filter(|it| {
+            for name in launch::option_names(words).iter().filter(|it| {
                 (loses_all && it.starts_with('-')) || is_among("--features -tags -ldflags", it)
             }) {
-                report.warn(origin, format!("`{name}` and its values do not reach the build"));
+                report.unknown(
+                    origin,
+                    format!("`{name}` and its values do not reach the build"),
+                    NO_FILES,
+                );
             }
         } else {
-            report.skip(origin, format!("`{}` does not run", step.shown()));
+            is_guarded |= *usage == Usage::Chained && !follow::is_routine(step);
+            let is_system = |it: &&str| {
+                ["/var/", "/tmp", "/etc", "/root", "cache", "node_modules"]
+                    .iter()
+                    .any(|part| it.contains(part))
+                    && !it.contains("www")
+            };
+            let text = format!("`{}` does not run", step.shown());
+            match words.iter().any(|it| is_among("rm -delete", it)) && !words.iter().any(is_system)
+            {
+                true => run.installs.removals.push((origin.clone(), text)),
+                false => report.unknown(origin, text, NO_FILES),
+            }
         }
     }
+    Ok(())
 }
 
-/// Names the others.
-fn certain_commands(
+fn read(
     context: &Context<'_>,
     stage: &Stage,
     instruction: &Instruction,
     report: &mut Report,
-) -> Vec<Command> {
-    let handling = |Command { step, .. }: &Command| {
-        let is_known = [SYSTEM, FOLLOWED].iter().any(|it| is_among(it, step.program()));
-        if is_known || step.texts().get(1) == Some(&"-m") {
-            Handling::Required
-        } else {
-            Handling::Skipped
+) -> Result<Vec<Command>> {
+    let has = |kind: &str, path: &Path, earlier: &[Command]| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_own = path.starts_with(&stage.directory) && stage.directory.parent().is_some();
+        // Any other missing file may come from the base image, or from a command that does not run.
+        let is_source =
+            ["lock", ".env", PACKAGE, "requirements", ".sh"].iter().any(|it| name.contains(it));
+        match files::is_file(&stage.files, path) {
+            _ if earlier.iter().any(|it| is_among(CHANGING, it.step.program())) => None,
+            true => Some(kind != "-d"),
+            false if files::is_directory(&stage.files, path) => Some(kind != "-f"),
+            false => (is_source || (is_own && stage.unfollowed.is_empty() && earlier.is_empty()))
+                .then_some(false),
         }
     };
-    let container = Container {
+    let world = World {
         directory: &stage.directory,
-        environment: &stage.variables(),
-        files: &stage.files,
+        environment: Some(&stage.variables()),
         scripts: &|path| context.text(&stage.files, path),
-        mounts: &[],
-        may_have_more_files: false,
-        may_have_dash: false,
-        handling: &handling,
-        is_build: true,
+        package: None,
+        build: Some(&has),
+        has_bash: stage.has_bash(),
     };
-    let line = (instruction.words.as_slice(), &context.origin(instruction.line));
-    let reading = shell::read(line, &container, report);
-    for it in reading.withheld.iter().filter(|it| !is_among(SYSTEM, it.command.step.program())) {
-        report.skip(&it.command.origin, it.text());
+    let reading = follow::read(&instruction.words, &context.origin(instruction.line), world)?;
+    // Any command after it is named by itself.
+    let is_last = reading.obstacle.is_some() && reading.commands.iter().all(|it| it.is_certain);
+    if let Some((origin, subject)) = reading.doubt.filter(|_| is_last) {
+        report.unknown(&origin, format!("{subject} in `RUN` is not followed"), NO_FILES);
     }
-    reading.commands
+    Ok(reading.commands)
 }
 
 impl Run<'_> {
@@ -207,7 +220,7 @@ impl Run<'_> {
         words[0] =
             command.step.program().trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
         let words = match words.as_slice() {
-            ["python", "-m", rest @ ..] | ["npx", rest @ ..] => rest,
+            ["python", "-m", rest @ ..] => rest,
             ["uv", "pip", ..] => &words[1..],
             all => all,
         };
@@ -216,20 +229,32 @@ impl Run<'_> {
         match plain[..] {
             _ if words.contains(&"collectstatic")
                 || translations::are_compiled_by(&command.step) => {}
-            ["mkdir", ..] => {
+            ["mkdir", ..] if !words.contains(&"-m") && !plain.concat().contains(['{', '*']) => {
                 self.stage.files.extend(plain[1..].iter().map(|it| (path(it), Source::Directory)))
             }
-            ["touch", ..] => {
+            ["touch", ..] if plain.len() == words.len() => {
                 for name in &plain[1..] {
                     self.stage.files.entry(path(name)).or_insert(Source::Text(String::new()));
                 }
             }
-            ["rm", ..] => plain[1..].iter().for_each(|name| self.remove(&path(name))),
-            ["cp" | "mv", from, _] if from.ends_with("node_modules") => {}
-            ["cp" | "mv", from, to] if !from.contains("node_modules") => {
-                self.copy(directory, from, to)?;
-                if plain[0] == "mv" {
-                    self.remove(&path(from));
+            ["rm", ..] if !plain.concat().contains('{') => {
+                let is_recursive = letters(words, "rRfv")?.contains(['r', 'R']);
+                plain[1..].iter().for_each(|name| self.remove(&path(name), is_recursive));
+            }
+            [program @ ("cp" | "mv"), ref sources @ .., to] if !sources.is_empty() => {
+                let keeps = letters(words, "rRafpvn")?.contains('n');
+                sources
+                    .iter()
+                    .try_for_each(|from| self.copy(directory, from, to, program == "mv", keeps))?;
+            }
+            // The text that the context reads has Unix's line ends.
+            ["dos2unix", ref names @ ..]
+            | ["sed", "s/\\r$//" | "s/\\r$//g" | "s/\\r//" | "s/\\r//g", ref names @ ..] => {
+                for file in Vec::from_iter(
+                    names.iter().flat_map(|it| files::matching(&self.stage.files, &path(it), true)),
+                ) {
+                    let text = self.context.text(&self.stage.files, &file)?.1;
+                    self.stage.files.insert(file, Source::Text(text));
                 }
             }
             ["pip", "install" | "wheel" | "sync", ..] => self.pip(directory, &words[1..])?,
@@ -237,11 +262,7 @@ impl Run<'_> {
                 "poetry" | "pipenv" | "uv" | "pdm",
                 "install" | "sync" | "export" | "requirements",
                 ..,
-            ] => {
-                self.take_manifests(directory);
-                let names = launch::option_names(words.iter().copied()).into_iter();
-                self.installs.omitted.extend(names.filter(|it| is_among(LIST_OPTIONS, it)));
-            }
+            ] => self.python_manager(directory, words),
             ["python", "setup.py", "install" | "develop"] => self.take_manifests(directory),
             ["node" | "python" | "pip"]
                 if words.iter().any(|it| is_among("-v -V --version", it)) => {}
@@ -249,7 +270,7 @@ impl Run<'_> {
             ["npm" | "yarn" | "pnpm" | "bun", ..] => self.package_manager(command, words)?,
             ["tsc" | "webpack" | "babel", ..] | ["ng" | "vite" | "nest" | "next", "build", ..] => {
                 let rest = self.beyond_build_script(directory, words);
-                self.script(command, directory, "build", rest);
+                self.script(command, directory, "build", rest)?;
             }
             ["go", "mod" | "get", ..] | ["cargo", "fetch" | "chef" | "init" | "new", ..] => {}
             ["go", "build", ..] | ["cargo", "build" | "install", ..] => {
@@ -260,64 +281,54 @@ impl Run<'_> {
         Some(())
     }
 
-    fn remove(&mut self, path: &Path) {
-        let Ok(pattern) = glob::Pattern::new(&path.to_string_lossy()) else { return };
-        self.stage.files.retain(|name, _| !files::is_matched(&pattern, name));
+    fn remove(&mut self, pattern: &Path, is_recursive: bool) {
+        let Stage { files, outputs, .. } = &mut *self.stage;
+        let all = files::matching(files, pattern, true);
+        let parents = Vec::from_iter(
+            all.iter().filter_map(|it| Some((it.parent()?.to_owned(), Source::Directory))),
+        );
+        files.retain(|path, source| match is_recursive {
+            true => !path.ancestors().any(|it| all.contains(it)),
+            false => *source == Source::Directory || !all.contains(path),
+        });
+        files.extend(parents);
+        outputs.retain(|it| !(is_recursive && it.to.starts_with(pattern)));
     }
 
-    fn copy(&mut self, directory: &Path, from: &str, to: &str) -> Option<()> {
-        let content = from.strip_suffix("/*").or(from.strip_suffix("/."));
-        let (from, mut to) =
-            (files::absolute(directory, content.unwrap_or(from)), files::absolute(directory, to));
-        if content.is_none() && files::is_directory(&self.stage.files, &to) {
-            to.push(from.file_name()?);
+    /// `None` if nothing has that name.
+    fn copy(
+        &mut self,
+        directory: &Path,
+        from: &str,
+        to: &str,
+        moves: bool,
+        keeps: bool,
+    ) -> Option<()> {
+        let (pattern, place) = (files::absolute(directory, from), files::absolute(directory, to));
+        let all = files::matching(&self.stage.files, &pattern, true);
+        let is_into = to.ends_with('/') || files::is_directory(&self.stage.files, &place);
+        let target = |path: &Path| match path.file_name() {
+            Some(name) if is_into && from != "." && !from.ends_with("/.") && name != "*" => {
+                place.join(name)
+            }
+            _ => place.clone(),
+        };
+        let mut copied = Files::from_iter(
+            all.iter().flat_map(|it| files::moved(&self.stage.files, it, &target(it))),
+        );
+        let outputs =
+            self.stage.outputs.iter().filter(|_| !files::is_file(&self.stage.files, &pattern));
+        let outputs =
+            Vec::from_iter(outputs.filter_map(|it| it.copied(&pattern, &target(&pattern))));
+        (!all.is_empty() || !outputs.is_empty() || pattern.ends_with("node_modules"))
+            .then_some(())?;
+        let count = copied.len();
+        copied.retain(|path, _| !(keeps && files::is_file(&self.stage.files, path)));
+        if moves && copied.len() == count {
+            self.remove(&pattern, true);
         }
-        let copied = files::moved(&self.stage.files, &from, &to);
-        let outputs = self.stage.outputs.iter().filter(|_| copied.is_empty());
-        let outputs = Vec::from_iter(outputs.filter_map(|it| it.copied(&from, &to)));
-        let exists = !copied.is_empty() || !outputs.is_empty();
         self.stage.files.extend(copied);
         self.stage.outputs.extend(outputs);
-        exists.then_some(())
-    }
-
-    fn package_manager(&mut self, command: &Command, words: &[&str]) -> Option<()> {
-        self.stage.base.get_or_insert(Base::Node);
-        let elsewhere = option(words, "--prefix --cwd --dir -C");
-        let directory = files::absolute(&command.directory, elsewhere.unwrap_or("."));
-        let is_plain = |it: &&str| {
-            !it.starts_with('-') && Some(*it) != elsewhere && it.parse::<u64>().is_err()
-        };
-        let manifests =
-            self.mounted.iter().filter(|(path, _)| path.parent() == Some(directory.as_path()));
-        self.stage.files.extend(manifests.map(|(path, source)| (path.clone(), source.clone())));
-        // npm keeps the options before `--`. The others pass on all that follows the script's name.
-        let end = words.iter().position(|it| *it == "--").or_else(|| {
-            let at =
-                words.iter().position(|it| it.starts_with("build") && Some(*it) != elsewhere)?;
-            (words[0] != "npm").then_some(at + 1)
-        });
-        let (words, rest) = words.split_at(end.unwrap_or(words.len()));
-        match Vec::from_iter(words[1..].iter().copied().filter(is_plain))[..] {
-            [] | ["install" | "i" | "clean-install"] | ["ci" | "cache" | "prune" | "fetch", ..] => {
-            }
-            ["install" | "i", ref tools @ ..] | ["global", "add", ref tools @ ..]
-                if tools.iter().all(|it| {
-                    is_among(
-                        NODE_TOOLS,
-                        it.rsplit_once('@').filter(|it| !it.0.is_empty()).map_or(*it, |it| it.0),
-                    )
-                }) => {}
-            ["run" | "run-script", name] | [name]
-                if name.split([':', '-', '_']).any(|it| is_among(BUILD_WORDS, it))
-                    && !["prisma", "start", "migrat", "test"]
-                        .iter()
-                        .any(|it| name.contains(it)) =>
-            {
-                self.script(command, &directory, name, rest.strip_prefix(&["--"]).unwrap_or(rest));
-            }
-            _ => return None,
-        }
         Some(())
     }
 
@@ -333,7 +344,18 @@ impl Run<'_> {
         &words[if is_start { own.len() } else { words.len() }..]
     }
 
-    fn script(&mut self, command: &Command, directory: &Path, name: &str, arguments: &[&str]) {
+    pub(super) fn script(
+        &mut self,
+        command: &Command,
+        directory: &Path,
+        name: &str,
+        arguments: &[&str],
+    ) -> Option<()> {
+        self.stage.files.get(&directory.join(PACKAGE))?;
+        if let Some(files) = self.results.get(&self.id) {
+            self.stage.files.clone_from(files);
+            return Some(());
+        }
         let arguments = Vec::from_iter(arguments.iter().map(|it| (*it).to_owned()));
         let mut variables = self.stage.variables();
         // The bundlers of that time use a hash function that Node.js 17 has turned off.
@@ -346,110 +368,24 @@ impl Run<'_> {
                 .push_str(" --openssl-legacy-provider");
         }
         variables.extend(command.step.split_variables().0);
-        let (name, files, origin) =
-            (name.to_owned(), self.stage.files.clone(), command.origin.clone());
+        let (name, origin, directory) =
+            (name.to_owned(), command.origin.clone(), directory.to_owned());
+        let files = self.stage.files.clone();
+        let named = packages::with_named(self.context, &files, &directory);
+        let to = directory.clone();
         let script = Rc::new(Script {
+            id: self.id,
             name,
             arguments,
-            directory: directory.to_owned(),
+            directory,
             files,
+            named,
             variables,
             origin,
         });
-        if script.files.contains_key(&directory.join(PACKAGE)) {
-            self.stage.outputs.push(Output {
-                script,
-                from: PathBuf::new(),
-                to: directory.to_owned(),
-                is_spread: false,
-                exclusions: Vec::new(),
-            });
-        }
-    }
-
-    fn pip(&mut self, directory: &Path, words: &[&str]) -> Option<()> {
-        if !matches!(self.stage.base, Some(Base::Node | Base::Compiled)) {
-            self.stage.base = Some(Base::Python);
-        }
-        let mut words = words.iter().copied().filter(|it| !is_among("install wheel sync", it));
-        while let Some(word) = words.next() {
-            let name = word.split(['=', '<', '>', '~', '[']).next().unwrap_or(word);
-            match word {
-                "-r" | "--requirement" | "-Ur" => {
-                    // Another tool may have written it from a manifest.
-                    let included = self.include(files::absolute(directory, words.next()?));
-                    included.or((!self.installs.manifests.is_empty()).then_some(()))?;
-                }
-                "-i" | "--index-url" | "--extra-index-url" | "-c" | "--no-binary"
-                | "--only-binary" => {
-                    self.installs.requirements.push(format!("{word} {}", words.next()?));
-                }
-                _ if is_among("--index-url --extra-index-url", name) => {
-                    self.installs.requirements.push(word.to_owned())
-                }
-                _ if name == "--group" => {
-                    let group = word.strip_prefix("--group=").or_else(|| words.next())?;
-                    self.take_lists(directory, vec![pyproject::group(group)])?;
-                }
-                _ if is_among(PIP_OPTIONS, word) => _ = words.next(),
-                _ if word.starts_with('-')
-                    || is_among(PYTHON_TOOLS, name)
-                    || name.contains('*') => {}
-                _ if word.starts_with(['.', '/']) => {
-                    let package = files::absolute(directory, name);
-                    self.installs.package.extend(files::moved(
-                        &self.stage.files,
-                        &package,
-                        Path::new("/"),
-                    ));
-                    self.take_manifests(&package);
-                    let extras = pyproject::extras(word);
-                    if !extras.is_empty() && self.take_lists(&package, extras).is_none() {
-                        self.installs.omitted.push(word.to_owned());
-                    }
-                }
-                _ => self.installs.requirements.push(word.to_owned()),
-            }
-        }
+        self.installs.pending.push(script.clone());
+        self.stage.outputs.push(Output { script, from: PathBuf::new(), to });
         Some(())
-    }
-
-    fn take_lists(&mut self, directory: &Path, lists: Vec<String>) -> Option<()> {
-        let (all, file) = ([&self.mounted, &self.stage.files], directory.join("pyproject.toml"));
-        let (_, text) = all.iter().find_map(|it| self.context.text(it, &file))?;
-        self.installs.requirements.extend(pyproject::requirements(&text, lists)?);
-        Some(())
-    }
-
-    fn include(&mut self, file: PathBuf) -> Option<()> {
-        let mut pending = vec![file];
-        for _ in 0..INCLUDES_MAX {
-            let Some(file) = pending.pop() else { return Some(()) };
-            let (_, text) = [&self.mounted, &self.stage.files]
-                .iter()
-                .find_map(|it| self.context.text(it, &file))?;
-            for line in text.lines() {
-                match line.strip_prefix("-r").and_then(|rest| rest.split_whitespace().next()) {
-                    Some(name) => pending.push(files::absolute(file.parent()?, name)),
-                    None => self.installs.requirements.push(line.to_owned()),
-                }
-            }
-        }
-        None
-    }
-
-    fn take_manifests(&mut self, directory: &Path) {
-        self.stage.base.get_or_insert(Base::Python);
-        for name in LOCKS.into_iter().chain(["pyproject.toml", "Pipfile", "setup.py", "setup.cfg"])
-        {
-            for all in [&self.stage.files, &self.mounted] {
-                self.installs.manifests.extend(files::moved(
-                    all,
-                    &directory.join(name),
-                    &Path::new("/").join(name),
-                ));
-            }
-        }
     }
 
     fn compile(&mut self, directory: &Path, words: &[&str]) -> Option<()> {
@@ -476,6 +412,16 @@ impl Run<'_> {
         self.installs.program = Some((source.with_file_name(""), target));
         Some(())
     }
+}
+
+/// The letters of a utility's options. `None` if one is not among those that are `known`.
+fn letters(words: &[&str], known: &str) -> Option<String> {
+    let options = words.iter().filter_map(|word| match *word {
+        "--recursive" => Some("r"),
+        "--force" | "--" => Some("f"),
+        _ => word.strip_prefix('-'),
+    });
+    Some(String::from_iter(options)).filter(|all| all.chars().all(|it| known.contains(it)))
 }
 
 /// The value of the option with one of these names.

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::shell::{Command, is_among};
 use super::{files, run};
 use crate::diagnostics::Report;
 use crate::formats::script::Variables;
-use crate::formats::shell::Word;
+use crate::formats::script::Word;
+use crate::plan::follow::{Command, is_among};
 
 /// The settings that `skep.static_files` applies, as JSON.
 const STATIC: &str = skep_api::variables::SKEP_UWSGI_STATIC;

@@ -75,7 +75,6 @@ pub fn invocation(stack: &Stack<'_>, name: &str, service: &Service) -> Invocatio
         command: service.command.clone(),
         clears_entrypoint: is_cleared(name, "entrypoint", &stack.sources),
         clears_command: is_cleared(name, "command", &stack.sources),
-        health: service.healthcheck.as_ref().map(|it| it.test.clone()).unwrap_or_default(),
         directory: service.working_dir.clone(),
         variables: service
             .environment
@@ -131,9 +130,6 @@ pub fn apply(project: &mut Project, stack: &str, name: &str, context: &Path, mut
             restart: false,
             required: true,
         });
-    }
-    if let Some((check, test)) = service.healthcheck.as_mut().zip(launch.health.take()) {
-        check.test = test;
     }
     project.services.insert(name.to_owned(), launched(service, launch));
 }

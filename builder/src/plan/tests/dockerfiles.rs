@@ -19,18 +19,29 @@ pub(super) fn try_follow(
     argument: (&str, &str),
     service: Invocation,
 ) -> crate::Result<(Layout, Launch, Report)> {
+    plan(files, text, target, argument, service).map(|it| (it.0, it.1.launch, it.2))
+}
+
+fn plan(
+    files: &str,
+    text: &str,
+    target: &str,
+    argument: (&str, &str),
+    service: Invocation,
+) -> crate::Result<(Layout, start::Start, Report)> {
     let (project, mut report) = (project(files), Report::default());
     let facts = read(project.path(), "");
     let content = |path: &Path| fs::read_to_string(project.path().join(path)).ok();
     let files = of_context(&facts, Request::default(), &mut report).unwrap();
     let arguments = [(argument.0.to_owned(), argument.1.to_owned())].into();
-    let context = Context { name: "Dockerfile", files, arguments, read: &content };
-    let mut layout = Layout::of(&context, &parse("", text).unwrap(), target, &mut report).unwrap();
+    let exists = |path: &Path| project.path().join(path).exists();
+    let context = Context { name: "Dockerfile", files, arguments, read: &content, exists: &exists };
+    let mut layout = Layout::of(&context, &parse("", text)?, target, &mut report)?;
     let variables = [("MODE".to_owned(), "live".to_owned())].into();
     let service = Invocation { name: "web".to_owned(), variables, ..service };
     layout.refuse_protection(&context, Some(&service), &mut report)?;
     let start = start::decide(&context, &layout, &facts, &service, &mut report)?;
-    Ok((layout, start.launch, report))
+    Ok((layout, start, report))
 }
 
 #[test]
@@ -50,6 +61,13 @@ fn files_are_where_copy_puts_them() {
         ("COPY --exclude=src/ --exclude=!src/b.py . .", "/w/a.py /w/src/b.py"),
         ("COPY --exclude=*b.py . .", "/w/a.py"),
         ("COPY --exclude=a.* a.py src ./", "/w/b.py"),
+        ("COPY . .\nRUN cp -n a.py src/b.py && cp -n a.py c.py && rm -f *.py src", "/w/src/b.py"),
+        (
+            "COPY . .\nRUN mkdir d && cp -r src a.py d && rm -r src",
+            "/w/a.py /w/d/a.py /w/d/src/b.py",
+        ),
+        ("COPY . .\nRUN grep a a.py && rm a.py; true", "/w/a.py /w/src/b.py"),
+        ("COPY a.py /home/node\nCOPY a.py .", "/home/node/a.py /w/a.py"),
         ("RUN true", "/w/a.py /w/src/b.py"),
     ] {
         let text = format!("FROM python\nWORKDIR /w\n{lines}");
@@ -70,7 +88,9 @@ fn variables_follow_dockers_scopes() {
         ("ENV A=old\nENV A=new X=\"$A \"'$A'\\$A", "old $A$A"),
         ("ENV X=${OUTER:-unset}$GIVEN", "unset"),
         ("ARG OUTER GIVEN=2\nENV X=$OUTER$GIVEN${GIVEN:+!}", "python1!"),
-        ("ENV GIVEN=3\nARG GIVEN\nENV X=$GIVEN", "3"),
+        ("ENV GIVEN=3\nARG GIVEN\nENV X=$GIVEN", "1"),
+        ("ARG GIVEN\nENV GIVEN=3\nENV X=$GIVEN", "3"),
+        ("ENV A=a.b.c\nENV X=${A/./-}/${A//./}", "a-b.c/abc"),
     ] {
         let text = format!("ARG OUTER=python\nFROM $OUTER AS one\n{lines}\nFROM one\nENV X=later");
         assert_eq!(follow(PYTHON, &text, "one").1.variables["X"], expected, "{lines}");
@@ -78,36 +98,76 @@ fn variables_follow_dockers_scopes() {
 }
 
 #[test]
-fn an_entry_scripts_steps_become_migrations_or_are_named() {
-    let text = "FROM python\nWORKDIR /w\nCOPY . .\nENTRYPOINT [\"./go.sh\"]\nCMD gunicorn app:app";
-    for (script, migrations, skipped) in [
-        ("until nc -z db 1; do sleep 1; done\npython /w/a.py $MODE", "python a.py live", ""),
-        ("until nc db 1 && echo up && python a.py; do sleep 1; done", "python a.py", ""),
-        ("X=b; unset X; python $PWD/${X:-a}.py", "python a.py", ""),
-        ("wait-for-it db:1 -- python a.py", "python a.py", ""),
-        ("if [ \"$MODE\" != live ]; then python a.py; else python b.py; fi", "python b.py", ""),
-        ("case $MODE in x) python a.py;; y¦l*) python b.py;; esac", "python b.py", ""),
-        ("f() { python $1; }\nf a.py && f b.py", "python a.py, python b.py", ""),
-        ("python a.py ¦¦ true", "--steps python a.py ;", ""),
-        (
-            "python manage.py makemigrations\npython manage.py migrate",
-            "--steps python manage.py makemigrations && python manage.py migrate &&",
-            "",
-        ),
-        ("python manage.py flush\nmake", "", "go.sh:2 go.sh:3"),
-        ("python <<END\npython a.py\nEND\npython b.py &", "", "go.sh:2 go.sh:5"),
-        ("if [ ! -f /data/done ]; then python a.py; fi", "", "go.sh:2"),
-        ("A=(python # it's\n a.py)\nA+=(\"$MODE\")\n\"${A[@]}\"", "python a.py live", ""),
-        ("A=($(date))\npython a.py \"${A[@]}\"", "", "go.sh:3"),
-        ("f() { f; }; f", "", "go.sh:2"),
+fn the_escape_directive_makes_a_backslash_plain() {
+    let text = "# escape=`\nFROM python\nCOPY . /w\n\u{a0}ENV X=x\\d`$A Y='a\\b'";
+    let variables = follow(PYTHON, text, "").1.variables;
+    assert_eq!([&variables["X"], &variables["Y"]], ["x\\d$A", "a\\b"]);
+}
+
+#[test]
+fn an_invalid_dockerfile_or_one_past_a_limit_never_falls_back() {
+    let doubled = |at| format!("\nFROM python\nCOPY --from={at} / /a\nCOPY --from={at} / /b");
+    for (lines, expected) in [
+        ("CPOY . .".to_owned(), "CPOY"),
+        ("COPY none.py .".to_owned(), "Dockerfile:3: none.py is missing"),
+        ("COPY --exlude=a . .".to_owned(), "`--exlude` is not an option"),
+        ("ENV A=${B:?}".to_owned(), "`${B:?}` has no value"),
+        (format!("ENV A=a{}", "\nENV A=$A$A".repeat(18)), "at most 131072 bytes"),
+        ("#".repeat(300_000), "the limit is 262144"),
+        ("FROM python\n".repeat(100), "1 to 100 stages"),
+        (format!("RUN {}", "true;".repeat(10_001)), "at most 10000 statements"),
+        (format!("CMD {}true{}", "( ".repeat(25), " )".repeat(25)), "at most 24 levels"),
+        (String::from_iter((0..25).map(doubled)), "at most 100000 files"),
     ] {
-        let files = format!("{PYTHON}|go.sh>set -e\n{script}\nexec \"$@\"");
-        let (_, launch, report) = follow(&files, text, "");
-        let commands = Vec::from_iter(launch.migrations.iter().map(|it| it.command.join(" ")));
-        let origins = report.guesses.skipped.iter().filter_map(|step| step.split(": ").next());
-        assert_eq!(commands.join(", "), migrations, "{script}");
-        assert_eq!(Vec::from_iter(origins).join(" "), skipped, "{script}");
-        assert!(launch.command.is_empty(), "{script}");
+        let text = format!("FROM python\nCOPY . /w\n{lines}");
+        let error = try_follow(PYTHON, &text, "", ("", ""), Invocation::default()).err().unwrap();
+        assert!(error.message.contains(expected) && is_final(&error, ""), "{expected}: {error}");
+    }
+}
+
+#[test]
+fn a_link_out_of_the_context_is_left_out() {
+    let (project, mut report) = (project(PYTHON), Report::default());
+    std::os::unix::fs::symlink("/usr", project.path().join("link")).unwrap();
+    let files = of_context(&read(project.path(), ""), Request::default(), &mut report).unwrap();
+    assert!(!files.contains_key(Path::new("/link")));
+    assert!(report.messages().concat().contains("Leaving out link"));
+}
+
+#[test]
+fn the_last_stage_has_the_packages_that_reach_it() {
+    let files = r#"a.js>|package.json>{"devDependencies":{"b":"1"}}"#;
+    let fresh = "FROM node\nWORKDIR /w\nCOPY . .";
+    for (lines, named, has_development) in [
+        ("RUN npm ci".to_owned(), "null", true),
+        (
+            "RUN npm i --omit=dev a@2 @c/d b\nCOPY . .".to_owned(),
+            r#"{"@c/d":"*","a":"2","b":"1"}"#,
+            false,
+        ),
+        ("ENV NODE_ENV=production\nRUN npm install".to_owned(), "null", false),
+        ("RUN npm ci && npm prune --production".to_owned(), "null", false),
+        (format!("RUN yarn add a\n{fresh}"), "null", false),
+        (
+            format!("RUN yarn add a\n{fresh}\nCOPY --from=0 /w/node_modules node_modules"),
+            r#"{"a":"*"}"#,
+            true,
+        ),
+    ] {
+        let (layout, start, _) =
+            plan(files, &format!("{fresh}\n{lines}"), "", ("", ""), Invocation::default()).unwrap();
+        let text = if let Source::Text(it) = &layout.files[Path::new("/w/package.json")] {
+            it
+        } else {
+            "{}"
+        };
+        let package: serde_json::Value = serde_json::from_str(text).unwrap();
+        let named: serde_json::Value = serde_json::from_str(named).unwrap();
+        assert_eq!(
+            (&package["dependencies"], start.has_development),
+            (&named, has_development),
+            "{lines}"
+        );
     }
 }
 
@@ -139,7 +199,13 @@ fn no_guessed_app_stands_in_for_a_commands_console_script() {
     let files = project("app.py>app = 1|pyproject.toml>[project.scripts]\nshop = 'app:main'");
     let (facts, mut report) = (read(files.path(), ""), Report::default());
     let all = of_context(&facts, Request::default(), &mut report).unwrap();
-    let context = Context { name: "Dockerfile", files: all, arguments: [].into(), read: &|_| None };
+    let context = Context {
+        name: "Dockerfile",
+        files: all,
+        arguments: [].into(),
+        read: &|_| None,
+        exists: &|_| true,
+    };
     let text = "FROM python\nWORKDIR /w\nCOPY . .\nEXPOSE 80\nCMD shop --passwords x";
     let layout = Layout::of(&context, &parse("", text).unwrap(), "", &mut report).unwrap();
     let start = start::decide(&context, &layout, &facts, &Invocation::default(), &mut report);
@@ -155,13 +221,27 @@ fn groups_and_extras_are_installed_or_named() {
         ("pip install --group g && pip install .", Some("a\nc\nd")),
         ("pip install '.[all]' e", Some("a\nb\ne")),
         ("pip install '.[missing]'", None),
-        ("uv sync --group g", None),
     ] {
         let text = format!("FROM python\nWORKDIR /w\nCOPY . .\nRUN {command}");
         let (layout, _, report) = follow(files, &text, "");
         let found = layout.files.get(Path::new("/w/Dockerfile.requirements.txt"));
         assert!(found == expected.map(|it| Source::Text(it.to_owned())).as_ref(), "{command}");
         assert_eq!(report.guesses.skipped.is_empty(), expected.is_some(), "{command}");
+    }
+}
+
+#[test]
+fn a_managers_groups_reach_the_installation() {
+    for (command, expected) in [
+        ("uv sync --group g --extra=x", "group g\nextra x\ndefault-groups"),
+        ("poetry install --only main", ""),
+        ("poetry export --with a,b", "group a\ngroup b"),
+        ("pipenv install --dev", "default-groups"),
+    ] {
+        let (layout, ..) =
+            follow(PYTHON, &format!("FROM python\nWORKDIR /w\nCOPY . .\nRUN {command}"), "");
+        let found = layout.files.get(Path::new("/w/Dockerfile.groups.txt")).cloned();
+        assert_eq!(found.unwrap_or(Source::Text(String::new())), Source::Text(expected.to_owned()));
     }
 }
 
@@ -416,7 +496,13 @@ fn a_site_without_its_dockerfile_publishes_no_more_than_with_it() {
     let project = project("index.html>|wages.txt>");
     let facts = read(project.path(), "");
     let files = of_context(&facts, Request::default(), &mut Report::default()).unwrap();
-    let context = Context { name: "Dockerfile", files, arguments: [].into(), read: &|_| None };
+    let context = Context {
+        name: "Dockerfile",
+        files,
+        arguments: [].into(),
+        read: &|_| None,
+        exists: &|_| true,
+    };
     for (text, target, is_refused) in [
         ("FROM nginx\nCPOY . .", "", true),
         ("FROM ngnix\nCOPY index.html .", "", true),
@@ -433,14 +519,38 @@ fn a_site_without_its_dockerfile_publishes_no_more_than_with_it() {
 }
 
 #[test]
-fn each_copy_of_a_builds_output_excludes_its_own_patterns() {
-    let text = "FROM node\nWORKDIR /w\nCOPY . .\nRUN npm run build\n\
+fn later_lines_apply_to_a_scripts_output() {
+    let text = "FROM node\nWORKDIR /w\nCOPY . .\nRUN npm run build && rm out/*.tmp\n\
                 FROM scratch\nCOPY --from=0 --exclude=out/private/ /w /x\n\
-                FROM nginx\nCOPY --from=1 --exclude=*.map /x/out /usr/share/nginx/html";
-    let (layout, ..) = follow("package.json>{}", text, "");
-    let kept = ["a.js", "a.map", "b/a.map", "private/a"]
-        .map(|it| layout.outputs[0].has(&Path::new("/w/out").join(it)));
-    assert_eq!(kept, [true, false, true, false]);
+                FROM nginx\nWORKDIR /usr/share/nginx/html\nCOPY --from=1 --exclude=*.map /x/out .\n\
+                COPY live a.json";
+    let (layout, ..) = follow("package.json>{}|live>", text, "");
+    let own = |name: &str| (Path::new("/").join(name), Source::File(name.into()));
+    let files = ["package.json", "live"].map(own).into();
+    let context =
+        Context { name: "", files, arguments: [].into(), read: &|_| None, exists: &|_| true };
+    let written = ["a.js", "a.json", "a.map", "a.tmp", "b/a.map", "private/a"]
+        .map(|it| Path::new("/w/out").join(it));
+    let results =
+        [(layout.pending[0].id, written.map(|it| (it.clone(), Source::File(it))).into())].into();
+    let instructions = parse("", text).unwrap();
+    let (files, pending) = layout
+        .with_results(&context, (&instructions, ""), &results, &mut Report::default())
+        .unwrap();
+    let sources = files
+        .values()
+        .filter_map(|it| if let Source::File(path) = it { path.to_str() } else { None });
+    assert_eq!(
+        (Vec::from_iter(sources), pending.len()),
+        (vec!["/w/out/a.js", "live", "/w/out/b/a.map"], 0)
+    );
+}
+
+#[test]
+fn a_deletion_that_does_not_run_stops_a_site() {
+    let text =
+        "FROM nginx\nWORKDIR /usr/share/nginx/html\nCOPY . .\nRUN find . -name '*.map' -delete";
+    assert!(follow("index.html>|a.map>", text, "").2.unknowns.has_risk());
 }
 
 #[test]

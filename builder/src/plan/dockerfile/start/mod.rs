@@ -4,23 +4,23 @@
 //! |---|---|
 //! | the last, if it is an HTTP server | the image's entry point; the service has no command |
 //! | any other last one | the service's command |
-//! | an earlier one | a migration, as in a Procfile's `release` line |
-//! | one that a task cannot run | a warning; an error if it is the last of a service without ports |
+//! | an earlier one | a migration or a step in each task; see `steps` |
+//! | one that a task cannot run | an unknown item; an error if it is the last of a service without ports |
 
-mod entry;
 mod steps;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use self::steps::{Program, Script};
 use super::files::{self, Context};
-use super::shell::{Command, is_among};
-use super::{Base, HOME, Layout, health, native, run, supervisor};
+use super::{Base, HOME, Layout, native, packages, run, supervisor};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
-use crate::formats::shell::Word;
+use crate::formats::script::Word;
+use crate::plan::follow::{self, Command, Reading, Scripts, Usage, World, is_among};
 use crate::plan::kind::{self, App, Kind};
-use crate::plan::launch::{self, Server, Step};
+use crate::plan::launch::{Server, Step};
 use crate::plan::project::{self, Project};
 use crate::plan::python::{self, Entry};
 use crate::plan::{Request, processes, python_command, sqlite};
@@ -30,8 +30,6 @@ const INDIRECT: &str = "sh bash ash dash npm yarn pnpm nodemon poetry pipenv uv"
 
 /// With these, a Python program listens on a socket of its own.
 const OWN_SERVERS: [&str; 4] = ["run_app(", "TCPSite(", "tornado", "serve_forever("];
-/// The directories that a Python task creates at its start, separated by colons.
-const DIRECTORIES: &str = skep_api::variables::SKEP_CREATE_DIRECTORIES;
 const MODE: &str = "NODE_ENV";
 
 /// How a compose file starts a service.
@@ -43,8 +41,6 @@ pub struct Invocation {
     /// The file sets these two to nothing, which discards the image's.
     pub clears_entrypoint: bool,
     pub clears_command: bool,
-    /// The `test` of its health check.
-    pub health: Vec<String>,
     pub directory: String,
     pub variables: BTreeMap<String, String>,
     /// The targets of its volumes, configs and secrets.
@@ -73,8 +69,6 @@ pub struct Launch {
     pub shared: Option<&'static str>,
     /// The `.env` that the Dockerfile copies, which becomes a secret: its path in the context, and in a task.
     pub env_file: Option<(String, String)>,
-    /// What replaces the `test` of the service's health check.
-    pub health: Option<Vec<String>>,
     pub has_dockerfile: bool,
 }
 
@@ -82,8 +76,10 @@ pub struct Launch {
 #[derive(Default)]
 pub(crate) struct Start {
     pub(crate) launch: Launch,
-    /// What replaces the test of `HEALTHCHECK`.
-    pub(super) health: Option<Vec<String>>,
+    /// The commands of the entry script that run in each task.
+    steps: Vec<Vec<String>>,
+    /// The Dockerfile installs the project's `devDependencies`.
+    pub(in crate::plan) has_development: bool,
     /// In the form of a Procfile's `web` line.
     pub(crate) line: Option<(String, Origin)>,
     pub(in crate::plan) app: Option<(App, Origin)>,
@@ -94,10 +90,10 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// The file and arguments of each migration, for a JavaScript app's image.
+    /// The file and arguments of each migration and step, for a JavaScript app's image.
     pub(in crate::plan) fn scripts(&self) -> impl Iterator<Item = (String, Vec<String>)> {
-        let all = self.launch.migrations.iter().enumerate();
-        all.map(|(index, it)| (format!("Dockerfile:{index}"), it.command[1..].to_vec()))
+        let all = self.launch.migrations.iter().map(|it| &it.command).chain(&self.steps);
+        all.enumerate().map(|(index, it)| (format!("Dockerfile:{index}"), it[1..].to_vec()))
     }
 }
 
@@ -162,32 +158,24 @@ pub(crate) fn decide(
         );
         environment.insert(MODE.to_owned(), "development".to_owned());
     }
-    let scripts = |path: &Path| context.text(&layout.files, path);
-    let (mut commands, has_main) =
-        planner.read((&words, &origin), &environment, &scripts, report)?;
+    start.has_development = packages::has_development(&stage.files, &layout.root);
+    let scripts = |path: &Path| planner.script_at(context, path);
+    let world = World {
+        directory: &files::absolute(&stage.directory, &service.directory),
+        environment: Some(&environment),
+        scripts: &scripts,
+        package: (layout.base == Base::Node).then_some((facts, &layout.root)),
+        build: None,
+        has_bash: stage.has_bash(),
+    };
+    let reading = follow::read(&words, &origin, world)?;
     start.launch.variables = environment;
     if let Base::Node | Base::Python = layout.base {
-        for command in &mut commands {
-            supervisor::remove(command, &start.launch.variables, &scripts, report);
-        }
-        start.launch.variables.extend(planner.take_directories(&mut commands));
-        let steps = commands.into_iter().flat_map(|command| planner.in_project(command));
-        let mut steps = Vec::from_iter(steps);
-        // A script of package.json may start one too.
-        for step in &mut steps {
-            supervisor::remove(step, &start.launch.variables, &scripts, report);
-        }
-        if has_main {
-            planner.interpreted(steps, &mut start, report)?;
-        } else if !steps.is_empty() {
-            let inherited = start.launch.variables.clone();
-            start.script.take_if(|name| name.is_empty());
-            planner.prepare((None, origin), steps, &inherited, &mut start, report);
-        }
+        let script = planner.split(words, reading, &start.launch, &scripts, report);
+        planner.interpreted(script, origin, &mut start, report)?;
         if start.app.is_some() || planner.usual_app().is_some() {
             start.launch.env_file = planner.env_file(context, report);
         }
-        health::adapt(context, layout, service, &mut start, report);
         return Ok(start);
     }
     if layout.base == Base::Compiled {
@@ -196,12 +184,7 @@ pub(crate) fn decide(
     if service.is_reached && facts.has_file(layout.target.0.join("go.mod")) {
         report.warn(&origin, "Go builds a WASI preview 1 module, which cannot listen on a port");
     }
-    if !has_main {
-        for it in commands.drain(..) {
-            report.skip(&it.origin, format!("`{}` does not run", it.step.shown()));
-        }
-    }
-    native::take_arguments(layout, service, commands, &mut start.launch, report);
+    native::take_arguments(layout, service, reading.commands, &mut start.launch, report);
     Ok(start)
 }
 
@@ -229,8 +212,70 @@ impl Planner<'_> {
         (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
     }
 
-    /// Replaces the image's paths with the project's, and follows the scripts of package.json.
-    fn in_project(&self, mut command: Command) -> Vec<Command> {
+    /// The text of one of the container's files, unless a mount hides it.
+    fn script_at(&self, context: &Context<'_>, path: &Path) -> Option<(String, String)> {
+        let Invocation { settings, mounts, .. } = self.service;
+        if let Some((name, text)) = settings.iter().find(|it| Path::new(&it.0) == path) {
+            return Some((name.clone(), text.clone()?));
+        }
+        // A mount of the whole project has the files that the build has.
+        let is_hidden =
+            mounts.iter().any(|it| path.starts_with(it) && !self.layout.root.starts_with(it));
+        context.text(&self.layout.files, path).filter(|_| !is_hidden)
+    }
+
+    /// Finds the main program: a server, or else the last program that the script starts for its own sake.
+    fn split(
+        &self,
+        words: Vec<String>,
+        reading: Reading,
+        launch: &Launch,
+        scripts: Scripts<'_>,
+        report: &mut Report,
+    ) -> Script {
+        let commands = reading.commands.into_iter().filter(|it| !it.step.is_afterwards);
+        let mut all = Vec::from_iter(commands.map(|mut command| {
+            let mut pattern =
+                Vec::from_iter(command.step.words.iter().map_while(Word::known).map(str::to_owned));
+            pattern.iter_mut().take(1).for_each(|it| command.step.program().clone_into(it));
+            supervisor::remove(&mut command, &launch.variables, scripts, report);
+            Program { command: self.in_project(command), pattern }
+        }));
+        let is_python = |it: &Program| {
+            python_command::is_server(it.command.step.program())
+                || it.command.step.texts().contains(&"runserver")
+        };
+        // A server never returns, so a script does not reach what follows it.
+        let first = all.iter().position(|it| is_python(it) && it.command.is_certain);
+        all.truncate(first.map_or(usize::MAX, |at| at + 1));
+        let is_server = |it: &Program| {
+            let app = project::of_command(self.facts, &line_of(&it.command.step)).map(|it| it.app);
+            is_python(it)
+                || matches!(app, Ok(App::JavaScript(file)) if self.facts.is_server_source(&file))
+        };
+        let mut mains =
+            Vec::from_iter(all.extract_if(.., |it| reading.doubt.is_some() && is_server(it)));
+        mains.reverse();
+        mains.sort_by_key(|it| it.command.step.texts().contains(&"runserver"));
+        let is_own = |it: &Program| {
+            let Command { step, usage, is_repeated, .. } = &it.command;
+            let is_auxiliary = step.program() == "tsc"
+                || step.only_waits()
+                || (*is_repeated && step.program() == "sleep");
+            !is_auxiliary && !matches!(usage, Usage::Examined | Usage::Awaited)
+        };
+        if let Some(at) = all.iter().rposition(is_own).filter(|_| mains.is_empty()) {
+            mains.push(all.remove(at));
+        }
+        let is_empty = mains.is_empty() && !words.is_empty() && self.service.is_reached;
+        let doubt = reading
+            .doubt
+            .or(is_empty.then(|| (Origin::Default, "its lack of a server".to_owned())));
+        Script { words, doubt, earlier: all, mains }
+    }
+
+    /// Replaces the image's paths with the project's.
+    fn in_project(&self, mut command: Command) -> Command {
         let Layout { root, stage, script, files: all, .. } = self.layout;
         let directory = if command.directory.starts_with(root) { &command.directory } else { root };
         let is_server = command
@@ -273,43 +318,64 @@ impl Planner<'_> {
         }
         let inner = directory.strip_prefix(root).unwrap_or(directory).join("");
         command.step.directory = inner.display().to_string();
-        let Ok(steps) = launch::steps(self.facts, "", &line_of(&command.step)) else {
-            return vec![command];
-        };
-        let steps = steps.into_iter().filter(|it| !launch::has_no_effect(it) && !it.is_afterwards);
-        let steps = Vec::from_iter(steps);
-        let Command { directory, origin, may_fail, .. } = command;
-        // Each may be the condition of the next.
-        let may_fail = may_fail && steps.len() == 1;
-        steps
-            .into_iter()
-            .enumerate()
-            .map(|(at, step)| Command {
-                is_continuation: at > 0,
-                step,
-                directory: directory.clone(),
-                origin: origin.clone(),
-                may_fail,
-            })
-            .collect()
+        command
     }
 
     fn interpreted(
         &self,
-        mut commands: Vec<Command>,
+        script: Script,
+        mut origin: Origin,
         start: &mut Start,
         report: &mut Report,
     ) -> Result<()> {
-        // A server never returns, so a script does not reach what follows it.
-        let is_server = |it: &Command| {
-            python_command::is_server(it.step.program()) || it.step.texts().contains(&"runserver")
-        };
-        commands.truncate(commands.iter().position(is_server).map_or(usize::MAX, |at| at + 1));
-        let Some(Command { mut step, origin, .. }) = commands.pop() else { return Ok(()) };
         // An earlier step may be the build.
-        start.script.take_if(|name| name.is_empty() && !commands.is_empty());
-        let inherited = start.launch.variables.clone();
-        self.name_app(&mut step, &inherited);
+        start.script.take_if(|name| name.is_empty() && !script.earlier.is_empty());
+        let (inherited, mut app) = (start.launch.variables.clone(), None);
+        let main = script.mains.first().map(|it| &it.command);
+        if let Some(main) = main {
+            origin.clone_from(&main.origin);
+            app = self.take_main(main, script.doubt.is_some(), start, report)?;
+        }
+        let app = app.or_else(|| self.usual_app());
+        if self.prepare(app.as_ref(), &script, &inherited, start, report) {
+            // The script sets these itself.
+            for (name, _) in main.iter().flat_map(|it| &it.step.variables) {
+                if !name.starts_with("SKEP_") {
+                    start.launch.variables.remove(name);
+                    start
+                        .launch
+                        .variables
+                        .extend(inherited.get(name).map(|it| (name.clone(), it.clone())));
+                }
+            }
+        } else if let Some(Command { step, .. }) =
+            main.filter(|it| !it.is_certain && !start.launch.command.is_empty())
+        {
+            let text = format!("{} {}", self.service.name, step.texts().join(" "));
+            if !self.service.name.is_empty()
+                && !processes::WORKER_WORDS.iter().any(|it| text.contains(it))
+            {
+                return Err(Error::new(format!("{origin}: Skep cannot decide whether the script starts `{}`", step.shown()))
+                    .hint("remove the commands that a task cannot run, or make the program the `entrypoint`"));
+            }
+        }
+        start.app = app.filter(|_| !script.words.is_empty()).map(|app| (app, origin));
+        Ok(())
+    }
+
+    /// Makes it the image's entry point or the service's command, and returns its app.
+    fn take_main(
+        &self,
+        main: &Command,
+        has_doubt: bool,
+        start: &mut Start,
+        report: &mut Report,
+    ) -> Result<Option<App>> {
+        let Command { mut step, origin, is_repeated, .. } = main.clone();
+        step.variables.retain(|it| !it.1.is_expanded);
+        let mut known = start.launch.variables.clone();
+        known.extend(step.split_variables().0);
+        self.name_app(&mut step, &known);
         let line = line_of(&step);
         let server = project::of_command(self.facts, &line);
         let mut app = server.as_ref().ok().map(|server| server.app.clone());
@@ -317,8 +383,13 @@ impl Planner<'_> {
             server.as_ref().map_or_else(|_| step.split_variables().0, |it| it.variables.clone()),
         );
         let is_own = !self.service.command.is_empty() || !self.service.entrypoint.is_empty();
-        match (server, self.command(&step, &step.directory)) {
-            (Ok(server), command) if command.is_err() || self.serves(&server, is_own) => {
+        let mut plain = step.clone();
+        plain.words.retain(|it| !(has_doubt && it.is_expanded && step.words[0] != *it));
+        let is_job = is_repeated && !self.service.is_reached;
+        match (server, self.command(&plain, &step.directory)) {
+            (Ok(server), command)
+                if command.is_err() || (!is_job && self.serves(&server, is_own)) =>
+            {
                 start.line = Some((line, origin.clone()));
             }
             (_, Ok(command)) if !self.is_flask_server(&step) => {
@@ -342,43 +413,7 @@ impl Planner<'_> {
             // The plan names the reason, and what it builds instead.
             _ => start.line = Some((line, origin.clone())),
         }
-        self.prepare((app, origin), commands, &inherited, start, report);
-        Ok(())
-    }
-
-    fn take_generators(
-        &self,
-        all: &mut Vec<Command>,
-        report: &mut Report,
-    ) -> Vec<serde_json::Value> {
-        let generator = |it: &Command| crate::plan::tools::generator(self.facts, &it.step);
-        all.extract_if(.., |it| generator(it).is_some())
-            .inspect(|it| report.choose("run by the build", it.step.shown(), &it.origin))
-            .filter_map(|it| generator(&it))
-            .collect()
-    }
-
-    /// Replaces each `mkdir` with an entry of [`DIRECTORIES`].
-    fn take_directories(&self, all: &mut Vec<Command>) -> Option<(String, String)> {
-        let Layout { base, root, home, .. } = self.layout;
-        let is_plain = |it: &Word| {
-            let is_special = it.text.starts_with('-') || it.text.contains([':', '{', '~']);
-            it.text == "-p" || !(it.is_expanded || is_special)
-        };
-        let creates = |it: &mut Command| {
-            *base == Base::Python
-                && it.step.program() == "mkdir"
-                && it.step.words.iter().all(is_plain)
-        };
-        let mut paths = Vec::new();
-        for command in all.extract_if(..all.len().saturating_sub(1), creates) {
-            for word in command.step.words[1..].iter().filter(|it| it.text != "-p") {
-                let path = files::absolute(&command.directory, &word.text);
-                let inner = path.strip_prefix(root).ok().filter(|_| !word.text.starts_with('/'));
-                paths.push(Path::new(home).join(inner.unwrap_or(&path)).display().to_string());
-            }
-        }
-        (!paths.is_empty()).then(|| (DIRECTORIES.to_owned(), paths.join(":")))
+        Ok(app)
     }
 
     /// Gives a plan what `flask run` and `runserver` would find out by themselves.
@@ -392,7 +427,8 @@ impl Planner<'_> {
             let mut names = source.lines().filter_map(|line| Some(line.split_once(" = Flask(")?.0));
             let name = names.find(|name| python::is_app(name) && *name != "app");
             let text = name.map_or_else(|| app.to_owned(), |name| format!("{app}:{name}"));
-            step.variables.insert(0, fixed("FLASK_APP", text));
+            step.variables.retain(|it| it.0 != "FLASK_APP");
+            step.variables.push(fixed("FLASK_APP", text));
         }
         let settings = run::option(&step.texts(), "--settings").map(str::to_owned);
         if let Some(settings) = settings.filter(|_| step.texts().contains(&"runserver")) {
@@ -518,9 +554,7 @@ pub(crate) fn relocate(command: &mut [String], home: &str) {
 }
 
 fn line_of(step: &Step) -> String {
-    let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
-    let word = |word: &Word| if word.is_expanded { word.text.clone() } else { quoted(&word.text) };
-    let variables = step.variables.iter().map(|(name, value)| format!("{name}={}", word(value)));
-    let words = Vec::from_iter(variables.chain(step.words.iter().map(word)));
-    format!("cd {} && {}", quoted(&format!("./{}", step.directory)), words.join(" "))
+    let variables = step.variables.iter().map(|(name, value)| format!("{name}={}", value.quoted()));
+    let words = Vec::from_iter(variables.chain(step.words.iter().map(Word::quoted)));
+    format!("cd {} && {}", Word::fixed(format!("./{}", step.directory)).quoted(), words.join(" "))
 }

@@ -1,216 +1,392 @@
-//! Decides which programs before a service's main one become migrations.
+//! Decides where the programs before a service's main one run. The first row that applies decides.
+//!
+//! | the script | runs |
+//! |---|---|
+//! | depends on the result of a program that no task has | not at all; its certain steps are migrations |
+//! | is outside the reader's grammar | in each task's shell |
+//! | has a step that may write files for the server | the same, without the migrations before that step |
+//! | is any other | not at all; its steps are migrations |
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::{Launch, Planner, Start, entry, line_of};
-use crate::diagnostics::{Origin, Report, Result};
+use serde_json::json;
+use skep_api::variables::SKEP_CREATE_DIRECTORIES;
+
+use super::{Launch, Planner, Start};
+use crate::diagnostics::{Effect, Origin, Report};
 use crate::formats::script::Variables;
-use crate::plan::dockerfile::shell::{self, Command, Container, Handling, Scripts};
 use crate::plan::dockerfile::{Base, files};
+use crate::plan::follow::{self, Command, Usage, is_among};
 use crate::plan::kind::App;
 use crate::plan::launch::{self, Step};
-use crate::plan::{processes, project, python_command, sqlite, tools};
+use crate::plan::{processes, python_command, sqlite, tools};
 
-/// The `sh` of these images is BusyBox or Bash.
-const WITHOUT_DASH: [&str; 7] =
-    ["alpine", "ubi8", "ubi9", "amazonlinux", "fedora", "centos", "rockylinux"];
+const SKEP_ENTRY_SCRIPT: &str = "SKEP_ENTRY_SCRIPT";
+/// The shell's utilities and builtins.
+const OFFERED: &str = ": awk base64 basename cat chmod chown cmp command cp curl cut date dirname echo egrep \
+    env envsubst expr fgrep find grep hash head hostname id kill ln ls md5sum mkdir mktemp mv pg_isready \
+    printenv printf pwd readlink realpath rm rmdir sed seq sha1sum sha256sum sleep sort stat tail tee \
+    timeout touch tr true type uniq wait wc wget which whoami xargs yes";
+/// A task has no users, modes or limits of its own.
+const IDLE: &str = "chgrp chmod chown ulimit";
+/// With one of these in a word, a step works on a database, and need not run in each task.
+const ONCE: &str = "migrat upgrade seed loaddata fixture superuser reset";
+const NOT_RUN: Effect = Effect::new(
+    "the app starts without that step",
+    "if it needs the step, run it elsewhere, or with `skep service run` if it is Python or JavaScript",
+);
+const NO_SCRIPT: Effect = Effect::new(
+    "the script does not run, except for the steps that it always reaches",
+    "remove that command from the script, or replace it with Python or JavaScript",
+);
+
+/// A command in the project's terms.
+#[derive(Clone)]
+pub(super) struct Program {
+    pub(super) command: Command,
+    /// The known start of the words that the shell sees.
+    pub(super) pattern: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Ability {
+    /// The build does its work.
+    Built,
+    Generator(serde_json::Value),
+    /// `mkdir` of these paths, which a Python task creates at its start.
+    Directories(Vec<String>),
+    /// It has no effect on the app.
+    Idle,
+    /// It can be a task's command.
+    Command(Vec<String>),
+    InShell,
+    /// With the reason.
+    Missing(String),
+}
+
+/// A container's command, split at its main program.
+pub(super) struct Script {
+    pub(super) words: Vec<String>,
+    pub(super) doubt: Option<(Origin, String)>,
+    pub(super) earlier: Vec<Program>,
+    /// The main program, and the other servers that the script may start instead.
+    pub(super) mains: Vec<Program>,
+}
 
 impl Planner<'_> {
-    /// The programs that the container certainly starts, and whether the last is its main one.
-    pub(super) fn read(
-        &self,
-        line: (&[String], &Origin),
-        environment: &Variables,
-        scripts: Scripts<'_>,
-        report: &mut Report,
-    ) -> Result<(Vec<Command>, bool)> {
-        let (layout, service, app) = (self.layout, self.service, self.usual_app());
-        let mounts = service.mounts.iter().chain(&layout.stage.volumes).map(PathBuf::from);
-        // A mount of the whole project has the files that the build has.
-        let mounts =
-            mounts.filter(|it| !layout.root.starts_with(it)).chain([PathBuf::from("/run/secrets")]);
-        let is_same = |path: &Path, text: &str| {
-            service.settings.iter().any(|it| {
-                Path::new(&it.0) == path
-                    && it.1.as_ref().is_some_and(|own| own.lines().eq(text.lines()))
-            })
-        };
-        let image = &layout.stage.image;
-        let container = Container {
-            directory: &files::absolute(&layout.stage.directory, &service.directory),
-            environment,
-            files: &layout.files,
-            scripts: &|path| {
-                scripts(path).filter(|it| !self.is_mounted(path) || is_same(path, &it.1))
-            },
-            may_have_more_files: layout.stage.replaces_mounts
-                || service.mounts.iter().any(|it| !it.is_empty() && layout.root.starts_with(it)),
-            may_have_dash: !image.is_empty() && !WITHOUT_DASH.iter().any(|it| image.contains(it)),
-            mounts: &Vec::from_iter(mounts),
-            handling: &|it| self.handling(app.as_ref(), it),
-            is_build: false,
-        };
-        let is_own = !service.command.is_empty() || !service.entrypoint.is_empty();
-        let has_clients = service.is_reached || (!is_own && layout.stage.is_exposed);
-        let is_given = |it: &Command| {
-            line.0.ends_with(&Vec::from_iter(it.step.words.iter().map(|word| word.text.clone())))
-        };
-        let own = entry::Service {
-            name: &service.name,
-            has_clients,
-            is_server: &|it| (has_clients && is_given(it)) || self.is_evident_server(it),
-            can_run: &|it| self.handling(app.as_ref(), it) != Handling::Skipped,
-        };
-        let reading = shell::read(line, &container, report);
-        entry::choose(reading, &own, report)
-    }
-
-    /// Whether a mount other than that of the whole project covers the path.
-    fn is_mounted(&self, path: &Path) -> bool {
-        self.service
-            .mounts
-            .iter()
-            .any(|it| path.starts_with(it) && !self.layout.root.starts_with(it))
-    }
-
-    fn is_routine(&self, step: &Step) -> bool {
-        let directory = self.layout.root.join(&step.directory);
-        match step.texts().as_slice() {
-            ["cp", sources @ .., _] => {
-                !sources.iter().any(|it| self.is_mounted(&files::absolute(&directory, it)))
+    fn ability(&self, app: Option<&App>, Program { command, pattern }: &Program) -> Ability {
+        let Command { step, usage, is_certain, is_background, .. } = command;
+        let (program, words) = (step.program(), step.texts());
+        let root = if let Some(App::Python(entry)) = app { entry.root.as_str() } else { "" };
+        let is_python = self.layout.base == Base::Python;
+        let is_interpreter =
+            if is_python { program.starts_with("python") } else { program == "node" };
+        let is_idle = is_among(IDLE, program)
+            || step.only_waits()
+            || words.last().is_some_and(|it| it.ends_with("/activate"));
+        let generator = tools::generator(self.facts, step).filter(|_| *is_certain && !is_python);
+        if self.is_built(app, step) {
+            return Ability::Built;
+        } else if let Some(generator) = generator {
+            return Ability::Generator(generator);
+        } else if let Some(paths) = self.directories(command).filter(|_| is_python) {
+            return Ability::Directories(paths);
+        } else if (is_idle && *usage != Usage::Examined)
+            || (program == "ls" && *usage == Usage::Ignored)
+        {
+            return Ability::Idle;
+        } else if *is_background {
+            return Ability::Missing("a task has no background jobs".to_owned());
+        } else if words.contains(&"flush") {
+            return Ability::Missing("it would empty the database at each start".to_owned());
+        }
+        let mut known = step.clone();
+        known.words.retain(|it| !it.is_expanded);
+        match self.command(step, root) {
+            Ok(words) => Ability::Command(words),
+            _ if is_among(OFFERED, program)
+                || (program == "nc" && words.concat().contains("-z")) =>
+            {
+                Ability::InShell
             }
-            _ => shell::is_routine(step),
+            _ if is_interpreter
+                && words[1..]
+                    .iter()
+                    .take(1)
+                    .all(|it| is_among("- -e -p --eval -v -V --version", it)) =>
+            {
+                Ability::InShell
+            }
+            _ if !pattern.is_empty() && self.command(&known, root).is_ok() => Ability::InShell,
+            Err(reason) => Ability::Missing(reason),
         }
     }
 
-    fn is_evident_server(&self, command: &Command) -> bool {
-        let Some(Command { step, .. }) = self.in_project(command.clone()).pop() else {
-            return false;
-        };
-        let app = project::of_command(self.facts, &line_of(&step)).map(|it| it.app);
-        python_command::is_server(step.program())
-            || step.texts().contains(&"runserver")
-            || matches!(app, Ok(App::JavaScript(file)) if self.facts.is_server_source(&file))
+    fn directories(
+        &self,
+        Command { step, directory, is_certain, usage, .. }: &Command,
+    ) -> Option<Vec<String>> {
+        let is_plain = *is_certain && (follow::is_routine(step) || *usage == Usage::Ignored);
+        (step.program() == "mkdir" && is_plain).then_some(())?;
+        let paths = step.words[1..].iter().filter(|it| it.text != "-p").map(|word| {
+            let text = word.known().filter(|it| !it.starts_with('-') && !it.contains(':'))?;
+            Some(self.in_task(&files::absolute(directory, text)))
+        });
+        paths.collect()
     }
 
-    fn handling(&self, app: Option<&App>, command: &Command) -> Handling {
-        let steps = self.in_project(command.clone());
-        let runs = |Command { step, .. }: &Command| {
-            self.is_built(app, step)
-                || (steps.len() > 1 && self.is_routine(step))
-                || tools::generator(self.facts, step).is_some()
-                || self.command(step, &step.directory).is_ok()
-        };
-        if !matches!(self.layout.base, Base::Node | Base::Python) || !steps.iter().all(runs) {
-            Handling::Skipped
-        } else if self.layout.base == Base::Python && !python_command::is_migration(&command.step) {
-            Handling::Optional
-        } else {
-            Handling::Required
-        }
+    /// Where a task has a path of the image.
+    fn in_task(&self, path: &Path) -> String {
+        let (root, home) = (&self.layout.root, Path::new(&self.layout.home));
+        let is_moved =
+            root.parent().is_some() || files::below(&self.layout.files, path).next().is_some();
+        let inner = path.strip_prefix(root).ok().filter(|_| is_moved).unwrap_or(path);
+        files::absolute(home, &inner.to_string_lossy()).display().to_string()
     }
 
     fn is_built(&self, app: Option<&App>, step: &Step) -> bool {
         let words = step.texts();
-        let has_static = self.service.mounts.iter().any(|it| it.contains("static"));
         let build = self
             .facts
             .package
             .script("build")
             .and_then(|it| launch::steps(self.facts, "", it).ok());
         (app.is_some_and(|app| processes::is_done_by_build(self.facts, app, step))
-            && !(has_static && words.contains(&"collectstatic")))
+            && !self.fills_volume(step))
             || matches!(words[..], ["npm" | "yarn" | "pnpm", "install" | "ci" | "i", ..] | ["yarn"]
                 if words.iter().skip(2).all(|it| it.starts_with('-')))
+            || launch::has_no_effect(step)
             || build.iter().flatten().any(|it| it.texts() == words)
     }
 
-    /// Plans the `commands` that precede the app, which by default is the project's usual one.
+    fn fills_volume(&self, step: &Step) -> bool {
+        step.texts().contains(&"collectstatic")
+            && self.service.mounts.iter().any(|it| it.contains("static"))
+    }
+
+    /// Whether its results outlast its task.
+    fn is_migration(&self, step: &Step) -> bool {
+        let has_file = ["better-sqlite3", "sqlite3"].iter().any(|it| self.facts.package.lists(it))
+            || self.service.variables.values().any(|it| it.starts_with("file:"));
+        let text = step.texts().join(" ").to_lowercase();
+        let is_named = ONCE.split(' ').any(|it| text.contains(it))
+            || text.split(|it: char| !it.is_ascii_alphabetic()).any(|it| it.ends_with("db"));
+        let is_lost = self.layout.base == Base::Node && has_file && self.service.mounts.is_empty();
+        (is_named && !is_lost) || self.fills_volume(step)
+    }
+
+    /// The first program that keeps the shell from running the script, with the reason.
+    fn obstacle(&self, script: &Script, all: &[Ability], is_job: bool) -> Option<(Origin, String)> {
+        let acts = |it: &Ability| matches!(it, Ability::Command(_) | Ability::InShell);
+        let missing = script.earlier.iter().zip(all).enumerate().find(|(at, (it, ability))| {
+            let Command { step, usage, .. } = &it.command;
+            let guards = matches!(usage, Usage::Fatal | Usage::Chained)
+                && !(follow::is_routine(step) || step.texts().contains(&"flush"))
+                && all[at + 1..].iter().any(acts);
+            matches!(ability, Ability::Missing(_))
+                && (*usage == Usage::Examined || guards || it.pattern.is_empty())
+        });
+        if let Some((_, (Program { command, .. }, _))) = missing {
+            let text = format!(
+                "the script depends on `{}`, which a task cannot run",
+                command.step.shown()
+            );
+            return Some((command.origin.clone(), text));
+        }
+        let Program { command, pattern } = script.mains.first()?;
+        // In a job, the shell starts the program itself.
+        let is_replaced = is_job
+            && self.layout.base == Base::Node
+            && pattern.first().is_none_or(|it| it != "node");
+        let is_piped = !is_job && (command.is_background || command.usage == Usage::Examined);
+        let text = format!("the shell cannot start `{}` in this way", command.step.shown());
+        (is_replaced || is_piped).then(|| (command.origin.clone(), text))
+    }
+
+    /// Plans the programs that precede the `app`, and returns whether the task's shell runs the script.
     pub(super) fn prepare(
         &self,
-        (app, origin): (Option<App>, Origin),
-        mut commands: Vec<Command>,
+        app: Option<&App>,
+        script: &Script,
         inherited: &Variables,
         start: &mut Start,
         report: &mut Report,
-    ) {
-        let app = app.or_else(|| self.usual_app());
-        if let Some(App::JavaScript(_)) = app {
-            start.generators = self.take_generators(&mut commands, report);
+    ) -> bool {
+        let all = Vec::from_iter(script.earlier.iter().map(|it| self.ability(app, it)));
+        let acts = |it: &Ability| matches!(it, Ability::Command(_) | Ability::InShell);
+        let stays = |(it, ability): (&Program, &Ability)| match ability {
+            Ability::Command(_) => {
+                self.service.name.is_empty() || !self.is_migration(&it.command.step)
+            }
+            _ => acts(ability),
+        };
+        let first =
+            script.earlier.iter().zip(&all).position(stays).filter(|_| script.doubt.is_none());
+        let is_repeated = |at: &usize| {
+            let (before, after) = script.earlier.split_at(*at);
+            before.iter().any(|it| {
+                after
+                    .iter()
+                    .chain(&script.mains)
+                    .any(|later| later.pattern.starts_with(&it.pattern))
+            })
+        };
+        let needs_shell = app.is_some() && (script.doubt.is_some() || first.is_some());
+        let obstacle =
+            self.obstacle(script, &all, !start.launch.command.is_empty()).filter(|_| needs_shell);
+        obstacle.iter().for_each(|(origin, text)| report.unknown(origin, text, NO_SCRIPT));
+        let has_shell = needs_shell && obstacle.is_none();
+        let once =
+            if has_shell { first.filter(|at| !is_repeated(at)).unwrap_or(0) } else { all.len() };
+        let (mut skipped, mut guard) = (Vec::new(), None::<Usage>);
+        for (at, (Program { command, pattern }, ability)) in
+            script.earlier.iter().zip(&all).enumerate()
+        {
+            let (Command { step, origin, usage, is_certain, .. }, shown) =
+                (command, command.step.shown());
+            guard.take_if(|it| *it == Usage::Chained && !step.is_chained);
+            let can_migrate =
+                *is_certain && guard.is_none() && app.is_some() && !self.service.name.is_empty();
+            match ability {
+                Ability::Command(_) | Ability::InShell if at >= once => {
+                    report.choose("run in each task", shown, origin);
+                    start.steps.extend(if let Ability::Command(words) = ability {
+                        Some(words.clone())
+                    } else {
+                        None
+                    });
+                    continue;
+                }
+                Ability::Command(words) if can_migrate => {
+                    report.choose("migration", shown, origin);
+                    self.add_migration(
+                        command,
+                        words.clone(),
+                        inherited,
+                        &mut start.launch.migrations,
+                    );
+                }
+                Ability::Idle
+                    if is_among("pg_isready ls", step.program())
+                        || step.texts().contains(&"-z") =>
+                {
+                    continue;
+                }
+                Ability::Built | Ability::Idle => report.choose("replaced by Skep", shown, origin),
+                Ability::Generator(generator) => {
+                    report.choose("run by the build", shown, origin);
+                    start.generators.push(generator.clone());
+                }
+                Ability::Directories(paths) => {
+                    let all = start
+                        .launch
+                        .variables
+                        .entry(SKEP_CREATE_DIRECTORIES.to_owned())
+                        .or_default();
+                    *all = format!("{all}:{}", paths.join(":")).trim_start_matches(':').to_owned();
+                }
+                _ => {
+                    let is_guard =
+                        *is_certain && *usage != Usage::Ignored && !follow::is_routine(step);
+                    guard =
+                        guard.or((is_guard && !step.texts().contains(&"flush")).then_some(*usage));
+                    let reason = if let Ability::Missing(it) = ability {
+                        format!(": {it}")
+                    } else {
+                        String::new()
+                    };
+                    report.unknown(
+                        origin,
+                        format!("`{shown}` does not run{reason}"),
+                        tools::advice(step).unwrap_or(NOT_RUN),
+                    );
+                }
+            }
+            skipped.push(pattern.clone());
         }
-        if let Some(app) = &app {
-            start.launch.migrations = self.migrations(app, &commands, inherited, report);
-        } else {
-            commands.iter().for_each(|it| {
-                report.skip(&it.origin, format!("`{}` does not run", it.step.shown()))
-            });
-        }
-        if !start.launch.migrations.is_empty() && self.layout.base == Base::Python {
+        if self.layout.base == Base::Python
+            && all.iter().any(|it| matches!(it, Ability::Command(_)))
+            && !self.service.name.is_empty()
+        {
             sqlite::share(self.facts, &mut start.launch);
         }
-        start.app = app.map(|app| (app, origin));
+        if let Some(app) = app.filter(|_| has_shell) {
+            self.declare(app, script, &skipped, &mut start.launch, report);
+        }
+        has_shell
     }
 
-    fn migrations(
+    /// Gives the service the variable with which its tasks start in the shell.
+    fn declare(
         &self,
         app: &App,
-        commands: &[Command],
-        inherited: &BTreeMap<String, String>,
+        script: &Script,
+        skipped: &[Vec<String>],
+        launch: &mut Launch,
         report: &mut Report,
-    ) -> Vec<Launch> {
-        let root = if let App::Python(entry) = app { entry.root.as_str() } else { "" };
-        // In a script of package.json, a step that does not run is a condition of the later ones.
-        let mut guard = None::<String>;
-        let (mut all, mut joins) = (Vec::<Launch>::new(), false);
-        for Command { step, origin, may_fail, is_continuation, .. } in commands {
-            let (words, shown) = (step.texts(), step.shown());
-            guard.take_if(|_| !is_continuation);
-            if self.is_built(Some(app), step) {
-                report.choose("replaced by Skep's build", shown, origin);
-                continue;
+    ) {
+        let (origin, subject) =
+            script.doubt.clone().unwrap_or((Origin::Default, "its steps".to_owned()));
+        report.choose("entry script", format!("runs in each task, because of {subject}"), &origin);
+        let is_file = |word: &str| {
+            word.starts_with('/') && files::is_file(&self.layout.files, Path::new(word))
+        };
+        let words = script
+            .words
+            .iter()
+            .map(|it| if is_file(it) { self.in_task(Path::new(it)) } else { it.clone() });
+        let (words, mut server) = (Vec::from_iter(words), Vec::new());
+        if launch.command.is_empty() {
+            server.extend(
+                script.mains.iter().map(|it| it.pattern.clone()).filter(|it| !it.is_empty()),
+            );
+            match app {
+                App::JavaScript(file) => server.push(vec!["node".to_owned(), file.clone()]),
+                App::Python(_) => {
+                    server.extend(python_command::SERVERS.map(|it| vec![it.to_owned()]))
+                }
             }
-            let command = match self.command(step, root) {
-                _ if words.contains(&"flush") => {
-                    Err("it would empty the database in each update".to_owned())
-                }
-                _ if self.service.name.is_empty() => {
-                    Err("only a compose file's service has migrations".to_owned())
-                }
-                Err(reason) => {
-                    if !may_fail && !self.is_routine(step) {
-                        guard.get_or_insert_with(|| shown.clone());
-                    }
-                    Err(reason)
-                }
-                Ok(command) => guard.as_ref().map_or(Ok(command), |guard| {
-                    Err(format!(
-                        "it depends on `{guard}`{}",
-                        entry::advice(&self.service.name, step)
-                    ))
-                }),
-            };
-            let Ok(mut command) = command
-                .inspect_err(|it| report.skip(origin, format!("`{shown}` does not run: {it}")))
-            else {
-                continue;
-            };
-            report.choose("migration", shown, origin);
-            // Its files would end with its task, so the next command runs in the same one.
-            let writes = words.contains(&"makemigrations")
-                || words.windows(2).any(|it| matches!(it, ["db", "init" | "migrate"]));
-            let may_fail = *may_fail && !python_command::is_migration(step);
-            if self.layout.base == Base::Python && (writes || joins || may_fail) {
-                let earlier = all
-                    .pop_if(|_| joins)
-                    .map_or_else(|| vec!["--steps".to_owned()], |it| it.command);
-                command =
-                    [earlier, command, vec![if may_fail { ";" } else { "&&" }.to_owned()]].concat();
-            }
-            let variables = inherited.clone().into_iter().chain(step.split_variables().0).collect();
-            all.push(Launch { command, variables, ..Launch::default() });
-            joins = writes;
+        } else {
+            launch.command.clone_from(&words);
         }
-        all
+        let directory =
+            self.in_task(&files::absolute(&self.layout.stage.directory, &self.service.directory));
+        let value = json!({
+            "command": words, "directory": directory, "server": server, "task_command": launch.command,
+            "skipped": skipped,
+        });
+        // A service would take two braces for a template.
+        launch
+            .variables
+            .insert(SKEP_ENTRY_SCRIPT.to_owned(), value.to_string().replace("{{", "{\\u007b"));
+    }
+
+    fn add_migration(
+        &self,
+        it: &Command,
+        mut command: Vec<String>,
+        inherited: &Variables,
+        all: &mut Vec<Launch>,
+    ) {
+        // Its files would end with its task, so the next command runs in the same one.
+        let writes = |words: &[String]| {
+            let last = words
+                .rsplit(|it| it == "&&" || it == ";")
+                .find(|it| !it.is_empty())
+                .unwrap_or_default();
+            last.iter().any(|it| it == "makemigrations")
+                || last.windows(2).any(|it| it[0] == "db" && is_among("init migrate", &it[1]))
+        };
+        let may_fail = it.usage == Usage::Ignored && !python_command::is_migration(&it.step);
+        if self.layout.base == Base::Python {
+            let earlier = all.pop_if(|it| writes(&it.command)).map(|it| it.command);
+            if earlier.is_some() || may_fail || writes(&command) {
+                let end = vec![if may_fail { ";" } else { "&&" }.to_owned()];
+                command =
+                    [earlier.unwrap_or_else(|| vec!["--steps".to_owned()]), command, end].concat();
+            }
+        }
+        let variables = inherited.clone().into_iter().chain(it.step.split_variables().0).collect();
+        all.push(Launch { command, variables, ..Launch::default() });
     }
 }

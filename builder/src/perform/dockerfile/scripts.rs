@@ -1,0 +1,219 @@
+//! Runs a Dockerfile's build scripts, each in a directory with its stage's files.
+//!
+//! After each, the Dockerfile is read again with the files that the script has left. Every later
+//! instruction therefore applies to them as to any other file.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::tree::{self, Trees};
+use super::{Docker, IMAGE};
+use crate::diagnostics::{Error, Report, Result};
+use crate::facts::{Facts, Purpose};
+use crate::formats::decode;
+use crate::formats::dockerfile::Instruction;
+use crate::formats::names::{self, DOCKERIGNORE};
+use crate::formats::package::PACKAGE;
+use crate::formats::script::Variables;
+use crate::perform::Job;
+use crate::perform::npm::{self, Built};
+use crate::plan::dockerfile::files::{self, Context, Files, Source};
+use crate::plan::dockerfile::{Base, Layout, Results, Script, for_tools};
+use crate::plan::packages::{Needs, Packages};
+use crate::plan::scope;
+
+/// All that is needed to read a Dockerfile again.
+pub(super) struct Stages {
+    pub(super) trees: Trees,
+    name: String,
+    instructions: Vec<Instruction>,
+    context: PathBuf,
+    files: Files,
+    arguments: Variables,
+    /// The private keys that the context's rules let pass.
+    keys: BTreeSet<PathBuf>,
+}
+
+/// The image's stage after all scripts except the app's own, which the project's build runs.
+pub(crate) struct LastStage<'a> {
+    stages: &'a Stages,
+    layout: &'a Layout,
+    target: &'a str,
+    outside: &'a Path,
+    results: Results,
+    /// The app's own script, with the results of the others among its files.
+    script: Option<Rc<Script>>,
+    pub(super) files: Files,
+}
+
+impl Stages {
+    pub(super) fn new(
+        trees: Trees,
+        context: &Context<'_>,
+        facts: &Facts,
+        instructions: Vec<Instruction>,
+    ) -> Self {
+        let keys = facts.paths().filter(|it| facts.is_key(it)).map(Path::to_owned).collect();
+        let (name, files, arguments) =
+            (context.name.to_owned(), context.files.clone(), context.arguments.clone());
+        Self { trees, name, instructions, context: facts.root.clone(), files, arguments, keys }
+    }
+
+    /// The context's rules have chosen these files, including any key that they name.
+    pub(super) fn write_image(&self, layout: &Layout, mut files: Files) -> Result<()> {
+        let keys = files::below(&files, &layout.root)
+            .filter(|it| matches!(it.1, Source::File(path) if self.keys.contains(path)));
+        let rules =
+            format!("!**{}", String::from_iter(keys.map(|it| format!("\n!{}", it.0.display()))));
+        files.insert(layout.root.join(DOCKERIGNORE), Source::Text(rules));
+        self.trees.update(IMAGE, &files)
+    }
+
+    /// Also writes the image's tree, and to `outside` its files beside the project.
+    pub(super) async fn run_scripts<'a>(
+        &'a self,
+        outer: &Job<'a>,
+        job: &Job<'_>,
+        layout: &'a Layout,
+        outside: &'a Path,
+    ) -> Result<LastStage<'a>> {
+        let (results, script, files) = Default::default();
+        let mut last = LastStage {
+            stages: self,
+            layout,
+            target: outer.target,
+            outside,
+            results,
+            script,
+            files,
+        };
+        let own = layout.script.as_ref().map(|it| it.id);
+        loop {
+            let (files, pending) = last.read(job, &last.results)?;
+            let Some(script) = pending.iter().find(|it| Some(it.id) != own) else {
+                (last.files, last.script) = (files, pending.first().cloned());
+                break;
+            };
+            let name = format!("script-{}", last.results.len());
+            last.results.insert(script.id, self.run_script(job, &name, script).await?);
+        }
+        let is_empty = files::below(&last.files, &layout.root).all(|it| *it.1 == Source::Directory);
+        if is_empty && matches!(layout.base, Base::Site(_)) {
+            return Err(Error::new(format!(
+                "{}: {} gets no pages",
+                layout.origin,
+                layout.root.display()
+            ))
+            .hint("check that the build script writes the directory that is copied there"));
+        }
+        if !last.results.is_empty() && layout.base != Base::Compiled {
+            let with_sources =
+                last.script.as_ref().map(|it| layout.with_sources(last.files.clone(), it));
+            self.write_image(layout, with_sources.unwrap_or_else(|| last.files.clone()))?;
+        }
+        tree::write(&self.context, &layout.outside(last.files.clone()), outside)?;
+        Ok(last)
+    }
+
+    async fn run_script(&self, job: &Job<'_>, name: &str, script: &Script) -> Result<Files> {
+        let given = Files::from_iter(script.files.clone().into_iter().chain(script.named.clone()));
+        self.trees.update(name, &given)?;
+        let (directory, variables) =
+            (self.trees.path(name, &script.directory), for_tools(&script.variables));
+        let docker = Docker { arguments: &script.arguments, ..job.docker };
+        let job = Job { context: &directory, variables: &variables, docker, ..*job };
+        let facts = Facts::read(&directory, Purpose::Build, &scope::of_project(""))?;
+        let packages = job.reported(|report| Packages::checked(&facts, Needs::Build, report))?;
+        job.announce_as(&format!("the script `{}` ({})", script.name, script.origin));
+        npm::build(&job, &script.name, &packages).await?;
+        self.trees
+            .list(name, Path::new("/"), &given)
+            .map_err(|it| Error::io("read", &directory, &it))
+    }
+}
+
+impl LastStage<'_> {
+    fn read(&self, job: &Job<'_>, results: &Results) -> Result<(Files, Vec<Rc<Script>>)> {
+        let Stages { name, instructions, context: root, files, arguments, .. } = self.stages;
+        let read = |path: &Path| Some(decode(&std::fs::read(root.join(path)).ok()?));
+        let (files, arguments, mut report) = (files.clone(), arguments.clone(), Report::default());
+        // The plan has refused a missing source.
+        let context = Context { name, files, arguments, read: &read, exists: &|_| true };
+        let found =
+            self.layout.with_results(&context, (instructions, self.target), results, &mut report);
+        job.unknowns.append(&report.unknowns);
+        found
+    }
+
+    /// The files of the last stage, now that the app's own script has run in the image's tree.
+    fn finish(&self, job: &Job<'_>, script: &Script) -> Result<(Files, Files)> {
+        let (root, given) = (&self.layout.root, self.layout.with_sources(Files::new(), script));
+        let mut built = self.stages.trees.list(IMAGE, root, &given)?;
+        // The tree also has the files that only later instructions add.
+        built.retain(|path, _| given.contains_key(path) || !self.files.contains_key(path));
+        let mut result = script.files.clone();
+        result.retain(|path, _| !path.starts_with(&script.directory));
+        result.extend(
+            files::below(&built, root).map(|it| (script.directory.join(it.0), it.1.clone())),
+        );
+        let mut results = self.results.clone();
+        results.insert(script.id, result);
+        Ok((self.read(job, &results)?.0, built))
+    }
+
+    /// Makes the copy of an app what the last stage has.
+    pub(crate) fn apply(&self, job: &Job<'_>, app: &Built) -> Result<()> {
+        let (Some(script), Some(_)) = (&self.script, &app.installed) else { return Ok(()) };
+        let (root, copy, context) = (&self.layout.root, app.copy.path(), &self.stages.context);
+        let (last, built) = self.finish(job, script)?;
+        let path_of =
+            |it: &Source| if let Source::File(path) = it { Some(path.clone()) } else { None };
+        let kept = BTreeSet::from_iter(last.values().filter_map(path_of));
+        let is_kept = |it: &Source| path_of(it).is_none_or(|path| kept.contains(&path));
+        let mut files = Files::from_iter(
+            files::below(&last, root).map(|it| (Path::new("/").join(it.0), it.1.clone())),
+        );
+        let is_moved = !files.contains_key(&Path::new("/").join(&app.entry))
+            && !app.entry.starts_with("node_modules");
+        if is_moved
+            && app.complete.is_none()
+            && !built.get(&root.join(&app.entry)).is_some_and(is_kept)
+        {
+            let text = format!(
+                "the last stage lacks {}, so the image has its build stage's files",
+                app.entry
+            );
+            job.reported(|report| report.skip(&script.origin, text));
+            return Ok(());
+        } else if app.complete.is_some() {
+            // The framework has chosen the server's files, except for its public ones.
+            let is_public = |it: &Path| it.starts_with("public") || it.starts_with(".next/static");
+            for (path, _) in
+                files::below(&built, root).filter(|it| is_public(it.0) && !is_kept(it.1))
+            {
+                skep_durable::remove_if_exists(&copy.join(path))?;
+            }
+            files.retain(|_, it| path_of(it).is_some_and(|path| path.is_relative()));
+            files.retain(|path, _| !path.ends_with(PACKAGE));
+        } else {
+            // The plan has named the programs by the places where the script writes them.
+            let is_wanted =
+                |it: &(&Path, &Source)| it.0 == Path::new(PACKAGE) || (is_moved && is_kept(it.1));
+            for (path, source) in files::below(&built, root).filter(is_wanted) {
+                files.entry(Path::new("/").join(path)).or_insert_with(|| source.clone());
+            }
+            tree::clear(copy)?;
+        }
+        let is_omitted = |name: &str| {
+            names::is_private(name) || names::is_clutter(name) || names::is_generated(name)
+        };
+        files.retain(|path, _| {
+            !path.starts_with("/.next/cache")
+                && !path.iter().any(|it| is_omitted(&it.to_string_lossy()))
+        });
+        tree::write(context, &files, copy)?;
+        tree::clear(self.outside)?;
+        tree::write(context, &self.layout.outside(last), self.outside)
+    }
+}

@@ -1,0 +1,249 @@
+//! What the package managers in `RUN` install.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::files::{self, Context, Files, Source};
+use super::pyproject;
+use super::run::{Run, option};
+use super::stage::Base;
+use crate::formats::package::PACKAGE;
+use crate::plan::follow::{Command, is_among};
+use crate::plan::requirements::LOCKS;
+
+/// Stands for the installed packages, so that `COPY`, `mv` and `rm` apply to them. It has a line
+/// for each package that a command names, and [`DEVELOPMENT`].
+const INSTALLED: &str = "node_modules/.skep";
+const DEVELOPMENT: &str = "--include=dev";
+const PRODUCTION: &str =
+    "--production --prod -P --omit=dev --only=production --only=prod --production=true";
+/// Python packages that only install or check others.
+const PYTHON_TOOLS: &str =
+    "pip wheel setuptools poetry poetry-plugin-export pipenv uv pdm virtualenv flake8";
+/// Skep does their work, or fetches them itself.
+const NODE_TOOLS: &str = "npm pnpm yarn nodemon pm2 serve ts-node tsx typescript forever \
+    knex sequelize-cli typeorm @angular/cli @nestjs/cli @vue/cli";
+/// pip's options with a value that only says where the result goes.
+const PIP_OPTIONS: &str = "-t --target --prefix -w --wheel-dir -f --find-links --timeout \
+    --default-timeout --retries --trusted-host --cache-dir --root-user-action --python";
+/// A script of package.json with one of these in its name writes files.
+const BUILD_WORDS: &str = "build bundle compile dist export generate prod production tsc webpack";
+/// Requirements files can include each other.
+const INCLUDES_MAX: usize = 32;
+
+fn installed<'a>(files: &'a Files, directory: &Path) -> impl Iterator<Item = &'a str> + use<'a> {
+    match files.get(&directory.join(INSTALLED)) {
+        Some(Source::Text(text)) => text.lines(),
+        _ => "".lines(),
+    }
+}
+
+pub(super) fn has_development(files: &Files, directory: &Path) -> bool {
+    installed(files, directory).any(|it| it == DEVELOPMENT)
+}
+
+/// The project's package.json with the packages that commands have named, if there are any.
+pub(super) fn with_named(context: &Context<'_>, files: &Files, directory: &Path) -> Files {
+    let path = directory.join(PACKAGE);
+    let text = context.text(files, &path).map_or("{}".to_owned(), |it| it.1);
+    let Ok(before @ Value::Object(_)) = serde_json::from_str(&text) else { return Files::new() };
+    let mut package = before.clone();
+    for (name, range) in installed(files, directory).filter(|it| *it != DEVELOPMENT).map(split) {
+        let listed = before["dependencies"].get(name).or(before["devDependencies"].get(name));
+        let range = range.or(listed.and_then(Value::as_str)).unwrap_or("*");
+        if package["dependencies"].is_null() || package["dependencies"].is_object() {
+            package["dependencies"][name] = json!(range);
+        }
+        package.get_mut("devDependencies").and_then(Value::as_object_mut).map(|it| it.remove(name));
+    }
+    Files::from_iter((package != before).then(|| (path, Source::Text(package.to_string()))))
+}
+
+/// `NAME@RANGE`.
+fn split(word: &str) -> (&str, Option<&str>) {
+    word.rsplit_once('@')
+        .filter(|it| !it.0.is_empty())
+        .map_or((word, None), |it| (it.0, Some(it.1)))
+}
+
+impl Run<'_> {
+    pub(super) fn package_manager(&mut self, command: &Command, words: &[&str]) -> Option<()> {
+        self.stage.base.get_or_insert(Base::Node);
+        let elsewhere = option(words, "--prefix --cwd --dir -C");
+        let directory = files::absolute(&command.directory, elsewhere.unwrap_or("."));
+        let value = option(words, "--omit --only --include --registry --loglevel");
+        let is_plain = |it: &&str| {
+            !it.starts_with('-')
+                && ![elsewhere, value].contains(&Some(*it))
+                && it.parse::<u64>().is_err()
+        };
+        let manifests =
+            self.mounted.iter().filter(|(path, _)| path.parent() == Some(directory.as_path()));
+        self.stage.files.extend(manifests.map(|(path, source)| (path.clone(), source.clone())));
+        // npm keeps the options before `--`. The others pass on all that follows the script's name.
+        let end = words.iter().position(|it| *it == "--").or_else(|| {
+            let at =
+                words.iter().position(|it| it.starts_with("build") && Some(*it) != elsewhere)?;
+            (words[0] != "npm").then_some(at + 1)
+        });
+        let (words, rest) = words.split_at(end.unwrap_or(words.len()));
+        let is_global = words.iter().any(|it| is_among("-g --global global", it));
+        let is_tool = |it: &&str| is_among(NODE_TOOLS, split(it).0);
+        let is_listed = |it: &&str| !it.contains(':') && it.contains('/') == it.starts_with('@');
+        match Vec::from_iter(words[1..].iter().copied().filter(is_plain))[..] {
+            ["cache" | "fetch" | "config" | "set", ..] => {}
+            [] if words.iter().any(|it| is_among("-v --version", it)) => {}
+            [] | ["ci" | "clean-install" | "prune", ..] => {
+                self.install(command, &directory, words, &[])
+            }
+            ["install" | "i" | "add", ref names @ ..]
+                if !is_global && names.iter().all(is_listed) =>
+            {
+                let names = Vec::from_iter(names.iter().copied().filter(|it| !is_tool(it)));
+                self.install(command, &directory, words, &names);
+            }
+            ["install" | "i" | "add", ref tools @ ..] | ["global", "add", ref tools @ ..]
+                if tools.iter().all(is_tool) => {}
+            ["run" | "run-script", name] | [name]
+                if name.split([':', '-', '_']).any(|it| is_among(BUILD_WORDS, it))
+                    && !["prisma", "start", "migrat", "test"]
+                        .iter()
+                        .any(|it| name.contains(it)) =>
+            {
+                self.script(command, &directory, name, rest.strip_prefix(&["--"]).unwrap_or(rest))?;
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn install(&mut self, command: &Command, directory: &Path, words: &[&str], names: &[&str]) {
+        let mut variables = self.stage.variables();
+        variables.extend(command.step.split_variables().0);
+        let is_production = words.iter().any(|it| is_among(PRODUCTION, it))
+            || option(words, "--omit") == Some("dev")
+            || variables.get("NODE_ENV").is_some_and(|it| it == "production");
+        let is_forced = words.iter().any(|it| is_among("--include=dev --production=false", it));
+        let earlier = installed(&self.stage.files, directory).filter(|it| *it != DEVELOPMENT);
+        let all = earlier
+            .chain(names.iter().copied())
+            .chain((!is_production || is_forced).then_some(DEVELOPMENT));
+        let text = Vec::from_iter(all).join("\n");
+        self.stage.files.insert(directory.join(INSTALLED), Source::Text(text));
+    }
+
+    pub(super) fn pip(&mut self, directory: &Path, words: &[&str]) -> Option<()> {
+        if !matches!(self.stage.base, Some(Base::Node | Base::Compiled)) {
+            self.stage.base = Some(Base::Python);
+        }
+        let mut words = words.iter().copied().filter(|it| !is_among("install wheel sync", it));
+        while let Some(word) = words.next() {
+            let name = word.split(['=', '<', '>', '~', '[']).next().unwrap_or(word);
+            match word {
+                "-r" | "--requirement" | "-Ur" => {
+                    // Another tool may have written it from a manifest.
+                    let included = self.include(files::absolute(directory, words.next()?));
+                    included.or((!self.installs.manifests.is_empty()).then_some(()))?;
+                }
+                "-i" | "--index-url" | "--extra-index-url" | "-c" | "--no-binary"
+                | "--only-binary" => {
+                    self.installs.requirements.push(format!("{word} {}", words.next()?));
+                }
+                _ if is_among("--index-url --extra-index-url", name) => {
+                    self.installs.requirements.push(word.to_owned())
+                }
+                _ if name == "--group" => {
+                    let group = word.strip_prefix("--group=").or_else(|| words.next())?;
+                    self.take_lists(directory, vec![pyproject::group(group)])?;
+                }
+                _ if is_among(PIP_OPTIONS, word) => _ = words.next(),
+                _ if word.starts_with('-')
+                    || is_among(PYTHON_TOOLS, name)
+                    || name.contains('*') => {}
+                _ if word.starts_with(['.', '/']) => {
+                    let package = files::absolute(directory, name);
+                    self.installs.package.extend(files::moved(
+                        &self.stage.files,
+                        &package,
+                        Path::new("/"),
+                    ));
+                    self.take_manifests(&package);
+                    let extras = pyproject::extras(word);
+                    if !extras.is_empty() && self.take_lists(&package, extras).is_none() {
+                        self.installs.omitted.push(word.to_owned());
+                    }
+                }
+                _ => self.installs.requirements.push(word.to_owned()),
+            }
+        }
+        Some(())
+    }
+
+    /// uv, Poetry, PDM or Pipenv, which install a manifest's groups and extras.
+    pub(super) fn python_manager(&mut self, directory: &Path, words: &[&str]) {
+        self.take_manifests(directory);
+        let mut parts = words.iter().flat_map(|it| it.splitn(2, '='));
+        let is_export = words[0] == "pipenv" || (words[0] == "poetry" && words.contains(&"export"));
+        let (mut lists, mut has_default) = (Vec::new(), !is_export);
+        while let Some(part) = parts.next() {
+            let kind = match part {
+                "--dev" | "-d" => {
+                    has_default = true;
+                    continue;
+                }
+                "--no-dev" | "--prod" | "--production" | "--no-default-groups" | "--without" => {
+                    has_default = false;
+                    continue;
+                }
+                "--all-extras" | "--all-groups" => {
+                    lists.push(part[2..].to_owned());
+                    continue;
+                }
+                "--extra" | "--extras" | "-E" => "extra",
+                "--group" | "--with" | "-G" | "--only" => "group",
+                _ => continue,
+            };
+            has_default &= part != "--only";
+            let names =
+                parts.next().unwrap_or_default().split([',', ' ']).filter(|it| *it != "main");
+            lists.extend(names.map(|name| format!("{kind} {name}")));
+        }
+        lists.extend(has_default.then(|| "default-groups".to_owned()));
+        self.installs.groups = lists;
+    }
+
+    fn take_lists(&mut self, directory: &Path, lists: Vec<String>) -> Option<()> {
+        let (all, file) = ([&self.mounted, &self.stage.files], directory.join("pyproject.toml"));
+        let (_, text) = all.iter().find_map(|it| self.context.text(it, &file))?;
+        self.installs.requirements.extend(pyproject::requirements(&text, lists)?);
+        Some(())
+    }
+
+    fn include(&mut self, file: PathBuf) -> Option<()> {
+        let mut pending = vec![file];
+        for _ in 0..INCLUDES_MAX {
+            let Some(file) = pending.pop() else { return Some(()) };
+            let all = [&self.mounted, &self.stage.files];
+            let (_, text) = all.iter().find_map(|it| self.context.text(it, &file))?;
+            for line in text.lines() {
+                match line.strip_prefix("-r").and_then(|rest| rest.split_whitespace().next()) {
+                    Some(name) => pending.push(files::absolute(file.parent()?, name)),
+                    None => self.installs.requirements.push(line.to_owned()),
+                }
+            }
+        }
+        None
+    }
+
+    pub(super) fn take_manifests(&mut self, directory: &Path) {
+        self.stage.base.get_or_insert(Base::Python);
+        for name in LOCKS.into_iter().chain(["pyproject.toml", "Pipfile", "setup.py", "setup.cfg"])
+        {
+            let (from, to) = (directory.join(name), Path::new("/").join(name));
+            for all in [&self.stage.files, &self.mounted] {
+                self.installs.manifests.extend(files::moved(all, &from, &to));
+            }
+        }
+    }
+}
