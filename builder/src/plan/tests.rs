@@ -1,6 +1,7 @@
 //! Plans for small projects, which are written to a directory and read as a build reads them.
 
 mod build_scripts;
+mod choices;
 mod components;
 mod dockerfiles;
 mod entry_scripts;
@@ -10,6 +11,7 @@ mod kinds;
 mod packages;
 mod processes;
 mod settings;
+mod sites;
 mod tools;
 
 use std::fs;

@@ -125,6 +125,25 @@ mod tests {
     }
 
     #[test]
+    fn a_build_argument_without_a_value_takes_that_of_the_env_file() {
+        struct Dotenv;
+        impl ReadFile for Dotenv {
+            fn read(&self, _: &str) -> std::io::Result<Vec<u8>> {
+                Ok(b"A=file\nB=file\nC=file".to_vec())
+            }
+        }
+        let text = "services: {web: {build: {context: ., args: [A, B, C=, D]}}}";
+        for compat in [Compat::Both, Compat::Spec] {
+            let env = [("B".to_owned(), "shell".to_owned())].into();
+            let options = Options { env, compat, working_dir: "/p".into(), ..Options::default() };
+            let loaded = crate::load(&[crate::SourceFile { name: "a", text }], &options, &Dotenv);
+            let build = &loaded.expect("it is valid").project.services["web"].build;
+            let values = Vec::from_iter(build.args.values().map(Option::as_deref));
+            assert_eq!(values, [Some("file"), Some("shell"), Some(""), None]);
+        }
+    }
+
+    #[test]
     fn values_are_literal_and_bare_names_are_the_deployers() {
         let text = "\u{feff}A=1\r\n # no\n\n  B = x # y\n";
         assert_eq!(

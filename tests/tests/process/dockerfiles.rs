@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use skep_tests::Daemon;
 
 #[test]
@@ -38,5 +38,36 @@ fn a_service_that_ran_without_its_dockerfile_gets_none_of_it_unasked() -> Result
     ] {
         assert_eq!(deploy(stack, arguments)?, [follows; 2], "{stack} {arguments}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_service_changes_its_way_of_building_only_when_the_user_says_so() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let project = tempfile::tempdir()?;
+    let write = |name: &str, text: &str| fs::write(project.path().join(name), text);
+    let file = project.path().join("compose.yaml").display().to_string();
+    let deploy = |build: &str| {
+        write("compose.yaml", &format!("services: {{web: {{build: {{context: ., {build}}}}}}}"))?;
+        daemon.skep(&["stack", "deploy", "--build", "--detach", "-c", &file, "site"])
+    };
+    let is_followed = || -> Result<bool> {
+        Ok(daemon.skep(&["service", "inspect", "site_web"])?.ok()?.contains("\"followed\""))
+    };
+    write("index.html", "")?;
+    write(".dockerignore", "Containerfile")?;
+    deploy("")?.ok()?;
+    write("Containerfile", "FROM nginx\nCOPY . /usr/share/nginx/html")?;
+    deploy("")?.ok()?;
+    ensure!(!is_followed()?);
+    deploy("dockerfile: Containerfile")?.ok()?;
+    ensure!(is_followed()?);
+
+    write("Containerfile", "FROM busybox\nCOPY . /www")?;
+    let error = deploy("")?.refused()?;
+    let (_, rest) = error.split_once("SKEP_ACCEPT=").context(error.clone())?;
+    ensure!(error.contains("Containerfile: it is not used") && is_followed()?, "{error}");
+    deploy(&format!("args: [SKEP_ACCEPT={}]", &rest[..8]))?.ok()?;
+    ensure!(!is_followed()?);
     Ok(())
 }

@@ -166,6 +166,51 @@ fn a_dockerfiles_site_gets_its_proxys_port_from_the_override_file() -> Result<()
 }
 
 #[test]
+fn mounted_pages_routes_and_static_files_replace_nginx_at_its_port() -> Result<()> {
+    let (project, port) = (Project::new("state")?, free_port()?);
+    let quick = "deploy: {update_config: {monitor: 1ms}}";
+    let compose = format!(
+        "services:
+  front:
+    image: nginx
+    ports: ['{port}:80']
+    volumes: [./a.conf:/etc/nginx/conf.d/default.conf, ./www:/usr/share/nginx/html, ./media:/media]
+    {quick}
+  api: {{build: api.wasm, {quick}}}"
+    );
+    let settings = "server { root /usr/share/nginx/html; location / { try_files $uri /index.html; }
+        location /media/ { alias /media/; } location /api/ { proxy_pass http://api/; } }";
+    let page = "<script src=/media/a.js></script><script src=/gone.js></script>";
+    for directory in ["www", "media"] {
+        fs::create_dir(project.at(directory))?;
+    }
+    let files = [
+        ("compose.yaml", &*compose),
+        ("a.conf", settings),
+        ("www/index.html", page),
+        ("media/a.js", "1"),
+    ];
+    files.iter().try_for_each(|(name, text)| fs::write(project.at(name), text))?;
+    fs::copy(guest("hello-http")?, project.at("api.wasm"))?;
+    project.skep("up --write-override")?.ok()?;
+    let notes = project.skep("up -d")?.stderr;
+    ensure!(notes.contains("`GET /gone.js` returns 404") && !notes.contains("a.js`"), "{notes}");
+    let get = |path: &str| {
+        let mut curl = Command::new("curl");
+        skep_tests::run(
+            curl.args(["-sf", "--noproxy", "*", &format!("localhost:{port}{path}")]),
+            b"",
+            LIMIT,
+        )?
+        .ok()
+    };
+    fs::write(project.at("media/a.js"), "uploaded")?;
+    assert_eq!([get("/a/page")?, get("/media/a.js")?], [page, "uploaded"]);
+    ensure!(get("/api/")?.to_lowercase().contains("hello"));
+    Ok(())
+}
+
+#[test]
 fn a_detached_stack_is_reachable_and_keeps_its_data_until_down_volumes() -> Result<()> {
     let project = Project::new("state")?;
     let port = free_port()?;

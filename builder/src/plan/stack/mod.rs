@@ -9,6 +9,8 @@ pub(crate) mod generated;
 mod mounts;
 pub mod obstacles;
 pub mod override_file;
+#[cfg(test)]
+mod override_tests;
 mod proxies;
 mod settings;
 pub mod single_node;

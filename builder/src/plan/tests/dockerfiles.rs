@@ -1,6 +1,6 @@
 use super::*;
 use crate::formats::dockerfile::parse;
-use crate::plan::dockerfile::choice::{is_final, precedence};
+use crate::plan::dockerfile::choice::is_final;
 use crate::plan::dockerfile::files::{Context, Source, of_context};
 use crate::plan::dockerfile::start::{self, Invocation, Launch};
 use crate::plan::dockerfile::{Layout, check_fallback};
@@ -551,16 +551,6 @@ fn a_deletion_that_does_not_run_stops_a_site() {
     let text =
         "FROM nginx\nWORKDIR /usr/share/nginx/html\nCOPY . .\nRUN find . -name '*.map' -delete";
     assert!(follow("index.html>|a.map>", text, "").2.unknowns.has_risk());
-}
-
-#[test]
-fn a_project_that_declares_its_own_start_keeps_it() {
-    for (more, is_kept) in
-        [("", false), ("Procfile>web: gunicorn app:app", true), ("wit/a.wit>", true)]
-    {
-        let facts = read(project(&format!("{PYTHON}|{more}")).path(), "");
-        assert_eq!(precedence(&facts, None).is_some(), is_kept, "{more}");
-    }
 }
 
 #[test]
