@@ -18,6 +18,9 @@ pub const BINDS: &str = "binds";
 /// The node keeps a service's blobs in a bucket, and its credentials from the task.
 #[doc(hidden)]
 pub const BLOB_BUCKETS: &str = "blob-buckets";
+/// The node gives tasks children, and runs entry scripts and health checks in the shell.
+#[doc(hidden)]
+pub const CHILDREN: &str = "children";
 /// The node connects a command in the context of a service to its user.
 #[doc(hidden)]
 pub const COMMANDS: &str = "commands";
@@ -138,6 +141,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (TEMPLATES, 4),
     (CPU_LOAD, 4),
     (BLOB_BUCKETS, 9),
+    (CHILDREN, 10),
     (COMMANDS, 7),
     (CONNECTIONS, 7),
     (DOCKER_API, 9),

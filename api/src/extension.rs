@@ -31,6 +31,14 @@ pub struct GrantExtension {
     pub stores: BTreeMap<String, StoreSpec>,
     /// The method, headers and body of the task's HTTP health check.
     pub health_request: Box<HealthRequest>,
+    /// The shell's arguments, if the health check runs there instead of the grant's probe.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub health_command: Vec<String>,
+    /// The limit of `--limit-pids`, if the service states one.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pids: Option<u64>,
     /// The owners of the task's image and volumes, and the service's earlier images.
     pub storage: Box<crate::StorageGrant>,
     /// The tenant that owns the task.

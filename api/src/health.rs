@@ -1,12 +1,11 @@
 //! Health checks, parsed from Docker's syntax.
 //!
-//! A sandbox has no shell and no other binaries. `CMD` runs the task's own component again. A
-//! single `curl` or `wget` of the task itself is emulated, since most existing checks have that
-//! form. Anything else is rejected with a reason.
+//! A single `curl` or `wget` of the task itself becomes a probe of the node, since most checks have
+//! that form. A command's `CMD` runs its own component again. Any other command runs in the shell.
 
 use std::time::Duration;
 
-use crate::{Error, Healthcheck, Result, WorkloadKind};
+use crate::{Error, Healthcheck, Result, Workload, WorkloadKind, capability};
 
 mod fetch;
 mod flags;
@@ -72,7 +71,38 @@ impl Healthcheck {
         fetch.map(|(_, request)| request).unwrap_or_default()
     }
 
-    /// The probe and its timing; `None` for `NONE`.
+    /// The shell's arguments, if the test is a command that no [`Probe`] stands for.
+    #[doc(hidden)]
+    pub fn shell_command(&self, workload: Option<&Workload>) -> Option<Vec<String>> {
+        match self.test.as_slice() {
+            [kind, line] if kind == "CMD-SHELL" && !line.is_empty() => {
+                fetch::of_line(line).err().map(|_| ["sh", "-c", line].map(str::to_owned).to_vec())
+            }
+            [kind, words @ ..] if kind == "CMD" => {
+                let (workload, name) = (workload?, words.first()?.rsplit('/').next()?);
+                let needs_shell = match workload.kind {
+                    WorkloadKind::Http => fetch::of_words(words).is_err(),
+                    WorkloadKind::Command => {
+                        workload.capabilities().contains(&capability::INTERPRETERS)
+                            && (NOT_INTERPRETED.contains(&name) || name.ends_with(".sh"))
+                    }
+                };
+                needs_shell.then(|| words.to_vec())
+            }
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::resolve`], with [`Probe::Default`] in place of a [command](Self::shell_command).
+    #[doc(hidden)]
+    pub fn resolve_for(&self, workload: Option<&Workload>) -> Result<Option<HealthGrant>> {
+        match self.shell_command(workload) {
+            Some(_) => Self { test: Vec::new(), ..self.clone() }.resolve(),
+            None => self.resolve(),
+        }
+    }
+
+    /// The probe and its timing; `None` for `NONE`. Fails for a test that needs the shell.
     pub fn resolve(&self) -> Result<Option<HealthGrant>> {
         let Some(probe) = Probe::parse(&self.test)? else { return Ok(None) };
         let stated = |value: Duration, or: Duration| if value.is_zero() { or } else { value };
@@ -125,6 +155,10 @@ impl Probe {
         }
     }
 }
+
+/// The programs of a `CMD` that an interpreter cannot run itself.
+const NOT_INTERPRETED: [&str; 9] =
+    ["sh", "ash", "bash", "dash", "curl", "wget", "nc", "pg_isready", "test"];
 
 /// The forms of a test, for hints.
 const FORMS: &str = "write it as [\"HTTP\", \"/path\"], [\"HTTP\", \"/path\", \"8080\"], \

@@ -37,6 +37,7 @@ mod docker_api;
 mod duration;
 mod durations;
 mod egress;
+mod entry_script;
 mod error;
 mod error_code;
 mod event_trigger;
@@ -139,6 +140,8 @@ pub use duration::{
 };
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
+#[doc(hidden)]
+pub use entry_script::EntryScript;
 pub use error::{Error, ErrorKind, Result};
 pub use error_code::{CodedError, ErrorCode, RetryAfter};
 pub use event_trigger::{

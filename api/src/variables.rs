@@ -176,6 +176,18 @@ variables! {
         values: "Paths, separated by colons",
         meaning: "The directories that a task creates when it starts.",
     }
+    SKEP_ENTRY_SCRIPT {
+        set_by: "The build, for an entry script that runs in the task",
+        read_by: "The node and the shell",
+        values: "JSON",
+        meaning: "The script's command, and the commands at which it hands over to the server.",
+    }
+    SKEP_WORKING_DIRECTORY {
+        set_by: "The node, for a program that the shell starts",
+        read_by: "Both interpreters",
+        values: "A path",
+        meaning: "The directory in which the program starts, instead of the app's.",
+    }
     SKEP_DOCKER_SOCKET {
         set_by: "The managers, for a service with `docker_api`",
         read_by: "Both interpreters",

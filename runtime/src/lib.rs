@@ -57,6 +57,8 @@ pub use host::blobs::backend::{
 };
 #[doc(hidden)]
 pub use host::buses::protocol as bus;
+#[doc(hidden)]
+pub use host::children::{CapturedOutput, Child, ChildRequest, ShellCode};
 pub use host::console::Console;
 pub use host::engine::capacity::ProcessLimits;
 #[doc(hidden)]

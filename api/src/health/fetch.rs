@@ -44,7 +44,7 @@ pub(super) fn of_words(words: &[String]) -> Result<(Probe, HealthRequest)> {
     let known = match name {
         "curl" => flags::CURL,
         "wget" => flags::WGET,
-        _ => return Err(invalid("can't be run: there is no shell in a sandbox")),
+        _ => return Err(invalid("can't be run as a probe, because it is not `curl` or `wget`")),
     };
     let (mut urls, mut request) = (Vec::new(), HealthRequest::default());
     let mut rest = rest.iter().map(String::as_str).peekable();
@@ -96,8 +96,7 @@ fn of_url(url: &str) -> Result<Probe> {
 }
 
 fn no_shell(line: &str) -> crate::Error {
-    let message =
-        format!("`{line}` is more than one `curl` or `wget`: there is no shell in a sandbox");
+    let message = format!("`{line}` is more than one `curl` or `wget`, so it needs the shell");
     refused(&message, FORMS)
 }
 

@@ -61,7 +61,7 @@ fn invalid_checks_are_refused_with_the_reason() {
         (&["CMD-SHELL", "curl -T a localhost"], "the flag `-T` of curl is not supported"),
         (&["CMD-SHELL", "curl -d @body localhost"], "`@body` names a file"),
         (&["CMD-SHELL", "curl -H 'A: b\r\nC: d' localhost"], "is not a header"),
-        (&["CMD-SHELL", "curl -H \"A: $TOKEN\" localhost"], "there is no shell"),
+        (&["CMD-SHELL", "curl -H \"A: $TOKEN\" localhost"], "needs the shell"),
         (&["CMD-SHELL", "curl localhost -H"], "needs a value after `-H`"),
         (&["CMD-SHELL", "curl -f"], "must name one URL"),
         (&["CMD-SHELL", "curl a b"], "must name one URL"),
@@ -81,6 +81,31 @@ fn a_command_is_for_commands_and_a_fetch_for_handlers_too() {
     assert_eq!(fetch.clone().for_kind(WorkloadKind::Command), Ok(fetch));
     let error = command(&["check"]).for_kind(WorkloadKind::Http).expect_err("no `run`");
     assert!(error.message.contains("`check` can't be run"), "{error}");
+}
+
+#[test]
+fn a_command_that_no_probe_stands_for_runs_in_the_shell() {
+    let workload =
+        |kind, platform: &str| Workload { kind, platform: platform.into(), needs: vec![] };
+    let all = [
+        workload(WorkloadKind::Http, "wasip2"),
+        workload(WorkloadKind::Command, "wasip2"),
+        workload(WorkloadKind::Command, "wasip3+apps,interpreters"),
+    ];
+    for (test, expected) in [
+        (&["CMD-SHELL", "curl -f localhost || exit 1"][..], [""; 3]),
+        (&["CMD-SHELL", "curl localhost | grep ok"], ["sh|-c|curl localhost | grep ok"; 3]),
+        (&["CMD", "node", "check.js"], ["node|check.js", "", ""]),
+        (&["CMD", "./check.sh"], ["./check.sh", "", "./check.sh"]),
+        (&["CMD", "curl", "localhost"], ["", "", "curl|localhost"]),
+        (&["TCP", "80"], [""; 3]),
+    ] {
+        let test = test.iter().map(|word| (*word).to_owned()).collect();
+        let check = Healthcheck { test, ..Healthcheck::default() };
+        let found = all.each_ref().map(|it| check.shell_command(Some(it)).unwrap_or_default());
+        assert_eq!(found.map(|words| words.join("|")), expected, "{:?}", check.test);
+        assert!(all.iter().all(|it| matches!(check.resolve_for(Some(it)), Ok(Some(_)))));
+    }
 }
 
 #[test]

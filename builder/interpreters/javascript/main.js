@@ -15,7 +15,7 @@ import { catchUp, hold, idle, nextTurn } from "./host/timers.js";
 import { settings } from "./loader/image.js";
 import { startCommand, startServer } from "./loader/program.js";
 import { task } from "./node/listener.js";
-import { startProcess } from "./node/process.js";
+import { isFromShell, startProcess } from "./node/process.js";
 import { awaitsClients, dispatch, listening, Server, serving, stopServing } from "./node/server.js";
 import { fromUtf8 } from "./web/bytes.js";
 import { replyOf, Request } from "./web/fetch.js";
@@ -61,19 +61,19 @@ const contextOf = (request) => ({
 /** @returns {Promise<App>} */
 async function loadApp() {
   if (declareFrames()) useShortCalls();
-  startProcess();
+  const words = startProcess().slice(1);
   const { promise, resolve, reject } = Promise.withResolvers();
   watchRejections(reject);
-  adapt().then(resolve, reject);
+  adapt(isFromShell ? words : []).then(resolve, reject);
   return promise.then((loaded) => {
     watchRejections(loaded === dispatch ? throwRejection : logRejection);
     return loaded;
   });
 }
 
-/** @returns {Promise<App>} */
-async function adapt() {
-  const exported = await startServer();
+/** @param {string[]} words from the entry script @returns {Promise<App>} */
+async function adapt(words) {
+  const exported = await startServer(words);
   await nextTurn();
   const main = exported.default ?? exported;
   const worker = isWorker(main) && adaptWorker(main);
@@ -179,7 +179,7 @@ async function runCommand() {
   task.isCommand = !isScheduled;
   watchRejections(throwRejection);
   // Like a container's first process, a command without a listener has its grace period to finish.
-  watchStop(() => {});
+  watchStop(() => isFromShell && process.exit(143));
   if (isScheduled) {
     await runScheduled((await startServer()).default, words[1]);
     serving?.unref();

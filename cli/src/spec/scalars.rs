@@ -20,9 +20,6 @@ pub(super) fn change(spec: &mut ServiceSpec, args: &ServiceScalars) -> CliResult
     resources(&mut spec.task.reservations, "reserve", cpu, memory)?;
     if let Some(pids) = limits.limit_pids {
         spec.task.limits.pids = pids;
-        if pids != 0 {
-            out::note("--limit-pids has no effect: components have no processes");
-        }
     }
     if let Some(max) = args.counts.replicas_max_per_node {
         spec.task.placement.max_replicas = max;

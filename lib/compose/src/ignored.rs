@@ -21,7 +21,7 @@ const UNSUPPORTED: &str = "
 /// a mapping or list.
 const UNSUPPORTED_IF_SET: &str = "
     cap_add credential_spec dns dns_search isolation oom_score_adj stop_signal sysctls tty ulimits
-    user depends_on.*.restart deploy.x-skep deploy.resources.limits.pids
+    user depends_on.*.restart deploy.x-skep
     deploy.resources.reservations.devices networks.*.driver_opts networks.*.gw_priority
     networks.*.interface_name networks.*.ipv4_address networks.*.ipv6_address
     networks.*.link_local_ips networks.*.mac_address networks.*.priority ports.*.app_protocol

@@ -272,6 +272,7 @@ impl Found {
                 skep_manager_core::admit_library(&service.spec)?;
             }
             admit_workload(service)?;
+            skep_manager_core::admit_shell_use(view, service)?;
         }
         Ok(())
     }

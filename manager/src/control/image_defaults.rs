@@ -54,6 +54,7 @@ impl Inner {
         let found = self.store.defaults(&image).await.zip(self.store.workload(&image));
         let Some((config, workload)) = found else { return Vec::new() };
         let (mut defaults, mut reasons) = (ImageDefaults::default(), Vec::new());
+        defaults.has_entry_script = config.has_entry_script();
         match config.healthcheck(workload.kind) {
             Ok(check) => defaults.healthcheck = check,
             Err(reason) => reasons.push(format!("HEALTHCHECK is invalid: {reason}")),

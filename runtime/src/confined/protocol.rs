@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use skep_api::{App, Bytes, CronOutcome, Digest, Limits, NanoCpus, TriggerGrant};
+use skep_api::{App, Bytes, CronOutcome, Digest, EntryScript, Limits, NanoCpus, TriggerGrant};
 
 use super::http::RequestHead;
 use crate::host::backends::BackendCall;
@@ -71,6 +71,8 @@ pub(super) enum Command {
     Request(Box<RequestHead>, SocketAddr),
     Serve { peer: SocketAddr, is_health_check: bool, is_forwarded: bool },
     RunAgain(Vec<String>),
+    // The stream then carries `FromSpawned` and `ToSpawned`.
+    Spawn(Box<SpawnSpec>),
     Copy(crate::host::files::Transfer, String),
     Stop(Duration),
     UpdateTriggers(Box<TriggerGrant>),
@@ -102,6 +104,38 @@ pub(super) struct TaskSpec {
     /// The name of its snapshot among the tenant's code, and the length of that memory.
     pub(super) snapshot: Option<(String, u32)>,
     pub(super) snapshot_modules: Option<Vec<u32>>,
+    /// The script and the shell, whose code follows that of the parts.
+    pub(super) entry_script: Option<(EntryScript, PartSpec)>,
+}
+
+/// A [`ChildRequest`](crate::ChildRequest).
+#[derive(Serialize, Deserialize)]
+pub(super) struct SpawnSpec {
+    pub(super) shell: Option<PartSpec>,
+    pub(super) args: Vec<String>,
+    pub(super) env: Vec<(String, String)>,
+    pub(super) directory: Option<String>,
+    pub(super) terminals: [bool; 3],
+    pub(super) is_health_check: bool,
+}
+
+/// What a process reports about a task's child.
+#[derive(Serialize, Deserialize)]
+pub(super) enum FromSpawned {
+    /// The shell is not loaded. Its code follows, unless the process maps it.
+    WantsCode,
+    /// A message and its hint.
+    Refused(String, Option<String>),
+    Started,
+    WantsInput,
+    Output(OutputStream, Blob),
+    Ended(Ending),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum ToSpawned {
+    Input(Blob),
+    Signal(u8),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use wasmtime_wasi::WasiCtxBuilder;
 use wasmtime_wasi::cli::{IsTerminal, StdinStream, StdoutStream};
 use wasmtime_wasi::p2::{self, Pollable, StreamError, StreamResult};
 
@@ -34,28 +33,25 @@ pub trait Console: Send + Sync {
 
     /// Waits until little output is queued.
     async fn writable(&self);
-}
 
-/// Gives an instance the streams of `console`.
-pub(crate) fn attach(wasi: &mut WasiCtxBuilder, console: &Arc<dyn Console>) {
-    let reader = Reader { console: console.clone(), input: Arc::default() };
-    // Programs such as Django's shell check, without waiting, whether input was piped to them.
-    if !reader.is_terminal() {
-        let _ = reader.poll_take(&mut Context::from_waker(Waker::noop()), 0);
+    /// Whether its output has no reader any more, so that a write fails.
+    fn is_closed(&self) -> bool {
+        false
     }
-    wasi.stdin(reader);
-    wasi.stdout(Writer::new(console, OutputStream::Stdout));
-    wasi.stderr(Writer::new(console, OutputStream::Stderr));
 }
 
-/// A further writer to one of the console's outputs.
-pub(crate) fn output(console: &Arc<dyn Console>, stream: OutputStream) -> Box<dyn StdoutStream> {
+/// A writer to one of the console's outputs.
+pub(crate) fn output(
+    console: &Arc<dyn Console>,
+    stream: OutputStream,
+) -> Box<dyn StdoutStream + Sync> {
     Box::new(Writer::new(console, stream))
 }
 
-/// Standard input. Clones share what has arrived, so a guest loses nothing by closing one.
+/// Standard input. Clones share what has arrived, so nothing is lost when a guest closes one or a
+/// child ends.
 #[derive(Clone)]
-struct Reader {
+pub(crate) struct Reader {
     console: Arc<dyn Console>,
     input: Arc<Mutex<Input>>,
 }
@@ -68,6 +64,24 @@ struct Input {
 }
 
 impl Reader {
+    pub(crate) fn new(console: Arc<dyn Console>) -> Self {
+        Self { console, input: Arc::default() }
+    }
+
+    /// Programs such as Django's shell check, without waiting, whether input was piped to them.
+    pub(crate) fn read_ahead(&self) {
+        // Polling a request again would take the wake-up from the instance that waits for it.
+        if !self.is_terminal() && self.input.lock().request.is_none() {
+            let _ = self.poll_take(&mut Context::from_waker(Waker::noop()), 0);
+        }
+    }
+
+    /// A terminal has further input after an end, for the next stream.
+    fn reopen(&self) -> Self {
+        self.input.lock().has_ended &= !self.is_terminal();
+        self.clone()
+    }
+
     /// Up to `max` bytes, and from a terminal at most one line. `None` at the end.
     fn poll_take(&self, cx: &mut Context<'_>, max: usize) -> Poll<Option<Bytes>> {
         let input = &mut *self.input.lock();
@@ -93,11 +107,11 @@ impl IsTerminal for Reader {
 
 impl StdinStream for Reader {
     fn p2_stream(&self) -> Box<dyn p2::InputStream> {
-        Box::new(self.clone())
+        Box::new(self.reopen())
     }
 
     fn async_stream(&self) -> Box<dyn AsyncRead + Send + Sync> {
-        Box::new(self.clone())
+        Box::new(self.reopen())
     }
 }
 
@@ -177,6 +191,9 @@ impl Pollable for Writer {
 
 impl p2::OutputStream for Writer {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
+        if self.console.is_closed() {
+            return Err(StreamError::Closed);
+        }
         if bytes.len() > WRITE_MAX {
             return Err(StreamError::trap("the write is larger than `check-write` permits"));
         }
@@ -203,6 +220,9 @@ impl AsyncWrite for Writer {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_writable(cx));
+        if self.console.is_closed() {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
         let written = bytes.len().min(WRITE_MAX);
         self.console.write(self.stream, &bytes[..written]);
         Poll::Ready(Ok(written))
@@ -249,13 +269,14 @@ mod tests {
         for (is_terminal, requests, pieces) in [(false, 1, "a\nb\n|"), (true, 0, "a\n|b\n|")] {
             let typist = || Arc::new(Typist { is_terminal, requests: AtomicUsize::new(0) });
             let attached = typist();
-            attach(&mut WasiCtxBuilder::new(), &(attached.clone() as _));
+            Reader::new(attached.clone()).read_ahead();
             assert_eq!(attached.requests.load(Ordering::Relaxed), requests);
 
-            let mut reader = Reader { console: typist(), input: Arc::default() };
+            let mut reader = Reader::new(typist());
             let read = std::iter::from_fn(|| p2::InputStream::read(&mut reader, 64).ok());
             let read = read.map(|piece| format!("{}|", String::from_utf8_lossy(&piece)));
             assert_eq!(String::from_iter(read), pieces);
+            assert_eq!(reader.reopen().input.lock().has_ended, !is_terminal);
         }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -33,9 +34,20 @@ pub(crate) struct StopSignals {
     pub(crate) drained: CancellationToken,
     /// Once a stop was requested, the end of the time for requests, and that of the grace period.
     deadlines: Arc<Mutex<Option<[Instant; 2]>>>,
+    is_observed: Arc<AtomicBool>,
 }
 
 impl StopSignals {
+    /// The request, for a guest that asks to learn of it.
+    pub(crate) fn observe(&self) -> &CancellationToken {
+        self.is_observed.store(true, Ordering::Relaxed);
+        &self.requested
+    }
+
+    pub(crate) fn is_observed(&self) -> bool {
+        self.is_observed.load(Ordering::Relaxed)
+    }
+
     /// Requests that it exit within `grace`. If called again, the earlier deadline applies.
     pub(crate) fn request(&self, grace: Duration) {
         // A grace period that overflows has no deadline.
@@ -68,11 +80,11 @@ impl StopSignals {
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     let mut lifecycle = linker.instance(LIFECYCLE)?;
     lifecycle.func_wrap("is-stopping", |store: StoreContextMut<'_, State>, (): ()| {
-        Ok((store.data().stops().requested.is_cancelled(),))
+        Ok((store.data().stops().observe().is_cancelled(),))
     })?;
     lifecycle.func_wrap("subscribe-stop", |mut store: StoreContextMut<'_, State>, (): ()| {
         let state = store.data_mut();
-        let notice = StopNotice(state.stops().requested.clone());
+        let notice = StopNotice(state.stops().observe().clone());
         let notice = state.table().push(notice)?;
         let pollable: Resource<DynPollable> = subscribe(state.table(), notice)?;
         Ok((pollable,))

@@ -12,6 +12,7 @@
 pub(crate) mod backends;
 pub(crate) mod blobs;
 pub(crate) mod buses;
+pub(crate) mod children;
 mod config;
 pub(crate) mod console;
 mod define;
@@ -68,6 +69,7 @@ use crate::host::state::State;
 const MODULES: &[&[Interface]] = &[
     blobs::INTERFACES,
     buses::INTERFACES,
+    children::INTERFACES,
     config::INTERFACES,
     llm::INTERFACES,
     logging::INTERFACES,

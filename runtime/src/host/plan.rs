@@ -55,6 +55,9 @@ pub struct PlanExtension {
     /// The memory from which its interpreter starts.
     #[doc(hidden)]
     pub snapshot: Option<Arc<crate::Snapshot>>,
+    /// The script that runs before its server, and the shell for it.
+    #[doc(hidden)]
+    pub entry_script: Option<Arc<(skep_api::EntryScript, crate::ShellCode)>>,
     /// Set if the task only creates a snapshot, with these modules.
     pub(crate) snapshot_modules: Option<Vec<u32>>,
 }

@@ -55,7 +55,7 @@ fn define(to: &mut Definitions<'_>) -> Result<()> {
     to.func_wrap("respond", super::http::respond)?;
     Concurrent::define(to, "stopping", |state, (): ()| {
         let stops = state.stops().clone();
-        let signal = if state.process.is_some() { &stops.drained } else { &stops.requested };
+        let signal = if state.process.is_some() { &stops.drained } else { stops.observe() };
         let signal = signal.clone();
         call(async move {
             signal.cancelled().await;

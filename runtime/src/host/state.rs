@@ -18,7 +18,6 @@ use crate::host::lifecycle::{self, OpenStdin, StopSignals};
 use crate::host::preview1::Descriptors;
 use crate::host::profile::{self, Interpreter};
 use crate::host::sockets::SocketsView;
-use crate::host::stdio::LineWriter;
 use crate::host::task::Task;
 use crate::limits::memory::{MemoryMeter, handle_bytes};
 
@@ -46,16 +45,15 @@ pub(crate) struct State {
 
 impl State {
     fn new(task: &Arc<Task>) -> Self {
-        let stdout =
-            LineWriter::new(OutputStream::Stdout, task.output.clone(), task.throttle.clone());
         let mut wasi = wasi_builder(task);
-        if task.open_stdin {
+        if let Some(stdin) = &task.streams.stdin {
+            stdin.read_ahead();
+            wasi.stdin(stdin.clone());
+        } else if task.open_stdin {
             wasi.stdin(OpenStdin(task.stops.requested.clone()));
         }
-        wasi.args(&task.args).envs(&task.env).stdout(stdout);
-        if let Some(console) = &task.extension.console {
-            crate::host::console::attach(&mut wasi, console);
-        }
+        let (args, env, _) = task.command();
+        wasi.args(args).envs(env).stdout(task.streams.output(task, OutputStream::Stdout));
         if task.extension.interpreter.is_some() {
             task.account.count_kernel_usage();
         }
@@ -122,12 +120,12 @@ impl State {
 
 /// The settings of WASI that all instances of a task have.
 fn wasi_builder(task: &Task) -> WasiCtxBuilder {
-    let stderr = LineWriter::new(OutputStream::Stderr, task.output.clone(), task.throttle.clone());
     let mut wasi = WasiCtx::builder();
-    wasi.stderr(stderr).max_random_size(RANDOM_MAX);
+    wasi.stderr(task.streams.output(task, OutputStream::Stderr)).max_random_size(RANDOM_MAX);
     // As under wasmtime, a guest without one starts at the root.
-    if task.cwd != "/" {
-        wasi.initial_cwd(&task.cwd);
+    let (.., cwd) = task.command();
+    if cwd != "/" {
+        wasi.initial_cwd(cwd);
     }
     wasi
 }

@@ -1,4 +1,4 @@
-//! Splits a guest's standard output and error into lines.
+//! Connects a guest's standard streams, and splits the output for its log into lines.
 //!
 //! A line ends at a line feed (a preceding carriage return is removed too), at [`LINE_MAX`] bytes,
 //! or when the instance ends. Only the unfinished line is buffered. A guest that writes faster than
@@ -15,6 +15,8 @@ use tokio::time::Instant;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream as WasiStream, Pollable, StreamResult};
 
+use super::console::{self, Console, Reader};
+use super::task::Task;
 use crate::limits::rate::{LINE_COST, Rate};
 use crate::{Output, OutputStream};
 
@@ -28,6 +30,45 @@ const SHORT_LINE_MAX: usize = 16 * 1024;
 const LONG_LINES_MAX: usize = 16;
 /// How much a guest may write at once.
 const WRITE_MAX: usize = 64 * 1024;
+
+/// Where an instance's standard streams lead. By default, it has no input and writes to the log.
+#[derive(Clone, Default)]
+pub(crate) struct Streams {
+    pub(crate) stdin: Option<Reader>,
+    stdout: Option<Arc<dyn Console>>,
+    stderr: Option<Arc<dyn Console>>,
+}
+
+impl Streams {
+    pub(crate) fn of(console: &Arc<dyn Console>) -> Self {
+        Self::default().with([(); 3].map(|()| Some(console.clone())))
+    }
+
+    /// The same streams, except those that get a console here.
+    pub(crate) fn with(&self, [stdin, stdout, stderr]: [Option<Arc<dyn Console>>; 3]) -> Self {
+        Self {
+            stdin: stdin.map(Reader::new).or_else(|| self.stdin.clone()),
+            stdout: stdout.or_else(|| self.stdout.clone()),
+            stderr: stderr.or_else(|| self.stderr.clone()),
+        }
+    }
+
+    pub(crate) fn terminals(&self) -> [bool; 3] {
+        [
+            self.stdin.as_ref().is_some_and(Reader::is_terminal),
+            self.stdout.as_ref().is_some_and(|console| console.terminals()[1]),
+            self.stderr.as_ref().is_some_and(|console| console.terminals()[2]),
+        ]
+    }
+
+    /// A new writer to one of the outputs.
+    pub(crate) fn output(&self, task: &Task, stream: OutputStream) -> Box<dyn StdoutStream + Sync> {
+        match if stream == OutputStream::Stdout { &self.stdout } else { &self.stderr } {
+            Some(console) => console::output(console, stream),
+            None => Box::new(LineWriter::new(stream, task.output.clone(), task.throttle.clone())),
+        }
+    }
+}
 
 /// The rate limit of a task's outputs. Clones share it.
 #[derive(Clone)]

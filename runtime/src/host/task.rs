@@ -5,10 +5,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
+use skep_api::variables::SKEP_ENTRY_SCRIPT;
 use skep_api::{Limits, WorkloadKind};
 use tokio_util::sync::CancellationToken;
 
 use crate::StartError;
+use crate::host::children::{Family, Member};
 use crate::host::files::Tree;
 use crate::host::http::AppHandler;
 use crate::host::lifecycle::StopSignals;
@@ -17,7 +19,7 @@ use crate::host::outbound::{Destinations, Pool};
 use crate::host::profile::Profiler;
 use crate::host::scope::Scope;
 use crate::host::sockets::SocketQuota;
-use crate::host::stdio::LogThrottle;
+use crate::host::stdio::{LogThrottle, Streams};
 use crate::host::stores::redis::with_redis;
 use crate::limits::executor::Account;
 use crate::limits::memory::MemoryBudget;
@@ -61,6 +63,10 @@ pub(crate) struct Task {
     pub(crate) app_handler: Arc<OnceLock<Weak<dyn AppHandler>>>,
     /// In a component's view, the component's settings and permissions.
     pub(crate) scope: Option<Arc<Scope>>,
+    pub(crate) streams: Streams,
+    pub(crate) family: Arc<Family>,
+    /// Set in a child's view.
+    pub(crate) member: Option<Arc<Member>>,
     listeners: Arc<Mutex<Listeners>>,
 }
 
@@ -91,7 +97,7 @@ impl Task {
         let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
         let mut task = Self {
             args: grant.args,
-            env: grant.env,
+            env: grant.env.into_iter().filter(|(name, _)| name != SKEP_ENTRY_SCRIPT).collect(),
             tree: Arc::new(tree),
             cwd,
             memory,
@@ -114,6 +120,9 @@ impl Task {
             loaded: CancellationToken::new(),
             open_stdin: grant.open_stdin,
             instance_reuse: grant.instance_reuse,
+            streams: extension.console.as_ref().map(Streams::of).unwrap_or_default(),
+            family: Arc::default(),
+            member: None,
             extension,
             files: plan.files.into(),
             app_handler: Arc::default(),
@@ -147,17 +156,26 @@ impl Task {
         Self { network: network.clone(), scope: None, ..self.clone() }
     }
 
-    /// The same task with other arguments after the program's name, and another output.
-    pub(crate) fn again(&self, args: Vec<String>, output: Arc<dyn Output>) -> Self {
-        Self {
-            args: self.args.iter().take(1).cloned().chain(args).collect(),
-            output,
-            // The notice belongs in the task's own log.
-            has_telemetry_notice: Arc::new(AtomicBool::new(true)),
-            // A health check has no reason to wait on standard input.
-            open_stdin: false,
-            ..self.clone()
+    /// The arguments, variables and directory of a new instance.
+    pub(crate) fn command(&self) -> (&[String], &[(String, String)], &str) {
+        match self.family.server.get().filter(|_| self.member.is_none()) {
+            Some(server) => (&server.arguments, &server.environment, &server.directory),
+            None => (&self.args, &self.env, &self.cwd),
         }
+    }
+
+    /// The task as a new child sees it, apart from its command.
+    pub(super) fn for_child(
+        &self,
+        member: Member,
+        memory: Arc<MemoryBudget>,
+        stops: StopSignals,
+        streams: Streams,
+    ) -> Self {
+        let member = Some(Arc::new(member));
+        let mut child = Self { member, memory, stops, streams, open_stdin: false, ..self.clone() };
+        child.extension.grant.invoke = None;
+        child
     }
 
     /// Registers a listener, so that a stop can close it.

@@ -61,7 +61,7 @@ impl Runtime {
         };
         let first = trigger::of_image(kind, Some(app));
         let components = parts.into_iter().map(|part| part.component).collect();
-        Ok(Sandbox::run(engines.clone(), task, first, triggers, components)?)
+        Ok(Sandbox::run(engines.clone(), task, first, triggers, (components, true))?)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Runs the triggers of a task side by side, and decides the task's outcome.
 //!
-//! A trigger that ends by itself ends its task.
+//! They start once the entry script has reached the server. A trigger that ends by itself ends its
+//! task, and so the task's children.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -28,11 +29,19 @@ pub(super) async fn run(
         Ok(executor) => executor,
         Err(error) => return Outcome::Failed(error),
     };
-    let mut runs = Vec::with_capacity(triggers.len());
-    for trigger in triggers.iter() {
-        runs.push(trigger.clone().run(executor));
-    }
-    let outcome = join(runs, &task.stops, || kill(&task.stops, &task.account)).await;
+    let script = Box::pin(super::children::run_entry_script(&task)).await;
+    let outcome = match &script {
+        Ok(_) => {
+            let runs = triggers.iter().map(|trigger| trigger.clone().run(executor)).collect();
+            join(runs, &task.stops, || kill(&task.stops, &task.account)).await
+        }
+        Err(outcome) => {
+            // Refuses the requests that have waited for the server.
+            kill(&task.stops, &task.account);
+            outcome.clone()
+        }
+    };
+    task.family.end().await;
     let outcome = task.memory.eviction().unwrap_or(outcome);
     // The daemon may exit next, so the rest of the grace period goes to the send buffers.
     if task.stops.requested.is_cancelled() {

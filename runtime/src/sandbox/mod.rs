@@ -1,6 +1,7 @@
 //! A running task.
 
 pub(crate) mod app;
+mod children;
 mod lifecycle;
 pub(crate) mod runtime;
 
@@ -8,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
-use parking_lot::Mutex;
 use skep_api::profile::BATCH_PERIOD;
 use skep_api::{
     Bytes, CronOutcome, Probe, RequestOutcomes, TriggerGrant, TriggerKind, WorkloadKind,
@@ -27,12 +27,13 @@ use crate::os::panic::PANICKED;
 use crate::trigger::http::{Handler, ServeError, Visit};
 use crate::trigger::{Part, Running, Trigger, of_kind};
 use crate::{
-    Component, Outcome, Output, OutputStream, Plan, PlanExtension, RequestCounts, StartError,
+    CapturedOutput, ChildRequest, Component, Outcome, Plan, PlanExtension, RequestCounts,
+    StartError,
 };
 
 /// How much of the output of [`Sandbox::run_again`] is kept. Docker keeps as much of a health
 /// check's output.
-pub const AGAIN_OUTPUT_MAX: usize = 4096;
+pub const AGAIN_OUTPUT_MAX: usize = CapturedOutput::BYTES_MAX;
 
 /// A running task. Dropping it kills the task.
 pub struct Sandbox {
@@ -87,7 +88,7 @@ impl Sandbox {
         let trigger = if runs { of_kind(TriggerKind::Command) } else { component.trigger() };
         let running =
             trigger.start(&engines, Part { component: component.clone(), task: task.clone() });
-        Self::run(engines, task, trigger, vec![running], vec![component])
+        Self::run(engines, task, trigger, vec![running], (vec![component], false))
     }
 
     fn run(
@@ -95,8 +96,14 @@ impl Sandbox {
         task: Arc<Task>,
         first: &'static dyn Trigger,
         triggers: Vec<Arc<dyn Running>>,
-        components: Vec<Component>,
+        (components, is_app): (Vec<Component>, bool),
     ) -> Result<Self, StartError> {
+        let own = match &components[..] {
+            // The component of an HTTP app has a narrower view than its task.
+            [only] if task.scope.is_some() || !is_app => Some(Arc::new(only.clone()) as _),
+            _ => None,
+        };
+        task.allow_children(engines.clone(), own);
         let handler = Handler::among(&triggers);
         let triggers: Arc<[Arc<dyn Running>]> = triggers.into();
         let (sender, outcome) = watch::channel(None);
@@ -181,14 +188,19 @@ impl Sandbox {
     /// instance shares the task's grant, limits and accounts. Returns its outcome and the first
     /// [`AGAIN_OUTPUT_MAX`] bytes of its output. Dropping the future ends it.
     pub async fn run_again(&self, args: Vec<String>) -> (Outcome, String) {
-        let output = Arc::new(Captured::default());
-        let outcome = match self.engines.executor() {
-            Ok(executor) => self.triggers[0].check(executor, args, output.clone()).await,
-            Err(error) => Outcome::Failed(error),
+        let output = Arc::new(CapturedOutput::default());
+        let outcome = if self.default_probe() == Probe::Command(args.clone()) {
+            Outcome::Exited(0)
+        } else {
+            let request = ChildRequest::new(args, output.clone());
+            match self.spawn(ChildRequest { is_health_check: true, ..request }).await {
+                Ok(child) => child.wait().await,
+                Err(error) => Outcome::Failed(error.message),
+            }
         };
         let notice = Vec::from_iter(self.triggers.iter().filter_map(|it| it.notice())).join("; ");
         let is_unconnected = outcome.is_success() && !notice.is_empty();
-        (if is_unconnected { Outcome::Failed(notice) } else { outcome }, output.take())
+        (if is_unconnected { Outcome::Failed(notice) } else { outcome }, output.text())
     }
 
     /// The task's files, for copying directories in and out.
@@ -228,7 +240,7 @@ impl Sandbox {
 
     /// The memory that its guests hold.
     pub fn memory(&self) -> Bytes {
-        self.task.memory.used()
+        self.task.memory.used_with_children()
     }
 
     /// The load of all its triggers.
@@ -290,6 +302,8 @@ impl Sandbox {
     pub(crate) fn is_stateless(&self) -> bool {
         self.triggers.iter().all(|trigger| trigger.is_idle())
             && !self.task.tree.has_data_in_memory()
+            && self.task.family.running.is_empty()
+            && self.task.extension.entry_script.is_none()
     }
 
     /// Kills it now, without waiting for its CPU quota.
@@ -316,27 +330,5 @@ fn new_task(engines: &Engines, plan: Plan, extension: PlanExtension) -> Result<T
 impl Drop for Sandbox {
     fn drop(&mut self) {
         self.kill();
-    }
-}
-
-/// The start of a guest's output.
-#[derive(Default)]
-struct Captured(Mutex<String>);
-
-impl Captured {
-    fn take(&self) -> String {
-        std::mem::take(&mut self.0.lock())
-    }
-}
-
-impl Output for Captured {
-    fn line(&self, _: OutputStream, text: &[u8]) {
-        let mut kept = self.0.lock();
-        if kept.len() < AGAIN_OUTPUT_MAX {
-            let room = AGAIN_OUTPUT_MAX - kept.len();
-            let text = String::from_utf8_lossy(text);
-            kept.push_str(&text[..text.floor_char_boundary(room)]);
-            kept.push('\n');
-        }
     }
 }

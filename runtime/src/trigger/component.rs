@@ -278,6 +278,8 @@ fn link(
     let run = TriggerKind::of_exports(&commands).pop().filter(|_| is_handler);
     // The JavaScript interpreter has three memories.
     let has_deep_stack = tier == Tier::Baseline
+        // The shell's parser recurses as an interpreter does.
+        || imports.iter().any(|name| name == crate::host::children::IMPORT)
         || (run.is_some() && code.resources_required().is_some_and(|it| it.num_memories <= 3));
     entries.extend(run);
     entries.extend(TriggerKind::is_library(&exports).then_some((TriggerKind::Command, "")));

@@ -38,7 +38,7 @@ use self::load::RequestCounts;
 use crate::host::engine::Engines;
 use crate::host::task::Task;
 use crate::limits::executor::Executor;
-use crate::{Outcome, Output, PrepareError};
+use crate::{Outcome, PrepareError};
 
 const TRIGGERS: &[&dyn Trigger] = &[
     &command::CommandTrigger,
@@ -76,7 +76,7 @@ pub(crate) trait Trigger: Sync {
     ) -> Result<Arc<dyn Running>, Error>;
 
     /// The health check of a service that states no test. [`Probe::Default`] connects to the task's
-    /// main port, and [`Probe::Command`] calls [`Running::check`].
+    /// main port, and [`Probe::Command`] without arguments checks that its triggers are connected.
     fn default_probe(&self) -> Probe;
 }
 
@@ -86,14 +86,6 @@ pub(crate) trait Running: Any + Send + Sync {
     /// Invokes the components until the trigger ends or the task is stopped. No guest is left when it
     /// returns. `None` if a guest was killed or the host panicked.
     async fn run(self: Arc<Self>, executor: &Executor) -> Option<Outcome>;
-
-    /// Performs a health check command, which writes to `output`. Dropping the future ends it.
-    async fn check(
-        &self,
-        executor: &Executor,
-        args: Vec<String>,
-        output: Arc<dyn Output>,
-    ) -> Outcome;
 
     /// Its load signal: the invocations so far, and those that wait.
     fn load(&self) -> RequestCounts;

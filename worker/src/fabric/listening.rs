@@ -24,6 +24,8 @@ pub(super) struct Diagnostics {
     /// The log, and when the task started.
     log: OnceLock<(Weak<dyn Output>, Instant)>,
     logged: Mutex<Vec<(String, Instant)>>,
+    /// Each child that the node has started holds a clone.
+    pub(super) children: Arc<()>,
 }
 
 impl Diagnostics {
@@ -41,6 +43,9 @@ impl Diagnostics {
 
     /// The task connected to one of its own addresses, where it does not listen.
     pub(super) fn refused_itself(&self, to: SocketAddr) {
+        if Arc::strong_count(&self.children) > 1 {
+            return;
+        }
         self.write(format!("cannot connect to {to}"), || {
             "that address is this task itself; call another service by its name, and the node's \
              machine as host.docker.internal"

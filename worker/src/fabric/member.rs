@@ -239,6 +239,34 @@ impl Member {
         Some(near)
     }
 
+    /// Connects as if the task were calling itself. A handler uses `permit`, if there is one.
+    pub(crate) fn connect_locally(
+        &self,
+        port: u16,
+        permit: Option<Box<dyn RequestPermit>>,
+    ) -> Result<Pipe, String> {
+        let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let peer = self.ephemeral(loopback);
+        if let Some(ordinary) = self.http(port) {
+            let (near, far) = Pipe::pair();
+            tokio::spawn(skep_api::boxed(permit.unwrap_or(ordinary).serve(Box::new(far), peer)));
+            return Ok(near);
+        }
+        let addresses = [loopback, self.any_addr()];
+        let mut pipes =
+            addresses.iter().filter_map(|ip| self.accept(SocketAddr::new(*ip, port), peer));
+        pipes.next().ok_or_else(|| match self.listeners() {
+            Some(listeners) => format!("nothing is listening on port {port}: {listeners}"),
+            None => format!("nothing is listening on port {port}"),
+        })
+    }
+
+    /// While the result lives, the log does not explain refused calls to the task itself. The runtime
+    /// passes those of a child to the task's handler.
+    pub(crate) fn allow_own_calls(&self) -> Arc<()> {
+        self.diagnostics.children.clone()
+    }
+
     /// Like [`Self::accept`], for a client or another task. A wrong port is logged.
     pub(super) fn accept_other(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
         let pipe = self.accept(to, peer).or_else(|| {

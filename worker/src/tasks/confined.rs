@@ -12,8 +12,8 @@ use skep_api::{
 };
 use skep_images::RunnableImage;
 use skep_runtime::{
-    ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody, Outcome, Plan,
-    PlanExtension, SandboxStats, Snapshot, TenantRuntime,
+    Child, ChildRequest, ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody,
+    Outcome, Plan, PlanExtension, SandboxStats, Snapshot, TenantRuntime,
 };
 use skep_worker_core::Usage;
 
@@ -130,6 +130,14 @@ impl Running for ConfinedSandbox {
 
     async fn check(&self, args: Vec<String>) -> Result<(), String> {
         check_result(self.run_again(args).await)
+    }
+
+    fn tenant(&self) -> Result<Option<TenantRuntime>, Error> {
+        Ok(Some(ConfinedSandbox::tenant(self).clone()))
+    }
+
+    async fn spawn(&self, request: ChildRequest) -> Result<Child, Error> {
+        ConfinedSandbox::spawn(self, request).await
     }
 
     fn enter(&self) -> Option<Box<dyn RequestPermit>> {

@@ -16,8 +16,8 @@ use skep_api::{
 };
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
-    AppPart, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime,
-    Sandbox, SandboxStats, Snapshot, TenantRuntime, Tenants,
+    AppPart, Child, ChildRequest, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan,
+    PlanExtension, Runtime, Sandbox, SandboxStats, ShellCode, Snapshot, TenantRuntime, Tenants,
 };
 pub(crate) use skep_store::Stream;
 use skep_worker_core::Usage;
@@ -70,6 +70,11 @@ pub(crate) trait Engine: Send + Sync + 'static {
         Err(Error::internal("this engine cannot attach users"))
     }
 
+    /// The shell's code, for the daemon's own tasks or for those of `tenant`.
+    async fn shell(&self, _tenant: Option<&TenantRuntime>) -> Result<ShellCode, Error> {
+        Err(Error::internal("this engine has no shell"))
+    }
+
     /// The tenants' processes; fakes have none.
     fn tenants(&self) -> Option<&Tenants> {
         None
@@ -118,6 +123,16 @@ pub(crate) trait Running: Send + Sync {
     /// Runs its component again with these arguments, in the same sandbox. Fails unless it exits
     /// with 0.
     async fn check(&self, args: Vec<String>) -> Result<(), String>;
+
+    /// The tenant in whose process its children run. Fails if it cannot have children.
+    fn tenant(&self) -> Result<Option<TenantRuntime>, Error> {
+        Err(no_sandbox())
+    }
+
+    /// Starts a child.
+    async fn spawn(&self, _: ChildRequest) -> Result<Child, Error> {
+        Err(no_sandbox())
+    }
 
     /// The health check that its trigger chooses. [`Probe::Default`] connects to its main port.
     fn default_probe(&self) -> Probe {
@@ -430,6 +445,14 @@ impl Running for Sandbox {
         check_result(self.run_again(args).await)
     }
 
+    fn tenant(&self) -> Result<Option<TenantRuntime>, Error> {
+        Ok(None)
+    }
+
+    async fn spawn(&self, request: ChildRequest) -> Result<Child, Error> {
+        Sandbox::spawn(self, request).await
+    }
+
     fn default_probe(&self) -> Probe {
         Sandbox::default_probe(self)
     }
@@ -487,6 +510,11 @@ impl RequestPermit for skep_runtime::Visit {
     ) -> Result<Response<HttpBody>, Box<Request<HttpBody>>> {
         skep_runtime::Visit::answer_boxed(*self, request, peer).await
     }
+}
+
+fn no_sandbox() -> Error {
+    Error::invalid("the task only forwards ports to an external server, so it cannot run a command")
+        .hint("reach the server with `skep port-forward`")
 }
 
 /// The result of a health check command.

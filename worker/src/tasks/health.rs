@@ -1,6 +1,5 @@
 //! Runs a task's health checks on the core's schedule.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -17,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock;
 use crate::fabric::Member;
+use crate::tasks::children::ShellCheck;
 use crate::tasks::engine::{Running, Stream};
 use crate::telemetry::otlp::UNRECORDED;
 
@@ -34,6 +34,8 @@ pub(crate) struct Patient {
     pub(crate) member: Arc<Member>,
     pub(crate) request: Box<HealthRequest>,
     pub(crate) running: Arc<dyn Running>,
+    /// It replaces the probe.
+    pub(crate) in_shell: Option<ShellCheck>,
 }
 
 /// Checks until the task is unhealthy. Reports each state change with the output of the last failed
@@ -66,6 +68,9 @@ pub(crate) async fn watch(
 
 impl Patient {
     async fn ask(&self, probe: &Probe) -> Result<(), String> {
+        if let Some(check) = &self.in_shell {
+            return check.run(&*self.running, &self.member).await;
+        }
         let of_trigger = (*probe == Probe::Default).then(|| self.running.default_probe());
         match of_trigger.as_ref().unwrap_or(probe) {
             Probe::Command(args) => self.running.check(args.clone()).await,
@@ -80,23 +85,8 @@ impl Patient {
         found.ok_or_else(|| "it is not listening on any port".to_owned())
     }
 
-    /// Connects as if the task were calling itself.
     fn connect(&self, port: u16) -> Result<Pipe, String> {
-        let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let peer = self.member.ephemeral(loopback);
-        if let Some(ordinary) = self.member.http(port) {
-            let visit = self.running.enter_for_health_check().unwrap_or(ordinary);
-            let (near, far) = Pipe::pair();
-            tokio::spawn(skep_api::boxed(visit.serve(Box::new(far), peer)));
-            return Ok(near);
-        }
-        let addresses = [loopback, self.member.any_addr()];
-        let mut pipes =
-            addresses.iter().filter_map(|ip| self.member.accept(SocketAddr::new(*ip, port), peer));
-        pipes.next().ok_or_else(|| match self.member.listeners() {
-            Some(listeners) => format!("nothing is listening on port {port}: {listeners}"),
-            None => format!("nothing is listening on port {port}"),
-        })
+        self.member.connect_locally(port, self.running.enter_for_health_check())
     }
 
     async fn get(&self, path: &str, port: u16) -> Result<(), String> {

@@ -2,6 +2,7 @@
 
 mod attachment;
 mod bucket;
+pub(crate) mod children;
 pub(crate) mod confined;
 pub(crate) mod engine;
 mod external;

@@ -159,6 +159,7 @@ struct Prepared {
     files: plan::Files,
     disk: plan::Disk,
     attachment: Option<super::attachment::Attachment>,
+    in_shell: preparing::InShell,
 }
 
 /// An event from a task's background futures.

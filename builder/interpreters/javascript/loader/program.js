@@ -2,6 +2,8 @@
 
 import { evaluateScript } from "skep:engine";
 
+import { isFromShell } from "../node/process.js";
+import { readAllInput } from "../node/stdio.js";
 import { Module } from "./commonjs.js";
 import { runProgram } from "./esm.js";
 import { CACHE, isEdited, isFile, readText, settings } from "./image.js";
@@ -57,11 +59,21 @@ function start(program) {
   return runProgram({ ...program, file: source ?? program.file, preloads });
 }
 
-export function startServer() {
+/** A file that a command names, as a program's `file`. @param {string} name */
+function fromHome(name) {
+  const file = joined(process.cwd(), name);
+  return file.startsWith(`${home}/`) ? file.slice(home.length + 1) : file;
+}
+
+/** @param {string[]} [words] the command at which the entry script has reached the server */
+export function startServer(words = []) {
   // Hosts such as Heroku name the port, and some servers search for a free one otherwise.
   process.env.PORT ??= "80";
   if (settings().cache) require("node:fs").mkdirSync(CACHE, { recursive: true });
-  return start({ file: settings().entry, ...settings().options });
+  const { entry, options } = settings();
+  const entries = [joined(home, entry), joined(home, entry.replace(/\.js$/, ""))];
+  const at = words.findIndex((word) => entries.includes(joined(process.cwd(), word)));
+  return start({ file: entry, ...options, ...(at > 0 && { arguments: words.slice(at + 1) }) });
 }
 
 /** The words that `npm` or `npx` stands for. @param {string[]} words */
@@ -96,7 +108,11 @@ function evaluate(code, words) {
 export async function startCommand(command) {
   const words = expanded(command);
   const preloads = [];
+  if (words.length === 1 && ["-v", "--version"].includes(words[0]))
+    return console.log(process.version);
+  if (isFromShell && words.length === 0) words.push("-");
   while (words[0]?.startsWith("-")) {
+    if (words[0] === "-") return (loadEnvFiles(preloads), evaluate(`${readAllInput()}`, words));
     words.splice(0, 1, ...words[0].split(/(?<=^--[\w-]+)=/));
     const [option, value] = words.splice(0, 2);
     if (["-e", "--eval", "-p", "--print"].includes(option)) loadEnvFiles(preloads);
@@ -108,6 +124,8 @@ export async function startCommand(command) {
       throw `the option ${option} is not supported on Skep; use -e, -p, -r, --import or --env-file, each with a value`;
     preloads.push(isEnvFile ? `env-file:${value}` : value);
   }
-  const [file = settings().entry, ...rest] = words;
+  const [name = settings().entry, ...rest] = words;
+  // The scripts of package.json name their files from its directory.
+  const file = isFromShell && command[0] !== "npm" ? fromHome(name) : name;
   return start({ file, arguments: rest, preloads });
 }

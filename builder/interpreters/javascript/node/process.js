@@ -206,12 +206,18 @@ process.on("warning", (/** @type {any} */ { code, name, message }) =>
   console.warn(`${code ? `[${code}] ` : ""}${name}: ${message}`),
 );
 
+/** Whether the shell has started the program, which then is not the task's first process. */
+export let isFromShell = false;
+
 /**
  * Reads what differs between tasks.
  * @returns {string[]} the command
  */
 export function startProcess() {
   Object.assign(process.env, { NODE_ENV: "production" }, Object.fromEntries(getEnvironment()));
+  directory = process.env.SKEP_WORKING_DIRECTORY;
+  isFromShell = directory !== undefined;
+  delete process.env.SKEP_WORKING_DIRECTORY;
   watchZone(process.env);
   const start = now();
   performance.now = () => Number(now() - start) / 1e6;

@@ -225,10 +225,8 @@ fn texts_are_numbers_and_older_keys_are_deploy() {
     let warnings: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
         warnings,
-        [
-            "Ignoring unsupported options: deploy.resources.limits.pids, develop, gpus, networks.priority, \
-          ports.app_protocol, tty, volumes.tmpfs.mode\n\n"
-        ]
+        ["Ignoring unsupported options: develop, gpus, networks.priority, \
+          ports.app_protocol, tty, volumes.tmpfs.mode\n\n"]
     );
 }
 

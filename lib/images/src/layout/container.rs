@@ -60,6 +60,12 @@ impl ProcessDefaults {
         self.is_interpreter && !self.fills_volumes
     }
 
+    /// Whether its variables name an [entry script](skep_api::EntryScript).
+    #[doc(hidden)]
+    pub fn has_entry_script(&self) -> bool {
+        self.environment.contains_key(skep_api::variables::SKEP_ENTRY_SCRIPT)
+    }
+
     /// What the image's interpreter is to a task: a command if the service states one, and otherwise
     /// an HTTP handler. `None` for other images.
     pub fn interpreter_kind(&self, grant: &Grant) -> Option<WorkloadKind> {

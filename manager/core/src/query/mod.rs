@@ -5,7 +5,7 @@
 //! | `targets`, `rollout`, `live` | Which version a slot should run (pins, windows, stages), and which versions are still needed |
 //! | `outdated`, `updates`, `faults` | Whether a task matches its spec, what an update does to it, and why a deploy failed |
 //! | `depends_on`, `migration` | What a service waits for |
-//! | `nodes`, `constraint`, `capabilities`, `devices`, `binds` | Which nodes suit a service |
+//! | `nodes`, `constraint`, `capabilities`, `devices`, `binds`, `in_shell` | Which nodes suit a service |
 //! | `tasks`, `standing`, `owned_slot`, `orphans`, `stop` | Whether a task is restarted, run by its node alone, given up or kept stopped |
 //! | `mounts`, `moves` | Which volumes a slot mounts, and which are moving |
 //! | `needs`, `stores` | Which services and operations need a volume, store, image, secret, config or network |
@@ -21,6 +21,7 @@ pub(crate) mod devices;
 pub(crate) mod dirty;
 pub(crate) mod expand;
 pub(crate) mod faults;
+pub(crate) mod in_shell;
 pub(crate) mod live;
 pub(crate) mod migration;
 pub(crate) mod mounts;

@@ -21,6 +21,10 @@ pub struct ImageDefaults {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_volumes: bool,
+    /// Whether its variables name an entry script, which a node of 0.6.0 would skip.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_entry_script: bool,
 }
 
 #[derive(Serialize, Deserialize)]

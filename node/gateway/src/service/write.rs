@@ -157,9 +157,6 @@ fn read(body: Value, headers: &HeaderMap) -> Result<(Read, Source), Failure> {
     let source = given.source();
     let Read { mut spec, mut warnings } = given.read()?;
     warnings.extend(preserved.warnings());
-    if spec.task.limits.pids != 0 {
-        warnings.push("Pids has no effect: components have no processes".to_owned());
-    }
     preserved.store(&mut spec);
     spec.task.component.registry_auth = registry_auth(headers)?.map(SecretBytes::new);
     Ok((Read { spec, warnings }, source))

@@ -39,6 +39,10 @@ impl Console for Proxy {
     }
 
     async fn writable(&self) {
-        while tokio::time::timeout(RECHECK_PERIOD, self.control.writable()).await.is_err() {}
+        writable(&self.control).await;
     }
+}
+
+pub(super) async fn writable(stream: &Stream) {
+    while tokio::time::timeout(RECHECK_PERIOD, stream.writable()).await.is_err() {}
 }

@@ -2,7 +2,9 @@
 
 mod client;
 mod console;
+mod load;
 mod network;
+mod spawn;
 mod task;
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cap_std::fs::Dir;
@@ -12,22 +12,22 @@ use skep_api::{Bytes, Error, Grant, GrantExtension, SecretBytes, WorkloadKind};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use super::client::{Client, read_exact};
+use super::client::Client;
 use super::console::Proxy;
+use super::load::{content, load};
+use super::spawn::Spawner;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::{
-    Command, Directory, Ending, Event, LayerSpec, MountSource, MountSpec, PartSpec, Status,
-    TaskSpec,
+    Command, Directory, Ending, Event, LayerSpec, MountSource, MountSpec, Status, TaskSpec,
 };
 use crate::confined::relay;
 use crate::host::backends::{Daemon, proxies};
 use crate::host::snapshot::{SavedMemory, Snapshot};
 use crate::os::channel::{Blob, Stream};
-use crate::trigger::component::{Received, load_received};
 use crate::trigger::http::plain;
 use crate::{
-    AppPart, Component, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan,
-    PlanDir, PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit, WritableLayer,
+    AppPart, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan, PlanDir,
+    PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit, WritableLayer,
     give_back_memory, lock_secret,
 };
 
@@ -46,7 +46,10 @@ pub(super) async fn run(
     let control = Arc::new(control);
     let life = Box::pin(async {
         let outcome = match start(client, &runtime, *spec, &control).await {
-            Ok(sandbox) => serve(Arc::new(sandbox), &control, commands).await,
+            Ok(sandbox) => {
+                let spawner = Spawner::new(client, runtime.clone());
+                serve(Arc::new(sandbox), &spawner, &control, commands).await
+            }
             Err(error) => Outcome::Failed(error.message),
         };
         control.send(&Event::Ended(Ending::new(outcome)));
@@ -76,6 +79,11 @@ async fn start(
         let files = part.files.as_ref().map(open).transpose().map_err(cannot_mount)?;
         parts.push(AppPart::new(load(client, runtime, part, control).await?, files));
     }
+    let mut entry_script = None;
+    if let Some((script, part)) = spec.entry_script {
+        let shell = load(client, runtime, &part, control).await?;
+        entry_script = Some(Arc::new((script, shell.into())));
+    }
     let dirs = spec.mounts.into_iter().map(|spec| mount(client, spec));
     let TaskSpec { args, env, cwd, limits, open_stdin, instance_reuse, .. } = spec;
     let plan = Plan {
@@ -95,6 +103,7 @@ async fn start(
     let mut extension = PlanExtension {
         snapshot: spec.interpreter_serves.map(|_| Snapshot::new(saved)),
         snapshot_modules: spec.snapshot_modules,
+        entry_script,
         console: spec.terminals.map(console),
         grant: GrantExtension::decode(spec.extension.as_bytes())?,
         layer: spec.layer.map(|spec| layer(client, spec)).transpose().map_err(cannot_mount)?,
@@ -109,32 +118,6 @@ async fn start(
     part.component.check_policy(&extension.grant)?;
     extension.image_files = part.files;
     Ok(runtime.start_extended(&part.component, plan, extension)?)
-}
-
-async fn content(control: &Stream, len: usize) -> Result<Vec<u8>, Error> {
-    read_exact(control, len).await.ok_or_else(|| Error::internal("the start was cancelled"))
-}
-
-async fn load(
-    Client { child, .. }: Client,
-    runtime: &Runtime,
-    part: &PartSpec,
-    control: &Stream,
-) -> Result<Component, Error> {
-    let code = match child.has_code_files {
-        true => Received::File(part.code_name.as_ref()),
-        false => Received::Bytes(content(control, part.code_len).await?),
-    };
-    let mut loaded = child.components.lock();
-    if let Some(prepared) = loaded.get(&part.digest).and_then(Weak::upgrade)
-        && prepared.tier == part.tier
-    {
-        return Ok(Component(prepared));
-    }
-    let component = load_received(runtime.engines(), &code, part.digest, part.tier)?;
-    loaded.retain(|_, prepared| prepared.strong_count() > 0);
-    loaded.insert(part.digest, Arc::downgrade(&component.0));
-    Ok(component)
 }
 
 fn mount(client: Client, spec: MountSpec) -> std::io::Result<PlanDir> {
@@ -167,7 +150,12 @@ fn cannot_mount(error: std::io::Error) -> Error {
     Error::internal(format!("cannot open a mounted directory: {error}"))
 }
 
-async fn serve(sandbox: Arc<Sandbox>, control: &Stream, mut commands: Commands) -> Outcome {
+async fn serve(
+    sandbox: Arc<Sandbox>,
+    spawner: &Arc<Spawner>,
+    control: &Stream,
+    mut commands: Commands,
+) -> Outcome {
     let (mut received, mut reported) = (0, Status::default());
     let mut ticks = tokio::time::interval(STATUS_PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -177,7 +165,7 @@ async fn serve(sandbox: Arc<Sandbox>, control: &Stream, mut commands: Commands) 
         let outcome = tokio::select! {
             Some((command, stream)) = commands.recv() => {
                 received += 1;
-                execute(&sandbox, command, stream);
+                execute(&sandbox, spawner, command, stream);
                 continue;
             }
             () = sandbox.loaded(), if is_loading => {
@@ -207,7 +195,7 @@ async fn serve(sandbox: Arc<Sandbox>, control: &Stream, mut commands: Commands) 
 }
 
 /// Admits a request before returning, so that a later stop waits for it.
-fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
+fn execute(sandbox: &Arc<Sandbox>, spawner: &Arc<Spawner>, command: Command, stream: Stream) {
     let sandbox = sandbox.clone();
     match command {
         Command::Request(head, peer) => {
@@ -230,6 +218,9 @@ fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
                     stream.send(&(Ending::new(outcome), text));
                 }
             }));
+        }
+        Command::Spawn(spec) => {
+            tokio::spawn(skep_api::boxed(spawner.clone().run(sandbox, *spec, stream)));
         }
         Command::Copy(transfer, path) => {
             let (tree, tokio) = (sandbox.files(), tokio::runtime::Handle::current());

@@ -25,7 +25,7 @@ use crate::os::kernel::{Confinement, DirectoryAccess};
 use crate::sandbox::runtime::CodeSource;
 use crate::{
     CompileElsewhere, FileData, Output, Plan, PlanDir, PlanDirSource, PlanExtension, PrepareError,
-    Space, Tracer, WritableLayer,
+    ShellCode, Space, Tracer, WritableLayer,
 };
 
 /// Sockets beyond a task's limit that the daemon tolerates, because it learns of closes later.
@@ -33,7 +33,7 @@ const CLOSING_SOCKETS_MAX: usize = 256;
 
 /// A tenant's compiled component.
 pub struct ConfinedPart {
-    spec: PartSpec,
+    pub(super) spec: PartSpec,
     /// A hard link, which keeps the code even if the cache drops it.
     code: PathBuf,
 }
@@ -172,6 +172,26 @@ impl ConfinedPart {
     }
 }
 
+impl ConfinedPart {
+    /// Sends its code, unless the process maps it. The next read notices a closed stream.
+    pub(super) async fn send_code(&self, stream: &Stream) -> io::Result<()> {
+        if !Confinement::available().protects_read_only_files() {
+            stream.write(tokio::fs::read(&self.code).await?.into()).await;
+        }
+        Ok(())
+    }
+}
+
+impl From<ConfinedPart> for ShellCode {
+    fn from(part: ConfinedPart) -> Self {
+        Self(Arc::new(part))
+    }
+}
+
+pub(super) fn shell_part(shell: &ShellCode) -> Result<&ConfinedPart, Error> {
+    shell.0.downcast_ref().ok_or_else(|| Error::internal("the shell's code is not for a tenant"))
+}
+
 impl Drop for ConfinedPart {
     fn drop(&mut self) {
         // The node's next start removes what is left.
@@ -220,6 +240,10 @@ impl Launch {
             is_secret: matches!(file.data, FileData::Secret(_)),
         });
         let saved = extension.snapshot.as_ref().and_then(|it| it.saved.as_ref());
+        let entry_script = match extension.entry_script.as_deref() {
+            Some((script, shell)) => Some((script.clone(), shell_part(shell)?.spec.clone())),
+            None => None,
+        };
         let spec = Box::new(TaskSpec {
             args,
             env,
@@ -238,6 +262,7 @@ impl Launch {
             layer: layer.map_err(cannot_start)?,
             snapshot: saved.and_then(|it| Some((it.link.as_ref()?.0.clone(), it.len))),
             snapshot_modules: extension.snapshot_modules.clone(),
+            entry_script,
         });
         let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);
         let host = Arc::new(Host {
@@ -261,10 +286,9 @@ impl Launch {
         for file in &self.files {
             control.write(file.clone()).await;
         }
-        if !Confinement::available().protects_read_only_files() {
-            for part in &self.image.parts {
-                control.write(tokio::fs::read(&part.code).await?.into()).await;
-            }
+        let shell = self.extension.entry_script.as_deref().and_then(|it| shell_part(&it.1).ok());
+        for part in self.image.parts.iter().chain(shell) {
+            part.send_code(control).await?;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ mod quota;
 mod request;
 mod sandbox;
 mod snapshots;
+mod spawn;
 mod stderr;
 mod tenant;
 

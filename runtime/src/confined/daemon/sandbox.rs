@@ -140,6 +140,18 @@ impl ConfinedSandbox {
         ended.await.unwrap_or((Outcome::Killed, String::new()))
     }
 
+    /// See [`Sandbox::spawn`](crate::Sandbox::spawn).
+    #[doc(hidden)]
+    pub async fn spawn(&self, request: crate::ChildRequest) -> Result<crate::Child, Error> {
+        super::spawn::spawn(&self.0, request).await
+    }
+
+    /// The runtime of its tenant.
+    #[doc(hidden)]
+    pub fn tenant(&self) -> &TenantRuntime {
+        &self.0.runtime
+    }
+
     /// See [`Sandbox::update_triggers`](crate::Sandbox::update_triggers).
     pub fn update_triggers(&self, grant: &TriggerGrant) {
         self.0.send(Command::UpdateTriggers(Box::new(grant.clone())));

@@ -20,7 +20,6 @@ use super::descriptor::{Descriptor, Fd, virtual_stat};
 use super::open_files::StreamPermit;
 use super::read_stream::READ_MAX;
 use crate::OutputStream;
-use crate::host::stdio::LineWriter;
 
 pub(super) const DIRECTORY: &str = "dev";
 pub(super) const DEVICES: [(&str, Device); 6] = [
@@ -101,12 +100,7 @@ impl FilesView<'_> {
         if let Device::Output(stream) = device {
             let task = self.files.task.as_ref().ok_or(ErrorCode::NoDevice)?;
             let permit = task.tree.open_files().stream().ok_or(ErrorCode::InsufficientMemory)?;
-            let output: Box<dyn StdoutStream> = match &task.extension.console {
-                Some(console) => crate::host::console::output(console, stream),
-                None => {
-                    Box::new(LineWriter::new(stream, task.output.clone(), task.throttle.clone()))
-                }
-            };
+            let output: Box<dyn StdoutStream> = task.streams.output(task, stream);
             writer = Some(Arc::new(Writer { output: Mutex::new(output), _permit: permit }));
         }
         self.push(Descriptor::Device(OpenDevice { device, flags, writer }))

@@ -181,9 +181,9 @@ impl Call<'_> {
     }
 
     pub(super) fn describe(&mut self, fd: u32, out: u32) -> Result {
-        let terminals = self.state.task().extension.console.as_ref().map(|it| it.terminals());
+        let terminals = self.state.task().streams.terminals();
         // C libraries take a character device for a terminal, so other streams have no type.
-        let stream = match terminals.and_then(|all| all.get(fd as usize).copied()) {
+        let stream = match terminals.get(fd as usize) {
             Some(true) => DescriptorType::CharacterDevice,
             _ => DescriptorType::Unknown,
         };

@@ -3,9 +3,13 @@
 //! | a task grows, and | decision |
 //! |---|---|
 //! | would exceed its own limit | refuse |
+//! | has children whose memory it needs | evict them, largest first, and go on |
 //! | the node has room | grant |
 //! | tasks that are further above their reservations hold enough | evict them, furthest first; grant |
 //! | otherwise | refuse |
+//!
+//! A child's account lies below its task's. It grows only into what is free or reserved for its task,
+//! and it is evicted before that task.
 //!
 //! An evicted task's memory counts as free at once, so no allocation has to wait. That task cannot
 //! grow any more, and its instances are dropped before any other guest is scheduled.
@@ -45,6 +49,16 @@ struct Account<T> {
     limited: u64,
     /// `None` once evicted.
     task: Option<T>,
+    /// For a child, its task.
+    parent: Option<AccountId>,
+    /// What its children hold that are not evicted.
+    of_children: Usage,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    total: u64,
+    pub(super) limited: u64,
 }
 
 impl<T> Ledger<T> {
@@ -54,9 +68,18 @@ impl<T> Ledger<T> {
 
     pub(super) fn open(&mut self, limit: u64, reserved: u64, task: T) -> AccountId {
         self.next_id += 1;
-        let account = Account { limit, reserved, total: 0, limited: 0, task: Some(task) };
+        let (task, parent, of_children) = (Some(task), None, Usage::default());
+        let account = Account { limit, reserved, total: 0, limited: 0, task, parent, of_children };
         self.accounts.insert(self.next_id, account);
         self.next_id
+    }
+
+    /// The account of `parent` must stay open as long.
+    pub(super) fn open_child(&mut self, parent: AccountId, child: T) -> AccountId {
+        let Account { limit, reserved, .. } = self.accounts[&parent];
+        let id = self.open(limit, reserved, child);
+        self.account(id).parent = Some(parent);
+        id
     }
 
     /// Removes an account whose charges have all been released.
@@ -72,21 +95,32 @@ impl<T> Ledger<T> {
         size: u64,
     ) -> Result<Vec<T>, Refusal> {
         let (node_full, free) = (Refusal::All(Bytes(self.limit)), self.limit - self.used);
-        let account = self.account(id);
-        let limited = if scope == Scope::Task { size } else { 0 };
-        if limited > account.limit - account.limited {
-            return Err(Refusal::Task(Bytes(account.limit)));
+        let Account { limit, reserved, total, limited: own, parent, ref task, .. } =
+            self.accounts[&id];
+        let (family, limited) = (self.family(id), if scope == Scope::Task { size } else { 0 });
+        let held = if parent.is_some() { family } else { Usage { total, limited: own } };
+        if limited > limit - held.limited {
+            return Err(Refusal::Task(Bytes(limit)));
         }
-        if account.task.is_none() {
+        let excess = held.total.saturating_add(size).saturating_sub(reserved);
+        if task.is_none() || (parent.is_some() && size > free && excess > 0) {
             return Err(node_full);
         }
-        let excess = account.total.saturating_add(size).saturating_sub(account.reserved);
-        let victims = if size > free {
-            self.evict(size - free, excess).ok_or(node_full)?
-        } else {
-            Vec::new()
+        let mut needed = Usage {
+            total: size.saturating_sub(free),
+            limited: limited.saturating_sub(limit - family.limited),
         };
-        self.used += size;
+        let children = self.choose_children(id, &mut needed, excess);
+        let mut victims = match needed.total {
+            0 => Vec::new(),
+            needed => self.evict(needed, excess).ok_or(node_full)?,
+        };
+        for child in children {
+            let Account { total, limited, .. } = self.accounts[&child];
+            self.count(child, u64::saturating_sub, Usage { total, limited });
+            victims.extend(self.account(child).task.take());
+        }
+        self.count(id, u64::saturating_add, Usage { total: size, limited });
         let account = self.account(id);
         account.total += size;
         account.limited += limited;
@@ -94,14 +128,62 @@ impl<T> Ledger<T> {
     }
 
     pub(super) fn release(&mut self, id: AccountId, scope: Scope, size: u64) {
+        let limited = if scope == Scope::Task { size } else { 0 };
         let account = self.account(id);
         account.total -= size;
-        if scope == Scope::Task {
-            account.limited -= size;
-        }
+        account.limited -= limited;
         if account.task.is_some() {
-            self.used -= size;
+            self.count(id, u64::saturating_sub, Usage { total: size, limited });
         }
+    }
+
+    /// Changes the sums that include an account.
+    fn count(&mut self, id: AccountId, change: fn(u64, u64) -> u64, by: Usage) {
+        self.used = change(self.used, by.total);
+        if let Some(parent) = self.accounts[&id].parent {
+            let Usage { total, limited } = &mut self.account(parent).of_children;
+            (*total, *limited) = (change(*total, by.total), change(*limited, by.limited));
+        }
+    }
+
+    /// What a task and its children hold, by the account of any of them.
+    pub(super) fn family(&self, id: AccountId) -> Usage {
+        let account = &self.accounts[&id];
+        let Account { total, limited, of_children, .. } =
+            *account.parent.map_or(account, |parent| &self.accounts[&parent]);
+        Usage { total: total + of_children.total, limited: limited + of_children.limited }
+    }
+
+    /// How much more an account can take of its limit and of the node's, if only its children give way.
+    pub(super) fn free(&self, id: AccountId) -> (u64, u64) {
+        let Account { limit, of_children, .. } = self.accounts[&id];
+        let of_task = limit - self.family(id).limited + of_children.limited;
+        (of_task, self.limit - self.used + of_children.total)
+    }
+
+    /// The children whose eviction reduces `needed`: those of `id`, and for the node's limit those of
+    /// tasks that are more than `excess` above their reservations.
+    fn choose_children(&self, id: AccountId, needed: &mut Usage, excess: u64) -> Vec<AccountId> {
+        if needed.total == 0 && needed.limited == 0 {
+            return Vec::new();
+        }
+        let running =
+            self.accounts.iter().filter(|(_, it)| it.task.is_some() && it.parent.is_some());
+        let mut children = Vec::from_iter(running);
+        children.sort_by_key(|(_, child)| Reverse(child.total));
+        children.retain(|(child_id, child)| {
+            let is_own = child.parent == Some(id);
+            let is_above = self.family(**child_id).total.saturating_sub(child.reserved) > excess;
+            let is_chosen =
+                (is_own && needed.limited > 0) || (needed.total > 0 && (is_own || is_above));
+            if is_chosen {
+                needed.total = needed.total.saturating_sub(child.total);
+                needed.limited =
+                    needed.limited.saturating_sub(if is_own { child.limited } else { 0 });
+            }
+            is_chosen
+        });
+        children.into_iter().map(|(id, _)| *id).collect()
     }
 
     pub(super) fn end_reservation(&mut self, id: AccountId) {
@@ -124,7 +206,8 @@ impl<T> Ledger<T> {
     /// none of them if they do not hold as much.
     fn evict(&mut self, needed: u64, excess: u64) -> Option<Vec<T>> {
         let above = |account: &Account<T>| account.total.saturating_sub(account.reserved);
-        let running = self.accounts.values_mut().filter(|account| account.task.is_some());
+        let running =
+            self.accounts.values_mut().filter(|it| it.task.is_some() && it.parent.is_none());
         let mut candidates: Vec<_> = running.filter(|account| above(account) > excess).collect();
         candidates.sort_by_key(|account| Reverse(above(account)));
         let mut freed = 0;
@@ -170,6 +253,32 @@ mod tests {
         assert_eq!(grow(&[(70, 0), (0, 25), (0, 40), (0, 35)], 70), Ok(vec![2, 3]));
         assert_eq!(grow(&[(900, 0), (0, 50)], 200), Err(FULL), "no eviction in vain");
         assert_eq!(grow(&[(0, 1)], u64::MAX), Err(Refusal::Task(Bytes(1000))));
+    }
+
+    #[test]
+    fn a_child_uses_only_what_its_task_leaves_and_is_evicted_first() {
+        let mut ledger = Ledger::new(100);
+        let (server, other) = (ledger.open(60, 0, "server"), ledger.open(100, 50, "other"));
+        let [small, large, late] =
+            ["small", "large", "late"].map(|it| ledger.open_child(server, it));
+        for (id, size, expected) in [
+            (server, 20, Ok(vec![])),
+            (small, 10, Ok(vec![])),
+            (large, 31, Err(Refusal::Task(Bytes(60)))),
+            (large, 30, Ok(vec![])),
+            (server, 41, Err(Refusal::Task(Bytes(60)))),
+            (server, 1, Ok(vec!["large"])),
+            (large, 1, Err(FULL)),
+            (late, 25, Ok(vec![])),
+            (other, 44, Ok(vec![])),
+            (small, 1, Err(FULL)),
+            (other, 1, Ok(vec!["late"])),
+        ] {
+            assert_eq!(ledger.take(id, Scope::Task, size), expected, "{id} takes {size}");
+        }
+        ledger.release(large, Scope::Task, 30);
+        assert_eq!((ledger.used(), ledger.family(server).limited), (76, 31));
+        assert_eq!([ledger.free(server), ledger.free(small)], [(39, 34), (29, 24)]);
     }
 
     proptest! {

@@ -52,6 +52,8 @@ pub(crate) struct MemoryBudget {
     limit: Bytes,
     memories: Arc<SlotShare>,
     reclaim: OnceLock<Reclaim>,
+    /// Set for a child: the budget of its task.
+    parent: Option<Arc<Self>>,
 }
 
 /// Memory that is charged to a task until this is dropped.
@@ -115,6 +117,7 @@ impl NodeMemory {
             limit,
             memories: self.memories.share(),
             reclaim: OnceLock::new(),
+            parent: None,
         })
     }
 
@@ -125,6 +128,19 @@ impl NodeMemory {
 }
 
 impl MemoryBudget {
+    /// The budget of a new child of this task. `evict` must stop the child without waiting.
+    pub(crate) fn child(self: &Arc<Self>, evict: impl FnOnce() + Send + 'static) -> Arc<Self> {
+        let task = self.parent.as_ref().unwrap_or(self);
+        Arc::new(Self {
+            node: task.node.clone(),
+            account: task.node.ledger.lock().open_child(task.account, Box::new(evict)),
+            limit: task.limit,
+            memories: task.memories.clone(),
+            reclaim: OnceLock::new(),
+            parent: Some(task.clone()),
+        })
+    }
+
     /// Charges memory against the task's limit and the node's.
     pub(crate) fn charge(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
         let mut charge = self.empty_charge(Scope::Task);
@@ -174,11 +190,15 @@ impl MemoryBudget {
         Bytes(self.node.ledger.lock().used_by(self.account))
     }
 
-    /// How much more the task can take without an eviction, and the limit that it would then reach.
+    /// The same, with what its children use.
+    pub(crate) fn used_with_children(&self) -> Bytes {
+        Bytes(self.node.ledger.lock().family(self.account).limited)
+    }
+
+    /// How much more the task can take without evicting a task, and the limit that it would then reach.
     pub(crate) fn free(&self) -> (u64, Refusal) {
-        let ledger = self.node.ledger.lock();
-        let of_task = self.limit.0 - ledger.used_by(self.account);
-        match self.node.limit.0 - ledger.used() {
+        let (of_task, of_node) = self.node.ledger.lock().free(self.account);
+        match of_node {
             of_node if of_node < of_task => (of_node, Refusal::All(self.node.limit)),
             _ => (of_task, Refusal::Task(self.limit)),
         }

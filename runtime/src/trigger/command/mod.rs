@@ -5,24 +5,29 @@ mod invoke;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use skep_api::{App, Durations, Error, Probe, TriggerKind};
 use wasmtime::{Engine, InstancePre, Module, Store, TypedFunc};
 use wasmtime_wasi::p2;
 
-use super::component::Loaded;
+use super::component::{Component, Loaded};
 #[cfg(feature = "wasi-0-3")]
 use super::entry::EntryPoint;
 use super::{Linked, Part, Running, Trigger, trap};
 use crate::code::START;
+use crate::host::children::{ComponentKind, Program};
 use crate::host::engine::Engines;
 use crate::host::state::{State, store};
 use crate::host::task::Task;
 use crate::host::{preview1, snapshot};
 use crate::limits::executor::Executor;
-use crate::{Outcome, Output, PrepareError, RequestCounts};
+use crate::{Outcome, PrepareError, RequestCounts};
 
 const NO_COMMAND: &str =
     "the component only exports functions; call one with `skep service run --invoke`";
+
+/// Of the two interpreters, only JavaScript's imports this, in every release.
+const JAVASCRIPT_IMPORT: &str = "fermyon:spin/key-value@";
 
 pub(super) struct CommandTrigger;
 
@@ -107,18 +112,15 @@ impl Trigger for CommandTrigger {
 #[skep_async_impl::async_impl]
 impl Running for Command {
     async fn run(self: Arc<Self>, executor: &Executor) -> Option<Outcome> {
-        self.spawn(executor, self.part.task.clone()).await
-    }
-
-    /// Runs a second instance with these arguments.
-    async fn check(
-        &self,
-        executor: &Executor,
-        args: Vec<String>,
-        output: Arc<dyn Output>,
-    ) -> Outcome {
-        let task = Arc::new(self.part.task.again(args, output));
-        self.spawn(executor, task).await.unwrap_or(Outcome::Killed)
+        let (Part { component, task }, engines) = (self.part.clone(), self.engines.clone());
+        let guest = async move {
+            tokio::select! {
+                biased;
+                () = task.stops.killed.cancelled() => None,
+                outcome = run(component.linked(), &task, &engines.instantiations) => Some(outcome),
+            }
+        };
+        executor.spawn(&self.part.task.account, guest).abort_on_drop().await?
     }
 
     /// A command is not invoked for events. Its load shows as CPU time and connections.
@@ -131,19 +133,22 @@ impl Running for Command {
     }
 }
 
-impl Command {
-    /// Runs an instance on the guests' threads. Dropping the future ends it.
-    async fn spawn(&self, executor: &Executor, task: Arc<Task>) -> Option<Outcome> {
-        let component = self.part.component.clone();
-        let engines = self.engines.clone();
-        let guest = async move {
-            tokio::select! {
-                biased;
-                () = task.stops.killed.cancelled() => None,
-                outcome = run(component.linked(), &task, &engines.instantiations) => Some(outcome),
-            }
-        };
-        executor.spawn(&self.part.task.account, guest).abort_on_drop().await?
+impl Program for Component {
+    fn kind(&self, is_interpreter: bool) -> ComponentKind {
+        if !self.has_trigger(TriggerKind::Command) || matches!(self.linked(), Export::Library(_)) {
+            ComponentKind::Other
+        } else if !is_interpreter {
+            ComponentKind::Command
+        } else if self.imports().iter().any(|name| name.starts_with(JAVASCRIPT_IMPORT)) {
+            ComponentKind::JavaScript
+        } else {
+            ComponentKind::Python
+        }
+    }
+
+    fn run(&self, task: Arc<Task>) -> BoxFuture<'static, Outcome> {
+        let component = self.clone();
+        Box::pin(async move { run(component.linked(), &task, &Durations::default()).await })
     }
 }
 

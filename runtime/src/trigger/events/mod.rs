@@ -42,7 +42,7 @@ use super::{Linked, Part, Running, Trigger};
 use crate::host::engine::Engines;
 use crate::host::task::Task;
 use crate::limits::executor::Executor;
-use crate::{Outcome, Output, PrepareError, RequestCounts};
+use crate::{Outcome, PrepareError, RequestCounts};
 
 /// The trigger of one of these kinds.
 pub(super) struct EventTrigger(pub(super) TriggerKind);
@@ -134,14 +134,6 @@ impl Running for Events {
         };
         self.invoker.finished().await;
         outcome
-    }
-
-    /// The sandbox also fails the check while any trigger is not connected.
-    async fn check(&self, _: &Executor, args: Vec<String>, _: Arc<dyn Output>) -> Outcome {
-        match args.is_empty() {
-            true => Outcome::Exited(0),
-            false => Outcome::Failed("an event handler has no `run`".into()),
-        }
     }
 
     fn load(&self) -> RequestCounts {

@@ -46,7 +46,7 @@ use crate::limits::executor::{Executor, JobHandle};
 use crate::limits::slots::{Slot, SlotShare};
 use crate::os::panic::{PANICKED, contain_async};
 use crate::trigger::Running;
-use crate::{Answered, Outcome, Output, RequestCounts};
+use crate::{Answered, Outcome, RequestCounts};
 
 /// The default limit of a task's concurrent requests, if each holds an instance with its own memory.
 pub const REQUESTS_MAX: usize = 128;
@@ -125,10 +125,6 @@ impl Running for Handler {
         };
         self.finished().await;
         outcome
-    }
-
-    async fn check(&self, _: &Executor, _: Vec<String>, _: Arc<dyn Output>) -> Outcome {
-        Outcome::Failed("an http handler has no `run`".into())
     }
 
     /// Whether it has started, and no request or guest is in progress.

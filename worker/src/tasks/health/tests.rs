@@ -82,7 +82,7 @@ fn patient(kind: WorkloadKind, says: &'static str, published: &[u16]) -> Patient
     if kind.takes_requests() {
         member.serve_http(running.clone());
     }
-    Patient { kind, member, running, request: Box::default() }
+    Patient { kind, member, running, request: Box::default(), in_shell: None }
 }
 
 fn http(path: &str, port: Option<u16>) -> Probe {

@@ -48,7 +48,8 @@ impl<E: Engine> Supervisor<E> {
             entry.seen.run = match external::prepare(self.parts.fabric.outside(), task, &server) {
                 Ok(ready) => {
                     let disk = plan::Disk { dirs: Vec::new(), layer: None };
-                    entry.prepared = Some(Prepared { ready, files, disk, attachment: None });
+                    let (attachment, in_shell) = Default::default();
+                    entry.prepared = Some(Prepared { ready, files, disk, attachment, in_shell });
                     Run::Prepared
                 }
                 Err(error) => refused(error, &self.parts.conditions),
@@ -93,9 +94,8 @@ impl<E: Engine> Supervisor<E> {
         // Preparing applied the quotas from when it began.
         self.update_quotas(id);
         let Some((entry, task)) = self.tasks.get_mut(&id).zip(self.wanted.task(id)) else { return };
-        let Some(Prepared { ready, files, disk, attachment }) = entry.prepared.take() else {
-            return;
-        };
+        let Some(prepared) = entry.prepared.take() else { return };
+        let Prepared { ready, files, disk, attachment, in_shell } = prepared;
         let (kind, tracer) = (ready.kind(), self.parts.tracer.as_ref());
         let granted = self.wanted.extension(id).unwrap_or_default();
         let opened = self.parts.serial_ports.claim(&granted.devices).and_then(|claims| {
@@ -127,6 +127,7 @@ impl<E: Engine> Supervisor<E> {
             plan::extension(task, &self.wanted, &plan, template_inputs).map(|mut extension| {
                 (extension.telemetry, extension.layer) = (telemetry, layer);
                 extension.console = attachment.as_ref().map(|user| user.console());
+                extension.entry_script = in_shell.entry_script;
                 self.parts.stores.grant(task, &plan.output, extension)
             });
         match extension.and_then(|extension| ready.start(plan, extension)) {
@@ -145,8 +146,9 @@ impl<E: Engine> Supervisor<E> {
                 let is_checked = health.is_some() || ready.loads_app();
                 entry.seen.started(is_checked);
                 entry.checker = is_checked.then(|| {
-                    let request = granted.health_request;
-                    let patient = Patient { kind, member, request, running: running.clone() };
+                    let (request, in_shell, running) =
+                        (granted.health_request, in_shell.check, running.clone());
+                    let patient = Patient { kind, member, request, running, in_shell };
                     check_health(id, entry.runs, health, patient, self.sender.clone())
                 });
                 self.parts.present.wanted(task);

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use skep_api::{Assignment, Error, GrantExtension};
+use skep_api::{Assignment, EntryScript, Error, GrantExtension};
+use skep_images::RunnableImage;
+use skep_runtime::ShellCode;
 use tokio::sync::Semaphore;
 
 use super::Prepared;
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
+use crate::tasks::children::ShellCheck;
 use crate::tasks::engine::Engine;
 use crate::tasks::plan;
 
@@ -17,6 +20,13 @@ use crate::tasks::plan;
 const TASKS_MAX: usize = 16;
 /// The replicas of an image that is slow to compile must not hold up all other tasks.
 const TASKS_PER_IMAGE_MAX: usize = 4;
+
+/// What a task runs in the shell.
+#[derive(Default)]
+pub(super) struct InShell {
+    pub(super) entry_script: Option<Arc<(EntryScript, ShellCode)>>,
+    pub(super) check: Option<ShellCheck>,
+}
 
 pub(super) struct Preparing {
     all: Semaphore,
@@ -66,11 +76,34 @@ pub(super) async fn prepare<E: Engine>(
         }
         is_repaired = true;
     };
+    let in_shell = in_shell(&*engine, &task, &granted, ready.image().as_deref()).await?;
     let attachment = if *is_attached { Some(engine.attach(&task).await?) } else { None };
     let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
     let image = ready.image();
     let open = move || plan::disk(&task, granted, image.as_deref(), &volumes, &binds);
     let disk = tokio::task::spawn_blocking(open).await;
     let disk = disk.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
-    Ok(Prepared { ready, files, disk, attachment })
+    Ok(Prepared { ready, files, disk, attachment, in_shell })
+}
+
+/// Gets the shell before the task starts, so that compiling it delays no health check.
+async fn in_shell(
+    engine: &dyn Engine,
+    task: &Assignment,
+    granted: &GrantExtension,
+    image: Option<&RunnableImage>,
+) -> Result<InShell, Error> {
+    let mut grant = task.grant.clone();
+    image.iter().for_each(|image| image.defaults.apply(&mut grant));
+    let script = EntryScript::of_task(&grant.env, &grant.args)?.filter(|_| !granted.is_attached);
+    let command = Some(granted.health_command.clone()).filter(|words| !words.is_empty());
+    if script.is_none() && command.is_none() {
+        return Ok(InShell::default());
+    }
+    let tenant = engine.tenants().zip(granted.tenant.as_deref()).map(|(all, own)| all.get(own));
+    let shell = engine.shell(tenant.as_ref()).await?;
+    Ok(InShell {
+        entry_script: script.map(|script| Arc::new((script, shell.clone()))),
+        check: command.map(|command| ShellCheck { shell, command }),
+    })
 }

@@ -1,4 +1,4 @@
-"""Runs a task's command: a script, `-m MODULE`, `-c CODE`, or a console script."""
+"""Runs a task's command: a script, `-m MODULE`, `-c CODE`, standard input, or a console script."""
 
 import importlib.machinery
 import importlib.metadata
@@ -7,6 +7,7 @@ import re
 import runpy
 import sys
 import traceback
+from code import interact
 
 from skep_wit.imports import wasi_cli_environment_0_2_6 as environment
 from skep_wit.imports import wasi_cli_exit_0_3_0 as process
@@ -47,6 +48,11 @@ def execute(words: list[str]) -> None:
             sys.exit(f"{name} is not needed, because Skep serves the app; remove the service's command")
         case ["--steps", *steps]:
             run_steps(steps)
+        case ["-V" | "--version"]:
+            print("Python", sys.version.split()[0])
+        case [] | ["-", *_]:
+            sys.argv = words or [""]
+            run_input()
         case ["-c", code, *arguments]:
             sys.argv = ["-c", *arguments]
             exec(compile(code, "<string>", "exec", dont_inherit=True), vars(sys.modules["__main__"]))
@@ -81,6 +87,15 @@ def run_steps(words: list[str]) -> None:
             traceback.print_exc()
         step = []
         importlib.invalidate_caches()
+
+
+def run_input() -> None:
+    """Runs the program on standard input, or prompts for statements on a terminal."""
+    names = vars(sys.modules["__main__"])
+    if sys.stdin.isatty():
+        interact(f"Python {sys.version}", local=names, exitmsg="")
+    else:
+        exec(compile(sys.stdin.buffer.read(), "<stdin>", "exec", dont_inherit=True), names)
 
 
 def run_script(path: str) -> None:

@@ -82,14 +82,15 @@ def start() -> None:
     handles.restore_weakref()
     random.seed()
     modes.start()
-    os.chdir(os.path.normpath(f"{home()}/{settings()['root']}"))
+    root = os.path.normpath(f"{home()}/{settings()['root']}")
+    os.chdir(os.environ.pop("SKEP_WORKING_DIRECTORY", root))
     # Uploads pass through temporary files, and /tmp is small.
     if os.path.isdir("/var/tmp"):
         os.environ.setdefault("TMPDIR", "/var/tmp")
     # As in a container whose user has no entry in /etc/passwd.
     os.environ.setdefault("HOME", "/")
     extra = [path for path in os.environ.get("PYTHONPATH", "").split(":") if path]
-    paths = dict.fromkeys(map(os.path.abspath, (".", *extra, "src", home(), "/deps")))
+    paths = dict.fromkeys(map(os.path.abspath, (".", *extra, root, f"{root}/src", home(), "/deps")))
     sys.path[:] = filter(os.path.isdir, paths)
     sys.path_importer_cache.clear()
     create_directories()

@@ -29,7 +29,11 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.llm = settings.llm.clone().map(Box::new);
     if let Some(check) = &settings.healthcheck {
         *extension.health_request = check.request();
+        let command = check.shell_command(crate::query::rollout::workload(view, task));
+        extension.health_command =
+            command.filter(|_| settings.external.is_none()).unwrap_or_default();
     }
+    extension.pids = Some(spec.task.limits.pids).filter(|pids| *pids > 0);
     extension.templates = super::templates::templates(view, task, spec).map(Box::new);
     extension.tenant = view.tenant_of_service(task.service).map(|of| Box::new(of.grant()));
     *extension.storage = super::storage::grant(view, task, spec);

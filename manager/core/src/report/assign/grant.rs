@@ -54,7 +54,9 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         instance_reuse: options.instance_reuse,
         health: match &settings.external {
             Some(server) => server.health(settings.healthcheck.as_ref()),
-            None => settings.healthcheck.as_ref().and_then(|check| check.resolve().ok().flatten()),
+            None => settings.healthcheck.as_ref().and_then(|check| {
+                check.resolve_for(crate::query::rollout::workload(view, task)).ok().flatten()
+            }),
         },
         stop_grace: super::finish::stop_grace(view, task, component),
         offline_secrets: current.as_ref().and_then(|current| current.options.offline_secrets),

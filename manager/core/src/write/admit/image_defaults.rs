@@ -10,7 +10,7 @@
 //! They are stored beside the user's settings, in a task label that the API does not show. So they
 //! return with a rollback, and the next image's defaults replace them.
 
-use skep_api::levels::IMAGE_DEFAULTS_LEVEL;
+use skep_api::levels::{CHILDREN_LEVEL, IMAGE_DEFAULTS_LEVEL};
 use skep_api::{ComponentSpec, Probe, Result, ServiceSpec, WorkloadKind, excerpt};
 
 use super::{limits, reference, spec};
@@ -33,7 +33,7 @@ impl ImageDefaults {
         let mut add = |what: String, change: &dyn Fn(&mut Self)| {
             let mut next = usable.clone();
             change(&mut next);
-            match next.check(kind, spec) {
+            match next.check(view, kind, spec) {
                 _ if next == usable => {}
                 Ok(()) if view.level() >= IMAGE_DEFAULTS_LEVEL => usable = next,
                 Ok(()) => reasons.push(format!(
@@ -47,6 +47,7 @@ impl ImageDefaults {
             add(format!("VOLUME {}", excerpt(volume)), &|next| next.volumes.push(volume.clone()));
         }
         usable.fills_volumes = self.fills_volumes && !usable.volumes.is_empty();
+        usable.has_entry_script = self.has_entry_script;
         if usable != Self::default() {
             usable.put(&mut spec.task.component);
         }
@@ -59,13 +60,16 @@ impl ImageDefaults {
     }
 
     /// Makes the checks that the service would have to pass if it stated these settings.
-    fn check(&self, kind: WorkloadKind, spec: &ServiceSpec) -> Result<()> {
+    fn check(&self, view: &View, kind: WorkloadKind, spec: &ServiceSpec) -> Result<()> {
         let mut spec = spec.clone();
         self.put(&mut spec.task.component);
         spec.task.component = Self::applied(&spec.task.component).into_owned();
         limits::check_spec(&spec)?;
         spec::check_component(&spec.task.component)?;
         reference::check_targets(&spec.task.component)?;
+        if view.level() >= CHILDREN_LEVEL {
+            return Ok(());
+        }
         let test = spec.task.component.healthcheck.unwrap_or_default().test;
         Probe::parse(&test)?.map_or(Ok(()), |probe| probe.for_kind(kind).map(drop))
     }
@@ -119,6 +123,28 @@ mod tests {
             let (grant, said) = deploy(level, defaults, own);
             assert_eq!(grant.health, expected.and_then(|it| it.resolve().unwrap()), "{image}");
             assert_eq!(said.len(), warnings, "{image}: {said:?}");
+        }
+    }
+
+    #[test]
+    fn what_an_image_runs_in_the_shell_needs_a_node_with_children() {
+        let check = Healthcheck { test: vec!["CMD-SHELL".into(), "./up".into()], ..check("", 0) };
+        for defaults in [
+            ImageDefaults { healthcheck: check, ..Default::default() },
+            ImageDefaults { has_entry_script: true, ..Default::default() },
+        ] {
+            let (mut swarm, mut spec) = (cluster("node n1"), service_spec("web", &[]));
+            let early = swarm.view();
+            swarm.apply(vec![Change::Level(CHILDREN_LEVEL)]);
+            assert!(defaults.store(&swarm.view(), WorkloadKind::Http, &mut spec).is_empty());
+            let service = skep_api::Service::new(skep_api::Id::from_u128(1), spec.clone());
+            assert!(crate::admit_shell_use(&swarm.view(), &service).is_ok());
+            let refusal = crate::admit_shell_use(&early, &service).unwrap_err();
+            assert!(refusal.message.contains("needs feature level 10"), "{refusal}");
+            let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
+            swarm.write(created.changes);
+            swarm.run("run");
+            assert!(swarm.find("web.1").status.err.contains("missing children"));
         }
     }
 

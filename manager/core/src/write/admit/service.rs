@@ -24,7 +24,7 @@ pub fn admit_workload(service: &Service) -> Result<()> {
     let (Some(check), Some(workload)) = (&component.healthcheck, &service.workload) else {
         return Ok(());
     };
-    match check.resolve()? {
+    match check.resolve_for(Some(workload))? {
         Some(grant) => grant.probe.for_kind(workload.kind).map(drop),
         None => Ok(()),
     }

@@ -113,7 +113,7 @@ pub(super) fn check_component(component: &ComponentSpec) -> Result<()> {
     check_health_timing(health)?;
     // Any test of an external server becomes a probe.
     let is_external = component.image.starts_with(skep_api::ExternalServer::IMAGE_PREFIX);
-    if is_external { Ok(()) } else { health.resolve().map(drop) }
+    if is_external { Ok(()) } else { health.resolve_for(None).map(drop) }
 }
 
 fn check_image(image: &str) -> Result<()> {

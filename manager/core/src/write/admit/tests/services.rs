@@ -124,17 +124,14 @@ fn a_health_check_that_no_node_can_run_is_refused_and_not_ignored() {
         })
     };
     assert_eq!(health(&["CMD"]), "InvalidArgument: health check: `CMD` needs arguments");
-    assert_eq!(
-        health(&["CMD-SHELL", "pg_isready"]),
-        "InvalidArgument: health check: `pg_isready` can't be run: there is no shell in a sandbox"
-    );
+    assert_eq!(health(&["CMD-SHELL", "pg_isready"]), "admitted");
     for test in [&[][..], &["NONE"], &["CMD", "check"], &["HTTP", "/"], &["TCP", "5432"]] {
         assert_eq!(health(test), "admitted", "{test:?}");
     }
 }
 
 #[test]
-fn a_health_check_with_a_command_is_not_for_an_http_handler() {
+fn a_health_check_may_be_a_command_for_every_kind_of_task() {
     let refused = |kind, words: &[&str]| {
         let mut service = Service::new(Id::from_u128(1), service_spec("web", &[]));
         let mut spec = service.spec.as_ref().clone();
@@ -146,8 +143,8 @@ fn a_health_check_with_a_command_is_not_for_an_http_handler() {
     };
     assert_eq!(refused(WorkloadKind::Command, &["check"]), None);
     assert_eq!(refused(WorkloadKind::Http, &["curl", "-f", "http://localhost/"]), None);
-    let message = refused(WorkloadKind::Http, &["check"]).expect("refused");
-    assert_eq!(message, "health check: `check` can't be run: there is no shell in a sandbox");
+    assert_eq!(refused(WorkloadKind::Http, &["check"]), None);
+    assert!(refused(WorkloadKind::Http, &[]).is_some());
 }
 
 #[test]

@@ -1,0 +1,81 @@
+//! Commands and connections that reach into a running task: those of users, and health checks.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use skep_api::{Error, ErrorKind, Id, Task};
+use skep_runtime::{CapturedOutput, Child, ChildRequest, Pipe, ShellCode};
+
+use super::engine::{Engine, Running, check_result};
+use crate::fabric::{Fabric, Member};
+use crate::ingress::balance::LoadGuard;
+
+/// A user's command. It keeps a service that scales to zero awake.
+pub(crate) struct Exec {
+    child: Child,
+    _held: (LoadGuard, Arc<()>),
+}
+
+/// A health check that runs in the shell.
+pub(crate) struct ShellCheck {
+    pub(super) shell: ShellCode,
+    pub(super) command: Vec<String>,
+}
+
+impl Deref for Exec {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        &self.child
+    }
+}
+
+/// Runs a command in the shell, as a child of a task.
+pub(crate) async fn exec(
+    engine: &dyn Engine,
+    fabric: &Fabric,
+    task: Id<Task>,
+    running: Arc<dyn Running>,
+    mut request: ChildRequest,
+) -> Result<Exec, Error> {
+    let member = member(fabric, task)?;
+    let _held = (fabric.loads().begin(&member.load), member.allow_own_calls());
+    let tenant = running.tenant()?;
+    // The first use compiles the shell, and the task must be able to end meanwhile.
+    let weak = Arc::downgrade(&running);
+    drop(running);
+    request.shell = Some(engine.shell(tenant.as_ref()).await?);
+    let running = weak.upgrade().ok_or_else(|| not_running(task))?;
+    Ok(Exec { child: running.spawn(request).await?, _held })
+}
+
+/// Connects to a port of a task, as the task itself would. Keep the guard while the pipe is open.
+pub(crate) fn connect(
+    fabric: &Fabric,
+    task: Id<Task>,
+    port: u16,
+) -> Result<(Pipe, LoadGuard), Error> {
+    let member = member(fabric, task)?;
+    let pipe = member.connect_locally(port, None);
+    let pipe = pipe.map_err(|reason| Error::new(ErrorKind::FailedPrecondition, reason))?;
+    Ok((pipe, fabric.loads().begin(&member.load)))
+}
+
+fn member(fabric: &Fabric, task: Id<Task>) -> Result<Arc<Member>, Error> {
+    fabric.members(std::iter::once(task)).pop().ok_or_else(|| not_running(task))
+}
+
+fn not_running(task: Id<Task>) -> Error {
+    Error::new(ErrorKind::FailedPrecondition, format!("task {task} is stopping or has ended"))
+        .hint("choose a running task; `skep service ps` lists them")
+}
+
+impl ShellCheck {
+    pub(super) async fn run(&self, running: &dyn Running, member: &Member) -> Result<(), String> {
+        let (output, _calls) = (Arc::new(CapturedOutput::default()), member.allow_own_calls());
+        let mut request = ChildRequest::new(self.command.clone(), output.clone());
+        (request.shell, request.is_health_check) = (Some(self.shell.clone()), true);
+        let child = running.spawn(request).await.map_err(|error| error.message)?;
+        check_result((child.wait().await, output.text()))
+    }
+}
