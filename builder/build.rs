@@ -10,15 +10,20 @@ use std::{env, fs, io};
 /// A source of both interpreters, where their tools look for the packages that they import.
 const TLS_WIT: (&str, &str) = ("wit/deps/skep-tls/client.wit", "../wit/tls/client.wit");
 const BUS_WIT: (&str, &str) = ("wit/deps/skep-bus/devices.wit", "../wit/bus/devices.wit");
+const CHILDREN_WIT: (&str, &str) = ("wit/children.wit", "../wit/children/children.wit");
+const IO_WIT: (&str, &str) = ("wit/deps/io/streams.wit", "../wit/blobstore/deps/io/streams.wit");
 /// Tasks of both languages can open one SQLite file, so they must lock it alike.
 const VFS: (&str, &str) = ("engine/vfs.c", "interpreters/python/recipes/sqlite/vfs.c");
 
 /// Each interpreter, and the files that it takes from elsewhere.
-const LANGUAGES: [(&str, &[(&str, &str)]); 2] =
-    [("javascript", &[TLS_WIT, VFS]), ("python", &[TLS_WIT, BUS_WIT])];
+const LANGUAGES: [(&str, &[(&str, &str)]); 3] = [
+    ("javascript", &[TLS_WIT, VFS]),
+    ("python", &[TLS_WIT, BUS_WIT]),
+    ("shell", &[CHILDREN_WIT, IO_WIT]),
+];
 
 /// What tools leave among the sources, and what only tests and linters read.
-const IGNORED: [&str; 4] = ["__pycache__", "node_modules", "tests", "tsconfig.json"];
+const IGNORED: [&str; 5] = ["__pycache__", "node_modules", "target", "tests", "tsconfig.json"];
 /// The same by their ends, with the leftovers of editors and merges.
 const IGNORED_ENDS: [&str; 11] =
     ["#", ".bak", ".d.ts", ".md", ".orig", ".pyc", ".rej", ".swp", ".tmp", ".wasm", "~"];

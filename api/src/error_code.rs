@@ -26,6 +26,9 @@ pub enum ErrorCode {
     /// A rate limit is reached. The error has a [`RetryAfter`].
     #[doc(hidden)]
     RateLimited,
+    /// The swarm lacks the shell of its tasks.
+    #[doc(hidden)]
+    ShellMissing,
 }
 
 impl ErrorCode {
@@ -40,6 +43,7 @@ impl ErrorCode {
         Self::StoreInUse,
         Self::SeveralNames,
         Self::RateLimited,
+        Self::ShellMissing,
     ];
 
     /// Its name on the wire.
@@ -54,6 +58,7 @@ impl ErrorCode {
             Self::StoreInUse => "store-in-use",
             Self::SeveralNames => "several-names",
             Self::RateLimited => "rate-limited",
+            Self::ShellMissing => "shell-missing",
         }
     }
 }

@@ -182,6 +182,10 @@ pub struct NodeExtension {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_layers: bool,
+    /// The pinned image of the shell, which the node fetches when a task first needs it.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shell: Option<String>,
     /// The ID and the subnet of the ingress network, which a worker lists.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]

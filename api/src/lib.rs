@@ -71,6 +71,8 @@ mod route;
 mod schedule;
 mod secret;
 mod session_timing;
+#[doc(hidden)]
+pub mod shell;
 mod signing_key;
 pub mod site_rules;
 mod slot;

@@ -10,7 +10,7 @@
 //! | `plan` | decides the kind of project, its packages, processes and files, and adapts a stack | no |
 //! | `perform` | runs the tools, and assembles the image | reads and writes |
 //!
-//! `interpreters/`, beside `src/`, has the sources of the Python and JavaScript interpreters.
+//! `interpreters/`, beside `src/`, has the sources of the Python and JavaScript interpreters and the shell.
 
 #![doc(hidden)]
 
@@ -26,7 +26,7 @@ pub use formats::digest_of;
 pub use perform::{
     Artifact, BuildFiles, Docker, INSTALL_RUST_TARGET, InterpretedImage, Job, KnownInterpreter,
     SpinImage, Transcript, Unchanged, ask, compose, compose_file, context_metadata,
-    export_interpreters, project_marker,
+    export_interpreters, project_marker, shell,
 };
 pub use plan::dockerfile::start::{Invocation, Launch};
 pub use plan::{Service, stack};

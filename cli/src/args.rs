@@ -227,7 +227,7 @@ pub(crate) enum Verb {
     Info(FormatOnly),
     /// Show the client and daemon versions
     Version(FormatOnly),
-    /// Write the Python and JavaScript interpreters, for a package
+    /// Write the Python and JavaScript interpreters and the shell, for a package
     Interpreters {
         /// Directory to write them to; `PREFIX/bin/skep` reads `PREFIX/share/skep-interpreters`
         directory: PathBuf,
@@ -477,6 +477,8 @@ pub(crate) enum Image {
     },
     /// Stop sharing images; services keep those that they run
     Unshare(Names),
+    /// Load the shell that `exec`, health scripts and entry scripts need
+    Shell,
     /// List images
     #[command(visible_alias = "list")]
     Ls(ListArgs),

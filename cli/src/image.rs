@@ -64,6 +64,10 @@ pub(crate) async fn run(client: &Client, verb: args::Image) -> CliResult<()> {
         }
         args::Image::Share { images } => share(client, &images, true).await,
         args::Image::Unshare(names) => share(client, &names.names, false).await,
+        args::Image::Shell => {
+            let digest = crate::shell::supply(client).await?;
+            out::line(&format!("Loaded image: {}\n{digest}", skep_api::shell::IMAGE))
+        }
         args::Image::Ls(list) => ls(client, &list).await,
         args::Image::Inspect(args) => {
             inspect::run(client, &args, "/images/", "/json", pretty::json).await

@@ -49,6 +49,7 @@ mod route;
 mod run;
 mod service;
 mod service_calls;
+mod shell;
 mod spec;
 mod stack;
 mod store;

@@ -32,7 +32,8 @@ pub(crate) async fn submit_spec(
         spec: Some((&spec).into()),
         resolve_image: resolve_image(args.scalars.no_resolve_image),
     };
-    let created = client.control().create_service(request).await?.into_inner();
+    let call = async || client.control().create_service(request.clone()).await;
+    let created = crate::shell::supplied(client, call).await?.into_inner();
     warn(&created.warnings);
     Ok(created.id)
 }
@@ -73,8 +74,9 @@ pub(crate) async fn update(
     request: pb::UpdateServiceRequest,
 ) -> tonic::Result<Vec<String>> {
     let call = async |request| client.control().update_service(request).await;
-    let done =
-        losses::show_first(tonic::Request::new(request), call, |it| it.get_ref().warnings.clone());
+    let done = losses::show_first(client, tonic::Request::new(request), call, |it| {
+        it.get_ref().warnings.clone()
+    });
     Ok(Box::pin(done).await?.1)
 }
 

@@ -158,6 +158,7 @@ impl Worker {
             managers: channel.clone(),
             pulls: pulls.clone(),
             tracer,
+            shell: Default::default(),
         };
         let mut worker = Self::start_on(engine, config, options, channel)?;
         (worker.pulls, worker.compilers) = (pulls, compilers.filter(|_| needs_code));

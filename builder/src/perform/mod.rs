@@ -28,7 +28,7 @@ pub use self::component::ask;
 pub use self::composition::compose;
 pub use self::dockerfile::Docker;
 use self::interpreted::cache::{Access, Lock};
-pub use self::interpreted::{Image as InterpretedImage, export_interpreters};
+pub use self::interpreted::{Image as InterpretedImage, export_interpreters, shell};
 pub use self::spin::Image as SpinImage;
 use self::tools::read;
 pub use self::transcript::Transcript;

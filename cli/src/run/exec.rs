@@ -21,7 +21,8 @@ pub(crate) async fn run(client: &Client, args: args::Exec) -> CliResult<()> {
         return Err(error.hint("to pass a file or a pipe, use -i without -t").code(CODE_NOT_RUN));
     }
     let start = start(&args).map_err(|error| error.code(CODE_NOT_RUN))?;
-    let opened = TaskStream::open(client.task_streams(), start).await.map_err(CliError::from);
+    let open = async || TaskStream::open(client.task_streams(), start.clone()).await;
+    let opened = crate::shell::supplied(client, open).await.map_err(CliError::from);
     let stream = opened.map_err(|error| error.code(CODE_NOT_RUN))?;
     // The node echoes and edits the keys, and handles Ctrl-C.
     let mut terminal = Terminal::of_stdin().filter(|_| has_keys);

@@ -31,7 +31,8 @@ pub(super) async fn run(client: &Client, verb: ServiceRollout) -> CliResult<()> 
                 let joined = skep_wire::warnings_of(response);
                 joined.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
             };
-            let (rollout, warnings) = crate::losses::show_first(request, call, lines).await?;
+            let (rollout, warnings) =
+                crate::losses::show_first(client, request, call, lines).await?;
             super::warn(&warnings);
             (rollout, After::Rollback, waiting)
         }

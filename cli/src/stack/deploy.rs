@@ -153,7 +153,7 @@ pub(super) async fn send(
     };
     let request = revisions::described(deploy, provenance)?;
     let (done, warnings) =
-        losses::show_first(request, call, |it| it.get_ref().warnings.clone()).await?;
+        losses::show_first(client, request, call, |it| it.get_ref().warnings.clone()).await?;
     Ok(pb::DeployStackResponse { warnings, ..done })
 }
 

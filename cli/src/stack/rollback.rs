@@ -30,8 +30,9 @@ pub(super) async fn run(client: &Client, stack: &str, args: &StackRollback) -> C
     (request.stack, request.revision) = (stack.to_owned(), args.to.clone().unwrap_or_default());
     (request.prune, request.dry_run) = (args.prune, args.dry_run);
     let call = async |request| client.revisions().restore_revision(request).await;
-    let sent =
-        losses::show_first(tonic::Request::new(request), call, |it| it.get_ref().warnings.clone());
+    let sent = losses::show_first(client, tonic::Request::new(request), call, |it| {
+        it.get_ref().warnings.clone()
+    });
     let (done, warnings) = Box::pin(sent).await?;
     warnings.iter().for_each(|warning| out::note(warning));
     if args.dry_run {

@@ -55,4 +55,4 @@ pub use store::{
     RunnablePart, Saved, SourceImage, Tidy,
 };
 #[doc(hidden)]
-pub use store::{Composition, ImageInterpreters, UpcomingInterpreter};
+pub use store::{Composition, ImageInterpreters, UpcomingInterpreter, installed_interpreter};

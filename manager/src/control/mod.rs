@@ -34,6 +34,7 @@ mod revisions;
 mod rollouts;
 mod routes;
 mod schedule;
+mod shell;
 mod sources;
 mod stacks;
 mod stores;
@@ -313,7 +314,7 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::CreateServiceRequest>,
     ) -> RpcResult<pb::CreateServiceResponse> {
-        answer(self.0.create_service(request.into_inner()).await)
+        self.0.respond(self.0.create_service(request.into_inner()).await.map(tonic::Response::new))
     }
 
     async fn update_service(

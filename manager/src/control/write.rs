@@ -50,6 +50,7 @@ impl Inner {
                 false => self.write_lock.clone().try_lock_owned().ok(),
             };
             let (changes, outcome) = self.admitted(&admit)?;
+            self.require_shell(&changes).await?;
             must_lock = has_tenants || changes.iter().any(revision::is_recording);
             if must_lock && lock.is_none() {
                 continue;

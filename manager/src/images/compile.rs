@@ -40,11 +40,13 @@ impl Blobs {
         let image = digest(&request.image)?;
         let view = self.group.reader().view();
         let node = requester(caller, &request.node_id)?;
-        let component = view.component_on(node, image);
+        let shell = view.shell_with(image).map(|shell| (format!("{}@{image}", shell.name), None));
+        let used =
+            view.component_on(node, image).map(|it| (it.image.clone(), it.registry_auth.as_ref()));
         // Requests must not reveal which images exist.
-        let component =
-            component.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
-        let auth = self.store.bound_login(&component.image, component.registry_auth.as_ref());
+        let (name, login) =
+            shell.or(used).ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
+        let auth = self.store.bound_login(&name, login);
         for blob in self.store.all_blobs_of(&image) {
             // If this fails, the image may still be at its registry.
             self.repair(image, blob).await;
@@ -52,7 +54,7 @@ impl Blobs {
         self.pull_for(node, image).await?;
         // Older nodes name no component: their images have only one.
         let part = (!request.blob.is_empty()).then(|| digest(&request.blob)).transpose()?;
-        let made = self.images.compile_part(&component.image, part, auth, &request.engine).await;
+        let made = self.images.compile_part(&name, part, auth, &request.engine).await;
         match made {
             Ok(compiled) => Ok(Code::Local(compiled)),
             Err(error) if concerns_this_manager(&error) && request.node_id.is_empty() => {

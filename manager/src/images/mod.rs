@@ -87,6 +87,10 @@ impl Blobs {
     /// Fetches the image of a node's task, with the login and the registry policy of its service.
     async fn pull_for(&self, node: Id<Node>, image: Digest) -> Result<()> {
         let (view, pinned) = (self.group.reader().view(), format!("@{image}"));
+        if let Some(shell) = view.shell_with(image) {
+            fetch_listed(&self.group, &self.store, &shell.name).await;
+            return Ok(());
+        }
         let found = view.tasks_on(node).filter(|task| view.needs_image_of(task)).find_map(|task| {
             let component = &view.spec_of(task)?.task.component;
             component.image.ends_with(&pinned).then_some((view.service(task.service)?, component))
@@ -216,10 +220,12 @@ fn pieces(file: tokio::fs::File) -> Messages<pb::BlobPiece> {
     pieces.boxed()
 }
 
-/// Whether a node may have an image: managers may have all, a worker what its tasks run.
+/// Whether a node may have an image: managers may have all, a worker the shell and what its tasks run.
 fn may_have(view: &View, caller: Option<Caller>, image: Digest) -> bool {
     let Some(Caller::Node(peer)) = caller else { return false };
-    peer.role == NodeRole::Manager || view.component_on(peer.node, image).is_some()
+    peer.role == NodeRole::Manager
+        || view.component_on(peer.node, image).is_some()
+        || view.shell_with(image).is_some()
 }
 
 fn digest(bytes: &[u8]) -> Result<Digest> {

@@ -76,6 +76,15 @@ impl Reader {
         }
     }
 
+    /// All that can be read without waiting.
+    pub(crate) fn take_waiting(&self) -> Vec<u8> {
+        let (mut all, cx) = (Vec::new(), &mut Context::from_waker(Waker::noop()));
+        while let Poll::Ready(Some(bytes)) = self.poll_take(cx, usize::MAX) {
+            all.extend_from_slice(&bytes);
+        }
+        all
+    }
+
     /// A terminal has further input after an end, for the next stream.
     fn reopen(&self) -> Self {
         self.input.lock().has_ended &= !self.is_terminal();

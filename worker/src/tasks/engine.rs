@@ -52,6 +52,9 @@ pub(crate) trait Engine: Send + Sync + 'static {
     /// Has the images and the private code of the removed tenants with these IDs deleted.
     fn purge(&self, _tenants: Vec<String>) {}
 
+    /// Tells it the pinned image of the node's shell.
+    fn set_shell(&self, _image: Option<String>) {}
+
     /// Unpacks and compiles a task's fetched image.
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error>;
 
@@ -215,6 +218,7 @@ pub(crate) struct Sandboxes {
     pub(crate) pulls: Arc<Durations>,
     /// Exports traces, if a collector is set.
     pub(crate) tracer: Option<Tracer>,
+    pub(crate) shell: super::shell::Shell,
 }
 
 #[skep_async_impl::async_impl]
@@ -247,6 +251,17 @@ impl Engine for Sandboxes {
             let component = self.images.component(image)?.digest;
             (!self.runtime.has_code(&component)).then(|| "compiling".to_owned())
         })
+    }
+
+    fn set_shell(&self, image: Option<String>) {
+        self.shell.image.send_replace(image);
+    }
+
+    async fn shell(&self, tenant: Option<&TenantRuntime>) -> Result<ShellCode, Error> {
+        match tenant {
+            Some(tenant) => self.confined_shell(tenant).await.map(ShellCode::from),
+            None => self.own_shell().await.map(ShellCode::from),
+        }
     }
 
     fn purge(&self, removed: Vec<String>) {

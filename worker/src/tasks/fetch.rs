@@ -67,6 +67,11 @@ impl Fetcher {
         }
     }
 
+    /// Downloads the shell, which only managers have.
+    pub(super) async fn download_shell(&self, image: &str) -> Result<(), ImageError> {
+        self.ask_managers(&StorageGrant::default(), &Reporter(self, image)).await
+    }
+
     /// Records the owner of a task's image, and the image that a rollback needs.
     pub(super) async fn register(&self, image: &str, grant: &StorageGrant) -> Result<(), Error> {
         let Ok(image) = digest_of(image) else { return Ok(()) };

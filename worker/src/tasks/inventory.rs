@@ -96,6 +96,8 @@ struct State {
     images: BTreeMap<Id<Task>, String>,
     /// The images of the updates that wait.
     offered: Vec<String>,
+    /// The image of the node's shell.
+    shell: Option<String>,
     /// The service of each assigned task. A service in a crash loop has finished tasks here.
     services: BTreeMap<Id<Task>, Id<Service>>,
     /// The usage of these services' finished tasks.
@@ -240,10 +242,14 @@ impl Present {
         self.lock().offered = images;
     }
 
-    /// The images of running and starting tasks and of waiting updates, possibly with duplicates.
+    pub(crate) fn set_shell(&self, image: Option<String>) {
+        self.lock().shell = image;
+    }
+
+    /// The images of running and starting tasks, waiting updates and the shell, possibly with duplicates.
     pub(crate) fn images(&self) -> Vec<String> {
         let state = self.lock();
-        state.images.values().chain(&state.offered).cloned().collect()
+        state.images.values().chain(&state.offered).chain(&state.shell).cloned().collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -11,6 +11,7 @@ pub(crate) mod health;
 pub(crate) mod inventory;
 pub(crate) mod plan;
 pub(crate) mod precompiled;
+mod shell;
 pub(crate) mod supervisor;
 mod templates;
 mod update_lock;

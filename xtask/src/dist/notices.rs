@@ -29,6 +29,9 @@ Wasm3 (MIT, https://github.com/wasm3/wasm3) and parts of Zig's standard library,
 npm packages below. Both contain wasi-libc (https://github.com/WebAssembly/wasi-libc),
 Rust's standard library (MIT OR Apache-2.0) and some of the crates below.
 
+The shell contains bashkit (MIT, https://github.com/everruns/bashkit), which has parts of uutils
+coreutils (MIT), and also wasi-libc, Rust's standard library and some of the crates below.
+
 The Python interpreter also contains SQLite (public domain). The archive beside it has packages from
 PyPI, with libpq, libjpeg-turbo, libwebp, zlib and Argon2, which a build links only into an app that
 requires them. This software is based in part on the work of the Independent JPEG Group. psycopg2 and
@@ -81,7 +84,10 @@ pub(super) fn of_interpreters(components: &Path, cache: &Path) -> Result<String>
         if component.path().extension() != Some("wasm".as_ref()) {
             continue;
         }
-        fetch.arg(component.path().canonicalize()?);
+        // The shell's directory has the sources of all its crates.
+        if !component.file_name().to_string_lossy().starts_with("shell-") {
+            fetch.arg(component.path().canonicalize()?);
+        }
         directories.push(cache.join(component.file_name()).with_extension("").join("work"));
     }
     run(fetch.current_dir(downloads.path()))?;

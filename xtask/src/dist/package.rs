@@ -96,7 +96,12 @@ pub(super) fn create_interpreters(
     export.env("SKEP_WHEELS_URL", format!("{}/{below}", release.url).trim_end_matches('/'));
     run(export.env("XDG_CACHE_HOME", &cache).arg("interpreters").arg(&components))?;
     let notices = notices::of_interpreters(&components, &cache.join("skep/interpreters"))?;
-    package.pack("all", "Python and JavaScript", "Suggests: python3-pip, nodejs, npm", &notices)
+    package.pack(
+        "all",
+        "Python, JavaScript and the shell",
+        "Suggests: python3-pip, nodejs, npm",
+        &notices,
+    )
 }
 
 /// Repacks the tarballs of a binary and of the interpreters, which are in `directory`, for pip and uv.

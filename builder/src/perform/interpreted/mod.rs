@@ -20,12 +20,14 @@ mod javascript;
 mod project;
 mod python;
 mod requirements;
+mod shell;
 mod versions;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use skep_api::Digest;
+use skep_api::shell::FILE as SHELL_FILE;
 use skep_images::SourceImage;
 use tempfile::TempDir;
 
@@ -99,6 +101,25 @@ const JAVASCRIPT: Interpreter = Interpreter {
     fill_share: |_| Ok(()),
 };
 
+const SHELL: Interpreter = Interpreter {
+    language: "shell",
+    build_minutes: 4.0,
+    sources: shell::SOURCES,
+    install_tools: |_, _| Ok(()),
+    build: shell::build,
+    fill_share: |_| Ok(()),
+};
+
+/// The shell's component: the installed one, or else the cached one, which it builds if necessary.
+pub fn shell(note: Note) -> Result<PathBuf> {
+    // Managers look for the installed one too, so its name has Skep's version and not a hash.
+    let installed = |binary: PathBuf| skep_images::installed_interpreter(&binary, SHELL_FILE);
+    match std::env::current_exe().ok().and_then(installed) {
+        Some(component) => Ok(component),
+        None => SHELL.component_from(None, &SHELL.directory()?, note),
+    }
+}
+
 /// Writes each interpreter to `output`, under the name by which an installed binary finds it.
 pub fn export_interpreters(output: &Path, note: Note) -> Result<()> {
     for interpreter in [PYTHON, JAVASCRIPT] {
@@ -110,7 +131,10 @@ pub fn export_interpreters(output: &Path, note: Note) -> Result<()> {
         (interpreter.fill_share)(&directory.join("work"))?;
         export_share(&directory.join("work"), &exported)?;
     }
-    Ok(())
+    note("Compiling an optimised shell");
+    let directory = SHELL.directory()?.with_file_name(SHELL_FILE).with_extension("");
+    let _lock = SHELL.lock(&directory, note)?;
+    shell::export(&directory.join("work"), &output.join(SHELL_FILE))
 }
 
 fn export_share(work: &Path, component: &Path) -> Result<()> {
@@ -336,10 +360,7 @@ impl Interpreter {
 
     /// The component that a release has installed with `binary`.
     fn installed_with(&self, binary: &Path) -> Option<PathBuf> {
-        // With uv's symbolic links, the binary runs from the unpacked wheel.
-        let (parent, file) = (binary.parent()?, self.name() + ".wasm");
-        let shared = ["share", "data/share"].into_iter().map(|name| parent.with_file_name(name));
-        shared.map(|it| it.join("skep-interpreters").join(&file)).find(|path| path.is_file())
+        skep_images::installed_interpreter(binary, &(self.name() + ".wasm"))
     }
 
     fn installed(&self) -> Option<PathBuf> {

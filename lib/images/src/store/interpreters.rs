@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use skep_api::{Digest, ImageInfo, Record};
@@ -54,6 +54,15 @@ pub struct UpcomingInterpreter {
 
 impl Record for UpcomingInterpreter {
     const KIND: &'static str = "upcoming-interpreter";
+}
+
+/// The `file` among the interpreters that a release has installed with `binary`.
+#[doc(hidden)]
+pub fn installed_interpreter(binary: &Path, file: &str) -> Option<PathBuf> {
+    // With uv's symbolic links, the binary runs from the unpacked wheel.
+    let parent = binary.parent()?;
+    let shared = ["share", "data/share"].into_iter().map(|name| parent.with_file_name(name));
+    shared.map(|it| it.join("skep-interpreters").join(file)).find(|path| path.is_file())
 }
 
 impl ImageStore {

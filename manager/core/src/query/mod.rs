@@ -10,6 +10,7 @@
 //! | `mounts`, `moves` | Which volumes a slot mounts, and which are moving |
 //! | `needs`, `stores` | Which services and operations need a volume, store, image, secret, config or network |
 //! | `secrets`, `expand`, `node_labels` | Which version of a secret a service gets, and what its templates expand to |
+//! | `shell` | Which shell a node's tasks get |
 //! | `tenancy` | What a tenant's policy allows |
 //! | `dirty` | Which objects need reconciling |
 
@@ -34,6 +35,7 @@ pub(crate) mod outdated;
 pub(crate) mod owned_slot;
 pub(crate) mod rollout;
 pub(crate) mod secrets;
+pub(crate) mod shell;
 pub(crate) mod standing;
 pub(crate) mod stop;
 pub(crate) mod stores;

@@ -134,6 +134,7 @@ impl View {
             !others.any(|other| other.len() > own.len() && begins(other))
                 && name.split_once('/').is_none_or(|(first, _)| first == *own)
                 && Reference::parse(name).is_none_or(|parsed| parsed.host.is_none())
+                && repository(name) != Some(skep_api::shell::REPOSITORY)
                 && !self.is_repository_taken(tenant, name)
                 && self
                     .image_named(&tagged(name))

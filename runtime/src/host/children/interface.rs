@@ -66,6 +66,8 @@ struct Held {
     child: Child,
     /// Whether the parent's standard error has the reason for its end.
     is_explained: bool,
+    /// Its end of its input's pipe.
+    input: Option<Reader>,
 }
 
 /// `None` for an instance that is not a child.
@@ -85,6 +87,13 @@ fn define(to: &mut Definitions<'_>) -> Result<()> {
         |mut store: Store<'_>, (child, number): (Resource<Held>, u8)| {
             store.data_mut().table().get(&child)?.child.signal(number);
             Ok(())
+        },
+    )?;
+    to.func_wrap(
+        "[method]child.unread-input",
+        |mut store: Store<'_>, (child,): (Resource<Held>,)| {
+            let input = &store.data_mut().table().get(&child)?.input;
+            Ok((input.as_ref().map(Reader::take_waiting).unwrap_or_default(),))
         },
     )?;
     to.func_wrap("kind", |store: Store<'_>, (): ()| Ok((store.data().task().family.kind(),)))?;
@@ -116,6 +125,7 @@ fn start(
     };
     let consoles = || ends.each_ref().map(|end| end.as_ref().map(End::console));
     let (streams, [stdin, stdout, stderr]) = (task.streams.with(consoles()), consoles());
+    let input = streams.stdin.clone().filter(|_| pipes.stdin);
     let start = Start { shell: None, command, streams, role: Role::Ordinary };
     let child = match super::start(&task, start, ends) {
         Ok(child) => child,
@@ -127,7 +137,7 @@ fn start(
     let stdin =
         stdin.map(|end| table.push(console::output(&end, OutputStream::Stdout).p2_stream()));
     let started = Started {
-        child: table.push(Held { child, is_explained: false })?,
+        child: table.push(Held { child, is_explained: false, input })?,
         stdin: stdin.transpose()?,
         stdout: stdout.transpose()?,
         stderr: stderr.transpose()?,

@@ -80,7 +80,20 @@ impl Runtime {
         component: Digest,
         wasm: &Path,
     ) -> Result<Component, PrepareError> {
-        if let Some(code) = self.preferred_baseline(component, wasm).await {
+        match self.prefers_baseline() {
+            true => Box::pin(self.prepare_baseline(component, wasm)).await,
+            false => Box::pin(self.prepare(component, wasm)).await,
+        }
+    }
+
+    /// Like [`Self::prepare`], but it returns baseline code rather than wait.
+    #[doc(hidden)]
+    pub async fn prepare_baseline(
+        &self,
+        component: Digest,
+        wasm: &Path,
+    ) -> Result<Component, PrepareError> {
+        if let Some(code) = self.baseline_file(component, wasm).await {
             match self.load_baseline(component, code).await {
                 Ok(loaded) => {
                     self.optimise_later(component, wasm);

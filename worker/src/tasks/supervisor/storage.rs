@@ -24,6 +24,8 @@ impl<E: Engine> Supervisor<E> {
     pub(super) fn update_storage(&mut self, changed: &BTreeSet<Id<Task>>) {
         if let Ok(extension) = self.wanted.node_extension() {
             self.parts.stores.set_backup_plan(extension.backup);
+            self.parts.present.set_shell(extension.shell.clone());
+            self.parts.engine.set_shell(extension.shell);
         }
         self.parts.stores.assign(self.wanted.stores());
         for task in changed.iter().filter_map(|task| self.wanted.task(*task)) {

@@ -82,6 +82,9 @@ impl Needs<'_> {
                 for image in view.shared_images().filter(|it| tags.contains(&it.name)) {
                     self.add(("share", &image.name, ""), "for every tenant", None);
                 }
+                for image in view.shells().filter(|it| tags.contains(&it.name)) {
+                    self.add(("shell", &image.name, ""), "for `exec` and scripts", None);
+                }
             }
             Resource::Secret(secret) => self.add_to_secret(secret),
             _ => {}

@@ -143,7 +143,8 @@ impl View {
     /// All images that have a dependent. A prune would otherwise ask for each of thousands.
     #[doc(hidden)]
     pub fn images_with_dependents(&self) -> BTreeSet<String> {
-        let shared = self.shared_images().map(|image| image.info.digest.to_string());
+        let shared = self.shared_images().chain(self.shells());
+        let shared = shared.map(|image| image.info.digest.to_string());
         let live = live::live_images(self).map(str::to_owned);
         live.chain(self.rollback_images()).chain(shared).collect()
     }

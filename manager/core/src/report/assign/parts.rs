@@ -67,6 +67,7 @@ fn node_extension(
         .filter(|_| view.node(node).is_some_and(|it| it.description.has(capability::EXEC)))
         .map(|network| (network.id, network.subnet.clone()));
     extension.update_guards = crate::query::targets::guard::of_node(view, node);
+    extension.shell = view.shell_for(node);
     extension.backup = crate::write::backup::plan(view);
     extension
         .local_services

@@ -1,0 +1,242 @@
+//! The task's files for bashkit. Modes travel within WASI's calls (runtime/src/host/files/modes.rs).
+
+use std::cell::Cell;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bashkit::streams::{HELD_BYTES_MAX, too_large};
+use bashkit::{DirEntry, FileSystem, FileSystemExt, FileType, Metadata, Result, async_trait};
+use wasip2::clocks::wall_clock::Datetime;
+use wasip2::filesystem::preopens::get_directories;
+use wasip2::filesystem::types::{Descriptor, ErrorCode, NewTimestamp, PathFlags};
+
+const SET_MODE: u64 = 0x1_736b_6570;
+const MODE_SHIFT: u32 = 20;
+
+thread_local! {
+    /// The mask of the running command. No call that creates a file lets another command run first.
+    pub static UMASK: Cell<u32> = const { Cell::new(0o022) };
+    /// Whether the running `cp` keeps modes and times.
+    pub static PRESERVES: Cell<bool> = const { Cell::new(false) };
+    static ROOTS: Vec<(Descriptor, String)> = get_directories();
+}
+
+pub fn enable_modes() {
+    // It fails only on a node without modes, which has no children either.
+    let _ = fs::read_link("/.skep-modes");
+}
+
+/// Calls WASI with the directory that has `path`, and the rest of the path.
+fn at<T>(
+    path: &Path,
+    call: impl FnOnce(&Descriptor, &str) -> std::result::Result<T, ErrorCode>,
+) -> io::Result<T> {
+    ROOTS.with(|roots| {
+        let below =
+            roots.iter().filter_map(|(root, name)| Some((root, path.strip_prefix(name).ok()?)));
+        let (root, rest) =
+            below.min_by_key(|it| it.1.as_os_str().len()).ok_or(ErrorKind::NotFound)?;
+        let rest = rest.to_str().filter(|rest| !rest.is_empty()).unwrap_or(".");
+        call(root, rest).map_err(|code| io::Error::other(code.message()))
+    })
+}
+
+fn set_times(path: &Path, accessed: u64, seconds: u64, nanoseconds: u32) -> io::Result<()> {
+    let time = |seconds, nanoseconds| NewTimestamp::Timestamp(Datetime { seconds, nanoseconds });
+    let (accessed, modified) = (time(accessed, 0), time(seconds, nanoseconds));
+    at(path, |root, rest| root.set_times_at(PathFlags::SYMLINK_FOLLOW, rest, accessed, modified))
+}
+
+fn set_modified(path: &Path, time: SystemTime) -> io::Result<()> {
+    let time = time.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
+    set_times(path, time.as_secs(), time.as_secs(), time.subsec_nanos())
+}
+
+pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    // An image's file is copied only for a real change.
+    if stat(path, PathFlags::SYMLINK_FOLLOW)?.mode == mode & 0o777 {
+        return Ok(());
+    }
+    set_times(path, SET_MODE, (mode & 0o777).into(), 0)
+}
+
+fn stat(path: &Path, flags: PathFlags) -> io::Result<Metadata> {
+    let found = if flags.is_empty() { fs::symlink_metadata(path) } else { fs::metadata(path) }?;
+    let stored = at(path, |root, rest| root.stat_at(flags, rest))?.link_count >> MODE_SHIFT;
+    let (file_type, usual) = match found.file_type() {
+        kind if kind.is_dir() => (FileType::Directory, 0o755),
+        kind if kind.is_symlink() => (FileType::Symlink, 0o777),
+        kind if kind.is_file() => (FileType::File, 0o644),
+        _ => (FileType::Fifo, 0o666),
+    };
+    let mode = if stored == 0 { usual } else { stored as u32 & 0o777 };
+    let modified = found.modified().unwrap_or(UNIX_EPOCH);
+    Ok(Metadata { file_type, size: found.len(), mode, modified, created: modified })
+}
+
+/// Opens a file, and applies the umask if that creates it.
+pub fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
+    let before = fs::metadata(path);
+    if before.as_ref().is_ok_and(fs::Metadata::is_dir) {
+        return Err(io::Error::other("Is a directory"));
+    }
+    let file = options.open(path)?;
+    if before.is_err() {
+        set_mode(path, 0o666 & !UMASK.get())?;
+    }
+    Ok(file)
+}
+
+pub fn create(path: &Path, appends: bool) -> io::Result<File> {
+    open(path, File::options().write(true).create(true).append(appends).truncate(!appends))
+}
+
+fn copy(from: &Path, to: &Path, preserves: bool) -> io::Result<()> {
+    let [source, target] = [from, to].map(|path| {
+        let hash = at(path, |root, rest| root.metadata_hash_at(PathFlags::SYMLINK_FOLLOW, rest));
+        hash.ok().map(|hash| (hash.upper, hash.lower))
+    });
+    if source.is_some() && source == target {
+        return Err(io::Error::other("they are the same file"));
+    }
+    let found = stat(from, PathFlags::SYMLINK_FOLLOW)?;
+    let mut reader = io::BufReader::with_capacity(1 << 20, File::open(from)?);
+    io::copy(&mut reader, &mut create(to, false)?)?;
+    if preserves {
+        set_mode(to, found.mode)?;
+        set_modified(to, found.modified)?;
+    } else if target.is_none() {
+        set_mode(to, found.mode & !UMASK.get())?;
+    }
+    Ok(())
+}
+
+/// Copies what `mv` cannot rename, because it is on another mount.
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    let found = stat(from, PathFlags::empty())?;
+    match found.file_type {
+        FileType::Symlink => link(&fs::read_link(from)?, to),
+        FileType::Directory => {
+            fs::create_dir(to).and_then(|()| set_mode(to, found.mode))?;
+            let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
+            names.try_for_each(|name: io::Result<_>| {
+                name.and_then(|name| copy_tree(&from.join(&name), &to.join(&name)))
+            })
+        }
+        _ => copy(from, to, true),
+    }
+}
+
+fn link(target: &Path, path: &Path) -> io::Result<()> {
+    // WASI follows no absolute link, so it gets the relative path to the same file.
+    let mut relative = PathBuf::new();
+    if target.is_absolute() {
+        let parent = fs::canonicalize(path.parent().unwrap_or(path))?;
+        let shared = parent.iter().zip(target).take_while(|(one, other)| one == other).count();
+        relative.extend(parent.iter().skip(shared).map(|_| ".."));
+        relative.extend(target.iter().skip(shared));
+    }
+    let target = if target.is_absolute() { &relative } else { target };
+    at(path, |root, rest| root.symlink_at(&target.to_string_lossy(), rest))
+}
+
+fn remove(path: &Path, recursive: bool) -> io::Result<()> {
+    match fs::symlink_metadata(path)?.is_dir() {
+        true if path.parent().is_none() => Err(io::Error::other("it is the root directory")),
+        true if recursive => fs::remove_dir_all(path),
+        true => fs::remove_dir(path),
+        false => fs::remove_file(path),
+    }
+}
+
+pub struct Files;
+
+impl FileSystemExt for Files {}
+
+#[async_trait]
+impl FileSystem for Files {
+    async fn read_file(&self, path: &Path) -> Result<Vec<u8>> {
+        let (file, mut bytes) = (open(path, File::options().read(true))?, Vec::new());
+        if file.metadata()?.len() > HELD_BYTES_MAX as u64
+            || file.take(HELD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > HELD_BYTES_MAX
+        {
+            return Err(too_large().into());
+        }
+        Ok(bytes)
+    }
+
+    async fn write_file(&self, path: &Path, content: &[u8]) -> Result<()> {
+        Ok(create(path, false)?.write_all(content)?)
+    }
+
+    async fn append_file(&self, path: &Path, content: &[u8]) -> Result<()> {
+        Ok(create(path, true)?.write_all(content)?)
+    }
+
+    async fn mkdir(&self, path: &Path, recursive: bool) -> Result<()> {
+        let missing = path.ancestors().skip(1).take_while(|it| recursive && !it.exists());
+        for path in Vec::from_iter(missing).into_iter().rev().chain([path]) {
+            fs::create_dir(path).and_then(|()| set_mode(path, 0o777 & !UMASK.get()))?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, path: &Path, recursive: bool) -> Result<()> {
+        Ok(remove(path, recursive)?)
+    }
+
+    async fn stat(&self, path: &Path) -> Result<Metadata> {
+        Ok(stat(path, PathFlags::SYMLINK_FOLLOW)?)
+    }
+
+    async fn lstat(&self, path: &Path) -> Result<Metadata> {
+        Ok(stat(path, PathFlags::empty())?)
+    }
+
+    async fn read_dir(&self, path: &Path) -> Result<Vec<DirEntry>> {
+        let mut entries = Vec::new();
+        for entry in fs::read_dir(path)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            match stat(&path.join(&name), PathFlags::empty()) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                metadata => entries.push(DirEntry { name, metadata: metadata? }),
+            }
+        }
+        Ok(entries)
+    }
+
+    async fn exists(&self, path: &Path) -> Result<bool> {
+        Ok(path.exists())
+    }
+
+    async fn rename(&self, from: &Path, to: &Path) -> Result<()> {
+        match fs::rename(from, to) {
+            Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+                Ok(copy_tree(from, to).and_then(|()| remove(from, true))?)
+            }
+            renamed => Ok(renamed?),
+        }
+    }
+
+    async fn copy(&self, from: &Path, to: &Path) -> Result<()> {
+        Ok(copy(from, to, PRESERVES.get())?)
+    }
+
+    async fn symlink(&self, target: &Path, path: &Path) -> Result<()> {
+        Ok(link(target, path)?)
+    }
+
+    async fn read_link(&self, path: &Path) -> Result<PathBuf> {
+        Ok(fs::read_link(path)?)
+    }
+
+    async fn chmod(&self, path: &Path, mode: u32) -> Result<()> {
+        Ok(set_mode(path, mode)?)
+    }
+
+    async fn set_modified_time(&self, path: &Path, time: SystemTime) -> Result<()> {
+        Ok(set_modified(path, time)?)
+    }
+}
