@@ -139,6 +139,10 @@ const marked = (file) => ({
   buffer: Buffer.concat([readFileSync(file), Buffer.from([0, MARKER.length + 1, MARKER.length]), Buffer.from(MARKER)]),
 });
 const own = `https://own--ann.demo.test:${port}`;
+await ann.getByRole("link", { name: "Secrets" }).click();
+await button(ann, "Remove ann_key").click();
+await ann.getByRole("dialog").getByText(/^Needed by service ann_.*, which prevents the removal$/).waitFor();
+await button(ann.getByRole("dialog"), "Cancel").click();
 await go(ann, "#/upload");
 await upload(ann, "own", marked(HANDLER));
 await visit(ann, own, "Hello from a task");

@@ -27,3 +27,8 @@ pub(crate) async fn inspected<T>(
     });
     Json(Inspected { object, dependents: shown.collect() })
 }
+
+/// For the filter `dangling`, whose results scripts pass to `rm`.
+pub(crate) async fn has_none(api: &Api, kind: pb::ResourceKind, name: &str) -> bool {
+    skep_wire::dependents(api.node(), kind, name).await.is_empty()
+}

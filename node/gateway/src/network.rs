@@ -3,7 +3,7 @@
 
 mod verbose;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use axum::extract::{Path, State};
@@ -40,24 +40,25 @@ pub(crate) async fn list(
         return Err(Failure::invalid(format!("invalid filter: 'type'='{bad}'")));
     }
     let source = Source::of(&api).await?;
-    let (networks, used) = if source.is_local() {
+    let networks = if source.is_local() {
         let mut networks = Vec::from_iter(source.networks().await?.into_values());
         networks.retain(|network| skep_api::has_labels(&network.spec.labels, &request.labels));
-        let used = BTreeSet::from_iter(networks.iter().map(|network| network.id.to_string()));
-        (networks, used)
+        networks
     } else {
-        let used = if dangling.is_empty() { BTreeSet::new() } else { used(&api).await? };
-        (fetch(&api, request).await?, used)
+        fetch(&api, request).await?
     };
     let mut shown = Vec::new();
     for network in networks {
         let (id, kind) = (network.id.to_string(), kind(&network));
+        let is_dangling = !dangling.is_empty()
+            && kind == "custom"
+            && crate::needs::has_none(&api, pb::ResourceKind::Network, &id).await;
         if passes(&ids, |part| id.contains(part))
             && passes(&names, |part| network.spec.name.contains(part))
             && passes(&drivers, |name| name == driver(&network))
             && passes(&scopes, |scope| scope == SWARM)
             && passes(&types, |name| name == kind)
-            && passes_flag("dangling", &dangling, !used.contains(&id) && kind == "custom")?
+            && passes_flag("dangling", &dangling, is_dangling)?
         {
             shown.push(Network::from(&network));
         }
@@ -291,13 +292,6 @@ async fn fetch(api: &Api, request: pb::ListRequest) -> Result<Vec<skep_api::Netw
     let answer = api.control().list_networks(request).await?.into_inner();
     let networks = answer.networks.into_iter().map(skep_api::Network::try_from);
     Ok(networks.collect::<Result<_, _>>()?)
-}
-
-/// The ids of the networks that a service is on.
-async fn used(api: &Api) -> Result<BTreeSet<String>, Failure> {
-    let answer = api.control().list_services(pb::ListRequest::default()).await?.into_inner();
-    let specs = answer.services.into_iter().filter_map(|row| row.service?.spec?.task);
-    Ok(specs.flat_map(|task| task.networks).map(|network| network.target).collect())
 }
 
 fn driver(network: &skep_api::Network) -> &str {

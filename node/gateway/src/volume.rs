@@ -31,7 +31,10 @@ pub(crate) async fn list(
     let answer = api.node().list_volumes(request).await?.into_inner();
     let mut volumes = Vec::new();
     for volume in answer.volumes {
-        let is_dangling = volume.used_by.is_empty();
+        let is_dangling = !dangling.is_empty()
+            && volume.used_by.is_empty()
+            && (volume.anonymous
+                || crate::needs::has_none(&api, pb::ResourceKind::Volume, &volume.name).await);
         if passes(&drivers, |driver| driver == LOCAL)
             && passes_flag("dangling", &dangling, is_dangling)?
         {
