@@ -25,6 +25,16 @@ impl Record for LossesFirst {
     const KIND: &'static str = "losses-first";
 }
 
+/// With `Export`: the volume may be an earlier copy.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AnyCopy {}
+
+impl Record for AnyCopy {
+    const KIND: &'static str = "any-copy";
+}
+
 /// With `PutFile`: a message without data ends a complete file. To a server, a cancelled stream
 /// looks like one that has ended.
 #[doc(hidden)]

@@ -48,6 +48,10 @@ pub struct SwarmSettings {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision_history_limit: Option<usize>,
+    /// Whether `volume_affinity` is `required` unless a service says otherwise. Needs feature level 10.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub requires_volumes: bool,
 }
 
 /// Which credentials may deploy WASI 0.3 components.
@@ -105,6 +109,10 @@ impl SwarmSettings {
                 self.revision_history_limit =
                     Some(limit.ok_or_else(|| invalid("a number from 2 to 100"))?);
             }
+            "volume-affinity" if ["preferred", "required"].contains(&value) => {
+                self.requires_volumes = value == "required";
+            }
+            "volume-affinity" => return Err(invalid("`preferred` or `required`")),
             "trusted-proxy" => self.trusted_proxies = value.to_owned().try_into()?,
             "wasi-0-3" => {
                 let all = [Wasi03Policy::Off, Wasi03Policy::Admins, Wasi03Policy::Everyone];
@@ -155,6 +163,9 @@ impl SwarmSettings {
         values.extend(self.acme.values());
         let limit = self.revision_history_limit;
         values.extend(limit.map(|it| ("revision-history-limit".to_owned(), it.to_string())));
+        if self.requires_volumes {
+            values.insert("volume-affinity".to_owned(), "required".to_owned());
+        }
         if !self.signing_keys.is_empty() {
             values.insert("signing-keys".to_owned(), self.signing_keys.concat());
         }

@@ -43,12 +43,14 @@ const RELEASED: &str = include_str!("released.txt");
 
 /// The unary calls that were added to a released service. Their server methods have a default,
 /// so that implementations of the released trait still compile.
-const ADDED_CALLS: [&str; 11] = [
+const ADDED_CALLS: [&str; 13] = [
     "acknowledge_problem",
     "confirm_rollback",
     "list_acknowledged_problems",
     "list_dependents",
+    "list_earlier_copies",
     "list_failing_services",
+    "list_foreign_volumes",
     "list_volume_dependents",
     "pin_node_to",
     "report_faults",

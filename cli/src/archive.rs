@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use skep_wire::pb::{self, ArchiveLocation};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
+use tonic::IntoRequest;
 use tonic::Streaming;
 
 use crate::client::Client;
@@ -25,7 +26,7 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Saves `location` as a tar file, or writes it to standard output for `-`.
 pub(crate) async fn export(
     client: &Client,
-    location: ArchiveLocation,
+    location: impl IntoRequest<ArchiveLocation>,
     file: PathBuf,
 ) -> CliResult<()> {
     if file.as_os_str() != "-" {
@@ -99,7 +100,7 @@ fn save(archive: &mut dyn Read, file: &Path) -> io::Result<()> {
 
 async fn download(
     client: &Client,
-    location: ArchiveLocation,
+    location: impl IntoRequest<ArchiveLocation>,
     path: PathBuf,
     consume: fn(&mut dyn Read, &Path) -> io::Result<()>,
 ) -> CliResult<()> {

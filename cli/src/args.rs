@@ -345,6 +345,9 @@ pub(crate) enum Volume {
         /// Output file, or `-` for standard output
         #[arg(short, long, value_name = "FILE", default_value = "-")]
         output: PathBuf,
+        /// Export this node's copy even if it is not the current one
+        #[arg(long)]
+        earlier: bool,
         /// Volume name
         name: String,
     },

@@ -5,16 +5,15 @@ mod moves;
 use skep_api::Bytes;
 use skep_wire::pb;
 
-pub(crate) use self::moves::moved_to;
+pub(crate) use self::moves::{current_nodes, moved_to};
 use crate::args::{self, ListArgs};
 use crate::client::Client;
 use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
 use crate::{all_nodes, archive, filter, inspect, pretty, system};
 
-const COLUMNS: &[Column] = &[("Driver", "DRIVER"), ("Name", "VOLUME NAME")];
 /// Volumes are per node: the same name elsewhere is a different volume.
-const OF_ALL: &[Column] =
+const COLUMNS: &[Column] =
     &[("Node", "NODE"), ("Driver", "DRIVER"), ("Name", "VOLUME NAME"), ("Status", "STATUS")];
 const FURTHER: &[Column] =
     &[("Labels", "LABELS"), ("Mountpoint", "MOUNTPOINT"), ("Scope", "SCOPE"), ("Links", "LINKS")];
@@ -32,19 +31,19 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
                 client.node().create_volume(pb::CreateVolumeRequest { name, labels }).await?;
             out::line(&made.into_inner().name)
         }
-        args::Volume::Export { output, name } => {
+        args::Volume::Export { output, earlier, name } => {
             let request = pb::VolumeByName { name: name.clone(), force: false };
             if !client.node().get_volume(request).await?.into_inner().used_by.is_empty() {
                 out::note(&format!(
                     "Warning: volume {name} is in use, so the archive may be inconsistent"
                 ));
             }
-            archive::export(
-                client,
-                pb::ArchiveLocation { volume: name, ..Default::default() },
-                output,
-            )
-            .await
+            let mut request =
+                tonic::Request::new(pb::ArchiveLocation { volume: name, ..Default::default() });
+            if earlier {
+                skep_wire::add_record(request.metadata_mut(), &skep_api::AnyCopy::default())?;
+            }
+            archive::export(client, request, output).await
         }
         args::Volume::Import { name, file } => {
             let volume = pb::ArchiveLocation { volume: name.clone(), ..Default::default() };
@@ -89,7 +88,15 @@ async fn ls(client: &Client, args: &ListArgs, all: bool) -> CliResult<()> {
         true => of_all_nodes(client, &request).await?,
         false => {
             let own = client.node().list_volumes(request).await?.into_inner().volumes;
-            own.into_iter().map(|volume| (volume, String::new())).collect()
+            let earlier = client.node().list_earlier_copies(Default::default()).await;
+            let earlier = crate::released::or_empty(earlier)?.copies;
+            let status = |name: &str| {
+                earlier.iter().find(|it| it.volume == name).map(|it| it.status.clone())
+            };
+            own.into_iter()
+                .map(|it| (status(&it.name).unwrap_or_default(), it))
+                .map(|it| (it.1, it.0))
+                .collect()
         }
     };
     let shows_status = volumes.iter().any(|(_, status)| !status.is_empty())
@@ -109,16 +116,14 @@ async fn ls(client: &Client, args: &ListArgs, all: bool) -> CliResult<()> {
             ]);
             if all {
                 row.insert("Node".to_owned(), volume.node.into());
+            }
+            if all || shows_status {
                 row.insert("Status".to_owned(), status.into());
             }
             row
         })
         .collect();
-    let columns = match all {
-        true if shows_status => OF_ALL,
-        true => &OF_ALL[..OF_ALL.len() - 1],
-        false => COLUMNS,
-    };
+    let columns = &COLUMNS[usize::from(!all)..COLUMNS.len() - usize::from(!shows_status)];
     let list = List { columns, further: FURTHER, quiet_key: "Name", rows };
     list.print(args.format.as_deref(), args.quiet)
 }

@@ -196,7 +196,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Operator, Scope::Stack, "/skep.v1.Profiles/", &["ReadProfile"]),
     (Viewer, Scope::Stack, "/skep.v1.Rollouts/", &["GetRollout"]),
     (Operator, Scope::Stack, "/skep.v1.Rollouts/", &["PromoteRollout", "AbortRollout"]),
-    (Viewer, Scope::Swarm, "/skep.v1.VolumeMoves/", &["ListVolumeMoves"]),
+    (Viewer, Scope::Swarm, "/skep.v1.VolumeMoves/", &["ListVolumeMoves", "ListEarlierCopies"]),
     (Viewer, Scope::Swarm, "/skep.v1.Targets/", &["ListTargets"]),
     (Operator, Scope::Swarm, "/skep.v1.Targets/", &["PinNode", "PinNodeTo", "UnpinNode", "UpdateNow"]),
     // Other stack credentials can run the images of the daemon's logins, and so could read them.
@@ -225,7 +225,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Viewer, Scope::Swarm, "/skep.v1.NodeControl/", &[
         "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
     ]),
-    (Viewer, Scope::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume"]),
+    (Viewer, Scope::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume", "ListEarlierCopies"]),
     (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
     // A task's files include its volumes, which an operator's services could mount too.
     (Operator, Scope::Swarm, "/skep.v1.NodeControl/", &[

@@ -146,6 +146,10 @@ impl LocalManager for Local {
         })
     }
 
+    fn earlier_copies(&self, node: Id<Node>) -> pb::EarlierCopies {
+        skep_manager::earlier_copies(&self.manager.view(), Some(node))
+    }
+
     fn dependents(
         &self,
         caller: Caller,

@@ -173,6 +173,7 @@ impl Worker {
     ) -> Result<Self, Error> {
         let (node, tracer) = (config.node_id, tracer(&config));
         let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
+        let volumes = volumes.with_binds(&config.binds);
         let (logs, tenants) = (open_logs(&config)?, engine.tenants().cloned());
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
         let (contact, contacts) = watch::channel(Contact::default());

@@ -525,7 +525,8 @@ pub(super) const TABLE: &[ServiceOption] = &[
         example: r#""required""#,
         help: "What a task does when the node with its named volumes cannot take it: `preferred` \
                moves it to new volumes and reports a problem, and `required` waits for the node. A \
-               drain moves the volumes too. See \
+               drain or a changed constraint moves the volumes too. `skep swarm update \
+               --volume-affinity` changes the default. See \
                [Volumes](data/volumes.md).",
         ..ROW
     },

@@ -180,6 +180,9 @@ pub(crate) struct SwarmUpdate {
     /// Replicate new stores unless their services set `replicated: false`; needs three nodes
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) replicate_stores: Option<bool>,
+    /// The volume_affinity of services that set none (default preferred)
+    #[arg(long, value_name = "AFFINITY", value_parser = ["preferred", "required"])]
+    pub(crate) volume_affinity: Option<String>,
     /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)
     #[arg(long = "wasi-0-3", value_name = "POLICY", value_parser = ["off", "admins", "everyone"])]
     pub(crate) wasi_0_3: Option<String>,

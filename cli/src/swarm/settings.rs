@@ -61,6 +61,7 @@ pub(super) fn own(args: &SwarmUpdate) -> BTreeMap<String, String> {
         ("tenant-domain", args.tenant_domain.clone()),
         ("ui-host", args.ui_host.clone()),
         ("ui-secret", args.ui_secret.clone()),
+        ("volume-affinity", args.volume_affinity.clone()),
         ("wasi-0-3", args.wasi_0_3.clone()),
     ];
     flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()

@@ -103,13 +103,25 @@ pub(crate) async fn moved_to(
     Ok(copies.filter_map(|it| it.node.parse().ok().zip(it.successor.parse().ok())).collect())
 }
 
+/// For each node that has or had an earlier copy of a volume, the node with the current one.
+pub(crate) async fn current_nodes(
+    client: &Client,
+    name: &str,
+) -> CliResult<BTreeMap<Id<Node>, Id<Node>>> {
+    let copies = earlier(client).await?.into_iter().filter(|it| it.volume == name);
+    let nodes = copies.filter_map(|it| it.node.parse().ok().zip(it.current.parse().ok()));
+    Ok(moved_to(client, name).await?.into_iter().chain(nodes).collect())
+}
+
 /// The status of each copy that has one, by its node's ID and its name.
 pub(super) async fn statuses(client: &Client) -> CliResult<BTreeMap<(String, String), String>> {
-    let (list, mut all) = (list(client).await?, BTreeMap::new());
-    for old in &list.old_copies {
+    let (list, earlier, mut all) = (list(client).await?, earlier(client).await?, BTreeMap::new());
+    // Managers of 0.6.0 know only these.
+    for old in list.old_copies.iter().filter(|_| earlier.is_empty()) {
         let status = format!("old copy; the data is on {}", hostname(&list, &old.successor));
         all.insert((old.node.clone(), old.volume.clone()), status);
     }
+    all.extend(earlier.into_iter().map(|it| ((it.node, it.volume), it.status)));
     for one in list.moves {
         let keys = one.volumes.into_iter().map(|name| (one.from.clone(), name));
         all.extend(keys.map(|key| (key, one.state.clone())));
@@ -120,6 +132,11 @@ pub(super) async fn statuses(client: &Client) -> CliResult<BTreeMap<(String, Str
 /// Empty for managers of an earlier release, and for a credential of one stack.
 async fn list(client: &Client) -> CliResult<pb::VolumeMoveList> {
     or_empty(client.volume_moves().list_volume_moves(pb::ListVolumeMovesRequest::default()).await)
+}
+
+async fn earlier(client: &Client) -> CliResult<Vec<pb::EarlierCopy>> {
+    let request = pb::ListEarlierCopiesRequest::default();
+    Ok(or_empty(client.volume_moves().list_earlier_copies(request).await)?.copies)
 }
 
 fn hostname<'a>(list: &'a pb::VolumeMoveList, node: &'a str) -> &'a str {

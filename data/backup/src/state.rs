@@ -33,6 +33,10 @@ pub struct StateHeader {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moves: BTreeMap<String, BTreeMap<Id<Node>, Id<Node>>>,
+    /// Those of `volumes` that were earlier copies, which tasks had left behind.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub earlier: BTreeSet<(String, Id<Node>)>,
 }
 
 /// An image whose blobs are in the set.

@@ -51,6 +51,8 @@ pub use query::standing::run_totals;
 pub use query::targets::resuming::admit_resuming_report;
 pub use query::targets::state::{DeviceProgress, DeviceState, device_states};
 pub use query::targets::{HoldReason, Target, target};
+#[doc(hidden)]
+pub use query::volumes::CopyStatus;
 pub use report::assign::{
     Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
     mesh_places,
@@ -135,6 +137,8 @@ pub use write::triggers::note_triggers;
 #[doc(hidden)]
 pub use write::volumes::moves as volume_moves;
 pub use write::volumes::{admit_volume_report, admit_volumes, volume_warnings};
+#[doc(hidden)]
+pub use write::volumes::{foreign_volumes, note_orderly_stop};
 pub use write::{backup, calendar, certificates, editing, enrolment, hosting, replication};
 
 /// The feature level from which a swarm stores records and its nodes read extensions.

@@ -236,8 +236,10 @@ fn describe(view: &View) -> Result<StateHeader> {
         let volumes = backup::chosen_volumes(view, node);
         header.volumes.extend(volumes.into_iter().map(|volume| (volume.name, node.id)));
     }
+    let earlier = header.volumes.iter().filter(|it| view.describe_copy(&it.0, it.1).is_some());
+    header.earlier = earlier.cloned().collect();
     for (name, node, successor) in view.old_volumes() {
-        header.moves.entry(name.to_owned()).or_default().insert(node, successor);
+        header.moves.entry(name).or_default().insert(node, successor);
     }
     Ok(header)
 }

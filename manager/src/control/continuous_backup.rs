@@ -6,8 +6,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Time};
 use skep_backup::volume::SaveReplaced;
 use skep_backup::{Location, PublicKey, Target, VolumeIntent};
-use skep_manager_core::View;
 use skep_manager_core::backup::{self, BackupSettings};
+use skep_manager_core::{View, volume_moves};
 use skep_wire::{from_status, pb, to_status};
 use tonic::{Request, Status, Streaming};
 
@@ -229,6 +229,9 @@ impl BackupService {
         }
         self.control.view().check_volume_at_rest(&name)?;
         let (node, mut grant) = destination(&self.control.view(), intent, lost, &name)?;
+        if intent != VolumeIntent::Rebuild {
+            volume_moves::admit_restore(&self.control.view(), &name, node)?;
+        }
         let volume = (name.clone(), node);
         let replacing = match save.filter(|_| intent == VolumeIntent::Replace) {
             Some(save) => self.backups.replace_volume(volume.clone(), save.time).await?,
@@ -255,7 +258,23 @@ impl BackupService {
         self.wait_for(is_reported, "the node has not reported the restored volume").await?;
         let done = |view: &View| backup::restored_volume(view, lost, &name).unwrap_or_default();
         self.control.0.write(|view, _| Ok((done(view), ()))).await?;
+        if intent != VolumeIntent::Rebuild {
+            Box::pin(self.bring_tasks(&name, node)).await?;
+        }
         Ok(replacing.and_then(|it| it.saved()))
+    }
+
+    /// Makes a restored copy the current one, and fails if its tasks stay with another.
+    async fn bring_tasks(&self, name: &str, node: Id<Node>) -> Result<()> {
+        let admit = |view: &View| volume_moves::admit_restore(view, name, node);
+        self.control.0.write(|view, _| Ok((admit(view)?, ()))).await?;
+        let late = "the files are restored, but the volume's tasks have not stopped yet";
+        self.wait_for(|view| view.check_volume_at_rest(name).is_ok(), late).await?;
+        if volume_moves::is_restored(&self.control.view(), name, node) {
+            return Ok(());
+        }
+        let message = "the files are restored, but the volume's tasks still use another copy";
+        Err(Error::new(ErrorKind::FailedPrecondition, message).hint("see `skep problems`"))
     }
 
     pub(super) async fn wait_for(

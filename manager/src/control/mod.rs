@@ -41,7 +41,7 @@ mod stores;
 mod targets;
 mod task_streams;
 mod tenants;
-mod volume_moves;
+pub(crate) mod volume_moves;
 mod write;
 
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_api::{Error, ErrorKind, Id, Node, Result};
+use skep_api::{Error, ErrorKind, Id, Node, Result, ServiceSpec};
 use skep_manager_core::View;
 use skep_manager_core::volume_moves::{self, MoveRequest, Transfer, VolumeMove};
 use skep_wire::pb;
@@ -81,6 +81,16 @@ impl BackupService {
     }
 
     async fn copy_all(&self, transfer: &Transfer) -> Result<()> {
+        for (node, check) in &transfer.checks {
+            let mut job = pb::VolumeCheckJob::default();
+            job.blank.extend(check.blank.iter().cloned());
+            job.binds.extend(check.binds.iter().cloned());
+            job.is_unused = !transfer.is_trial;
+            self.jobs.begin(*node, Job::CheckVolumes(job)).await?.finish().await?;
+        }
+        if transfer.is_trial {
+            return Ok(());
+        }
         for name in &transfer.volumes {
             if transfer.from != transfer.to {
                 self.copy(name, transfer.from, transfer.to).await?;
@@ -172,7 +182,7 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         }
         for (volume, node, successor) in view.old_volumes() {
             let mut copy = pb::OldVolumeCopy::default();
-            (copy.volume, copy.node) = (volume.to_owned(), node.to_string());
+            (copy.volume, copy.node) = (volume, node.to_string());
             copy.successor = successor.to_string();
             list.old_copies.push(copy);
             nodes.extend([node, successor]);
@@ -181,6 +191,44 @@ impl pb::volume_moves_server::VolumeMoves for BackupService {
         list.hostnames.extend(nodes.map(|it| (it.id.to_string(), it.description.hostname.clone())));
         answer(Ok(list))
     }
+
+    async fn list_earlier_copies(
+        &self,
+        request: Request<pb::ListEarlierCopiesRequest>,
+    ) -> RpcResult<pb::EarlierCopies> {
+        let this = self.called(request.extensions(), "ListEarlierCopies").await?;
+        answer(Ok(earlier_copies(&this.control.view(), None)))
+    }
+
+    async fn list_foreign_volumes(
+        &self,
+        request: Request<pb::ListForeignVolumesRequest>,
+    ) -> RpcResult<pb::ForeignVolumes> {
+        let view = self.called(request.extensions(), "ListForeignVolumes").await?.control.view();
+        let pb::ListForeignVolumesRequest { stack, services, .. } = request.into_inner();
+        let specs = services
+            .into_iter()
+            .map(|it| Ok(ServiceSpec::try_from(it)?))
+            .collect::<Result<Vec<_>>>();
+        answer(specs.map(|specs| {
+            let mut foreign = pb::ForeignVolumes::default();
+            foreign.owners.extend(skep_manager_core::foreign_volumes(&view, &stack, &specs));
+            foreign
+        }))
+    }
+}
+
+/// The earlier copies on one node, or on all.
+#[doc(hidden)]
+pub fn earlier_copies(view: &View, node: Option<Id<Node>>) -> pb::EarlierCopies {
+    let mut list = pb::EarlierCopies::default();
+    for one in view.copy_statuses(node) {
+        let mut copy = pb::EarlierCopy::default();
+        (copy.node, copy.current) = (one.node.to_string(), one.current.to_string());
+        (copy.volume, copy.status) = (one.volume, one.status);
+        list.copies.push(copy);
+    }
+    list
 }
 
 fn status(view: &View, of: &VolumeMove) -> pb::VolumeMoveStatus {

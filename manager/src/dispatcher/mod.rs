@@ -237,6 +237,12 @@ impl Inner {
     /// Marks a node down in the store.
     async fn lose(&self, node: Id<Node>, why: Lost) {
         tracing::warn!(%node, reason = why.message(), "node is down");
+        let stop = skep_manager_core::note_orderly_stop(&self.group.reader().view(), node);
+        if let Some(stop) = stop.filter(|_| matches!(why, Lost::Stopped | Lost::Restart))
+            && let Err(error) = Box::pin(self.group.propose(vec![stop])).await
+        {
+            tracing::warn!(%node, %error, "tasks will not wait for the node's restart");
+        }
         let seen = self.last_seen(node);
         let down = move |node: &mut Node| {
             node.status.state = NodeState::Down;

@@ -154,6 +154,14 @@ impl VolumeRemovals for Dispatcher {
         answer(self.check_removal(&request).map(|()| pb::CheckVolumeRemovalResponse {}))
     }
 
+    async fn list_earlier_copies(
+        &self,
+        request: Request<pb::ListEarlierCopiesRequest>,
+    ) -> RpcResult<pb::EarlierCopies> {
+        let view = self.0.group.reader().view();
+        answer(peer(&request).map(|peer| crate::earlier_copies(&view, Some(peer.node))))
+    }
+
     async fn list_volume_dependents(
         &self,
         request: Request<pb::CheckVolumeRemovalRequest>,

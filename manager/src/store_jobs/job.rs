@@ -5,7 +5,7 @@
 //! | `StoreJob` | the five jobs that every release knows | in the offer |
 //! | `NodeJob` | later jobs | in the first chunk, after an offer without a kind |
 //! | `GroupJob` | later jobs for the store group | inside a `NodeJob` |
-//! | `VolumeJob` | one end of a volume's move | in place of a `NodeJob` |
+//! | `VolumeJob`, `VolumeCheckJob` | one end of a volume's move, and the questions before it | in place of a `NodeJob` |
 //! | `TaskStreamStart` | a user's stream into a task | in the first chunk, after an offer of its own kind |
 
 use prost::Message;
@@ -42,6 +42,7 @@ pub(crate) enum Job {
     Access(StoreRecord, pb::access_store::Access),
     RestoreVolume(pb::RestoreVolumeJob),
     MoveVolume(pb::VolumeJob),
+    CheckVolumes(pb::VolumeCheckJob),
     TaskStream(pb::TaskStreamStart),
 }
 
@@ -86,6 +87,7 @@ impl Job {
                 access: Some(access),
             }),
             Self::RestoreVolume(job) => NodeJob::RestoreVolume(job),
+            Self::CheckVolumes(job) => return Ok((without_kind, Some(job.encode_to_vec()))),
             Self::MoveVolume(job) => return Ok((without_kind, Some(job.encode_to_vec()))),
             Self::TaskStream(start) => {
                 let offer = pb::StoreJob { kind: task_stream::JOB_KIND, ..without_kind };

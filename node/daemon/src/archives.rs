@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;
 
 use flate2::read::MultiGzDecoder;
-use skep_api::{Error, ErrorKind, Result};
+use skep_api::{AnyCopy, Error, ErrorKind, Result};
 use skep_runtime::FileTree;
 use skep_wire::pb::archive_paths_server::{ArchivePaths, ArchivePathsServer};
 use skep_wire::pb::archives_server::{Archives, ArchivesServer};
@@ -61,7 +61,8 @@ impl Archives for Service {
         &self,
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<Self::ExportStream>> {
-        self.download(request.get_ref(), None).await
+        let any = skep_wire::records_of(request.metadata()).and_then(|it| it.get::<AnyCopy>());
+        self.download(request.get_ref(), None, any.map_err(status)?.is_some()).await
     }
 
     async fn import(
@@ -116,7 +117,7 @@ impl ArchivePaths for Service {
         request: Request<pb::ExportPathRequest>,
     ) -> Reply<Response<Chunks>> {
         let pb::ExportPathRequest { location, name } = request.into_inner();
-        self.download(&location.unwrap_or_default(), Some(name)).await
+        self.download(&location.unwrap_or_default(), Some(name), false).await
     }
 }
 
@@ -126,14 +127,21 @@ impl Service {
         &self,
         location: &pb::ArchiveLocation,
         name: Option<String>,
+        takes_any_copy: bool,
     ) -> Reply<Response<Chunks>> {
         let (tree, path) = self.open(location).await.map_err(status)?;
+        let mut doubt = None;
+        if !(takes_any_copy || location.volume.is_empty()) {
+            let check = self.swarm.check_current_copy(&location.volume, "add `--earlier`");
+            doubt = Box::pin(check).await.map_err(status)?;
+        }
         let (sender, receiver) = mpsc::channel(CHUNKS_QUEUED_MAX);
         let (service, download) = (self.clone(), Download(sender.clone()));
         let export = move || {
             let mut archive = BufWriter::with_capacity(CHUNK_BYTES, &download);
             // If the client has disconnected, the next write fails too.
             let mut warn = |warning| drop(download.send(Vec::new(), vec![warning]));
+            doubt.into_iter().for_each(&mut warn);
             match name {
                 Some(name) => tree.export_as(&path, &name, &mut archive, &mut warn)?,
                 None => tree.export(&path, &mut archive, &mut warn)?,
@@ -161,6 +169,9 @@ impl Service {
     async fn import_volume(&self, location: &pb::ArchiveLocation, upload: Upload) -> Result<()> {
         let (volumes, name) = (self.swarm.volume_store().await?, &location.volume);
         let is_new = volumes.inspect(name).is_err();
+        if !is_new {
+            Box::pin(self.swarm.check_current_copy(name, "remove this copy first")).await?;
+        }
         let volume = volumes.create(name, BTreeMap::new())?;
         if let Some(task) = volume.used_by.first() {
             let message = format!("cannot import into volume {name}: it is in use by task {task}");

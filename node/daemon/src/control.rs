@@ -275,6 +275,14 @@ impl NodeControl for Service {
         Ok(Response::new(pb::ListVolumesResponse { volumes }))
     }
 
+    async fn list_earlier_copies(
+        &self,
+        request: Request<pb::ListEarlierCopiesRequest>,
+    ) -> Reply<pb::EarlierCopies> {
+        let listed = Box::pin(self.swarm.earlier_copies_of(caller(&request))).await;
+        listed.map(Response::new).map_err(status)
+    }
+
     async fn get_volume(&self, request: Request<pb::VolumeByName>) -> Reply<pb::Volume> {
         let (by, name) = (caller(&request), request.into_inner().name);
         let volumes = self.swarm.volumes_of(by).await.map_err(status)?;

@@ -23,6 +23,7 @@ mod data_directory;
 mod devices;
 mod disk_probe;
 mod disk_usage;
+mod earlier_copies;
 mod edition;
 mod engine_switch;
 mod garbage_collection;

@@ -148,6 +148,8 @@ pub trait LocalManager: Send + Sync {
         request: &pb::ListDependentsRequest,
         place: (Id<Node>, Option<&ImageRemoval>),
     ) -> Result<Vec<pb::Dependent>>;
+    /// The copies of volumes on `node` that are not the current ones.
+    fn earlier_copies(&self, node: Id<Node>) -> pb::EarlierCopies;
     /// Refuses to copy into a task that `caller` may not control.
     fn check_file_write(&self, _caller: Caller, _task: Id<skep_api::Task>) -> Result<()> {
         Ok(())

@@ -29,7 +29,7 @@ pub(crate) async fn list(
     let request =
         pb::ListVolumesRequest { name_parts: filters.take("name"), labels: filters.take("label") };
     let answer = api.node().list_volumes(request).await?.into_inner();
-    let mut volumes = Vec::new();
+    let (mut volumes, earlier) = (Vec::new(), earlier_copies(&api).await);
     for volume in answer.volumes {
         let is_dangling = !dangling.is_empty()
             && volume.used_by.is_empty()
@@ -38,7 +38,7 @@ pub(crate) async fn list(
         if passes(&drivers, |driver| driver == LOCAL)
             && passes_flag("dangling", &dangling, is_dangling)?
         {
-            volumes.push(Volume::from(volume));
+            volumes.push(Volume::from(volume).among(&earlier));
         }
     }
     Ok(Json(List { volumes, warnings: None }))
@@ -51,7 +51,14 @@ pub(crate) async fn inspect(
 ) -> Result<impl IntoResponse, Failure> {
     let request = pb::VolumeByName { name: name.clone(), force: false };
     let volume = Volume::from(api.node().get_volume(request).await?.into_inner());
+    let volume = volume.among(&earlier_copies(&api).await);
     Ok(crate::needs::inspected(&api, (pb::ResourceKind::Volume, &name), volume).await)
+}
+
+/// Docker's object has no place for a failure to tell.
+async fn earlier_copies(api: &Api) -> Vec<pb::EarlierCopy> {
+    let listed = api.node().list_earlier_copies(pb::ListEarlierCopiesRequest::default()).await;
+    listed.map(|it| it.into_inner().copies).unwrap_or_default()
 }
 
 /// `POST /volumes/create`. Services create their named volumes automatically.
@@ -133,6 +140,8 @@ pub(crate) struct Volume {
     options: Option<Map>,
     scope: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<Map>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     usage_data: Option<UsageData>,
 }
 
@@ -144,6 +153,12 @@ struct UsageData {
 }
 
 impl Volume {
+    /// With its status, if it is one of these earlier copies.
+    fn among(self, earlier: &[pb::EarlierCopy]) -> Self {
+        let copy = earlier.iter().find(|it| it.volume == self.name && !it.status.is_empty());
+        Self { status: copy.map(|it| Map::from([("Copy".to_owned(), it.status.clone())])), ..self }
+    }
+
     /// With its disk usage.
     pub(crate) fn used(volume: pb::Volume, bytes: u64) -> Self {
         let usage_data = Some(UsageData { size: bytes, ref_count: volume.used_by.len() });
@@ -166,6 +181,7 @@ impl From<pb::Volume> for Volume {
             name: volume.name,
             options: None,
             scope: LOCAL,
+            status: None,
             usage_data: None,
         }
     }

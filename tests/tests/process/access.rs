@@ -41,8 +41,8 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Operator, "Stacks", &["RollbackStack"]),
     (Viewer, "Rollouts", &["GetRollout"]),
     (Operator, "Rollouts", &["PromoteRollout", "AbortRollout"]),
-    (Viewer, "VolumeMoves", &["ListVolumeMoves"]),
-    (Admin, "VolumeMoves", &["MoveVolume", "CancelVolumeMove"]),
+    (Viewer, "VolumeMoves", &["ListVolumeMoves", "ListEarlierCopies"]),
+    (Admin, "VolumeMoves", &["MoveVolume", "CancelVolumeMove", "ListForeignVolumes"]),
     (Viewer, "Targets", &["ListTargets"]),
     (Operator, "Targets", &["PinNode", "PinNodeTo", "UnpinNode", "UpdateNow"]),
     (Operator, "Sources", &["GetSources", "SaveSources"]),
@@ -52,7 +52,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Admin, "RetainedLogs", &["ReadDaemonLog"]),
     (Viewer, "NodeControl", &[
         "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
-        "DiskUsage", "TaskUsage", "ListDependents",
+        "DiskUsage", "TaskUsage", "ListEarlierCopies", "ListDependents",
     ]),
     (Operator, "NodeControl", &[
         "LoadImage", "PullImage", "PushImage", "RemoveImage", "ResolveImage", "TagImage", "SaveImages",

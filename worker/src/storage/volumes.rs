@@ -6,18 +6,18 @@
 //! removing a service or stack does not. An anonymous volume belongs to one task, survives a restart of
 //! the node, and is deleted with the task.
 //!
-//! All tasks that mount a volume share one usage counter. Guests can nest directories to any depth, so
-//! deletion never descends more than one level.
+//! All tasks that mount a volume share one usage counter.
 
+mod checks;
 mod fill;
 mod inventory;
 mod layers;
 mod moves;
 mod owners;
+mod removal;
 mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,6 +35,7 @@ use skep_wire::pb;
 use tokio::sync::watch;
 
 pub(crate) use self::inventory::Inventory;
+use self::removal::remove_all;
 use crate::clock;
 
 /// The longest directory name that every known file system allows.
@@ -145,6 +146,7 @@ struct State {
     /// Whether managers have listed this node's tasks. Until then, any volume may be in use.
     tasks_known: bool,
     tenants: owners::Tenants,
+    binds: super::binds::Binds,
     /// Holds the descriptor that the layers of all tasks without a tenant share.
     root_space: Option<Arc<Space>>,
 }
@@ -521,70 +523,6 @@ async fn delete(name: &str, doomed: PathBuf) -> Result<(), VolumeError> {
     let delete = move || skep_durable::sync_parent(&doomed).and_then(|()| remove_all(&doomed));
     let deleted = tokio::task::spawn_blocking(delete).await;
     deleted.unwrap_or_else(|panic| Err(io::Error::other(panic))).map_err(io_error("remove", name))
-}
-
-/// Removes a directory tree of any depth. Nested directories are moved up to the first level, so that
-/// neither descriptors nor the stack are exhausted.
-fn remove_all(path: &Path) -> io::Result<()> {
-    let top = match Dir::open_ambient_dir(path, ambient_authority()) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        other => other?,
-    };
-    let mut moved = 0_u64;
-    loop {
-        let mut seen = false;
-        for entry in top.entries()? {
-            let entry = entry?;
-            seen = true;
-            match entry.file_type()?.is_dir() {
-                true => empty(&top, &entry.file_name(), &mut moved)?,
-                false => top.remove_file(entry.file_name())?,
-            }
-        }
-        if !seen {
-            break;
-        }
-    }
-    fs::remove_dir(path)
-}
-
-/// Removes a directory: deletes its files and moves its subdirectories to `top`.
-fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
-    make_writable(top, name);
-    let directory = top.open_dir(name)?;
-    for entry in directory.entries()? {
-        let entry = entry?;
-        let inner = entry.file_name();
-        if !entry.file_type()?.is_dir() {
-            directory.remove_file(inner)?;
-            continue;
-        }
-        make_writable(&directory, &inner);
-        // A guest may already have used this name.
-        while let Err(error) = directory.rename(&inner, top, format!("{DELETING}{moved}")) {
-            let is_taken = matches!(
-                error.kind(),
-                io::ErrorKind::DirectoryNotEmpty
-                    | io::ErrorKind::AlreadyExists
-                    | io::ErrorKind::NotADirectory
-            );
-            if !is_taken {
-                return Err(error);
-            }
-            *moved += 1;
-        }
-        *moved += 1;
-    }
-    match top.remove_dir(name) {
-        // The listing missed an entry while the directory changed. The next pass finds it.
-        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
-        other => other,
-    }
-}
-
-/// Only root can empty or move a read-only directory. A failure shows in that step.
-fn make_writable(parent: &Dir, name: &OsStr) {
-    let _ = parent.set_permissions(name, cap_std::fs::PermissionsExt::from_mode(0o700));
 }
 
 fn io_error(act: &'static str, name: &str) -> impl FnOnce(io::Error) -> VolumeError {

@@ -6,7 +6,6 @@ mod current_key;
 mod jobs;
 mod maintenance;
 mod operation;
-mod owners;
 mod secrets;
 mod stack;
 pub(crate) mod store;

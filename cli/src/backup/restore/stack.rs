@@ -6,7 +6,7 @@
 //! | is gone, or is a store whose files are missing | is restored | is restored |
 //! | has no backup from that time | a warning | a warning |
 //! | is a volume that the restore to `--undo` did not replace | | is kept |
-//! | is a volume of [another stack](super::owners) that exists | is kept | is kept, with a warning |
+//! | is a volume of another stack that exists, as the leader says | is kept | is kept, with a warning |
 //! | cannot be restored | an error, or with `--abandon` a warning | the same |
 //!
 //! This module reads the backups. The leader performs the restore (`operation`), unless a stack that
@@ -21,7 +21,6 @@ use skep_backup::{StateHeader, StateImage};
 use skep_wire::pb;
 use skep_wire::pb::store_details::State;
 
-use super::owners::Owners;
 use super::store::StorePlan;
 use super::undo::Undo;
 use super::volume::{self, VolumePlan, mounted, ready_nodes};
@@ -42,7 +41,6 @@ pub(super) struct SavedStack<'a> {
     set: &'a str,
     time: Time,
     header: StateHeader,
-    owners: Owners,
     pub(super) request: pb::DeployStackRequest,
     pub(super) services: Vec<ServiceSpec>,
     pub(super) runs: Vec<u8>,
@@ -158,7 +156,6 @@ pub(super) async fn find<'a>(
             set,
             time,
             header,
-            owners: Box::pin(find_owners(client, source, name, stacks)).await?,
             request,
             services,
             at,
@@ -174,27 +171,6 @@ pub(super) async fn find<'a>(
     let when = at.map(|at| format!(" up to {at}")).unwrap_or_default();
     Err(CliError::new(format!("stack {name} has no backup{when}"))
         .hint("`skep backup ls --key-file FILE` lists the stacks"))
-}
-
-async fn find_owners(
-    client: &Client,
-    source: &Source,
-    stack: &String,
-    saved: Vec<pb::BackedUpStack>,
-) -> CliResult<Owners> {
-    let then = saved.into_iter().filter_map(|it| it.deploy).flat_map(|it| it.services);
-    let mut others = then.map(ServiceSpec::try_from).collect::<Result<Vec<_>, _>>()?;
-    let now = client.control().list_services(pb::ListRequest::default()).await?.into_inner();
-    for service in now.services.into_iter().filter_map(|row| row.service) {
-        others.push(ServiceSpec::clone(&Service::try_from(service)?.spec));
-    }
-    others.retain(|it| it.labels.get(STACK_LABEL) != Some(stack));
-    let mut node_values = BTreeSet::from_iter(source.snapshots().map(|(_, it)| it.host.clone()));
-    for Node { description: it, .. } in ready_nodes(client).await? {
-        node_values.extend([it.hostname.clone(), it.os.clone(), it.arch.clone()]);
-    }
-    node_values.remove("");
-    Ok(Owners { others, node_values })
 }
 
 fn warn_of_unpinned(services: &[ServiceSpec]) {
@@ -283,7 +259,7 @@ impl SavedStack<'_> {
 
     /// The volumes that were backed up at that time, each with its nodes.
     fn saved_volumes(&self) -> BTreeMap<String, BTreeSet<Id<Node>>> {
-        let is_own = |name: &str| self.services.iter().any(|it| self.owners.mounts(it, name));
+        let is_own = |name: &str| self.services.iter().flat_map(mounted).any(|it| it == name);
         let mut saved = self.header.volumes.clone();
         saved.retain(|(name, _)| is_own(name));
         for backup in self.source.until(self.at).filter(|(_, it)| it.time > self.time) {
@@ -294,7 +270,7 @@ impl SavedStack<'_> {
             }
         }
         let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
-        for (name, node) in saved {
+        for (name, node) in &saved - &self.header.earlier {
             nodes.entry(name).or_default().insert(node);
         }
         nodes
@@ -308,26 +284,29 @@ impl SavedStack<'_> {
     pub(super) async fn volumes(&self, client: &Client) -> CliResult<Vec<VolumePlan>> {
         let ready = Vec::from_iter(ready_nodes(client).await?.iter().map(|it| it.id.to_string()));
         let (saved, present) = (self.saved_volumes(), volume::present(client).await?);
-        let mut plans = Vec::<VolumePlan>::new();
+        let (mut plans, foreign) =
+            (Vec::<VolumePlan>::new(), self.foreign(client, &present).await?);
         for (name, nodes) in &saved {
             let mut moves = crate::volume::moved_to(client, name).await?;
             // The swarm forgets the moves of a volume with its last copy.
             if moves.is_empty() && present.iter().all(|it| it.name != *name) {
                 moves = self.header.moves.get(name).cloned().unwrap_or_default();
             }
+            let current = crate::volume::current_nodes(client, name).await?;
             let backups = self.source.newest_copies((name, self.at), &moves);
             let copies = Vec::from_iter(present.iter().filter(|it| it.name == *name).cloned());
             for node in BTreeSet::from_iter(nodes.iter().map(|it| moves.get(it).unwrap_or(it))) {
                 let found = backups.get(node).copied();
                 let is_spared = self.args.undo && !found.is_some_and(|it| self.was_replaced(it));
-                let exists = is_held(&node.to_string(), &copies, &ready);
-                let rival = self.rival(name, &copies).filter(|_| exists && !self.args.undo);
+                let exists =
+                    is_held(&current.get(node).unwrap_or(node).to_string(), &copies, &ready);
+                let rival = foreign.get(name).filter(|_| exists && !self.args.undo);
                 if (self.keeps_data || is_spared) && exists {
                     out::note(&format!("Keep volume {name}"));
-                } else if let Some(service) = rival {
+                } else if let Some(owner) = rival {
                     out::note(&format!(
-                        "warning: volume {name} keeps its data, which is also that of service \
-                         {service} outside this stack; `skep restore volume {name}` takes it back"
+                        "warning: volume {name} keeps its data, which is also that of {owner} \
+                         outside this stack; `skep restore volume {name}` takes it back"
                     ));
                 } else if let Some(backup) = found {
                     let plan = Box::pin(self.volume(client, name, backup)).await;
@@ -349,23 +328,36 @@ impl SavedStack<'_> {
         for spec in &self.services {
             missing.extend(mounted(spec).filter(|source| {
                 let mut known = saved.keys().chain(present.iter().map(|it| &it.name));
-                !known.any(|name| self.owners.is_instance(spec, source, name))
+                !known.any(|name| name == source)
             }));
         }
         missing.iter().for_each(|source| out::note(&without_backup("volume", source)));
         if !self.keeps_data && !self.args.undo {
-            let is_told =
-                |name: &str| saved.contains_key(name) && self.rival(name, &present).is_some();
+            let is_told = |name: &str| saved.contains_key(name) && foreign.contains_key(name);
             let rest = Vec::from_iter(present.iter().filter(|it| !is_told(&it.name)).cloned());
             self.warn_of_later_files(client, &rest, &plans).await?;
         }
         Ok(plans)
     }
 
-    /// The service outside the stack for which a volume keeps its data.
-    fn rival(&self, name: &str, present: &[pb::Volume]) -> Option<&str> {
-        let mut copies = present.iter().filter(|it| it.name == name);
-        self.owners.rival(&self.services, name, copies.find_map(|it| it.labels.get(STACK_LABEL)))
+    /// The volumes that keep their data, each with the service or stack outside that it is kept for.
+    async fn foreign(
+        &self,
+        client: &Client,
+        present: &[pb::Volume],
+    ) -> CliResult<BTreeMap<String, String>> {
+        let mut request = pb::ListForeignVolumesRequest::default();
+        (request.stack, request.services) = (self.args.name.clone(), self.request.services.clone());
+        match client.volume_moves().list_foreign_volumes(request).await {
+            // A leader of 0.6.0 cannot tell, so the labels decide.
+            Err(status) if skep_wire::is_unknown_or_denied(&status) => {
+                let labelled =
+                    present.iter().filter_map(|it| Some((it, it.labels.get(STACK_LABEL)?)));
+                let others = labelled.filter(|(_, stack)| **stack != self.args.name);
+                Ok(others.map(|(it, stack)| (it.name.clone(), format!("stack {stack}"))).collect())
+            }
+            listed => Ok(listed?.into_inner().owners.into_iter().collect()),
+        }
     }
 
     async fn volume(
@@ -391,8 +383,8 @@ impl SavedStack<'_> {
         let specs = || self.services.iter().chain(self.present.iter().map(|it| &*it.spec));
         for pb::Volume { name, node, .. } in present {
             let is_replaced = plans.iter().any(|it| it.destination() == format!("{name}@{node}"));
-            if !is_replaced && specs().any(|it| self.owners.mounts(it, name)) {
-                let moves = crate::volume::moved_to(client, name).await?;
+            if !is_replaced && specs().flat_map(mounted).any(|it| it == name) {
+                let moves = crate::volume::current_nodes(client, name).await?;
                 if moves.keys().any(|old| old.to_string() == *node) {
                     continue;
                 }

@@ -1,10 +1,10 @@
 //! Replaces a volume's files. Its node pauses the tasks that use it, and saves the present files, so
-//! the client may end at any time.
+//! the client may end at any time. The leader brings tasks that use another copy to the restored one.
 //!
 //! | situation | node |
 //! |---|---|
 //! | `--node` is given | that one |
-//! | the volume has moved since the backup | its present one |
+//! | the backup is of an earlier copy | that of the current one, if it is ready |
 //! | the node that made the backup is ready, or one with its host name | that one |
 //! | one other node has a volume of that name | that one |
 //! | only one node is ready | that one |
@@ -50,14 +50,16 @@ impl VolumePlan {
     ) -> CliResult<Self> {
         check_owner(client, snapshot, name).await?;
         let copies = copies(client, name).await?;
-        let moves = crate::volume::moved_to(client, name).await?;
-        let moved = snapshot.node.and_then(|old| moves.get(&old)).map(Id::to_string);
+        let moves = crate::volume::current_nodes(client, name).await?;
+        let ready = ready_nodes(client).await?;
+        let moved = snapshot.node.and_then(|old| moves.get(&old));
+        let moved = moved.filter(|id| ready.iter().any(|it| it.id == **id)).map(Id::to_string);
         let chosen = match node.or(moved.as_deref()) {
             Some(node) => {
                 let found = client.control().get_node(pb::ByName { name: node.to_owned() }).await?;
                 Node::try_from(found.into_inner())?
             }
-            None => choose_node(client, snapshot, name, &copies).await?,
+            None => choose_node(&ready, snapshot, name, &copies)?,
         };
         let node = chosen.id.to_string();
         let copy = copies.iter().find(|copy| copy.node == node);
@@ -127,7 +129,7 @@ impl VolumePlan {
         mut archive: File,
         save: Option<Option<Time>>,
     ) -> CliResult<Option<Time>> {
-        if crate::volume::moved_to(client, &self.name).await? != self.moves {
+        if crate::volume::current_nodes(client, &self.name).await? != self.moves {
             return Err(CliError::new(format!("volume {} has moved meanwhile", self.name))
                 .hint("run the command again"));
         }
@@ -216,13 +218,12 @@ pub(super) async fn ready_nodes(client: &Client) -> CliResult<Vec<Node>> {
     Ok(nodes)
 }
 
-async fn choose_node(
-    client: &Client,
+fn choose_node(
+    nodes: &[Node],
     snapshot: &Snapshot,
     name: &str,
     copies: &[pb::Volume],
 ) -> CliResult<Node> {
-    let nodes = ready_nodes(client).await?;
     let only = |fits: &dyn Fn(&Node) -> bool| {
         let mut fitting = nodes.iter().filter(|node| fits(node));
         fitting.next().filter(|_| fitting.next().is_none()).cloned()

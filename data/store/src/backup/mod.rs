@@ -46,7 +46,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::client::BackupClient;
 pub(crate) use self::reporter::Reporter;
 use self::uploader::Uploader;
-pub(crate) use self::volume_moves::move_volume;
+pub(crate) use self::volume_moves::{check_volumes, move_volume};
 pub(crate) use self::volumes::restore as restore_volume;
 use crate::home::Home;
 use crate::replicated::Replicas;

@@ -13,6 +13,19 @@ use super::volumes::{Incoming, Outgoing, forward, on_thread};
 use crate::host::Volumes;
 use crate::transfer::streams::JobStreams;
 
+/// Answers the questions before a move.
+pub(crate) async fn check_volumes(
+    volumes: Arc<dyn Volumes>,
+    job: pb::VolumeCheckJob,
+) -> Result<()> {
+    let tokio = Handle::current();
+    let checked = on_thread(move || {
+        let _context = tokio.enter();
+        volumes.check(&job)
+    })?;
+    checked.await.map_err(unavailable)?
+}
+
 /// Sends or receives a volume.
 pub(crate) async fn move_volume(
     client: &BackupClient,

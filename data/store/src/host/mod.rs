@@ -87,6 +87,12 @@ pub trait Volumes: Send + Sync {
         Err(Error::invalid(format!("this node cannot receive volume {name}")))
     }
 
+    /// Fails unless the disk confirms all that the leader asks before a move.
+    #[doc(hidden)]
+    fn check(&self, _job: &skep_wire::pb::VolumeCheckJob) -> Result<()> {
+        Err(Error::invalid("this node cannot check its volumes"))
+    }
+
     /// The directory that has a volume's `_data`, and room for the notes of its backups. Without
     /// one, each backup is full and has no lineage.
     #[doc(hidden)]

@@ -5,7 +5,7 @@
 //! | `StoreJob` | as an offer in the node's log subscription |
 //! | `NodeJob` | in the first chunk after an offer of no known kind |
 //! | `GroupJob` | inside a `NodeJob` |
-//! | `VolumeJob` | in place of a `NodeJob` |
+//! | `VolumeJob`, `VolumeCheckJob` | in place of a `NodeJob` |
 
 use prost::Message;
 use skep_api::{Id, Node, StoreHome, StoreRecord, TenantGrant};
@@ -49,6 +49,7 @@ pub(super) enum Job {
     Access(StoreRecord, Access),
     RestoreVolume(pb::RestoreVolumeJob),
     MoveVolume(pb::VolumeJob),
+    CheckVolumes(pb::VolumeCheckJob),
 }
 
 impl Job {
@@ -74,6 +75,10 @@ impl Job {
         let (here, group) = (StoreHome::Node(node), StoreHome::Group);
         let unknown = || failed(UNKNOWN);
         let Some(job) = pb::NodeJob::decode(chunk).map_err(failed)?.job else {
+            let check = pb::VolumeCheckJob::decode(chunk).map_err(failed)?;
+            if check != pb::VolumeCheckJob::default() {
+                return Ok(Self::CheckVolumes(check));
+            }
             let job = pb::VolumeJob::decode(chunk).map_err(failed)?;
             return if job.volume.is_empty() { Err(unknown()) } else { Ok(Self::MoveVolume(job)) };
         };

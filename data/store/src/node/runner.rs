@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::NodeStores;
 use super::job::Job;
-use crate::backup::{move_volume, restore_volume};
+use crate::backup::{check_volumes, move_volume, restore_volume};
 use crate::call::conditions::explain_job;
 use crate::call::failed;
 use crate::home::Home;
@@ -109,6 +109,9 @@ impl NodeStores {
             Job::MoveVolume(job) => {
                 let moved = move_volume(&self.backups, self.volumes.clone(), job, streams);
                 Box::pin(moved).await.map_err(failed)
+            }
+            Job::CheckVolumes(job) => {
+                check_volumes(self.volumes.clone(), job).await.map_err(failed)
             }
             Job::RestoreVolume(job) => {
                 Box::pin(restore_volume(&self.backups, &self.volumes, job, streams))

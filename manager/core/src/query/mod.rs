@@ -43,3 +43,4 @@ pub(crate) mod targets;
 pub(crate) mod tasks;
 pub(crate) mod tenancy;
 pub(crate) mod updates;
+pub(crate) mod volumes;

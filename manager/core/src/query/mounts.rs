@@ -30,6 +30,16 @@ pub(crate) fn has_volumes(spec: &ServiceSpec) -> bool {
     sources(spec).next().is_some()
 }
 
+impl View {
+    /// Whether the tasks of `spec` have `volume_affinity: required`, or get it from the swarm.
+    pub(crate) fn requires_volumes(&self, spec: &ServiceSpec) -> bool {
+        match spec.labels.contains_key("skep.volume_affinity") {
+            true => spec.requires_volumes(),
+            false => self.swarm_settings().requires_volumes,
+        }
+    }
+}
+
 impl<'a> Mounts<'a> {
     /// The volumes of a task, unless it has none or its service is gone.
     pub(crate) fn of(view: &'a View, task: &Task) -> Option<Self> {
@@ -57,7 +67,7 @@ impl<'a> Mounts<'a> {
         self.spec.name.to_lowercase()
     }
 
-    /// The key of the slot's home.
+    /// The slot's key in the records of volumes.
     pub(crate) fn key(&self) -> String {
         key(&self.spec.name, self.slot)
     }
@@ -81,6 +91,11 @@ impl<'a> Mounts<'a> {
         portable.filter_map(|source| expand(source, &context).ok()).collect()
     }
 
+    /// Whether all of them are.
+    pub(crate) fn is_portable(&self) -> bool {
+        !sources(self.spec).any(|source| refers_to(source, ".Node."))
+    }
+
     /// The stack and the tenant's ID that a node records for the volumes which the slot creates.
     pub(crate) fn owner(&self) -> (Option<String>, Option<String>) {
         let stack = (!self.stack.is_empty()).then(|| self.stack.to_owned());
@@ -101,7 +116,7 @@ impl<'a> Mounts<'a> {
     }
 }
 
-/// The key of a slot's home.
+/// A slot's key in the records of volumes.
 pub(crate) fn key(service: &str, slot: Slot) -> String {
     format!("{}.{slot}", service.to_lowercase())
 }

@@ -1,4 +1,4 @@
-//! The records of moving volumes and of their old copies, and the tasks that a move stops.
+//! The records of moving volumes, and the tasks that a move stops once it has a checked destination.
 //!
 //! | a task that mounts one of its volumes | is stopped |
 //! |---|---|
@@ -9,16 +9,22 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Service, Task};
+use skep_api::{
+    Availability, Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState,
+};
 
 use crate::query::constraint::all_hold;
 use crate::query::mounts::{Mounts, has_volumes, split_key};
-use crate::state::{OldVolume, Phase, View, VolumeHome, VolumeMove, name_some};
+use crate::state::{Phase, View, VolumeMove, copy_key, name_some};
 
 impl VolumeMove {
-    /// Whether it keeps its tasks stopped.
+    /// Whether it has not been given up.
     pub fn is_active(&self) -> bool {
         self.phase != Phase::Failed
+    }
+
+    fn stops_tasks(&self) -> bool {
+        self.is_active() && self.to.is_some() && !self.awaits_check
     }
 
     /// The rest of a sentence about its volumes.
@@ -36,7 +42,13 @@ impl VolumeMove {
             _ if view.is_lost(self.from) => format!("cannot leave {from} until that node is back"),
             Some(to) if self.to == Some(self.from) => format!("gets its tasks back on {to}"),
             Some(to) => format!("is moving from {from} to {to}"),
-            None => format!("has no node to move to from {from}; provide one, or end the drain"),
+            None if view
+                .node(self.from)
+                .is_some_and(|it| it.spec.availability == Availability::Drain) =>
+            {
+                format!("has no node to move to from {from}; provide one, or end the drain")
+            }
+            None => format!("has no node to move to from {from}; `skep problems` says why"),
         }
     }
 
@@ -69,16 +81,18 @@ impl VolumeMove {
             return false;
         }
         let (view, key) = (mounts.view, mounts.key());
-        let home = view.get::<VolumeHome>(&key).filter(|it| !it.volumes.is_disjoint(names));
-        if let Some(node) = node.or_else(|| Some(home?.holder(view))) {
-            return self.touches(names, node) || self.returning.contains(&key);
+        let mut used = mounts.volumes();
+        used.retain(|it| self.volumes.contains(&it.name));
+        if self.returning.contains(&key) || node.is_some() || !used.is_empty() {
+            let mut nodes =
+                node.into_iter().chain(used.iter().map(|it| it.node).filter(|_| node.is_none()));
+            return self.returning.contains(&key) || nodes.any(|it| self.touches(names, it));
         }
         let service = mounts.service_name();
-        let is_another_replicas = view.all::<VolumeHome>().any(|(key, home)| {
-            split_key(key).is_some_and(|(name, _)| name == service)
-                && home.node == self.from
-                && !home.volumes.is_disjoint(names)
-        });
+        let is_another_replicas =
+            names.iter().filter_map(|it| view.volume(it, self.from)).any(|it| {
+                it.slots.keys().any(|key| split_key(key).is_some_and(|(name, _)| name == service))
+            });
         !is_another_replicas
             && self.nodes().filter_map(|id| view.node(id)).any(|node| all_hold(mounts.spec, node))
     }
@@ -86,20 +100,6 @@ impl VolumeMove {
 
 #[doc(hidden)]
 impl View {
-    /// The node that has the data of a volume whose copy on `node` is outdated.
-    pub fn volume_moved_to(&self, name: &str, node: Id<Node>) -> Option<Id<Node>> {
-        self.all::<OldVolume>().next()?;
-        self.get::<OldVolume>(&copy_key(name, node)).map(|old| old.successor)
-    }
-
-    /// Each outdated copy's name and node, and the node that has the data.
-    pub fn old_volumes(&self) -> impl Iterator<Item = (&str, Id<Node>, Id<Node>)> {
-        self.all::<OldVolume>().filter_map(|(key, old)| {
-            let (name, node) = key.rsplit_once('@')?;
-            Some((name, node.parse().ok()?, old.successor))
-        })
-    }
-
     /// Fails while a volume of this name is being copied.
     pub fn check_volume_at_rest(&self, name: &str) -> Result<()> {
         let moving = active(self).find(|it| it.to.is_some() && it.volumes.contains(name));
@@ -110,41 +110,56 @@ impl View {
     }
 }
 
-/// The moves that keep tasks stopped.
+/// The moves that have not been given up.
 pub(crate) fn active(view: &View) -> impl Iterator<Item = &VolumeMove> {
     view.all::<VolumeMove>().map(|(_, it)| it).filter(|it| it.is_active())
 }
 
 /// Why a move keeps `task` stopped.
 pub(crate) fn reason(view: &View, task: &Task) -> Option<String> {
-    reason_on(view, task, task.home())
+    // The scheduler holds a task that is pending already.
+    let is_pending = task.node.is_none() && task.status.state == TaskState::Pending;
+    reason_on(view, task, task.home()).filter(|_| !is_pending)
 }
 
 /// The same, if it were on `node`.
 pub(crate) fn reason_on(view: &View, task: &Task, node: Option<Id<Node>>) -> Option<String> {
+    waiting(view, task, node, VolumeMove::stops_tasks)
+}
+
+/// Why a task without a node must not start away from its volumes: they are about to move.
+pub(crate) fn awaited(view: &View, task: &Task) -> Option<String> {
+    waiting(view, task, None, |it| !it.is_return || it.stops_tasks())
+}
+
+fn waiting(
+    view: &View,
+    task: &Task,
+    node: Option<Id<Node>>,
+    counts: fn(&VolumeMove) -> bool,
+) -> Option<String> {
     active(view).next()?;
     let mounts = Mounts::of(view, task)?;
     let names = mounts.portable_names();
-    let moving = active(view).find(|it| it.stops(&mounts, &names, node))?;
+    let moving = active(view).find(|it| counts(it) && it.stops(&mounts, &names, node))?;
     let own = name_some(names.intersection(&moving.volumes).cloned())?;
     Some(format!("waiting for volume {own}, which {}", moving.describe(view)))
+}
+
+/// Whether a task stays on its drained node, because its volumes have nowhere to go yet.
+pub(crate) fn keeps(view: &View, task: &Task) -> bool {
+    let is_planned = |it: &&VolumeMove| Some(it.from) == task.node && !it.stops_tasks();
+    active(view).filter(is_planned).any(|it| {
+        let mounts = Mounts::of(view, task).filter(|_| task.slot.node().is_none());
+        !view.is_lost(it.from)
+            && mounts.is_some_and(|own| !own.portable_names().is_disjoint(&it.volumes))
+    })
 }
 
 /// The services that may have such tasks.
 pub(crate) fn services(view: &View) -> impl Iterator<Item = &Service> {
     let all = active(view).next().map(|_| view.services());
     all.into_iter().flatten().filter(|it| view.specs_of(it.id).any(|spec| has_volumes(spec)))
-}
-
-/// An outdated copy that `task` would mount on `node`, and the node that has its data.
-pub(crate) fn old_copy(view: &View, task: &Task, node: Id<Node>) -> Option<(String, Id<Node>)> {
-    view.all::<OldVolume>().next()?;
-    let mut names = Mounts::of(view, task)?.portable_names().into_iter();
-    names.find_map(|name| view.volume_moved_to(&name, node).map(|successor| (name, successor)))
-}
-
-pub(crate) fn copy_key(volume: &str, node: Id<Node>) -> String {
-    format!("{volume}@{node}")
 }
 
 pub(crate) fn is_connected(view: &View, node: Id<Node>) -> bool {

@@ -61,8 +61,6 @@ pub(crate) struct ServiceSettings {
     pub(crate) update_lock: Option<std::time::Duration>,
     /// Whether other tasks reach it only on their own node.
     pub(crate) is_local: bool,
-    /// Whether a task waits for the node that has its named volumes.
-    pub(crate) requires_volumes: bool,
     /// Whether it is a job that runs on a schedule instead of at each deploy.
     pub(crate) is_scheduled: bool,
     pub(crate) schedule: Option<Schedule>,
@@ -150,7 +148,6 @@ impl ServiceSettings {
             update_windows: update_windows(spec).unwrap_or_default(),
             update_lock: skep_api::UpdateGuard::lock_lifetime(labels),
             is_local: crate::state::labels::is_local(spec),
-            requires_volumes: spec.requires_volumes(),
             is_scheduled: spec.is_scheduled(),
             schedule: labels.get(Schedule::LABEL).and_then(|text| Schedule::parse(text).ok()),
             depends_on: Dependency::of(labels),

@@ -9,13 +9,14 @@
 //! | is awake | no |
 //! | sleeps | yes |
 //! | ... but the node is paused, drained, or no longer allowed to run it | no |
-//! | ... but its volume has moved away | no |
+//! | ... but the node has an earlier copy of its volume | no |
 //! | ... but it has secrets and no `offline_secrets` | no: secrets leave a node with their last task |
 //! | ... but it needs generic resources, serial ports, or addresses of its own (`dnsrr`) | no: only managers allocate those |
 
 use skep_api::{Availability, Id, Node, Service, Slot, Task, TaskAddress, TaskState, capability};
 
 use crate::query::constraint::Constraint;
+use crate::query::mounts::Mounts;
 use crate::query::node_labels::LabelReads;
 use crate::query::tenancy::allowed::is_barred;
 use crate::state::{Change, Standby, View, networks};
@@ -114,7 +115,8 @@ fn task(view: &View, service: &Service, node: Id<Node>, slot: u64) -> Option<Tas
         let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network)?;
         task.addresses.push(TaskAddress { network, addr: vip.addr });
     }
-    if crate::query::moves::old_copy(view, &task, node.id).is_some() {
+    let names = Mounts::of(view, &task).map(|it| it.portable_names()).unwrap_or_default();
+    if names.iter().any(|name| view.earlier_copy(name, node.id).is_some()) {
         return None;
     }
     let has_labels = LabelReads::of_task(view, &task, &service.spec).obstacle(node).is_none();

@@ -72,6 +72,7 @@ impl Volumes {
             let space = Space::new(&target, mount.size, self.0.reserve)?;
             self.0.state.lock().quota_of(name).into_iter().for_each(|quota| space.share(quota));
             let copied = copy(source, &target, &space)
+                .and_then(|()| super::checks::record_fill(&volume, &staged))
                 .and_then(|()| Ok(rustix::fs::syncfs(&turn)?))
                 .and_then(|()| skep_durable::rename(&staged, &volume.join(COPIED)));
             copied.and(finish(&volume))?;

@@ -19,6 +19,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use skep_api::{Digest, Error, ErrorKind};
 use skep_runtime::FileTree;
 
+use super::checks::RELEASE_TIME_MAX;
 use super::{
     DATA, MAKING, Metadata, VolumeError, Volumes, check_name, io_error, remove_all, write_metadata,
 };
@@ -28,8 +29,6 @@ const FRAME_BYTES_MAX: usize = 256 << 10;
 const METADATA_BYTES_MAX: u64 = 2 << 20;
 /// The part of a name that leaves room for `.old-N`.
 const STEM_BYTES_MAX: usize = 230;
-/// The tasks have ended, but the node may not have heard that a standby task is withdrawn.
-const RELEASE_TIME_MAX: Duration = Duration::from_secs(10);
 
 struct PartWriter<'a>(&'a mut dyn Write);
 
@@ -211,6 +210,8 @@ mod tests {
         fs::write(data.join("file"), vec![b'#'; 3 * FRAME_BYTES_MAX]).unwrap();
         fs::hard_link(data.join("file"), data.join("twin")).unwrap();
         symlink("file", data.join("link")).unwrap();
+        symlink("/absolute", data.join("outside")).unwrap();
+        drop(std::os::unix::net::UnixListener::bind(data.join("socket")).unwrap());
         let mut stream = Vec::new();
         source.send_volume("v", &mut stream).unwrap();
         let present = target.create("v", Default::default()).unwrap().mountpoint;
@@ -240,9 +241,6 @@ mod tests {
         assert!(!present.join("other").exists());
         assert!(roots[1].path().join("v.old-1/_data/other").exists());
         assert_eq!(target.labels("v"), source.labels("v"));
-
-        symlink("/absolute", data.join("outside")).unwrap();
-        let refused = source.send_volume("v", &mut io::sink()).unwrap_err();
-        assert!(refused.message.contains("skipped \"/outside\""), "{refused}");
+        assert_eq!(fs::read_link(present.join("outside")).unwrap(), Path::new("/absolute"));
     }
 }

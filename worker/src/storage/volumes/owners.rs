@@ -223,6 +223,10 @@ impl skep_store::Volumes for Volumes {
         self.receive_volume(name, stream)
     }
 
+    fn check(&self, job: &skep_wire::pb::VolumeCheckJob) -> Result<(), Error> {
+        self.confirm(job)
+    }
+
     fn directory(&self, name: &str) -> Option<PathBuf> {
         is_name(name).then(|| self.0.root.join(name))
     }

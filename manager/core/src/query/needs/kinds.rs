@@ -18,9 +18,14 @@ impl Needs<'_> {
     pub(super) fn is_used_by(&self, service: Option<&Service>, spec: &ServiceSpec) -> bool {
         let component = &spec.task.component;
         match self.resource {
-            Resource::Volume { name, .. } => {
+            Resource::Volume { name, node } => {
                 let id = service.map_or(Id::from_u128(0), |it| it.id);
-                mounted_by(self.view, (id, ""), spec).iter().any(|it| may_be_equal(&it.0, name))
+                // Files that a move has set aside may be the only ones with some of its writes.
+                let stem = node.and_then(|node| self.view.set_aside_from(name, node));
+                let is_meant = |own: &str| {
+                    may_be_equal(own, name) || stem.is_some_and(|it| may_be_equal(own, it))
+                };
+                mounted_by(self.view, (id, ""), spec).iter().any(|it| is_meant(&it.0))
             }
             Resource::Store { owner, label, node } => {
                 let own = service.map(|it| &it.meta.stack).filter(|it| !it.is_empty());
@@ -94,7 +99,7 @@ impl Needs<'_> {
     fn add_to_volume(&mut self, name: &str, node: Option<Id<Node>>) {
         let view = self.view;
         // The services have left this copy, and their data is within reach elsewhere.
-        if node.and_then(|it| view.volume_moved_to(name, it)).is_some_and(|it| !view.is_lost(it)) {
+        if node.is_some_and(|it| view.is_copy_superseded(name, it)) {
             let is_global = |it: &Service| matches!(it.spec.mode, Mode::Global | Mode::GlobalJob);
             self.dependents.retain(|it| {
                 it.blocks

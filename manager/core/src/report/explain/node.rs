@@ -51,8 +51,9 @@ impl<'a> VerdictCache<'a> {
         match task.slot.node() {
             Some(own) => Vec::from_iter(line_of(own)),
             None if waits_for_volume(task) => {
-                let home = Mounts::of(view, task).and_then(|mounts| mounts.home());
-                let way_out = match home.as_ref().is_some_and(|home| awaits_restore(view, home)) {
+                let mounts = Mounts::of(view, task);
+                let home = mounts.as_ref().and_then(Mounts::home);
+                let way_out = match mounts.as_ref().is_some_and(awaits_restore) {
                     true => Some("run `skep backup restore` again, or add `--abandon`".to_owned()),
                     false => affinity::is_required(view, task).then(|| MOVE_HINT.to_owned()),
                 };

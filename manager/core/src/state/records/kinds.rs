@@ -33,6 +33,8 @@ pub(crate) enum Recompute {
     SwarmPart,
     /// The parts with the standby tasks that the record describes.
     Standbys,
+    /// The parts with any standby task, which must not start on an earlier copy of a volume.
+    Volumes,
     /// The parts with the tasks of the service whose triggers the record describes.
     Triggers,
     /// The parts with the routes, ports and tasks of the services that have such a record.
@@ -135,6 +137,19 @@ macro_rules! record_kinds {
     };
 }
 
+impl RecordTables {
+    /// The volumes from `key` on.
+    pub(super) fn volumes_from<'a>(
+        &'a self,
+        key: &Arc<str>,
+    ) -> impl Iterator<Item = (&'a str, &'a Volume)> + use<'a> {
+        self.volumes.from(key).filter_map(|(key, value)| match value {
+            Decoded::Volume(volume) => Some((&**key, &**volume)),
+            _ => None,
+        })
+    }
+}
+
 record_kinds! {
     // table: type => Reconcile, Recompute, feature level;
     acknowledgements: Acknowledgement => Nothing, Nothing, 9;
@@ -155,9 +170,10 @@ record_kinds! {
     local_cas: LocalCa => Nothing, Nothing, 4;
     node_faults: NodeFaults => Nothing, Nothing, 9;
     node_runs: NodeRuns => Nothing, Nothing, 9;
-    node_volumes: NodeVolumes => Nothing, Nothing, 6;
+    node_volumes: NodeVolumes => Nothing, Volumes, 6;
     lost_nodes: LostNode => Nothing, Nothing, 6;
     old_volumes: OldVolume => Nothing, Everything, 9;
+    orderly_stops: OrderlyStop => Nothing, Nothing, 10;
     orphans: Orphans => Nothing, Nothing, 9;
     pruned_services: PrunedService => Nothing, Nothing, 4;
     pins: Pin => Nothing, Everything, 8;
@@ -199,7 +215,8 @@ record_kinds! {
     update_overrides: UpdateOverride => Nothing, NodeParts, 9;
     update_readiness: Readiness => Nothing, Nothing, 9;
     visitors: Visitor => Nothing, Nothing, 8;
-    volume_homes: VolumeHome => Nothing, Nothing, 6;
+    volumes: Volume => Nothing, Volumes, 10;
+    volume_homes: VolumeHome => Nothing, Volumes, 6;
     volume_moves: VolumeMove => Nothing, Everything, 9;
     volume_warnings: VolumeWarning => Nothing, Nothing, 6;
     webhooks: Webhook => Nothing, Nothing, 8;

@@ -1,11 +1,196 @@
-//! The records of named volumes: their places, their owners and their moves.
+//! The records of named volumes: their owners, their copies and their moves.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use skep_api::{Id, Node, Record, Time};
 
 use crate::state::View;
+
+/// One volume, stored under the [key](copy_key) of its current copy. Replicas on different nodes have
+/// separate volumes of one name. A copy that no slot has used, and that has not moved, needs no record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Volume {
+    pub(crate) name: String,
+    /// The stack that owns it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stack: Option<String>,
+    /// The ID of the tenant that owns it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tenant: Option<String>,
+    /// The node with the current copy.
+    pub(crate) node: Id<Node>,
+    /// That node's name, for messages after it is removed.
+    pub(crate) hostname: String,
+    /// The slots that use it, as `SERVICE.SLOT`, each since a time in nanoseconds of swarm time. They
+    /// outlive their tasks and their services.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) slots: BTreeMap<String, u64>,
+    /// The time of its last move, restore or removal. A slot that has not run since must start here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bound_ns: Option<u64>,
+    /// Whether the current copy was deleted. The record stays for its earlier copies and older tasks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_removed: bool,
+    /// At most one for each node, the most recent first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier: Vec<EarlierCopy>,
+}
+
+/// A copy of a volume that is not its current one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EarlierCopy {
+    pub(crate) node: Id<Node>,
+    pub(crate) cause: CopyCause,
+    /// The slots that run without it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) slots: BTreeSet<String>,
+    /// Whether they no longer return to it by themselves, because they have written elsewhere.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_final: bool,
+    /// Whether it was deleted. The entry stays, to lead from its backups to the volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_removed: bool,
+}
+
+/// Why a copy is not the current one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CopyCause {
+    /// A move has copied all of it, or has not completed it.
+    Moved,
+    /// Its slots started elsewhere without it.
+    Left,
+    /// Slots used it while they were away from their data, and wrote nothing.
+    Blank,
+    /// An operator chose another copy instead.
+    Replaced,
+    /// Its node has joined again under a new ID, or a rebuild has restored it elsewhere.
+    Lost,
+    /// It may be older or newer than the current one, or unrelated.
+    Unknown,
+    /// It belonged to leftover slots, and a move has set it aside under another name.
+    Displaced,
+}
+
+impl Record for Volume {
+    const KIND: &'static str = "volume";
+}
+
+impl Volume {
+    /// A volume without a history, with the owner that its node has reported.
+    pub(crate) fn new(view: &View, name: &str, node: Id<Node>) -> Self {
+        let held = view.get_by_id::<NodeVolumes>(node).and_then(|it| it.volumes.get(name));
+        let HeldVolume { stack, tenant, .. } = held.cloned().unwrap_or_default();
+        let hostname =
+            view.node(node).map_or_else(|| node.short(), |it| it.description.hostname.clone());
+        let (name, (slots, bound_ns, is_removed, earlier)) = (name.to_owned(), Default::default());
+        Self { name, stack, tenant, node, hostname, slots, bound_ns, is_removed, earlier }
+    }
+
+    pub(crate) fn key(&self) -> String {
+        copy_key(&self.name, self.node)
+    }
+
+    pub(crate) fn held(&self) -> HeldVolume {
+        HeldVolume::owned_by((self.stack.clone(), self.tenant.clone()))
+    }
+
+    /// The tasks of a slot that started up to this time are accounted for.
+    pub(crate) fn since_ns(&self, slot: &str) -> u64 {
+        self.slots.get(slot).copied().max(self.bound_ns).unwrap_or_default()
+    }
+
+    /// Whether a slot must start beside the current copy.
+    pub(crate) fn binds(&self, slot: &str) -> bool {
+        self.bound_ns.is_some() && self.bound_ns >= self.slots.get(slot).copied()
+    }
+
+    pub(crate) fn copy_on(&self, node: Id<Node>) -> Option<&EarlierCopy> {
+        self.earlier.iter().find(|it| it.node == node)
+    }
+
+    /// The copy that its slots left last, unless that was deleted.
+    pub(crate) fn last_left(&self) -> Option<&EarlierCopy> {
+        self.earlier.iter().find(|it| it.cause == CopyCause::Left && !it.is_removed)
+    }
+
+    /// The nodes whose backups the current copy continues. A lost node matters only between moves.
+    pub(crate) fn predecessors(&self) -> impl Iterator<Item = Id<Node>> {
+        let has_moved = self.earlier.iter().any(|it| it.cause.is_continued());
+        let is_link = move |it: &&EarlierCopy| {
+            it.cause.is_continued() || (has_moved && it.cause == CopyCause::Lost)
+        };
+        self.earlier.iter().filter(is_link).map(|it| it.node)
+    }
+
+    /// Makes the copy on `node` the most recent earlier one.
+    pub(crate) fn note(&mut self, node: Id<Node>, cause: CopyCause) -> &mut EarlierCopy {
+        let known = self.earlier.extract_if(.., |it| it.node == node).next();
+        let known = known.filter(|it| it.cause == cause && !it.is_removed);
+        self.earlier.insert(0, known.unwrap_or_else(|| EarlierCopy::new(node, cause)));
+        &mut self.earlier[0]
+    }
+
+    /// Takes over the slots and the history of `other`, whose current copy becomes an earlier one.
+    pub(crate) fn absorb(&mut self, other: Self, cause: CopyCause, since_ns: u64) {
+        self.slots.extend(other.slots.into_keys().map(|slot| (slot, since_ns)));
+        self.note(other.node, cause).is_removed = other.is_removed;
+        for copy in other.earlier {
+            if self.copy_on(copy.node).is_none() {
+                self.earlier.push(copy);
+            }
+        }
+    }
+}
+
+impl EarlierCopy {
+    pub(crate) fn new(node: Id<Node>, cause: CopyCause) -> Self {
+        Self { node, cause, slots: BTreeSet::new(), is_final: false, is_removed: false }
+    }
+
+    /// Whether it may have data that its slots lack, and no operator has decided about that.
+    pub(crate) fn is_missed(&self) -> bool {
+        matches!(self.cause, CopyCause::Left | CopyCause::Unknown) && !self.is_removed
+    }
+}
+
+impl CopyCause {
+    /// Whether the copy is known to precede the current one.
+    pub(crate) fn is_earlier(self) -> bool {
+        !matches!(self, Self::Unknown | Self::Displaced)
+    }
+
+    /// Whether a move has ended the copy's backups.
+    pub(crate) fn is_continued(self) -> bool {
+        matches!(self, Self::Moved | Self::Blank | Self::Replaced)
+    }
+}
+
+impl View {
+    /// The stored volumes of one name.
+    pub(crate) fn stored_volumes<'a>(
+        &'a self,
+        name: &str,
+    ) -> impl Iterator<Item = &'a Volume> + use<'a> {
+        let prefix = Arc::<str>::from(format!("{name}@"));
+        let all = self.tables().decoded.volumes_from(&prefix);
+        all.take_while(move |(key, _)| key.starts_with(&*prefix)).map(|(_, volume)| volume)
+    }
+}
+
+pub(crate) fn copy_key(volume: &str, node: Id<Node>) -> String {
+    format!("{volume}@{node}")
+}
+
+/// Says that a node announced its last stop. It is stored under the node's ID while tasks wait for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OrderlyStop {}
+
+impl Record for OrderlyStop {
+    const KIND: &'static str = "orderly-stop";
+}
 
 /// The named volumes of a node, stored under its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -50,16 +235,45 @@ impl HeldVolume {
 pub struct VolumeMove {
     pub volumes: BTreeSet<String>,
     pub from: Id<Node>,
-    /// `None` while a drain finds no node. It equals `from` if only tasks move.
+    /// `None` while the leader finds no node. It equals `from` if only tasks move.
     pub to: Option<Id<Node>>,
     pub(crate) phase: Phase,
-    /// The keys of the homes that had left this copy, and now give up another for it.
+    /// The slots that had left this copy, and now give up another for it.
     pub(crate) returning: BTreeSet<String>,
     /// Why the last attempt failed. It may name a user's files.
     pub(crate) error: String,
-    /// The destinations that a drain does not try again before `retry_at`.
+    /// The destinations that the leader does not try again before `retry_at`.
     pub(crate) failed_on: BTreeSet<Id<Node>>,
     pub(crate) retry_at: Option<Time>,
+    /// Whether its tasks still run, until the nodes have confirmed the plan. Needs feature level 10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_check: bool,
+    /// Whether the slots return only if they have written nothing. Needs feature level 10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_return: bool,
+}
+
+impl VolumeMove {
+    pub(crate) fn new(
+        volumes: BTreeSet<String>,
+        from: Id<Node>,
+        returning: BTreeSet<String>,
+    ) -> Self {
+        let (to, error, failed_on, retry_at, awaits_check, is_return) = Default::default();
+        let phase = Phase::Draining;
+        Self {
+            volumes,
+            from,
+            to,
+            phase,
+            returning,
+            error,
+            failed_on,
+            retry_at,
+            awaits_check,
+            is_return,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,8 +289,7 @@ pub(crate) enum Phase {
     Failed,
 }
 
-/// Says that a node's copy is outdated, under `VOLUME@NODE`. It outlives the copy and the node,
-/// because it also leads from their backups to the present volume.
+/// Up to 0.6.0: says that a node's copy has moved, under `VOLUME@NODE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OldVolume {
     pub(crate) successor: Id<Node>,
@@ -98,7 +311,7 @@ impl Record for ScopedVolumes {
     const KIND: &'static str = "scoped-volumes";
 }
 
-/// The home of a slot, stored under `SERVICE.SLOT`.
+/// Up to 0.6.0: the home of a slot, stored under `SERVICE.SLOT`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VolumeHome {
     pub(crate) node: Id<Node>,
@@ -125,25 +338,6 @@ pub(crate) struct VolumeHome {
 
 impl Record for VolumeHome {
     const KIND: &'static str = "volume-home";
-}
-
-impl VolumeHome {
-    /// The node that has the data now: the recorded one, unless it rejoined under a new ID.
-    pub(crate) fn holder(&self, view: &View) -> Id<Node> {
-        self.current_id(view, self.node)
-    }
-
-    pub(crate) fn current_id(&self, view: &View, node: Id<Node>) -> Id<Node> {
-        if !view.is_lost(node) {
-            return node;
-        }
-        let successors = view.all::<NodeVolumes>().filter(|(_, held)| {
-            held.former_ids.contains(&node)
-                && self.volumes.iter().any(|name| held.volumes.contains_key(name))
-        });
-        let successors = successors.filter_map(|(id, _)| view.node(id.parse().ok()?));
-        successors.map(|node| node.id).min_by_key(|id| view.is_lost(*id)).unwrap_or(node)
-    }
 }
 
 /// Says that a task was placed away from its data. It is stored under the task's ID, and removed

@@ -108,6 +108,7 @@ fn describe(view: &View, change: &Change) -> Option<String> {
             if [
                 NodeVolumes::KIND,
                 crate::state::OldVolume::KIND,
+                crate::state::Volume::KIND,
                 ReplacedContent::KIND,
                 Resubmission::KIND,
                 RetainedConnectivity::KIND,

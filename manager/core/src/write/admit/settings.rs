@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::levels::REVISIONS_LEVEL;
+use skep_api::levels::{REVISIONS_LEVEL, VOLUME_RECORDS_LEVEL};
 use skep_api::{Error, ErrorKind, Result, SwarmSettings};
 
 use crate::state::{Change, View};
@@ -19,6 +19,9 @@ pub fn admit_update_settings(
         return Err(
             Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade every manager")
         );
+    }
+    if settings.requires_volumes {
+        crate::query::capabilities::check_level(view, "volume-affinity", VOLUME_RECORDS_LEVEL)?;
     }
     crate::write::certificates::check_settings(view, &settings.acme)?;
     crate::write::web_ui::check_settings(view, &settings)?;

@@ -14,7 +14,7 @@ use crate::query::updates::replaces_tasks;
 use crate::state::labels::{named_volumes, volumes_of};
 use crate::state::{
     BackupSettings, HeldVolume, Invitation, LostNode, NodeVolumes, Rollout, SharedImages,
-    StackExpiry, TenantTemplate, View, VolumeHome,
+    StackExpiry, TenantTemplate, View, Volume, VolumeHome,
 };
 use crate::write::tenant_data::{image_history, live_digests};
 
@@ -42,8 +42,7 @@ pub(super) fn chosen_by<'a>(
     node: &Node,
     services: impl Iterator<Item = &'a Service>,
 ) -> Vec<ChosenVolume> {
-    let held = held_volumes(view, node.id);
-    if held.is_empty() {
+    if view.volumes_on(node.id).is_empty() && view.all::<Volume>().next().is_none() {
         return Vec::new();
     }
     let running = BTreeSet::from_iter(view.tasks_on(node.id).map(|task| task.service));
@@ -51,7 +50,7 @@ pub(super) fn chosen_by<'a>(
     for service in services {
         let is_global = matches!(service.spec.mode, Mode::Global | Mode::GlobalJob);
         for name in live_choice(view, service) {
-            let Some(volume) = held.get(&name) else { continue };
+            let Some(volume) = held_volume(view, &name, node.id) else { continue };
             let exists = |id: &String| view.tenants().any(|tenant| tenant.id == *id);
             if volume.tenant.as_ref().is_none_or(exists)
                 && (is_global || view.volume_moved_to(&name, node.id).is_none())
@@ -65,16 +64,14 @@ pub(super) fn chosen_by<'a>(
     chosen.into_values().collect()
 }
 
-/// The volumes on `node`, including those that a move has brought since its last report.
-pub(super) fn held_volumes(view: &View, node: Id<Node>) -> BTreeMap<String, HeldVolume> {
-    let mut held = view.volumes_on(node);
-    for (name, source, _) in view.old_volumes().filter(|it| it.2 == node) {
-        let is_used = |home: &VolumeHome| home.node == node && home.volumes.contains(name);
-        if !held.contains_key(name) && view.all::<VolumeHome>().any(|(_, home)| is_used(home)) {
-            held.extend(view.volumes_on(source).remove_entry(name));
-        }
-    }
-    held
+/// A volume on `node`, even if a move has brought it since the node's last report.
+pub(super) fn held_volume(view: &View, name: &str, node: Id<Node>) -> Option<HeldVolume> {
+    let reported = match view.get_by_id::<NodeVolumes>(node) {
+        Some(reported) => reported.volumes.get(name).cloned(),
+        None => view.volumes_on(node).remove(name),
+    };
+    let moved = || view.volume(name, node).filter(|it| it.predecessors().next().is_some());
+    reported.or_else(|| moved().map(|it| it.held()))
 }
 
 /// The volumes that any live version of a service chooses.
@@ -143,6 +140,7 @@ pub fn state_inputs(view: &View) -> Vec<u64> {
     inputs.extend(records::<crate::state::StackRestore>(view));
     inputs.extend(records::<crate::state::Pin>(view));
     inputs.extend(records::<Rollout>(view).chain(records::<VolumeHome>(view)));
+    inputs.extend(records::<Volume>(view));
     inputs
 }
 

@@ -27,14 +27,16 @@ use skep_api::{
 };
 
 pub(crate) use self::hold::Hold;
-use super::coverage::{chosen_volumes, held_volumes, live_volumes, may_run_on};
+use super::coverage::{chosen_volumes, held_volume, live_volumes, may_run_on};
 use super::global_jobs;
+use crate::query::mounts::Mounts;
 use crate::query::tenancy::allowed::allows_node;
 use crate::state::{
-    Change, Key, LostNode, LostVolume, NodeVolumes, Object, Rebuild, View, VolumeHome, is_global,
+    Change, Key, LostNode, LostVolume, NodeVolumes, Object, Rebuild, View, is_global,
 };
 use crate::write::stores::StoreName;
-use crate::write::volumes::{home, moves};
+use crate::write::volumes::edit::Edit;
+use crate::write::volumes::moves;
 
 const KEY: &str = "swarm";
 
@@ -142,13 +144,13 @@ pub fn advance(view: &View, request: &Request) -> Result<Vec<Change>> {
     let Some(mut state) = State::load(view) else { return Ok(Vec::new()) };
     let before = state.lost.clone();
     request.abandon.iter().try_for_each(|name| state.abandon(name))?;
-    let mut changes = Vec::new();
+    let mut edit = Edit::new(view);
     for (id, lost) in &before {
         let is_kept =
             |name: &String| state.lost.get(id).is_some_and(|it| it.volumes.contains_key(name));
-        let abandoned = lost.volumes.keys().filter(|name| !is_kept(name)).collect();
-        changes.extend(home::forget(view, *id, &abandoned));
+        lost.volumes.keys().filter(|name| !is_kept(name)).for_each(|name| edit.abandon(name, *id));
     }
+    let mut changes = edit.changes();
     changes.extend(state.find_successors(&request.replacements)?);
     if request.place {
         state.place_volumes();
@@ -190,16 +192,19 @@ pub fn restored_volume(view: &View, id: Id<Node>, name: &str) -> Option<Vec<Chan
     let key = id.to_string();
     let mut lost = view.get::<LostNode>(&key)?.clone();
     let to = lost.volumes.remove(name)?.destination?;
-    let mut changes = home::follow_copy(view, name, (id, to), |it| lost.volumes.contains_key(it));
-    changes.extend(moves::follow_rebuild(view, name, id, to));
+    let mut edit = Edit::new(view);
+    edit.follow_node(name, id, to);
+    let mut changes = edit.changes();
     changes.push(view.put_record(&key, "", &lost));
     Some(changes)
 }
 
-/// Whether a volume of this home has yet to be restored.
-pub(crate) fn awaits_restore(view: &View, home: &VolumeHome) -> bool {
-    let lost = view.get::<LostNode>(&home.node.to_string());
-    lost.is_some_and(|lost| home.volumes.iter().any(|name| lost.volumes.contains_key(name)))
+/// Whether a volume of this slot has yet to be restored.
+pub(crate) fn awaits_restore(mounts: &Mounts<'_>) -> bool {
+    mounts.volumes().iter().any(|volume| {
+        let lost = mounts.view.get_by_id::<LostNode>(volume.node);
+        lost.is_some_and(|lost| lost.volumes.contains_key(&volume.name))
+    })
 }
 
 pub(super) fn is_holding(view: &View) -> bool {
@@ -208,9 +213,8 @@ pub(super) fn is_holding(view: &View) -> bool {
 
 impl LostNode {
     fn new(view: &View, node: &Node) -> Self {
-        let held = held_volumes(view, node.id);
         let volumes = chosen_volumes(view, node).into_iter().map(|volume| {
-            let stack = held.get(&volume.name).and_then(|held| held.stack.clone());
+            let stack = held_volume(view, &volume.name, node.id).and_then(|held| held.stack);
             (volume.name, LostVolume { stack, tenant: volume.tenant, destination: None })
         });
         Self {
@@ -429,8 +433,7 @@ impl<'a> State<'a> {
         }
         // Successors first, so that no other copy takes their place, and unused copies last.
         unplaced.sort_by_cached_key(|(successor, id, name)| {
-            let mut homes = self.view.all::<VolumeHome>();
-            let is_used = homes.any(|(_, home)| home.node == *id && home.volumes.contains(name));
+            let is_used = self.view.volume(name, *id).is_some_and(|it| !it.slots.is_empty());
             (successor.is_none(), !is_used)
         });
         for (successor, id, name) in unplaced {
@@ -495,7 +498,7 @@ impl<'a> State<'a> {
 }
 
 fn holds(view: &View, node: &Node, volume: &str) -> bool {
-    view.volumes_on(node.id).contains_key(volume)
+    view.holds_volume(volume, node.id)
 }
 
 fn is_ready(node: &Node) -> bool {

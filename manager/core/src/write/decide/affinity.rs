@@ -1,36 +1,44 @@
 //! Places a task on the node that has the data of its named volumes.
 //!
-//! The data is on the slot's [home](crate::write::volumes::home). A slot without a usable home looks for
+//! The data is on the slot's [home](Home). A slot without a usable home looks for
 //! [volumes of the same names](crate::write::volumes::copies). The first row that applies decides.
 //!
 //! | the node with the data | `preferred`, the default | `required` |
 //! |---|---|---|
+//! | is to give the volumes to another node | the task waits | the same |
 //! | has a read-only disk | the task moves | the task goes there |
 //! | passes the filters | the task goes there | the same |
 //! | may be reconnecting | the task waits | the same |
+//! | was stopped in an orderly way, [a few minutes](reboots) ago at most | the task waits | the same |
 //! | has no room beside the slot's previous task | the task waits | the same |
 //! | was lost, and a rebuild has yet to restore its copy | the task waits | the same |
 //! | was removed, and another node has a copy that the slot did not leave behind | the task goes there | the same |
 //! | is down, drained or removed, or fails a filter | the task moves | the task waits |
 //!
-//! A task that moves gets a [warning](crate::write::volumes::warning). An automatic rollback returns to the
-//! home from before its update. With `--compat=swarm`, only `required` has an effect. The first
+//! A task that moves gets a [warning](crate::write::volumes::warning), and never an earlier copy. If an update
+//! could not take the data along, its automatic rollback returns to the earlier home. With `--compat=swarm`, only `required` has an effect. The first
 //! task after a [move of its volumes](crate::write::volumes::moves) is placed as under `required`.
 
+use std::collections::BTreeSet;
+
+use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{
     Availability, Compat, Id, Node, NodeCondition, NodeState, Origin, Task, Time, UpdateState,
+    format_duration,
 };
 
 use super::candidate::Candidates;
 use super::filter::{Filter, Want};
 use super::rank;
 use crate::query::mounts::Mounts;
-use crate::query::moves::{hostname, old_copy};
-use crate::state::{Change, View, VolumeHome};
+use crate::query::moves::{awaited, hostname};
+use crate::query::volumes::Home;
+use crate::state::{Change, View};
 use crate::write::backup::awaits_restore;
 use crate::write::volumes::copies::Copies;
-use crate::write::volumes::restored;
+use crate::write::volumes::moves::is_supported;
 use crate::write::volumes::warning::{self, Location};
+use crate::write::volumes::{reboots, restored};
 
 /// Where a task's volumes send it.
 pub(super) enum Pin {
@@ -38,6 +46,8 @@ pub(super) enum Pin {
     Node(usize),
     /// Nowhere yet, with this error.
     Wait(String),
+    /// To any node except these, or else nowhere, with this error.
+    Avoid(BTreeSet<Id<Node>>, String),
     /// To any node.
     Free,
 }
@@ -49,10 +59,9 @@ pub(super) struct Affinity<'a> {
     copies: Copies<'a>,
 }
 
-/// Whether the service of `task` has `skep.volume_affinity=required`.
+/// Whether the service of `task` has `skep.volume_affinity=required`, or gets it from the swarm.
 pub(crate) fn is_required(view: &View, task: &Task) -> bool {
-    view.service(task.service)
-        .is_some_and(|service| view.service_settings(service).requires_volumes)
+    view.service(task.service).is_some_and(|service| view.requires_volumes(&service.spec))
 }
 
 impl<'a> Affinity<'a> {
@@ -67,7 +76,12 @@ impl<'a> Affinity<'a> {
         want: &Want<'a>,
         task: &Task,
     ) -> Option<usize> {
-        let home = self.mounts(task)?.home()?;
+        let mounts = self.mounts(task)?;
+        let home = mounts.home().filter(|it| !mounts.outdated_copies().contains_key(&it.node))?;
+        let is_scattered = mounts.volumes().iter().any(|it| it.node != home.node);
+        if is_scattered && (awaited(self.view, task).is_some() || awaits_restore(&mounts)) {
+            return None;
+        }
         let mut nodes = self.home_nodes(task, &home);
         nodes.find_map(|node| self.accepting(candidates, want, task, node))
     }
@@ -79,28 +93,36 @@ impl<'a> Affinity<'a> {
         want: &Want<'a>,
         task: &Task,
     ) -> Pin {
-        let Some(mounts) = self.mounts(task) else { return Pin::Free };
-        let is_required = self.must_wait(task);
-        let home = mounts.home();
-        if let Some(home) = home.as_ref().filter(|home| awaits_restore(self.view, home)) {
-            return Pin::Wait(location(self.view, home).restoring());
+        if let Some(reason) = awaited(self.view, task) {
+            return Pin::Wait(reason);
         }
-        let at_home = home.as_ref().map(|home| location(self.view, home));
-        if let Some(location) = &at_home
-            && location
-                .node
-                .is_some_and(|node| is_required || self.may_accept(candidates, want, task, node))
-        {
-            return Pin::Wait(location.waiting());
+        let Some(mounts) = self.mounts(task) else { return Pin::Free };
+        let (view, is_required) = (self.view, self.must_wait(task));
+        let (home, outdated) = (mounts.home(), mounts.outdated_copies());
+        let at_home = home.as_ref().map(|home| location(view, home));
+        let passed_over = |node: Id<Node>| {
+            let volume = outdated.get(&node)?;
+            Some(warning::earlier_copy(&volume.name, &hostname(view, node)))
+        };
+        if let Some((home, location)) = home.as_ref().zip(at_home.as_ref()) {
+            let may_accept = |node| is_required || self.may_accept(candidates, want, task, node);
+            if awaits_restore(&mounts) {
+                return Pin::Wait(location.restoring());
+            } else if let Some(reason) = passed_over(home.node) {
+                return Pin::Wait(reason);
+            } else if location.node.is_some_and(may_accept) {
+                return Pin::Wait(self.waiting(location, is_required));
+            }
         }
         let mut holders = self.copies.holders(&mounts);
-        holders.retain(|holder| match is_required {
-            true => {
-                home.as_ref().is_none_or(|it| !it.left_nodes(self.view).contains(&holder.node.id))
-                    && old_copy(self.view, task, holder.node.id).is_none()
-            }
-            // A node that keeps rejecting the task may have created the volume for it.
-            false => !rank::keeps_failing(self.view, task, holder.node.id, self.now),
+        holders.retain(|holder| {
+            let node = holder.node.id;
+            !outdated.contains_key(&node)
+                && match is_required {
+                    true => home.as_ref().is_none_or(|it| !it.left.contains(&node)),
+                    // A node that keeps rejecting the task may have created the volume for it.
+                    false => !rank::keeps_failing(view, task, node, self.now),
+                }
         });
         let mut waiting = at_home.map(|location| location.waiting());
         for holder in &holders {
@@ -110,11 +132,25 @@ impl<'a> Affinity<'a> {
             let hostname = &holder.node.description.hostname;
             let location = Location { volumes: &holder.volumes, hostname, node: Some(holder.node) };
             if self.may_accept(candidates, want, task, holder.node) {
-                return Pin::Wait(location.waiting());
+                return Pin::Wait(self.waiting(&location, is_required));
             }
             waiting.get_or_insert_with(|| location.waiting());
         }
-        waiting.filter(|_| is_required).map_or(Pin::Free, Pin::Wait)
+        let mut suitable =
+            outdated.keys().filter(|it| view.node(**it).is_some_and(|it| want.suits(it)));
+        match (waiting.filter(|_| is_required), suitable.find_map(|node| passed_over(*node))) {
+            (Some(reason), _) => Pin::Wait(reason),
+            (None, Some(reason)) => Pin::Avoid(outdated.keys().copied().collect(), reason),
+            (None, None) => Pin::Free,
+        }
+    }
+
+    fn waiting(&self, location: &Location<'_>, is_required: bool) -> String {
+        let (reason, limit) = (location.waiting(), format_duration(reboots::WAIT_MAX));
+        match location.node.is_some_and(|it| !is_required && reboots::is_awaited(self.view, it)) {
+            true => format!("{reason}; it has {limit} to restart"),
+            false => reason,
+        }
     }
 
     /// Notes where a task goes. Returns the warning to store if its data is elsewhere.
@@ -142,11 +178,12 @@ impl<'a> Affinity<'a> {
             }
             missing.retain(|name| !home.volumes.contains(name));
         }
-        if let Some((name, successor)) = old_copy(self.view, task, node.id)
-            && missing.contains(&name)
-            && self.copies.exists(&name, node.id)
+        if let Some(volume) = mounts.outdated_copies().remove(&node.id)
+            && missing.contains(&volume.name)
         {
-            let (volumes, hostname) = (&[name].into(), &hostname(self.view, successor));
+            let successor = volume.node;
+            let (volumes, hostname) =
+                (&[volume.name.clone()].into(), &hostname(self.view, successor));
             let location = Location { volumes, hostname, node: self.view.node(successor) };
             return Some(location.differs_on(node));
         }
@@ -173,14 +210,22 @@ impl<'a> Affinity<'a> {
     }
 
     /// The home's node, after the node that a failed update moved the slot away from.
-    fn home_nodes(&self, task: &Task, home: &VolumeHome) -> impl Iterator<Item = Id<Node>> + use<> {
+    fn home_nodes(&self, task: &Task, home: &Home) -> impl Iterator<Item = Id<Node>> + use<> {
         let update = self.view.service(task.service).and_then(|it| it.update_status.as_ref());
         let undoes_move = task.origin == Origin::Update
             && update.is_some_and(|update| {
                 update.state == UpdateState::RollbackStarted
                     && update.started_at.as_nanos() <= home.since_ns
             });
-        home.earlier.first().copied().filter(|_| undoes_move).into_iter().chain([home.node])
+        let view = self.view;
+        let could_move = |node: &Id<Node>| {
+            view.level() >= VOLUME_RECORDS_LEVEL
+                && is_supported(view, *node)
+                && is_supported(view, home.node)
+        };
+        let before =
+            home.left.first().filter(|it| undoes_move && !home.is_binding && !could_move(it));
+        before.copied().into_iter().chain([home.node])
     }
 
     /// The position of `node`, if the task can go there.
@@ -207,6 +252,9 @@ impl<'a> Affinity<'a> {
         task: &Task,
         node: &Node,
     ) -> bool {
+        if reboots::is_awaited(self.view, node) {
+            return true;
+        }
         if matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected) {
             return node.spec.availability == Availability::Active
                 && want.constraints.iter().all(|constraint| constraint.holds(node));
@@ -220,6 +268,6 @@ impl<'a> Affinity<'a> {
     }
 }
 
-fn location<'a>(view: &'a View, home: &'a VolumeHome) -> Location<'a> {
+fn location<'a>(view: &'a View, home: &'a Home) -> Location<'a> {
     Location { volumes: &home.volumes, hostname: &home.hostname, node: view.node(home.node) }
 }

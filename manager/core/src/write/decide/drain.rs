@@ -73,6 +73,7 @@ fn drained_at(view: &View, task: &Task) -> Option<Time> {
     let service = view.service(task.service)?;
     let mut others = view.tasks_in(task.service, task.slot);
     let qualifies = view.compat() == Compat::Skep
+        && !crate::query::moves::keeps(view, task)
         && matches!(service.spec.mode, Mode::Replicated { .. })
         && service.update_order(service.spec.update.as_ref(), Compat::Skep)
             == UpdateOrder::StartFirst

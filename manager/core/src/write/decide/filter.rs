@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Compat, LoadMetric, Node, PortConfig, Protocol, Service, ServiceSpec, StoreScope, StoreSpec,
-    Task, Workload, capability,
+    Compat, Id, LoadMetric, Node, PortConfig, Protocol, Service, ServiceSpec, StoreScope,
+    StoreSpec, Task, Workload, capability,
 };
 
 use super::candidate::Candidates;
@@ -133,6 +133,8 @@ pub(super) struct Want<'a> {
     /// Whether [`Self::next_failure`] rejects the nodes that are [the last resort](Self::is_last_resort).
     /// This is not among the reasons why a task waits.
     pub(super) avoids_conditions: bool,
+    /// The nodes that have an earlier copy of a volume of the task that is being placed.
+    pub(super) outdated: BTreeSet<Id<Node>>,
     hold: Hold,
     compat: Compat,
     view: &'a View,
@@ -159,6 +161,7 @@ impl<'a> Want<'a> {
             tenant: view.tenant_of_service(task.service),
             mounts: view.task_settings(task).map(|it| it.mounts.as_slice()).unwrap_or_default(),
             avoids_conditions: true,
+            outdated: BTreeSet::new(),
             hold: Hold::of(view, task.service),
             compat: view.compat(),
             view,
@@ -176,7 +179,7 @@ impl<'a> Want<'a> {
         let node = candidates.summary(index).node.as_ref();
         if !is_ready(node) {
             Some(Filter::Ready)
-        } else if self.hold.bars(node) {
+        } else if self.lacks_data(node) {
             Some(Filter::Restore)
         } else if !self.is_allowed(node) {
             Some(Filter::Tenant)
@@ -200,7 +203,7 @@ impl<'a> Want<'a> {
         index: usize,
     ) -> Option<Filter> {
         // Not in `suits`, whose result is cached for all services with the same constraints.
-        if self.hold.bars(&candidates.summary(index).node) {
+        if self.lacks_data(&candidates.summary(index).node) {
             return Some(Filter::Restore);
         }
         if !self.is_in_stage(&candidates.summary(index).node) {
@@ -229,6 +232,10 @@ impl<'a> Want<'a> {
             && self.is_allowed(node)
             && self.constraints.iter().all(|one| one.holds(node))
             && self.missing(node).next().is_none()
+    }
+
+    fn lacks_data(&self, node: &Node) -> bool {
+        self.hold.bars(node) || self.outdated.contains(&node.id)
     }
 
     fn is_in_stage(&self, node: &Node) -> bool {

@@ -22,7 +22,7 @@
 //! | `schedule`, `standing` | When a job runs, and which nodes start its runs themselves |
 //! | `replicated`, `global`, `job`, `backlog` | Which slots exist and run, and how many tasks may wait for a node |
 //! | `nodes`, `disconnect`, `drain` | What happens to the tasks of a changed node, and which stay on one that is down or drained |
-//! | `moves` | Where the volumes of a drained node go, and when a move ends |
+//! | `moves` | Which copy of a volume is current, where it goes, and when a move ends |
 //! | `restart`, `backoff`, `query::depends_on` | Which tasks are replaced, after what delay, and when a held task starts |
 //! | `query::migration` | Whether a migration has completed or failed. `query::depends_on` holds the update until then, and `admit::migration` starts the runs. |
 //! | `withdrawal`, `forecast` | When a global service leaves the nodes that an update excludes, and what a new placement will do |
@@ -164,7 +164,7 @@ pub fn decide_with(
     let mut services = pass.services();
     let nodes = pass.nodes();
     pass.level(&nodes);
-    pass.volumes(&services);
+    pass.volumes(&services, !(nodes.is_empty() && dirty.records.is_empty()));
     pass.slots();
     if dirty.has_calendar(view) {
         pass.step(|view, now, _| schedule::rewind(view, now));
@@ -185,6 +185,7 @@ pub fn decide_with(
     pass.step(|view, _, _| crate::write::undone::clean_up(view));
     pass.step(|view, _, _| crate::query::orphans::clean_up(view));
     pass.step(refresh::reconcile);
+    pass.volumes_of_new_tasks();
     pass.step(|view, _, _| place::end(view));
     // After all steps that start or stop tasks, so that a node learns of both together.
     pass.step(|view, now, _| triggers::reconcile(view, now));
@@ -209,6 +210,7 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         nodes::wake_at(view),
         drain::wake_at(view),
         moves::wake_at(view),
+        volumes::reboots::wake_at(view),
         refresh::wake_at(view),
         scale_to_zero::wake_at(view),
         autoscale::wake_at(view),

@@ -2,45 +2,66 @@
 //!
 //! | situation | change |
 //! |---|---|
-//! | a drained node that is not down has the home of a service's slot | a move without a destination |
-//! | ... and a node accepts its tasks, and has no other data of those names | that is the destination |
-//! | ... and the drain ends before that | the move is withdrawn |
-//! | the destination is down, paused, drained or removed | a drain chooses again; a requested move fails |
+//! | a move is [called for](crate::write::volumes::moves::group) | it is recorded, without a destination; its tasks keep running |
+//! | ... and a node accepts its tasks, and has no other data of those names in use | that is the destination |
+//! | ... and it is no longer called for before that | the move is withdrawn |
+//! | the destination is down, paused, drained or removed | the leader chooses again; a requested move fails |
+//! | a node of a return is unavailable | the return is withdrawn |
 //! | the source is down | nothing: the tasks wait |
 //! | the source is removed | the move is withdrawn |
-//! | the volumes are copied | the homes switch |
-//! | a slot uses an old copy, or neither it nor its successor exists | it no longer counts as old |
+//! | the volumes are copied | the records switch |
 
 use std::collections::BTreeSet;
 
+use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{Availability, Id, Node, Service, Task, Time};
 
 use super::Pass;
 use super::candidate::Candidates;
 use super::filter::Want;
-use crate::query::moves::{active, copy_key};
+use crate::query::moves::{active, hostname};
 use crate::query::nodes::is_ready;
 use crate::query::stop::{self, is_restoring};
-use crate::state::{Change, NodeVolumes, OldVolume, Phase, View, VolumeHome, VolumeMove};
+use crate::query::volumes::{SlotState, released};
+use crate::query::{binds, devices};
+use crate::state::{Change, Phase, View, VolumeMove};
 use crate::write::tenancy::tasks::evict;
 use crate::write::volumes;
-use crate::write::volumes::moves::group::{User, of_drains};
-use crate::write::volumes::moves::is_supported;
+use crate::write::volumes::moves::group::{Occupant, User, planned};
+use crate::write::volumes::moves::{can_check, is_supported};
 
 /// A move that ends may call for another, which must hold its tasks before this pass places them.
 const ROUNDS_MAX: usize = 4;
+/// The nodes for which a message says why they are no destination.
+const REASONS_MAX: usize = 3;
 
 impl Pass<'_> {
     /// Records where the dirty slots have their volumes, before their tasks are reaped.
-    pub(super) fn volumes(&mut self, services: &BTreeSet<Id<Service>>) {
-        let homes = volumes::home::reconcile(&self.draft.view(), &self.dirty.slots);
-        self.step(|_, _, _| homes);
+    /// `has_news` says whether a node or a record has changed.
+    pub(super) fn volumes(&mut self, services: &BTreeSet<Id<Service>>, has_news: bool) {
+        self.step(|view, _, _| released::migrate(view));
         let warnings = volumes::restored::reconcile(&self.draft.view(), &self.dirty.slots);
         self.step(|_, _, _| warnings);
+        let homes = volumes::home::reconcile(&self.draft.view(), &self.dirty.slots);
+        self.step(|_, _, _| homes);
+        if has_news {
+            self.step(|view, _, _| volumes::home::follow_rejoins(view));
+        }
         self.step(|view, _, _| match services.iter().any(|id| view.service(*id).is_none()) {
             true => volumes::home::prune(view),
             false => Vec::new(),
         });
+        self.step(|view, now, _| volumes::reboots::clean_up(view, now));
+        self.moves();
+    }
+
+    /// Lets the tasks that this pass has created take their volumes along.
+    pub(super) fn volumes_of_new_tasks(&mut self) {
+        let view = self.draft.view();
+        let slots = BTreeSet::from_iter(view.unplaced().map(|task| (task.service, task.slot)));
+        let homes = volumes::home::reconcile(&view, &(&slots & &self.dirty.slots));
+        drop(view);
+        self.step(|_, _, _| homes);
         self.moves();
     }
 
@@ -48,9 +69,9 @@ impl Pass<'_> {
     fn moves(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let before = self.draft.moves();
-            let drains = of_drains(&self.draft.view());
-            for drain in drains {
-                self.step(|view, _, _| drain.begin(view));
+            let new = planned(&self.draft.view());
+            for one in new {
+                self.step(|view, _, _| one.begin(view));
             }
             let keys = Vec::from_iter(self.draft.view().all::<VolumeMove>().map(|it| it.1.key()));
             for key in keys {
@@ -58,7 +79,6 @@ impl Pass<'_> {
                     view.get(&key).map_or_else(Vec::new, |it| advance(view, it, now))
                 });
             }
-            self.step(|view, _, _| clean_up(view));
             if self.draft.moves() == before {
                 return;
             }
@@ -67,24 +87,41 @@ impl Pass<'_> {
     }
 }
 
-/// When a drain tries its failed destinations again.
+/// When the leader tries its failed destinations again.
 pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let retries = active(view).filter(|it| it.to.is_none()).filter_map(|it| it.retry_at);
     retries.min().map(|at| (at, "the move of a volume is tried again"))
 }
 
-/// The first of these slots that `node` does not accept beside the others, with the reason.
-pub(crate) fn obstacle(view: &View, users: &[User<'_>], node: Id<Node>) -> Option<String> {
+/// Whether `node` cannot run a waiting task whatever its load, while another could with its volumes.
+pub(crate) fn must_change_node(view: &View, task: &Task, node: Id<Node>) -> bool {
+    let (Some(spec), Some(node)) = (view.spec_of(task), view.node(node)) else { return false };
+    let want = Want::new(view, spec, task, &task.ports);
+    let suits = |it: &Node| want.suits(it) && devices::missing(it, want.devices).is_none();
+    let is_excluded = !want.constraints.iter().all(|it| it.holds(node));
+    view.level() >= VOLUME_RECORDS_LEVEL
+        && (is_excluded || (is_ready(node) && !suits(node)))
+        && view.nodes().any(|it| suits(it) && is_supported(view, it.id))
+}
+
+/// The first slot of a move that `node` does not accept beside the others, with the reason. Slots
+/// without a task count only if the move has no others.
+pub(crate) fn obstacle(view: &View, moving: &VolumeMove, node: Id<Node>) -> Option<String> {
     let mut candidates = Candidates::new(view);
     let at = candidates.find(node)?;
     if !is_ready(&candidates.summary(at).node) {
         return Some("tasks: it is not ready and active".to_owned());
     }
-    let mut seen = BTreeSet::new();
-    for User { service, slot, .. } in users {
+    let (users, mut seen) = (moving.users(view), BTreeSet::new());
+    let state = users.iter().map(|it| it.state).fold(SlotState::Resting, Ord::max);
+    for User { service, slot, home, mounts, .. } in users.iter().filter(|it| it.state == state) {
         let name = &service.spec.name;
         if is_restoring(view, service) {
             return Some(format!("{name}: its stack is being restored"));
+        }
+        let elsewhere = home.as_ref().filter(|it| ![moving.from, node].contains(&it.node));
+        if let Some(home) = elsewhere.filter(|_| !moving.returning.contains(&mounts.key())) {
+            return Some(format!("{name}: its other volumes are on {}", home.hostname));
         }
         let wanted = view.tasks_in(service.id, *slot).filter(|task| task.is_wanted());
         let wanted = wanted.max_by_key(|task| task.meta.created_at);
@@ -103,6 +140,10 @@ pub(crate) fn obstacle(view: &View, users: &[User<'_>], node: Id<Node>) -> Optio
             let reason = want.explain(filter, &[&candidates.summary(at).node]);
             return Some(format!("{name}: {reason}"));
         }
+        let refused = binds::refused(view, task, &candidates.summary(at).node);
+        if let Some(source) = refused.filter(|_| node != moving.from) {
+            return Some(format!("{name}: its --allow-bind lacks {source}"));
+        }
         if wanted.is_some() {
             candidates.take(at, &want);
         }
@@ -110,67 +151,99 @@ pub(crate) fn obstacle(view: &View, users: &[User<'_>], node: Id<Node>) -> Optio
     None
 }
 
+/// The best node for a move apart from those that have `failed`, or else why the first few are none.
+pub(crate) fn destination(
+    view: &View,
+    moving: &VolumeMove,
+    failed: &BTreeSet<Id<Node>>,
+) -> Result<Id<Node>, String> {
+    let others = view.nodes().filter(|node| is_ready(node) && node.id != moving.from);
+    let mut nodes = Vec::from_iter(others.map(|node| {
+        let occupants = moving.volumes.iter().map(|it| moving.occupant(view, it, node.id));
+        let arriving = active(view).filter(|it| it.to == Some(node.id)).count();
+        let load = (!node.conditions().is_empty(), arriving, view.load(node.id).tasks);
+        (occupants.max().unwrap_or(Occupant::Nothing), load, node.id)
+    }));
+    nodes.sort_unstable();
+    let mut reasons = Vec::new();
+    for (occupant, _, node) in nodes {
+        let gives_way = match occupant {
+            Occupant::Nothing => true,
+            Occupant::Leftover => view.level() >= VOLUME_RECORDS_LEVEL,
+            Occupant::Unused => can_check(view, node),
+            Occupant::Used => false,
+        };
+        let next = VolumeMove { to: Some(node), ..moving.clone() };
+        let mut others = active(view).filter(|it| it.key() != moving.key());
+        let reason = match obstacle(view, moving, node) {
+            Some(reason) => format!("cannot run {reason}"),
+            None if !is_supported(view, node) => "needs an upgrade".to_owned(),
+            None if !gives_way => "has other data of that name".to_owned(),
+            None if failed.contains(&node) => "has failed the last attempt".to_owned(),
+            None if others.any(|it| it.conflicts_with(&next)) => "is in another move".to_owned(),
+            None => return Ok(node),
+        };
+        reasons.push(format!("{} {reason}", hostname(view, node)));
+    }
+    reasons.truncate(REASONS_MAX);
+    Err(if reasons.is_empty() { "no other node is active".to_owned() } else { reasons.join("; ") })
+}
+
+/// Why a move has no destination, and what the operator can do. `None` if it has one.
+pub(crate) fn impasse(view: &View, moving: &VolumeMove) -> Option<String> {
+    let reasons =
+        destination(view, moving, &moving.failed_on).err().filter(|_| moving.to.is_none())?;
+    let (name, from) = (moving.volumes.first()?, hostname(view, moving.from));
+    let undo = if moving.is_drained(view) { "end the drain" } else { "undo the change" };
+    Some(format!(
+        "no node can take volume {} from {from} ({reasons}); a task that runs there stays. Add a \
+         node that suits, displace other data with `skep volume move --replace {name} NODE`, scale \
+         the service to 0, or {undo}",
+        moving.names()
+    ))
+}
+
 fn advance(view: &View, moving: &VolumeMove, now: Time) -> Vec<Change> {
     let is_active = |node: &Node| node.spec.availability == Availability::Active;
+    let is_unavailable = |node| view.is_lost(node) || !view.node(node).is_some_and(is_active);
     match (moving.phase, moving.to) {
         (Phase::Copied, Some(to)) => moving.switch(view, to),
         (Phase::Failed, _) => {
-            let is_gone = !moving.volumes.iter().any(|name| holds(view, moving.from, name));
+            let is_gone = !moving.volumes.iter().any(|name| view.holds_volume(name, moving.from));
             Vec::from_iter(view.remove_record::<VolumeMove>(&moving.key()).filter(|_| is_gone))
         }
         _ if view.node(moving.from).is_none() => moving.withdraw(view),
         (_, None) => choose(view, moving, now),
-        (_, Some(to)) if view.is_lost(to) || !view.node(to).is_some_and(is_active) => {
+        _ if moving.is_return => {
+            let mut others = active(view).filter(|it| it.to.is_some() && *it != moving);
+            let is_void = is_unavailable(moving.from)
+                || moving.interim(view).iter().any(|it| view.is_lost(it.1))
+                || moving.volumes.iter().any(|it| !view.holds_volume(it, moving.from))
+                || others.any(|it| it.conflicts_with(moving));
+            if is_void { moving.withdraw(view) } else { Vec::new() }
+        }
+        (_, Some(to)) if is_unavailable(to) => {
             moving.fail(view, "the destination became unavailable")
+        }
+        (Phase::Draining, _) if moving.awaits_check && !moving.is_needed(view) => {
+            moving.withdraw(view)
         }
         _ => Vec::new(),
     }
 }
 
-/// Finds a drain's destination.
+/// Finds the destination of a move that the leader has begun.
 fn choose(view: &View, waiting: &VolumeMove, now: Time) -> Vec<Change> {
     // Services and volumes may have come and gone while it waited.
-    let used = waiting.homes(view).into_iter().flat_map(|(_, home)| home.volumes.clone());
-    let group = VolumeMove::of(view, used.collect(), waiting.from, BTreeSet::new());
-    if group.volumes != waiting.volumes || !waiting.is_drained(view) {
+    let used = waiting.volumes.iter().filter(|name| view.volume(name, waiting.from).is_some());
+    let group = VolumeMove::of(view, used.cloned().collect(), waiting.from, BTreeSet::new());
+    if group.volumes != waiting.volumes || !waiting.is_needed(view) {
         return waiting.withdraw(view);
     }
     if waiting.retry_at.is_some_and(|at| at <= now) {
         let next = VolumeMove { failed_on: BTreeSet::new(), retry_at: None, ..waiting.clone() };
         return vec![next.put(view)];
     }
-    let mut nodes = Vec::from_iter(view.nodes().filter(|node| {
-        is_ready(node) && is_supported(view, node.id) && !waiting.failed_on.contains(&node.id)
-    }));
-    nodes.sort_by_cached_key(|node| {
-        let arriving = active(view).filter(|it| it.to == Some(node.id)).count();
-        (!node.conditions().is_empty(), arriving, view.load(node.id).tasks)
-    });
-    let users = waiting.users(view);
-    let to = nodes.into_iter().map(|node| node.id).find(|node| {
-        !active(view).any(|it| it.touches(&waiting.volumes, *node))
-            && waiting.conflict_on(view, *node).is_none()
-            && obstacle(view, &users, *node).is_none()
-    });
+    let to = destination(view, waiting, &waiting.failed_on).ok();
     to.map_or_else(Vec::new, |_| VolumeMove { to, ..waiting.clone() }.begin(view))
-}
-
-fn clean_up(view: &View) -> Vec<Change> {
-    if view.old_volumes().next().is_none() {
-        return Vec::new();
-    }
-    let homes = view.all::<VolumeHome>().map(|(_, home)| home);
-    let used = homes.flat_map(|home| home.volumes.iter().map(|name| (name.as_str(), home.node)));
-    let used = BTreeSet::from_iter(used);
-    let void = view.old_volumes().filter(|&(name, node, successor)| {
-        let exists = |node| holds(view, node, name) || used.contains(&(name, node));
-        (used.contains(&(name, node)) || !(exists(node) || exists(successor)))
-            && !active(view).any(|it| it.touches(&[name.to_owned()].into(), node))
-    });
-    void.filter_map(|(name, node, _)| view.remove_record::<OldVolume>(&copy_key(name, node)))
-        .collect()
-}
-
-fn holds(view: &View, node: Id<Node>, name: &str) -> bool {
-    view.get::<NodeVolumes>(&node.to_string()).is_some_and(|it| it.volumes.contains_key(name))
 }

@@ -215,23 +215,37 @@ impl<'a> Pass<'a, '_> {
     fn place(&mut self, mut tasks: Vec<Waiting<'a>>) -> Vec<Waiting<'a>> {
         let Some(mut want) = self.begin(&tasks) else { return Vec::new() };
         if has_volumes(want.spec) {
-            tasks = tasks.into_iter().filter_map(|one| self.follow_volumes(one, &want)).collect();
+            tasks =
+                tasks.into_iter().filter_map(|one| self.follow_volumes(one, &mut want)).collect();
         }
-        let left = self.distribute(tasks, &want);
+        self.spread(tasks, &mut want)
+    }
+
+    /// Distributes tasks, if necessary also to the nodes that are the last resort.
+    fn spread(&mut self, tasks: Vec<Waiting<'a>>, want: &mut Want<'a>) -> Vec<Waiting<'a>> {
+        let left = self.distribute(tasks, want);
         if left.is_empty()
             || !self.candidates.summaries().iter().any(|summary| want.is_last_resort(summary))
         {
             return left;
         }
         want.avoids_conditions = false;
-        self.distribute(left, &want)
+        let left = self.distribute(left, want);
+        want.avoids_conditions = true;
+        left
     }
 
     /// Places a task with its volumes, or has it wait for them. Returns a task that may go anywhere.
-    fn follow_volumes(&mut self, waiting: Waiting<'a>, want: &Want<'a>) -> Option<Waiting<'a>> {
+    fn follow_volumes(&mut self, waiting: Waiting<'a>, want: &mut Want<'a>) -> Option<Waiting<'a>> {
         match self.affinity.pin(self.candidates, want, waiting.task) {
             Pin::Node(at) => self.assign(waiting, at, want, ASSIGNED),
             Pin::Wait(reason) => self.wait(waiting, reason),
+            Pin::Avoid(nodes, reason) => {
+                want.outdated = nodes;
+                let left = self.spread(vec![waiting], want).pop();
+                want.outdated.clear();
+                left.into_iter().for_each(|waiting| self.wait(waiting, reason.clone()));
+            }
             Pin::Free => return Some(waiting),
         }
         None

@@ -5,7 +5,7 @@
 //!
 //! | situation | change |
 //! |---|---|
-//! | a wanted task ended, or its node is gone, down or drained | it is told to stop, unless it stays ([`super::disconnect`]) or hands over ([`super::drain`]) |
+//! | a wanted task ended, or its node is gone, down or drained | it is told to stop, unless it stays ([`super::disconnect`]), hands over ([`super::drain`]) or its volumes cannot move yet |
 //! | ... and the policy allows a replacement | a new task in the slot, to start after the delay ([`super::backoff`]) |
 //! | ... and it ended while its own start was still held | nothing until its start time: no tight loop |
 //! | ... and another wanted task of the slot is as new, or up to date | nothing more: the slot has its task |
@@ -209,6 +209,7 @@ fn is_lost(view: &View, task: &Task, now: Time) -> bool {
     task.home().is_some_and(|node| !view.is_sound(node))
         && !crate::query::tasks::stays(view, task)
         && !drain::hands_over(view, task, now)
+        && !crate::query::moves::keeps(view, task)
 }
 
 fn is_drained(view: &View, node: Id<Node>) -> bool {

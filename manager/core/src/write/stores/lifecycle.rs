@@ -218,13 +218,19 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
     let copies = copies.filter(|copy| copy.state == CopyState::Unclaimed);
     let names = stores.map(|(name, _)| name).chain(copies.filter_map(StoreCopy::name));
     let stores = list(names.map(|name| name.display(view)).collect());
-    let moves = crate::write::volumes::moves::all(view);
+    let mut moves = crate::write::volumes::moves::all(view);
+    moves.retain(|it| it.is_active() && it.from == node && !view.is_lost(node));
     let held =
         view.volumes_on(node).into_keys().filter(|it| view.volume_moved_to(it, node).is_none());
-    let (moving, staying): (Vec<_>, _) = held.partition(|name| {
-        !view.is_lost(node)
-            && moves.iter().any(|it| it.is_active() && it.from == node && it.volumes.contains(name))
-    });
+    let (mut moving, staying): (Vec<_>, _) =
+        held.partition(|name| moves.iter().any(|it| it.volumes.contains(name)));
+    let mut impasses = Vec::new();
+    for one in &moves {
+        if let Some(impasse) = crate::write::decide::moves::impasse(view, one) {
+            moving.retain(|name| !one.volumes.contains(name));
+            impasses.push(impasse);
+        }
+    }
     let host = host_name(view, node);
     let is_up = view.node(node).is_some_and(|it| it.status.state == skep_api::NodeState::Ready);
     let stores = stores.map(|stores| {
@@ -239,8 +245,8 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
     });
     let moving = list(moving).map(|volumes| {
         format!(
-            "these volumes move with their tasks: {volumes}; the tasks stay stopped until another \
-             node has them or the drain ends, so keep {host} running and check `skep volume ls --all`"
+            "these volumes move with their tasks: {volumes}; the tasks are stopped during the copy, \
+             so keep {host} running and check `skep volume ls --all`"
         )
     });
     let volumes = list(staying).map(|volumes| {
@@ -254,6 +260,7 @@ pub fn sole_data_warnings(view: &View, node: Id<Node>) -> Vec<String> {
     stores
         .into_iter()
         .chain(replication::leaving_warning(view, node))
+        .chain(impasses)
         .chain(moving)
         .chain(volumes)
         .collect()

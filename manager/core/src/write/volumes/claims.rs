@@ -15,12 +15,14 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Error, ErrorKind, Result, Service, excerpt};
+use skep_api::{
+    Error, ErrorKind, Id, MountKind, Result, STACK_LABEL, Service, ServiceSpec, excerpt,
+};
 
 use crate::query::mounts::{may_be_equal, mounted_by};
-use crate::state::{Change, Key, Object, ScopedVolumes, View, VolumeHome};
+use crate::state::{Change, Key, Object, ScopedVolumes, View};
 
 struct Claim {
     volume: String,
@@ -103,6 +105,48 @@ fn admit_service(view: &View, scope: Option<&str>, service: &Service) -> Result<
     Ok(view.remove_record::<ScopedVolumes>(&key).filter(|_| may_share))
 }
 
+/// The volumes among those that `specs` mount which keep their data when `stack` is restored, each
+/// with the stack or the service that it is kept for.
+#[doc(hidden)]
+pub fn foreign_volumes(
+    view: &View,
+    stack: &str,
+    specs: &[ServiceSpec],
+) -> BTreeMap<String, String> {
+    let writes = |spec: &ServiceSpec, name: &str| {
+        let mut mounts = spec.task.component.mounts.iter().filter(|it| !it.read_only);
+        mounts.any(
+            |it| matches!(&it.kind, MountKind::Volume { source: Some(own), .. } if own == name),
+        )
+    };
+    let is_outside = |it: &&Service| it.spec.labels.get(STACK_LABEL).is_none_or(|it| it != stack);
+    let (claims, mut foreign) = (Claims::on(view, stack), BTreeMap::new());
+    let own = specs.iter().flat_map(|it| mounted_by(view, (Id::from_u128(0), stack), it));
+    for (name, is_declared) in BTreeSet::from_iter(own) {
+        let recorded = view.volumes_named(&name).iter().find_map(|it| it.stack.clone());
+        // A task of another stack may have been the first to mount the stack's own volume.
+        let owner = match is_declared && is_named_after(&name, stack) {
+            true => Some(claims.other_owner(&name).unwrap_or(stack).to_owned()),
+            false => recorded,
+        };
+        let is_written = specs.iter().any(|it| writes(it, &name));
+        let mut others = view.services().filter(is_outside).filter(|it| {
+            mounted(view, it).iter().any(|other| other.0 == name)
+                && (!is_written
+                    || writes(&it.spec, &name)
+                    || owner.as_ref() == Some(&it.meta.stack))
+        });
+        let rival = match (&owner, others.next()) {
+            (Some(owner), _) if owner == stack && is_written => None,
+            (_, Some(service)) => Some(format!("service {}", service.spec.name)),
+            (Some(owner), None) if owner != stack && !is_written => Some(format!("stack {owner}")),
+            _ => None,
+        };
+        foreign.extend(rival.map(|rival| (name, rival)));
+    }
+    foreign
+}
+
 impl<'a> Claims<'a> {
     pub(crate) fn on(view: &View, stack: &'a str) -> Self {
         let mut all = Vec::new();
@@ -118,13 +162,12 @@ impl<'a> Claims<'a> {
                 add(&name, held.stack.as_deref().unwrap_or_default(), true);
             }
         }
-        // A home outlives its node, which may join again.
-        for (_, home) in view.all::<VolumeHome>() {
-            if let Some(of) = &home.stack
-                && home.tenant.as_ref().is_none_or(exists)
+        // A record outlives its node, which may join again.
+        for volume in view.volumes().iter().filter(|it| !it.is_removed) {
+            if let Some(of) = volume.stack.as_ref().filter(|of| is_named_after(&volume.name, of))
+                && volume.tenant.as_ref().is_none_or(exists)
             {
-                let own = home.volumes.iter().filter(|name| is_named_after(name, of));
-                own.for_each(|name| add(name, of, false));
+                add(&volume.name, of, false);
             }
         }
         for service in view.services().filter(|service| !service.meta.stack.is_empty()) {

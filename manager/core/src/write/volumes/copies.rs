@@ -1,8 +1,8 @@
 //! Finds the nodes that have a volume of a given name.
 //!
-//! A copy is known from its node's report, from a slot's home, or from a task that is placed beside
+//! A copy is known from its node's report, from a volume's record, or from a task that is placed beside
 //! it. A copy that another slot of the same service uses is that slot's data, and is not offered.
-//! The old copy of a volume that has moved is offered only in place of a home.
+//! An earlier copy is listed only for a slot with a home, for its warnings.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{Id, Node, Slot};
 
 use crate::query::mounts::{Mounts, has_volumes, split_key};
-use crate::state::{HeldVolume, NodeVolumes, View, VolumeHome};
+use crate::state::{HeldVolume, NodeVolumes, View};
 
 /// The copies of all volumes during one pass of the scheduler. The index is built on first use,
 /// because most tasks return to their home.
@@ -52,7 +52,7 @@ impl<'a> Copies<'a> {
         for name in mounts.portable_names() {
             for (node, copy) in index.0.get(&name).into_iter().flatten() {
                 if copy.users.get(&service).is_none_or(|slots| slots.contains(&mounts.slot))
-                    && (has_home || view.volume_moved_to(&name, *node).is_none())
+                    && (has_home || view.earlier_copy(&name, *node).is_none())
                     && mounts.may_open(copy.volume.stack.as_deref(), copy.volume.tenant.as_deref())
                 {
                     found.entry(*node).or_default().push((name.clone(), copy));
@@ -84,18 +84,12 @@ impl<'a> Copies<'a> {
         copy.is_none_or(|copy| copy.users.is_empty())
     }
 
-    /// The nodes with a copy of one of these volumes of a slot, which no existing service uses.
-    pub(super) fn unused(
-        &mut self,
-        mounts: &Mounts<'_>,
-        names: &BTreeSet<String>,
-    ) -> Vec<Id<Node>> {
+    /// The nodes with a copy of this volume of a slot, which no existing service uses.
+    pub(super) fn unused(&mut self, mounts: &Mounts<'_>, name: &str) -> Vec<Id<Node>> {
         let (view, holders, index) = (self.view, self.holders(mounts), self.index());
-        let unused = holders.into_iter().filter(|holder| {
-            holder.volumes.intersection(names).any(|name| {
-                let mut users = index.0[name][&holder.node.id].users.keys();
-                users.all(|service| view.service_named(service).is_none())
-            })
+        let unused = holders.into_iter().filter(|it| it.volumes.contains(name)).filter(|holder| {
+            let mut users = index.0[name][&holder.node.id].users.keys();
+            users.all(|service| view.service_named(service).is_none())
         });
         unused.map(|holder| holder.node.id).collect()
     }
@@ -124,12 +118,10 @@ impl Index {
                 index.copy(name, node, volume);
             }
         }
-        for (key, home) in view.all::<VolumeHome>() {
-            let Some((service, slot)) = split_key(key) else { continue };
-            let volume = HeldVolume::owned_by((home.stack.clone(), home.tenant.clone()));
-            let node = home.holder(view);
-            for name in &home.volumes {
-                index.copy(name, node, &volume).add_user(service.to_owned(), slot);
+        for volume in view.volumes().iter().filter(|it| !it.is_removed) {
+            let copy = index.copy(&volume.name, volume.node, &volume.held());
+            for (service, slot) in volume.slots.keys().filter_map(|key| split_key(key)) {
+                copy.add_user(service.to_owned(), slot);
             }
         }
         for service in view.services().filter(|service| has_volumes(&service.spec)) {

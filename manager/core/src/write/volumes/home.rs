@@ -1,265 +1,207 @@
-//! The *home* of a slot: the node on which it last ran with its named volumes.
+//! Keeps the records of volumes up to date with the slots that use them.
 //!
 //! | situation | change |
 //! |---|---|
-//! | a task has run on another node than the recorded one, or with other volumes | the home is recorded |
-//! | the node reports that a volume was removed | the volume leaves the home |
-//! | an owner has more than [`DORMANT_MAX`] homes of removed services | the oldest are removed |
-//!
-//! The record is keyed by the service's name, so it outlives tasks and the service. A swarm that
-//! cannot store it yet derives the home from the task history alone.
+//! | a slot has run on a node | it uses that node's copy of each of its volumes |
+//! | ... and had used another copy | that one is `Left`. Its idle slots follow, unless a busy slot or a replica keeps it a volume of its own. |
+//! | ... for the first time, although an unused copy is elsewhere | that one is `Unknown` |
+//! | a task was sent away from its data, and has not been seen running | its copy is `Unknown` |
+//! | a slot without a home mounts a restored volume | it uses that |
+//! | a node has joined again under a new ID | its copies keep their roles |
+//! | services are removed | the oldest of their slots and records are removed |
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, Node, Service, Slot, Task, TaskState, Time};
+use skep_api::{Id, Node, Service, Slot, Task};
 
 use super::copies::Copies;
-use crate::query::mounts::{Mounts, has_volumes, key, split_key};
-use crate::state::{Change, View, VolumeHome};
+use super::edit::{Edit, is_void};
+use crate::query::mounts::{Mounts, has_volumes};
+use crate::query::stop::may_write;
+use crate::query::volumes::{SlotState, has_sibling, is_running, last_run, ran_at, slot_state};
+use crate::state::{Change, CopyCause, NodeVolumes, StoreSurvey, View, Volume};
 
-/// The earlier homes that a slot remembers. A slot rarely moves at all.
-const EARLIER_MAX: usize = 8;
-/// The homes of removed services that are kept for the administrator and for each tenant. Each
-/// `skep run` with a volume leaves one. Without a home, a slot still finds its volume by name.
-const DORMANT_MAX: usize = 1000;
+/// The slots of removed services that a record keeps. Each `skep run` with a volume leaves one.
+/// Without its entry, a slot still finds the volume by name.
+const DORMANT_SLOTS_MAX: usize = 100;
+/// The records of removed nodes that no service uses, for the administrator and for each tenant.
+const DORMANT_VOLUMES_MAX: usize = 1000;
 
-impl VolumeHome {
-    /// The other nodes on which the slot may have left data.
-    pub(crate) fn left_nodes(&self, view: &View) -> BTreeSet<Id<Node>> {
-        let left = self.earlier.iter().chain(&self.missed).map(|node| self.current_id(view, *node));
-        left.filter(|node| *node != self.holder(view)).collect()
-    }
-
-    /// The home after a move that ends with the data on `node`.
-    pub(super) fn bound_to(&self, view: &View, node: Id<Node>) -> Self {
-        let since_ns = view.time().as_nanos();
-        let mut home = Self { node, since_ns, is_binding: true, ..self.clone() };
-        home.missed.extend(home.earlier.drain(..));
-        if let Some(node) = view.node(node) {
-            home.hostname.clone_from(&node.description.hostname);
-        }
-        home
-    }
-}
-
-impl Mounts<'_> {
-    /// The home of those of the slot's volumes that it has used before, under its node's current ID.
-    pub(crate) fn home(&self) -> Option<VolumeHome> {
-        if self.slot.node().is_some() {
-            return None;
-        }
-        let mut home = latest(self.view, (self.service, self.slot), &self.key())?;
-        let mounted = self.names_on(home.node, &home.hostname);
-        home.volumes.retain(|name| mounted.contains(name));
-        if home.volumes.is_empty() || !self.may_open(home.stack.as_deref(), home.tenant.as_deref())
-        {
-            return None;
-        }
-        home.node = home.holder(self.view);
-        if let Some(node) = self.view.node(home.node) {
-            home.hostname.clone_from(&node.description.hostname);
-        }
-        Some(home)
-    }
-}
-
-/// Records the homes of these slots.
+/// Applies the first five rows of the module's table to these slots.
 pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> Vec<Change> {
-    let (mut changes, mut copies) = (Vec::new(), Copies::new(view));
+    let (mut edit, mut copies) = (Edit::new(view), Copies::new(view));
     // A command only visits the volumes of its service.
-    let has_home = |it: &&Service| has_volumes(&it.spec) && !crate::is_command_job(&it.spec);
-    let mut current: Option<(Id<Service>, Option<&Service>)> = None;
+    let has_home = |id: Id<Service>| {
+        view.service(id).is_some_and(|it| !crate::is_command_job(&it.spec))
+            && view.specs_of(id).any(|spec| has_volumes(spec))
+    };
+    let mut current = None;
     for &(id, slot) in slots.iter().filter(|(_, slot)| slot.node().is_none()) {
         if current.is_none_or(|(known, _)| known != id) {
-            current = Some((id, view.service(id).filter(has_home)));
+            current = Some((id, has_home(id)));
         }
-        let Some((_, Some(service))) = current else { continue };
-        let key = key(&service.spec.name, slot);
-        let home = latest(view, (id, slot), &key).filter(|home| view.get(&key) != Some(home));
-        let Some(mut home) = home else { continue };
-        let warned = view.newest_in(id, slot).filter(|task| view.volume_warning(task.id).is_some());
-        if let Some(mounts) = warned.and_then(|task| Mounts::of(view, task)) {
-            let before = view.get::<VolumeHome>(&key).map(|it| it.volumes.clone());
-            let added = &home.volumes - &before.unwrap_or_default();
-            home.missed.extend(copies.unused(&mounts, &added).into_iter().take(EARLIER_MAX));
+        if current != Some((id, true)) {
+            continue;
         }
-        changes.push(view.put_record(&key, "", &home));
+        if let Some(task) = last_run(view, id, slot) {
+            record_run(&mut edit, &mut copies, task);
+        }
+        if let Some(task) = view.newest_in(id, slot).filter(|it| ran_at(it).is_none()) {
+            record_start(&mut edit, task);
+        }
     }
-    changes.retain(|change| view.can_store(change));
-    changes
+    edit.changes()
 }
 
-/// Removes the oldest homes of removed services, and those of removed tenants.
+fn record_run(edit: &mut Edit<'_>, copies: &mut Copies<'_>, task: &Task) -> Option<()> {
+    let view = edit.view;
+    let (mounts, node, at) = (Mounts::of(view, task)?, task.node?, ran_at(task)?.as_nanos());
+    let (key, records) = (mounts.key(), mounts.records());
+    let latest = records.iter().max_by_key(|it| it.since_ns(&key));
+    let known_ns = latest.map_or(0, |it| it.since_ns(&key));
+    let is_news = at > known_ns || is_running(view, task);
+    let own = records.iter().find(|it| it.node == node).map(|it| it.hostname.clone());
+    let hostname = view.node(node).map(|it| it.description.hostname.clone()).or(own);
+    for name in mounts.names_on(node, &hostname.unwrap_or_else(|| node.short())) {
+        let used = Vec::from_iter(records.iter().filter(|it| it.name == name));
+        let is_due = match used[..] {
+            [one] if one.node == node => is_news && (one.is_removed || one.binds(&key)),
+            // The leader was lost between the two writes of a change.
+            [_, _, ..] => is_news || latest.is_some_and(|it| it.node == node),
+            _ => is_news,
+        };
+        if is_due {
+            follow(edit, &mounts, (&name, node), at.max(known_ns + 1));
+        }
+        let is_restored = StoreSurvey::restored_at_ns(view).is_some_and(|it| known_ns <= it);
+        if ((is_due && used.is_empty()) || is_restored) && view.volume_warning(task.id).is_some() {
+            for other in copies.unused(&mounts, &name).into_iter().filter(|it| *it != node) {
+                suspect(edit, (&name, &key), other);
+            }
+        }
+    }
+    Some(())
+}
+
+/// Makes the copy of `name` on `node` the one that a slot uses.
+fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node>), since: u64) {
+    let (view, key) = (edit.view, mounts.key());
+    let is_replica = has_sibling(view, &key, edit.named(name).iter());
+    let mut volume = edit.take_or_new(name, node);
+    if !mounts.may_use(&volume) {
+        volume = Volume::new(view, name, node);
+    }
+    if volume.slots.is_empty() && volume.stack.is_none() && volume.tenant.is_none() {
+        (volume.stack, volume.tenant) = mounts.owner();
+    }
+    let is_own = |it: &mut Volume| it.slots.contains_key(&key) && mounts.may_use(it);
+    for mut left in Vec::from_iter(edit.named(name).extract_if(.., is_own)) {
+        left.slots.remove(&key);
+        let (from, is_removed) = (left.node, left.is_removed);
+        let is_shared = left.slots.keys().any(|it| slot_state(view, it) == SlotState::Busy);
+        let mut earlier = left.earlier.iter_mut().filter(|it| it.node == node);
+        let is_back = earlier.any(|it| it.slots.remove(&key));
+        if is_removed || !(is_shared || is_replica) {
+            let cause = if is_removed { CopyCause::Replaced } else { CopyCause::Left };
+            volume.absorb(left, cause, view.time().as_nanos());
+        } else {
+            left.earlier.retain(|it| it.node != node || !it.slots.is_empty());
+            edit.put(left);
+        }
+        if !(is_removed || (is_back && is_shared)) {
+            volume.note(from, CopyCause::Left).slots.insert(key.clone());
+        }
+    }
+    for other in edit.named(name) {
+        other.earlier.retain(|it| it.node != node || it.is_missed());
+    }
+    let since = since.max(volume.bound_ns.map_or(0, |it| it + 1));
+    volume.slots.insert(key, since);
+    edit.put(volume);
+}
+
+/// Applies the rows for a task that has not run yet.
+fn record_start(edit: &mut Edit<'_>, task: &Task) -> Option<()> {
+    let view = edit.view;
+    let mounts = Mounts::of(view, task).filter(|_| view.can_store_kind::<Volume>())?;
+    let (key, volumes) = (mounts.key(), mounts.volumes());
+    for name in mounts.portable_names() {
+        let used = volumes.iter().find(|it| it.name == name);
+        match (used, task.node) {
+            // It may write without ever reporting that it ran.
+            (Some(used), Some(node)) if used.node != node && may_write(task) => {
+                if view.volume(&name, node).is_none() {
+                    suspect(edit, (&name, &key), node);
+                }
+            }
+            (None, None) if task.is_wanted() => {
+                let is_restored = |it: &Volume| {
+                    it.bound_ns.is_some()
+                        && !it.is_removed
+                        && mounts.may_use(it)
+                        && it.slots.keys().all(|it| slot_state(view, it) == SlotState::Gone)
+                        && it.slots.keys().all(|key| it.binds(key))
+                };
+                if view.volumes_named(&name).iter().any(|it| is_restored(it)) {
+                    let restored = edit.named(&name).iter_mut().find(|it| is_restored(it));
+                    restored?.slots.insert(key.clone(), 0);
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(())
+}
+
+/// Notes that the copy on `node` may have data that the slot's volume lacks, unless more is known.
+pub(super) fn suspect(edit: &mut Edit<'_>, (name, key): (&str, &str), node: Id<Node>) {
+    let used = edit.named(name).iter_mut().filter(|it| it.slots.contains_key(key));
+    for volume in used.filter(|it| it.node != node) {
+        if volume.copy_on(node).is_none_or(|it| it.is_removed || it.cause == CopyCause::Blank) {
+            volume.note(node, CopyCause::Unknown).slots.insert(key.to_owned());
+        }
+    }
+}
+
+/// Hands the copies of nodes that have joined again to their new IDs.
+pub(crate) fn follow_rejoins(view: &View) -> Vec<Change> {
+    let mut edit = Edit::new(view);
+    for (id, reported) in view.all::<NodeVolumes>().filter(|it| !it.1.former_ids.is_empty()) {
+        let Ok(node) = id.parse() else { continue };
+        for former in reported.former_ids.iter().filter(|it| view.is_lost(**it) && **it != node) {
+            reported.volumes.keys().for_each(|name| edit.follow_node(name, *former, node));
+        }
+    }
+    edit.changes()
+}
+
+/// Applies the last row.
 pub(crate) fn prune(view: &View) -> Vec<Change> {
-    let mut dormant = BTreeMap::<_, Vec<_>>::new();
-    for (key, home) in view.all::<VolumeHome>() {
-        if split_key(key).is_none_or(|(service, _)| view.service_named(service).is_none()) {
-            dormant.entry(home.tenant.as_deref()).or_default().push((home.since_ns, key));
+    let (mut edit, mut dormant) = (Edit::new(view), BTreeMap::<_, Vec<_>>::new());
+    let all = view.volumes();
+    for volume in &all {
+        let gone = volume.slots.iter().filter(|it| slot_state(view, it.0) == SlotState::Gone);
+        let mut gone = Vec::from_iter(gone.map(|(key, since)| (*since, key)));
+        gone.sort_unstable();
+        if is_void(view, volume) {
+            edit.take(&volume.name, volume.node);
+        } else if view.node(volume.node).is_none() && gone.len() == volume.slots.len() {
+            let since = gone.last().map(|it| it.0);
+            dormant.entry(&volume.tenant).or_default().push((since, &volume.name, volume.node));
+        } else if gone.len() > DORMANT_SLOTS_MAX {
+            let mut kept = Volume::clone(volume);
+            for (_, key) in &gone[..gone.len() - DORMANT_SLOTS_MAX] {
+                kept.slots.remove(*key);
+            }
+            edit.take(&volume.name, volume.node);
+            edit.put(kept);
         }
     }
-    let mut changes = Vec::new();
-    for (owner, mut homes) in dormant {
-        let exists = owner.is_none_or(|id| view.tenants().any(|tenant| tenant.id == id));
-        homes.sort_unstable();
-        homes.truncate(homes.len().saturating_sub(if exists { DORMANT_MAX } else { 0 }));
-        changes.extend(homes.iter().filter_map(|(_, key)| view.remove_record::<VolumeHome>(key)));
-    }
-    changes
-}
-
-/// Declares that the copy of `volume` that `from` had is now on `to`. A home follows once none of
-/// its volumes `is_pending`.
-pub(crate) fn follow_copy(
-    view: &View,
-    volume: &str,
-    (from, to): (Id<Node>, Id<Node>),
-    is_pending: impl Fn(&String) -> bool,
-) -> Vec<Change> {
-    let homes = view.all::<VolumeHome>().filter(|(_, home)| home.volumes.contains(volume));
-    let changed = homes.filter_map(|(key, old)| {
-        let mut home = old.clone();
-        home.earlier.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
-        if home.missed.remove(&from) {
-            home.missed.insert(to);
+    for mut volumes in dormant.into_values() {
+        volumes.sort_unstable();
+        for (_, name, node) in &volumes[..volumes.len().saturating_sub(DORMANT_VOLUMES_MAX)] {
+            edit.take(name, *node);
         }
-        if home.node == from && !home.volumes.iter().any(&is_pending) {
-            home.node = to;
-            home.since_ns = view.time().as_nanos();
-        }
-        (home != *old).then(|| view.put_record(key, "", &home))
-    });
-    changed.collect()
-}
-
-/// Takes the `removed` volumes out of the homes on `node`, and of those that left it.
-pub(crate) fn forget(view: &View, node: Id<Node>, removed: &BTreeSet<&String>) -> Vec<Change> {
-    // Its task may already have created the volume again.
-    let is_in_use = |key: &str| {
-        view.node(node).is_some()
-            && split_key(key).is_some_and(|(service, slot)| {
-                view.service_named(service).is_some_and(|service| {
-                    view.tasks_in(service.id, slot).any(|t| t.is_active() && t.node == Some(node))
-                })
-            })
-    };
-    let homes = view.all::<VolumeHome>().filter(|(key, home)| {
-        home.volumes.iter().any(|name| removed.contains(name))
-            && home.holder(view) == node
-            && !is_in_use(key)
-    });
-    let emptied = homes.map(|(key, home)| {
-        let mut home = VolumeHome { since_ns: view.time().as_nanos(), ..home.clone() };
-        home.volumes.retain(|name| !removed.contains(name));
-        view.put_record(key, "", &home)
-    });
-    let mut kept = view.volumes_on(node);
-    kept.retain(|name, _| !removed.contains(name));
-    let left = view.all::<VolumeHome>().filter(|(_, home)| {
-        home.left_nodes(view).contains(&node)
-            && !home.volumes.iter().any(|it| kept.contains_key(it))
-    });
-    let settled = left.map(|(key, old)| {
-        let (mut home, is_other) = (old.clone(), |it: &Id<Node>| old.current_id(view, *it) != node);
-        home.earlier.retain(is_other);
-        home.missed.retain(is_other);
-        view.put_record(key, "", &home)
-    });
-    emptied.chain(settled).collect()
-}
-
-/// When a task began to run. A short job may complete before it is seen running.
-pub(super) fn ran_at(task: &Task) -> Option<Time> {
-    let completed = (task.status.state == TaskState::Complete).then_some(task.status.at);
-    task.status.started_at.or(completed)
-}
-
-/// The recorded home, unless the slot's latest run shows another.
-fn latest(view: &View, (service, slot): (Id<Service>, Slot), key: &str) -> Option<VolumeHome> {
-    let stored = view.get::<VolumeHome>(key);
-    // A node that returns may report the start of a replaced task after that of its successor.
-    let is_superseded = |task: &Task| {
-        let follows = |it: &Task| it.meta.created_at > task.meta.created_at && ran_at(it).is_some();
-        stored.is_some() && !task.is_wanted() && view.tasks_in(service, slot).any(follows)
-    };
-    let ran = view.tasks_in(service, slot).filter(|task| {
-        ran_at(task).is_some_and(|at| stored.is_none_or(|home| at.as_nanos() > home.since_ns))
-            && view.spec_of(task).is_some_and(|spec| has_volumes(spec))
-            && !is_superseded(task)
-    });
-    let newest = ran.max_by_key(|task| (task.meta.created_at, task.id));
-    newest.and_then(|task| after_run(view, task, stored)).or_else(|| stored.cloned())
-}
-
-/// The home after `task` ran, if that differs from `stored`.
-fn after_run(view: &View, task: &Task, stored: Option<&VolumeHome>) -> Option<VolumeHome> {
-    let mounts = Mounts::of(view, task)?;
-    let node = task.node?;
-    let hostname = match view.node(node) {
-        Some(node) => node.description.hostname.clone(),
-        None if stored.is_some_and(|home| home.node == node) => return None,
-        None => node.short(),
-    };
-    let volumes = mounts.names_on(node, &hostname);
-    let (stack, tenant) = mounts.owner();
-    let is_same = |home: &VolumeHome| {
-        (home.node, &home.volumes, &home.tenant) == (node, &volumes, &tenant) && home.stack == stack
-    };
-    if stored.is_some_and(|home| is_same(home) && !home.is_binding) {
-        return None;
     }
-    let left = stored.filter(|home| !home.volumes.is_disjoint(&volumes));
-    let earlier =
-        left.into_iter().flat_map(|home| [home.node].into_iter().chain(home.earlier.clone()));
-    let earlier = earlier.filter(|other| *other != node).take(EARLIER_MAX).collect();
-    let since_ns = ran_at(task)?.as_nanos();
-    let missed = left.into_iter().flat_map(|home| home.missed.iter().copied());
-    let missed = missed.filter(|other| *other != node).collect();
-    let is_binding = false;
-    Some(VolumeHome {
-        node,
-        hostname,
-        volumes,
-        since_ns,
-        stack,
-        tenant,
-        earlier,
-        missed,
-        is_binding,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tests::cluster;
-
-    const STORED: &str = r#"{"node":"0000000000000000000000002","hostname":"n2","volumes":["data"],"since_ns":7,"stack":"shop","tenant":"t1","earlier":["0000000000000000000000001"]}"#;
-
-    #[test]
-    fn the_stored_form_of_a_home_is_stable() {
-        let home: VolumeHome = serde_json::from_str(STORED).unwrap();
-        assert_eq!(serde_json::to_string(&home).unwrap(), STORED);
-    }
-
-    #[test]
-    fn the_homes_of_removed_services_are_bounded() {
-        let mut swarm = cluster("node n1\nsvc db");
-        let view = swarm.view();
-        let of_removed_tenant: VolumeHome = serde_json::from_str(STORED).unwrap();
-        let home = |since_ns| VolumeHome { since_ns, tenant: None, ..of_removed_tenant.clone() };
-        let mut changes = vec![
-            view.put_record("db.1", "", &home(0)),
-            view.put_record("shop_db.1", "", &of_removed_tenant),
-        ];
-        let runs = 1..=DORMANT_MAX as u64 + 1;
-        changes.extend(runs.map(|n| view.put_record(&format!("run{n}.0"), "", &home(n))));
-        swarm.apply(changes);
-        swarm.apply(prune(&swarm.view()));
-        let view = swarm.view();
-        let kept = ["db.1", "shop_db.1", "run1.0", "run2.0"];
-        assert_eq!(
-            kept.map(|key| view.get::<VolumeHome>(key).is_some()),
-            [true, false, false, true]
-        );
-    }
+    edit.changes()
 }

@@ -2,41 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Error, Id, Node, Result, VolumeReport, capability};
+use skep_api::{Error, Id, Node, Result, VolumeReport};
 
-use super::home;
-use crate::query::mounts::Mounts;
-use crate::state::{Change, HeldVolume, NodeVolumes, View, VolumeHome, not_found};
+use super::edit::Edit;
+use crate::state::{Change, HeldVolume, NodeVolumes, View, Volume, not_found};
 
 /// The longest name in a report, of a volume or its owner. With it, a report fits in a Raft entry.
 const NAME_BYTES_MAX: usize = 255;
-
-impl View {
-    /// The named volumes that a node holds, by name. No other node has their data. For a node that
-    /// sends no reports, these are the volumes that tasks are known to have used there.
-    pub fn volumes_on(&self, node: Id<Node>) -> BTreeMap<String, HeldVolume> {
-        if let Some(reported) = self.get::<NodeVolumes>(&node.to_string()) {
-            return reported.volumes.clone();
-        }
-        let reports = |node: &&Node| node.description.has(capability::NODE_REPORTS);
-        let can_report = self.can_store(&self.put_record("", "", &NodeVolumes::default()));
-        let Some(node) = self.node(node).filter(|node| !(can_report && reports(node))) else {
-            return BTreeMap::new();
-        };
-        let mut volumes = BTreeMap::new();
-        for (_, home) in self.all::<VolumeHome>().filter(|(_, home)| home.node == node.id) {
-            let held = HeldVolume::owned_by((home.stack.clone(), home.tenant.clone()));
-            volumes.extend(home.volumes.iter().map(|name| (name.clone(), held.clone())));
-        }
-        let ran = self.tasks_on(node.id).filter(|task| home::ran_at(task).is_some());
-        for mounts in ran.filter_map(|task| Mounts::of(self, task)) {
-            let names = mounts.names_on(node.id, &node.description.hostname);
-            volumes
-                .extend(names.into_iter().map(|name| (name, HeldVolume::owned_by(mounts.owner()))));
-        }
-        volumes
-    }
-}
 
 /// The changes that store a node's report. There are none if it says nothing new.
 pub fn admit_volume_report(
@@ -65,14 +37,20 @@ pub fn admit_volume_report(
     let removed: BTreeSet<_> = before.filter(|name| !next.volumes.contains_key(*name)).collect();
     // A full report may have left volumes out.
     let is_complete = report.volumes.len() < VolumeReport::VOLUMES_MAX;
-    let mut changes = if is_complete && !removed.is_empty() {
-        home::forget(view, node, &removed)
-    } else {
-        Vec::new()
-    };
-    let is_new = |name: &String| stored.is_none_or(|stored| !stored.volumes.contains_key(name));
-    let added: BTreeMap<_, _> = next.volumes.iter().filter(|(name, _)| is_new(name)).collect();
-    changes.extend(super::restored::after_report(view, reporter, &added));
+    let mut edit = Edit::new(view);
+    removed.into_iter().filter(|_| is_complete).for_each(|name| edit.forget(name, node));
+    let before = |name: &String| stored.and_then(|stored| stored.volumes.get(name));
+    for (name, held) in next.volumes.iter().filter(|(name, held)| before(name) != Some(*held)) {
+        // The node's disk has the last word on the owner. Earlier releases store that of the slot.
+        let records = edit.named(name).iter_mut().filter(|_| view.can_store_kind::<Volume>());
+        for volume in records.filter(|it| it.node == node) {
+            (volume.stack, volume.tenant) = (held.stack.clone(), held.tenant.clone());
+            volume.is_removed = false;
+        }
+    }
+    let added = BTreeMap::from_iter(next.volumes.iter().filter(|(name, _)| before(name).is_none()));
+    let mut changes = super::restored::after_report(&mut edit, reporter, &added);
+    changes.extend(edit.changes());
     changes.push(write);
     Ok(changes)
 }

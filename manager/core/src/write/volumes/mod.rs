@@ -1,4 +1,4 @@
-//! What managers know about named volumes.
+//! Writes what managers know about named volumes. [`crate::query::volumes`] reads it.
 //!
 //! A volume is local to its node: volumes of the same name on two nodes have different data.
 //!
@@ -6,10 +6,12 @@
 //! |---|---|
 //! | [`crate::query::mounts`] | The volumes that a slot mounts |
 //! | [`claims`] | The stack that each belongs to |
-//! | [`home`] | The node on which a slot last used them |
+//! | [`edit`] | Changing their records |
+//! | [`home`] | Which copy each slot uses |
 //! | [`inventory`] | The volumes that each node reports |
 //! | [`copies`] | The nodes that may have the data of a slot without a usable home |
 //! | [`moves`] | Moving them to another node |
+//! | [`reboots`] | Waiting for a node that restarts |
 //! | [`restored`] | Copies that may be newer than the home in a restored state |
 //! | [`warning`] | What users are told when a task cannot get its data |
 //!
@@ -17,13 +19,16 @@
 
 pub(crate) mod claims;
 pub(crate) mod copies;
+pub(crate) mod edit;
 pub(crate) mod home;
 pub(crate) mod inventory;
 #[doc(hidden)]
 pub mod moves;
+pub(crate) mod reboots;
 pub(crate) mod restored;
 pub(crate) mod warning;
 
-pub use self::claims::admit_volumes;
+pub use self::claims::{admit_volumes, foreign_volumes};
 pub use self::inventory::admit_volume_report;
+pub use self::reboots::note_orderly_stop;
 pub use self::warning::volume_warnings;

@@ -13,10 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{Id, Node, Service, Slot, Task};
 
 use super::copies::Copies;
-use super::home::ran_at;
+use super::edit::Edit;
+use super::home::suspect;
 use super::warning::{self, Location};
 use crate::query::mounts::{Mounts, has_volumes};
-use crate::state::{Change, HeldVolume, StoreSurvey, View, VolumeHome};
+use crate::query::volumes::{Home, ran_at};
+use crate::state::{Change, HeldVolume, StoreSurvey, View};
 
 /// The warnings about known copies, for the tasks in these slots that already have a node.
 pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> Vec<Change> {
@@ -59,10 +61,11 @@ pub(crate) fn about_known_copy(
 
 /// The warnings about the volumes that `node` reports for the first time.
 pub(super) fn after_report(
-    view: &View,
+    edit: &mut Edit<'_>,
     node: &Node,
     added: &BTreeMap<&String, &HeldVolume>,
 ) -> Vec<Change> {
+    let view = edit.view;
     let restored_ns = StoreSurvey::restored_at_ns(view).filter(|_| !added.is_empty());
     let Some(restored_ns) = restored_ns else { return Vec::new() };
     let mut copies = Copies::new(view);
@@ -75,8 +78,9 @@ pub(super) fn after_report(
                 && copies.is_unused(name, node.id)
         };
         let names = mounts.names_on(node.id, &node.description.hostname);
-        let has_rival = home.node != node.id && names.iter().any(is_rival);
-        has_rival.then(|| warning::record(view, task, message(view, &home, node)))?
+        let rival = names.into_iter().find(is_rival).filter(|_| home.node != node.id)?;
+        suspect(edit, (&rival, &mounts.key()), node.id);
+        warning::record(view, task, message(view, &home, node))
     });
     warnings.collect()
 }
@@ -88,7 +92,7 @@ fn at_restored_home<'a>(
     task: &Task,
     node: Id<Node>,
     restored_ns: u64,
-) -> Option<(Mounts<'a>, VolumeHome)> {
+) -> Option<(Mounts<'a>, Home)> {
     if !task.is_active() || view.volume_warning(task.id).is_some() {
         return None;
     }
@@ -97,7 +101,7 @@ fn at_restored_home<'a>(
     (home.since_ns <= restored_ns && node == home.node).then_some((mounts, home))
 }
 
-fn message(view: &View, home: &VolumeHome, rival: &Node) -> String {
+fn message(view: &View, home: &Home, rival: &Node) -> String {
     let node = view.node(home.node);
     let location = Location { volumes: &home.volumes, hostname: &home.hostname, node };
     location.may_be_older_than(rival)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{
     Availability, Compat, Id, Mode, Node, NodeCondition, NodeState, STACK_LABEL, ServiceSpec, Slot,
     Task, TaskCause,
@@ -87,6 +88,14 @@ impl Location<'_> {
     }
 }
 
+/// The error of a task that could start only on an earlier copy.
+pub(crate) fn earlier_copy(name: &str, host: &str) -> String {
+    format!(
+        "{WAITING}{name}: {host} has only an earlier copy; remove that, or use it with `skep volume \
+         move --replace --from {host} {name} {host}`"
+    )
+}
+
 impl View {
     /// The warning that a task was placed away from its volumes' data, if it was.
     pub fn volume_warning(&self, task: Id<Task>) -> Option<&str> {
@@ -143,13 +152,20 @@ pub fn volume_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
                 && constraint::all_hold(spec, node)
         });
         let location = Location { volumes: &home.volumes, hostname: &home.hostname, node };
-        let is_moved = node.is_some_and(|node| node.spec.availability == Availability::Drain)
+        let must_leave = |node: &Node| {
+            node.spec.availability == Availability::Drain
+                || (view.level() >= VOLUME_RECORDS_LEVEL && !constraint::all_hold(spec, node))
+        };
+        let is_moved = node.is_some_and(must_leave)
             && !view.is_lost(home.node)
             && super::moves::is_supported(view, home.node)
             && view.compat() == Compat::Skep;
-        let outcome = match settings.requires_volumes || home.is_binding {
+        let outcome = match view.requires_volumes(spec) || home.is_binding {
             _ if is_moved => "its task waits until the volume has moved",
             true => "its task waits for that node",
+            false if node.is_some_and(|it| super::reboots::is_awaited(view, it)) => {
+                "its task waits for a restart of that node"
+            }
             false => "a task on another node gets a new volume",
         };
         (!stays && !accepts).then(|| {

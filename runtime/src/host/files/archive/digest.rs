@@ -6,7 +6,8 @@ use ring::digest::{Context, SHA256};
 use skep_api::{Digest, Error, ErrorKind};
 use tar::Header;
 
-use super::FileTree;
+use super::export::Writer;
+use super::{FileTree, backup, failed};
 
 const BLOCK_BYTES: usize = 512;
 
@@ -19,13 +20,17 @@ struct Hasher {
 }
 
 impl FileTree {
-    /// Archives a volume that no task uses. Fails if the archive would lack anything.
+    /// Archives a volume that no task uses. Fails if the archive would lack a file or a link.
     #[doc(hidden)]
     pub fn archive_completely(&self, archive: &mut dyn Write) -> Result<(), Error> {
         let mut first_flaw = None;
-        self.back_up_live(None, archive, &mut |flaw| {
+        let mut warn = |flaw| {
             first_flaw.get_or_insert(flaw);
-        })?;
+        };
+        let mut writer = Writer::of_volume(archive, &mut warn);
+        writer.is_for_move = true;
+        let space = self.space().map_err(|error| failed("copy", "/", &error))?;
+        backup::run(&space, writer, None)?;
         let Some(flaw) = first_flaw else { return Ok(()) };
         let message =
             format!("the copy is incomplete ({flaw}); remove that file or stop its writer");

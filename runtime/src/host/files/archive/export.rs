@@ -52,6 +52,8 @@ pub(super) struct Writer<'a> {
     archive: ManuallyDrop<Builder<&'a mut dyn Write>>,
     warn: &'a mut dyn FnMut(String),
     links: Option<Links>,
+    /// Whether it is for a move, which keeps absolute links and has no use for sockets or pipes.
+    pub(super) is_for_move: bool,
 }
 
 /// The first name of each file that has several. Beyond the budget, each name gets a copy.
@@ -119,7 +121,14 @@ impl<'a> Writer<'a> {
     /// For a whole volume. It stores a file with several names only once.
     pub(super) fn of_volume(archive: &'a mut dyn Write, warn: &'a mut dyn FnMut(String)) -> Self {
         let archive = ManuallyDrop::new(Builder::new(archive));
-        Self { root: "", root_name: None, archive, warn, links: Some(Links::default()) }
+        Self {
+            root: "",
+            root_name: None,
+            archive,
+            warn,
+            links: Some(Links::default()),
+            is_for_move: false,
+        }
     }
 
     pub(super) fn warn(&mut self, warning: String) {
@@ -154,8 +163,9 @@ impl<'a> Writer<'a> {
         data: &mut dyn Read,
     ) -> io::Result<()> {
         let skipped = match &stat.kind {
+            Kind::Special if self.is_for_move => return Ok(()),
             // No task can follow it, and an import would reject the whole archive.
-            Kind::Symlink(target) if target.is_absolute() => {
+            Kind::Symlink(target) if target.is_absolute() && !self.is_for_move => {
                 Some(format!("it links to the absolute path {target:?}"))
             }
             Kind::Special => Some("it is a device, socket or named pipe".to_owned()),

@@ -155,7 +155,8 @@ impl Import<'_> {
             }
             EntryType::Symlink => {
                 let target = entry.link_name()?.unwrap_or_default();
-                if target.is_absolute() {
+                // A move carries them. No task can follow one.
+                if target.is_absolute() && self.method != Method::InPlace {
                     return Err(io::Error::other("symbolic links must have relative targets"));
                 }
                 self.prepare(&path)?.create_symlink(&target)

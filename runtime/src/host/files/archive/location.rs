@@ -272,7 +272,7 @@ impl Location {
     pub(super) fn create_symlink(&self, target: &Path) -> io::Result<()> {
         match self {
             Self::Layer { overlay, path } => overlay.symlink(&target.to_string_lossy(), path),
-            Self::Host { root, path, .. } => root.symlink(target, path),
+            Self::Host { root, path, .. } => root.symlink_contents(target, path),
             Self::Memory { root, path } => {
                 root.symlink(path, target.to_string_lossy().into_owned()).map_err(in_memory)
             }

@@ -150,6 +150,9 @@ impl Stale {
                 changed.extend(differing.map(|(service, _)| service));
             }
         }
+        if records.contains(&Recompute::Volumes) {
+            changed.extend(Standby::all(view).map(|(service, _)| service));
+        }
         for service in changed {
             for record in
                 [*before, view].into_iter().filter_map(|of| of.get_by_id::<Standby>(service))

@@ -1,15 +1,21 @@
-//! Admits `skep volume move`. Repeating a request changes nothing, during its move or after it.
+//! Admits `skep volume move`, and the move that ends a restore.
+//!
+//! Repeating a request changes nothing, during its move or after it.
 
 use std::collections::BTreeSet;
 
 use skep_api::levels::VOLUME_MOVES_LEVEL;
 use skep_api::{Error, Id, Node, Result, Task, excerpt};
 
+use super::group::{Occupant, slots_that_left};
 use super::is_supported;
 use crate::query::mounts::Mounts;
 use crate::query::moves::{active, hostname, is_connected};
-use crate::state::{Change, Phase, View, VolumeHome, VolumeMove, name_some, refused};
+use crate::query::stop::is_restoring;
+use crate::query::volumes::{SlotState, slot_state};
+use crate::state::{Change, CopyCause, Phase, View, Volume, VolumeMove, name_some, refused};
 use crate::write::decide::moves::obstacle;
+use crate::write::volumes::edit::Edit;
 
 /// What a user wants to move. Nodes are host names or IDs.
 #[derive(Debug, Clone, Default)]
@@ -30,29 +36,29 @@ pub fn admit_move(view: &View, request: &MoveRequest) -> Result<(Vec<Change>, Vo
     }
     let (name, to) = (&request.volume, view.find_node(&request.to)?.id);
     let from = source(view, name, request.from.as_deref())?;
-    let mut moves = active(view).filter(|it| it.volumes.contains(name));
+    let mut moves = active(view).filter(|it| it.volumes.contains(name) && !it.is_return);
     if let Some(same) = moves.find(|it| (it.from, it.to) == (from, Some(to))) {
         return Ok((Vec::new(), same.clone()));
     }
-    let successor = view.volume_moved_to(name, from);
-    let returning = view.all::<VolumeHome>().filter(|(_, home)| {
-        request.replaces
-            && home.volumes.contains(name)
-            && (home.left_nodes(view).contains(&from) || Some(home.holder(view)) == successor)
-    });
-    let returning = returning.map(|(key, _)| key.to_owned()).collect();
+    let earlier = view.earlier_copy(name, from);
+    let successor = earlier.as_ref().map(|(volume, _)| volume.node);
+    let returning =
+        if request.replaces { slots_that_left(view, name, from) } else { BTreeSet::new() };
     let mut next = VolumeMove::of(view, [name.clone()].into(), from, returning);
     (next.to, next.phase) = (Some(to), Phase::Requested);
     let is_rival = |it: &&VolumeMove| {
-        (it.to.is_some() || it.from != from || from == to)
-            && next.nodes().any(|node| it.touches(&next.volumes, node))
+        let gives_way = it.to.is_none() || (it.is_return && it.awaits_check);
+        !gives_way && it.conflicts_with(&next)
     };
     if let Some(rival) = active(view).find(is_rival) {
         return Err(refused(format!("volume {} {}", rival.names(), rival.describe(view)))
             .hint("wait for that, or give it up with `skep volume move --cancel`"));
     }
-    if successor.unwrap_or(from) == to && (successor.is_some() || next.returning.is_empty()) {
-        let failed = next.earlier(view).filter_map(|key| view.remove_record::<VolumeMove>(key));
+    let has_arrived = matches!(earlier, Some((_, CopyCause::Moved))) && successor == Some(to);
+    if has_arrived || (successor.is_none() && from == to && next.returning.is_empty()) {
+        let is_failed = |key: &&str| view.get::<VolumeMove>(key).is_some_and(|it| !it.is_active());
+        let failed = next.earlier(view).filter(is_failed);
+        let failed = failed.filter_map(|key| view.remove_record::<VolumeMove>(key));
         return Ok((failed.collect(), next));
     }
     if let Some(successor) = successor.filter(|_| !request.replaces) {
@@ -67,6 +73,56 @@ pub fn admit_move(view: &View, request: &MoveRequest) -> Result<(Vec<Change>, Vo
     }
     check_tasks(view, &next, to)?;
     Ok((next.begin(view), next))
+}
+
+/// The changes that bring the tasks of volume `name` to the copy that is restored on `node`. Call it
+/// before the files are replaced too: it fails if they could not follow.
+pub fn admit_restore(view: &View, name: &str, node: Id<Node>) -> Result<Vec<Change>> {
+    if !view.can_store_kind::<Volume>() {
+        return Ok(Vec::new());
+    }
+    let mut next = VolumeMove::new([name.to_owned()].into(), node, awaiting(view, name, node));
+    (next.to, next.phase) = (Some(node), Phase::Requested);
+    let users = next.users(view);
+    if next.returning.is_empty() && view.earlier_copy(name, node).is_none() {
+        let mut edit = Edit::new(view);
+        let volume = edit.take_or_new(name, node);
+        edit.put_binding(volume);
+        return Ok(edit.changes());
+    }
+    // The restore of a stack has stopped its tasks, and brings other specs.
+    if users.iter().all(|it| is_restoring(view, it.service)) {
+        return Ok(next.switch(view, node));
+    }
+    check_tasks(view, &next, node)?;
+    Ok(next.begin(view))
+}
+
+/// Whether no slot of the volume is left with another copy than the restored one on `node`.
+pub fn is_restored(view: &View, name: &str, node: Id<Node>) -> bool {
+    !view.can_store_kind::<Volume>()
+        || (view.volume(name, node).is_some() && slots_that_left(view, name, node).is_empty())
+}
+
+/// The slots on other nodes that a copy of `name` on `node` is restored for: those that left it, or
+/// else those of the only such volume, or of the only one whose node is lost.
+fn awaiting(view: &View, name: &str, node: Id<Node>) -> BTreeSet<String> {
+    let is_wanted = |key: &String| slot_state(view, key) > SlotState::Leftover;
+    let left = slots_that_left(view, name, node);
+    if !left.is_empty() || view.volume(name, node).is_some_and(|it| it.slots.keys().any(is_wanted))
+    {
+        return left;
+    }
+    let (all, mut groups) = (view.volumes_named(name), Vec::new());
+    for volume in all.iter().filter(|it| it.node != node && !it.is_removed) {
+        let mut slots = slots_that_left(view, name, volume.node);
+        slots.extend(volume.slots.keys().cloned());
+        groups.extend(slots.iter().any(is_wanted).then_some((volume.node, slots.clone())));
+    }
+    if groups.len() > 1 {
+        groups.retain(|(node, _)| view.is_lost(*node));
+    }
+    groups.pop().filter(|_| groups.is_empty()).map(|(_, slots)| slots).unwrap_or_default()
 }
 
 /// The changes that give up the move of a volume, and that move.
@@ -88,10 +144,17 @@ pub fn admit_cancel(
         _ => return Err(ambiguous(view, name, moves.iter().map(|it| it.from))),
     };
     let is_reachable = !view.is_lost(one.from);
+    if one.is_return {
+        return Ok((one.fail(view, "cancelled"), one.clone()));
+    }
     if is_reachable && one.is_drained(view) {
         let host = hostname(view, one.from);
         return Err(refused(format!("volume {name} moves because {host} is drained"))
             .hint(format!("run `skep node update --availability active {host}` first")));
+    }
+    if is_reachable && one.is_needed(view) {
+        return Err(refused(format!("volume {name} moves because its task needs another node"))
+            .hint("roll that change of the service back first"));
     }
     // Unlike the removal, this write conflicts with the end of the copy.
     let mut changes = vec![one.put(view)];
@@ -105,14 +168,18 @@ pub fn admit_cancel(
 /// The node that was named, or else the one whose copy slots use, or else the only one with a copy.
 fn source(view: &View, name: &str, named: Option<&str>) -> Result<Id<Node>> {
     let holds = |node: &Id<Node>| view.volumes_on(*node).contains_key(name);
-    let homes = view.all::<VolumeHome>().filter(|(_, home)| home.volumes.contains(name));
-    let mut nodes = BTreeSet::from_iter(homes.map(|(_, home)| home.holder(view)));
-    nodes.retain(|node| view.node(*node).is_some());
+    let mut volumes = view.volumes_named(name);
+    volumes.retain(|it| !it.is_removed && view.node(it.node).is_some());
+    let state = |it: &Volume| it.slots.keys().map(|key| slot_state(view, key)).max();
+    let busiest = volumes.iter().filter_map(|it| state(it)).max();
+    let used =
+        volumes.iter().filter(|it| named.is_some() || (busiest.is_some() && state(it) == busiest));
+    let mut nodes = BTreeSet::from_iter(used.map(|it| it.node));
     if let Some(named) = named {
         let node = view.find_node(named)?.id;
         nodes = Some(node).filter(|it| nodes.contains(it) || holds(it)).into_iter().collect();
     } else if nodes.is_empty() {
-        let current = view.nodes().filter(|it| view.volume_moved_to(name, it.id).is_none());
+        let current = view.nodes().filter(|it| view.earlier_copy(name, it.id).is_none());
         nodes.extend(current.map(|node| node.id).filter(holds));
     }
     match nodes.first() {
@@ -138,17 +205,13 @@ fn check_copy(view: &View, next: &VolumeMove, to: Id<Node>, request: &MoveReques
                 .hint("upgrade it, or use `skep volume export` and `import`"));
         }
     }
-    let (own, host) = (view.volumes_on(next.from), hostname(view, to));
-    for (name, other) in view.volumes_on(to).iter().filter(|it| next.volumes.contains(it.0)) {
-        let has_owner = other.stack.is_some() || other.tenant.is_some();
-        if has_owner
-            && own.get(name).is_some_and(|it| it.stack != other.stack || it.tenant != other.tenant)
-        {
-            return Err(refused(format!("volume {name} on {host} belongs to another owner"))
-                .hint("choose another node, or remove that volume"));
-        }
+    let host = hostname(view, to);
+    if let Some(name) = next.volumes.iter().find(|name| next.has_other_owner(view, name, to)) {
+        return Err(refused(format!("volume {name} on {host} belongs to another owner"))
+            .hint("choose another node, or remove that volume"));
     }
-    match next.conflict_on(view, to).filter(|_| !request.replaces) {
+    let is_in_the_way = |name: &&String| next.occupant(view, name, to) != Occupant::Nothing;
+    match next.volumes.iter().find(is_in_the_way).filter(|_| !request.replaces) {
         Some(name) => Err(refused(format!("node {host} has other data in a volume {name}")).hint(
             format!("choose another node, or add `--replace`, which keeps it as {name}.old-N"),
         )),
@@ -158,7 +221,7 @@ fn check_copy(view: &View, next: &VolumeMove, to: Id<Node>, request: &MoveReques
 
 fn check_tasks(view: &View, next: &VolumeMove, to: Id<Node>) -> Result<()> {
     let (names, users) = (next.names(), next.users(view));
-    if let Some(user) = users.iter().find(|user| !user.is_portable()) {
+    if let Some(user) = users.iter().find(|user| !user.mounts.is_portable()) {
         let service = &user.service.spec.name;
         return Err(refused(format!("{service} has a volume that is named after its node"))
             .hint("use `skep volume export` and `import`"));
@@ -178,7 +241,7 @@ fn check_tasks(view: &View, next: &VolumeMove, to: Id<Node>) -> Result<()> {
                 .hint("its tasks stay on their nodes; use `skep volume export` and `import`"));
         }
     }
-    let Some(reason) = obstacle(view, &users, to) else { return Ok(()) };
+    let Some(reason) = obstacle(view, next, to) else { return Ok(()) };
     Err(refused(format!("node {} cannot run {reason}", hostname(view, to)))
         .hint("choose another node, or change that first"))
 }

@@ -1,39 +1,82 @@
-//! The volumes that must move together: a task needs all of its own on one node, and may share them.
+//! The volumes that must move together, and the moves that the leader begins by itself.
+//!
+//! A task needs all of its volumes on one node, and may share them with other tasks.
+//!
+//! | a move begins if | to |
+//! |---|---|
+//! | slots had to leave a volume, and its node accepts them again | that node, if they have written nothing meanwhile |
+//! | a drained node has a volume of a slot that is not a [leftover](SlotState::Leftover) | any node |
+//! | a waiting task no longer suits the node of its volume, but another one | any node |
+//! | a waiting task has its volumes on two nodes | the node of those that it used last |
 
 use std::collections::BTreeSet;
 
-use skep_api::{Availability, Compat, Id, Node, Service, Slot};
+use skep_api::levels::VOLUME_RECORDS_LEVEL;
+use skep_api::{Availability, Compat, Id, Node, NodeCondition, Service, Slot, Task, standalone};
 
-use super::is_supported;
-use crate::query::mounts::{Mounts, split_key};
-use crate::query::moves::active;
+use super::{can_check, is_supported};
+use crate::query::mounts::Mounts;
+use crate::query::moves::{active, is_connected};
 use crate::query::stop::may_write;
-use crate::state::{Phase, View, VolumeHome, VolumeMove};
+use crate::query::volumes::{Home, SlotState, has_sibling, slot_of, slot_state};
+use crate::state::{CopyCause, Phase, View, Volume, VolumeMove};
+use crate::write::decide::moves::{destination, must_change_node, obstacle};
 
 /// A slot of an existing service that follows a move.
 pub(crate) struct User<'a> {
     pub(crate) service: &'a Service,
     pub(crate) slot: Slot,
-    pub(crate) home: &'a VolumeHome,
-    mounts: Mounts<'a>,
+    pub(crate) state: SlotState,
+    pub(crate) home: Option<Home>,
+    pub(crate) mounts: Mounts<'a>,
+}
+
+/// What a node has under the name of a volume that could arrive, from the least in the way to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Occupant {
+    /// Nothing, or an earlier copy that is not missed.
+    Nothing,
+    /// The files of leftover slots. A move sets them aside.
+    Leftover,
+    /// A copy that no service uses. It gives way only if it is blank.
+    Unused,
+    Used,
 }
 
 impl<'a> User<'a> {
-    /// `None` if no service mounts a volume of this home any more.
-    pub(crate) fn of(view: &'a View, key: &str, home: &'a VolumeHome) -> Option<Self> {
-        let (name, slot) = split_key(key)?;
-        let service = view.service_named(name)?;
+    /// `None` unless the slot still mounts one of these volumes.
+    pub(crate) fn of(view: &'a View, key: &str, volumes: &BTreeSet<String>) -> Option<Self> {
+        let (service, slot) = slot_of(view, key)?;
         // A task that an update holds back may mount other volumes than the service's spec.
         let wanted = view.tasks_in(service.id, slot).filter(|task| task.is_wanted());
         let current = Mounts::new(view, (service.id, slot), &service.spec, &service.meta.stack);
         let mut all = wanted.filter_map(|task| Mounts::of(view, task)).chain([current]);
-        let mounts = all.find(|mounts| mounts.home().is_some())?;
-        Some(Self { service, slot, home, mounts })
+        let mounts = all.find(|it| it.records().iter().any(|it| volumes.contains(&it.name)))?;
+        Some(Self { service, slot, state: slot_state(view, key), home: mounts.home(), mounts })
     }
 
-    /// Whether its volumes have the same names on every node.
-    pub(super) fn is_portable(&self) -> bool {
-        self.mounts.names_on(self.home.node, &self.home.hostname) == self.mounts.portable_names()
+    fn tasks(&self) -> impl Iterator<Item = &'a Task> + use<'a> {
+        self.mounts.view.tasks_in(self.service.id, self.slot).filter(|task| task.is_active())
+    }
+
+    /// With `--compat swarm`, only `required` ties a slot to its data.
+    fn keeps_data(&self) -> bool {
+        let view = self.mounts.view;
+        view.compat() == Compat::Skep || view.requires_volumes(&self.service.spec)
+    }
+
+    /// Whether a task waits because the volumes on `from` are on the wrong node for it.
+    fn is_parted_from(&self, from: Id<Node>) -> bool {
+        let view = self.mounts.view;
+        let is_elsewhere = self.home.as_ref().is_some_and(|home| {
+            home.node != from && !view.is_lost(home.node) && is_supported(view, home.node)
+        });
+        // A standalone task names its node, and gets the volumes that are there.
+        view.level() >= VOLUME_RECORDS_LEVEL
+            && !standalone::is_marked(&self.service.spec)
+            && self.tasks().any(|task| {
+                task.node.is_none() && (is_elsewhere || must_change_node(view, task, from))
+            })
     }
 }
 
@@ -45,20 +88,18 @@ impl VolumeMove {
         from: Id<Node>,
         returning: BTreeSet<String>,
     ) -> Self {
-        let (phase, (to, error, failed_on, retry_at)) = (Phase::Draining, Default::default());
-        let mut group = Self { volumes, from, to, phase, returning, error, failed_on, retry_at };
-        let held = view.volumes_on(from);
+        let mut group = Self::new(volumes, from, returning);
+        let mut here = view.volumes();
+        here.retain(|it| it.node == from && !it.is_removed);
         loop {
-            let mut volumes = group.volumes.clone();
-            for (key, home) in group.homes(view) {
-                let mounted = User::of(view, key, home).map(|user| user.mounts.portable_names());
-                let names = &home.volumes | &mounted.unwrap_or_default();
-                // A volume that a task has just created may not be reported yet.
-                let is_home = home.holder(view) == from;
-                volumes.extend(names.into_iter().filter(|name| {
-                    (is_home && home.volumes.contains(name))
-                        || (held.contains_key(name)
-                            && (!is_home || view.volume_moved_to(name, from).is_none()))
+            let (mut volumes, slots) = (group.volumes.clone(), group.slots(view));
+            let shared = here.iter().filter(|it| it.slots.keys().any(|key| slots.contains(key)));
+            volumes.extend(shared.map(|it| it.name.clone()));
+            for user in group.users(view) {
+                let is_returning = group.returning.contains(&user.mounts.key());
+                volumes.extend(user.mounts.portable_names().into_iter().filter(|name| {
+                    view.holds_volume(name, from)
+                        && (is_returning || view.earlier_copy(name, from).is_none())
                 }));
             }
             if volumes == group.volumes {
@@ -68,61 +109,117 @@ impl VolumeMove {
         }
     }
 
-    /// The homes that follow it, including those of removed services.
-    pub(crate) fn homes<'a>(&self, view: &'a View) -> Vec<(&'a str, &'a VolumeHome)> {
-        let homes = view.all::<VolumeHome>().filter(|(key, home)| {
-            !home.volumes.is_disjoint(&self.volumes)
-                && (home.holder(view) == self.from || self.returning.contains(*key))
-        });
-        homes.collect()
+    /// The keys of the slots that follow it, including those of removed services.
+    pub(crate) fn slots(&self, view: &View) -> BTreeSet<String> {
+        let mut slots = self.returning.clone();
+        for volume in self.volumes.iter().filter_map(|name| view.volume(name, self.from)) {
+            slots.extend(volume.slots.keys().cloned());
+        }
+        slots
     }
 
     pub(crate) fn users<'a>(&self, view: &'a View) -> Vec<User<'a>> {
-        self.homes(view).into_iter().filter_map(|(key, home)| User::of(view, key, home)).collect()
+        self.slots(view).iter().filter_map(|key| User::of(view, key, &self.volumes)).collect()
     }
 
     /// Whether a drain of its source calls for it.
     pub(crate) fn is_drained(&self, view: &View) -> bool {
-        let needs_data = |user: &User<'_>| {
-            let mut tasks = view.tasks_in(user.service.id, user.slot);
-            user.home.holder(view) == self.from
-                && !tasks.any(|it| it.is_active() && it.node.is_some_and(|on| on != self.from))
-                && (view.compat() == Compat::Skep
-                    || view.service_settings(user.service).requires_volumes)
-        };
-        let users = self.users(view);
         view.node(self.from).is_some_and(|node| node.spec.availability == Availability::Drain)
-            && users.iter().any(needs_data)
-            && users.iter().all(User::is_portable)
+            && self.is_wanted_by(view, |user| user.state > SlotState::Leftover)
     }
 
-    /// One of its volumes whose name stands for other data on `node`.
-    pub(crate) fn conflict_on(&self, view: &View, node: Id<Node>) -> Option<&String> {
-        let held = view.volumes_on(node);
-        self.volumes.iter().find(|name| {
-            let mut homes = view.all::<VolumeHome>();
-            (held.contains_key(*name) && view.volume_moved_to(name, node).is_none())
-                || is_mounted(view, &[(*name).clone()].into(), node)
-                || homes.any(|(_, home)| home.node == node && home.volumes.contains(*name))
-        })
+    /// Whether a drain or a waiting task calls for it.
+    pub(crate) fn is_needed(&self, view: &View) -> bool {
+        // A replica that prefers its data can still share that of another.
+        let may_share = |user: &User<'_>| {
+            let is_replica = |name: &String| {
+                has_sibling(
+                    view,
+                    &user.mounts.key(),
+                    view.volumes_named(name).iter().map(|it| &**it),
+                )
+            };
+            !view.requires_volumes(&user.service.spec)
+                && self.volumes.iter().all(is_replica)
+                && destination(view, self, &BTreeSet::new()).is_err()
+        };
+        self.is_drained(view)
+            || self.is_wanted_by(view, |user| user.is_parted_from(self.from) && !may_share(user))
+    }
+
+    fn is_wanted_by(&self, view: &View, wants: impl Fn(&User<'_>) -> bool) -> bool {
+        let users = self.users(view);
+        let needs_data = |user: &User<'_>| {
+            !self.returning.contains(&user.mounts.key())
+                && !user.tasks().any(|it| it.node.is_some_and(|on| on != self.from))
+                && user.keeps_data()
+                && wants(user)
+        };
+        users.iter().all(|it| it.mounts.is_portable()) && users.iter().any(needs_data)
+    }
+
+    /// What is in the way of one of its volumes on `node`.
+    pub(crate) fn occupant(&self, view: &View, name: &str, node: Id<Node>) -> Occupant {
+        let record = view.volume(name, node);
+        let states = record.iter().flat_map(|it| it.slots.keys()).map(|it| slot_state(view, it));
+        let is_in_the_way = record.is_some() || view.holds_volume(name, node);
+        match (states.max(), view.earlier_copy(name, node)) {
+            _ if is_mounted(view, &[name.to_owned()].into(), node) => Occupant::Used,
+            _ if !is_in_the_way => Occupant::Nothing,
+            (_, Some((_, cause))) if cause != CopyCause::Left => Occupant::Nothing,
+            _ if self.has_other_owner(view, name, node) => Occupant::Used,
+            (Some(SlotState::Busy | SlotState::Resting), _) => Occupant::Used,
+            (Some(SlotState::Leftover), _) => Occupant::Leftover,
+            _ => Occupant::Unused,
+        }
+    }
+
+    pub(super) fn has_other_owner(&self, view: &View, name: &str, node: Id<Node>) -> bool {
+        let owner = |node| view.volumes_on(node).remove(name).map(|it| (it.stack, it.tenant));
+        let other = owner(node).filter(|it| *it != (None, None));
+        other.zip(owner(self.from)).is_some_and(|(other, own)| other != own)
+    }
+
+    /// Whether the two cannot run at the same time.
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        !self.volumes.is_disjoint(&other.volumes)
+            && (self.nodes().any(|node| other.nodes().any(|it| it == node))
+                || !(self.returning.is_empty() && other.returning.is_empty()))
     }
 }
 
-/// The moves that drains call for, and that are not recorded.
-pub(crate) fn of_drains(view: &View) -> Vec<VolumeMove> {
+/// The moves that the module's table calls for, and that are not recorded.
+pub(crate) fn planned(view: &View) -> Vec<VolumeMove> {
+    let mut moves = Vec::<VolumeMove>::new();
+    for back in view.all::<Volume>().filter_map(|(_, volume)| return_of(view, volume)) {
+        let mut others = active(view).chain(&moves).filter(|it| it.to.is_some());
+        if !others.any(|it| it.conflicts_with(&back)) {
+            moves.push(back);
+        }
+    }
     #[cfg(feature = "planted-bugs")]
     if crate::planted::is_planted(crate::planted::Bug::DrainLeavesData) {
-        return Vec::new();
+        return moves;
     }
-    let reachable =
-        view.nodes_draining().filter(|it| !view.is_lost(*it) && is_supported(view, *it));
-    let (nodes, mut moves) = (BTreeSet::from_iter(reachable), Vec::<VolumeMove>::new());
-    for (key, home) in view.all::<VolumeHome>().take_while(|_| !nodes.is_empty()) {
-        let from = home.holder(view);
-        let is_free = |volumes| !active(view).chain(&moves).any(|it| it.touches(volumes, from));
-        if nodes.contains(&from) && is_free(&home.volumes) && User::of(view, key, home).is_some() {
-            let group = VolumeMove::of(view, home.volumes.clone(), from, BTreeSet::new());
-            if is_free(&group.volumes) && group.is_drained(view) {
+    let drained = BTreeSet::from_iter(view.nodes_draining());
+    let mut sources = if drained.is_empty() { Vec::new() } else { view.volumes() };
+    sources.retain(|it| drained.contains(&it.node) && !it.is_removed);
+    let waiting = view.unplaced().filter(|task| task.is_wanted());
+    for (task, mounts) in waiting.filter_map(|task| Some((task, Mounts::of(view, task)?))) {
+        let volumes = mounts.volumes();
+        let is_scattered = volumes.iter().any(|it| it.node != volumes[0].node);
+        if is_scattered || volumes.first().is_some_and(|it| must_change_node(view, task, it.node)) {
+            sources.extend(volumes);
+        }
+    }
+    for volume in sources.iter().filter(|it| !view.is_lost(it.node) && is_supported(view, it.node))
+    {
+        let is_free =
+            |new: &VolumeMove| !active(view).chain(&moves).any(|it| it.conflicts_with(new));
+        let one = VolumeMove::new([volume.name.clone()].into(), volume.node, BTreeSet::new());
+        if is_free(&one) && !one.users(view).is_empty() {
+            let group = VolumeMove::of(view, one.volumes, one.from, one.returning);
+            if is_free(&group) && group.is_needed(view) {
                 moves.push(group);
             }
         }
@@ -130,8 +227,43 @@ pub(crate) fn of_drains(view: &View) -> Vec<VolumeMove> {
     moves
 }
 
+/// The move that returns the slots of `volume` to the copy that they left last.
+fn return_of(view: &View, volume: &Volume) -> Option<VolumeMove> {
+    let left = volume.last_left().filter(|it| !it.is_final && is_connected(view, it.node))?;
+    let from = view.node(left.node).filter(|it| view.holds_volume(&volume.name, it.id))?;
+    if from.conditions().contains(&NodeCondition::DiskReadOnly) {
+        return None;
+    }
+    let returning = slots_that_left(view, &volume.name, from.id);
+    let mut back = VolumeMove::of(view, [volume.name.clone()].into(), from.id, returning);
+    back.volumes.retain(|name| {
+        view.earlier_copy(name, from.id).is_none_or(|(_, cause)| cause == CopyCause::Left)
+    });
+    (back.to, back.phase, back.is_return) = (Some(from.id), Phase::Requested, true);
+    let users = back.users(view);
+    // A restart would repeat a job's work.
+    let is_working = |it: &User<'_>| it.service.spec.mode.is_job() && it.state == SlotState::Busy;
+    let is_possible = !back.returning.is_empty()
+        && users.iter().any(|it| it.keeps_data() && it.state > SlotState::Leftover)
+        && !users.iter().any(is_working)
+        && back.interim(view).iter().all(|it| can_check(view, it.1) && is_connected(view, it.1))
+        && obstacle(view, &back, from.id).is_none();
+    is_possible.then_some(back)
+}
+
+/// The slots that would use the copy of `name` on `node` again, if it took the place of theirs.
+pub(super) fn slots_that_left(view: &View, name: &str, node: Id<Node>) -> BTreeSet<String> {
+    let (mut slots, is_own_volume) = (BTreeSet::new(), view.volume(name, node).is_some());
+    for volume in view.volumes_named(name).iter().filter(|it| it.node != node) {
+        let Some(copy) = volume.copy_on(node) else { continue };
+        let has_left = |key: &&String| !is_own_volume || copy.slots.contains(*key);
+        slots.extend(volume.slots.keys().filter(has_left).cloned());
+    }
+    slots
+}
+
 /// Whether a task may write to one of these volumes on `node`.
-pub(super) fn is_mounted(view: &View, volumes: &BTreeSet<String>, node: Id<Node>) -> bool {
+pub(crate) fn is_mounted(view: &View, volumes: &BTreeSet<String>, node: Id<Node>) -> bool {
     view.tasks_on(node).filter(|task| may_write(task)).any(|task| {
         // The task of a removed service may still be stopping.
         let mounts =

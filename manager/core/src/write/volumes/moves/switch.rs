@@ -1,0 +1,120 @@
+//! What the steps of a move write into the records of its volumes.
+
+use skep_api::{Id, Node};
+
+use super::group::Occupant;
+use crate::query::volumes::{SlotState, slot_state};
+use crate::state::{Change, CopyCause, EarlierCopy, Phase, View, Volume, VolumeMove};
+use crate::write::volumes::edit::Edit;
+
+impl VolumeMove {
+    /// What arrives counts as an earlier copy until the switch, so that an interrupted move leaves
+    /// nothing that a task could mount.
+    pub(super) fn expect_arrivals(&self, view: &View) -> Vec<Change> {
+        let Some(to) = self.to.filter(|to| *to != self.from) else { return Vec::new() };
+        let mut edit = Edit::new(view);
+        for name in self.volumes.iter().filter(|name| view.volume(name, to).is_none()) {
+            let is_blank = match view.earlier_copy(name, to) {
+                _ if self.awaits_check && self.phase == Phase::Draining => {
+                    self.occupant(view, name, to) == Occupant::Unused
+                }
+                earlier => earlier.is_some_and(|it| it.1 == CopyCause::Blank),
+            };
+            if is_blank || !view.holds_volume(name, to) {
+                let current = view.earlier_copy(name, self.from).map_or(self.from, |it| it.0.node);
+                let mut volume =
+                    edit.take(name, current).unwrap_or_else(|| Volume::new(view, name, current));
+                volume.note(to, CopyCause::Moved);
+                edit.put(volume);
+            }
+        }
+        edit.changes()
+    }
+
+    /// Binds the slots that the move has stopped to the copies that they have.
+    pub(super) fn keep_homes(&self, view: &View) -> Vec<Change> {
+        let mut edit = Edit::new(view);
+        for name in &self.volumes {
+            for node in self.nodes().filter(|node| view.volume(name, *node).is_some()) {
+                let volume = edit.take_or_new(name, node);
+                edit.put_binding(volume);
+            }
+        }
+        edit.changes()
+    }
+
+    /// Notes that the slots do not return by themselves.
+    pub(super) fn give_up_return(&self, view: &View) -> Vec<Change> {
+        let mut edit = Edit::new(view);
+        for name in &self.volumes {
+            let copies = edit.named(name).iter_mut().flat_map(|it| &mut it.earlier);
+            copies.filter(|it| it.node == self.from).for_each(|it| it.is_final = true);
+        }
+        edit.changes()
+    }
+
+    /// Makes the copies on `to` the current ones. If only the first changes are stored, it can be repeated.
+    pub(crate) fn switch(&self, view: &View, to: Id<Node>) -> Vec<Change> {
+        let mut edit = Edit::new(view);
+        for name in &self.volumes {
+            let mut volume = edit.take_or_new(name, self.from);
+            self.take_back(&mut edit, &mut volume);
+            if to != self.from {
+                volume = self.arrive(&mut edit, volume, to);
+            }
+            edit.put_binding(volume);
+        }
+        let mut changes = edit.changes();
+        changes.extend(view.remove_record::<Self>(&self.key()));
+        changes
+    }
+
+    /// Gives `volume` its returning slots, and the other volumes that they leave without a slot.
+    fn take_back(&self, edit: &mut Edit<'_>, volume: &mut Volume) {
+        let (view, name) = (edit.view, volume.name.clone());
+        let cause = if self.is_return { CopyCause::Blank } else { CopyCause::Replaced };
+        let was_earlier = view.volume(&name, self.from).is_none();
+        let is_left = |it: &mut Volume| {
+            self.returning.iter().any(|key| it.slots.contains_key(key))
+                || (was_earlier && it.copy_on(self.from).is_some_and(|it| it.cause.is_earlier()))
+        };
+        for mut other in Vec::from_iter(edit.named(&name).extract_if(.., is_left)) {
+            volume.slots.extend(other.slots.extract_if(.., |key, _| self.returning.contains(key)));
+            if volume.stack.is_none() && volume.tenant.is_none() {
+                (volume.stack, volume.tenant) = (other.stack.clone(), other.tenant.clone());
+            }
+            if other.slots.is_empty() {
+                volume.absorb(other, cause, 0);
+            } else {
+                other.earlier.retain(|it| it.node != self.from);
+                edit.put(other);
+            }
+        }
+    }
+
+    /// The volume on its destination, in place of the one that was there.
+    fn arrive(&self, edit: &mut Edit<'_>, source: Volume, to: Id<Node>) -> Volume {
+        let (view, name) = (edit.view, source.name.clone());
+        let mut volume = Volume::new(view, &name, to);
+        (volume.stack, volume.tenant) = (source.stack.clone(), source.tenant.clone());
+        let mut displaced = EarlierCopy::new(to, CopyCause::Displaced);
+        let mut present = edit.take(&name, to);
+        if let Some(present) = present.as_mut().filter(|_| !source.slots.is_empty()) {
+            let is_leftover = |key: &String, _: &mut u64| {
+                !source.slots.contains_key(key) && slot_state(view, key) == SlotState::Leftover
+            };
+            displaced.slots.extend(present.slots.extract_if(.., is_leftover).map(|it| it.0));
+        }
+        volume.absorb(source, CopyCause::Moved, 0);
+        present.into_iter().for_each(|present| volume.absorb(present, CopyCause::Replaced, 0));
+        volume.earlier.retain(|it| it.node != to);
+        volume.earlier.extend(Some(displaced).filter(|it| !it.slots.is_empty()));
+        for other in edit.named(&name) {
+            other.earlier.retain(|it| it.node != to);
+            let missed =
+                other.earlier.iter_mut().filter(|it| it.node == self.from && it.is_missed());
+            missed.for_each(|it| it.node = to);
+        }
+        volume
+    }
+}

@@ -1,0 +1,109 @@
+//! Answers the leader's questions before a move: the facts that only this node's disk has.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use skep_api::{Error, ErrorKind};
+use skep_runtime::FileTree;
+use skep_wire::pb;
+
+use super::{DATA, Volumes, check_name, io_error};
+use crate::storage::binds::Binds;
+
+/// The digest of the files that an image gave a volume, beside its data.
+const FILL_DIGEST: &str = "fill.digest";
+/// The tasks have ended, but the node may not have heard that a standby task is withdrawn.
+pub(super) const RELEASE_TIME_MAX: Duration = Duration::from_secs(10);
+
+impl Volumes {
+    /// Sets the directories against which bind mounts are checked.
+    pub(crate) fn with_binds(self, binds: &Binds) -> Self {
+        self.0.state.lock().binds = binds.clone();
+        self
+    }
+
+    /// Fails unless all that `job` asks holds. Blocks.
+    pub(super) fn confirm(&self, job: &pb::VolumeCheckJob) -> Result<(), Error> {
+        let binds = self.0.state.lock().binds.clone();
+        job.binds.iter().try_for_each(|source| binds.open(source, "a task's path").map(drop))?;
+        for name in &job.blank {
+            check_name(name)?;
+            if job.is_unused {
+                drop(self.lock_unused(name, RELEASE_TIME_MAX)?);
+            }
+            if !self.is_blank(name)? {
+                let message = format!("volume {name} has other data on that node");
+                return Err(Error::new(ErrorKind::FailedPrecondition, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a volume is missing, is empty, or has exactly the files that an image gave it.
+    fn is_blank(&self, name: &str) -> Result<bool, Error> {
+        let volume = self.0.root.join(name);
+        if self.inspect(name).is_err()
+            || fs::read_dir(volume.join(DATA)).map_err(io_error("read", name))?.next().is_none()
+        {
+            return Ok(true);
+        }
+        let Ok(filled) = fs::read_to_string(volume.join(FILL_DIGEST)) else { return Ok(false) };
+        Ok(self.files(name)?.content_digest().is_ok_and(|it| it.to_string() == filled))
+    }
+}
+
+/// Notes the files in `staged`, with which `volume` is about to be filled.
+pub(super) fn record_fill(volume: &Path, staged: &Path) -> std::io::Result<()> {
+    // Without a digest, the volume counts as written.
+    let Ok(digest) = FileTree::of_path(staged).and_then(|it| it.content_digest()) else {
+        return Ok(());
+    };
+    let path = volume.join(FILL_DIGEST);
+    skep_durable::replace(&path, digest.to_string().as_bytes(), skep_durable::SHARED)
+}
+
+#[cfg(test)]
+mod tests {
+    use cap_std::ambient_authority;
+    use cap_std::fs::Dir;
+    use skep_api::{DirGrant, DirSource, Id};
+
+    use super::*;
+    use crate::testing::NO_RESERVE;
+
+    #[test]
+    fn a_volume_is_blank_until_it_differs_from_what_its_image_gave_it() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let _entered = runtime.enter();
+        let [root, image] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let volumes = Volumes::open(root.path(), NO_RESERVE).unwrap();
+        let source = Dir::open_ambient_dir(image.path(), ambient_authority()).unwrap();
+        source.create_dir("a").and_then(|()| source.write("a/b", "image")).unwrap();
+        let mut job = pb::VolumeCheckJob::default();
+        job.blank.push("v".to_owned());
+        let is_blank = || volumes.confirm(&job).is_ok();
+        assert!(is_blank(), "missing");
+        let (data, _) = volumes.open_named("v", None).unwrap();
+        assert!(is_blank(), "empty");
+        let from = DirSource::Volume("v".to_owned());
+        let mount = DirGrant { path: "/d".into(), source: from, read_only: false, size: None };
+        volumes.fill(Id::from_u128(1), &mount, &source).unwrap();
+        assert!(data.exists("a/b") && is_blank(), "filled");
+        data.write("a/b", "IMAGE").unwrap();
+        assert!(!is_blank(), "changed");
+    }
+
+    #[test]
+    fn a_bind_must_exist_and_be_allowed() {
+        let [root, host] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let binds = Binds::new(&[host.path().to_owned()], root.path()).unwrap();
+        let volumes = Volumes::open(root.path(), NO_RESERVE).unwrap().with_binds(&binds);
+        let absent = host.path().join("absent");
+        for (source, is_accepted) in [(host.path(), true), (&absent, false), (root.path(), false)] {
+            let mut job = pb::VolumeCheckJob::default();
+            job.binds.push(source.display().to_string());
+            assert_eq!(volumes.confirm(&job).is_ok(), is_accepted, "{source:?}");
+        }
+    }
+}
