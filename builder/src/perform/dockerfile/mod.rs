@@ -201,13 +201,18 @@ impl Prepared {
         let last = Box::pin(stages.run_scripts(outer, &own, layout, outside.path())).await?;
         job.docker.last_stage = Some(&last).filter(|_| layout.script.is_some());
         if let Base::Site(_) = layout.base {
-            let pages =
+            let mut pages =
                 files::below(&last.files, &layout.root).filter(|it| *it.1 != Source::Directory);
-            Vec::from_iter(pages).iter().try_for_each(|it| layout.path_rules.check(it.0))?;
+            pages.try_for_each(|it| layout.path_rules.check(it.0))?;
         }
         let process = layout.process(&self.start, outer.docker.service);
         let older_python = layout.older_python();
-        let placement = Placement { home: layout.home.clone(), older_python, outside, process };
+        let placement = Placement {
+            home: layout.home.clone(),
+            older_python,
+            outside: outside.clone(),
+            process,
+        };
         job.docker.placement = Some(&placement);
         match Box::pin(job.run_project()).await.map_err(|it| self.located(it))? {
             Artifact::Component(bytes) => {

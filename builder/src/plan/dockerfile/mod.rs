@@ -347,8 +347,8 @@ impl Layout {
                 NO_PACKAGES,
             );
         }
-        if !installs.groups.is_empty() {
-            self.files.insert(self.root.join(GROUPS), Source::Text(installs.groups.join("\n")));
+        if let Some(groups) = &installs.groups {
+            self.files.insert(self.root.join(GROUPS), Source::Text(groups.join("\n")));
         }
         let usual =
             context.text(&self.files, &self.root.join("requirements.txt")).unwrap_or_default().1;

@@ -210,7 +210,7 @@ impl Run<'_> {
             lists.extend(names.map(|name| format!("{kind} {name}")));
         }
         lists.extend(has_default.then(|| "default-groups".to_owned()));
-        self.installs.groups = lists;
+        self.installs.groups = Some(lists);
     }
 
     fn take_lists(&mut self, directory: &Path, lists: Vec<String>) -> Option<()> {

@@ -36,7 +36,7 @@ pub(super) struct Installs {
     /// The arguments that ask for extras or groups which are not installed.
     pub(super) omitted: Vec<String>,
     /// The lines of [`crate::plan::requirements::GROUPS`].
-    pub(super) groups: Vec<String>,
+    pub(super) groups: Option<Vec<String>>,
     /// The scripts that have no result yet, in order.
     pub(super) pending: Vec<Rc<Script>>,
     /// The commands that would delete files of the project, and do not run.
