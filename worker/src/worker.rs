@@ -38,6 +38,7 @@ use crate::tasks::engine::{Engine, Sandboxes};
 use crate::tasks::fetch::Fetcher;
 use crate::tasks::inventory::{Present, ServiceLoad, Usage};
 use crate::tasks::precompiled::Compilers;
+use crate::tasks::streams::TaskStreams;
 use crate::tasks::supervisor::requests::{Request, TaskDetails};
 use crate::tasks::supervisor::{Parts, Supervisor};
 use crate::telemetry::history::History;
@@ -188,7 +189,8 @@ impl Worker {
         let addr = follow_address(&config.addr, &options, &fabric, &standing);
         let (engine, identity) = (Arc::new(engine), (node, AdvertisedAddress { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
-        let sources = Sources::new(&logs, &volumes, links.as_ref(), &history, &stores, &present);
+        let streams = TaskStreams::new(engine.clone(), &present, &fabric, options.no_exec);
+        let sources = Sources::new(&logs, &volumes, links.as_ref(), &history, &stores, streams);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone())
             .routing(options.route_ports, options.access_log)
             .serving_web_ui(options.web_ui);

@@ -12,6 +12,7 @@ pub(crate) mod inventory;
 pub(crate) mod plan;
 pub(crate) mod precompiled;
 mod shell;
+pub(crate) mod streams;
 pub(crate) mod supervisor;
 mod templates;
 mod update_lock;

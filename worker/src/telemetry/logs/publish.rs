@@ -1,5 +1,5 @@
 //! Serves the managers' session requests for this node's logs, volumes, reachability of peers,
-//! usage and profiles.
+//! usage and profiles, and starts their jobs.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ use tonic::{Code, Request, Status};
 use super::{DaemonLog, Logs, hold, server};
 use crate::mesh::Links;
 use crate::storage::volumes::Volumes;
-use crate::tasks::inventory::Present;
+use crate::tasks::streams::TaskStreams;
 use crate::telemetry::history::History;
 
 /// How many subscriptions one node serves at once: all that the leader admits, so that tenants
@@ -39,7 +39,7 @@ pub(crate) struct Sources {
     pub(crate) links: Option<Links>,
     history: History,
     stores: Arc<NodeStores>,
-    present: Arc<Present>,
+    streams: TaskStreams,
 }
 
 impl Sources {
@@ -49,11 +49,11 @@ impl Sources {
         links: Option<&Links>,
         history: &History,
         stores: &Arc<NodeStores>,
-        present: &Arc<Present>,
+        streams: TaskStreams,
     ) -> Self {
         let history = history.clone().with_disk(volumes);
-        let (logs, volumes, present) = (logs.clone(), volumes.clone(), present.clone());
-        Self { logs, volumes, links: links.cloned(), history, stores: stores.clone(), present }
+        let (logs, volumes) = (logs.clone(), volumes.clone());
+        Self { logs, volumes, links: links.cloned(), history, stores: stores.clone(), streams }
     }
 }
 
@@ -65,13 +65,19 @@ pub(crate) async fn serve(sources: &Sources, channel: Channel) -> Result<Infalli
     let _reporting = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(
         sources.stores.clone().keep_reporting(),
     )));
-    let holding = hold::keep_reporting(sources.logs.clone(), channel);
+    let holding = hold::keep_reporting(sources.logs.clone(), channel.clone());
     let _holding = AbortOnDropHandle::new(tokio::spawn(skep_api::boxed(holding)));
     let mut readings: BTreeMap<u64, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(message) = wanted.message().await? {
         readings.retain(|id, reading| !message.end.contains(id) && !reading.is_finished());
         for job in message.store_jobs {
-            tokio::spawn(skep_api::boxed(sources.stores.clone().run_job(job)));
+            if job.kind == skep_wire::task_stream::JOB_KIND {
+                tokio::spawn(skep_api::boxed(
+                    sources.streams.clone().serve(channel.clone(), job.id),
+                ));
+            } else {
+                tokio::spawn(skep_api::boxed(sources.stores.clone().run_job(job)));
+            }
         }
         for pb::Subscription { id, request } in message.begin {
             if readings.len() >= READINGS_MAX {
@@ -118,8 +124,10 @@ async fn publish_profile(
     id: u64,
     request: pb::LogsRequest,
 ) -> Result<(), Status> {
-    let batches =
-        request.tasks.first().and_then(|it| sources.present.get(it.parse().ok()?)?.profile());
+    let batches = request
+        .tasks
+        .first()
+        .and_then(|it| sources.streams.present.get(it.parse().ok()?)?.profile());
     let message = move |lines| pb::PublishRequest { subscription: id, lines, ..Default::default() };
     let ((sender, messages), node) = (mpsc::channel(1), sources.logs.0.node);
     let sampling = async move {

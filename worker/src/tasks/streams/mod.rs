@@ -1,0 +1,185 @@
+//! Serves users' streams into this node's tasks: a command, or one forwarded connection.
+//!
+//! The node calls the leader for each, so it needs no open port. When that call ends, the command is
+//! killed or the connection is reset.
+
+mod editor;
+mod terminal;
+
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use skep_api::{Error, Id, Task};
+use skep_runtime::{ChildRequest, Console, Outcome, OutputStream, PIPE_BUFFER_MAX, Pipe};
+use skep_wire::pb;
+use skep_wire::pb::store_broker_client::StoreBrokerClient;
+use skep_wire::pb::store_job_reply::Reply;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+
+use self::terminal::Terminal;
+use super::attachment::Streams;
+use super::children;
+use super::engine::Engine;
+use super::inventory::Present;
+use crate::fabric::Fabric;
+
+const SIGINT: u8 = 2;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct TaskStreams {
+    engine: Arc<dyn Engine>,
+    pub(crate) present: Arc<Present>,
+    fabric: Arc<Fabric>,
+    is_off: bool,
+}
+
+/// A forwarded connection. Dropping it resets it, so that a truncated request does not look complete.
+struct Forwarded(Option<Pipe>);
+
+impl TaskStreams {
+    pub(crate) fn new(
+        engine: Arc<dyn Engine>,
+        present: &Arc<Present>,
+        fabric: &Arc<Fabric>,
+        is_off: bool,
+    ) -> Self {
+        Self { engine, present: present.clone(), fabric: fabric.clone(), is_off }
+    }
+
+    /// Serves the stream that the leader has offered as `job`, if its user still waits.
+    pub(crate) async fn serve(self, managers: Channel, job: u64) {
+        let (replies, queued) = mpsc::channel(1);
+        let sent = stream::iter([Reply::Job(job)]).chain(ReceiverStream::new(queued));
+        let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });
+        let Ok(call) = StoreBrokerClient::new(managers).run_job(sent).await else { return };
+        let mut chunks = call.into_inner();
+        let Ok(Some(first)) = chunks.message().await else { return };
+        let Ok(start) = pb::TaskStreamStart::decode(&first.data[..]) else { return };
+        let received = chunks.map(|chunk| pb::TaskInput::decode(&chunk.ok()?.data[..]).ok()?.input);
+        let streams = Streams::new([false; 3]);
+        let session = async {
+            let ended = Box::pin(self.run(start, &streams)).await;
+            // After a failure, the user must not take the output for complete.
+            if ended.is_ok() {
+                streams.end_output();
+            }
+            streams.delivered().await;
+            let last = match ended {
+                Ok(end) => encode(|message| message.end = Some(end)),
+                Err(Error { message, hint: None, .. }) => Reply::Error(message),
+                Err(Error { message, hint: Some(hint), .. }) => {
+                    Reply::Error(format!("{message}; {hint}"))
+                }
+            };
+            // The leader ends the call once it has this. Dropping the call earlier could discard it.
+            let _ = replies.send(last).await;
+            pending::<()>().await;
+        };
+        let wrap = |output| encode(|message| message.output = Some(output));
+        tokio::select! {
+            biased;
+            () = streams.relay(&replies, wrap, received) => {}
+            () = session => {}
+        }
+    }
+
+    async fn run(
+        &self,
+        start: pb::TaskStreamStart,
+        streams: &Arc<Streams>,
+    ) -> Result<pb::TaskStreamEnd, Error> {
+        if self.is_off {
+            return Err(Error::invalid("the task's node was started with `--no-exec`"));
+        }
+        let invalid = || Error::invalid("the leader named an invalid task or port");
+        let task = start.target.parse().map_err(|_| invalid())?;
+        let mut end = pb::TaskStreamEnd::default();
+        if let Some(command) = start.command {
+            let outcome = self.exec(task, command, streams.clone()).await?;
+            end.exit_code = outcome.exit_code();
+            if !matches!(outcome, Outcome::Exited(_)) {
+                end.reason = outcome.to_string();
+            }
+            return Ok(end);
+        }
+        let port = u16::try_from(start.port).map_err(|_| invalid())?;
+        let (pipe, _load) = children::connect(&self.fabric, task, port)?;
+        Forwarded(Some(pipe)).copy(streams).await.map(|()| end)
+    }
+
+    async fn exec(
+        &self,
+        task: Id<Task>,
+        command: pb::TaskCommand,
+        user: Arc<dyn Console>,
+    ) -> Result<Outcome, Error> {
+        let running = self.present.get(task);
+        let running =
+            running.ok_or_else(|| Error::invalid(format!("task {task} is not running")))?;
+        let terminal = command.has_terminal.then(|| Terminal::new(user.clone()));
+        let console = terminal.clone().map_or(user, |terminal| terminal as _);
+        let mut request = ChildRequest::new(command.args, console);
+        // As in Docker, a name without a value sets nothing.
+        let pairs = command.env.iter().filter_map(|variable| variable.split_once('='));
+        request.env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        request.directory = Some(command.dir).filter(|dir| !dir.is_empty());
+        let child = children::exec(&*self.engine, &self.fabric, task, running, request).await?;
+        let Some(terminal) = terminal else { return Ok(child.wait().await) };
+        tokio::select! {
+            outcome = child.wait() => Ok(outcome),
+            never = terminal.read_keys(|| child.signal(SIGINT)) => match never {},
+        }
+    }
+}
+
+impl Forwarded {
+    /// Copies until both directions have ended.
+    async fn copy(mut self, user: &Streams) -> Result<(), Error> {
+        let Some((reader, writer)) = self.0.as_mut().map(Pipe::halves) else { return Ok(()) };
+        let download = async {
+            loop {
+                user.writable().await;
+                let data = poll_fn(|cx| reader.poll_bytes(cx, PIPE_BUFFER_MAX)).await;
+                let data = data.map_err(|_| Error::invalid("the task reset the connection"))?;
+                if data.is_empty() {
+                    user.end_output();
+                    return Ok::<_, Error>(());
+                }
+                user.write(OutputStream::Stdout, &data);
+            }
+        };
+        // A task that has stopped reading may still have a response.
+        let upload = async {
+            loop {
+                let data = user.read().await;
+                if data.is_empty() || writer.write_all(&data).await.is_err() {
+                    let _ = writer.shutdown().await;
+                    return Ok(());
+                }
+            }
+        };
+        tokio::try_join!(download, upload)?;
+        drop(self.0.take());
+        Ok(())
+    }
+}
+
+impl Drop for Forwarded {
+    fn drop(&mut self) {
+        if let Some(pipe) = self.0.take() {
+            pipe.reset();
+        }
+    }
+}
+
+fn encode(fill: impl FnOnce(&mut pb::TaskOutput)) -> Reply {
+    let mut message = pb::TaskOutput::default();
+    fill(&mut message);
+    Reply::Data(message.encode_to_vec())
+}
