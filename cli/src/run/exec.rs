@@ -22,6 +22,7 @@ pub(crate) async fn run(client: &Client, args: args::Exec) -> CliResult<()> {
     }
     let start = start(&args).map_err(|error| error.code(CODE_NOT_RUN))?;
     let open = async || TaskStream::open(client.task_streams(), start.clone()).await;
+    let open = async || TaskStream::open(client.task_streams(), start.clone()).await;
     let opened = crate::shell::supplied(client, open).await.map_err(CliError::from);
     let stream = opened.map_err(|error| error.code(CODE_NOT_RUN))?;
     // The node echoes and edits the keys, and handles Ctrl-C.

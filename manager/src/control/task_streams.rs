@@ -99,6 +99,9 @@ impl TaskStreamService {
             (start, opened.forward_ended) = (forward.start, forward.ended);
         }
         let target = admit(control, &start)?;
+        if start.command.is_some() {
+            control.0.shell().await?;
+        }
         opened.first.task.clone_from(&target.name);
         if start.is_check {
             return Ok(opened);
