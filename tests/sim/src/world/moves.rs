@@ -169,10 +169,21 @@ impl Site {
     /// for orphans, whose end managers never learn, so that the core alone must wait for all others.
     fn copy(&mut self, world: &mut World, view: &View) {
         let (mut due, epoch) = (volume_moves::due(view), world.group.epoch());
-        due.retain(|it| is_online(world, it.from) && is_online(world, it.to));
+        due.retain(|it| nodes_of(it).all(|node| is_online(world, node)));
         due.retain(|it| !runs_orphan(world, view, it.from) && !runs_orphan(world, view, it.to));
         self.copying.take_if(|it| !due.contains(&it.0) || it.1 != epoch);
         if let Some((transfer, _, read, _)) = self.copying.take_if(|it| it.3 <= world.now) {
+            let checks = transfer.checks.iter();
+            let mut blank =
+                checks.flat_map(|(node, it)| it.blank.iter().map(|it| (*node, it.clone())));
+            let error = blank.any(|it| self.disks.contains_key(&it)).then_some("it has files");
+            if transfer.is_trial || error.is_some() {
+                return submit(
+                    world,
+                    format!("checked: {error:?}"),
+                    Ok(transfer.conclude(view, error)),
+                );
+            }
             let error = world.chance.permille(150).then_some("the disk is full");
             let arrived = transfer.volumes.iter().skip(usize::from(error.is_some()));
             let read = read.into_iter().skip(usize::from(error.is_some()));
@@ -213,6 +224,11 @@ fn operate(world: &mut World) {
             submit(world, format!("update {}", service.spec.name), changes);
         }
     }
+}
+
+/// The nodes that take part in a transfer.
+pub(super) fn nodes_of(transfer: &Transfer) -> impl Iterator<Item = Id<Node>> {
+    [transfer.from, transfer.to].into_iter().chain(transfer.checks.keys().copied())
 }
 
 pub(super) fn toggle_drain(world: &mut World, node: &Node) {

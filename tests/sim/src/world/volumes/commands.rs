@@ -9,11 +9,12 @@ use skep_manager_core::backup::restore::{self, Order, RestoredData, StackRestore
 use skep_manager_core::volume_moves::{self, MoveRequest};
 use skep_manager_core::{
     Change, Content, Removal, ServiceWrite, StackRequest, View, admit_owner, admit_remove_stack,
-    admit_stack, admit_update_service, admit_volumes, backup, note_rollouts, revision,
+    admit_stack, admit_update_service, admit_volumes, backup, note_orderly_stop, note_rollouts,
+    revision,
 };
 
 use super::Site;
-use super::promises::{Backup, Observed};
+use super::promises::{Backup, Observed, Replaced};
 use crate::features::ShellBug;
 use crate::sandbox::Image;
 use crate::worker::Worker;
@@ -114,6 +115,10 @@ impl Site {
         let world = &mut self.world;
         let seconds = world.chance.pick(&[5, 30, 30, 90, 400]);
         world.note(format!("user: {} reboots for {seconds} s", Worker::name(node)));
+        if world.chance.permille(600) && is_online(world, node) {
+            let goodbye = Vec::from_iter(note_orderly_stop(&world.group.view(), node));
+            submit(world, "the stop is orderly".to_owned(), Ok(goodbye));
+        }
         let now = world.now;
         world.agents.entry(node).and_modify(|agent| agent.crash(now));
         world.down.insert(node, now.after(std::time::Duration::from_secs(seconds)));
@@ -208,7 +213,8 @@ impl Site {
     pub(super) fn continue_restore(&mut self, index: usize) {
         let (view, stack) = (self.world.group.view(), &self.stacks[index]);
         let record = view.get::<StackRestore>(stack.name).filter(|it| it.is_stopped);
-        let record = record.filter(|_| self.world.commands.is_empty());
+        let record =
+            record.filter(|_| self.world.commands.is_empty() && self.world.leader.is_some());
         let Some((record, backup)) = record.and_then(|it| Some((it, stack.backup.clone()?))) else {
             return;
         };
@@ -217,9 +223,18 @@ impl Site {
             let changes = restore::admit_saved(&view, name, attempt, None);
             return submit(&mut self.world, format!("save {name} for its restore"), changes);
         }
-        let node = view.volume_moved_to(&backup.volume, backup.node).unwrap_or(backup.node);
-        if stack.restored_by != Some(attempt) {
-            return self.replace_files(index, (node, attempt), backup);
+        let Some(replaced) = stack.replaced.filter(|it| it.attempt == attempt) else {
+            return self.replace_files(&view, (index, attempt), backup);
+        };
+        let (volume, node, epoch) = (&backup.volume, replaced.node, self.world.group.epoch());
+        if !view.volumes_on(node).contains_key(volume) || view.check_volume_at_rest(volume).is_err()
+        {
+            return;
+        }
+        if replaced.told != Some(epoch) || !volume_moves::is_restored(&view, volume, node) {
+            self.stacks[index].replaced = Some(Replaced { told: Some(epoch), ..replaced });
+            let changes = volume_moves::admit_restore(&view, volume, node);
+            return submit(&mut self.world, format!("{volume} is restored"), changes);
         }
         let mut data = RestoredData::default();
         data.volumes.push((backup.volume, node, Time::ZERO));
@@ -229,12 +244,17 @@ impl Site {
         submit(&mut self.world, format!("finish the restore of {name}"), changes);
     }
 
-    fn replace_files(
-        &mut self,
-        index: usize,
-        (mut node, attempt): (Id<Node>, u64),
-        backup: Backup,
-    ) {
+    /// The backup of an earlier copy goes to the current one.
+    fn replace_files(&mut self, view: &View, (index, attempt): (usize, u64), backup: Backup) {
+        let mut earlier = view.copy_statuses(Some(backup.node)).into_iter();
+        let current = earlier.find(|it| it.volume == backup.volume).map(|it| it.current);
+        let mut node = current.unwrap_or(backup.node);
+        if view.check_volume_at_rest(&backup.volume).is_err()
+            || volume_moves::admit_restore(view, &backup.volume, node).is_err()
+        {
+            return;
+        }
+        let replaced = Replaced { attempt, node, told: None };
         if self.world.features.bug == Some(ShellBug::RestoresElsewhere) {
             node = self.world.agents.keys().copied().find(|it| *it != node).unwrap_or(node);
         }
@@ -245,7 +265,7 @@ impl Site {
         self.world.note(format!("user: restore {} on {}", place.1, Worker::name(node)));
         self.disks.open(place, index, self.world.now).writes.clone_from(&backup.writes);
         let stack = &mut self.stacks[index];
-        (stack.owed, stack.restored_by) = (backup.writes, Some(attempt));
+        (stack.owed, stack.replaced) = (backup.writes, Some(replaced));
         stack.restores += 1;
     }
 }

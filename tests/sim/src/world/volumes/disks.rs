@@ -11,7 +11,7 @@ use super::promises::Writes;
 use crate::features::ShellBug;
 use crate::invariants::Violation;
 use crate::worker::Worker;
-use crate::world::moves::{is_online, submit};
+use crate::world::moves::{is_online, nodes_of, submit};
 
 /// A node, and a volume's name.
 pub(super) type Place = (Id<Node>, String);
@@ -126,7 +126,7 @@ impl Site {
     pub(super) fn transfer(&mut self) {
         let (view, epoch) = (self.world.group.view(), self.world.group.epoch());
         let mut due = volume_moves::due(&view);
-        due.retain(|it| is_online(&self.world, it.from) && is_online(&self.world, it.to));
+        due.retain(|it| nodes_of(it).all(|node| is_online(&self.world, node)));
         match self.disks.copying.take().filter(|it| due.contains(&it.0) && it.1 == epoch) {
             None => {
                 let end = self.world.now.after(self.world.chance.millis(0, 5_000));
@@ -134,7 +134,7 @@ impl Site {
             }
             Some((transfer, _, Some(end))) if end <= self.world.now => {
                 let error = self.copy(&transfer).err();
-                if error.is_some() {
+                if error.is_some() || transfer.is_trial {
                     let changes = Ok(transfer.conclude(&view, error));
                     return submit(&mut self.world, format!("{transfer:?}: {error:?}"), changes);
                 }
@@ -152,6 +152,18 @@ impl Site {
     }
 
     fn copy(&mut self, transfer: &Transfer) -> Result<(), &'static str> {
+        for (node, check) in &transfer.checks {
+            for place in check.blank.iter().map(|name| (*node, name.clone())) {
+                if self.disks.copies.get(&place).is_some_and(|it| !it.writes.is_empty()) {
+                    return Err("the volume has been written to");
+                } else if !transfer.is_trial && self.is_in_use(&place) {
+                    return Err("the volume is in use");
+                }
+            }
+        }
+        if transfer.is_trial {
+            return Ok(());
+        }
         let displaced = transfer.displaced(&self.world.group.view());
         for name in &transfer.volumes {
             let [from, to] = [transfer.from, transfer.to].map(|node| (node, name.clone()));

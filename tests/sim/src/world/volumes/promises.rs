@@ -39,8 +39,7 @@ pub(super) struct Stack {
     pub(super) backup: Option<Backup>,
     /// How often a restore has replaced its files.
     pub(super) restores: u64,
-    /// The attempt that last did so.
-    pub(super) restored_by: Option<u64>,
+    pub(super) replaced: Option<Replaced>,
     /// The source and the destination of the operator's last `volume move --replace`.
     pub(super) replacing: Option<(Id<Node>, Id<Node>)>,
 }
@@ -51,6 +50,15 @@ pub(super) struct Backup {
     pub(super) volume: String,
     pub(super) node: Id<Node>,
     pub(super) writes: Writes,
+}
+
+/// The files that a restore has replaced last.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Replaced {
+    pub(super) attempt: u64,
+    pub(super) node: Id<Node>,
+    /// The epoch of the leader that was told of them.
+    pub(super) told: Option<u64>,
 }
 
 /// A stack at rest.
@@ -74,8 +82,8 @@ impl Stack {
             false => format!("{name}_data"),
         };
         let affinity = chance.pick(&["preferred", "preferred", "required"]);
-        let (owed, backup, restores, restored_by, replacing) = Default::default();
-        Self { name, affinity, source, owed, backup, restores, restored_by, replacing }
+        let (owed, backup, restores, replaced, replacing) = Default::default();
+        Self { name, affinity, source, owed, backup, restores, replaced, replacing }
     }
 
     pub(super) fn service(&self) -> String {
