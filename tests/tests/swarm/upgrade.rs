@@ -110,6 +110,79 @@ fn a_paused_roll_out_keeps_its_password_through_an_upgrade_and_rolls_back() -> R
     is_protected(&swarm)
 }
 
+#[test]
+#[ignore = "needs the released binary: cargo xtask soak upgrade"]
+#[expect(clippy::print_stdout, reason = "the soak reports its progress")]
+fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Result<()> {
+    let old = std::env::var_os("SKEP_OLD_BIN").context("SKEP_OLD_BIN is not set")?;
+    let setup = Setup { binary: Some(old.into()), ..Setup::default() };
+    let mut swarm = Swarm::form_with(1, 2, &setup, &[])?;
+    if feature_level(&swarm).unwrap_or(0) < u64::from(skep_api::levels::VOLUME_MOVES_LEVEL) {
+        println!("this release cannot move a volume");
+        return Ok(());
+    }
+    let run = |swarm: &Swarm, line: &str| skep(swarm, "m1", line);
+    let count = |swarm: &Swarm, port| -> Result<u64> {
+        let get = || Ok(swarm.get("m1", port, "/count/data")?.body.parse()?);
+        wait_for("an acknowledged write", get, |_| true)
+    };
+    let copies =
+        |swarm: &Swarm| run(swarm, "volume ls --all --format {{.Name}}@{{.Node}}:{{.Status}}");
+    swarm.load("rt-http", "web:1")?;
+    for (name, port, node, affinity) in [
+        ("moved", 8080, "w1", "preferred"),
+        ("stale", 8081, "w1", "preferred"),
+        ("device", 8082, "w2", "required"),
+    ] {
+        let mount = format!("--mount src={name},dst=/data --label skep.volume_affinity={affinity}");
+        let place = format!("--constraint node.hostname=={node} --update-monitor 1ms");
+        run(&swarm, &format!("service create --name {name} -p {port}:80 {mount} {place} web:1"))?;
+        assert_eq!(count(&swarm, port)?, 1);
+    }
+    run(&swarm, "service update --constraint-rm node.hostname==w1 moved")?;
+    run(&swarm, "volume move moved m1")?;
+    // That release leaves the data behind.
+    run(
+        &swarm,
+        "service update --constraint-rm node.hostname==w1 --constraint-add node.hostname==m1 stale",
+    )?;
+    assert_eq!([count(&swarm, 8080)?, count(&swarm, 8081)?], [2, 1]);
+    skep(&swarm, "w2", "volume create moved")?;
+    let known = || swarm["m1"].skep(&["volume", "move", "--from", "w2", "moved", "w2"])?.ok();
+    wait_for("the device's report", known, |_| true)?;
+    swarm["w2"].kill()?;
+
+    for node in ["m1", "w1"] {
+        swarm[node].stop()?;
+        swarm[node].set_binary(binary()?);
+        swarm[node].restart()?;
+    }
+    let problems = || run(&swarm, "problems --format {{.Kind}}:{{.Command}}");
+    let ambiguous = "volume-ambiguous:skep volume move --replace --from w2 moved m1";
+    let listed = wait_for("the migration", problems, |it| it.contains(ambiguous))?;
+    ensure!(
+        listed.contains("volume-left-behind:skep volume move --replace --from w1 stale m1"),
+        "{listed}"
+    );
+    let expected = "moved@m1:\nstale@m1:\nmoved@w1:old copy; the data is on m1\n\
+                    stale@w1:left behind; the volume is on m1\n";
+    wait_for("the copies", || copies(&swarm), |it| it == expected)?;
+    assert_eq!([count(&swarm, 8080)?, count(&swarm, 8081)?], [3, 2]);
+    let pruned = skep(&swarm, "w1", "volume prune --all --force")?;
+    ensure!(pruned.contains("moved") && !pruned.contains("stale"), "{pruned}");
+
+    swarm["w2"].restart()?;
+    assert_eq!(count(&swarm, 8082)?, 2);
+    skep(&swarm, "w2", "volume prune --all --force")?;
+    assert_eq!(skep(&swarm, "w2", "volume ls -q")?, "device\nmoved\n");
+    skep(&swarm, "w2", "volume rm moved")?;
+    let problems = || run(&swarm, "problems --format {{.Kind}}");
+    wait_for("the end of the doubt", problems, |it| !it.contains("volume-ambiguous"))?;
+    run(&swarm, "volume move moved w2")?;
+    assert_eq!(count(&swarm, 8080)?, 4);
+    Ok(())
+}
+
 fn replace_binary(swarm: &mut Swarm, node: &str) -> Result<()> {
     ensure!(swarm[node].stop()? == 0, "{node} did not stop cleanly");
     swarm[node].set_binary(binary()?);

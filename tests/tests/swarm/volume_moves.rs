@@ -46,8 +46,45 @@ fn a_drain_moves_a_volume_despite_a_crash_and_a_move_back_keeps_the_old_copy() -
     ensure!(moved.contains("stay there as volume data.old-1"), "{moved}");
     write_until_on(&swarm, "w1", &mut last)?;
     let listed = skep(&swarm, "volume ls --all --format {{.Name}}@{{.Node}}:{{.Status}}")?.ok()?;
-    assert_eq!(listed, "data@m1:old copy; the data is on w1\ndata@w1:\ndata.old-1@w1:\n");
+    assert_eq!(
+        listed,
+        "data@m1:old copy; the data is on w1\ndata@w1:\ndata.old-1@w1:set aside from volume data\n"
+    );
     Ok(())
+}
+
+#[test]
+fn a_moved_volume_outlasts_a_reboot_a_crash_and_a_prune() -> Result<()> {
+    let (mut swarm, mut last) = (start(2)?, 0);
+    let on =
+        |swarm: &Swarm, node: &str, line: &str| swarm[node].skep(&Vec::from_iter(line.split(' ')));
+    write_until_on(&swarm, "w1", &mut last)?;
+    skep(&swarm, "service update -d --constraint-add node.hostname==w2 db")?.ok()?;
+    write_until_on(&swarm, "w2", &mut last)?;
+    skep(&swarm, "service update -d --constraint-rm node.hostname==w2 db")?.ok()?;
+    let refused = on(&swarm, "w1", "volume export -o old.tar data")?.refused()?;
+    ensure!(refused.contains("not the current copy (old copy; the data is on w2)"), "{refused}");
+    on(&swarm, "w1", "volume export --earlier -o old.tar data")?.ok()?;
+
+    swarm["w2"].stop()?;
+    let tasks = || skep(&swarm, "service ps --no-trunc db")?.ok();
+    wait_for("the task to wait for w2", tasks, |it| it.contains("to restart"))?;
+    swarm["w2"].restart()?;
+    write_until_on(&swarm, "w2", &mut last)?;
+
+    swarm["w2"].kill()?;
+    swarm.wait_tasks("m1", "db", 1, |node| node == "m1")?;
+    on(&swarm, "w1", "volume prune --all --force")?.ok()?;
+    let listed = |swarm: &Swarm| on(swarm, "w1", "volume ls --format {{.Name}}:{{.Status}}")?.ok();
+    wait_for("the new record", || listed(&swarm), |it| it == "data:old copy; the data is on m1\n")?;
+    swarm["w2"].restart()?;
+    wait_for("the return", || listed(&swarm), |it| it == "data:old copy; the data is on w2\n")?;
+    write_until_on(&swarm, "w2", &mut last)?;
+    for node in ["m1", "w1", "w2"] {
+        on(&swarm, node, "volume prune --all --force")?.ok()?;
+    }
+    assert_eq!(listed(&swarm)?, "");
+    write_until_on(&swarm, "w2", &mut last)
 }
 
 #[test]

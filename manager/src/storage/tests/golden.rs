@@ -141,6 +141,28 @@ fn level_9_records() -> [Change; 11] {
     ]
 }
 
+/// The records that level 10 added or extended.
+fn level_10_records() -> [Change; 3] {
+    let [id, other] = [12, 14].map(Id::<()>::from_u128);
+    let copy = json!({
+        "node": other, "cause": "left", "slots": ["db.1"], "is_final": true, "is_removed": true,
+    });
+    let volume = json!({
+        "name": "logs", "stack": "shop", "tenant": "t1", "node": id, "hostname": "n1",
+        "slots": {"db.1": 7}, "bound_ns": 8, "is_removed": true, "earlier": [copy],
+    });
+    let returning = json!({
+        "volumes": ["logs"], "from": other, "to": other, "phase": "requested",
+        "returning": ["db.1"], "error": "", "failed_on": [], "retry_at": null,
+        "awaits_check": true, "is_return": true,
+    });
+    [
+        record(format!("orderly-stop/{id}"), &json!({})),
+        record(format!("volume/logs@{id}"), &volume),
+        record(format!("volume-move/logs@{other}"), &returning),
+    ]
+}
+
 /// The records of a lent key, from level 9.
 fn loan_records() -> [Change; 2] {
     let upstream = json!({
@@ -205,6 +227,7 @@ fn all_entries() -> Vec<Entry> {
     let changes = objects.into_iter().map(Change::Create);
     let mut settings = SwarmSettings::default();
     settings.reserved_names.insert("www".to_owned());
+    settings.requires_volumes = true;
     let mut tenant = Tenant::new("t1".to_owned(), "ann");
     tenant.fresh_stacks.insert("ann".to_owned());
     let mut group = StoreGroup::new(Id::from_u128(11));
@@ -219,6 +242,7 @@ fn all_entries() -> Vec<Entry> {
     ];
     let records =
         records.into_iter().chain(private_records()).chain(level_9_records()).chain(loan_records());
+    let records = records.chain(level_10_records());
     let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()

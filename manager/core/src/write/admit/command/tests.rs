@@ -1,7 +1,6 @@
 use skep_api::{DirSource, Grant};
 
 use super::*;
-use crate::state::VolumeHome;
 use crate::tests::{Cluster, cluster, service_spec};
 use crate::{StoreName, admit_create_service, admit_rotate_secret};
 
@@ -65,7 +64,7 @@ fn a_command_has_what_a_task_has_and_takes_no_traffic() {
     let job = view.service(task.service).unwrap();
     assert!(job.endpoint.ports.is_empty() && view.routes_of(job.id).is_empty());
     assert_eq!(job.spec.task.networks[0].aliases, [""; 0]);
-    assert_eq!(Vec::from_iter(view.all::<VolumeHome>().map(|(key, _)| key)), ["web.1"]);
+    assert_eq!(Vec::from_iter(view.volumes().iter().flat_map(|it| it.slots.keys())), ["web.1"]);
 }
 
 #[test]

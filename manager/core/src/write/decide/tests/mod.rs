@@ -39,5 +39,6 @@ mod sleeping;
 mod triggers;
 mod update_timing;
 mod updates;
+mod volume_records;
 mod volumes;
 mod waiting;

@@ -4,24 +4,28 @@ use skep_api::TaskState;
 
 use super::volumes::{id, place, report, warning};
 use crate::query::moves::hostname;
-use crate::state::{OldVolume, VolumeHome, VolumeMove};
+use crate::state::{OldVolume, Volume, VolumeHome, VolumeMove};
 use crate::tests::{Cluster, cluster};
 use crate::write::volumes::moves::{MoveRequest, admit_cancel, admit_move, due};
 use crate::{Change, FEATURE_LEVEL, Object};
 
 /// Three nodes of this release. `db.1` has run on n3 with the volume `data`.
-fn swarm(settings: &str) -> Cluster {
+pub(super) fn swarm(settings: &str) -> Cluster {
+    swarm_at(FEATURE_LEVEL, settings)
+}
+
+pub(super) fn swarm_at(level: u32, settings: &str) -> Cluster {
     let mut swarm = cluster("node n1 pause\nnode n2 pause\nnode n3");
-    swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
+    swarm.apply(vec![Change::Level(level)]);
     for node in ["n1", "n2", "n3"] {
-        set_level(&mut swarm, node, FEATURE_LEVEL);
+        set_level(&mut swarm, node, level);
     }
     swarm.run(&format!("svc db volume=data {settings}"));
     play(&mut swarm, "run; holds n3 data; node n1 active; node n2 active");
     swarm
 }
 
-fn set_level(swarm: &mut Cluster, node: &str, level: u32) {
+pub(super) fn set_level(swarm: &mut Cluster, node: &str, level: u32) {
     let mut node = swarm.view().find_node(node).unwrap().clone();
     node.description.level = level;
     swarm.apply(vec![Change::Update(Object::Node(node))]);
@@ -37,15 +41,28 @@ fn request(swarm: &Cluster, line: &str) -> skep_api::Result<Vec<Change>> {
     admit_move(&swarm.view(), &request).map(|admitted| admitted.0)
 }
 
-/// Runs each step until the swarm is quiet. `copy` and `fail` end the first transfer that is due.
-fn play(swarm: &mut Cluster, script: &str) {
+/// Runs each step until the swarm is quiet. `check` passes the first trial that is due, `copy` also
+/// completes its transfer, and `fail` fails either. `stop` is a node's orderly stop.
+pub(super) fn play(swarm: &mut Cluster, script: &str) {
     for line in script.split("; ") {
+        if line == "copy" && due(&swarm.view()).first().is_some_and(|it| it.is_trial) {
+            play(swarm, "check");
+        }
         let view = swarm.view();
         match Vec::from_iter(line.split(' '))[..] {
             ["holds", node, ref volumes @ ..] => report(swarm, node, volumes, &[]),
             ["released", node] => set_level(swarm, node, 8),
             ["move" | "skep", ..] => swarm.apply(request(swarm, line).unwrap()),
             ["cancel"] => swarm.apply(admit_cancel(&view, "data", None).unwrap().0),
+            ["require"] => {
+                let values = [("volume-affinity".to_owned(), "required".to_owned())].into();
+                swarm.apply(Vec::from_iter(crate::admit_update_settings(&view, &values).unwrap()));
+            }
+            ["stop", node] => {
+                swarm.apply(Vec::from_iter(crate::note_orderly_stop(&view, id(swarm, node))));
+                swarm.run(&format!("decide\nnode {node} down"));
+            }
+            ["check"] => swarm.apply(due(&view)[0].conclude(&view, None)),
             ["fail"] => swarm.apply(due(&view)[0].conclude(&view, Some("full"))),
             ["copy"] => {
                 let transfer = due(&view).into_iter().next().expect(script);
@@ -57,6 +74,12 @@ fn play(swarm: &mut Cluster, script: &str) {
         }
         swarm.run("decide\nwait 1\nrun");
     }
+}
+
+/// The kinds of the volumes' problems, without their prefix.
+pub(super) fn problem_kinds(swarm: &Cluster) -> String {
+    let all = crate::report::problems::list(&swarm.view(), &[], swarm.now);
+    Vec::from_iter(all.iter().filter_map(|it| it.kind.strip_prefix("volume-"))).join(" ")
 }
 
 /// The commands of the volumes' problems.
@@ -88,7 +111,7 @@ fn a_task_runs_only_where_its_data_is_however_its_move_goes() {
         ("node n3 drain; fail; fail", NO_NODE, 1),
         ("node n3 drain; fail; fail; wait 60; copy", "n1", 0),
         ("node n3 drain; fail; fail; node n3 active", "n3", 0),
-        ("holds n1 data; released n2; node n3 drain; node n3 down; node n3 ready", NO_NODE, 0),
+        ("released n1; released n2; node n3 drain; node n3 down; node n3 ready", NO_NODE, 1),
         ("update db replicas=0; node n3 drain; copy; node n3 down; update db replicas=1", "n1", 0),
         ("rm db; node n3 drain; svc db volume=data; copy", "n1", 0),
         ("rm db; move data n2; copy; node n2 down; svc db volume=data", "n2, which is down", 0),
@@ -144,7 +167,7 @@ fn backups_follow_a_volume_through_its_moves() {
         );
     }
     play(&mut swarm, "rm db; holds n1; holds n2");
-    assert_eq!(swarm.view().old_volumes().count(), 0);
+    assert_eq!(swarm.view().old_volumes(), []);
 }
 
 #[test]
@@ -178,7 +201,12 @@ fn a_late_report_of_a_replaced_task_leaves_the_home_with_its_successor() {
     let late = swarm.find("db.1");
     assert_eq!((place(&swarm, "db.1"), late.status.started_at), ("n3".into(), None));
     play(&mut swarm, "node n3 down; wait 600");
-    let home = |swarm: &Cluster| swarm.view().get::<VolumeHome>("db.1").unwrap().node;
+    let home = |swarm: &Cluster| {
+        let view = swarm.view();
+        let volumes = view.volumes_named("data");
+        let [volume] = &volumes[..] else { panic!("{volumes:?}") };
+        volume.node
+    };
     assert_eq!(home(&swarm), id(&swarm, "n1"));
     swarm.run("wait 9\nnode n3 ready\nstate db.1/b running\ndecide");
     assert!(swarm.view().task(late.id).unwrap().status.started_at.is_some());
@@ -212,7 +240,6 @@ fn a_move_that_cannot_work_is_refused() {
 fn data_that_was_left_behind_is_a_problem_until_its_command_is_run_or_it_is_removed() {
     for (script, slot, to) in [
         ("node n3 down; holds n1 data; node n3 ready", "db.1", "n1"),
-        ("update db constraint=node.hostname==n2", "db.1", "n2"),
         ("released n3; node n3 drain; node n3 active", "db.1", "n3"),
         ("update db replicas=3; node n3 down; node n3 ready", "db.1", "n3"),
         ("holds n3 data new; svc a volume=new constraint=node.hostname==n2", "a.1", "n2"),
@@ -246,6 +273,16 @@ fn the_stored_forms_are_stable() {
         let form = r#"{"volumes":["a"],"from":"ID","to":"ID","phase":"PHASE","returning":["db.1"],"error":"full","failed_on":["ID"],"retry_at":7}"#;
         check::<VolumeMove>(&form.replace("PHASE", phase));
     }
+    check::<VolumeMove>(
+        r#"{"volumes":[],"from":"ID","to":"ID","phase":"requested","returning":[],"error":"","failed_on":[],"retry_at":null,"awaits_check":true,"is_return":true}"#,
+    );
+    for cause in ["moved", "left", "blank", "replaced", "lost", "unknown", "displaced"] {
+        let form = r#"{"name":"a","stack":"shop","tenant":"t1","node":"ID","hostname":"n1","slots":{"db.1":7},"bound_ns":8,"is_removed":true,"earlier":[{"node":"ID","cause":"CAUSE","slots":["db.1"],"is_final":true,"is_removed":true}]}"#;
+        check::<Volume>(&form.replace("CAUSE", cause));
+    }
+    check::<VolumeHome>(
+        r#"{"node":"ID","hostname":"n2","volumes":["data"],"since_ns":7,"stack":"shop","tenant":"t1","earlier":["ID"]}"#,
+    );
     check::<OldVolume>(r#"{"successor":"ID"}"#);
     check::<VolumeHome>(
         r#"{"node":"ID","hostname":"n1","volumes":["a"],"since_ns":7,"missed":["ID"],"is_binding":true}"#,

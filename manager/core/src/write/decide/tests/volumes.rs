@@ -159,7 +159,7 @@ fn a_task_that_moves_is_warned_of_and_then_stays_with_its_new_data() {
     swarm.run("node n3 ready\nrun\nupdate db env=A=1\nrun");
     assert_eq!((place(&swarm, "db.1"), warning(&swarm, "db.1")), ("n1".into(), None));
     swarm.run("node n1 drain\nrun");
-    assert!(warning(&swarm, "db.1").unwrap().starts_with("volume differs: data on n3"));
+    assert!(warning(&swarm, "db.1").unwrap().starts_with("volume is new: data starts empty on n2"));
     swarm.run("rm db\nrun");
     assert_eq!(swarm.view().all::<crate::state::VolumeWarning>().count(), 0);
 }
@@ -217,12 +217,10 @@ fn a_removed_or_restored_volume_changes_the_home() {
 
     let [lost, restored] = ["n1", "n3"].map(|node| id(&swarm, node));
     swarm.run("rm node n1 force\nrun");
-    swarm.apply(crate::write::volumes::home::follow_copy(
-        &swarm.view(),
-        "data",
-        (lost, restored),
-        |_| false,
-    ));
+    let view = swarm.view();
+    let mut edit = crate::write::volumes::edit::Edit::new(&view);
+    edit.follow_node("data", lost, restored);
+    swarm.apply(edit.changes());
     swarm.run("run");
     assert_eq!((place(&swarm, "db.1"), warning(&swarm, "db.1")), ("n3".into(), None));
 }
