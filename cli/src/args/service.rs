@@ -220,7 +220,7 @@ pub(crate) struct Limits {
     /// Memory limit per task
     #[arg(long, value_name = "BYTES")]
     pub(crate) limit_memory: Option<String>,
-    /// Limit of a task's children plus one, such as the shell of `exec` (default: 65)
+    /// Process limit: the task and its children, such as a shell (default 65)
     #[arg(long, value_name = "N")]
     pub(crate) limit_pids: Option<u64>,
     /// CPUs to reserve per task

@@ -5,6 +5,7 @@ mod apps;
 mod bench;
 mod bodies;
 mod cache;
+mod children;
 mod commands;
 mod components;
 mod conform;

@@ -416,13 +416,17 @@ impl Layout {
     /// The `config` of a container's image. Of a service's own values, it may have only a port.
     pub(crate) fn process(&self, start: &start::Start, service: Option<&Invocation>) -> Value {
         let launch = &start.launch;
-        let mut known = self.stage.environment.clone();
-        known.extend(launch.variables.clone().into_iter().filter(|it| it.0.ends_with("PORT")));
+        // A handler serves every port, so a request that names one needs no shell.
+        let mut ports = launch.variables.clone();
+        ports.retain(|name, _| name.ends_with("PORT"));
         let (mut healthcheck, launch) =
             (self.stage.healthcheck.clone(), service.is_none().then_some(launch));
         if healthcheck["Test"][0] == "CMD-SHELL"
             && let Some(line) =
-                healthcheck["Test"][1].as_str().and_then(|it| substitute(it, &known))
+                healthcheck["Test"][1].as_str().and_then(|it| substitute(it, &ports))
+            && self.base != Base::Compiled
+            && start.launch.command.is_empty()
+            && skep_api::Probe::parse(&["CMD-SHELL".to_owned(), line.clone()]).is_ok()
         {
             healthcheck["Test"][1] = line.into();
         }

@@ -152,7 +152,12 @@ pub(crate) fn start(
     let family = parent.family.clone();
     // Taken before the check, so that the task's end either waits for this child or refuses it.
     let running = family.running.token();
-    let origin = family.origin.get().filter(|_| !family.ending.is_cancelled());
+    let ending = match role {
+        // `Sandbox::run_again` also works once the task has exited.
+        Role::HealthCheck if family.ending.is_cancelled() => CancellationToken::new(),
+        _ => family.ending.clone(),
+    };
+    let origin = family.origin.get().filter(|_| !ending.is_cancelled());
     let origin = origin.ok_or_else(|| Error::new(ErrorKind::FailedPrecondition, ENDED))?;
     let executor = origin.engines.executor().map_err(Error::internal)?;
     let program = shell.as_ref().or(origin.own.as_ref()).cloned().ok_or_else(no_command)?;
@@ -181,7 +186,7 @@ pub(crate) fn start(
     let (sender, outcome) = watch::channel(None);
     let job = executor.spawn(&parent.account, program.run(Arc::new(task)));
     let (guard, followed) = (signals.stops.killed.clone().drop_guard(), signals.clone());
-    let ending = [family.ending.clone(), origin.killed.clone()];
+    let ending = [ending, origin.killed.clone()];
     executor.io().spawn(skep_api::boxed(async move {
         let outcome = follow(job, &followed, &memory, &ending).await;
         drop((kept, place, charges, memory));

@@ -209,7 +209,10 @@ async fn a_check_that_a_handler_can_not_have_fails_its_task() {
     swarm.assign(vec![item(checked(1))]);
     let err = swarm.reaches(1, TaskState::Failed).await.err;
     let (error, hint) = err.split_once("; hint: ").expect("a hint");
-    assert_eq!(error, "health check: `check` can't be run: there is no shell in a sandbox");
+    assert_eq!(
+        error,
+        "health check: `check` can't be run as a probe, because it is not `curl` or `wget`"
+    );
     assert!(hint.contains("HTTP"), "{hint}");
     assert_eq!(swarm.runs(), 0);
 }

@@ -66,7 +66,11 @@ def execute(words: list[str]) -> None:
         case [name, *_] if scripts := importlib.metadata.entry_points(group="console_scripts", name=name):
             sys.exit(scripts[name].load()())
         case _:
-            sys.exit(f"`{' '.join(words[:1])}` is not a file in {compat.home()} or a console script; try `python FILE`")
+            reason = f"`{words[0]}` is not a file in {os.getcwd()} or a console script; try `python FILE`"
+            if not compat.is_from_shell:
+                sys.exit(reason)
+            print(reason, file=sys.stderr)
+            sys.exit(127)
 
 
 def run_steps(words: list[str]) -> None:

@@ -21,6 +21,9 @@ from . import disk_space, docker_socket, greenlets, handles, hashes, imports, mo
 from . import relocations, sqlite_waits, system, terminal, thread_locals
 from .loop import Loop
 
+# Whether the shell has started the program, which then is not the task's first process.
+is_from_shell = False
+
 
 def install() -> None:
     """Runs before the snapshot."""
@@ -79,6 +82,8 @@ def create_directories() -> None:
 @functools.cache
 def start() -> None:
     """Runs in each instance, before the app."""
+    global is_from_shell
+    is_from_shell = "SKEP_WORKING_DIRECTORY" in os.environ
     handles.restore_weakref()
     random.seed()
     modes.start()
