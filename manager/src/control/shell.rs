@@ -16,7 +16,7 @@ use crate::images::hold_by_most;
 
 impl Inner {
     /// Fails unless the swarm has the shell, or gets it from the installation.
-    pub(super) async fn shell(&self) -> Result<(), CodedError> {
+    pub(super) async fn shell(&self) -> std::result::Result<(), CodedError> {
         Box::pin(self.install_shell()).await.map_err(|error| self.coded(error))
     }
 
