@@ -193,12 +193,11 @@ fn outcome(key: &str, mut place: SchemaPosition, value: Value, compat: Compat) -
         list => *list = json!([]),
     }
     let without = deploy(&place.document, compat).ok().map(|(result, _)| result);
-    // `pids_limit` is reported as the key that it stands for.
-    let named = key.split('.').next().unwrap().replace("pids_limit", "limits.pids");
+    let named = key.split('.').next().unwrap();
     match with {
         Err(error) if error.message.contains("is not supported") => "refused".to_owned(),
         Err(error) => format!("invalid sample: {error}"),
-        Ok((_, warnings)) if warnings.contains(&named) => "warning".to_owned(),
+        Ok((_, warnings)) if warnings.contains(named) => "warning".to_owned(),
         Ok((result, _)) if Some(&result) != without.as_ref() => "supported".to_owned(),
         Ok(_) => "accepted".to_owned(),
     }

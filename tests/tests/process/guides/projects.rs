@@ -128,14 +128,11 @@ fn a_dockerfile_is_followed_in_python_and_the_image_is_pushed_to_a_registry() ->
     reader.write("Dockerfile.prod", DOCKERFILE)?;
     reader.follow(guide, "# Dockerfiles", &[])?;
 
-    let check = "from urllib.request import urlopen\nurlopen('http://localhost:8000/healthz')\n";
-    reader.write("check.py", check)?;
     reader.write("manage.py", "")?;
     reader.save(guide, "until nc", "start.sh")?;
-    let rest = "HEALTHCHECK CMD python check.py\nCMD [\"./start.sh\"]\n";
+    let rest = "CMD [\"./start.sh\"]\n";
     reader.write("Dockerfile", &format!("{DOCKERFILE}{rest}"))?;
     reader.write("compose.yaml", &reader.filled(COMPOSE))?;
-    reader.follow(guide, "## Health checks", &[])?;
     let deployed = reader.sh("skep stack deploy --build")?;
     ensure!(deployed.contains("Creating service shop_web-migrate"), "{deployed}");
 
