@@ -81,6 +81,11 @@ impl Unknowns {
         other.0.take().into_iter().for_each(|item| self.add(item));
     }
 
+    #[cfg(test)]
+    pub(crate) fn has_risk(&self) -> bool {
+        self.0.borrow().iter().any(|item| item.effect.is_risky)
+    }
+
     /// Turns the risky items whose keys are not `accepted` into an error.
     pub(crate) fn require_accepted(&self, name: &str, accepted: &str) -> Result<()> {
         let accepted = Vec::from_iter(accepted.split([',', ' ']).filter(|key| !key.is_empty()));

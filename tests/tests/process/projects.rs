@@ -120,6 +120,64 @@ fn a_plan_names_the_addons_that_the_app_reaches_in_its_lock_file() -> Result<()>
     Ok(())
 }
 
+#[test]
+fn prisma_and_drizzle_migrate_a_volume_once_in_javascript() -> Result<()> {
+    let package = r#"{"type": "module", "dependencies": {"@prisma/client": "7.0.0", "drizzle-orm": "0.45.4",
+        "@prisma/adapter-better-sqlite3": "7.0.0", "better-sqlite3": "12.4.1"}}"#;
+    let settings = |import: &str, rest: &str| {
+        format!(
+            "import {{ defineConfig }} from '{import}';
+        const url: string = 'file:/data/a.db'; export default defineConfig({{ {rest} }});"
+        )
+    };
+    let rows = "import Database from 'better-sqlite3'; const db = new Database('/data/a.db');
+        console.log(db.prepare('SELECT n FROM t UNION ALL SELECT checksum FROM _prisma_migrations').pluck().all().join())";
+    let daemon = with_interpreter("JavaScript")?;
+    let files = [
+        ("package.json", package),
+        ("Procfile", "release: npx prisma migrate deploy && npx drizzle-kit migrate"),
+        ("index.js", rows),
+        ("prisma.config.ts", &settings("prisma/config", "datasource: { url }")),
+        ("prisma/schema.prisma", "datasource db {\n  provider = \"sqlite\"\n}"),
+        ("prisma/migrations/1_a/migration.sql", "CREATE TABLE t (n); INSERT INTO t VALUES (1);"),
+        (
+            "drizzle.config.ts",
+            &settings("drizzle-kit", "dialect: 'sqlite', dbCredentials: { url }"),
+        ),
+        ("drizzle/meta/_journal.json", r#"{"entries": [{"tag": "0_a", "when": 1}]}"#),
+        ("drizzle/0_a.sql", "INSERT INTO t VALUES (2);"),
+    ];
+    write(&daemon, "shop", &files)?;
+    let script = "skep build -t app shop >&2; run() { skep run --rm --mount source=data,target=/data app \"$@\"; }
+        for _ in 1 2; do run npx prisma migrate deploy >&2; run npx drizzle-kit migrate >&2; done
+        run node index.js; printf 1,2,; sha256sum shop/prisma/migrations/*/*.sql | cut -c1-64";
+    let output = shell(&daemon, script)?;
+    let lines = Vec::from_iter(output.lines());
+    assert_eq!(lines, [lines[lines.len() - 1]; 2]);
+    Ok(())
+}
+
+#[test]
+fn runservers_static_files_are_served_in_python() -> Result<()> {
+    let (daemon, port) = (with_interpreter("Python")?, free_port()?);
+    let settings = "SECRET_KEY, DEBUG, ROOT_URLCONF = 'test', True, 'shop.wsgi'\n\
+        INSTALLED_APPS, STATIC_URL, STATICFILES_DIRS = ['django.contrib.staticfiles'], '/static/', ['assets']";
+    let app = "import os\nos.environ['DJANGO_SETTINGS_MODULE'] = 'settings'\nurlpatterns = []\n\
+        from django.core.wsgi import get_wsgi_application\napplication = get_wsgi_application()";
+    let compose = format!(
+        "services: {{web: {{build: ., command: python manage.py runserver, ports: ['{port}:8000']}}}}"
+    );
+    write(&daemon, "shop", &[DJANGO[3], DJANGO[6], ("requirements.txt", "django==6.0.11")])?;
+    write(
+        &daemon,
+        "shop",
+        &[("settings.py", settings), ("shop/wsgi.py", app), ("compose.yaml", &compose)],
+    )?;
+    shell(&daemon, "cd shop; skep stack deploy --build shop")?;
+    assert_eq!(http::get(port, "/static/site.css")?.body, "teal");
+    Ok(())
+}
+
 const DJANGO: [(&str, &str); 8] = [
     ("Procfile", "web: python manage.py migrate && python manage.py collectstatic && shop"),
     // That MarkupSafe has no wheel for the node's Python.

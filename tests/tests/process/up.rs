@@ -195,14 +195,8 @@ fn mounted_pages_routes_and_static_files_replace_nginx_at_its_port() -> Result<(
     project.skep("up --write-override")?.ok()?;
     let notes = project.skep("up -d")?.stderr;
     ensure!(notes.contains("`GET /gone.js` returns 404") && !notes.contains("a.js`"), "{notes}");
-    let get = |path: &str| {
-        let mut curl = Command::new("curl");
-        skep_tests::run(
-            curl.args(["-sf", "--noproxy", "*", &format!("localhost:{port}{path}")]),
-            b"",
-            LIMIT,
-        )?
-        .ok()
+    let get = |path: &str| -> Result<String> {
+        Ok(http::get_over(TcpStream::connect(("127.0.0.1", port))?, "localhost", path)?.body)
     };
     fs::write(project.at("media/a.js"), "uploaded")?;
     assert_eq!([get("/a/page")?, get("/media/a.js")?], [page, "uploaded"]);

@@ -104,7 +104,13 @@ fn a_site_without_its_dockerfile_needs_settings_that_serve_every_file() {
         let facts = read(project.path(), "");
         let files = of_context(&facts, Request::default(), &mut report).unwrap();
         let content = |path: &Path| fs::read_to_string(project.path().join(path)).ok();
-        let context = Context { name: "Dockerfile", files, arguments: [].into(), read: &content };
+        let context = Context {
+            name: "Dockerfile",
+            files,
+            arguments: [].into(),
+            read: &content,
+            exists: &|_| false,
+        };
         check_fallback(&context, &facts, "", parse("", text), None, &mut report).unwrap();
         let found = risks(&report);
         assert!(
