@@ -84,7 +84,10 @@ impl FilesView<'_> {
         accessed: NewTimestamp,
         modified: NewTimestamp,
     ) -> FsResult<()> {
-        let fd = self.open_mounted(file, OpenFlags::empty(), DescriptorFlags::WRITE).await?;
+        if file.read_only {
+            return Err(ErrorCode::ReadOnly.into());
+        }
+        let fd = self.reopen_mounted(file, OFlags::RDONLY, OpenMode::READ).await?;
         let borrowed = Fd::new_borrow(fd.rep());
         let result = match self.files.mode_in(accessed, modified) {
             Some(mode) => self.set_host_mode(borrowed, mode).await,
