@@ -43,7 +43,7 @@ const RELEASED: &str = include_str!("released.txt");
 
 /// The unary calls that were added to a released service. Their server methods have a default,
 /// so that implementations of the released trait still compile.
-const ADDED_CALLS: [&str; 13] = [
+const ADDED_CALLS: [&str; 15] = [
     "acknowledge_problem",
     "confirm_rollback",
     "list_acknowledged_problems",
@@ -51,6 +51,8 @@ const ADDED_CALLS: [&str; 13] = [
     "list_earlier_copies",
     "list_failing_services",
     "list_foreign_volumes",
+    "list_local_copies",
+    "list_own_copies",
     "list_volume_dependents",
     "pin_node_to",
     "report_faults",

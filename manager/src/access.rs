@@ -225,7 +225,7 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     (Viewer, Scope::Swarm, "/skep.v1.NodeControl/", &[
         "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
     ]),
-    (Viewer, Scope::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume", "ListEarlierCopies"]),
+    (Viewer, Scope::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume", "ListLocalCopies"]),
     (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
     // A task's files include its volumes, which an operator's services could mount too.
     (Operator, Scope::Swarm, "/skep.v1.NodeControl/", &[

@@ -154,7 +154,7 @@ impl VolumeRemovals for Dispatcher {
         answer(self.check_removal(&request).map(|()| pb::CheckVolumeRemovalResponse {}))
     }
 
-    async fn list_earlier_copies(
+    async fn list_own_copies(
         &self,
         request: Request<pb::ListEarlierCopiesRequest>,
     ) -> RpcResult<pb::EarlierCopies> {

@@ -275,7 +275,7 @@ impl NodeControl for Service {
         Ok(Response::new(pb::ListVolumesResponse { volumes }))
     }
 
-    async fn list_earlier_copies(
+    async fn list_local_copies(
         &self,
         request: Request<pb::ListEarlierCopiesRequest>,
     ) -> Reply<pb::EarlierCopies> {

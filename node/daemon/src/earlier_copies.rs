@@ -49,7 +49,7 @@ impl Swarm {
             return Some(manager.earlier_copies(node));
         }
         let mut leader = is_managed.then(|| VolumeRemovalsClient::new(channel))?;
-        let call = leader.list_earlier_copies(pb::ListEarlierCopiesRequest::default());
+        let call = leader.list_own_copies(pb::ListEarlierCopiesRequest::default());
         Some(tokio::time::timeout(WAIT_MAX, Box::pin(call)).await.ok()?.ok()?.into_inner())
     }
 }

@@ -57,7 +57,7 @@ pub(crate) async fn inspect(
 
 /// Docker's object has no place for a failure to tell.
 async fn earlier_copies(api: &Api) -> Vec<pb::EarlierCopy> {
-    let listed = api.node().list_earlier_copies(pb::ListEarlierCopiesRequest::default()).await;
+    let listed = api.node().list_local_copies(pb::ListEarlierCopiesRequest::default()).await;
     listed.map(|it| it.into_inner().copies).unwrap_or_default()
 }
 

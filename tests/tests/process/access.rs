@@ -52,7 +52,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Admin, "RetainedLogs", &["ReadDaemonLog"]),
     (Viewer, "NodeControl", &[
         "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
-        "DiskUsage", "TaskUsage", "ListEarlierCopies", "ListDependents",
+        "DiskUsage", "TaskUsage", "ListLocalCopies", "ListDependents",
     ]),
     (Operator, "NodeControl", &[
         "LoadImage", "PullImage", "PushImage", "RemoveImage", "ResolveImage", "TagImage", "SaveImages",

@@ -68,11 +68,11 @@ const RULES: &[(Rule, &str, &str)] = &[
         ListTasksHere ReadLogsHere PullImage PushImage TagImage SaveImages LoadImages PruneImages
         CreateVolume PruneVolumes DiskUsage TaskUsage PutFile GetFile"),
     (Owned, "NodeControl", "LoadImage GetImage RemoveImage ResolveImage GetVolume RemoveVolume CheckLogin"),
-    (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes ListEarlierCopies ListDependents"),
+    (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes ListLocalCopies ListDependents"),
     (Closed, "NodeReports", "ReportVolumes ReportBusyTasks"),
     (Closed, "RequestReports", "ReportRequests"),
     (Closed, "VolumeMoves", "MoveVolume CancelVolumeMove ListVolumeMoves ListEarlierCopies ListForeignVolumes"),
-    (Closed, "VolumeRemovals", "ListEarlierCopies CheckVolumeRemoval ListVolumeDependents"),
+    (Closed, "VolumeRemovals", "ListOwnCopies CheckVolumeRemoval ListVolumeDependents"),
     (Closed, "Problems", "CreateWebhook ListWebhooks RemoveWebhook ResumeWebhook TestWebhook"),
     (Closed, "Problems", "AcknowledgeProblem UnacknowledgeProblem ReportFaults"),
     (Filtered, "Problems", "ListProblems ListAcknowledgedProblems ListFailingServices"),

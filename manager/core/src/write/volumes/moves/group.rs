@@ -192,8 +192,7 @@ impl VolumeMove {
 pub(crate) fn planned(view: &View) -> Vec<VolumeMove> {
     let mut moves = Vec::<VolumeMove>::new();
     for back in view.all::<Volume>().filter_map(|(_, volume)| return_of(view, volume)) {
-        let mut others = active(view).chain(&moves).filter(|it| it.to.is_some());
-        if !others.any(|it| it.conflicts_with(&back)) {
+        if !active(view).chain(&moves).any(|it| it.to.is_some() && it.conflicts_with(&back)) {
             moves.push(back);
         }
     }
