@@ -35,13 +35,13 @@ pub(crate) fn copy(guest: &str, data: &Path) -> Result<()> {
     copy_code(&shared, data)
 }
 
-fn code_in(data: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn code_in(data: &Path) -> Result<Vec<PathBuf>> {
     let mut files = files_below(&data.join("cache"))?;
     files.retain(|file| file.extension().is_some_and(|it| it == "cwasm"));
     Ok(files)
 }
 
-fn copy_code(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy_code(from: &Path, to: &Path) -> Result<()> {
     for file in code_in(from)? {
         let copy = to.join(file.strip_prefix(from)?);
         // A task may have an existing file mapped.

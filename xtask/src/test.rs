@@ -336,6 +336,7 @@ pub(crate) fn fix() -> Result<()> {
     let swarm = ["clippy", "--fix", "--allow-dirty", "--allow-staged", "--workspace"];
     command::run(tool().args(swarm).args(["--test", "swarm"]))?;
     run_all(&["fmt", "--all"], &[])?;
+    format_shell(&[])?;
     crate::soak::suites::write_tables()?;
     // Snapshot expectations are only in unit tests, not in process tests.
     let renew = ["test", "--workspace", "--exclude", "skep-tests", "--no-fail-fast"];
@@ -343,7 +344,15 @@ pub(crate) fn fix() -> Result<()> {
 }
 
 fn format_check() -> Result<()> {
-    run_all(&["fmt", "--all", "--check"], &[])
+    run_all(&["fmt", "--all", "--check"], &[])?;
+    format_shell(&["--check"])
+}
+
+/// The shell is in no workspace, and its patch adds modules to another crate.
+fn format_shell(flags: &[&str]) -> Result<()> {
+    let mut rustfmt = std::process::Command::new("rustfmt");
+    rustfmt.current_dir(repository().join("builder/interpreters/shell")).args(flags);
+    command::run(rustfmt.args(["build.rs", "src/main.rs", "patch/routing.rs", "patch/streams.rs"]))
 }
 
 /// Debian's compiler comes without Clippy. With any other, the guests' build has linted them.

@@ -74,6 +74,7 @@ mod secrets;
 mod serial_ports;
 mod servers;
 mod service_run;
+mod shell;
 mod signatures;
 mod snapshots;
 mod sockets;

@@ -84,7 +84,7 @@ fn utilities() -> Vec<Theirs> {
         "od" b::Od, "A= t= N= c x v";
         "printenv" b::Printenv, "";
         "readlink" b::Readlink, "f e m";
-        "realpath" b::Realpath, "e m";
+        "realpath" b::Readlink, "e m";
         "rm" b::Rm, "r|R|recursive f|force";
         "rmdir" b::Rmdir, "p";
         "sed" b::Sed, "n|quiet e|expression= f= i|in-place? E|r|regexp-extended z";
@@ -159,14 +159,17 @@ impl Theirs {
             ["-user", "-group", "-uid", "-gid", "-nouser", "-nogroup", "-ls", "-printf"];
         let others = ["-inum", "-links", "-samefile", "-atime", "-amin", "-ctime", "-cmin", "-ok"];
         let is_unknown = |arg: &&String| [of_owners, others].as_flattened().contains(&arg.as_str());
-        let is_known = |field: &str| field.starts_with(['a', 'A', 'F', 'n', 's', 'Y']);
+        let is_known = |field: &str| field.starts_with(['a', 'A', 'n', 's', 'Y']);
         let has_fields = options.get("c").is_some_and(|it| it.split('%').skip(1).all(is_known));
         match (self.0, args.iter().find(is_unknown)) {
             ("find", Some(test)) => Err(usage(format!("{test} is not supported"))),
             ("ln", _) if !options.has("s") => {
                 Err(usage("only symbolic links are supported; add -s"))
             }
-            ("stat", _) if !has_fields => Err(usage("it needs -c, with only %a %A %F %n %s or %Y")),
+            ("expr", _) if args.len() != 3 || args[1] == ":" => {
+                Err(usage("only one operator is supported, and not `:`; use $((...)) or `case`"))
+            }
+            ("stat", _) if !has_fields => Err(usage("it needs -c, with only %a %A %n %s or %Y")),
             _ => Ok(options),
         }
     }
@@ -227,7 +230,7 @@ impl Builtin for Theirs {
                 _ => Ok(Some(io.fd(0).take(|_| None).await?.into())),
             })
         };
-        read.await.unwrap_or_else(|error| Err(failure(self.0, &error)))
+        read.await.map_err(|error| failure(self.0, &error))?
     }
 
     async fn execution_plan(&self, call: &Context<'_>) -> bashkit::Result<Option<ExecutionPlan>> {
@@ -243,6 +246,7 @@ impl Builtin for Theirs {
                 call.variables.insert(format!("_TTY_{number}"), is_terminal.to_string());
             }),
             "ls" if call.io().fd(1).device.is_terminal() => args.insert(0, "-C".to_owned()),
+            "realpath" if !options.has("e") && !options.has("m") => args.insert(0, "-f".to_owned()),
             "cp" => files::PRESERVES.set(options.has("a") || options.has("p")),
             "mktemp" => files::UMASK.set(0o077),
             "chmod" => match chmod_arguments(&args, call.cwd) {

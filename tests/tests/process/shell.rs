@@ -1,0 +1,208 @@
+//! The shell of tasks: its results beside dash's, bash's and coreutils', and its way into a swarm.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use skep_api::shell::{FILE, IMAGE};
+use skep_tests::servers::{Kind, Server};
+use skep_tests::{Daemon, Finished, LIMIT, Receiver, Setup, Tenant, binary, free_port, repository, run};
+
+const SCRIPTS: &str = include_str!("shell/scripts.txt");
+const DRIVER: &str = include_str!("shell/driver.sh");
+const MANUAL: &str = "docs/apps/shell.md";
+const ONLY_BASH: &str = "bash: ";
+
+/// Starts the service `app`, whose component takes actions as its arguments.
+fn start_app(daemon: &Daemon, flags: &[&str]) -> Result<()> {
+    daemon.load("files", "files:1")?;
+    let create = ["service", "create", "-q", "--name", "app", "--stop-grace-period", "1ms"];
+    daemon.skep(&[&create[..], flags, &["files:1", "wait"]].concat())?.ok().map(drop)
+}
+
+fn with_app(flags: &[&str]) -> Result<Daemon> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.supply_shell()?;
+    start_app(&daemon, flags)?;
+    Ok(daemon)
+}
+
+fn sh(daemon: &Daemon, script: &str) -> Result<Finished> {
+    daemon.skep(&["exec", "app", "sh", "-c", script])
+}
+
+fn scripts() -> Vec<&'static str> {
+    SCRIPTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
+}
+
+/// The driver's command line for `scripts`.
+fn driver<'a>(shell: &'a str, scripts: &[&'a str]) -> Vec<&'a str> {
+    let scripts = scripts.iter().map(|script| script.trim_start_matches(ONLY_BASH));
+    ["sh", "-c", DRIVER, "driver", shell].into_iter().chain(scripts).collect()
+}
+
+fn reports(output: &str) -> Vec<&str> {
+    output.split("== ").skip(1).collect()
+}
+
+#[test]
+fn scripts_have_the_same_results_as_in_dash_and_bash() -> Result<()> {
+    let (daemon, all) = (with_app(&[])?, scripts());
+    sh(&daemon, "mkdir /w")?.ok()?;
+    let ours = daemon.skep(&[&["exec", "-w", "/w", "app"], &driver("sh", &all)[..]].concat())?.ok()?;
+    let ours = Vec::from_iter(all.iter().zip(reports(&ours)));
+    ensure!(ours.len() == all.len(), "only {} scripts ran", ours.len());
+    let mut differences = Vec::new();
+    for shell in ["bash", "dash"] {
+        let mut cases = ours.clone();
+        cases.retain(|(script, _)| shell == "bash" || !script.starts_with(ONLY_BASH));
+        let (scripts, directory) = (Vec::from_iter(cases.iter().map(|it| *it.0)), tempfile::tempdir()?);
+        let mut command = Command::new("sh");
+        command.args(["-c", "umask 022; exec \"$@\"", "sh"]).args(driver(shell, &scripts));
+        command.env_clear().env("PATH", "/usr/bin:/bin").current_dir(&directory);
+        let theirs = run(&mut command, b"", LIMIT)?.ok()?;
+        ensure!(reports(&theirs).len() == cases.len(), "{shell} has stopped early");
+        for ((script, ours), theirs) in cases.into_iter().zip(reports(&theirs)) {
+            if ours.trim_end() != theirs.trim_end() {
+                differences.push(format!("{script}\n  {shell}: {theirs:?}\n  ours: {ours:?}"));
+            }
+        }
+    }
+    ensure!(differences.is_empty(), "{}", differences.join("\n"));
+    Ok(())
+}
+
+#[test]
+fn every_offered_command_is_tested_and_in_the_manual() -> Result<()> {
+    let source = fs::read_to_string(repository().join("builder/interpreters/shell/src/utilities.rs"))?;
+    let manual = fs::read_to_string(repository().join(MANUAL))?;
+    let names = |part: &'static str, next: &'static str| -> Result<Vec<&str>> {
+        let text = source.split(part).nth(1).and_then(|it| it.split(next).next()).context(part)?;
+        let quoted = text.split(['(', ';', '{']).filter_map(|it| it.trim().strip_prefix('"'));
+        Ok(quoted.filter_map(|it| it.split('"').next()).collect())
+    };
+    let utilities = [names("fn utilities(", "\n}")?, names("fn ours(", "\n}")?].concat();
+    ensure!(utilities.len() > 50, "{utilities:?}");
+    let has = |text: &str, name: &str| text.split(|it| " \n;()|`\"".contains(it)).any(|it| it == name);
+    for name in [&utilities[..], &names("fn builtins(", "\n}")?].concat() {
+        ensure!(has(SCRIPTS, name) || has(NETWORK, name) || has(NC, name), "no script has `{name}`");
+    }
+    utilities.into_iter().try_for_each(|name| {
+        ensure!(has(&manual, name), "{MANUAL} lacks `{name}`");
+        Ok(())
+    })
+}
+
+#[test]
+fn what_the_shell_cannot_do_is_refused_by_name() -> Result<()> {
+    let daemon = with_app(&[])?;
+    for (script, words) in [
+        ("mv -n a b", "mv: the option -n is not supported"),
+        ("mkdir -m 700 a", "the option -m"),
+        ("sed -u p", "the option -u"),
+        ("curl -k https://a", "the option -k"),
+        ("read -e a", "the option -e"),
+        ("expr a : a", "one operator"),
+        ("ln a b", "add -s"),
+        ("stat -c %U /", "%a"),
+        ("find / -user a", "-user"),
+        ("id app", "no such user"),
+        ("TZ=Asia/Tokyo date", "timezones"),
+        ("free", "free: command not found"),
+        ("df", "df: command not found"),
+        ("python", "python: command not found"),
+        ("exec -c env", "exec -c"),
+        ("select a in b; do :; done", "select"),
+        ("echo a | tee >(cat)", "redirection"),
+        ("wc -c /dev/zero", "64 MiB"),
+        ("a=$(cat /dev/zero); echo $?", "64 MiB"),
+        ("f() { f; }; f", "depth"),
+    ] {
+        let refusal = sh(&daemon, script)?.refused().context(script)?;
+        ensure!(refusal.contains(words), "{script}: {refusal}");
+    }
+    Ok(())
+}
+
+#[test]
+fn children_and_launchers_share_the_shells_streams() -> Result<()> {
+    let daemon = with_app(&["--limit-memory", "64m"])?;
+    let script = "c=/proc/self/exe; printf 'a\\nb\\n' >/f
+        while read l; do echo $l; $c args >/dev/null; done </f
+        head -c 100000000 /dev/zero | $c copy | tail -c 10
+        $c fail || echo failed $?
+        A=1 tini -- gosu app:app sh -c 'id -un; /proc/self/exe env A'; id -u";
+    let expected = "a\nb\n100000000\nfailed 1\napp\nenv A: 1\n0";
+    let output = sh(&daemon, script)?.ok()?;
+    ensure!(output.trim_end() == expected, "{output}");
+    Ok(())
+}
+
+/// The machine and a task run it, with the ports of a web server, PostgreSQL and nothing.
+const NETWORK: &str = r#"h=$1 web=http://$1:$2
+    curl -fsS $web/a >a; wget -qO b $web/a; wget -q --spider $web/a && cmp a b; echo $?
+    curl -s -o /dev/null -w '%{http_code}\n' -H 'X-A: b' -u a:b -d a=1 $web/post
+    curl -sI $web/a | head -n 1 | cut -d' ' -f2
+    curl -s -m 9 $h:$4; echo $?; wget -q http://$h:$4/; echo $?
+    pg_isready -q -h $h -p $3 -U a; echo $?; pg_isready -q -h $h -p $4; echo $?
+    (: >/dev/tcp/$h/$3) && echo open; (: >/dev/tcp/$h/$4) 2>/dev/null || echo closed"#;
+/// The machine may lack `nc`.
+const NC: &str = "; nc -z -w 9 $h $3; echo $?; nc -z $h $4; echo $?";
+
+#[test]
+fn network_utilities_agree_with_the_real_ones() -> Result<()> {
+    let ((receiver, web), postgres) = (Receiver::start()?, Server::start(Kind::Postgres)?);
+    let web = web.rsplit(':').next().context("no port")?.to_owned();
+    let ports = [web, postgres.port().to_string(), free_port()?.to_string()];
+    let args = ports.iter().map(|port| format!("--allow-host-port={port}")).collect();
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    daemon.supply_shell()?;
+    start_app(&daemon, &[])?;
+    let (script, mut client) = ([NETWORK, NC].concat(), daemon.client());
+    client.args(["exec", "app", "bash", "-c", &script, "bash", "host.docker.internal"]);
+    let ours = daemon.run(client.args(&ports))?.ok()?;
+    let mut bash = Command::new("bash");
+    bash.args(["-c", NETWORK, "bash", "127.0.0.1"]).args(&ports).current_dir(daemon.dir());
+    let theirs = run(bash.env_clear().env("PATH", "/usr/bin:/bin"), b"", LIMIT)?.ok()?;
+    ensure!(ours == format!("{theirs}0\n1\n"), "ours:\n{ours}\ntheirs:\n{theirs}");
+    let posts = receiver.requests("/post");
+    ensure!(posts.len() == 2 && posts[0].body == posts[1].body, "{posts:?}");
+    Ok(())
+}
+
+#[test]
+fn a_client_supplies_the_shell_but_a_tenant_cannot_and_prunes_keep_it() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.add_shell_code()?;
+    let tenant = Tenant::create(&daemon, "skep", "", &["files"])?;
+    let checked = "service create -d --name skep_a --health-cmd true;true skep/files wait";
+    let refusal = tenant.run(checked)?.refused()?;
+    ensure!(refusal.contains("skep image shell"), "{refusal}");
+    let refusal = tenant.run(&format!("image load image.wasm -t {IMAGE}"))?.refused()?;
+    ensure!(refusal.contains("does not own the name"), "{refusal}");
+
+    let script = "skep image tag skep/files files:1
+        skep service create -q --name app --health-cmd 'true;true' --health-interval 50ms files:1 wait
+        skep service rm app; skep image prune -af; skep image ls";
+    let images = crate::source_apps::shell(&daemon, script)?;
+    ensure!(images.contains("skep-shell"), "{images}");
+    Ok(())
+}
+
+#[test]
+fn the_leader_takes_the_shell_from_its_installation_for_a_tenant() -> Result<()> {
+    let prefix = tempfile::tempdir_in(repository().join("target"))?;
+    let (installed, shared) = (prefix.path().join("bin"), prefix.path().join("share/skep-interpreters"));
+    [&installed, &shared].into_iter().try_for_each(fs::create_dir_all)?;
+    let installed = installed.join("skep");
+    fs::hard_link(binary()?, &installed).or_else(|_| fs::copy(binary()?, &installed).map(drop))?;
+    fs::copy(skep_tests::shell()?, shared.join(FILE))?;
+    let daemon = Daemon::start_with(Setup { binary: Some(installed), ..Setup::default() })?;
+    daemon.init_swarm()?;
+    daemon.add_shell_code()?;
+    let tenant = Tenant::create(&daemon, "ann", "", &["files"])?;
+    tenant.run("service create -q --name ann_a --stop-grace-period 1ms ann/files wait")?.ok()?;
+    ensure!(tenant.run("exec ann_a seq 2")?.ok()? == "1\n2\n");
+    Ok(())
+}
