@@ -21,7 +21,8 @@ pub fn lint_shell(command: &mut Command) -> &mut Command {
 /// The shell's component.
 pub fn shell() -> Result<PathBuf> {
     let shared = once_per_run("shell", |shared| {
-        let (daemon, interpreters) = (Daemon::start_swarm()?, repository().join("target/sdk/interpreters"));
+        let (daemon, interpreters) =
+            (Daemon::start_swarm()?, repository().join("target/sdk/interpreters"));
         fs::create_dir_all(&interpreters)?;
         fs::create_dir(daemon.dir().join("skep"))?;
         std::os::unix::fs::symlink(interpreters, daemon.dir().join("skep/interpreters"))?;
@@ -45,7 +46,8 @@ impl Daemon {
     pub fn supply_shell(&self) -> Result<()> {
         self.add_shell_code()?;
         let path = shell()?;
-        self.skep(&["image", "load", "-t", skep_api::shell::IMAGE, &path.to_string_lossy()])?.ok()?;
+        self.skep(&["image", "load", "-t", skep_api::shell::IMAGE, &path.to_string_lossy()])?
+            .ok()?;
         Ok(())
     }
 

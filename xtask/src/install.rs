@@ -19,6 +19,9 @@ const NEEDED: &[(&str, &str)] = &[
     ("/usr/sbin/mosquitto", "mosquitto"),
     ("mosquitto_pub", "mosquitto-clients"),
     ("/usr/sbin/nats-server", "nats-server"),
+    // The shell's utilities are compared with these.
+    ("envsubst", "gettext-base"),
+    ("wget", "wget"),
     // Serial ports: a pair of pseudo-terminals, and a Modbus server on one of them.
     ("socat", "socat"),
     (PYMODBUS, "python3-pymodbus"),

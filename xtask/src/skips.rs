@@ -68,6 +68,8 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("gpgv", &["with_gpg"]),
     ("dpkg-deb", &["with_gpg"]),
     ("skopeo", &["registry"]),
+    ("envsubst", &["in_dash_and_bash"]),
+    ("wget", &["shell::network"]),
     ("promtool", &["metrics::"]),
     (POSTGRES, &["postgres_server"]),
     ("/usr/sbin/mariadbd", &["mariadb_server"]),

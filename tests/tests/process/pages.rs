@@ -154,7 +154,7 @@ pub(crate) fn with_tools<'a>(daemon: &Daemon, shell: &'a mut Command) -> Result<
     }
     let sdk = repository().join(COMPILERS);
     with_guest_compiler(shell, vec![tools, daemon.dir().join("bin"), sdk.join("bin")])?;
-    shell
+    skep_tests::lint_shell(shell)
         .env("SKEP_HOST", daemon.host())
         .env("XDG_CONFIG_HOME", daemon.dir())
         .env("XDG_CACHE_HOME", daemon.dir().join("cache"))

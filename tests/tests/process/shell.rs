@@ -6,7 +6,9 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use skep_api::shell::{FILE, IMAGE};
 use skep_tests::servers::{Kind, Server};
-use skep_tests::{Daemon, Finished, LIMIT, Receiver, Setup, Tenant, binary, free_port, repository, run};
+use skep_tests::{
+    Daemon, Finished, LIMIT, Receiver, Setup, Tenant, binary, free_port, repository, run,
+};
 
 const SCRIPTS: &str = include_str!("shell/scripts.txt");
 const DRIVER: &str = include_str!("shell/driver.sh");
@@ -49,14 +51,16 @@ fn reports(output: &str) -> Vec<&str> {
 fn scripts_have_the_same_results_as_in_dash_and_bash() -> Result<()> {
     let (daemon, all) = (with_app(&[])?, scripts());
     sh(&daemon, "mkdir /w")?.ok()?;
-    let ours = daemon.skep(&[&["exec", "-w", "/w", "app"], &driver("sh", &all)[..]].concat())?.ok()?;
+    let ours =
+        daemon.skep(&[&["exec", "-w", "/w", "app"], &driver("sh", &all)[..]].concat())?.ok()?;
     let ours = Vec::from_iter(all.iter().zip(reports(&ours)));
     ensure!(ours.len() == all.len(), "only {} scripts ran", ours.len());
     let mut differences = Vec::new();
     for shell in ["bash", "dash"] {
         let mut cases = ours.clone();
         cases.retain(|(script, _)| shell == "bash" || !script.starts_with(ONLY_BASH));
-        let (scripts, directory) = (Vec::from_iter(cases.iter().map(|it| *it.0)), tempfile::tempdir()?);
+        let (scripts, directory) =
+            (Vec::from_iter(cases.iter().map(|it| *it.0)), tempfile::tempdir()?);
         let mut command = Command::new("sh");
         command.args(["-c", "umask 022; exec \"$@\"", "sh"]).args(driver(shell, &scripts));
         command.env_clear().env("PATH", "/usr/bin:/bin").current_dir(&directory);
@@ -74,7 +78,8 @@ fn scripts_have_the_same_results_as_in_dash_and_bash() -> Result<()> {
 
 #[test]
 fn every_offered_command_is_tested_and_in_the_manual() -> Result<()> {
-    let source = fs::read_to_string(repository().join("builder/interpreters/shell/src/utilities.rs"))?;
+    let source =
+        fs::read_to_string(repository().join("builder/interpreters/shell/src/utilities.rs"))?;
     let manual = fs::read_to_string(repository().join(MANUAL))?;
     let names = |part: &'static str, next: &'static str| -> Result<Vec<&str>> {
         let text = source.split(part).nth(1).and_then(|it| it.split(next).next()).context(part)?;
@@ -83,9 +88,13 @@ fn every_offered_command_is_tested_and_in_the_manual() -> Result<()> {
     };
     let utilities = [names("fn utilities(", "\n}")?, names("fn ours(", "\n}")?].concat();
     ensure!(utilities.len() > 50, "{utilities:?}");
-    let has = |text: &str, name: &str| text.split(|it| " \n;()|`\"".contains(it)).any(|it| it == name);
+    let has =
+        |text: &str, name: &str| text.split(|it| " \n;()|`\"".contains(it)).any(|it| it == name);
     for name in [&utilities[..], &names("fn builtins(", "\n}")?].concat() {
-        ensure!(has(SCRIPTS, name) || has(NETWORK, name) || has(NC, name), "no script has `{name}`");
+        ensure!(
+            has(SCRIPTS, name) || has(NETWORK, name) || has(NC, name),
+            "no script has `{name}`"
+        );
     }
     utilities.into_iter().try_for_each(|name| {
         ensure!(has(&manual, name), "{MANUAL} lacks `{name}`");
@@ -150,7 +159,7 @@ const NETWORK: &str = r#"h=$1 web=http://$1:$2
 const NC: &str = "; nc -z -w 9 $h $3; echo $?; nc -z $h $4; echo $?";
 
 #[test]
-fn network_utilities_agree_with_the_real_ones() -> Result<()> {
+fn network_utilities_agree_with_the_real_ones_on_a_postgres_server() -> Result<()> {
     let ((receiver, web), postgres) = (Receiver::start()?, Server::start(Kind::Postgres)?);
     let web = web.rsplit(':').next().context("no port")?.to_owned();
     let ports = [web, postgres.port().to_string(), free_port()?.to_string()];
@@ -168,6 +177,11 @@ fn network_utilities_agree_with_the_real_ones() -> Result<()> {
     ensure!(ours == format!("{theirs}0\n1\n"), "ours:\n{ours}\ntheirs:\n{theirs}");
     let posts = receiver.requests("/post");
     ensure!(posts.len() == 2 && posts[0].body == posts[1].body, "{posts:?}");
+    let headers = ["x-a", "authorization", "content-type"];
+    ensure!(
+        headers.iter().all(|it| posts[0].headers.get(*it) == posts[1].headers.get(*it)),
+        "{posts:?}"
+    );
     Ok(())
 }
 
@@ -193,7 +207,8 @@ fn a_client_supplies_the_shell_but_a_tenant_cannot_and_prunes_keep_it() -> Resul
 #[test]
 fn the_leader_takes_the_shell_from_its_installation_for_a_tenant() -> Result<()> {
     let prefix = tempfile::tempdir_in(repository().join("target"))?;
-    let (installed, shared) = (prefix.path().join("bin"), prefix.path().join("share/skep-interpreters"));
+    let (installed, shared) =
+        (prefix.path().join("bin"), prefix.path().join("share/skep-interpreters"));
     [&installed, &shared].into_iter().try_for_each(fs::create_dir_all)?;
     let installed = installed.join("skep");
     fs::hard_link(binary()?, &installed).or_else(|_| fs::copy(binary()?, &installed).map(drop))?;

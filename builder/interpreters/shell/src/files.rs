@@ -39,7 +39,9 @@ fn at<T>(
         let (root, rest) =
             below.min_by_key(|it| it.1.as_os_str().len()).ok_or(ErrorKind::NotFound)?;
         let rest = rest.to_str().filter(|rest| !rest.is_empty()).unwrap_or(".");
-        call(root, rest).map_err(|code| io::Error::other(code.message().split(", similar").next().unwrap_or_default()))
+        call(root, rest).map_err(|code| {
+            io::Error::other(code.message().split(", similar").next().unwrap_or_default())
+        })
     })
 }
 
