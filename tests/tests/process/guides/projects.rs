@@ -139,7 +139,7 @@ fn a_dockerfile_is_followed_in_python_and_the_image_is_pushed_to_a_registry() ->
     let registry = Registry::start(Access::Open)?;
     let image = format!("image: '{}', build", registry.image("shop:1"));
     reader.write("compose.yaml", &reader.filled(&COMPOSE.replace("build", &image)))?;
-    reader.assume("skep build", "echo 'web: gunicorn shop.wsgi' > Procfile");
+    reader.assume("skep build -t site", "echo 'web: gunicorn shop.wsgi' > Procfile");
     reader.follow(guide, "## When the Dockerfile is not used", &[])
 }
 
