@@ -11,6 +11,7 @@ mod build;
 mod buses;
 mod capabilities;
 mod certificates;
+mod children;
 mod churn;
 mod client;
 mod client_only;

@@ -2,6 +2,7 @@
 //! its end, and closing that kills it.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use skep_api::{Error, ErrorKind};
 use tokio::sync::{Notify, watch};
@@ -22,6 +23,8 @@ pub(super) async fn spawn(task: &Arc<Task>, request: ChildRequest) -> Result<Chi
     let ended = || Error::new(ErrorKind::FailedPrecondition, ENDED);
     let (run, stream) = task.send(Command::Spawn(Box::new(spec))).ok_or_else(ended)?;
     drop(run);
+    // The process has yet to report that the task has a child.
+    task.state.lock().last_used = Some(Instant::now());
     // The child's first output may overtake `Started`.
     let first = loop {
         match (stream.receive().await.ok_or_else(ended)?, shell.take()) {

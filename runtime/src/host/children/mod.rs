@@ -216,6 +216,7 @@ async fn follow(
         }
     };
     match (memory.eviction(), outcome.or_else(|| signals.outcome())) {
+        (_, Some(Outcome::Exited(0))) => Outcome::Exited(0),
         (Some(_), _) => Outcome::OutOfMemory { limit: memory.limit() },
         (None, Some(outcome)) => outcome,
         (None, None) if ending.is_cancelled() || task_killed.is_cancelled() => {
