@@ -200,6 +200,12 @@ impl Task {
         self.listeners.lock().open.iter().filter_map(ListenerCloser::addr).any(overlaps)
     }
 
+    /// An address at which it listens for other tasks.
+    pub(crate) fn public_listener(&self) -> Option<SocketAddr> {
+        let listeners = self.listeners.lock();
+        listeners.open.iter().filter_map(ListenerCloser::addr).find(|at| !at.ip().is_loopback())
+    }
+
     /// Closes all current and future listeners, which tells a server to stop.
     pub(crate) fn close_listeners(&self) {
         let open = {

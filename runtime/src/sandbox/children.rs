@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use skep_api::variables::SKEP_ENTRY_SCRIPT;
@@ -17,6 +18,10 @@ use crate::{
     Child, ChildRequest, Component, Connection, FileTree, Inbox, Listener, Network, NetworkError,
     Outcome, Pipe, ShellCode,
 };
+
+/// How long a program of an entry script may listen before it is taken for another server. One that
+/// the script only needs for a step, or that it leaves in the background, is done by then.
+const LISTENING_MAX: Duration = Duration::from_secs(30);
 
 impl From<Component> for ShellCode {
     fn from(component: Component) -> Self {
@@ -86,6 +91,7 @@ async fn find_directory(task: &Task, path: &str) -> Result<String, Error> {
 pub(super) async fn run_entry_script(task: &Task) -> Result<Option<Child>, Outcome> {
     let Some((script, shell)) = task.extension.entry_script.as_deref() else { return Ok(None) };
     let name = excerpt(script.command.first().map_or("", String::as_str));
+    let server = excerpt(&script.server.first().map(|words| words.join(" ")).unwrap_or_default());
     let (handed_over, has_server) = (CancellationToken::new(), !script.server.is_empty());
     let started = start_entry_script(task, script, shell, has_server.then(|| handed_over.clone()));
     let child = started.await.map_err(|error| {
@@ -102,18 +108,32 @@ pub(super) async fn run_entry_script(task: &Task) -> Result<Option<Child>, Outco
         () = task.stops.killed.cancelled() => return Err(Outcome::Killed),
         () = handed_over.cancelled() => None,
         outcome = follow => Some(outcome),
+        at = other_server(task), if has_server => Some(Outcome::Failed(format!(
+            "the entry script `{name}` started a server at {at} instead of `{server}`; make that \
+             its last command, and build the service again"
+        ))),
     };
     Err(match outcome.filter(|_| !handed_over.is_cancelled()) {
         Some(outcome) if !has_server => outcome,
         _ if task.stops.requested.is_cancelled() => Outcome::Stopped,
         None => return Ok(Some(child)),
         Some(Outcome::Exited(code)) => Outcome::Failed(format!(
-            "the entry script `{name}` exited with code {code} before it started `{}`; see the \
-             task's log, and start that server in the foreground",
-            excerpt(&script.server[0].join(" "))
+            "the entry script `{name}` exited with code {code} before it started `{server}`; see \
+             the task's log, and start that server in the foreground"
         )),
         Some(outcome) => outcome,
     })
+}
+
+/// Waits until the task has listened at one address for [`LISTENING_MAX`].
+async fn other_server(task: &Task) -> SocketAddr {
+    loop {
+        let before = task.public_listener();
+        tokio::time::sleep(LISTENING_MAX).await;
+        if let Some(at) = before.filter(|at| task.listens_at(*at)) {
+            return at;
+        }
+    }
 }
 
 async fn start_entry_script(

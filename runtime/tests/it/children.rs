@@ -186,6 +186,15 @@ async fn an_entry_script_hands_its_command_to_the_server_or_fails_the_task() {
 }
 
 #[tokio::test]
+async fn an_entry_script_that_serves_by_itself_fails_the_task() {
+    let bench = Bench::new();
+    let rig = Rig::with_script(&bench, "rt-http", "listen await /never", &["serve"]).await;
+    let outcome = tokio::time::timeout(3 * LIMIT, rig.sandbox.wait()).await.unwrap();
+    let reason = "started a server at 10.0.0.2:80 instead of `serve`";
+    assert!(outcome.to_string().contains(reason), "{outcome}");
+}
+
+#[tokio::test]
 async fn requests_wait_for_the_entry_script() {
     let bench = Bench::new();
     let acts = "await /tmp/go write /tmp/note hand-over";

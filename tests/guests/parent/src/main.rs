@@ -39,6 +39,7 @@ fn main() {
             "spin" => loop {
                 std::hint::spin_loop();
             },
+            "listen" => std::mem::forget(std::net::TcpListener::bind("0.0.0.0:80")),
             "get" => get(&next()),
             "signal" => take_signal(),
             "pipe" => pipe(next().parse().expect("a number of blocks")),

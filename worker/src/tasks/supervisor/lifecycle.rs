@@ -145,16 +145,15 @@ impl<E: Engine> Supervisor<E> {
                 entry.pressure = Pressure::default();
                 let is_checked = health.is_some() || ready.loads_app();
                 entry.seen.started(is_checked);
+                let (request, in_shell) = (granted.health_request, in_shell.check);
                 entry.checker = is_checked.then(|| {
-                    let (request, in_shell, running) =
-                        (granted.health_request, in_shell.check, running.clone());
+                    let running = running.clone();
                     let patient = Patient { kind, member, request, running, in_shell };
                     check_health(id, entry.runs, health, patient, self.sender.clone())
                 });
                 self.parts.present.wanted(task);
                 self.parts.present.started(id, &running);
-                entry.running = Some(running);
-                entry.serial_ports = serial_ports;
+                (entry.running, entry.serial_ports) = (Some(running), serial_ports);
                 self.sample_soon();
                 self.watch_triggers(id);
             }
