@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import wheels
+from older import DECLARED
 from tools import PYTHON_VERSION
 
 # The packages that continue modules which Python 3.12 and 3.13 removed. The last two came with every virtual environment.
@@ -33,8 +34,6 @@ DEFERRED = ["Crypto", "Cryptodome"]
 # Its older versions cannot create a `TypeVar` or `ParamSpec` since Python 3.13.
 TYPING_MIN, TYPING = (4, 12), "typing-extensions==4.15.0"
 DJANGO_MIN = (5, 2, 8)
-# Skep sets it to the minor version of Python that the project declares, if that is an older one.
-DECLARED = "SKEP_DECLARED_PYTHON"
 # For a project that declares none: a package, its version, and the newest Python for its earlier versions.
 WRITTEN_FOR: list[tuple[str, tuple[int, ...], int]] = [("celery", (5, 3), 11), ("django", (2, 2), 7), ("django", (3, 2), 9)]
 WRITTEN_FOR += [("flask", (2, 3), 11), ("jinja2", (2, 11), 9), ("pydantic", (2,), 11), ("werkzeug", (3,), 11)]

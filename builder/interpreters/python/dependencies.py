@@ -15,6 +15,7 @@ from pathlib import Path
 import adaptations
 import buses
 import bytecode
+import groups
 import indexes
 import native
 import network
@@ -31,7 +32,7 @@ from tools import EXPORTERS, PYTHON_VERSION, progress, run
 # For each lock file, the module and arguments that print it as a requirements file.
 EXPORTS = {
     "poetry.lock": ["poetry", "export", "--with-credentials"],
-    "pdm.lock": ["pdm", "export", "--prod"],
+    "pdm.lock": ["pdm", "export"],
     "Pipfile.lock": ["pipenv", "requirements", "--hash"],
 }
 TZDATA = "tzdata==2026.6"
@@ -71,7 +72,7 @@ def install_either(project: Path, manifest: str, fallback: str, deps: Path, impo
 
 def install(project: Path, manifest: str, deps: Path, imports: list[str]) -> list[str]:
     """Returns the warnings."""
-    omitted, warnings = resolve(project, manifest, deps) if manifest else (wheels.Omitted(), [])
+    omitted, warnings = resolve_groups(project, manifest, deps) if manifest else (wheels.Omitted(), [])
     substitutes.offer(deps, omitted)
     adaptations.add_stand_ins(deps)
     warnings += add_buses(deps, omitted) + supplement(deps, imports) + native.install(deps, omitted)
@@ -82,32 +83,52 @@ def text_of(file: Path) -> str:
     return file.read_text("utf-8", "replace") if file.exists() else ""
 
 
-def resolve(project: Path, manifest: str, deps: Path) -> tuple[wheels.Omitted, list[str]]:
-    """Also returns the warnings."""
+def resolve_groups(project: Path, manifest: str, deps: Path) -> tuple[wheels.Omitted, list[str]]:
+    """An app may work without the groups of a Dockerfile, whose tools often need Linux."""
+    main, whole = (groups.options(project, manifest, lines) for lines in ([], groups.wanted(project)))
+    try:
+        return resolve(project, manifest, deps, whole)
+    except SystemExit as failure:
+        if whole == main or NO_FALLBACK.search(str(failure)):
+            raise
+        progress(f"{failure}\n  Installing only the main dependencies instead")
+        shutil.rmtree(deps, ignore_errors=True)
+    omitted, warnings = resolve(project, manifest, deps, main)
+    return omitted, [f"the groups and extras of {manifest} could not be installed, so the image has only its main dependencies", *warnings]
+
+
+def resolve(project: Path, manifest: str, deps: Path, options: list[str]) -> tuple[wheels.Omitted, list[str]]:
+    """Also returns the warnings. `options` select groups and extras."""
     base: list[str | Path] = [TOOLS.get() / "bin/uv", "--quiet", "--directory", project]
     installer = [*base, "pip", "install", "--python", sys.executable, "--link-mode=copy", "--target", deps, "--no-editable"]
     locked, warnings = Path("drafts/locked.txt").resolve(), []
     if manifest == "uv.lock":
-        run(*base, "export", "--frozen", "--no-dev", "--no-emit-project", "--no-editable", "-o", locked)
+        run(*base, "export", "--frozen", *options, "--no-emit-project", "--no-editable", "-o", locked)
     elif manifest in EXPORTS:
         try:
-            exported = export(project, EXPORTS[manifest])
+            exported = export(project, [*EXPORTS[manifest], *options])
         except SystemExit as failure:
             if manifest != "pdm.lock" or NO_HASH not in str(failure):
                 raise
-            exported = export(project, [*EXPORTS[manifest], "--no-hashes"])
+            exported = export(project, [*EXPORTS[manifest], *options, "--no-hashes"])
             warnings.append(f"the hashes in {manifest} are not checked, because a dependency from git or a directory has none")
         locked.write_text(for_node(exported), "utf-8")
     is_locked = manifest.endswith(".lock")
+    requirements: list[str | Path] = [locked] if is_locked else [manifest, *options]
+    if groups.is_plain_poetry(project, manifest):
+        locked.write_text(export(project, ["poetry", *options], groups.POETRY_REQUIREMENTS), "utf-8")
+        requirements = [locked]
     own = indexes.of_project(project, manifest, locked if is_locked else None)
     own.bound = {requirement: url for requirement, url in own.bound.items() if older.applies(requirement)}
     announce(own)
     while True:
         uv_settings.configure(own, wheels.WITHOUT_DEPENDENCIES)
         # pylock.toml has the address of each file.
-        files = ["-r", locked if is_locked else manifest, *([] if manifest == "pylock.toml" else uv_settings.bindings(own))]
+        files = ["-r", *requirements, *([] if manifest == "pylock.toml" else uv_settings.bindings(own))]
         # A lock for an older Python lacks what replaces a removed module. One with overrides does not resolve.
-        omitted = install_manifest([*installer, *files], *([[*installer, "--no-deps", *files]] if manifest in EXPORTS else []))
+        commands = [[*installer, *files], *([[*installer, "--no-deps", *files]] if manifest in EXPORTS else [])]
+        declared = [] if is_locked or manifest == "pylock.toml" else older.with_declared_versions(commands[0])
+        omitted = install_manifest(*declared, *commands)
         # uv binds only names to an index, and those of indirect dependencies are known only now.
         if not own.excluded or not indexes.bind_excluded(own, [*wheels.installed(deps), *omitted.versions]):
             break
@@ -174,7 +195,8 @@ def try_to_add(requirement: str, deps: Path) -> bool:
     return False
 
 
-def export(project: Path, arguments: list[str]) -> str:
+def export(project: Path, arguments: list[str], code: str = "") -> str:
+    """`code` runs with the tool's packages, in place of the tool."""
     name, python = arguments[0], Path("drafts/exporter/bin/python").absolute()
     exporter = download(name, EXPORTERS[name], python=sysconfig.get_config_var("EXT_SUFFIX")).get()
     # An empty environment keeps the machine's own packages and plugins out.
@@ -182,7 +204,8 @@ def export(project: Path, arguments: list[str]) -> str:
     # Otherwise Poetry and PDM would create an environment for the project, or note one in it.
     variables = {"POETRY_VIRTUALENVS_CREATE": "false", "PDM_PYTHON": sys.executable, "PDM_CHECK_UPDATE": "false"}
     # With `-m`, a module of the project could take the place of the exporter's.
-    start = f"import runpy, sys; sys.path[0] = {str(exporter)!r}; runpy.run_module({name!r}, {{}}, '__main__', True)"
+    start = f"import runpy, sys; sys.path[0] = {str(exporter)!r}\n"
+    start += code or f"runpy.run_module({name!r}, {{}}, '__main__', True)"
     command = [str(python), "-c", start, *arguments[1:]]
     exported = subprocess.run(command, cwd=project, env={**os.environ, **variables}, capture_output=True, encoding="utf-8")
     if exported.returncode:

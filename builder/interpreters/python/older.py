@@ -6,19 +6,43 @@ Such a release's Python files are the same in its wheel for an older version, an
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 import sys
 from pathlib import Path
 
 import uv_settings
 import wheels
-from tools import PYTHON_VERSION
+from recipes import RECIPES
+from tools import PYTHON_VERSION, progress
 
 # Wheels for Linux have the most packages, and a marker for Linux usually means "on the server".
 PLATFORM = ["--python-platform", "x86_64-manylinux_2_28"]
 # The markers of that platform that a lock file may have.
 LINUX = {"os_name": "posix", "platform_machine": "x86_64", "platform_system": "Linux", "sys_platform": "linux"}
 OLDEST_MINOR = 8
+# Skep sets it to the minor version of Python that the project declares, if that is an older one.
+DECLARED = "SKEP_DECLARED_PYTHON"
+# The old versions of these do not run on the node's Python, or have outdated data.
+CURRENT = ["certifi", "greenlet", "pip", "pytz", "setuptools", "six", "typing-extensions", "tzdata", "wheel"]
+
+
+def with_declared_versions(command: list[str | Path]) -> list[list[str | Path]]:
+    """`uv pip install` with the versions that the project's own Python would choose, if it declares one."""
+    if not (minor := os.environ.get(DECLARED)):
+        return []
+    start = command.index("pip")
+    inputs = [word for word in command[command.index("-r") :] if word != "-r"]
+    options = ["--python", sys.executable, "--python-version", f"3.{minor}", *PLATFORM, "--no-annotate", "--no-header"]
+    try:
+        text = wheels.uv([*command[: start + 1], "compile", *options, *inputs], **wheels.without_compilers())
+    except wheels.Failure:
+        progress(f"The dependencies do not resolve for Python 3.{minor}; taking the versions for {PYTHON_VERSION}")
+        return []
+    # Native code needs a version that its recipe builds.
+    free = {*CURRENT, *wheels.OMITTED, *(recipe.parent[0] for recipe in RECIPES if recipe.parent)}
+    pins = [f"{name}=={version}" for name, version in re.findall(r"^([\w-]+)==(\S+)", text, re.M) if name not in free]
+    return [[*command, "--constraints", wheels.write("declared.txt", "\n".join(pins))]]
 
 
 def applies(requirement: str, extra: str = "") -> bool:
