@@ -16,11 +16,7 @@ pub(crate) async fn show_first<M: Clone, R>(
     call: impl AsyncFn(Request<M>) -> tonic::Result<Response<R>>,
     warnings: fn(&Response<R>) -> Vec<String>,
 ) -> tonic::Result<(R, Vec<String>)> {
-    let call = async |request: Request<M>| {
-        let (metadata, _, message) = request.into_parts();
-        let copy = || Request::from_parts(metadata.clone(), Default::default(), message.clone());
-        crate::shell::supplied(client, async || call(copy()).await).await
-    };
+    let call = async |request: Request<M>| crate::shell::supplied(client, request, &call).await;
     let mut first = Request::new(request.get_ref().clone());
     first.metadata_mut().clone_from(request.metadata());
     let asked = skep_wire::add_record(first.metadata_mut(), &LossesFirst::default());

@@ -32,8 +32,9 @@ pub(crate) async fn submit_spec(
         spec: Some((&spec).into()),
         resolve_image: resolve_image(args.scalars.no_resolve_image),
     };
-    let call = async || client.control().create_service(request.clone()).await;
-    let created = crate::shell::supplied(client, call).await?.into_inner();
+    let call = async |request: tonic::Request<_>| client.control().create_service(request).await;
+    let created =
+        crate::shell::supplied(client, tonic::Request::new(request), call).await?.into_inner();
     warn(&created.warnings);
     Ok(created.id)
 }

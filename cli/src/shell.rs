@@ -2,6 +2,7 @@
 
 use skep_api::shell::{IMAGE, WantedShell};
 use skep_wire::to_status;
+use tonic::Request;
 
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -17,24 +18,41 @@ pub(crate) async fn supply(client: &Client) -> CliResult<String> {
     image::upload(client, IMAGE, Box::new(file)).await
 }
 
-/// Makes a call. If the leader wants this version's shell for it, supplies that and calls again.
-pub(crate) async fn supplied<T>(
+/// Makes a call that offers the shell. If the leader wants it, supplies it if possible, and calls
+/// again without the offer, so that the leader may do without.
+pub(crate) async fn supplied<M: Clone, T>(
     client: &Client,
-    call: impl AsyncFn() -> tonic::Result<T>,
+    request: Request<M>,
+    call: impl AsyncFn(Request<M>) -> tonic::Result<T>,
 ) -> tonic::Result<T> {
-    let status = match Box::pin(call()).await {
+    let mut offering = Request::new(request.get_ref().clone());
+    offering.metadata_mut().clone_from(request.metadata());
+    let offered = skep_wire::add_record(offering.metadata_mut(), &WantedShell::default());
+    offered.map_err(|error| to_status(&error))?;
+    let wanted = match Box::pin(call(offering)).await {
         Ok(response) => return Ok(response),
-        Err(status) => status,
+        Err(status) => wanted(&status).ok_or(status)?,
     };
-    let wanted = skep_wire::records_of(status.metadata()).and_then(|all| all.get::<WantedShell>());
-    if !wanted.is_ok_and(|wanted| wanted == Some(WantedShell::default())) {
-        return Err(status);
+    let mut failure = None;
+    if wanted == WantedShell::default() {
+        out::note(&format!("Loading {IMAGE}, the shell of tasks, into the swarm"));
+        failure = Box::pin(supply(client)).await.err();
     }
-    out::note(&format!("Loading {IMAGE}, the shell of tasks, into the swarm"));
-    if let Err(failure) = Box::pin(supply(client)).await {
-        let message = format!("cannot supply the shell: {}", failure.message);
-        let refusal = skep_wire::from_status(&status);
-        return Err(to_status(&skep_api::Error { message, hint: failure.hint, ..refusal }));
+    let outcome = Box::pin(call(request)).await;
+    let Some(failure) = failure else { return outcome };
+    let message = format!("cannot supply the shell: {}", failure.message);
+    match outcome {
+        Err(status) if self::wanted(&status).is_some() => {
+            let refusal = skep_wire::from_status(&status);
+            Err(to_status(&skep_api::Error { message, hint: failure.hint, ..refusal }))
+        }
+        outcome => {
+            out::note(&format!("warning: {message}"));
+            outcome
+        }
     }
-    Box::pin(call()).await
+}
+
+fn wanted(status: &tonic::Status) -> Option<WantedShell> {
+    skep_wire::records_of(status.metadata()).and_then(|all| all.get()).ok().flatten()
 }

@@ -21,10 +21,9 @@ pub(crate) async fn run(client: &Client, args: args::Exec) -> CliResult<()> {
         return Err(error.hint("to pass a file or a pipe, use -i without -t").code(CODE_NOT_RUN));
     }
     let start = start(&args).map_err(|error| error.code(CODE_NOT_RUN))?;
-    let open = async || TaskStream::open(client.task_streams(), start.clone()).await;
-    let open = async || TaskStream::open(client.task_streams(), start.clone()).await;
-    let opened = crate::shell::supplied(client, open).await.map_err(CliError::from);
-    let stream = opened.map_err(|error| error.code(CODE_NOT_RUN))?;
+    let open = async |_| TaskStream::open(client.task_streams(), start.clone()).await;
+    let opened = crate::shell::supplied(client, tonic::Request::new(()), open).await;
+    let stream = opened.map_err(|status| CliError::from(status).code(CODE_NOT_RUN))?;
     // The node echoes and edits the keys, and handles Ctrl-C.
     let mut terminal = Terminal::of_stdin().filter(|_| has_keys);
     terminal.as_mut().map(Terminal::make_raw).transpose()?;

@@ -12,6 +12,24 @@ use tonic::Status;
 use super::Inner;
 use crate::clock::sleep;
 
+/// Notifies immediately, then whenever the store has changed since the last message.
+pub(super) fn moves(
+    inner: Arc<Inner>,
+) -> impl Stream<Item = std::result::Result<pb::WatchMessage, Status>> {
+    let mut moved = inner.group.reader().watch();
+    moved.mark_changed();
+    stream::try_unfold((inner, moved), |(inner, mut moved)| async move {
+        tokio::select! {
+            () = inner.stop.cancelled() => {
+                return Err(Status::unavailable("the manager is stopping"));
+            }
+            _ = moved.changed() => {}
+        }
+        let version = moved.borrow_and_update().index;
+        Ok(Some((pb::WatchMessage { version }, (inner, moved))))
+    })
+}
+
 /// An event filter.
 #[derive(Debug, Default)]
 struct Selection {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use skep_api::shell::WantedShell;
 use skep_api::{LossesFirst, Result};
 use skep_manager_core::{Change, Occasion, View, losses, placement_warnings, window_notices};
 use skep_wire::{pb, to_status};
@@ -19,9 +20,13 @@ pub(super) type Announcement = Option<Arc<AtomicBool>>;
 impl Inner {
     /// The service for a call with this `metadata`.
     pub(super) fn announcing(&self, metadata: &MetadataMap) -> std::result::Result<Self, Status> {
-        let wanted = skep_wire::records_of(metadata).and_then(|it| it.get::<LossesFirst>());
-        let announcement = wanted.map_err(|error| to_status(&error))?.map(|_| Arc::default());
-        Ok(Self { announcement, ..self.clone() })
+        let read = || -> Result<_> {
+            let records = skep_wire::records_of(metadata)?;
+            let announcement = records.get::<LossesFirst>()?.map(|_| Arc::default());
+            let offers_shell = records.get::<WantedShell>()?.is_some();
+            Ok(Self { announcement, offers_shell, ..self.clone() })
+        };
+        read().map_err(|error| to_status(&error))
     }
 
     /// The warnings to respond with, if the call must end without writing `changes`. `queues` are
@@ -37,6 +42,14 @@ impl Inner {
         warnings.extend_from_slice(queues);
         is_made.store(!warnings.is_empty(), Relaxed);
         (!warnings.is_empty()).then_some(warnings)
+    }
+
+    pub(super) async fn create_from(
+        &self,
+        request: tonic::Request<pb::CreateServiceRequest>,
+    ) -> RpcResult<pb::CreateServiceResponse> {
+        let this = self.announcing(request.metadata())?;
+        this.respond(this.create_service(request.into_inner()).await.map(Response::new))
     }
 
     pub(super) async fn update_from(

@@ -48,7 +48,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::{self, Stream};
 use parking_lot::Mutex;
 use skep_api::{
     Author, ClusterSpec, ConfigSpec, Error, Id, IdGen, NetworkSpec, Node, NodeSpec, Result,
@@ -64,7 +63,7 @@ use skep_manager_core::{
 };
 use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Status};
+use tonic::Request;
 
 pub(crate) use self::authorized::Called;
 pub(crate) use self::continuous_backup::BackupService;
@@ -95,6 +94,8 @@ struct Inner {
     /// For the revisions that this call creates.
     provenance: skep_api::Provenance,
     announcement: losses::Announcement,
+    /// Whether the caller loads the shell if it is told that it is missing.
+    offers_shell: bool,
     /// The caller, whose rights are checked again when it writes.
     caller: Option<skep_api::Caller>,
     /// See [`Self::write`].
@@ -124,6 +125,7 @@ impl Control {
             by: Author::default(),
             provenance: Default::default(),
             announcement: None,
+            offers_shell: false,
             caller: None,
             write_lock: Arc::default(),
             accept_rates: Arc::default(),
@@ -228,22 +230,6 @@ impl Inner {
     }
 }
 
-/// Notifies immediately, then whenever the store has changed since the last message.
-fn moves(inner: Arc<Inner>) -> impl Stream<Item = std::result::Result<pb::WatchMessage, Status>> {
-    let mut moved = inner.group.reader().watch();
-    moved.mark_changed();
-    stream::try_unfold((inner, moved), |(inner, mut moved)| async move {
-        tokio::select! {
-            () = inner.stop.cancelled() => {
-                return Err(Status::unavailable("the manager is stopping"));
-            }
-            _ = moved.changed() => {}
-        }
-        let version = moved.borrow_and_update().index;
-        Ok(Some((pb::WatchMessage { version }, (inner, moved))))
-    })
-}
-
 #[skep_async_impl::async_impl]
 impl pb::control_server::Control for Control {
     type WatchStream = Messages<pb::WatchMessage>;
@@ -314,7 +300,7 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::CreateServiceRequest>,
     ) -> RpcResult<pb::CreateServiceResponse> {
-        self.0.respond(self.0.create_service(request.into_inner()).await.map(tonic::Response::new))
+        Box::pin(self.0.create_from(request)).await
     }
 
     async fn update_service(
@@ -595,7 +581,7 @@ impl pb::control_server::Control for Control {
     }
 
     async fn watch(&self, _: Request<pb::WatchRequest>) -> RpcResult<Self::WatchStream> {
-        answer(Ok(moves(self.0.clone()).boxed()))
+        answer(Ok(events::moves(self.0.clone()).boxed()))
     }
 
     async fn events(&self, request: Request<pb::EventsRequest>) -> RpcResult<Self::EventsStream> {

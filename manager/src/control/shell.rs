@@ -7,8 +7,10 @@
 //! | neither | [`missing`], which makes an administrator's `skep` build and load it |
 
 use skep_api::shell::{FILE, IMAGE, WantedShell, missing};
-use skep_api::{CodedError, Error, Result};
-use skep_manager_core::{Change, admit_put_image};
+use skep_api::{CodedError, Error, Id, Result, Service};
+use skep_manager_core::{
+    Change, admit_put_image, has_entry_script, rotation_warnings, runs_in_shell,
+};
 use skep_wire::{coded_status, to_status};
 
 use super::Inner;
@@ -20,14 +22,40 @@ impl Inner {
         Box::pin(self.install_shell()).await.map_err(|error| self.coded(error))
     }
 
-    /// The same for the services of a write whose tasks will be new.
+    /// The same for the services of a write whose tasks will be new. A health check alone fails the
+    /// write only if the caller has offered to supply the shell.
     pub(super) async fn require_shell(&self, changes: &[Change]) -> Result<()> {
         let view = self.group.reader().view();
-        let is_needed = changes.iter().filter_map(Change::written_service).any(|service| {
+        let users = changes.iter().filter_map(Change::written_service).filter(|service| {
             view.service(service.id).is_none_or(|stored| stored.spec.task != service.spec.task)
-                && skep_manager_core::runs_in_shell(service)
+                && runs_in_shell(service)
         });
-        if is_needed { Box::pin(self.install_shell()).await } else { Ok(()) }
+        let is_required = users.map(|service| has_entry_script(&service.spec.task.component)).max();
+        let Some(is_required) = is_required else { return Ok(()) };
+        let is_offered = self.offers_shell && self.stack.is_none();
+        match Box::pin(self.install_shell()).await {
+            Err(error) if is_required || is_offered => Err(error),
+            Err(error) => {
+                tracing::info!("a health check lacks this version's shell: {}", error.message);
+                Ok(())
+            }
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// The warnings about a service that has just been written.
+    pub(super) fn written_warnings(&self, id: Id<Service>) -> Vec<String> {
+        let view = self.group.reader().view();
+        let unchecked = view.service(id).filter(|it| runs_in_shell(it) && !view.has_shell());
+        let mut warnings = rotation_warnings(&self.view(), id);
+        warnings.extend(unchecked.map(|service| {
+            format!(
+                "the health check of service {} does not run, because the swarm has no shell. \
+                 Tasks get it once they restart after an administrator has run `skep image shell`",
+                service.spec.name
+            )
+        }));
+        warnings
     }
 
     /// The status of a write that has failed.

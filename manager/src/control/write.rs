@@ -12,8 +12,8 @@ use skep_manager_core::{
     Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
     admit_remove_stack, admit_routes, admit_tenant_limits, admit_update_service, backup,
     bind_external, closed_ports, conceal_names, excluded_imports_warning, missing_imports_warning,
-    node_label_warning, note_scoped_deed, revision, rotation_warnings, route_warnings,
-    tenant_warnings, unapplied_network_changes, updated_template_users, volume_warnings,
+    node_label_warning, note_scoped_deed, revision, route_warnings, tenant_warnings,
+    unapplied_network_changes, updated_template_users, volume_warnings,
 };
 use skep_wire::pb;
 use tokio::sync::OwnedMutexGuard;
@@ -290,7 +290,7 @@ impl Inner {
             })
             .await?;
         if let Ok(id) = created.id.parse() {
-            found.warnings.extend(rotation_warnings(&self.view(), id));
+            found.warnings.extend(self.written_warnings(id));
         }
         Ok(pb::CreateServiceResponse { id: created.id, warnings: found.warnings })
     }
@@ -350,7 +350,7 @@ impl Inner {
         found.hold(&self.group, &self.store).await?;
         let removals = self.write(admit).await?;
         found.warnings.extend(queues.into_iter().chain(removals));
-        found.warnings.extend(rotation_warnings(&self.view(), id));
+        found.warnings.extend(self.written_warnings(id));
         Ok(pb::UpdateServiceResponse { warnings: found.warnings })
     }
 
@@ -413,7 +413,7 @@ impl Inner {
             let view = self.view();
             let deployed = stack.services.iter().filter_map(|spec| view.service_named(&spec.name));
             let warnings: BTreeSet<_> =
-                deployed.flat_map(|service| rotation_warnings(&view, service.id)).collect();
+                deployed.flat_map(|service| self.written_warnings(service.id)).collect();
             found.warnings.extend(warnings);
             found.warnings.extend(expiry_notice(&view, &stack.stack));
         } else {

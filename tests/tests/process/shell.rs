@@ -190,8 +190,12 @@ fn a_client_supplies_the_shell_but_a_tenant_cannot_and_prunes_keep_it() -> Resul
     let daemon = Daemon::start_swarm()?;
     daemon.add_shell_code()?;
     let tenant = Tenant::create(&daemon, "skep", "", &["files"])?;
-    let checked = "service create -d --name skep_a --health-cmd true;true skep/files wait";
-    let refusal = tenant.run(checked)?.refused()?;
+    let flags = "--health-cmd false;false --health-interval 1ms --stop-grace-period 1ms";
+    let created =
+        tenant.run(&format!("service create -q --name skep_a {flags} skep/files wait"))?;
+    ensure!(created.stderr.contains("service skep_a does not run"), "{}", created.stderr);
+    created.ok()?;
+    let refusal = tenant.run("exec skep_a true")?.refused()?;
     ensure!(refusal.contains("skep image shell"), "{refusal}");
     let refusal = tenant.run(&format!("image load image.wasm -t {IMAGE}"))?.refused()?;
     ensure!(refusal.contains("does not own the name"), "{refusal}");

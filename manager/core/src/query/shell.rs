@@ -12,6 +12,12 @@ impl View {
         self.images().filter(|image| tag(image).is_some() && image.meta.stack.is_empty())
     }
 
+    /// Whether nodes have a shell to run, of any version.
+    #[doc(hidden)]
+    pub fn has_shell(&self) -> bool {
+        self.shells().next().is_some()
+    }
+
     /// The shell with this digest, which every node may fetch.
     #[doc(hidden)]
     pub fn shell_with(&self, digest: Digest) -> Option<&Image> {

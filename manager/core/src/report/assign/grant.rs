@@ -55,7 +55,9 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         health: match &settings.external {
             Some(server) => server.health(settings.healthcheck.as_ref()),
             None => settings.healthcheck.as_ref().and_then(|check| {
-                check.resolve_for(crate::query::rollout::workload(view, task)).ok().flatten()
+                let workload = crate::query::rollout::workload(view, task);
+                let can_run = check.shell_command(workload).is_none() || view.has_shell();
+                check.resolve_for(workload).ok().flatten().filter(|_| can_run)
             }),
         },
         stop_grace: super::finish::stop_grace(view, task, component),
