@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use crate::shared_code::{code_in, copy_code};
 use crate::{Daemon, binary, once_per_run, repository, wait_for_within, with_guest_compiler};
 
+const IMAGE: &str = concat!("skep-shell:", env!("CARGO_PKG_VERSION"));
 /// A first build shares the cores with all other tests.
 const BUILD_MAX: Duration = Duration::from_secs(25 * 60);
 
@@ -46,8 +47,7 @@ impl Daemon {
     pub fn supply_shell(&self) -> Result<()> {
         self.add_shell_code()?;
         let path = shell()?;
-        self.skep(&["image", "load", "-t", skep_api::shell::IMAGE, &path.to_string_lossy()])?
-            .ok()?;
+        self.skep(&["image", "load", "-t", IMAGE, &path.to_string_lossy()])?.ok()?;
         Ok(())
     }
 
