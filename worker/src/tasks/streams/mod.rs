@@ -12,11 +12,12 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use skep_api::{Error, Id, Task};
-use skep_runtime::{ChildRequest, Console, Outcome, OutputStream, PIPE_BUFFER_MAX, Pipe};
+use skep_runtime::{
+    ChildRequest, Console, Outcome, OutputStream, PIPE_BUFFER_MAX, Pipe, PipeWriter,
+};
 use skep_wire::pb;
 use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_wire::pb::store_job_reply::Reply;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -158,8 +159,8 @@ impl Forwarded {
         let upload = async {
             loop {
                 let data = user.read().await;
-                if data.is_empty() || writer.write_all(&data).await.is_err() {
-                    let _ = writer.shutdown().await;
+                if data.is_empty() || write_all(writer, &data).await.is_err() {
+                    writer.close();
                     return Ok(());
                 }
             }
@@ -176,6 +177,14 @@ impl Drop for Forwarded {
             pipe.reset();
         }
     }
+}
+
+async fn write_all(writer: &mut PipeWriter, mut data: &[u8]) -> std::io::Result<()> {
+    while !data.is_empty() {
+        poll_fn(|cx| writer.poll_room(cx)).await?;
+        data = &data[writer.try_write(data)?..];
+    }
+    Ok(())
 }
 
 fn encode(fill: impl FnOnce(&mut pb::TaskOutput)) -> Reply {
