@@ -115,6 +115,8 @@ fn what_the_shell_cannot_do_is_refused_by_name() -> Result<()> {
         ("ln a b", "add -s"),
         ("stat -c %U /", "%a"),
         ("find / -user a", "-user"),
+        (r"printf '\377' | sort", "UTF-8"),
+        (r"printf '\377' >/tmp/bytes; awk 1 /tmp/bytes", "UTF-8"),
         ("id app", "no such user"),
         ("TZ=Asia/Tokyo date", "timezones"),
         ("free", "free: command not found"),

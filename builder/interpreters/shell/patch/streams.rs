@@ -69,6 +69,10 @@ pub trait Device: Send + Sync {
     fn is_terminal(&self) -> bool {
         false
     }
+    /// Where it was opened, if it is a file.
+    fn path(&self) -> Option<&Path> {
+        None
+    }
 }
 
 pub type Fd = Arc<Stream>;

@@ -95,11 +95,20 @@ pub fn create(path: &Path, appends: bool) -> io::Result<File> {
     open(path, File::options().write(true).create(true).append(appends).truncate(!appends))
 }
 
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    let hash = at(path, |root, rest| root.metadata_hash_at(PathFlags::SYMLINK_FOLLOW, rest));
+    hash.ok().map(|hash| (hash.upper, hash.lower))
+}
+
+/// Whether a copy would read what it writes, until the disk is full.
+pub fn is_own_output(input: Option<&Path>, output: Option<&Path>) -> bool {
+    input.zip(output).is_some_and(|(input, output)| {
+        input.metadata().is_ok_and(|it| it.len() > 0) && identity(input) == identity(output)
+    })
+}
+
 fn copy(from: &Path, to: &Path, preserves: bool) -> io::Result<()> {
-    let [source, target] = [from, to].map(|path| {
-        let hash = at(path, |root, rest| root.metadata_hash_at(PathFlags::SYMLINK_FOLLOW, rest));
-        hash.ok().map(|hash| (hash.upper, hash.lower))
-    });
+    let (source, target) = (identity(from), identity(to));
     if source.is_some() && source == target {
         return Err(io::Error::other("they are the same file"));
     }

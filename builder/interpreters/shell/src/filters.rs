@@ -21,17 +21,18 @@ async fn open(call: &Context<'_>, name: &str) -> io::Result<Fd> {
     } else if path.starts_with("/dev/fd") {
         Ok(Stream::of(call.fs.read_file(&path).await.map_err(io::Error::other)?))
     } else {
-        files::open(&path, File::options().read(true)).map(streams::of_file)
+        Ok(streams::of_file(files::open(&path, File::options().read(true))?, &path))
     }
 }
 
 /// Opens a file for output. Standard output is `-`.
 pub fn create(call: &Context<'_>, name: &str, appends: bool) -> io::Result<Fd> {
+    let path = resolve_path(call.cwd, name);
     match name {
         "-" | "/dev/stdout" => Ok(call.io().fd(1)),
         "/dev/stderr" => Ok(call.io().fd(2)),
         "/dev/null" => Ok(Stream::of(Vec::new())),
-        _ => files::create(&resolve_path(call.cwd, name), appends).map(streams::of_file),
+        _ => Ok(streams::of_file(files::create(&path, appends)?, &path)),
     }
 }
 
@@ -92,8 +93,12 @@ async fn copy(input: &Fd, output: &Fd) -> io::Result<()> {
 pub async fn cat(call: &Context<'_>, options: Options) -> io::Result<i32> {
     let (mut inputs, output) = (Inputs::new(call, "cat", &options), call.io().fd(1));
     let (mut number, mut starts_line) = (0, true);
-    while let Some((_, input)) = inputs.next().await? {
-        if !options.has("n") {
+    while let Some((name, input)) = inputs.next().await? {
+        if files::is_own_output(input.device.path(), output.device.path()) {
+            complain(call, format!("cat: {name}: input file is output file")).await;
+            inputs.code = 1;
+            continue;
+        } else if !options.has("n") {
             copy(&input, &output).await?;
             continue;
         }
@@ -210,7 +215,7 @@ async fn follow(path: &std::path::Path, input: &Fd, output: &Fd) -> io::Result<(
             let now = file.metadata()?.len();
             if now < std::mem::replace(&mut size, now) {
                 file.seek(SeekFrom::Start(0))?;
-                input = streams::of_file(file);
+                input = streams::of_file(file, path);
             }
         }
     }

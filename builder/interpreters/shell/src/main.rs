@@ -31,7 +31,7 @@ impl Host for Task {
     fn open(&self, path: &Path, options: &OpenOptions) -> io::Result<Fd> {
         match path.to_str().and_then(|path| path.strip_prefix("/dev/tcp/")?.split_once('/')) {
             Some((host, port)) => network::open(host, port),
-            None => files::open(path, options).map(streams::of_file),
+            None => files::open(path, options).map(|file| streams::of_file(file, path)),
         }
     }
 

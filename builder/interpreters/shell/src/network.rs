@@ -28,7 +28,7 @@ fn connect(host: &str, port: &str, limit: Duration) -> io::Result<TcpStream> {
 pub fn open(host: &str, port: &str) -> io::Result<Fd> {
     let socket = connect(host, port, WAIT_MAX)?;
     socket.set_read_timeout(Some(WAIT_MAX))?;
-    Ok(crate::streams::of_file(socket))
+    Ok(crate::streams::of_socket(socket))
 }
 
 pub async fn nc(call: &Context<'_>, options: Options) -> io::Result<i32> {

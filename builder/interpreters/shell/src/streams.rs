@@ -1,6 +1,9 @@
 //! Files and WASI's streams as the shell's descriptors.
 
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -103,10 +106,14 @@ impl Device for Output {
 }
 
 /// A file or socket, whose calls block.
-struct Blocking<T>(Mutex<T>);
+struct Blocking<T>(Mutex<T>, Option<PathBuf>);
 
-pub fn of_file(file: impl Read + Write + Send + 'static) -> Fd {
-    Stream::new(Blocking(Mutex::new(file)))
+pub fn of_file(file: File, path: &Path) -> Fd {
+    Stream::new(Blocking(Mutex::new(file), Some(path.to_owned())))
+}
+
+pub fn of_socket(socket: TcpStream) -> Fd {
+    Stream::new(Blocking(Mutex::new(socket), None))
 }
 
 #[async_trait]
@@ -122,5 +129,9 @@ impl<T: Read + Write + Send> Device for Blocking<T> {
 
     async fn write(&self, bytes: &[u8]) -> io::Result<()> {
         self.0.lock().unwrap().write_all(bytes)
+    }
+
+    fn path(&self) -> Option<&Path> {
+        self.1.as_deref()
     }
 }

@@ -15,6 +15,7 @@ use crate::{children, files, filters, http, launchers, network, reactor};
 pub const OWN: Spec = "*";
 /// Where a user has no number, `id` shows that of the first user of most images.
 const FIRST_USER: &str = "1000";
+const ONLY_TEXT: [&str; 6] = ["awk", "cut", "sed", "sort", "uniq", "xargs"];
 
 /// A utility of our own, which returns its exit code.
 type Function = for<'a> fn(&'a Context<'a>, Options) -> BoxFuture<'a, io::Result<i32>>;
@@ -169,6 +170,11 @@ impl Theirs {
             ("expr", _) if args.len() != 3 || args[1] == ":" => {
                 Err(usage("only one operator is supported, and not `:`; use $((...)) or `case`"))
             }
+            ("cut", _)
+                if !["b", "c", "f"].into_iter().filter_map(|it| options.get(it)).all(is_list) =>
+            {
+                Err(io::Error::other("positions begin at 1, and a range must not decrease"))
+            }
             ("stat", _) if !has_fields => Err(usage("it needs -c, with only %a %A %n %s or %Y")),
             _ => Ok(options),
         }
@@ -191,6 +197,14 @@ impl Theirs {
         files.is_empty() || files.iter().any(|file| ["-", "/dev/stdin"].contains(&file.as_str()))
     }
 
+    /// Refuses input whose bytes it would replace.
+    fn checked(&self, input: Vec<u8>) -> io::Result<StreamData> {
+        match ONLY_TEXT.contains(&self.0) && str::from_utf8(&input).is_err() {
+            true => Err(io::Error::other("the input is not UTF-8; remove other bytes with `tr`")),
+            false => Ok(input.into()),
+        }
+    }
+
     /// Whether it treats each line of standard input alone, so that it can run on a few at a time.
     fn is_line_filter(&self, options: &Options) -> bool {
         let operands = options.operands.iter().map(String::as_str);
@@ -204,12 +218,21 @@ impl Theirs {
         }
     }
 
-    async fn filter_lines(&self, mut call: Context<'_>) -> bashkit::Result<ExecResult> {
+    async fn run(&self, mut call: Context<'_>, options: &Options) -> bashkit::Result<ExecResult> {
+        if !self.is_line_filter(options) {
+            for name in options.operands.iter().filter(|_| ONLY_TEXT.contains(&self.0)) {
+                let path = resolve_path(call.cwd, name);
+                if path.is_file() {
+                    self.checked(call.fs.read_file(&path).await?)?;
+                }
+            }
+            return self.2.execute(call).await;
+        }
         let io = call.io();
         loop {
             let lines =
                 io.fd(0).take(|all| Some(all.iter().rposition(|it| *it == b'\n')? + 1)).await?;
-            let lines = StreamData::from(lines);
+            let lines = self.checked(lines)?;
             let result = self.2.execute(call.with_input(&lines)).await?;
             if lines.is_empty() || result.exit_code != 0 {
                 return Ok(result);
@@ -227,7 +250,7 @@ impl Builtin for Theirs {
             Ok(match self.0 {
                 "read" => read_record(args, &options, io).await?,
                 _ if self.is_line_filter(&options) || !self.needs_input(&options) => Ok(None),
-                _ => Ok(Some(io.fd(0).take(|_| None).await?.into())),
+                _ => Ok(Some(self.checked(io.fd(0).take(|_| None).await?)?)),
             })
         };
         read.await.map_err(|error| failure(self.0, &error))?
@@ -256,12 +279,11 @@ impl Builtin for Theirs {
             _ => {}
         }
         call.args = &args;
-        let result = match self.is_line_filter(&options) {
-            true => self.filter_lines(call).await,
-            false => self.2.execute(call).await,
-        };
-        match result {
+        match self.run(call, &options).await {
             Err(bashkit::Error::Io(error)) => Ok(failure(self.0, &error)),
+            Ok(result) if self.0 == "realpath" && result.exit_code != 0 => {
+                Ok(ExecResult { stderr: "realpath: No such file or directory\n".into(), ..result })
+            }
             result => result,
         }
     }
@@ -295,6 +317,14 @@ async fn read_record(
     Ok(match record {
         Ok(record) => Ok(Some(record?.into())),
         Err(()) => Err(ExecResult::with_code("", 142)),
+    })
+}
+
+/// Whether the positions for `cut` are valid, as far as bashkit does not check.
+fn is_list(list: &str) -> bool {
+    list.split(',').all(|range| {
+        let ends = Vec::from_iter(range.split('-').filter_map(|end| end.parse::<u64>().ok()));
+        !ends.contains(&0) && ends.is_sorted()
     })
 }
 
