@@ -83,6 +83,7 @@ pub(crate) fn run(idle: Idle) -> Result<()> {
     println!("creating {RUNS} services, twice");
     let running = times(&daemon, "running", Seen::Running)?;
     let answer = times(&daemon, "answer", Seen::Answer)?;
+    let exec = exec_times(&daemon)?;
     daemon.stop()?;
     print(&[
         Row {
@@ -101,6 +102,7 @@ pub(crate) fn run(idle: Idle) -> Result<()> {
         time_row("create to RUNNING, worst", worst(&running), "", ""),
         time_row("create to first response, median", median(&answer), "130 ms", "1.3 s"),
         time_row("create to first response, worst", worst(&answer), "", ""),
+        time_row("exec of `true`, median", median(&exec), "100 ms", ""),
         Row {
             what: "binary",
             measured: format!("{:.1} MB", size as f64 / 1e6),
@@ -208,6 +210,20 @@ fn start(daemon: &Daemon, name: &str, seen: Seen) -> Result<Duration> {
     let took = begin.elapsed();
     daemon.skep(&["service", "rm", name])?.ok()?;
     Ok(took)
+}
+
+/// Times `skep exec` from the client's start to its exit, once the node has compiled the shell.
+fn exec_times(daemon: &Daemon) -> Result<Vec<Duration>> {
+    daemon.supply_shell()?;
+    daemon.skep(&["service", "create", "-q", "--name", "exec", "hello:1.0"])?.ok()?;
+    let time = |_| -> Result<Duration> {
+        let begin = Instant::now();
+        let limit = 10 * RUN_LIMIT;
+        daemon.run_within(daemon.client().args(["exec", "exec", "true"]), limit)?.ok()?;
+        Ok(begin.elapsed())
+    };
+    time(0)?;
+    (0..RUNS).map(time).collect()
 }
 
 fn median(times: &[Duration]) -> Duration {

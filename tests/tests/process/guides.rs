@@ -19,12 +19,21 @@ use anyhow::{Result, ensure};
 use skep_tests::{Access, Receiver, Registry, free_port, guest, wait_for};
 
 use self::reader::Reader;
+use crate::service_run::Dialogue;
 
 #[test]
 fn the_shop_is_updated_rolled_back_and_previewed() -> Result<()> {
     let reader = Reader::with_shop()?;
-    // These need a Django project.
-    reader.follow("services/deploying.md", "", &["manage.py"])?;
+    reader.daemon.supply_shell()?;
+    // The first need a Django project, and the second runs until Ctrl-C.
+    reader.follow("services/deploying.md", "", &["manage.py", "port-forward"])?;
+    let port = free_port()?;
+    let line =
+        reader::block("services/deploying.md", "port-forward")?.replace("9000", &port.to_string());
+    let (command, shown) = line.trim_start_matches("$ ").split_once('\n').unwrap_or_default();
+    let forward = Dialogue::start(reader.command("sh")?.args(["-c", &format!("exec {command}")]))?;
+    forward.expect(shown)?;
+    ensure!(skep_tests::http::get(port, "/")?.body.contains("Shop"));
     let output = reader.sh("skep stack deploy --build --detach")?;
     ensure!(!output.contains("will be removed"), "the preview gave `shop` its expiry: {output}");
     Ok(())

@@ -31,6 +31,7 @@ mod dockerfiles;
 mod edge;
 mod editor;
 mod errors;
+mod exec;
 mod exposure;
 mod external;
 mod fleet;

@@ -12,13 +12,13 @@ use skep_tests::{Daemon, binary, files_below, wait_for};
 use crate::source_apps::{add_interpreter, shell};
 
 /// A client whose input is typed in response to its output.
-struct Dialogue {
-    client: Child,
+pub(crate) struct Dialogue {
+    pub(crate) client: Child,
     shown: Arc<Mutex<String>>,
 }
 
 impl Dialogue {
-    fn start(command: &mut Command) -> Result<Self> {
+    pub(crate) fn start(command: &mut Command) -> Result<Self> {
         let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let mut output = client.stdout.take().context("no output")?;
         let shown = Arc::new(Mutex::new(String::new()));
@@ -41,11 +41,11 @@ impl Dialogue {
         Self::start(script.env("SKEP_HOST", daemon.host()))
     }
 
-    fn expect(&self, text: &str) -> Result<String> {
+    pub(crate) fn expect(&self, text: &str) -> Result<String> {
         wait_for(text, || Ok(self.shown.lock().clone()), |shown| shown.contains(text))
     }
 
-    fn answer(&mut self, prompt: &str, keys: &str) -> Result<()> {
+    pub(crate) fn answer(&mut self, prompt: &str, keys: &str) -> Result<()> {
         self.expect(prompt)?;
         Ok(self.client.stdin.as_mut().context("no input")?.write_all(keys.as_bytes())?)
     }

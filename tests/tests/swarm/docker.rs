@@ -109,7 +109,7 @@ fn dockers_own_client_works_on_a_worker_with_and_without_managers() -> Result<()
     for (line, expected) in [
         (&*format!("docker inspect -f {{{{.State.ExitCode}}}} {first}"), "137"),
         ("docker system prune -f >/dev/null", ""),
-        ("docker network ls --format {{.Name}}", "back"),
+        ("docker network ls --format {{.Name}}", "back\ningress"),
         ("docker stats --no-stream --format {{.ID}}", &*second),
         ("docker logs app.1 2>&1 | grep -c /none", "1"),
         ("docker cp app.1:/data/site/. copy && cat copy/a.txt", "hello"),

@@ -16,6 +16,7 @@ mod disk;
 mod docker;
 mod edge;
 mod egress;
+mod exec;
 mod failures;
 mod frameworks;
 mod images;

@@ -111,6 +111,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "Stores", "ListStores"),
     (Closed, "Schedules", "ReportRuns"),
     (Closed, "Targets", "ListTargets PinNode PinNodeTo UnpinNode UpdateNow ReportReadiness ReportResuming ReportCronOutcomes"),
+    (Owned, "TaskStreams", "OpenTaskStream"),
     (Closed, "TenantTemplates", "PutTenantTemplate ListTenantTemplates RemoveTenantTemplate"),
     (Closed, "Tenants", "PutTenants RemoveTenant UpdateTenantDefaults"),
     (Filtered, "Tenants", "ListTenants GetTenantUsage"),
@@ -255,6 +256,11 @@ impl Own {
                 let mut start = pb::CommandStart::default();
                 (start.service, start.args) = (name, vec!["args".to_owned()]);
                 message!(CommandInput { start: start })
+            }
+            "OpenTaskStream" => {
+                let mut start = pb::TaskStreamStart::default();
+                (start.target, start.port) = (name, 80);
+                message!(TaskInput { start: start })
             }
             "RollbackStack" => {
                 message!(RollbackStackRequest { stack: "ann", remove: [name] })

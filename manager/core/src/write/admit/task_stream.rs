@@ -3,6 +3,9 @@
 //! A command can read all that its task can. So the user must be allowed to write the task's spec, as
 //! for `skep service run`.
 
+#[cfg(test)]
+mod tests;
+
 use skep_api::{
     Error, ErrorKind, ExternalServer, Id, Node, NodeState, Result, Role, Service, Task, TaskState,
     capability, excerpt,

@@ -1,0 +1,95 @@
+use super::*;
+use crate::admit_create_service;
+use crate::tests::{Cluster, cluster, service_spec};
+
+/// A swarm in which the node `old` lacks the capability, and `off` has turned it off.
+fn swarm(script: &str) -> Cluster {
+    let mut swarm = cluster("");
+    swarm.apply(vec![Change::Level(crate::FEATURE_LEVEL)]);
+    swarm.run("node old\nnode off\nnode new");
+    let view = swarm.view();
+    let upgraded = view.nodes().cloned().map(|mut node| {
+        let description = &mut node.description;
+        description.level = if description.hostname == "old" { 9 } else { crate::FEATURE_LEVEL };
+        description.advertise(&["wasip2"], &["command", "http"], &[]);
+        if description.hostname == "off" {
+            description.add_capability(capability::NO_EXEC);
+        }
+        Change::Update(Object::Node(node))
+    });
+    swarm.apply(upgraded.collect());
+    swarm.run(script);
+    swarm.run("run");
+    swarm
+}
+
+fn request(target: &str) -> StreamRequest<'_> {
+    StreamRequest { target, node: None, is_exec: true, role: Role::Operator, stack: None }
+}
+
+#[test]
+fn a_service_stands_for_a_task_whose_node_can_serve_the_stream() {
+    let view = swarm("svc web mode=global\nsvc idle replicas=0").view();
+    let chosen = admit_task_stream(&view, request("web")).unwrap();
+    assert_eq!(chosen.node, view.find_node("new").unwrap().id);
+    let by_name = admit_task_stream(&view, request(&chosen.name)).unwrap();
+    assert_eq!(by_name, StreamTarget { service: None, ..chosen.clone() });
+    for (target, node, why) in [
+        ("web", Some("old"), "node old runs a release of Skep that lacks `exec`"),
+        ("web", Some("off"), "node off has turned off `exec`"),
+        (&chosen.name, Some("off"), "is not running on node off"),
+        ("idle", None, "service idle has no running task"),
+        ("web.7", None, "no such task or service: web.7"),
+    ] {
+        let error =
+            admit_task_stream(&view, StreamRequest { node, ..request(target) }).unwrap_err();
+        assert!(error.message.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn a_user_reaches_only_a_task_whose_spec_it_could_write() {
+    let mut swarm = swarm("secret key\nsvc web mode=global");
+    let stack = "label=com.docker.stack.namespace:shop";
+    for (name, settings) in [
+        ("shop_plain", vec![stack]),
+        ("shop_lent", vec![stack, "secret=key"]),
+        ("panel", vec!["label=skep.docker_api:true"]),
+    ] {
+        let spec = service_spec(name, &[&settings[..], &["mode=global"]].concat());
+        let view = swarm.view();
+        let mut changes = admit_create_service(&view, spec, &mut swarm.ids).unwrap().changes;
+        admit_owner(&view, None, &mut changes).unwrap();
+        swarm.write(changes);
+    }
+    swarm.run("run");
+    for (target, role, stack, refusal) in [
+        ("shop_plain", Role::Operator, Some("shop"), None),
+        ("shop_lent", Role::Operator, None, None),
+        ("shop_lent", Role::Operator, Some("shop"), Some(ErrorKind::PermissionDenied)),
+        ("web", Role::Operator, Some("shop"), Some(ErrorKind::NotFound)),
+        ("panel", Role::Operator, None, Some(ErrorKind::PermissionDenied)),
+        ("panel", Role::Admin, None, None),
+    ] {
+        let admitted =
+            admit_task_stream(&swarm.view(), StreamRequest { role, stack, ..request(target) });
+        assert_eq!(admitted.err().map(|error| error.kind), refusal, "{target} {role} {stack:?}");
+    }
+}
+
+#[test]
+fn a_command_is_checked_before_it_reaches_a_node() {
+    let long = "x".repeat(COMMAND_BYTES_MAX);
+    for (word, variable, dir, why) in [
+        ("sh", "A={{", "/", None),
+        ("", "A=1", "", Some("is empty")),
+        (&long, "A=1", "", Some("the limit is 65536")),
+        ("sh", "A=\0", "", Some("NUL")),
+        ("sh", "=1", "", Some("invalid environment variable")),
+        ("sh", "A=1", "data", Some("not an absolute path")),
+    ] {
+        let error = check_exec(&[word.to_owned()], &[variable.to_owned()], dir).err();
+        assert_eq!(error.is_some(), why.is_some(), "{error:?}");
+        assert!(error.zip(why).is_none_or(|(error, why)| error.message.contains(why)), "{why:?}");
+    }
+}
