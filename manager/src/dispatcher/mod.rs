@@ -237,11 +237,8 @@ impl Inner {
     /// Marks a node down in the store.
     async fn lose(&self, node: Id<Node>, why: Lost) {
         tracing::warn!(%node, reason = why.message(), "node is down");
-        let stop = skep_manager_core::note_orderly_stop(&self.group.reader().view(), node);
-        if let Some(stop) = stop.filter(|_| matches!(why, Lost::Stopped | Lost::Restart))
-            && let Err(error) = Box::pin(self.group.propose(vec![stop])).await
-        {
-            tracing::warn!(%node, %error, "tasks will not wait for the node's restart");
+        if why == Lost::Restart {
+            Box::pin(self.note_orderly_stop(node)).await;
         }
         let seen = self.last_seen(node);
         let down = move |node: &mut Node| {
@@ -419,14 +416,26 @@ impl Inner {
     }
 
     /// Handles the goodbye that a stopping node sends before it stops its tasks.
-    fn part(&self, request: &Request<pb::GoodbyeRequest>) -> Result<()> {
+    async fn part(&self, request: &Request<pb::GoodbyeRequest>) -> Result<()> {
         let pb::GoodbyeRequest { session_id, returns } = request.get_ref();
         let how = if *returns { Goodbye::Returns } else { Goodbye::Stops };
         let talk = self.talk(request, session_id)?;
+        // Before the response, because the node may be this leader.
+        if how == Goodbye::Stops {
+            Box::pin(self.note_orderly_stop(talk.node)).await;
+        }
         let now = self.now();
         self.sessions.lock().goodbye(talk.id, how, now)?;
         self.moved.notify_one();
         Ok(())
+    }
+
+    async fn note_orderly_stop(&self, node: Id<Node>) {
+        let stop = skep_manager_core::note_orderly_stop(&self.group.reader().view(), node);
+        let Some(stop) = stop else { return };
+        if let Err(error) = self.group.propose(vec![stop]).await {
+            tracing::warn!(%node, %error, "tasks will not wait for the node's restart");
+        }
     }
 
     /// Records a node's load report for the services that scale to zero or autoscale.
@@ -552,7 +561,7 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<pb::GoodbyeRequest>,
     ) -> RpcResult<pb::GoodbyeResponse> {
-        answer(self.0.part(&request).map(|()| pb::GoodbyeResponse {}))
+        answer(self.0.part(&request).await.map(|()| pb::GoodbyeResponse {}))
     }
 
     async fn tell_use(

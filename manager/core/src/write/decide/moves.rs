@@ -219,6 +219,7 @@ fn advance(view: &View, moving: &VolumeMove, now: Time) -> Vec<Change> {
             let is_void = is_unavailable(moving.from)
                 || moving.interim(view).iter().any(|it| view.is_lost(it.1))
                 || moving.volumes.iter().any(|it| !view.holds_volume(it, moving.from))
+                || moving.is_interim_shared(view)
                 || others.any(|it| it.conflicts_with(moving));
             if is_void { moving.withdraw(view) } else { Vec::new() }
         }

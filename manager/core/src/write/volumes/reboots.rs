@@ -36,6 +36,6 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 /// `None` if the node is removed, or has connected since it stopped.
 fn deadline(view: &View, key: &str) -> Option<Time> {
     let (node, stop) = (view.node(key.parse().ok()?)?, view.record_meta::<OrderlyStop>(key)?);
-    let is_back = node.status.state != NodeState::Down && node.status.since > stop.updated_at;
+    let is_back = node.status.state == NodeState::Ready && node.status.since > stop.updated_at;
     (!is_back).then(|| view.deadline(stop.updated_at, WAIT_MAX))
 }

@@ -87,7 +87,7 @@ fn a_task_never_gets_an_earlier_copy_and_a_prune_never_takes_the_data() {
         (
             "update db replicas=0; holds n1; node n1 pause; update db replicas=1",
             "n2",
-            "n2 current; n3 old copy",
+            "n2 current; n3 old copy, prunable",
             "",
         ),
     ] {
@@ -117,6 +117,14 @@ fn a_task_that_has_written_elsewhere_is_not_stopped_to_find_that_out() {
     assert!(trial.is_trial && trial.checks[&id(&swarm, "n1")].blank.contains("data"));
     play(&mut swarm, "fail");
     assert_eq!((swarm.find("db.1").id, state(&swarm)), (task, "n1".into()));
+}
+
+#[test]
+fn a_replica_that_shares_the_copy_of_another_does_not_return_by_itself() {
+    let mut swarm = swarm("");
+    play(&mut swarm, "update db replicas=3; node n3 down; node n3 ready");
+    assert_eq!((due(&swarm.view()), problem_kinds(&swarm)), (vec![], "left-behind".into()));
+    assert_eq!(copies(&swarm), "n1 current; n2 current; n3 current");
 }
 
 #[test]

@@ -180,6 +180,16 @@ impl VolumeMove {
         other.zip(owner(self.from)).is_some_and(|(other, own)| other != own)
     }
 
+    /// Whether a task that does not return uses a copy that the returning slots are to leave.
+    pub(crate) fn is_interim_shared(&self, view: &View) -> bool {
+        self.interim(view).iter().any(|(name, node)| {
+            let tasks = view.tasks_on(*node).filter(|task| task.is_active());
+            let mut users = tasks.filter_map(|task| Mounts::of(view, task));
+            users
+                .any(|it| !self.returning.contains(&it.key()) && it.portable_names().contains(name))
+        })
+    }
+
     /// Whether the two cannot run at the same time.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         !self.volumes.is_disjoint(&other.volumes)
@@ -245,6 +255,7 @@ fn return_of(view: &View, volume: &Volume) -> Option<VolumeMove> {
     let is_possible = !back.returning.is_empty()
         && users.iter().any(|it| it.keeps_data() && it.state > SlotState::Leftover)
         && !users.iter().any(is_working)
+        && !back.is_interim_shared(view)
         && back.interim(view).iter().all(|it| can_check(view, it.1) && is_connected(view, it.1))
         && obstacle(view, &back, from.id).is_none();
     is_possible.then_some(back)
