@@ -92,3 +92,20 @@ pub(crate) fn is_key(text: &str) -> bool {
             || (line.starts_with("-----BEGIN ") && text.contains(" PRIVATE KEY"))
     })
 }
+
+/// The names of the project in a directory, as in an image's: its own, its manifest's and its repository's.
+pub(crate) fn of_project(
+    directory: &std::path::Path,
+    text: impl Fn(&str) -> String,
+) -> Vec<String> {
+    let package: serde_json::Value =
+        serde_json::from_str(&text("package.json")).unwrap_or_default();
+    let python: serde_json::Value = toml::from_str(&text("pyproject.toml")).unwrap_or_default();
+    let git = text(".git/config");
+    let remotes = git.lines().filter_map(|line| line.trim().strip_prefix("url = "));
+    let stated = [&package["name"], &python["project"]["name"], &python["tool"]["poetry"]["name"]];
+    let all =
+        stated.into_iter().filter_map(|it| it.as_str()).chain(remotes).chain(directory.to_str());
+    let last = all.filter_map(|it| it.trim_end_matches(".git").rsplit('/').next());
+    last.filter(|it| !it.is_empty()).map(|it| it.to_lowercase().replace('_', "-")).collect()
+}

@@ -112,3 +112,9 @@ pub(super) fn aliases(all: &[Directive<'_>]) -> Vec<String> {
     let prefixes = own.filter_map(|it| all[it.block?].words().pop()).filter(|it| is_prefix(it));
     prefixes.map(|it| it.trim_end_matches('/').to_owned()).collect()
 }
+
+/// Whether the settings are those of a single-page app.
+pub(crate) fn has_fallback(text: &str) -> bool {
+    let mut all = text.lines().flat_map(|line| line.split('#').take(1)).flat_map(directives);
+    all.any(|it| matches!(it.words()[..], ["try_files" | "error_page", ref rest @ ..] if rest.contains(&"/index.html")))
+}

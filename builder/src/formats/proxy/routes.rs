@@ -3,10 +3,13 @@
 //! A location's rewrites are applied to a sample path. A route can stand for the location only if
 //! that reaches the service whole, or without its prefix.
 
+use std::collections::BTreeMap;
+
 use regex::Regex;
 
 use super::nginx::{self, Directive};
 use super::{Rule, is_prefix};
+use crate::diagnostics::Origin;
 
 /// The end of a sample path. No pattern names it.
 const SAMPLE: &str = "/zq/zq";
@@ -18,6 +21,36 @@ pub(crate) struct Routes {
     pub(crate) files: Vec<(usize, String, String)>,
     /// The line and name of each directive that neither stands for.
     pub(crate) lost: Vec<(usize, String)>,
+    /// The name and the number of lines of each file that was read. Lines count through all of them.
+    pub(crate) sources: Vec<(String, usize)>,
+}
+
+impl Routes {
+    /// Reads those of the named `files` that are settings of the proxy in `image`.
+    pub(crate) fn read(
+        image: &str,
+        mut files: Vec<(String, String)>,
+        variables: &BTreeMap<&str, &str>,
+    ) -> Self {
+        let signs = ["_pass", "upstream ", "location /", "reverse_proxy"];
+        files.retain(|it| !it.0.ends_with(".md") && signs.iter().any(|sign| it.1.contains(sign)));
+        let text = Vec::from_iter(files.iter().map(|it| it.1.as_str())).join("\n");
+        let text = variables.iter().rev().fold(text, |all, (name, value)| {
+            all.replace(&format!("${{{name}}}"), value).replace(&format!("${name}"), value)
+        });
+        let sources = files.into_iter().map(|it| (it.0, it.1.split('\n').count())).collect();
+        Self { sources, ..if image.contains("caddy") { of_caddy(&text) } else { of_nginx(&text) } }
+    }
+
+    pub(crate) fn origin(&self, mut line: usize) -> Origin {
+        for (name, count) in &self.sources {
+            if line <= *count {
+                return Origin::line(name, line);
+            }
+            line -= count;
+        }
+        Origin::Default
+    }
 }
 
 struct Settings<'a> {
@@ -25,7 +58,7 @@ struct Settings<'a> {
     all: Vec<Directive<'a>>,
 }
 
-pub(crate) fn of_nginx(text: &str) -> Routes {
+pub(super) fn of_nginx(text: &str) -> Routes {
     let code = nginx::without_comments(text);
     let settings = Settings { code: &code, all: nginx::directives(&code) };
     let mut routes = Routes::default();
@@ -178,7 +211,7 @@ fn rewritten(path: &str, rewrites: &[Vec<&str>]) -> Option<Option<String>> {
 }
 
 /// Caddy's matchers are not read, so only a single upstream gives a rule.
-pub(crate) fn of_caddy(text: &str) -> Routes {
+pub(super) fn of_caddy(text: &str) -> Routes {
     let mut routes = Routes::default();
     for (number, line) in (1..).zip(text.lines()) {
         match Vec::from_iter(line.split_whitespace())[..] {

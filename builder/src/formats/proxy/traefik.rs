@@ -22,3 +22,11 @@ pub(crate) fn of_labels(name: &str, service: &Service) -> Vec<Rule> {
     }
     rules
 }
+
+/// The kinds of the service's middlewares that no rule stands for.
+pub(crate) fn other_middlewares(service: &Service) -> impl Iterator<Item = &str> {
+    let keys = service.labels.keys().chain(service.deploy.labels.keys());
+    let kinds =
+        keys.filter_map(|it| it.strip_prefix("traefik.http.middlewares.")?.split('.').nth(1));
+    kinds.filter(|it| !it.eq_ignore_ascii_case("stripprefix"))
+}

@@ -6,7 +6,6 @@
 //! project, with the entry point that `start` finds in the command.
 
 pub(crate) mod choice;
-mod doubts;
 pub(crate) mod files;
 mod native;
 mod packages;

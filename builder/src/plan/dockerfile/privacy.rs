@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use skep_api::site_rules::is_rule_file;
 
-use super::doubts::{MAY_PUBLISH, Settings};
 use super::files::{self, Context, Source};
 use super::stage::{self, Base, Stage};
 use super::start::Invocation;
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::facts::Facts;
 use crate::formats::dockerfile::Instruction;
 use crate::formats::proxy::access::{AccessRule, is_server_setting, site_rules, without_comment};
 use crate::formats::proxy::candidates::Servers;
+use crate::formats::proxy::doubts::Container;
 use crate::formats::proxy::{nginx, servers};
 use crate::plan::Request;
 use crate::plan::follow::is_among;
@@ -26,6 +26,10 @@ pub(super) const CANDIDATES_HINT: &str = "leave the file out of the image, or ha
     `root` above it and `try_files $uri =404` in its location";
 const FALLBACK_HINT: &str = "correct the Dockerfile and name it with `build.dockerfile` or -f, or publish a \
     whole directory with a build target such as `static:public`";
+const MAY_PUBLISH: Effect = Effect::risky(
+    "the site may publish files that its web server withholds",
+    "leave such files out or protect them in `_headers`, and remove the setting",
+);
 /// The extensions of files that are not settings, even if the settings name them.
 const CONTENT: &str =
     "html htm js mjs ts jsx tsx css map md py png jpg jpeg gif svg ico webp pdf woff woff2 mp4";
@@ -114,7 +118,7 @@ impl PathRules {
     }
 }
 
-pub(super) fn is_exempt(file: &Path) -> bool {
+fn is_exempt(file: &Path) -> bool {
     is_hidden(file) || is_among(USUAL, &file.to_string_lossy())
 }
 
@@ -168,9 +172,23 @@ pub(super) fn refuse_rules(
     let own = root.or(usual).unwrap_or(Path::new("/var/www/html")).to_owned();
     let all = Vec::from_iter(all);
     let servers = Servers::read(&all, &variables, &own);
-    let settings = Settings { texts: &all, variables: &variables, root: &own, servers: &servers };
-    settings.list(context, stage, &service, report);
-    let is_edited = settings.is_edited();
+    let files = stage.files.iter().filter(|it| *it.1 != Source::Directory);
+    let known = files.clone().filter_map(|it| it.0.strip_prefix(&own).ok());
+    let built = stage.outputs.iter().take(1).flat_map(|_| ["index.html", "assets/index.js"]);
+    let pages = known.chain(built.map(Path::new)).filter(|it| !is_exempt(it));
+    let container = Container {
+        texts: &all,
+        variables: &variables,
+        root: &own,
+        files: files.map(|it| (&**it.0, &**file_of(it.1).unwrap_or(it.0))).collect(),
+        sources: context.files.keys().map(PathBuf::as_path).collect(),
+        pages: pages.map(|it| own.join(it)).collect(),
+        mounts: &service.mounts,
+    };
+    for (place, text) in container.doubts(&servers) {
+        report.unknown(&Origin::of_place(&place), text, MAY_PUBLISH);
+    }
+    let is_edited = container.is_edited();
     // A template can take a whole rule from a variable.
     for (name, value) in variables {
         if texts.iter().any(|it| it.1.contains(&name)) {

@@ -7,8 +7,19 @@ use super::start::Invocation;
 use super::{Base, Layout, PROXY_HINT, privacy};
 use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::formats::package::PACKAGE;
-use crate::formats::proxy::nginx;
+use crate::formats::proxy::nginx::{self, has_fallback};
 
+/// Those of nginx, and then those of Apache.
+const RESPONSE_RULES: [&str; 8] = [
+    "add_header",
+    "return",
+    "rewrite",
+    "sub_filter",
+    "Header",
+    "ProxyPass",
+    "Redirect",
+    "RewriteRule",
+];
 const UNROUTED: Effect = Effect::new(
     "those requests reach the other service only through a route",
     "unless it has one, run `skep up --write-override`, or add `x-skep.routes`",
@@ -17,12 +28,6 @@ const UNAPPLIED: Effect = Effect::new(
     "the site's responses lack that change",
     "put the rule in `_headers` or `_redirects`",
 );
-
-/// Whether the settings are those of a single-page app.
-fn has_fallback(text: &str) -> bool {
-    let mut all = text.lines().flat_map(|line| line.split('#').take(1)).flat_map(nginx::directives);
-    all.any(|it| matches!(it.words()[..], ["try_files" | "error_page", ref rest @ ..] if rest.contains(&"/index.html")))
-}
 
 impl Layout {
     pub(super) fn find_site(
@@ -48,7 +53,7 @@ impl Layout {
                         [name @ ("proxy_pass" | "uwsgi_pass" | "fastcgi_pass"), ..] => {
                             report.unknown(&origin, format!("`{name}` does not apply"), UNROUTED);
                         }
-                        [name @ ("add_header" | "rewrite" | "return" | "sub_filter"), ..] => {
+                        [name, ..] if RESPONSE_RULES.contains(&name) => {
                             report.unknown(&origin, format!("`{name}` does not apply"), UNAPPLIED);
                         }
                         _ => {}

@@ -64,7 +64,7 @@ pub fn text(
     }
     let mut draft = Draft::new(stack, remedies, is_free);
     let services = draft.text();
-    let list = draft.report.unknowns.take_text(true);
+    let list = draft.parts.report.unknowns.take_text(true);
     text.extend(list.iter().flat_map(|it| it.lines()).map(|line| format!("# {line}\n")));
     (text + if services.is_empty() { "services: {}\n" } else { &services }, list)
 }
@@ -104,15 +104,27 @@ struct Draft<'a> {
     taken: BTreeSet<u64>,
     /// Those of the proxies that Skep replaces.
     rules: Vec<Rule>,
-    /// One of those has access rules.
-    is_guarded: bool,
+    /// Those proxies. It is empty if one has access rules.
+    proxies: BTreeMap<&'a String, &'a Service>,
     /// The port of this machine that takes the place of theirs.
     port: Option<u64>,
     files: Vec<StaticFiles>,
-    /// The `x-skep` of the service that is being written.
+    parts: Parts,
+}
+
+/// What is written besides a service's own lines.
+#[derive(Default)]
+struct Parts {
+    /// The `x-skep` of the current service.
     options: Map<String, Value>,
     secrets: String,
     report: Report,
+}
+
+impl Parts {
+    fn set(&mut self, option: &str, value: Value) {
+        self.options.insert(option.to_owned(), value);
+    }
 }
 
 impl<'a> Draft<'a> {
@@ -143,45 +155,54 @@ impl<'a> Draft<'a> {
                 rules.append(&mut new);
             }
         }
-        let (port, files, options, secrets, report) = Default::default();
         let taken = ports.map(|it| it.published).collect();
-        let mut draft = Self {
-            stack,
-            remedies,
-            is_free,
-            taken,
-            rules,
-            is_guarded,
-            port,
-            files,
-            options,
-            secrets,
-            report,
-        };
-        for (name, _) in draft.replaced() {
-            let main =
-                draft.rules.iter().find(|it| it.path.is_empty()).map(|it| it.service.as_str());
-            let owner = if draft.has(name, &Remedy::Route) { Some(name.as_str()) } else { main };
-            draft.files.extend(proxies::other_work(stack, name, owner, &mut draft.report));
+        let (proxies, port, files, parts) = Default::default();
+        let mut draft =
+            Self { stack, remedies, is_free, taken, rules, proxies, port, files, parts };
+        if !is_guarded {
+            draft.replace_proxies();
         }
-        draft.port = draft.proxy_port();
         draft
+    }
+
+    /// Finds the files and the port that take their place.
+    fn replace_proxies(&mut self) {
+        let services = self.stack.project.services.iter();
+        let is_proxy =
+            |name: &str| [Remedy::OmitProxy, Remedy::Route].iter().any(|it| self.has(name, it));
+        self.proxies = services.filter(|it| is_proxy(it.0)).collect();
+        for name in self.proxies.keys() {
+            self.files.extend(proxies::other_work(
+                self.stack,
+                name,
+                &self.rules,
+                &mut self.parts.report,
+            ));
+        }
+        // A site that passes every path on keeps its own name and port.
+        if self.only_rule().is_some() {
+            let remedies = self.remedies;
+            self.proxies.retain(|name, _| remedies.contains(&((*name).clone(), Remedy::OmitProxy)));
+        }
+        let ports = self.proxies.values().flat_map(|it| &it.ports).filter(|it| it.target != 443);
+        let wanted = ports.min_by_key(|it| it.target != 80).map(|it| it.published);
+        self.port = match wanted.and_then(|it| u16::try_from(it).ok()) {
+            _ if self.rules.is_empty() => None,
+            None => (!self.called().is_empty()).then(|| self.free_port(80)),
+            Some(0) => Some(self.free_port(0)),
+            Some(port) if (self.is_free)(port) => Some(port.into()),
+            Some(port) => {
+                let other = self.free_port(port);
+                let text =
+                    format!("its port {port} is privileged or in use, so {other} replaces it");
+                self.parts.report.unknown(&Origin::file("the proxy"), text, MOVED);
+                Some(other)
+            }
+        };
     }
 
     fn has(&self, name: &str, remedy: &Remedy) -> bool {
         self.remedies.iter().any(|it| it.0 == name && it.1 == *remedy)
-    }
-
-    /// The proxies whose work others take over.
-    fn replaced(&self) -> Vec<(&'a String, &'a Service)> {
-        let is_replaced =
-            |name: &str| self.has(name, &Remedy::OmitProxy) || self.has(name, &Remedy::Route);
-        self.stack
-            .project
-            .services
-            .iter()
-            .filter(|it| !self.is_guarded && is_replaced(it.0))
-            .collect()
     }
 
     /// The rule of the only service behind them, which then needs no routes.
@@ -194,45 +215,21 @@ impl<'a> Draft<'a> {
 
     /// The proxies that other services name, and that must therefore lead to the routes.
     fn called(&self) -> Vec<&'a String> {
-        let is_called = |(name, proxy): &(&String, &Service)| {
-            let mut others = self.stack.project.services.values().filter(|it| it != proxy);
-            self.has(name, &Remedy::OmitProxy) && others.any(|it| containers::mentions(it, name))
-        };
-        let has_routes = !self.rules.is_empty() && self.only_rule().is_none();
-        self.replaced()
-            .into_iter()
-            .filter(|it| has_routes && is_called(it))
-            .map(|it| it.0)
-            .collect()
-    }
-
-    fn proxy_port(&mut self) -> Option<u64> {
-        let published = self
-            .replaced()
-            .into_iter()
-            .flat_map(|(name, it)| it.ports.iter().map(move |port| (name, port)));
-        let plain = published.filter(|it| it.1.target != 443).min_by_key(|it| it.1.target != 80);
-        self.rules.first()?;
-        let Some((name, port)) = plain else {
-            return (!self.called().is_empty()).then(|| self.free_port(80));
-        };
-        let wanted = u16::try_from(port.published).ok()?;
-        if wanted > 0 && (self.is_free)(wanted) {
-            return Some(wanted.into());
-        }
-        let other = self.free_port(wanted);
-        if wanted > 0 {
-            let text = format!("its port {wanted} is privileged or in use, so {other} replaces it");
-            self.report.unknown(&Origin::file(format!("service {name}")), text, MOVED);
-        }
-        Some(other)
+        let (services, has_routes) = (&self.stack.project.services, self.only_rule().is_none());
+        let mut all = Vec::from_iter(self.proxies.keys().copied());
+        all.retain(|name| {
+            let is_named =
+                services.iter().any(|it| it.0 != *name && containers::mentions(it.1, name));
+            has_routes && is_named && self.has(name, &Remedy::OmitProxy)
+        });
+        all
     }
 
     fn text(&mut self) -> String {
         let mut text = String::new();
         for (name, service) in &self.stack.project.services {
             let mut lines = self.lines(name, service);
-            let options = Value::from(std::mem::take(&mut self.options));
+            let options = Value::from(std::mem::take(&mut self.parts.options));
             lines.extend((options != json!({})).then(|| format!("x-skep: {options}")));
             if !lines.is_empty() {
                 text += &format!("  {name:?}:\n    {}\n", lines.join("\n    ").replace('$', "$$"));
@@ -245,7 +242,7 @@ impl<'a> Draft<'a> {
             ("", port.map(|it| format!("{NODE_KEY}: {{http_port: {it}}}\n")).unwrap_or_default()),
             ("services:\n", text),
             ("networks:\n", networks.collect::<String>()),
-            ("secrets:\n", self.secrets.replace('$', "$$")),
+            ("secrets:\n", self.parts.secrets.replace('$', "$$")),
         ];
         sections.iter().filter(|it| !it.1.is_empty()).flat_map(|it| [it.0, it.1.as_str()]).collect()
     }
@@ -256,7 +253,7 @@ impl<'a> Draft<'a> {
             [Remedy::OmitProxy, ..] => return self.omitted(name, service),
             [Remedy::LeaveToDocker, ..] => vec!["profiles: !override [docker]".to_owned()],
             [Remedy::Bind(ports), ..] => self.binding(service, ports),
-            _ if self.is_guarded => Vec::new(),
+            _ if self.proxies.is_empty() => Vec::new(),
             _ => self.behind_proxy(name, service),
         };
         if own.contains(&&Remedy::DisableHealthCheck) {
@@ -298,12 +295,10 @@ impl<'a> Draft<'a> {
     fn relative(&self, path: &str) -> String {
         let mut tops = Path::new(self.stack.directory).ancestors().zip(["./", "../", "../../"]);
         let inside = tops.find_map(|(top, start)| {
-            Some((
-                start,
-                Path::new(path).strip_prefix(top).ok().filter(|_| top.parent().is_some())?,
-            ))
+            let rest = top.parent().and(Path::new(path).strip_prefix(top).ok())?;
+            Some(format!("{start}{}", rest.display()))
         });
-        inside.map_or_else(|| path.to_owned(), |(start, it)| format!("{start}{}", it.display()))
+        inside.unwrap_or_else(|| path.to_owned())
     }
 
     /// A proxy that others call stays as an external service, which leads to the node's routes.
@@ -313,8 +308,7 @@ impl<'a> Draft<'a> {
         };
         let own = service.ports.iter().map(|it| it.target).filter(|it| *it != 443);
         let own = BTreeSet::from_iter(own.chain([80])).into_iter();
-        self.options
-            .insert("external".to_owned(), own.map(|it| format!("{it}={HOST}:{port}")).collect());
+        self.parts.set("external", own.map(|it| format!("{it}={HOST}:{port}")).collect());
         let reset = ["healthcheck", "depends_on"].map(|key| format!("{key}: !reset null"));
         [format!("ports: !override [\"127.0.0.1:{port}:80\"]")].into_iter().chain(reset).collect()
     }
@@ -327,9 +321,13 @@ impl<'a> Draft<'a> {
             if is_proxy || !self.has(name, &Remedy::LeaveToDocker) {
                 lines.push(format!("{key}: !reset null"));
                 if key == "network_mode" && !is_proxy {
-                    self.options.insert("egress".to_owned(), json!([]));
+                    self.parts.set("egress", json!([]));
                     let text = format!("it cannot share the network of {other}");
-                    self.report.unknown(&Origin::file(format!("service {name}")), text, NO_EGRESS);
+                    self.parts.report.unknown(
+                        &Origin::file(format!("service {name}")),
+                        text,
+                        NO_EGRESS,
+                    );
                 }
             }
         }
@@ -342,16 +340,14 @@ impl<'a> Draft<'a> {
         let files = Vec::from_iter(self.files.iter().filter(|it| it.service == name));
         let added = Vec::from_iter(files.iter().filter_map(|it| it.mount.clone()));
         if !files.is_empty() {
-            self.options.insert(
-                "static_files".to_owned(),
-                files.iter().flat_map(|it| it.entries.clone()).collect(),
-            );
+            self.parts
+                .set("static_files", files.iter().flat_map(|it| it.entries.clone()).collect());
         }
         for mount in service.volumes.iter().chain(&added) {
             let (source, target) = (self.relative(&mount.source), &mount.target);
             if own.contains(&&Remedy::PassFile(target.clone())) {
                 let key = format!("{name}-file-{}", secrets.len() + 1);
-                self.secrets += &format!("  {key:?}: {}\n", json!({ "file": source }));
+                self.parts.secrets += &format!("  {key:?}: {}\n", json!({ "file": source }));
                 secrets.push(json!({ "source": key, "target": target }));
             } else if !own.contains(&&Remedy::Unmount(target.clone()))
                 && kept.iter().all(|it: &VolumeMount| it.target != *target)
@@ -442,10 +438,10 @@ impl<'a> Draft<'a> {
             }
         }
         if !routes.is_empty() {
-            self.options.insert("routes".to_owned(), json!(routes));
+            self.parts.set("routes", json!(routes));
         }
         // Routes need these ports, and a site's own port would lack the other service's paths.
-        let is_site = self.remedies.iter().any(|it| it.0 == name && it.1 == Remedy::Route);
+        let is_site = self.has(name, &Remedy::Route);
         if is_site || service.ports.iter().any(|it| [80, 443].contains(&it.published)) {
             let targets = service.ports.iter().filter_map(|it| u16::try_from(it.target).ok());
             let ports = targets
@@ -470,7 +466,7 @@ impl<'a> Draft<'a> {
         }
         let udp = service.ports.iter().filter(|it| it.protocol == "udp");
         published.extend(udp.map(|it| format!("127.0.0.1:{}:{}/udp", it.published, it.target)));
-        self.options.insert("external".to_owned(), json!(addresses));
+        self.parts.set("external", json!(addresses));
         vec![format!("ports: !override {}", json!(published))]
     }
 
@@ -488,8 +484,7 @@ impl<'a> Draft<'a> {
     /// service takes its names and networks too.
     fn aliases(&self, name: &str, service: &Service) -> Option<String> {
         let is_only = self.only_rule().is_some_and(|it| it.service == name);
-        let proxies =
-            self.replaced().into_iter().filter(|_| is_only).map(|it| (it.0.as_str(), it.1));
+        let proxies = self.proxies.iter().filter(|_| is_only).map(|it| (it.0.as_str(), *it.1));
         let (mut names, mut networks) = (BTreeSet::new(), BTreeSet::new());
         for (own, service) in proxies.chain([(name, service)]) {
             let links = self.stack.project.services.values().flat_map(|it| &it.links);

@@ -69,7 +69,7 @@ impl Written {
 #[test]
 fn a_proxys_only_service_takes_its_name_port_and_files() {
     let settings = "server {\n location / { proxy_pass http://web:8000; }\n location /m/ { alias /srv/media/; }\n \
-        location /icons/ { root /srv; }\n location /docs/ { root /www; }\n location /old { return 301 /; } }";
+        location /icons/ { root /srv; }\n location /docs/ { root /www; }\n location /old { return 301 /; } location /a { proxy_pass http://far.test; } }";
     let services = format!("{PROXY}, web: {{build: ., volumes: ['media:/data']}}");
     let written = Written::new("", &services, &[("a.conf", settings)], &[]);
     let web = &written.0.services["web"];
@@ -81,7 +81,11 @@ fn a_proxys_only_service_takes_its_name_port_and_files() {
     );
     let mounts = Vec::from_iter(web.volumes.iter().map(|it| (it.target.as_str(), it.read_only)));
     assert_eq!(mounts, [("/data", false), ("/proxy/srv/icons", true)]);
-    for line in ["a.conf:5: no service has the files of /docs/", "a.conf:6: this `return` is not"] {
+    for line in [
+        "a.conf:5: no service has the files of /docs/",
+        "a.conf:6: this `return` is not",
+        "/a/ leads to far.test",
+    ] {
         assert!(written.2.contains(line) && written.1.contains(line), "{}", written.1);
     }
 }

@@ -10,7 +10,7 @@ use skep_compose::{Service, VolumeMount};
 use super::obstacles::{Obstacle, Remedy};
 use super::{Stack, settings};
 use crate::diagnostics::{Effect, Origin, Report};
-use crate::formats::proxy::routes::{self, Routes};
+use crate::formats::proxy::routes::Routes;
 use crate::formats::proxy::{Rule, of_development_server, traefik};
 
 /// Settings lie at most this deep in a directory that is copied or mounted.
@@ -32,25 +32,6 @@ pub(super) struct StaticFiles {
     pub(super) entries: Vec<String>,
     /// The proxy's mount, if the service lacks it.
     pub(super) mount: Option<VolumeMount>,
-}
-
-/// A proxy's settings, and the name and the number of lines of each file in them.
-#[derive(Default)]
-struct Settings {
-    routes: Routes,
-    files: Vec<(String, usize)>,
-}
-
-impl Settings {
-    fn origin(&self, mut line: usize) -> Origin {
-        for (name, count) in &self.files {
-            if line <= *count {
-                return Origin::line(name, line);
-            }
-            line -= count;
-        }
-        Origin::Default
-    }
 }
 
 /// The built front ends that pass requests on to another service, and have no route yet.
@@ -87,7 +68,7 @@ pub(super) fn guard_note(stack: &Stack<'_>, proxy: &Service) -> String {
 
 /// The proxy's rules that lead to a service of the project.
 pub(super) fn rules(stack: &Stack<'_>, proxy: &Service) -> Vec<Rule> {
-    let mut all = read(stack, proxy).routes.rules;
+    let mut all = read(stack, proxy).rules;
     if proxy.image.contains("traefik") {
         all.extend(
             stack.project.services.iter().flat_map(|(name, it)| traefik::of_labels(name, it)),
@@ -116,47 +97,38 @@ pub(super) fn rules(stack: &Stack<'_>, proxy: &Service) -> Vec<Rule> {
     known
 }
 
-/// The directories that `owner` serves in the place of the proxy `name`. Lists the proxy's other work.
-/// A site is its own `owner`, and its build lists that.
+/// The directories that a service serves in the place of the proxy `name`. Lists the work that neither
+/// these nor the `kept` rules do. A site serves its own files, and its build lists its other rules.
 pub(super) fn other_work(
     stack: &Stack<'_>,
     name: &str,
-    owner: Option<&str>,
+    kept: &[Rule],
     report: &mut Report,
 ) -> Vec<StaticFiles> {
+    let owner = kept.iter().find(|it| it.path.is_empty()).map(|it| it.service.as_str());
     let (proxy, is_site) = (&stack.project.services[name], owner == Some(name));
-    let (settings, mut all) = (read(stack, proxy), Vec::new());
-    let mut lose = |origin: Origin, text: String| report.unknown(&origin, text, UNREPLACED);
-    for (line, prefix, directory) in &settings.routes.files {
-        match owner
-            .and_then(|owner| static_files(stack, (name, owner), prefix, Path::new(directory)))
-        {
+    let (routes, whole) = (read(stack, proxy), Origin::file(format!("service {name}")));
+    let mut lose = |origin: &Origin, text: String| report.unknown(origin, text, UNREPLACED);
+    let mut all = Vec::new();
+    for (line, prefix, directory) in &routes.files {
+        match owner.and_then(|it| static_files(stack, (name, it), prefix, directory.as_ref())) {
             Some(files) => all.push(files),
             None if is_site || prefix.ends_with("x.html") => {}
-            None => lose(settings.origin(*line), format!("no service has the files of {prefix}")),
+            None => lose(&routes.origin(*line), format!("no service has the files of {prefix}")),
         }
     }
-    for (line, word) in settings.routes.lost.iter().filter(|it| !is_site || it.1.ends_with("_pass"))
-    {
-        lose(settings.origin(*line), format!("this `{word}` is not replaced"));
+    for (line, word) in routes.lost.iter().filter(|it| !is_site || it.1.ends_with("_pass")) {
+        lose(&routes.origin(*line), format!("this `{word}` is not replaced"));
+    }
+    for rule in routes.rules.iter().filter(|rule| kept.iter().all(|it| it.path != rule.path)) {
+        lose(&whole, format!("{}/ leads to {}, which Skep does not run", rule.path, rule.service));
     }
     if proxy.image.contains("traefik") {
-        for (other, service) in &stack.project.services {
-            let keys = service.labels.keys().chain(service.deploy.labels.keys());
-            let kinds = keys
-                .filter_map(|it| it.strip_prefix("traefik.http.middlewares.")?.split('.').nth(1));
-            for kind in kinds.filter(|it| !it.eq_ignore_ascii_case("stripprefix")) {
-                lose(
-                    Origin::file(format!("the labels of {other}")),
-                    format!("`{kind}` is not replaced"),
-                );
-            }
+        for kind in stack.project.services.values().flat_map(traefik::other_middlewares) {
+            lose(&whole, format!("the middleware `{kind}` is not replaced"));
         }
-    } else if settings.files.is_empty() && !is_site {
-        lose(
-            Origin::file(format!("service {name}")),
-            "Skep has read none of its settings".to_owned(),
-        );
+    } else if routes.sources.is_empty() && !is_site {
+        lose(&whole, "Skep has read none of its settings".to_owned());
     }
     all
 }
@@ -173,11 +145,7 @@ fn static_files(
         mounts.iter().filter(|it| !it.source.is_empty() && directory.starts_with(&it.target));
     let own = mounts.max_by_key(|it| it.target.len())?;
     let is_python = stack.instructions(&app.build, "FROM").concat().contains("python");
-    // The override file may remove a bind mount that has the app's code.
-    let shared = app.volumes.iter().find(|it| {
-        it.source == own.source
-            && (it.kind != "bind" || Path::new(&it.source) != Path::new(stack.directory))
-    });
+    let shared = app.volumes.iter().find(|it| it.source == own.source);
     if proxy == owner && stack.context(&app.build).is_some_and(|it| it.starts_with(&own.source)) {
         return None;
     }
@@ -194,41 +162,30 @@ fn static_files(
 }
 
 /// The settings that the service mounts or copies, with its variables replaced.
-fn read(stack: &Stack<'_>, service: &Service) -> Settings {
+fn read(stack: &Stack<'_>, service: &Service) -> Routes {
     let operands = |name: &str| stack.instructions(&service.build, name);
     let image = operands("FROM").pop().unwrap_or_else(|| service.image.clone());
-    let parse = match ["nginx", "caddy"].map(|it| image.contains(it)) {
-        [true, _] => routes::of_nginx,
-        [_, true] => routes::of_caddy,
-        _ => return Settings::default(),
-    };
+    if !image.contains("nginx") && !image.contains("caddy") {
+        return Routes::default();
+    }
     let context = stack.context(&service.build).unwrap_or_default();
     let copied =
         ["COPY", "ADD"].into_iter().flat_map(operands).map(|it| context.join(format!("./{it}")));
     let mounts = service.volumes.iter().filter(|it| it.kind == "bind");
     let paths = copied.chain(mounts.map(|it| Path::new(stack.directory).join(&it.source)));
     let mut pending = Vec::<(PathBuf, usize)>::from_iter(paths.map(|path| (path, 0)));
-    let (mut all, mut files) = (String::new(), Vec::new());
+    let mut files = Vec::new();
     while let Some((path, depth)) = pending.pop() {
         let name = path.strip_prefix(stack.directory).unwrap_or(&path).to_string_lossy();
         if depth == 0 || ["conf", "nginx", "sites-", "addy"].iter().any(|it| name.contains(it)) {
             let entries = stack.disk.names(&path).into_iter().flatten().map(|it| path.join(it));
             pending.extend(entries.filter(|_| depth < DEPTH_MAX).map(|it| (it, depth + 1)));
-            let own = stack.disk.text(&path).unwrap_or_default() + "\n";
-            let is_used = !name.ends_with(".md")
-                && ["_pass", "upstream ", "location /", "reverse_proxy"]
-                    .iter()
-                    .any(|it| own.contains(it));
-            files.extend(is_used.then(|| (name.to_string(), own.matches('\n').count())));
-            all.extend(is_used.then_some(own));
+            files.extend(stack.disk.text(&path).map(|text| (name.to_string(), text)));
         }
     }
     let of_image = operands("ENV");
     let own = service.environment.iter().filter_map(|it| Some((it.0.as_str(), it.1.as_deref()?)));
     let variables =
         BTreeMap::from_iter(of_image.iter().filter_map(|it| it.split_once('=')).chain(own));
-    let text = variables.iter().rev().fold(all, |all, (name, value)| {
-        all.replace(&format!("${{{name}}}"), value).replace(&format!("${name}"), value)
-    });
-    Settings { routes: parse(&text), files }
+    Routes::read(&image, files, &variables)
 }

@@ -7,7 +7,7 @@ use skep_compose::Service;
 use super::obstacles::Remedy;
 use super::{Stack, mounts};
 use crate::formats::dockerfile::default_name;
-use crate::formats::names::INDEX;
+use crate::formats::names::{INDEX, of_project};
 
 /// A compose file for users often lies in a directory such as `docker/postgres`.
 const DEPTH_MAX: usize = 3;
@@ -30,7 +30,7 @@ pub(super) fn of_mount(stack: &Stack<'_>, service: &Service, is_site: bool) -> O
 
 /// The build of the image `name`, if it is the project's own, or that of a part such as `PROJECT-backend`.
 pub(super) fn of_published(stack: &Stack<'_>, name: &str) -> Option<Remedy> {
-    let (disk, name) = (stack.disk, simple(name));
+    let (disk, name) = (stack.disk, name.replace('_', "-"));
     let mut tops = Vec::from_iter(Path::new(stack.directory).ancestors().take(DEPTH_MAX));
     // Outside a repository, a parent directory may have any project.
     tops.truncate(tops.iter().position(|it| disk.has(&it.join(".git"))).map_or(2, |at| at + 1));
@@ -42,27 +42,10 @@ pub(super) fn of_published(stack: &Stack<'_>, name: &str) -> Option<Remedy> {
         Some(Remedy::Build { context, dockerfile })
     };
     tops.into_iter().find_map(|top| {
-        names(stack, top).into_iter().find_map(|own| match name.strip_prefix(&own)? {
+        let text = |name: &str| disk.text(&top.join(name)).unwrap_or_default();
+        of_project(top, text).into_iter().find_map(|own| match name.strip_prefix(&own)? {
             "" => build(top.to_owned()),
             part => build(top.join(part.strip_prefix('-')?)),
         })
     })
-}
-
-/// The names of the project in a directory: its own, its manifest's and its repository's.
-fn names(stack: &Stack<'_>, top: &Path) -> Vec<String> {
-    let text = |name: &str| stack.disk.text(&top.join(name)).unwrap_or_default();
-    let package: serde_json::Value =
-        serde_json::from_str(&text("package.json")).unwrap_or_default();
-    let python: serde_json::Value = toml::from_str(&text("pyproject.toml")).unwrap_or_default();
-    let git = text(".git/config");
-    let remotes = git.lines().filter_map(|line| line.trim().strip_prefix("url = "));
-    let stated = [&package["name"], &python["project"]["name"], &python["tool"]["poetry"]["name"]];
-    let all = stated.into_iter().filter_map(|it| it.as_str()).chain(remotes).chain(top.to_str());
-    let last = all.filter_map(|it| it.trim_end_matches(".git").rsplit('/').next());
-    last.filter(|it| !it.is_empty()).map(simple).collect()
-}
-
-fn simple(name: &str) -> String {
-    name.to_lowercase().replace('_', "-")
 }
