@@ -6,7 +6,7 @@ use crate::{command, install, release, test};
 
 /// OpenSSL and libpq are compared in the runtime's own tests.
 const TLS: &str = "tls";
-const NAMES: [&str; 6] = ["buses", "npm", "pip", "sqlite", TLS, "workerd"];
+const NAMES: [&str; 8] = ["buildah", "buses", "dash", "npm", "pip", "sqlite", TLS, "workerd"];
 
 /// Runs the comparisons with the given names, or all of them.
 pub(crate) fn run(names: &[&str]) -> Result<()> {
@@ -16,6 +16,9 @@ pub(crate) fn run(names: &[&str]) -> Result<()> {
         bail!("there is no comparison `{name}`; choose from {}", NAMES.join(", "));
     }
     for name in if names.is_empty() { &NAMES } else { names } {
+        if *name == "buildah" {
+            install::programs(&[("buildah", "buildah"), ("busybox", "busybox-static")])?;
+        }
         if *name == TLS {
             let arguments = ["--lib", "--", "--ignored", "tls::tests::originals::"];
             command::run(test::workspace_cargo("test").args(arguments))?;

@@ -1,8 +1,11 @@
 //! Each stand-in beside its original: the same calls on both. `cargo xtask soak originals` runs these
 //! tests, and each fails on a difference that the manual does not list.
 
+mod buildah;
 mod buses;
+mod dash;
 mod npm;
 mod pip;
+mod random;
 mod sqlite;
 mod workerd;
