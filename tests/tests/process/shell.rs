@@ -217,7 +217,8 @@ fn the_leader_takes_the_shell_from_its_installation_for_a_tenant() -> Result<()>
         (prefix.path().join("bin"), prefix.path().join("share/skep-interpreters"));
     [&installed, &shared].into_iter().try_for_each(fs::create_dir_all)?;
     let installed = installed.join("skep");
-    fs::hard_link(binary()?, &installed).or_else(|_| fs::copy(binary()?, &installed).map(drop))?;
+    let built = binary()?;
+    fs::hard_link(&built, &installed).or_else(|_| fs::copy(&built, &installed).map(drop))?;
     fs::copy(skep_tests::shell()?, shared.join(FILE))?;
     let daemon = Daemon::start_with(Setup { binary: Some(installed), ..Setup::default() })?;
     daemon.init_swarm()?;
