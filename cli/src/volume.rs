@@ -88,7 +88,8 @@ async fn ls(client: &Client, args: &ListArgs, all: bool) -> CliResult<()> {
         true => of_all_nodes(client, &request).await?,
         false => {
             let own = client.node().list_volumes(request).await?.into_inner().volumes;
-            let earlier = client.node().list_local_copies(Default::default()).await;
+            let earlier =
+                client.node().list_local_copies(pb::ListEarlierCopiesRequest::default()).await;
             let earlier = crate::released::or_empty(earlier)?.copies;
             let status = |name: &str| {
                 earlier.iter().find(|it| it.volume == name).map(|it| it.status.clone())
