@@ -1,5 +1,6 @@
 //! Health probes over in-memory connections to a scripted task.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
