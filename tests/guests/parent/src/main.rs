@@ -51,7 +51,7 @@ fn main() {
                 Err(reason) => println!("{reason}"),
             },
             "hand-over" => {
-                drop(spawn::hand_over(&command(words.by_ref())).map_err(|it| println!("{it}")))
+                spawn::hand_over(&command(words.by_ref())).unwrap_or_else(|it| println!("{it}"));
             }
             other => panic!("no act is called {other}"),
         }
