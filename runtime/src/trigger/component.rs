@@ -276,9 +276,8 @@ fn link(
     // An interpreter has both entry points of WASI 0.3, and its task chooses one.
     let is_handler = matches!(entries[..], [(TriggerKind::Http, export)] if is_wasi_0_3(export));
     let run = TriggerKind::of_exports(&commands).pop().filter(|_| is_handler);
-    // The JavaScript interpreter has three memories.
+    // The JavaScript interpreter has three memories. The shell, which starts children, recurses too.
     let has_deep_stack = tier == Tier::Baseline
-        // The shell's parser recurses as an interpreter does.
         || imports.iter().any(|name| name == crate::host::children::IMPORT)
         || (run.is_some() && code.resources_required().is_some_and(|it| it.num_memories <= 3));
     entries.extend(run);
