@@ -106,6 +106,7 @@ pub(crate) fn of_project(
     let stated = [&package["name"], &python["project"]["name"], &python["tool"]["poetry"]["name"]];
     let all =
         stated.into_iter().filter_map(|it| it.as_str()).chain(remotes).chain(directory.to_str());
-    let last = all.filter_map(|it| it.trim_end_matches(".git").rsplit('/').next());
+    let last =
+        all.filter_map(|it| it.trim_end_matches('/').trim_end_matches(".git").rsplit('/').next());
     last.filter(|it| !it.is_empty()).map(|it| it.to_lowercase().replace('_', "-")).collect()
 }

@@ -386,8 +386,7 @@ mod tests {
         let [project, output] = ["project", "project/app.wasm"].map(|it| parent.path().join(it));
         let write = |name: &str, text: &str| {
             let path = normalized(&project.join(name));
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
+            fs::create_dir_all(path.parent().unwrap()).and(fs::write(&path, text)).unwrap();
         };
         write("../.gitignore", "*\n");
         write(".gitignore", "/dist\n/node_modules\n.env\n/generated\nlocal.*\n");

@@ -84,7 +84,7 @@ fn migration(facts: &Facts, name: &str) -> Option<(String, Origin)> {
 }
 
 fn migration_in(facts: &Facts, line: &str) -> Option<String> {
-    let line = line.trim().trim_end_matches('\\');
+    let line = line.trim_matches([' ', '\t', '\\', '&']);
     let command = ["RUN ", "CMD ", "ENTRYPOINT "].into_iter().find_map(|it| line.strip_prefix(it));
     let command = command.unwrap_or(line);
     let quoted = |words: Vec<String>| format!("'{}'", words.join("' '"));

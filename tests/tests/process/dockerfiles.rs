@@ -52,7 +52,8 @@ fn a_service_changes_its_way_of_building_only_when_the_user_says_so() -> Result<
         daemon.skep(&["stack", "deploy", "--build", "--detach", "-c", &file, "site"])
     };
     let is_followed = || -> Result<bool> {
-        Ok(daemon.skep(&["service", "inspect", "site_web"])?.ok()?.contains("\"followed\""))
+        let inspect = ["service", "inspect", "--format", "{{json .Spec.Labels}}", "site_web"];
+        Ok(daemon.skep(&inspect)?.ok()?.contains("followed"))
     };
     write("index.html", "")?;
     write(".dockerignore", "Containerfile")?;

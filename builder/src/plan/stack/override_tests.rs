@@ -146,7 +146,7 @@ fn the_projects_own_image_is_built_from_the_source_beside_it() {
     let named = ("package.json", r#"{"name": "@acme/cart"}"#);
     let cloned = (".git/config", "[remote]\n\turl = https://git.test/acme/Cart.git");
     for (inner, image, files, expected) in [
-        ("", "ghcr.io/acme/shop:2", &[("Containerfile", "")][..], Some(("shop", ""))),
+        ("/", "ghcr.io/acme/shop:2", &[("Containerfile", "")][..], Some(("shop", ""))),
         (
             "/deploy",
             "acme/cart",
