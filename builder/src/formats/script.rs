@@ -453,7 +453,7 @@ fn parameter(
             .collect(),
     };
     if name.is_empty() {
-        let special = if is_shell(variables) { "(!$-[" } else { "(!" };
+        let special = if is_shell(variables) { "(!$-[" } else { "(" };
         return (depth == 0 && chars.peek().is_none_or(|it| !special.contains(*it)))
             .then(|| "$".to_owned());
     }

@@ -56,6 +56,10 @@ impl Step {
         self.words.iter().map(|word| word.text.as_str()).collect()
     }
 
+    pub(super) fn has(&self, word: &str) -> bool {
+        self.words.iter().any(|it| it.text == word)
+    }
+
     /// The first word, without its directory.
     pub(super) fn program(&self) -> &str {
         self.words.first().and_then(|word| word.text.rsplit('/').next()).unwrap_or_default()

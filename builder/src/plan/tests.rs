@@ -12,6 +12,7 @@ mod packages;
 mod processes;
 mod settings;
 mod sites;
+mod stages;
 mod tools;
 
 use std::fs;

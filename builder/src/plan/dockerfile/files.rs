@@ -131,7 +131,8 @@ pub(super) fn matching(files: &Files, path: &Path, is_shell: bool) -> BTreeSet<P
         ..MatchOptions::new()
     };
     let depth = path.iter().count() - top.iter().count();
-    let all = below(files, top).map(|it| top.join(PathBuf::from_iter(it.0.iter().take(depth))));
+    let all = below(files, top).filter(|it| it.0.iter().count() >= depth);
+    let all = all.map(|it| top.join(PathBuf::from_iter(it.0.iter().take(depth))));
     BTreeSet::from_iter(all)
         .into_iter()
         .filter(|it| pattern.matches_path_with(it, options))

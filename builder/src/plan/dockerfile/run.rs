@@ -143,7 +143,7 @@ pub(super) fn follow(
         is_guarded &= step.is_chained;
         run.id.1 += 1;
         let is_known = *is_certain && !is_guarded && step.words.iter().all(|it| !it.is_expanded);
-        if is_among(SYSTEM, program) || words.last().is_some_and(|it| it.ends_with("/activate")) {
+        if is_among(SYSTEM, program) || step.activates() {
             run.installs.without_effect.push((line, format!("RUN {program}")));
         } else if is_known && run.command(command).is_some() {
             report.choose("followed", step.shown(), origin);

@@ -87,6 +87,8 @@ pub(super) struct Reading {
     pub(super) doubt: Option<(Origin, String)>,
     /// The first that is more than an unknown value or condition.
     pub(super) obstacle: Option<String>,
+    /// The first wrapper that the reader knows, and a task's shell does not.
+    pub(super) wrapper: Option<(Origin, String)>,
 }
 
 /// The variables and options of one shell.

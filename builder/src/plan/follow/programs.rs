@@ -26,6 +26,9 @@ const PROVIDED: &str = "HOME HOSTNAME PATH UID EUID GROUPS PPID RANDOM SRANDOM S
 impl Reader<'_> {
     pub(super) fn start(&mut self, words: Vec<Word>, scope: Scope) -> Result<End> {
         self.child(scope, |reader, scope| {
+            if let Some(name) = words.first().filter(|it| is_among("cross-env bunx", &it.text)) {
+                reader.reading.wrapper.get_or_insert((reader.origin.clone(), name.text.clone()));
+            }
             let mut step = unwrapped(Step { words, ..Step::default() });
             while let Some(length) = wait_length(&step.texts()) {
                 let rest = step.words.split_off(length);
@@ -265,6 +268,11 @@ pub(in crate::plan) fn is_routine(step: &Step) -> bool {
 }
 
 impl Step {
+    /// Whether it enters a virtual environment, which a task does not need.
+    pub(in crate::plan) fn activates(&self) -> bool {
+        is_among(". source", self.program()) && self.texts().concat().ends_with("/activate")
+    }
+
     /// Whether `depends_on` replaces it.
     pub(in crate::plan) fn only_waits(&self) -> bool {
         let all = self.texts();

@@ -200,6 +200,7 @@ fn own(daemon: &Daemon, top: &str) -> Result<Image> {
 
 #[test]
 #[ignore = "run by `cargo xtask soak originals`"]
+#[expect(clippy::print_stdout, reason = "the soak reports its counts")]
 fn an_image_has_the_files_and_settings_that_buildah_gives_it() -> Result<()> {
     let (daemon, first, count) =
         (Daemon::start_swarm()?, setting("SKEP_FUZZ_SEED", 1), setting("SKEP_FUZZ_CASES", 200));

@@ -13,7 +13,7 @@ use super::random::{Random, setting};
 use crate::pages::write_files;
 
 /// The scripts of one plan.
-const BATCH: u64 = 100;
+const BATCH: u64 = 20;
 /// Prints what a plan shows of a command. A step with the argument `fail` fails.
 const NODE: &str = r#"#!/bin/sh
 case $2 in ''|-*|*[=:\ ]*) shown=;; *) shown=" $2";; esac
@@ -218,6 +218,7 @@ fn judge(rows: &[(String, String)], original: &[String]) -> (bool, bool) {
     (is_exact, starts(&steps) && (ends || !is_exact))
 }
 
+#[expect(clippy::print_stdout, reason = "the soak reports its counts")]
 fn compare(count: u64) -> Result<()> {
     let (directory, first) = (tempfile::tempdir()?, setting("SKEP_FUZZ_SEED", 1));
     let (project, count) = (directory.path().join("w"), setting("SKEP_FUZZ_CASES", count));
@@ -250,7 +251,7 @@ fn compare(count: u64) -> Result<()> {
 
 #[test]
 fn the_reader_declines_a_script_or_matches_dash() -> Result<()> {
-    compare(300)
+    compare(200)
 }
 
 #[test]

@@ -242,8 +242,7 @@ impl Planner<'_> {
             Program { command: self.in_project(command), pattern }
         }));
         let is_python = |it: &Program| {
-            python_command::is_server(it.command.step.program())
-                || it.command.step.texts().contains(&"runserver")
+            python_command::is_server(it.command.step.program()) || it.command.step.has("runserver")
         };
         // A server never returns, so a script does not reach what follows it.
         let first = all.iter().position(|it| is_python(it) && it.command.is_certain);
@@ -253,10 +252,14 @@ impl Planner<'_> {
             is_python(it)
                 || matches!(app, Ok(App::JavaScript(file)) if self.facts.is_server_source(&file))
         };
-        let mut mains =
-            Vec::from_iter(all.extract_if(.., |it| reading.doubt.is_some() && is_server(it)));
+        // One that precedes another server on every path is a step.
+        let last = all.iter().rposition(is_server).filter(|_| reading.doubt.is_some());
+        let last = last.map(|at| all.remove(at));
+        let is_other = |it: &mut Program| last.is_some() && !it.command.is_certain && is_server(it);
+        let mut mains = Vec::from_iter(all.extract_if(.., is_other));
+        mains.extend(last);
         mains.reverse();
-        mains.sort_by_key(|it| it.command.step.texts().contains(&"runserver"));
+        mains.sort_by_key(|it| it.command.step.has("runserver"));
         let is_own = |it: &Program| {
             let Command { step, usage, is_repeated, .. } = &it.command;
             let is_auxiliary = step.program() == "tsc"
@@ -271,7 +274,7 @@ impl Planner<'_> {
         let doubt = reading
             .doubt
             .or(is_empty.then(|| (Origin::Default, "its lack of a server".to_owned())));
-        Script { words, doubt, earlier: all, mains }
+        Script { words, doubt, wrapper: reading.wrapper, earlier: all, mains }
     }
 
     /// Replaces the image's paths with the project's.
@@ -337,27 +340,19 @@ impl Planner<'_> {
             app = self.take_main(main, script.doubt.is_some(), start, report)?;
         }
         let app = app.or_else(|| self.usual_app());
-        if self.prepare(app.as_ref(), &script, &inherited, start, report) {
-            // The script sets these itself.
-            for (name, _) in main.iter().flat_map(|it| &it.step.variables) {
-                if !name.starts_with("SKEP_") {
-                    start.launch.variables.remove(name);
-                    start
-                        .launch
-                        .variables
-                        .extend(inherited.get(name).map(|it| (name.clone(), it.clone())));
-                }
-            }
-        } else if let Some(Command { step, .. }) =
-            main.filter(|it| !it.is_certain && !start.launch.command.is_empty())
+        let is_certain = self.prepare(app.as_ref(), &script, &inherited, start, report);
+        // A job may do harm without its guard, unlike a program that keeps running.
+        let (name, command) = (&self.service.name, start.launch.command.join(" "));
+        let mut words = processes::WORKER_WORDS.iter().chain(&["celery"]);
+        let stays =
+            self.service.is_reached || words.any(|it| name.contains(it) || command.contains(it));
+        if let Some(main) =
+            main.filter(|_| !(is_certain || stays || name.is_empty() || command.is_empty()))
         {
-            let text = format!("{} {}", self.service.name, step.texts().join(" "));
-            if !self.service.name.is_empty()
-                && !processes::WORKER_WORDS.iter().any(|it| text.contains(it))
-            {
-                return Err(Error::new(format!("{origin}: Skep cannot decide whether the script starts `{}`", step.shown()))
-                    .hint("remove the commands that a task cannot run, or make the program the `entrypoint`"));
-            }
+            let shown = main.step.shown();
+            let text = format!("{origin}: Skep cannot decide whether the script starts `{shown}`");
+            let hint = "remove the commands that a task cannot run, or make it the `entrypoint`";
+            return Err(Error::new(text).hint(hint));
         }
         start.app = app.filter(|_| !script.words.is_empty()).map(|app| (app, origin));
         Ok(())
@@ -431,7 +426,7 @@ impl Planner<'_> {
             step.variables.push(fixed("FLASK_APP", text));
         }
         let settings = run::option(&step.texts(), "--settings").map(str::to_owned);
-        if let Some(settings) = settings.filter(|_| step.texts().contains(&"runserver")) {
+        if let Some(settings) = settings.filter(|_| step.has("runserver")) {
             step.words.retain(|word| !word.text.starts_with("--settings"));
             step.variables.push(fixed("DJANGO_SETTINGS_MODULE", settings));
         }

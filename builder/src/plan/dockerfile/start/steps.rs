@@ -9,8 +9,8 @@
 
 use std::path::Path;
 
-use serde_json::json;
-use skep_api::variables::SKEP_CREATE_DIRECTORIES;
+use skep_api::EntryScript;
+use skep_api::variables::{SKEP_CREATE_DIRECTORIES, SKEP_ENTRY_SCRIPT};
 
 use super::{Launch, Planner, Start};
 use crate::diagnostics::{Effect, Origin, Report};
@@ -21,7 +21,6 @@ use crate::plan::kind::App;
 use crate::plan::launch::{self, Step};
 use crate::plan::{processes, python_command, sqlite, tools};
 
-const SKEP_ENTRY_SCRIPT: &str = "SKEP_ENTRY_SCRIPT";
 /// The shell's utilities and builtins.
 const OFFERED: &str = ": awk base64 basename cat chmod chown cmp command cp curl cut date dirname echo egrep \
     env envsubst expr fgrep find grep hash head hostname id kill ln ls md5sum mkdir mktemp mv pg_isready \
@@ -68,9 +67,23 @@ enum Ability {
 pub(super) struct Script {
     pub(super) words: Vec<String>,
     pub(super) doubt: Option<(Origin, String)>,
+    pub(super) wrapper: Option<(Origin, String)>,
     pub(super) earlier: Vec<Program>,
     /// The main program, and the other servers that the script may start instead.
     pub(super) mains: Vec<Program>,
+}
+
+impl Ability {
+    fn acts(&self) -> bool {
+        matches!(self, Self::Command(_) | Self::InShell)
+    }
+}
+
+/// Whether the commands after it depend on its success.
+fn is_guard(Command { step, usage, .. }: &Command) -> bool {
+    matches!(usage, Usage::Fatal | Usage::Chained)
+        && !follow::is_routine(step)
+        && !step.has("flush")
 }
 
 impl Planner<'_> {
@@ -79,11 +92,7 @@ impl Planner<'_> {
         let (program, words) = (step.program(), step.texts());
         let root = if let Some(App::Python(entry)) = app { entry.root.as_str() } else { "" };
         let is_python = self.layout.base == Base::Python;
-        let is_interpreter =
-            if is_python { program.starts_with("python") } else { program == "node" };
-        let is_idle = is_among(IDLE, program)
-            || step.only_waits()
-            || words.last().is_some_and(|it| it.ends_with("/activate"));
+        let is_idle = is_among(IDLE, program) || step.only_waits() || step.activates();
         let generator = tools::generator(self.facts, step).filter(|_| *is_certain && !is_python);
         if self.is_built(app, step) {
             return Ability::Built;
@@ -92,40 +101,32 @@ impl Planner<'_> {
         } else if let Some(paths) = self.directories(command).filter(|_| is_python) {
             return Ability::Directories(paths);
         } else if (is_idle && *usage != Usage::Examined)
-            || (program == "ls" && *usage == Usage::Ignored)
+            || (program, *usage) == ("ls", Usage::Ignored)
         {
             return Ability::Idle;
         } else if *is_background {
             return Ability::Missing("a task has no background jobs".to_owned());
-        } else if words.contains(&"flush") {
+        } else if step.has("flush") {
             return Ability::Missing("it would empty the database at each start".to_owned());
         }
+        let own = if is_python { "python python3" } else { "node" };
+        let is_inline =
+            words.get(1).is_none_or(|it| is_among("- -e -p --eval -v -V --version", it));
         let mut known = step.clone();
         known.words.retain(|it| !it.is_expanded);
+        let is_offered = is_among(OFFERED, program)
+            || (program == "nc" && words.concat().contains("-z"))
+            || (is_among(own, program) && is_inline)
+            || (!pattern.is_empty() && self.command(&known, root).is_ok());
         match self.command(step, root) {
             Ok(words) => Ability::Command(words),
-            _ if is_among(OFFERED, program)
-                || (program == "nc" && words.concat().contains("-z")) =>
-            {
-                Ability::InShell
-            }
-            _ if is_interpreter
-                && words[1..]
-                    .iter()
-                    .take(1)
-                    .all(|it| is_among("- -e -p --eval -v -V --version", it)) =>
-            {
-                Ability::InShell
-            }
-            _ if !pattern.is_empty() && self.command(&known, root).is_ok() => Ability::InShell,
+            Err(_) if is_offered => Ability::InShell,
             Err(reason) => Ability::Missing(reason),
         }
     }
 
-    fn directories(
-        &self,
-        Command { step, directory, is_certain, usage, .. }: &Command,
-    ) -> Option<Vec<String>> {
+    fn directories(&self, command: &Command) -> Option<Vec<String>> {
+        let Command { step, directory, is_certain, usage, .. } = command;
         let is_plain = *is_certain && (follow::is_routine(step) || *usage == Usage::Ignored);
         (step.program() == "mkdir" && is_plain).then_some(())?;
         let paths = step.words[1..].iter().filter(|it| it.text != "-p").map(|word| {
@@ -145,23 +146,18 @@ impl Planner<'_> {
     }
 
     fn is_built(&self, app: Option<&App>, step: &Step) -> bool {
-        let words = step.texts();
-        let build = self
-            .facts
-            .package
-            .script("build")
-            .and_then(|it| launch::steps(self.facts, "", it).ok());
-        (app.is_some_and(|app| processes::is_done_by_build(self.facts, app, step))
-            && !self.fills_volume(step))
-            || matches!(words[..], ["npm" | "yarn" | "pnpm", "install" | "ci" | "i", ..] | ["yarn"]
+        let (words, facts) = (step.texts(), self.facts);
+        let build = facts.package.script("build").and_then(|it| launch::steps(facts, "", it).ok());
+        app.is_some_and(|it| {
+            processes::is_done_by_build(facts, it, step) && !self.fills_volume(step)
+        }) || matches!(words[..], ["npm" | "yarn" | "pnpm", "install" | "ci" | "i", ..] | ["yarn"]
                 if words.iter().skip(2).all(|it| it.starts_with('-')))
             || launch::has_no_effect(step)
             || build.iter().flatten().any(|it| it.texts() == words)
     }
 
     fn fills_volume(&self, step: &Step) -> bool {
-        step.texts().contains(&"collectstatic")
-            && self.service.mounts.iter().any(|it| it.contains("static"))
+        step.has("collectstatic") && self.service.mounts.iter().any(|it| it.contains("static"))
     }
 
     /// Whether its results outlast its task.
@@ -177,33 +173,44 @@ impl Planner<'_> {
 
     /// The first program that keeps the shell from running the script, with the reason.
     fn obstacle(&self, script: &Script, all: &[Ability], is_job: bool) -> Option<(Origin, String)> {
-        let acts = |it: &Ability| matches!(it, Ability::Command(_) | Ability::InShell);
-        let missing = script.earlier.iter().zip(all).enumerate().find(|(at, (it, ability))| {
-            let Command { step, usage, .. } = &it.command;
-            let guards = matches!(usage, Usage::Fatal | Usage::Chained)
-                && !(follow::is_routine(step) || step.texts().contains(&"flush"))
-                && all[at + 1..].iter().any(acts);
-            matches!(ability, Ability::Missing(_))
-                && (*usage == Usage::Examined || guards || it.pattern.is_empty())
-        });
-        if let Some((_, (Program { command, .. }, _))) = missing {
-            let text = format!(
-                "the script depends on `{}`, which a task cannot run",
-                command.step.shown()
-            );
-            return Some((command.origin.clone(), text));
+        let missing =
+            script.earlier.iter().enumerate().find(|(at, Program { command, pattern })| {
+                let guards =
+                    is_guard(command) && (is_job || all[at + 1..].iter().any(Ability::acts));
+                let decides = guards || command.usage == Usage::Examined || pattern.is_empty();
+                decides && matches!(all[*at], Ability::Missing(_))
+            });
+        let missing = missing.map(|(_, it)| (it.command.origin.clone(), it.command.step.shown()));
+        if let Some((origin, name)) = missing.or_else(|| script.wrapper.clone()) {
+            return Some((
+                origin,
+                format!("the script depends on `{name}`, which a task cannot run"),
+            ));
         }
         let Program { command, pattern } = script.mains.first()?;
         // In a job, the shell starts the program itself.
-        let is_replaced = is_job
-            && self.layout.base == Base::Node
-            && pattern.first().is_none_or(|it| it != "node");
+        let is_node = pattern.first().is_some_and(|it| it == "node");
+        let is_replaced = is_job && self.layout.base == Base::Node && !is_node;
         let is_piped = !is_job && (command.is_background || command.usage == Usage::Examined);
         let text = format!("the shell cannot start `{}` in this way", command.step.shown());
         (is_replaced || is_piped).then(|| (command.origin.clone(), text))
     }
 
-    /// Plans the programs that precede the `app`, and returns whether the task's shell runs the script.
+    /// The number of programs before the first that runs in the shell, unless no shell is needed.
+    fn start_of_shell(&self, script: &Script, all: &[Ability]) -> Option<usize> {
+        let stays = |(it, ability): (&Program, &Ability)| {
+            let is_once = !self.service.name.is_empty() && self.is_migration(&it.command.step);
+            ability.acts() && !(is_once && *ability != Ability::InShell)
+        };
+        let first = script.earlier.iter().zip(all).position(stays);
+        let (before, after) = script.earlier.split_at(script.doubt.as_ref().map(|_| 0).or(first)?);
+        // The shell would skip a later command with the same words too.
+        let mut later = after.iter().chain(&script.mains);
+        let recurs = later.any(|it| before.iter().any(|own| it.pattern.starts_with(&own.pattern)));
+        Some(if recurs { 0 } else { before.len() })
+    }
+
+    /// Plans the programs that precede the `app`. Returns whether the main one is certain to start.
     pub(super) fn prepare(
         &self,
         app: Option<&App>,
@@ -213,63 +220,31 @@ impl Planner<'_> {
         report: &mut Report,
     ) -> bool {
         let all = Vec::from_iter(script.earlier.iter().map(|it| self.ability(app, it)));
-        let acts = |it: &Ability| matches!(it, Ability::Command(_) | Ability::InShell);
-        let stays = |(it, ability): (&Program, &Ability)| match ability {
-            Ability::Command(_) => {
-                self.service.name.is_empty() || !self.is_migration(&it.command.step)
-            }
-            _ => acts(ability),
-        };
-        let first =
-            script.earlier.iter().zip(&all).position(stays).filter(|_| script.doubt.is_none());
-        let is_repeated = |at: &usize| {
-            let (before, after) = script.earlier.split_at(*at);
-            before.iter().any(|it| {
-                after
-                    .iter()
-                    .chain(&script.mains)
-                    .any(|later| later.pattern.starts_with(&it.pattern))
-            })
-        };
-        let needs_shell = app.is_some() && (script.doubt.is_some() || first.is_some());
-        let obstacle =
-            self.obstacle(script, &all, !start.launch.command.is_empty()).filter(|_| needs_shell);
-        obstacle.iter().for_each(|(origin, text)| report.unknown(origin, text, NO_SCRIPT));
-        let has_shell = needs_shell && obstacle.is_none();
-        let once =
-            if has_shell { first.filter(|at| !is_repeated(at)).unwrap_or(0) } else { all.len() };
-        let (mut skipped, mut guard) = (Vec::new(), None::<Usage>);
-        for (at, (Program { command, pattern }, ability)) in
-            script.earlier.iter().zip(&all).enumerate()
+        let (mut first, launch) = (app.and(self.start_of_shell(script, &all)), &mut start.launch);
+        if let Some((origin, text)) =
+            first.and(self.obstacle(script, &all, !launch.command.is_empty()))
         {
-            let (Command { step, origin, usage, is_certain, .. }, shown) =
-                (command, command.step.shown());
+            report.unknown(&origin, text, NO_SCRIPT);
+            first = None;
+        }
+        let (mut skipped, mut guard) = (Vec::new(), None::<Usage>);
+        let has_service = app.is_some() && !self.service.name.is_empty();
+        for (at, Program { command, pattern }) in script.earlier.iter().enumerate() {
+            let (Command { step, origin, is_certain, .. }, shown) = (command, command.step.shown());
             guard.take_if(|it| *it == Usage::Chained && !step.is_chained);
-            let can_migrate =
-                *is_certain && guard.is_none() && app.is_some() && !self.service.name.is_empty();
-            match ability {
-                Ability::Command(_) | Ability::InShell if at >= once => {
+            match &all[at] {
+                ability if ability.acts() && first.is_some_and(|first| at >= first) => {
                     report.choose("run in each task", shown, origin);
-                    start.steps.extend(if let Ability::Command(words) = ability {
-                        Some(words.clone())
-                    } else {
-                        None
-                    });
+                    if let Ability::Command(words) = ability {
+                        start.steps.push(words.clone());
+                    }
                     continue;
                 }
-                Ability::Command(words) if can_migrate => {
+                Ability::Command(words) if *is_certain && guard.is_none() && has_service => {
                     report.choose("migration", shown, origin);
-                    self.add_migration(
-                        command,
-                        words.clone(),
-                        inherited,
-                        &mut start.launch.migrations,
-                    );
+                    self.add_migration(command, words.clone(), inherited, &mut launch.migrations);
                 }
-                Ability::Idle
-                    if is_among("pg_isready ls", step.program())
-                        || step.texts().contains(&"-z") =>
-                {
+                Ability::Idle if is_among("pg_isready ls", step.program()) || step.has("-z") => {
                     continue;
                 }
                 Ability::Built | Ability::Idle => report.choose("replaced by Skep", shown, origin),
@@ -278,87 +253,75 @@ impl Planner<'_> {
                     start.generators.push(generator.clone());
                 }
                 Ability::Directories(paths) => {
-                    let all = start
-                        .launch
-                        .variables
-                        .entry(SKEP_CREATE_DIRECTORIES.to_owned())
-                        .or_default();
+                    let all = launch.variables.entry(SKEP_CREATE_DIRECTORIES.into()).or_default();
                     *all = format!("{all}:{}", paths.join(":")).trim_start_matches(':').to_owned();
                 }
-                _ => {
-                    let is_guard =
-                        *is_certain && *usage != Usage::Ignored && !follow::is_routine(step);
-                    guard =
-                        guard.or((is_guard && !step.texts().contains(&"flush")).then_some(*usage));
-                    let reason = if let Ability::Missing(it) = ability {
-                        format!(": {it}")
-                    } else {
-                        String::new()
+                ability => {
+                    guard = guard.or((*is_certain && is_guard(command)).then_some(command.usage));
+                    let text = match ability {
+                        Ability::Missing(reason) => format!("`{shown}` does not run: {reason}"),
+                        _ => format!("`{shown}` does not run"),
                     };
-                    report.unknown(
-                        origin,
-                        format!("`{shown}` does not run{reason}"),
-                        tools::advice(step).unwrap_or(NOT_RUN),
-                    );
+                    report.unknown(origin, text, tools::advice(step).unwrap_or(NOT_RUN));
                 }
             }
             skipped.push(pattern.clone());
         }
-        if self.layout.base == Base::Python
-            && all.iter().any(|it| matches!(it, Ability::Command(_)))
-            && !self.service.name.is_empty()
-        {
-            sqlite::share(self.facts, &mut start.launch);
+        let has_commands = all.iter().any(|it| matches!(it, Ability::Command(_)));
+        if self.layout.base == Base::Python && has_commands && has_service {
+            sqlite::share(self.facts, launch);
         }
-        if let Some(app) = app.filter(|_| has_shell) {
-            self.declare(app, script, &skipped, &mut start.launch, report);
+        let main = script.mains.first().map(|it| &it.command);
+        if let Some(app) = first.and(app) {
+            // The script sets its variables itself.
+            for (name, _) in main.iter().flat_map(|it| &it.step.variables) {
+                if !name.starts_with("SKEP_") {
+                    launch.variables.remove(name);
+                    launch
+                        .variables
+                        .extend(inherited.get(name).map(|it| (name.clone(), it.clone())));
+                }
+            }
+            self.declare(app, script, skipped, launch);
+            let (origin, cause) =
+                script.doubt.clone().unwrap_or((Origin::Default, "its steps".into()));
+            report.choose("entry script", format!("runs in each task, for {cause}"), &origin);
         }
-        has_shell
+        first.is_some() || main.is_none_or(|it| it.is_certain && guard.is_none())
     }
 
     /// Gives the service the variable with which its tasks start in the shell.
-    fn declare(
-        &self,
-        app: &App,
-        script: &Script,
-        skipped: &[Vec<String>],
-        launch: &mut Launch,
-        report: &mut Report,
-    ) {
-        let (origin, subject) =
-            script.doubt.clone().unwrap_or((Origin::Default, "its steps".to_owned()));
-        report.choose("entry script", format!("runs in each task, because of {subject}"), &origin);
-        let is_file = |word: &str| {
-            word.starts_with('/') && files::is_file(&self.layout.files, Path::new(word))
+    fn declare(&self, app: &App, script: &Script, skipped: Vec<Vec<String>>, launch: &mut Launch) {
+        let (layout, mut entry) = (self.layout, EntryScript::default());
+        let moved = |word: &String| match files::is_file(&layout.files, Path::new(word)) {
+            true => self.in_task(Path::new(word)),
+            false => word.clone(),
         };
-        let words = script
-            .words
-            .iter()
-            .map(|it| if is_file(it) { self.in_task(Path::new(it)) } else { it.clone() });
-        let (words, mut server) = (Vec::from_iter(words), Vec::new());
+        entry.command = script.words.iter().map(moved).collect();
+        entry.directory =
+            self.in_task(&files::absolute(&layout.stage.directory, &self.service.directory));
+        entry.skipped = skipped;
         if launch.command.is_empty() {
-            server.extend(
-                script.mains.iter().map(|it| it.pattern.clone()).filter(|it| !it.is_empty()),
-            );
+            entry.server.extend(script.mains.iter().map(|it| it.pattern.clone()));
             match app {
-                App::JavaScript(file) => server.push(vec!["node".to_owned(), file.clone()]),
+                App::JavaScript(file) => entry.server.push(vec!["node".to_owned(), file.clone()]),
                 App::Python(_) => {
-                    server.extend(python_command::SERVERS.map(|it| vec![it.to_owned()]))
+                    entry.server.extend(python_command::SERVERS.map(|it| vec![it.into()]))
                 }
             }
         } else {
-            launch.command.clone_from(&words);
+            launch.command.clone_from(&entry.command);
+            entry.task_command.clone_from(&entry.command);
         }
-        let directory =
-            self.in_task(&files::absolute(&self.layout.stage.directory, &self.service.directory));
-        let value = json!({
-            "command": words, "directory": directory, "server": server, "task_command": launch.command,
-            "skipped": skipped,
-        });
+        // The shell passes `npx` to the interpreter, with the command that follows it.
+        for all in [&mut entry.server, &mut entry.skipped] {
+            all.retain(|it| !it.is_empty());
+            let own = all.iter().filter(|it| layout.base == Base::Node && it[0] != "node");
+            let through = Vec::from_iter(own.map(|it| [&["npx".to_owned()], &it[..]].concat()));
+            all.extend(through);
+        }
         // A service would take two braces for a template.
-        launch
-            .variables
-            .insert(SKEP_ENTRY_SCRIPT.to_owned(), value.to_string().replace("{{", "{\\u007b"));
+        launch.variables.insert(SKEP_ENTRY_SCRIPT.into(), entry.encode().replace("{{", "{\\u007b"));
     }
 
     fn add_migration(

@@ -1,0 +1,130 @@
+use super::dockerfiles::{PYTHON, follow, plan, try_follow};
+use super::*;
+use crate::formats::dockerfile::parse;
+use crate::plan::dockerfile::choice::is_final;
+use crate::plan::dockerfile::files::{Context, Source, of_context};
+use crate::plan::dockerfile::start::Invocation;
+
+#[test]
+fn the_escape_directive_makes_a_backslash_plain() {
+    let text = "# escape=`\nFROM python\nCOPY . /w\n\u{a0}ENV X=x\\d`$A Y='a\\b'";
+    let variables = follow(PYTHON, text, "").1.variables;
+    assert_eq!([&variables["X"], &variables["Y"]], ["x\\d$A", "a\\b"]);
+}
+
+#[test]
+fn an_invalid_dockerfile_or_one_past_a_limit_never_falls_back() {
+    let doubled = |at| format!("\nFROM python\nCOPY --from={at} / /a\nCOPY --from={at} / /b");
+    for (lines, expected) in [
+        ("CPOY . .".to_owned(), "CPOY"),
+        ("COPY none.py .".to_owned(), "Dockerfile:3: none.py is missing"),
+        ("COPY --exlude=a . .".to_owned(), "`--exlude` is not an option"),
+        ("ENV A=${B:?}".to_owned(), "`${B:?}` has no value"),
+        (format!("ENV A=a{}", "\nENV A=$A$A".repeat(18)), "at most 131072 bytes"),
+        ("#".repeat(300_000), "the limit is 262144"),
+        ("FROM python\n".repeat(100), "1 to 100 stages"),
+        (format!("RUN {}", "true;".repeat(10_001)), "at most 10000 statements"),
+        (format!("CMD {}true{}", "( ".repeat(25), " )".repeat(25)), "at most 24 levels"),
+        (String::from_iter((0..25).map(doubled)), "at most 100000 files"),
+    ] {
+        let text = format!("FROM python\nCOPY . /w\n{lines}");
+        let error = try_follow(PYTHON, &text, "", ("", ""), Invocation::default()).err().unwrap();
+        assert!(error.message.contains(expected) && is_final(&error, ""), "{expected}: {error}");
+    }
+}
+
+#[test]
+fn a_link_out_of_the_context_is_left_out() {
+    let (project, mut report) = (project(PYTHON), Report::default());
+    std::os::unix::fs::symlink("/usr", project.path().join("link")).unwrap();
+    let files = of_context(&read(project.path(), ""), Request::default(), &mut report).unwrap();
+    assert!(!files.contains_key(Path::new("/link")));
+    assert!(report.messages().concat().contains("Leaving out link"));
+}
+
+#[test]
+fn the_last_stage_has_the_packages_that_reach_it() {
+    let files = r#"a.js>|package.json>{"devDependencies":{"b":"1"}}"#;
+    let fresh = "FROM node\nWORKDIR /w\nCOPY . .";
+    for (lines, named, has_development) in [
+        ("RUN npm ci".to_owned(), "null", true),
+        (
+            "RUN npm i --omit=dev a@2 @c/d b\nCOPY . .".to_owned(),
+            r#"{"@c/d":"*","a":"2","b":"1"}"#,
+            false,
+        ),
+        ("ENV NODE_ENV=production\nRUN npm install".to_owned(), "null", false),
+        ("RUN npm ci && npm prune --production".to_owned(), "null", false),
+        (format!("RUN yarn add a\n{fresh}"), "null", false),
+        (
+            format!("RUN yarn add a\n{fresh}\nCOPY --from=0 /w/node_modules node_modules"),
+            r#"{"a":"*"}"#,
+            true,
+        ),
+    ] {
+        let (layout, start, _) =
+            plan(files, &format!("{fresh}\n{lines}"), "", ("", ""), Invocation::default()).unwrap();
+        let text = if let Source::Text(it) = &layout.files[Path::new("/w/package.json")] {
+            it
+        } else {
+            "{}"
+        };
+        let package: serde_json::Value = serde_json::from_str(text).unwrap();
+        let named: serde_json::Value = serde_json::from_str(named).unwrap();
+        assert_eq!(
+            (&package["dependencies"], start.has_development),
+            (&named, has_development),
+            "{lines}"
+        );
+    }
+}
+
+#[test]
+fn a_managers_groups_reach_the_installation() {
+    for (command, expected) in [
+        ("uv sync --group g --extra=x", "group g\nextra x\ndefault-groups"),
+        ("poetry install --only main", ""),
+        ("poetry export --with a,b", "group a\ngroup b"),
+        ("pipenv install --dev", "default-groups"),
+    ] {
+        let (layout, ..) =
+            follow(PYTHON, &format!("FROM python\nWORKDIR /w\nCOPY . .\nRUN {command}"), "");
+        let found = layout.files.get(Path::new("/w/Dockerfile.groups.txt")).cloned();
+        assert_eq!(found.unwrap_or(Source::Text(String::new())), Source::Text(expected.to_owned()));
+    }
+}
+
+#[test]
+fn later_lines_apply_to_a_scripts_output() {
+    let text = "FROM node\nWORKDIR /w\nCOPY . .\nRUN npm run build && rm out/*.tmp\n\
+                FROM scratch\nCOPY --from=0 --exclude=out/private/ /w /x\n\
+                FROM nginx\nWORKDIR /usr/share/nginx/html\nCOPY --from=1 --exclude=*.map /x/out .\n\
+                COPY live a.json";
+    let (layout, ..) = follow("package.json>{}|live>", text, "");
+    let own = |name: &str| (Path::new("/").join(name), Source::File(name.into()));
+    let files = ["package.json", "live"].map(own).into();
+    let context =
+        Context { name: "", files, arguments: [].into(), read: &|_| None, exists: &|_| true };
+    let written = ["a.js", "a.json", "a.map", "a.tmp", "b/a.map", "private/a"]
+        .map(|it| Path::new("/w/out").join(it));
+    let results =
+        [(layout.pending[0].id, written.map(|it| (it.clone(), Source::File(it))).into())].into();
+    let instructions = parse("", text).unwrap();
+    let (files, pending) = layout
+        .with_results(&context, (&instructions, ""), &results, &mut Report::default())
+        .unwrap();
+    let sources = files
+        .values()
+        .filter_map(|it| if let Source::File(path) = it { path.to_str() } else { None });
+    assert_eq!(
+        (Vec::from_iter(sources), pending.len()),
+        (vec!["/w/out/a.js", "live", "/w/out/b/a.map"], 0)
+    );
+}
+
+#[test]
+fn a_deletion_that_does_not_run_stops_a_site() {
+    let text =
+        "FROM nginx\nWORKDIR /usr/share/nginx/html\nCOPY . .\nRUN find . -name '*.map' -delete";
+    assert!(follow("index.html>|a.map>", text, "").2.unknowns.has_risk());
+}
