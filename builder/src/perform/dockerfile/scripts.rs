@@ -195,7 +195,9 @@ impl LastStage<'_> {
                 skep_durable::remove_if_exists(&copy.join(path))?;
             }
             files.retain(|_, it| path_of(it).is_some_and(|path| path.is_relative()));
-            files.retain(|path, _| !path.ends_with(PACKAGE));
+            // Only those that a later instruction has added or replaced.
+            let sources = BTreeSet::from_iter(built.values().filter_map(path_of));
+            files.retain(|_, it| path_of(it).is_some_and(|path| !sources.contains(&path)));
         } else {
             // The plan has named the programs by the places where the script writes them.
             let is_wanted =
