@@ -138,8 +138,7 @@ impl View {
 impl View {
     /// The node that continues the backups of a volume's copy on `node`.
     pub fn volume_moved_to(&self, name: &str, node: Id<Node>) -> Option<Id<Node>> {
-        let has_moved =
-            |it: &Volume| it.copy_on(node).is_some_and(|copy| copy.cause.is_continued());
+        let has_moved = |it: &Volume| it.predecessors().any(|it| it == node);
         let successor = self.volumes_named(name).iter().find(|it| has_moved(it))?.node;
         self.volume(name, node).is_none().then_some(successor)
     }

@@ -507,9 +507,11 @@ impl Pass<'_> {
             // The next pass sees which of their tasks got no node.
             self.left.updates.extend(view.updating().map(|service| service.id));
         }
+        let mut changes = volumes::home::before_placing(&view, &scheduled.changes);
         drop(view);
         self.left.slots.extend(scheduled.left);
-        scheduled.changes
+        changes.extend(scheduled.changes);
+        changes
     }
 
     /// Moves the tasks of at most one service, and only in a pass without other changes, so that

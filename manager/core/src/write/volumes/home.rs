@@ -17,7 +17,6 @@ use skep_api::{Id, Node, Service, Slot, Task};
 use super::copies::Copies;
 use super::edit::{Edit, is_void};
 use crate::query::mounts::{Mounts, has_volumes};
-use crate::query::stop::may_write;
 use crate::query::volumes::{SlotState, has_sibling, is_running, last_run, ran_at, slot_state};
 use crate::state::{Change, CopyCause, NodeVolumes, StoreSurvey, View, Volume};
 
@@ -27,7 +26,7 @@ const DORMANT_SLOTS_MAX: usize = 100;
 /// The records of removed nodes that no service uses, for the administrator and for each tenant.
 const DORMANT_VOLUMES_MAX: usize = 1000;
 
-/// Applies the first five rows of the module's table to these slots.
+/// Records the volumes that these slots use.
 pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> Vec<Change> {
     let (mut edit, mut copies) = (Edit::new(view), Copies::new(view));
     // A command only visits the volumes of its service.
@@ -46,8 +45,10 @@ pub(crate) fn reconcile(view: &View, slots: &BTreeSet<(Id<Service>, Slot)>) -> V
         if let Some(task) = last_run(view, id, slot) {
             record_run(&mut edit, &mut copies, task);
         }
-        if let Some(task) = view.newest_in(id, slot).filter(|it| ran_at(it).is_none()) {
-            record_start(&mut edit, task);
+        if let Some(task) =
+            view.newest_in(id, slot).filter(|it| it.node.is_none() && it.is_wanted())
+        {
+            adopt_restored(&mut edit, task);
         }
     }
     edit.changes()
@@ -120,37 +121,41 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
     edit.put(volume);
 }
 
-/// Applies the rows for a task that has not run yet.
-fn record_start(edit: &mut Edit<'_>, task: &Task) -> Option<()> {
+/// Gives a waiting task the restored volumes that no other slot uses.
+fn adopt_restored(edit: &mut Edit<'_>, task: &Task) -> Option<()> {
     let view = edit.view;
     let mounts = Mounts::of(view, task).filter(|_| view.can_store_kind::<Volume>())?;
     let (key, volumes) = (mounts.key(), mounts.volumes());
+    let is_restored = |it: &Volume| {
+        it.bound_ns.is_some()
+            && !it.is_removed
+            && mounts.may_use(it)
+            && it.slots.keys().all(|key| it.binds(key) && slot_state(view, key) == SlotState::Gone)
+    };
     for name in mounts.portable_names() {
-        let used = volumes.iter().find(|it| it.name == name);
-        match (used, task.node) {
-            // It may write without ever reporting that it ran.
-            (Some(used), Some(node)) if used.node != node && may_write(task) => {
-                if view.volume(&name, node).is_none() {
-                    suspect(edit, (&name, &key), node);
-                }
-            }
-            (None, None) if task.is_wanted() => {
-                let is_restored = |it: &Volume| {
-                    it.bound_ns.is_some()
-                        && !it.is_removed
-                        && mounts.may_use(it)
-                        && it.slots.keys().all(|it| slot_state(view, it) == SlotState::Gone)
-                        && it.slots.keys().all(|key| it.binds(key))
-                };
-                if view.volumes_named(&name).iter().any(|it| is_restored(it)) {
-                    let restored = edit.named(&name).iter_mut().find(|it| is_restored(it));
-                    restored?.slots.insert(key.clone(), 0);
-                }
-            }
-            _ => {}
+        if volumes.iter().all(|it| it.name != name)
+            && view.volumes_named(&name).iter().any(|it| is_restored(it))
+        {
+            edit.named(&name).iter_mut().find(|it| is_restored(it))?.slots.insert(key.clone(), 0);
         }
     }
     Some(())
+}
+
+/// The changes that precede the `placed` ones. A task that is sent away from its data may write
+/// without ever reporting that it ran.
+pub(crate) fn before_placing(view: &View, placed: &[Change]) -> Vec<Change> {
+    let mut edit = Edit::new(view);
+    for change in placed.iter().take_while(|_| view.all::<Volume>().next().is_some()) {
+        let Change::TaskAssign { task, node: Some(node), .. } = change else { continue };
+        let Some(mounts) = view.task(*task).and_then(|it| Mounts::of(view, it)) else { continue };
+        for volume in mounts.volumes().iter().filter(|_| mounts.is_portable()) {
+            if view.volume(&volume.name, *node).is_none() {
+                suspect(&mut edit, (&volume.name, &mounts.key()), *node);
+            }
+        }
+    }
+    edit.changes()
 }
 
 /// Notes that the copy on `node` may have data that the slot's volume lacks, unless more is known.
@@ -175,7 +180,7 @@ pub(crate) fn follow_rejoins(view: &View) -> Vec<Change> {
     edit.changes()
 }
 
-/// Applies the last row.
+/// Applies the last row of the module's table.
 pub(crate) fn prune(view: &View) -> Vec<Change> {
     let (mut edit, mut dormant) = (Edit::new(view), BTreeMap::<_, Vec<_>>::new());
     let all = view.volumes();

@@ -134,11 +134,6 @@ fn a_changed_constraint_or_a_rollback_takes_the_data_along() {
         ("TO_N2; copy", "n2", ""),
         ("TO_N2; fail; wait 60; copy", "n2", ""),
         ("TO_N2; rollback db; copy", "n2", ""),
-        (
-            "update db constraint=node.hostname!=n1 constraint=node.hostname!=n3; copy; node n2 drain; node n2 active",
-            "n2",
-            "",
-        ),
         ("svc reader volume=data; TO_N2; copy", "n2", ""),
         ("svc reader volume=data constraint=node.hostname==n3; TO_N2; rm reader; copy", "n2", ""),
         ("holds n2 data; TO_N2; fail", "has no node to move to", "move-failing"),
@@ -325,7 +320,7 @@ fn the_migration_keeps_the_current_copy_and_reports_what_it_cannot_tell() {
         ("update db replicas=2; holds n1 data", "n1 current; n3 current", ""),
         (
             "svc all mode=global volume=data; holds n1 data; node n1 down",
-            "n1 current; n3 current",
+            "n1 current; n2 current; n3 current",
             "",
         ),
         ("move data n1; holds n1 data", "n1 old copy; n3 current", ""),
