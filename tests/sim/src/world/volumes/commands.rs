@@ -259,7 +259,8 @@ impl Site {
             node = self.world.agents.keys().copied().find(|it| *it != node).unwrap_or(node);
         }
         let place = (node, backup.volume);
-        if !is_online(&self.world, node) || self.is_in_use(&place) {
+        let mut users = self.disks.mounts.iter().filter(|it| it.1.1 == place.1);
+        if !is_online(&self.world, node) || users.any(|it| self.runs(node, *it.0)) {
             return;
         }
         self.world.note(format!("user: restore {} on {}", place.1, Worker::name(node)));

@@ -94,13 +94,17 @@ impl Site {
     }
 
     /// A node holds a volume from when it receives a task until the task's sandbox has ended.
-    pub(super) fn is_in_use(&self, (node, name): &Place) -> bool {
+    fn is_in_use(&self, (node, name): &Place) -> bool {
         let Some(worker) = &self.world.agents[node].worker else { return false };
         let view = self.world.group.view();
         let starts = |id: &Id<Task>| view.task(*id).is_some_and(Task::is_active);
         let starting = worker.wanted().tasks().map(|it| it.task).filter(starts);
         let mut tasks = worker.running().chain(starting);
         tasks.any(|task| self.disks.mounts.get(&task).is_some_and(|it| it.1 == *name))
+    }
+
+    pub(super) fn runs(&self, node: Id<Node>, task: Id<Task>) -> bool {
+        self.world.agents[&node].worker.iter().any(|it| it.running().any(|id| id == task))
     }
 
     pub(super) fn report(&mut self) {

@@ -28,7 +28,9 @@ use crate::trace::Trace;
 const ROUND_TICKS: u64 = 140;
 /// The commands of a round that each get a swarm at rest.
 const CALM_COMMANDS: usize = 4;
-/// About an hour, which exceeds the longest reboot and the time until a waiting task is a problem.
+/// The ticks without an entry after which no message is on its way.
+const QUIET_TICKS: u64 = 6;
+/// Most of an hour, which exceeds the longest reboot and the time until a waiting task is a problem.
 const RECOVERY_TICKS_MAX: u64 = 4_000;
 
 /// Runs the scenario for one seed.
@@ -88,7 +90,7 @@ impl Site {
                     let (operation, stack) = self.draw();
                     self.perform(operation, stack);
                 }
-                self.tick(500)?;
+                self.tick((1, 500))?;
             }
             self.world.heal()?;
         }
@@ -113,8 +115,8 @@ impl Site {
         Ok(())
     }
 
-    fn tick(&mut self, millis_max: u64) -> Result<(), Violation> {
-        self.world.now = self.world.now.after(self.world.chance.millis(1, millis_max));
+    fn tick(&mut self, (millis_min, millis_max): (u64, u64)) -> Result<(), Violation> {
+        self.world.now = self.world.now.after(self.world.chance.millis(millis_min, millis_max));
         self.world.tick()?;
         self.run_tasks()?;
         self.report();
@@ -127,11 +129,16 @@ impl Site {
     /// Waits until nothing happens any more, and each stack has its newest data or a problem.
     fn settle(&mut self) -> Result<[Observed; 2], Violation> {
         let mut unmet = Err("the swarm does not come to rest".to_owned());
+        let mut quiet = 0;
         for _ in 0..RECOVERY_TICKS_MAX {
-            self.tick(1_800)?;
-            if !self.is_at_rest() {
+            let version = self.world.group.view().version();
+            self.tick((500, 900))?;
+            let is_quiet = version == self.world.group.view().version() && self.is_at_rest();
+            quiet = if is_quiet { quiet + 1 } else { 0 };
+            if quiet < QUIET_TICKS {
                 continue;
             }
+            quiet = 0;
             let seen = [0, 1].map(|stack| self.observe(stack));
             unmet = self.stacks.iter().zip(&seen).try_for_each(|(it, seen)| it.check_listed(seen));
             if unmet.is_ok() && !seen.iter().any(|it| it.is_changing) {
@@ -147,7 +154,7 @@ impl Site {
         let is_known = |node: &skep_api::Node| {
             node.status.state == skep_api::NodeState::Ready
                 && is_online(world, node.id)
-                && world.agents[&node.id].has_reported_all()
+                && world.agents[&node.id].linked_since.is_some()
         };
         world.rest() != Rest::No
             && view.nodes().all(is_known)

@@ -156,7 +156,10 @@ impl Site {
             return Observed { problems, ..Observed::default() };
         };
         let tasks = || view.tasks_of(service.id);
-        let runs = |task: &Task| task.is_wanted() && task.status.state == TaskState::Running;
+        let runs = |task: &Task| {
+            (task.is_wanted() && task.status.state == TaskState::Running)
+                && task.node.is_some_and(|node| self.runs(node, task.id))
+        };
         let is_changing = tasks().any(|it| {
             it.node.is_some() && !it.status.state.is_terminal() && !runs(it) && problems.is_empty()
         });
