@@ -54,15 +54,15 @@ fn a_file_is_mounted_alone_and_a_missing_directory_is_created() -> Result<()> {
         ensure!(host.join(owner).join("new/draft").is_file());
 
         run(token, &format!("run -d --name {task} {mounts} {image} obey 80"))?.ok()?;
-        run(token, &format!("cp neighbour {task}:/etc/app.yml"))?.ok()?;
+        run(None, &format!("cp neighbour {task}:/etc/app.yml"))?.ok()?;
         assert_eq!(fs::read_to_string(host.join("app.yml"))?, "private");
-        ends(&run(token, &format!("cp neighbour {task}:/etc/fixed"))?, 1, "read-only mount")?;
+        ends(&run(None, &format!("cp neighbour {task}:/etc/fixed"))?, 1, "read-only mount")?;
         // The task keeps the file that an editor replaces on the host.
         fs::rename(host.join("neighbour"), host.join("fixed"))?;
-        run(token, &format!("cp {task}:/etc {owner}/copy"))?.ok()?;
+        run(None, &format!("cp {task}:/etc {owner}/copy"))?.ok()?;
         assert_eq!(fs::read_dir(host.join(owner).join("copy"))?.count(), 2);
         assert_eq!(fs::read_to_string(host.join(owner).join("copy/fixed"))?, "fixed");
-        assert_eq!(run(token, &format!("cp {task}:/etc/fixed -"))?.ok()?, "fixed");
+        assert_eq!(run(None, &format!("cp {task}:/etc/fixed -"))?.ok()?, "fixed");
     }
 
     let missing = format!("run --mount type=bind,src={dir}/absent,dst=/data own/acts:1");
