@@ -173,7 +173,6 @@ fn a_moved_volume_a_stale_copy_and_an_offline_device_keep_their_roles() -> Resul
 
     swarm["w2"].restart()?;
     assert_eq!(count(&swarm, 8082)?, 2);
-    skep(&swarm, "w2", "volume prune --all --force")?;
     assert_eq!(skep(&swarm, "w2", "volume ls -q")?, "device\nmoved\n");
     skep(&swarm, "w2", "volume rm moved")?;
     let problems = || run(&swarm, "problems --format {{.Kind}}");
