@@ -6,8 +6,11 @@
 //! | among the installed interpreters | the leader loads it, whoever the caller is |
 //! | neither | [`missing`], which makes an administrator's `skep` build and load it |
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
 use skep_api::shell::{FILE, IMAGE, WantedShell, missing};
-use skep_api::{CodedError, Error, Id, Result, Service};
+use skep_api::{CodedError, Error, Id, Result, Service, ServiceSpec};
 use skep_manager_core::{
     Change, admit_put_image, has_entry_script, rotation_warnings, runs_in_shell,
 };
@@ -25,13 +28,7 @@ impl Inner {
     /// The same for the services of a write whose tasks will be new. A health check alone fails the
     /// write only if the caller has offered to supply the shell.
     pub(super) async fn require_shell(&self, changes: &[Change]) -> Result<()> {
-        let view = self.group.reader().view();
-        let users = changes.iter().filter_map(Change::written_service).filter(|service| {
-            view.service(service.id).is_none_or(|stored| stored.spec.task != service.spec.task)
-                && runs_in_shell(service)
-        });
-        let is_required = users.map(|service| has_entry_script(&service.spec.task.component)).max();
-        let Some(is_required) = is_required else { return Ok(()) };
+        let Some(is_required) = self.shell_need(changes) else { return Ok(()) };
         let is_offered = self.offers_shell && self.stack.is_none();
         match Box::pin(self.install_shell()).await {
             Err(error) if is_required || is_offered => Err(error),
@@ -43,18 +40,41 @@ impl Inner {
         }
     }
 
+    /// Whether a write fails without the shell; `None` if none of its new tasks uses the shell.
+    fn shell_need(&self, changes: &[Change]) -> Option<bool> {
+        let view = self.group.reader().view();
+        let users = changes.iter().filter_map(Change::written_service).filter(|service| {
+            view.service(service.id).is_none_or(|stored| stored.spec.task != service.spec.task)
+                && runs_in_shell(service)
+        });
+        users.map(|service| has_entry_script(&service.spec.task.component)).max()
+    }
+
+    /// The warnings of a successful deploy of `specs` about a missing shell, for its dry run.
+    pub(super) fn predict_shell(
+        &self,
+        changes: &[Change],
+        specs: &[ServiceSpec],
+    ) -> BTreeSet<String> {
+        let (view, need) = (self.group.reader().view(), self.shell_need(changes));
+        let is_offered = self.offers_shell && self.stack.is_none();
+        let gets_shell = |is_required| is_required || is_offered || installed_shell().is_some();
+        if view.has_shell() || need.is_some_and(gets_shell) {
+            return BTreeSet::new();
+        }
+        let services = specs.iter().filter_map(|spec| {
+            let mut written = changes.iter().filter_map(Change::written_service);
+            written.find(|it| it.spec.name == spec.name).or_else(|| view.service_named(&spec.name))
+        });
+        services.filter(|it| runs_in_shell(it)).map(unchecked_warning).collect()
+    }
+
     /// The warnings about a service that has just been written.
     pub(super) fn written_warnings(&self, id: Id<Service>) -> Vec<String> {
         let view = self.group.reader().view();
         let unchecked = view.service(id).filter(|it| runs_in_shell(it) && !view.has_shell());
         let mut warnings = rotation_warnings(&self.view(), id);
-        warnings.extend(unchecked.map(|service| {
-            format!(
-                "the health check of service {} does not run, because the swarm has no shell. \
-                 Tasks get it once they restart after an administrator has run `skep image shell`",
-                service.spec.name
-            )
-        }));
+        warnings.extend(unchecked.map(unchecked_warning));
         warnings
     }
 
@@ -75,9 +95,7 @@ impl Inner {
         if self.group.reader().view().shells().any(|image| image.name == IMAGE) {
             return Ok(());
         }
-        let binary = std::env::current_exe().ok();
-        let path = binary.and_then(|binary| skep_images::installed_interpreter(&binary, FILE));
-        let path = path.ok_or_else(|| missing().error)?;
+        let path = installed_shell().ok_or_else(|| missing().error)?;
         let file = tokio::fs::File::open(&path).await.map_err(|error| {
             Error::internal(format!("cannot read the installed shell: {error}"))
         })?;
@@ -94,4 +112,16 @@ impl Inner {
             _ => Ok(()),
         }
     }
+}
+
+fn installed_shell() -> Option<PathBuf> {
+    skep_images::installed_interpreter(&std::env::current_exe().ok()?, FILE)
+}
+
+fn unchecked_warning(service: &Service) -> String {
+    format!(
+        "the health check of service {} does not run, because the swarm has no shell. Tasks get it \
+         once they restart after an administrator has run `skep image shell`",
+        service.spec.name
+    )
 }

@@ -401,6 +401,7 @@ impl Inner {
         let queues = self.check_subscriptions(&self.view(), &changes).await;
         if is_dry_run {
             mark_new_runs(&self.view(), &changes, &mut actions);
+            found.warnings.extend(self.predict_shell(&changes, &stack.services));
         }
         let first =
             (!is_dry_run).then(|| self.announce(&changes, Occasion::Deploy(&stack), &queues));
