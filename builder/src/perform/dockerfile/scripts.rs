@@ -196,8 +196,8 @@ impl LastStage<'_> {
             }
             files.retain(|_, it| path_of(it).is_some_and(|path| path.is_relative()));
             // Only those that a later instruction has added or replaced.
-            let sources = BTreeSet::from_iter(built.values().filter_map(path_of));
-            files.retain(|_, it| path_of(it).is_some_and(|path| !sources.contains(&path)));
+            let own = |path: &Path| built.get(&root.join(path.strip_prefix("/").unwrap_or(path)));
+            files.retain(|path, it| own(path) != Some(&*it));
         } else {
             // The plan has named the programs by the places where the script writes them.
             let is_wanted =
