@@ -172,7 +172,8 @@ async fn serve(control: &Control, user: &mut UserCall, opened: Opened) -> Result
     }
     let mut leadership = control.0.group.watch_leadership();
     tokio::select! {
-        relayed = relay(user, job) => relayed,
+        // A revocation may first show as the end of the user's input.
+        relayed = relay(user, job) => relayed.and(control.0.role(&control.0.group.reader().view()).map(drop)),
         () = forward_ended.cancelled() => Err(lost("the port forward has ended")),
         _ = leadership.wait_for(|now| now.own_term.is_none()) => Err(lost("the leader has changed")),
         () = control.0.stop.cancelled() => Err(lost("the leader is stopping")),

@@ -1,3 +1,5 @@
+use skep_api::NodeRole;
+
 use super::*;
 use crate::admit_create_service;
 use crate::tests::{Cluster, cluster, service_spec};
@@ -9,6 +11,8 @@ fn swarm(script: &str) -> Cluster {
     swarm.run("node old\nnode off\nnode new");
     let view = swarm.view();
     let upgraded = view.nodes().cloned().map(|mut node| {
+        // Only managers run a task with `docker_api`.
+        (node.role, node.spec.role) = (NodeRole::Manager, NodeRole::Manager);
         let description = &mut node.description;
         description.level = if description.hostname == "old" { 9 } else { crate::FEATURE_LEVEL };
         description.advertise(&["wasip2"], &["command", "http"], &[]);
