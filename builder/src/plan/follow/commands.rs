@@ -186,6 +186,7 @@ impl Reader<'_> {
                 return Ok(End::Exit(self.start(words, scope)?.status()));
             }
             ["set", "--", ..] => self.state.set_arguments(&words[2..]),
+            ["set", it, ..] if !it.starts_with(['-', '+']) => self.state.set_arguments(&words[1..]),
             ["set", ref options @ ..] if self.set_options(options).is_some() => {}
             ["shift"] if self.state.known("#").is_some_and(|it| it != "0") => {
                 let old = self.state.known("@").unwrap_or_default().split(SEPARATOR).skip(1);

@@ -42,6 +42,7 @@ fn a_script_in_the_grammar_needs_no_shell_and_migrates_once() {
         "set -euo pipefail; cd \"$(dirname \"$0\")\"; mkdir -p /data/a; chown a b; step",
         "until nc -z db 1; do echo waiting; sleep 1; done; step",
         "./wait-for-it.sh db:1 -- step",
+        "set A=1 && step; set -- gunicorn app:app",
         "dockerize -wait tcp://db:1 -timeout 9s && step",
         "python manage.py wait_for_db && step",
         "#!/bin/bash\n[[ $MODE == live ]] && step",
