@@ -18,7 +18,7 @@ use skep_runtime::{
 use skep_wire::pb;
 use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_wire::pb::store_job_reply::Reply;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
@@ -130,11 +130,25 @@ impl TaskStreams {
         let pairs = command.env.iter().filter_map(|variable| variable.split_once('='));
         request.env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         request.directory = Some(command.dir).filter(|dir| !dir.is_empty());
-        let child = children::exec(&*self.engine, &self.fabric, task, running, request).await?;
-        let Some(terminal) = terminal else { return Ok(child.wait().await) };
+        let interrupt = Notify::new();
+        let run = async {
+            let child = tokio::select! {
+                child = children::exec(&*self.engine, &self.fabric, task, running, request) => child?,
+                // The node may first have to compile the shell.
+                () = interrupt.notified() => return Ok(Outcome::Exited(128 + i32::from(SIGINT))),
+            };
+            let mut ended = std::pin::pin!(child.wait());
+            loop {
+                tokio::select! {
+                    outcome = &mut ended => return Ok::<_, Error>(outcome),
+                    () = interrupt.notified() => child.signal(SIGINT),
+                }
+            }
+        };
+        let Some(terminal) = terminal else { return run.await };
         tokio::select! {
-            outcome = child.wait() => Ok(outcome),
-            never = terminal.read_keys(|| child.signal(SIGINT)) => match never {},
+            outcome = run => outcome,
+            never = terminal.read_keys(|| interrupt.notify_one()) => match never {},
         }
     }
 }
