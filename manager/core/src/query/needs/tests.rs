@@ -9,7 +9,10 @@ const SETTLE: &str = "run\nwait 30\nrun";
 const USES: &str = "image=web:1 volume=data secret=key config=file net=back";
 
 fn swarm() -> Cluster {
-    let mut swarm = cluster("node n1\nsecret key\nconfig file\nnet back");
+    let mut swarm = cluster("node n1\nconfig file\nnet back");
+    let key = crate::tests::secret_spec("key", "long-enough-for-an-upstream");
+    let created = crate::admit_create_secret(&swarm.view(), key, &mut swarm.ids).unwrap();
+    swarm.apply(created.changes);
     swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
     swarm
 }
@@ -68,7 +71,6 @@ fn a_resting_service_spares_its_volume_and_blocks_everything_else() {
     for (script, state, keeps_volume) in [
         ("svc web USES\nrun", "running", "!"),
         ("svc web USES replicas=0\nrun", "scaled to zero", ""),
-        ("svc web USES replicas=0 label=skep.standalone:keep", "stopped", ""),
         ("svc web USES mode=job:1/1\nrun\nstate web.0 complete\nrun", "between runs", ""),
         ("svc web USES constraint=node.hostname==n2\nrun", "not running", ""),
     ] {
@@ -78,6 +80,16 @@ fn a_resting_service_spares_its_volume_and_blocks_everything_else() {
         assert_eq!(volume, format!("service{keeps_volume} {state}"), "{script}");
         assert_eq!(others, [(); 4].map(|()| format!("service! {state}")), "{script}");
     }
+}
+
+#[test]
+fn a_stopped_standalone_task_and_a_sleeping_service_are_named_as_such() {
+    let view = swarm().view();
+    let mut spec = service_spec("web", &["replicas=0"]);
+    spec.task.component.labels.insert(skep_api::standalone::LABEL.into(), "keep".into());
+    assert_eq!(state_of(&view, &Service::new(Id::from_u128(1), spec)), "stopped");
+    let spec = service_spec("web", &["replicas=0", r#"label=skep.scale_to_zero:{"idle":"5s"}"#]);
+    assert_eq!(state_of(&view, &Service::new(Id::from_u128(1), spec)), "asleep");
 }
 
 #[test]
@@ -93,7 +105,7 @@ fn a_rollbacks_target_spares_until_the_history_forgets_it() {
 
     let mut dockers = Cluster::new();
     dockers.run(&format!("compat swarm\nnode n1\nnet back\nsvc web net=back\n{SETTLE}"));
-    dockers.run(&format!("update web no-net\n{SETTLE}"));
+    dockers.run(&format!("update web no-net=\n{SETTLE}"));
     let view = dockers.view();
     assert_eq!(shown(&view.needs(Resource::Network(view.network_named("back").unwrap()))), "");
 

@@ -130,7 +130,8 @@ fn the_credentials_stay_with_the_managers_and_follow_a_rotation() {
     let (view, secret) = (swarm.view(), with("bucket").secret.unwrap());
     let mounting = service_spec("thief", &["secret=bucket"]);
     let mounting = admit_create_service(&view, mounting, &mut swarm.ids).unwrap().changes;
-    let removing = admit_remove_secret(&view, secret).unwrap();
+    assert!(admit_remove_secret(&view, secret).unwrap_err().message.ends_with("be removed"));
+    let removing = vec![crate::Change::Remove(crate::Key::Secret(secret))];
     for (changes, fault) in [(&mounting, "given to a service"), (&removing, "removed")] {
         assert!(admit(&view, changes).unwrap_err().message.ends_with(fault));
     }
