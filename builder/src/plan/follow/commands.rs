@@ -3,7 +3,7 @@
 use super::programs::INERT;
 use super::{End, Reader, SUCCESS, Scope, Usage, is_among, is_argument};
 use crate::diagnostics::Result;
-use crate::formats::script::{self, Expansion, SEPARATOR, Statement, Word, assignment};
+use crate::formats::script::{self, Expansion, Statement, Word, assignment};
 
 /// The builtins that may assign any variable.
 const ASSIGNING: &str = "read getopts let mapfile readarray";
@@ -188,11 +188,7 @@ impl Reader<'_> {
             ["set", "--", ..] => self.state.set_arguments(&words[2..]),
             ["set", it, ..] if !it.starts_with(['-', '+']) => self.state.set_arguments(&words[1..]),
             ["set", ref options @ ..] if self.set_options(options).is_some() => {}
-            ["shift"] if self.state.known("#").is_some_and(|it| it != "0") => {
-                let old = self.state.known("@").unwrap_or_default().split(SEPARATOR).skip(1);
-                let new = Vec::from_iter(old.map(|it| Word::fixed(it.to_owned())));
-                self.state.set_arguments(&new);
-            }
+            ["shift", ref count @ ..] => self.shift(count.first().unwrap_or(&"1").parse().ok()),
             ["cd", path] if is_known && !path.is_empty() && !path.starts_with('-') => {
                 self.state.directory = self.state.path(path);
                 let directory = self.state.directory.clone();
@@ -233,6 +229,19 @@ impl Reader<'_> {
             _ => return self.start(words, scope),
         }
         Ok(SUCCESS)
+    }
+
+    fn shift(&mut self, count: Option<usize>) {
+        let old = script::fields("\"$@\"", &self.state.variables).unwrap_or_default();
+        match count.and_then(|it| old.get(it..)) {
+            Some(new) => {
+                self.state.set_arguments(&Vec::from_iter(new.iter().cloned().map(Word::fixed)))
+            }
+            None => {
+                self.decline("this `shift`");
+                self.may_have_left = true;
+            }
+        }
     }
 
     fn source(&mut self, file: &str, scope: Scope) -> Result<End> {

@@ -91,6 +91,7 @@ fn any_other_script_runs_in_the_task() {
         ". /data/env; step",
         "python - <<E\nstep\nE",
         "f() { f; }; f",
+        "F=false; shift 9; $F && step; set -- gunicorn app:app",
     ];
     check(&scripts, ("", true, false));
 }
