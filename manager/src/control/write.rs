@@ -399,9 +399,10 @@ impl Inner {
             Box::pin(self.check_successors(&view, &changes)).await?;
         }
         let queues = self.check_subscriptions(&self.view(), &changes).await;
+        let mut predicted = Vec::new();
         if is_dry_run {
             mark_new_runs(&self.view(), &changes, &mut actions);
-            found.warnings.extend(self.predict_shell(&changes, &stack.services));
+            predicted.extend(self.predict_shell(&changes, &stack.services));
         }
         let first =
             (!is_dry_run).then(|| self.announce(&changes, Occasion::Deploy(&stack), &queues));
@@ -418,6 +419,7 @@ impl Inner {
             found.warnings.extend(warnings);
             found.warnings.extend(expiry_notice(&view, &stack.stack));
         } else {
+            found.warnings.extend(predicted);
             found.warnings.extend(expires.map(|when| format!("the expiry would be set to {when}")));
         }
         found.warnings.extend(removals.into_iter().chain(queues));
