@@ -18,6 +18,8 @@ use crate::plan::{launch, translations};
 /// A task has no system packages, users or file modes.
 const SYSTEM: &str = "apt apt-get apk yum dnf addgroup adduser groupadd useradd usermod groupmod \
     update-ca-certificates corepack rustup virtualenv pipx chmod chown chgrp ls ulimit";
+/// A path with one of these is not among a site's pages.
+const SYSTEM_PATHS: &str = "/var/ /tmp /etc /root cache node_modules";
 /// After one of these, `test` cannot rely on the stage's files.
 const CHANGING: &str = "mkdir touch rm cp mv ln";
 pub(super) const NO_FILES: Effect = Effect::new(
@@ -151,23 +153,15 @@ pub(super) fn follow(
             for name in launch::option_names(words).iter().filter(|it| {
                 (loses_all && it.starts_with('-')) || is_among("--features -tags -ldflags", it)
             }) {
-                report.unknown(
-                    origin,
-                    format!("`{name}` and its values do not reach the build"),
-                    NO_FILES,
-                );
+                let text = format!("`{name}` and its values do not reach the build");
+                report.unknown(origin, text, NO_FILES);
             }
         } else {
             is_guarded |= *usage == Usage::Chained && !follow::is_routine(step);
-            let is_system = |it: &&str| {
-                ["/var/", "/tmp", "/etc", "/root", "cache", "node_modules"]
-                    .iter()
-                    .any(|part| it.contains(part))
-                    && !it.contains("www")
-            };
+            let is_system = |it: &&str| SYSTEM_PATHS.split(' ').any(|part| it.contains(part));
+            let is_own = words.concat().contains("www") || !words.iter().any(is_system);
             let text = format!("`{}` does not run", step.shown());
-            match words.iter().any(|it| is_among("rm -delete", it)) && !words.iter().any(is_system)
-            {
+            match is_own && (program == "rm" || step.has("rm") || step.has("-delete")) {
                 true => run.installs.removals.push((origin.clone(), text)),
                 false => report.unknown(origin, text, NO_FILES),
             }

@@ -269,19 +269,14 @@ impl Reader<'_> {
         copy: &Instruction,
         words: &[String],
     ) -> Result<()> {
-        let (Some((to, sources)), origin) = (words.split_last(), self.context.origin(copy.line))
-        else {
-            return Ok(());
-        };
+        let origin = self.context.origin(copy.line);
+        let Some((to, sources)) = words.split_last() else { return Ok(()) };
         let is_into = to.ends_with('/') || to == "." || to.ends_with("/.") || sources.len() > 1;
         let (to, excluded) = (files::absolute(&stage.directory, to), self.excluded(copy)?);
         stage.files.extend(is_into.then(|| (to.clone(), Source::Directory)));
         if let Some((text, expands)) = &copy.document {
-            let text = if *expands {
-                script::substitute(text, &stage.variables())
-            } else {
-                Some(text.clone())
-            };
+            let expanded = || script::substitute(text, &stage.variables());
+            let text = if *expands { expanded() } else { Some(text.clone()) };
             match text.filter(|_| !is_into) {
                 Some(text) => _ = stage.files.insert(to.clone(), Source::Text(text)),
                 None => self.report.unknown(&origin, "the here-document is not copied", NO_FILES),
@@ -290,11 +285,8 @@ impl Reader<'_> {
         let mut other = None;
         if let Some(name) = copy.option("from") {
             let Some(found) = self.find(&self.value(copy, name, &self.globals)?, index) else {
-                self.report.unknown(
-                    &origin,
-                    format!("nothing is copied from the image {name}"),
-                    NO_FILES,
-                );
+                let text = format!("nothing is copied from the image {name}");
+                self.report.unknown(&origin, text, NO_FILES);
                 return Ok(());
             };
             other = Some(self.stage(found)?);
@@ -324,11 +316,8 @@ impl Reader<'_> {
             if is_missing && outputs.is_empty() {
                 self.note_missing(copy, source, other.is_some())?;
             } else if copy.name == "ADD" && (source.contains(".tar") || source.ends_with(".tgz")) {
-                self.report.unknown(
-                    &origin,
-                    format!("{source} is copied, but not unpacked"),
-                    NO_FILES,
-                );
+                let text = format!("{source} is copied, but not unpacked");
+                self.report.unknown(&origin, text, NO_FILES);
             }
             stage.files.extend(copied);
             stage.outputs.extend(outputs);

@@ -178,9 +178,7 @@ impl Reader<'_> {
         match all[..] {
             ["exit", "0"] => return Ok(End::Exit(Some(true))),
             ["exit", code] if code.parse::<u8>().is_ok() => return Ok(self.fail(true, scope)),
-            ["return", code] if code.parse::<u8>().is_ok() => {
-                return Ok(End::Return(Some(code == "0")));
-            }
+            ["return", it] if it.parse::<u8>().is_ok() => return Ok(End::Return(Some(it == "0"))),
             ["exec", _, ..] => {
                 let scope = Scope { usage: scope.on_exit, ..scope };
                 return Ok(End::Exit(self.start(words, scope)?.status()));
@@ -190,20 +188,17 @@ impl Reader<'_> {
             ["set", ref options @ ..] if self.set_options(options).is_some() => {}
             ["shift", ref count @ ..] => self.shift(count.first().unwrap_or(&"1").parse().ok()),
             ["cd", path] if is_known && !path.is_empty() && !path.starts_with('-') => {
-                self.state.directory = self.state.path(path);
-                let directory = self.state.directory.clone();
+                let directory = self.state.path(path);
                 self.state.set("PWD", directory.to_str());
+                self.state.directory = directory;
                 if scope.usage == Usage::Examined {
                     self.doubt("the status of `cd`");
                     return Ok(End::Status(None));
                 }
             }
             ["unset", ref names @ ..] if names.iter().all(|it| script::is_name(it)) => {
-                if self
-                    .world
-                    .environment
-                    .is_none_or(|it| names.iter().any(|name| it.contains_key(*name)))
-                {
+                let given = self.world.environment;
+                if given.is_none_or(|it| names.iter().any(|name| it.contains_key(*name))) {
                     self.doubt("`unset`");
                 }
                 self.state.variables.retain(|it, _| !names.contains(&it.as_str()));

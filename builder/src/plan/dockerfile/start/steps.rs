@@ -273,16 +273,7 @@ impl Planner<'_> {
         }
         let main = script.mains.first().map(|it| &it.command);
         if let Some(app) = first.and(app) {
-            // The script sets its variables itself.
-            for (name, _) in main.iter().flat_map(|it| &it.step.variables) {
-                if !name.starts_with("SKEP_") {
-                    launch.variables.remove(name);
-                    launch
-                        .variables
-                        .extend(inherited.get(name).map(|it| (name.clone(), it.clone())));
-                }
-            }
-            self.declare(app, script, skipped, launch);
+            self.declare(app, script, (skipped, inherited), launch);
             let (origin, cause) =
                 script.doubt.clone().unwrap_or((Origin::Default, "its steps".into()));
             report.choose("entry script", format!("runs in each task, for {cause}"), &origin);
@@ -291,7 +282,19 @@ impl Planner<'_> {
     }
 
     /// Gives the service the variable with which its tasks start in the shell.
-    fn declare(&self, app: &App, script: &Script, skipped: Vec<Vec<String>>, launch: &mut Launch) {
+    fn declare(
+        &self,
+        app: &App,
+        script: &Script,
+        (skipped, inherited): (Vec<Vec<String>>, &Variables),
+        launch: &mut Launch,
+    ) {
+        // The script sets its variables itself.
+        let own = script.mains.iter().take(1).flat_map(|it| &it.command.step.variables);
+        for (name, _) in own.filter(|it| !it.0.starts_with("SKEP_")) {
+            launch.variables.remove(name);
+            launch.variables.extend(inherited.get(name).map(|it| (name.clone(), it.clone())));
+        }
         let (layout, mut entry) = (self.layout, EntryScript::default());
         let moved = |word: &String| match files::is_file(&layout.files, Path::new(word)) {
             true => self.in_task(Path::new(word)),
