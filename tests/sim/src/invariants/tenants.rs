@@ -13,10 +13,10 @@ pub(super) fn check(applied: &Applied) -> Checked {
         let Some(task) = after.filter(|task| may_run(task) && !before.is_some_and(may_run)) else {
             continue;
         };
-        // Users name a tenant's services after it.
+        // Users name a tenant's services after it. The operators' stacks belong to no tenant.
         let service = view.service(task.service).map(|service| service.spec.name.as_str());
         let Some((owner, _)) = service.and_then(|name| name.split_once('_')) else { continue };
-        if task.meta.stack != owner && owner != crate::operator::STACK {
+        if task.meta.stack != owner && !owner.starts_with(crate::operator::STACK) {
             return Err(format!("{} runs without its tenant", name(view, task)));
         }
         let limit = view.tenant(owner).and_then(|tenant| tenant.quotas.limit(Quota::Tasks));
