@@ -113,6 +113,7 @@ fn what_the_shell_cannot_do_is_refused_by_name() -> Result<()> {
         ("read -e a", "the option -e"),
         ("expr a : a", "one operator"),
         ("ln a b", "add -s"),
+        ("ln -s /dev/stdout /a", "out of a mount"),
         ("stat -c %U /", "%a"),
         ("find / -user a", "-user"),
         (r"printf '\377' | sort", "UTF-8"),

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use bashkit::builtins::resolve_path;
 use bashkit::streams::{HELD_BYTES_MAX, too_large};
 use bashkit::{DirEntry, FileSystem, FileSystemExt, FileType, Metadata, Result, async_trait};
 use wasip2::clocks::wall_clock::Datetime;
@@ -141,16 +142,22 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn link(target: &Path, path: &Path) -> io::Result<()> {
+    let parent = fs::canonicalize(path.parent().unwrap_or(path))?;
+    let exists = resolve_path(&parent, &target.to_string_lossy()).exists();
     // WASI follows no absolute link, so it gets the relative path to the same file.
     let mut relative = PathBuf::new();
     if target.is_absolute() {
-        let parent = fs::canonicalize(path.parent().unwrap_or(path))?;
         let shared = parent.iter().zip(target).take_while(|(one, other)| one == other).count();
         relative.extend(parent.iter().skip(shared).map(|_| ".."));
         relative.extend(target.iter().skip(shared));
     }
     let target = if target.is_absolute() { &relative } else { target };
-    at(path, |root, rest| root.symlink_at(&target.to_string_lossy(), rest))
+    at(path, |root, rest| root.symlink_at(&target.to_string_lossy(), rest))?;
+    if exists && !path.exists() {
+        fs::remove_file(path)?;
+        return Err(io::Error::other("a link cannot lead into or out of a mount"));
+    }
+    Ok(())
 }
 
 fn remove(path: &Path, recursive: bool) -> io::Result<()> {

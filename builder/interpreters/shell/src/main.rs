@@ -85,10 +85,10 @@ fn main() {
     env.insert("PWD".to_owned(), directory.clone());
     env.entry("PATH".to_owned()).or_insert_with(|| PATH.to_owned());
     env.entry("HOME".to_owned()).or_insert_with(|| "/root".to_owned());
-    let id = utilities::user(&env).0;
+    let (id, host) = (utilities::user(&env).0, utilities::host_name());
     let mut own = vec![("UID", &*id), ("EUID", &id), ("SHELL", "/bin/sh"), ("SHLVL", "0")];
     own.extend([("OSTYPE", "wasi"), ("HOSTTYPE", "wasm32"), ("MACHTYPE", "wasm32-wasi")]);
-    own.extend([("USER", ""), ("HOSTNAME", "")]);
+    own.extend([("USER", ""), ("HOSTNAME", &host)]);
     own.retain(|(name, _)| !env.contains_key(*name));
     let mut builder = Bash::builder()
         .fs(Arc::new(files::Files))

@@ -14,6 +14,9 @@ use wasip2::io::streams::{InputStream, OutputStream, StreamError};
 
 use crate::reactor::{ready, sleep};
 
+/// `EIO`, which is all that WASI's libc says about a failed write.
+const WRITE_FAILED: i32 = 29;
+
 /// The next bytes, or none at the end.
 pub async fn read(stream: &InputStream) -> io::Result<Vec<u8>> {
     loop {
@@ -128,7 +131,10 @@ impl<T: Read + Write + Send> Device for Blocking<T> {
     }
 
     async fn write(&self, bytes: &[u8]) -> io::Result<()> {
-        self.0.lock().unwrap().write_all(bytes)
+        self.0.lock().unwrap().write_all(bytes).map_err(|error| match error.raw_os_error() {
+            Some(WRITE_FAILED) => io::Error::other("I/O error, or no space left on device"),
+            _ => error,
+        })
     }
 
     fn path(&self) -> Option<&Path> {

@@ -394,9 +394,13 @@ async fn id(call: &Context<'_>, options: Options) -> io::Result<i32> {
 }
 
 async fn hostname(call: &Context<'_>, options: Options) -> io::Result<i32> {
-    match std::env::var("HOSTNAME") {
-        _ if !options.operands.is_empty() => Err(usage("a task cannot change its name")),
-        Ok(name) => print(call, name).await,
-        Err(_) => Err(io::Error::other("the task has no variable HOSTNAME")),
+    if !options.operands.is_empty() {
+        return Err(usage("a task cannot change its name"));
     }
+    print(call, host_name()).await
+}
+
+/// As in Python and JavaScript.
+pub fn host_name() -> String {
+    std::env::var("HOSTNAME").unwrap_or_else(|_| "localhost".to_owned())
 }
