@@ -104,7 +104,7 @@ fn every_offered_command_is_tested_and_in_the_manual() -> Result<()> {
 
 #[test]
 fn what_the_shell_cannot_do_is_refused_by_name() -> Result<()> {
-    let daemon = with_app(&[])?;
+    let daemon = with_app(&["--limit-memory", "1g"])?;
     for (script, words) in [
         ("mv -n a b", "mv: the option -n is not supported"),
         ("mkdir -m 700 a", "the option -m"),

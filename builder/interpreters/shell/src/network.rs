@@ -19,7 +19,12 @@ fn connect(host: &str, port: &str, limit: Duration) -> io::Result<TcpStream> {
     let port: u16 = port.parse().map_err(|_| usage(format!("`{port}` is not a port")))?;
     let mut result = Err(io::Error::other("Name or service not known"));
     for address in (host, port).to_socket_addrs().into_iter().flatten() {
-        result = result.or_else(|_| TcpStream::connect_timeout(&address, limit));
+        result = result.or_else(|_| {
+            // On WASI, this also returns a socket whose connection has failed.
+            let socket = TcpStream::connect_timeout(&address, limit)?;
+            let refused = |_| io::ErrorKind::ConnectionRefused.into();
+            socket.peer_addr().map(|_| socket).map_err(refused)
+        });
     }
     result
 }
