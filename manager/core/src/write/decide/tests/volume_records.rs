@@ -154,7 +154,7 @@ fn a_changed_constraint_or_a_rollback_takes_the_data_along() {
     let (db, write) =
         (view.service_named("db").unwrap(), crate::ServiceWrite::Spec(Box::new(spec)));
     swarm.apply(crate::admit_update_service(&view, db.id, db.meta.version, write).unwrap());
-    play(&mut swarm, "run; copy; wait 60; rollback db; copy");
+    play(&mut swarm, "run; copy; wait 60; rollback db; copy; wait 60");
     assert_eq!(
         (state(&swarm), copies(&swarm)),
         ("n3".into(), "n2 old copy, prunable; n3 current".into())
