@@ -172,10 +172,8 @@ impl Worker {
         options: WorkerOptions,
         channel: Channel,
     ) -> Result<Self, Error> {
-        let (node, tracer) = (config.node_id, tracer(&config));
-        let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
-        let volumes = volumes.with_binds(&config.binds);
-        let (logs, tenants) = (open_logs(&config)?, engine.tenants().cloned());
+        let (node, tracer, tenants) = (config.node_id, tracer(&config), engine.tenants().cloned());
+        let (volumes, logs) = (open_volumes(&config)?, open_logs(&config)?);
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
         let (contact, contacts) = watch::channel(Contact::default());
         let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
@@ -528,6 +526,10 @@ fn spawn<E: Engine>(
     }));
     tasks.close();
     tasks
+}
+
+fn open_volumes(config: &WorkerConfig) -> Result<Volumes, Error> {
+    Ok(Volumes::open(&config.root.join("volumes"), config.disk_reserve)?.with_binds(&config.binds))
 }
 
 fn open_logs(config: &WorkerConfig) -> Result<Logs, Error> {

@@ -21,7 +21,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{
     Availability, Compat, Id, Node, NodeCondition, NodeState, Origin, Task, Time, UpdateState,
     format_duration,
@@ -33,7 +32,7 @@ use super::rank;
 use crate::query::mounts::Mounts;
 use crate::query::moves::{awaited, hostname};
 use crate::query::volumes::Home;
-use crate::state::{Change, View};
+use crate::state::{Change, View, Volume};
 use crate::write::backup::awaits_restore;
 use crate::write::volumes::copies::Copies;
 use crate::write::volumes::moves::is_supported;
@@ -219,7 +218,7 @@ impl<'a> Affinity<'a> {
             });
         let view = self.view;
         let could_move = |node: &Id<Node>| {
-            view.level() >= VOLUME_RECORDS_LEVEL
+            view.can_store_kind::<Volume>()
                 && is_supported(view, *node)
                 && is_supported(view, home.node)
         };

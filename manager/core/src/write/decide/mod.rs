@@ -180,8 +180,7 @@ pub fn decide_with(
     pass.updates();
     pass.pins();
     pass.missed_secrets(&services);
-    pass.step(|view, _, _| view.remove_stale_node_records::<Resuming>());
-    pass.step(|view, _, _| view.remove_stale_node_records::<NodeFaults>());
+    pass.remove_stale_node_records();
     pass.step(|view, _, _| crate::write::undone::clean_up(view));
     pass.step(|view, _, _| crate::query::orphans::clean_up(view));
     pass.step(refresh::reconcile);
@@ -352,6 +351,11 @@ impl Pass<'_> {
             self.left.slots.extend(drain::slots(&self.draft.view()));
             self.left.updates.extend(self.draft.view().services_with::<Rotation>());
         }
+    }
+
+    fn remove_stale_node_records(&mut self) {
+        self.step(|view, _, _| view.remove_stale_node_records::<Resuming>());
+        self.step(|view, _, _| view.remove_stale_node_records::<NodeFaults>());
     }
 
     /// Marks the services that the written records affect.

@@ -13,7 +13,6 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::levels::VOLUME_RECORDS_LEVEL;
 use skep_api::{Availability, Id, Node, Service, Task, Time};
 
 use super::Pass;
@@ -24,7 +23,7 @@ use crate::query::nodes::is_ready;
 use crate::query::stop::{self, is_restoring};
 use crate::query::volumes::{SlotState, released};
 use crate::query::{binds, devices};
-use crate::state::{Change, Phase, View, VolumeMove};
+use crate::state::{Change, Phase, View, Volume, VolumeMove};
 use crate::write::tenancy::tasks::evict;
 use crate::write::volumes;
 use crate::write::volumes::moves::group::{Occupant, User, planned};
@@ -99,7 +98,7 @@ pub(crate) fn must_change_node(view: &View, task: &Task, node: Id<Node>) -> bool
     let want = Want::new(view, spec, task, &task.ports);
     let suits = |it: &Node| want.suits(it) && devices::missing(it, want.devices).is_none();
     let is_excluded = !want.constraints.iter().all(|it| it.holds(node));
-    view.level() >= VOLUME_RECORDS_LEVEL
+    view.can_store_kind::<Volume>()
         && (is_excluded || (is_ready(node) && !suits(node)))
         && view.nodes().any(|it| suits(it) && is_supported(view, it.id))
 }
@@ -169,7 +168,7 @@ pub(crate) fn destination(
     for (occupant, _, node) in nodes {
         let gives_way = match occupant {
             Occupant::Nothing => true,
-            Occupant::Leftover => view.level() >= VOLUME_RECORDS_LEVEL,
+            Occupant::Leftover => view.can_store_kind::<Volume>(),
             Occupant::Unused => can_check(view, node),
             Occupant::Used => false,
         };

@@ -34,12 +34,14 @@ fn state(swarm: &Cluster) -> String {
 fn a_task_never_gets_an_earlier_copy_and_a_prune_never_takes_the_data() {
     const MOVED: &str = "node n3 drain; copy; node n3 active";
     const AWAY: &str = "node n1 down; holds n2 data";
+    const AT_HOME: &str = "n1 current; n3 old copy, prunable";
+    const ELSEWHERE: &str = "n1 left behind; n2 current; n3 old copy";
     for (script, task, expected, problems) in [
-        ("run", "n1", "n1 current; n3 old copy, prunable", ""),
+        ("run", "n1", AT_HOME, ""),
         ("stop n1", "it has 5m", "n1 current; n3 old copy", ""),
-        ("stop n1; wait 280; node n1 ready", "n1", "n1 current; n3 old copy, prunable", ""),
-        ("stop n1; wait 300", "n2", "n1 left behind; n2 current; n3 old copy", "left-behind"),
-        ("stop n1; node n1 drain", "n2", "n1 left behind; n2 current; n3 old copy", "left-behind"),
+        ("stop n1; wait 280; node n1 ready", "n1", AT_HOME, ""),
+        ("stop n1; wait 300", "n2", ELSEWHERE, "left-behind"),
+        ("stop n1; node n1 drain", "n2", ELSEWHERE, "left-behind"),
         (
             "node n2 pause; node n1 down",
             "n3 has only an earlier copy",
@@ -50,40 +52,20 @@ fn a_task_never_gets_an_earlier_copy_and_a_prune_never_takes_the_data() {
         (
             "require; update db label=skep.volume_affinity:preferred; node n1 down",
             "n2",
-            "n1 left behind; n2 current; n3 old copy",
+            ELSEWHERE,
             "left-behind",
         ),
-        (AWAY, "n2", "n1 left behind; n2 current; n3 old copy", "left-behind"),
+        (AWAY, "n2", ELSEWHERE, "left-behind"),
         (
             "AWAY; node n1 ready; copy",
             "n1",
             "n1 current; n2 unused copy; n3 old copy, prunable",
             "",
         ),
-        (
-            "AWAY; node n1 ready; copy; node n1 down",
-            "n2",
-            "n1 left behind; n2 current; n3 old copy",
-            "left-behind",
-        ),
-        (
-            "AWAY; node n1 ready; fail; lead; wait 900",
-            "n2",
-            "n1 left behind; n2 current; n3 old copy",
-            "left-behind",
-        ),
-        (
-            "AWAY; node n1 ready; check; fail",
-            "n2",
-            "n1 left behind; n2 current; n3 old copy",
-            "left-behind",
-        ),
-        (
-            "AWAY; node n1 ready; node n2 down",
-            "has only an earlier copy",
-            "n1 left behind; n2 current; n3 old copy",
-            "left-behind",
-        ),
+        ("AWAY; node n1 ready; copy; node n1 down", "n2", ELSEWHERE, "left-behind"),
+        ("AWAY; node n1 ready; fail; lead; wait 900", "n2", ELSEWHERE, "left-behind"),
+        ("AWAY; node n1 ready; check; fail", "n2", ELSEWHERE, "left-behind"),
+        ("AWAY; node n1 ready; node n2 down", "has only an earlier copy", ELSEWHERE, "left-behind"),
         (
             "update db replicas=0; holds n1; node n1 pause; update db replicas=1",
             "n2",
