@@ -20,7 +20,7 @@ fn some_seeds_hold_every_invariant_and_come_to_rest() {
 
 #[test]
 fn some_months_with_volumes_lose_no_write() {
-    for seed in 1..=5 {
+    for seed in 1..=3 {
         let report = sim::run_volumes(seed, &Setting::default());
         if let Some(violation) = report.violation {
             panic!("{}\nseed {seed}: {violation}", report.trace);

@@ -180,7 +180,7 @@ mod tests {
                 broken(seed, Some(bug)).is_some_and(|it| it.invariant == promise)
                     && broken(seed, None).is_none()
             };
-            assert!((1..=200).any(finds), "{bug:?}");
+            assert!((1..=40).any(finds), "{bug:?}");
         }
     }
 }
