@@ -1,21 +1,29 @@
 //! Gives a swarm the shell that its tasks run scripts and `exec` in.
 
 use skep_api::shell::{IMAGE, WantedShell};
-use skep_wire::to_status;
+use skep_wire::{pb, to_status};
 use tonic::Request;
 
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::{image, out};
+use crate::out;
+
+/// How much of the shell goes into one message of the upload.
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Builds the shell unless it is installed or cached, and loads it. Returns its digest.
 pub(crate) async fn supply(client: &Client) -> CliResult<String> {
     let built = tokio::task::spawn_blocking(|| skep_build::shell(out::note)).await;
     let built = built.map_err(|error| CliError::new(format!("the build stopped: {error}")))?;
     let path = built.map_err(skep_api::Error::from)?;
-    let file = tokio::fs::File::open(&path).await;
-    let file = file.map_err(|error| CliError::io("open", &path, &error))?;
-    image::upload(client, IMAGE, Box::new(file)).await
+    let bytes = tokio::fs::read(&path).await;
+    let bytes = bytes.map_err(|error| CliError::io("read", &path, &error))?;
+    let mut messages = vec![pb::LoadImageRequest { tag: IMAGE.to_owned(), ..Default::default() }];
+    for data in bytes.chunks(CHUNK_BYTES) {
+        messages.push(pb::LoadImageRequest { data: data.to_vec(), ..Default::default() });
+    }
+    let loaded = client.node().load_image(futures_util::stream::iter(messages)).await?;
+    Ok(loaded.into_inner().image.unwrap_or_default().digest)
 }
 
 /// Makes a call that offers the shell. If the leader wants it, supplies it if possible, and calls

@@ -47,6 +47,8 @@ const METADATA: &[&str] = &[
     "skep-parts",
     "skep-records-bin",
     "skep-remote",
+    "skep-shell",
+    "skep-shell:",
     "skep-start",
     "skep-starter-tenant",
     "skep-starter-tenant.invalid",
