@@ -115,10 +115,24 @@ pub struct ConsoleScripts;
 
 impl CommandResolver for ConsoleScripts {
     fn resolve(&self, name: &str) -> Option<Arc<dyn Builtin>> {
-        let is_interpreter =
-            matches!(spawn::kind(), ComponentKind::Python | ComponentKind::Javascript);
-        is_interpreter.then(|| Arc::new(Program(name.to_owned())) as Arc<dyn Builtin>)
+        let may_exist = match spawn::kind() {
+            ComponentKind::Python => true,
+            ComponentKind::Javascript => is_javascript_command(name),
+            ComponentKind::Command | ComponentKind::Other => false,
+        };
+        may_exist.then(|| Arc::new(Program(name.to_owned())) as Arc<dyn Builtin>)
     }
+}
+
+/// The JavaScript interpreter would take any other name for a file of the app.
+fn is_javascript_command(name: &str) -> bool {
+    if name.contains('/') || ["npx", "tsx", "ts-node", "bun"].contains(&name) {
+        return true;
+    }
+    let json = std::fs::read("/deps/skep-app.json").unwrap_or_default();
+    let app: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
+    let home = app["home"].as_str().unwrap_or("/app");
+    !app["links"][format!("{home}/node_modules/.bin/{name}")].is_null()
 }
 
 struct Program(String);
