@@ -170,10 +170,10 @@ fn a_failed_release_names_and_keeps_the_password_that_it_drops() -> Result<()> {
     write_users("create", "5en6G6MezRroT3XKqkdPOmY/BfQ=")?;
     deploy("--detach=false", "x-skep: {routes: [{host: a.test, basic_auth: staff}]}")?.ok()?;
 
-    // The node rejects a task with a bind mount.
-    let release = "volumes: ['/srv:/srv'], deploy: {update_config: {order: start-first}}, \
-                   x-skep: {routes: [a.test]}";
-    for flag in ["--dry-run", "--detach"] {
+    // The node rejects a task with a bind mount, which a dry run would refuse.
+    let release = "deploy: {update_config: {order: start-first}}, x-skep: {routes: [a.test]}";
+    let failing = format!("volumes: ['/srv:/srv'], {release}");
+    for (flag, release) in [("--dry-run", release), ("--detach", failing.as_str())] {
         let said = deploy(flag, release)?.stderr;
         ensure!(said.contains("removes the password (`basic_auth: staff`)"), "{said}");
     }
