@@ -386,7 +386,10 @@ impl Interpreter {
         let (mut text, mut code) = (String::new(), 0);
         loop {
             if asks {
-                let prompt = format!("{} # ", self.cwd.display());
+                let mut prompt = self.expand_variable("PS1");
+                if prompt.is_empty() || prompt.contains('\\') {
+                    prompt = format!("{} # ", self.cwd.display());
+                }
                 self.say(if text.is_empty() { &prompt } else { "> " }).await;
             }
             let line = input.take(|bytes| Some(bytes.iter().position(|it| *it == b'\n')? + 1));
