@@ -419,6 +419,7 @@ impl Interpreter {
         }
         if asks {
             self.jobs.lock().clear();
+            crate::streams::forget_interrupts();
         }
         Ok(ExecResult::with_code("", code))
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -194,6 +195,14 @@ impl Device for Capture {
     }
 }
 
+/// How many signals had arrived when an interactive shell last ended. Each Ctrl-C among them was meant
+/// for that shell's commands, and not for the shell that started it.
+static SEEN_AT_PROMPT: AtomicUsize = AtomicUsize::new(0);
+
+pub(crate) fn forget_interrupts() {
+    SEEN_AT_PROMPT.store(host().signals(0).len(), Ordering::Relaxed);
+}
+
 /// What a subshell copies: the descriptors, and how many signals the shell has handled.
 #[derive(Clone, Default)]
 pub struct Io {
@@ -223,7 +232,10 @@ impl Io {
     }
 
     pub(crate) fn pending_signal(&self) -> Option<i32> {
-        let mut signals = host().signals(self.handled).into_iter();
+        let seen = SEEN_AT_PROMPT.load(Ordering::Relaxed).saturating_sub(self.handled);
+        let signals = host().signals(self.handled).into_iter().enumerate();
+        let signals = signals.filter(|(index, signal)| *signal != SIGINT || *index >= seen);
+        let mut signals = signals.map(|(_, signal)| signal);
         signals.rfind(|signal| !self.is_background || ![SIGINT, SIGKILL].contains(signal))
     }
 
