@@ -48,7 +48,7 @@ def plan(setting: str) -> str:
 
 def install() -> str:
     shutil.rmtree("out")
-    return "\n".join(dependencies.resolve(PROJECT, "requirements.txt", Path("out/deps").resolve())[1])
+    return "\n".join(dependencies.resolve_groups(PROJECT, "requirements.txt", Path("out/deps").resolve())[1])
 
 
 def expect(text: str, *parts: str) -> None:
