@@ -205,7 +205,10 @@ fn a_client_supplies_the_shell_but_a_tenant_cannot_and_prunes_keep_it() -> Resul
 
     let script = "skep image tag skep/files files:1
         skep service create -q --name app --health-cmd 'true;true' --health-interval 50ms files:1 wait
-        skep service rm app; skep image prune -af; skep image ls";
+        linux='pgrep app >/dev/null 2>&1 || exit 1'
+        skep service create -q --name linux --health-cmd \"$linux\" --health-interval 50ms files:1 wait
+        skep service logs linux 2>&1 | grep 'counts as passed: pgrep: command not found'
+        skep service rm app linux; skep image prune -af; skep image ls";
     let images = crate::source_apps::shell(&daemon, script)?;
     ensure!(images.contains("skep-shell"), "{images}");
     Ok(())

@@ -85,6 +85,17 @@ impl Member {
         self.diagnostics.attach(log);
     }
 
+    /// Explains that the health check lacks a program, which the last line of its `output` names.
+    pub(crate) fn log_skipped_check(&self, output: &str) {
+        self.diagnostics.write(
+            "the health check cannot run, and counts as passed".to_owned(),
+            || {
+                let cause = skep_api::excerpt(output.lines().last().unwrap_or("exit code 127"));
+                format!("{}; give the service a check that the shell can run", cause.escape_debug())
+            },
+        );
+    }
+
     /// Applies the service option of that name.
     pub(crate) fn set_any_listener(&self, is_set: bool) {
         self.state.lock().any_listener = is_set;

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use skep_api::{Error, ErrorKind, Id, Task};
-use skep_runtime::{CapturedOutput, Child, ChildRequest, Pipe, ShellCode};
+use skep_runtime::{CapturedOutput, Child, ChildRequest, Outcome, Pipe, ShellCode};
 
 use super::engine::{Engine, Running, check_result};
 use crate::fabric::{Fabric, Member};
@@ -75,7 +75,16 @@ impl ShellCheck {
         let (output, _calls) = (Arc::new(CapturedOutput::default()), member.allow_own_calls());
         let mut request = ChildRequest::new(self.command.clone(), output.clone());
         (request.shell, request.is_health_check) = (Some(self.shell.clone()), true);
+        // With this variable, the shell exits with 127 at the first program that it lacks.
+        request.env.push(("TASK_HEALTH_CHECK".to_owned(), "1".to_owned()));
         let child = running.spawn(request).await.map_err(|error| error.message)?;
-        check_result((child.wait().await, output.text()))
+        match child.wait().await {
+            // A check that was written for Linux says nothing about this task.
+            Outcome::Exited(127) => {
+                member.log_skipped_check(&output.text());
+                Ok(())
+            }
+            outcome => check_result((outcome, output.text())),
+        }
     }
 }

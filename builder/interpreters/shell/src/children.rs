@@ -120,7 +120,32 @@ impl CommandResolver for ConsoleScripts {
             ComponentKind::Javascript => is_javascript_command(name),
             ComponentKind::Command | ComponentKind::Other => false,
         };
-        may_exist.then(|| Arc::new(Program(name.to_owned())) as Arc<dyn Builtin>)
+        match may_exist {
+            true => Some(Arc::new(Program(name.to_owned()))),
+            false if is_health_check() => Some(Arc::new(Missing(name.to_owned()))),
+            false => None,
+        }
+    }
+}
+
+fn is_health_check() -> bool {
+    std::env::var_os("TASK_HEALTH_CHECK").is_some()
+}
+
+/// Ends a health check with 127, so that `|| exit 1` does not turn a missing program into a verdict.
+fn abandon_check(name: &str) -> ExecResult {
+    eprintln!("{name}: command not found");
+    wasip2::cli::exit::exit_with_code(127);
+    ExecResult::with_code("", 127)
+}
+
+/// A program that a health check needs, and the task lacks.
+struct Missing(String);
+
+#[async_trait]
+impl Builtin for Missing {
+    async fn execute(&self, _: Context<'_>) -> bashkit::Result<ExecResult> {
+        Ok(abandon_check(&self.0))
     }
 }
 
@@ -159,6 +184,7 @@ impl Builtin for Program {
         drop(child);
         note_exit(code);
         Ok(match ended {
+            _ if code == 127 && is_health_check() => abandon_check(&self.0),
             Ok((Ok(()), Ok(()), ())) => ExecResult::with_code("", code),
             Ok((Err(error), ..) | (_, Err(error), _)) | Err(error) => {
                 crate::utilities::failure(&self.0, &error)
