@@ -103,7 +103,7 @@ fn each_method_admits_exactly_its_callers() {
             ("RetainedLogs", "HoldLogs") => &[Manager, Worker],
             ("RetainedLogs" | "Profiles", _) => &[User],
             ("Commands", "AttachCommand") => &[Manager, Worker],
-            ("Commands", _) => &[User],
+            ("Commands" | "TaskStreams", _) => &[User],
             ("Schedules", "ReportRuns") => &[Manager, Worker],
             ("Targets", "ReportCronOutcomes" | "ReportReadiness" | "ReportResuming") => {
                 &[Manager, Worker]

@@ -17,6 +17,7 @@ use crate::swarm::{State, Swarm};
 const LIST_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The part of an image that goes when one of its names is removed.
+#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ImageRemoval {

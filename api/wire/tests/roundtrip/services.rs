@@ -1,7 +1,7 @@
 //! The generated server traits, which other programs may implement.
 
 /// The services that no release has.
-const UNRELEASED: [&str; 0] = [];
+const UNRELEASED: [&str; 1] = ["TaskStreams"];
 /// The methods that the traits of the latest release require.
 const RELEASED_METHODS: usize = 242;
 

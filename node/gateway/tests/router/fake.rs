@@ -295,6 +295,13 @@ impl Fake {
         image.ok_or_else(|| Status::not_found(format!("No such image: {}", asked.name)))
     }
 
+    fn list_dependents(
+        &self,
+        _: pb::ListDependentsRequest,
+    ) -> Result<pb::ListDependentsResponse, Status> {
+        Ok(pb::ListDependentsResponse::default())
+    }
+
     fn list_volumes(&self, _: pb::ListVolumesRequest) -> Result<pb::ListVolumesResponse, Status> {
         Ok(pb::ListVolumesResponse { volumes: self.volumes.clone() })
     }
@@ -429,6 +436,7 @@ serves! {
         list_images(ListImagesRequest) -> ListImagesResponse,
         get_image(ImageByName) -> Image,
         list_volumes(ListVolumesRequest) -> ListVolumesResponse,
+        list_dependents(ListDependentsRequest) -> ListDependentsResponse,
         task_usage(TaskById) -> TaskUsageResponse,
         check_login(CheckLoginRequest) -> CheckLoginResponse,
     }

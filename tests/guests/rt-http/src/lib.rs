@@ -82,15 +82,9 @@ impl wasip2::exports::http::incoming_handler::Guest for Acts {
                 Ok(bytes) => answer(out, 200, &bytes),
                 Err(_) => answer(out, 404, b""),
             },
-            path if path.starts_with("/record/") => {
-                record(&path["/record/".len()..]);
-                answer(out, 200, b"");
-            }
+            path if path.starts_with("/record/") => record(&path["/record/".len()..], out),
             path if path.starts_with("/receive") => receive(path, &request, out),
-            path if path.starts_with("/upload/") => {
-                upload(&path["/upload/".len()..]);
-                answer(out, 200, b"");
-            }
+            path if path.starts_with("/upload/") => upload(&path["/upload/".len()..], out),
             path if path.starts_with("/respond/") => {
                 let (body, stream) = begin(out, 200);
                 write(&stream, b"half");
@@ -127,11 +121,12 @@ fn count(path: &str) -> String {
 }
 
 /// Appends a line to a file on the volume, and syncs it.
-fn record(line: &str) {
+fn record(line: &str, out: ResponseOutparam) {
     let file = OpenOptions::new().append(true).create(true).open("/data/writes");
     let mut file = file.expect("it opens");
     file.write_all(format!("{line}\n").as_bytes()).expect("it can be written to");
     file.sync_all().expect("it can be synced");
+    answer(out, 200, b"");
 }
 
 fn headers(request: &IncomingRequest) -> String {
@@ -183,7 +178,7 @@ fn receive(path: &str, request: &IncomingRequest, out: ResponseOutparam) {
     end(body, stream);
 }
 
-fn upload(rest: &str) {
+fn upload(rest: &str, out: ResponseOutparam) {
     let (ending, authority) = rest.split_once('/').expect("an ending and an authority");
     let request = OutgoingRequest::new(Fields::new());
     request.set_method(&Method::Post).expect("a method");
@@ -200,6 +195,8 @@ fn upload(rest: &str) {
     if ending == "finish" {
         read(&response.consume().expect("the body is taken once"));
     }
+    drop((response, future));
+    answer(out, 200, b"");
 }
 
 fn end_with(ending: &str, body: OutgoingBody, stream: OutputStream) {
