@@ -164,7 +164,7 @@ variables! {
         meaning: "`0` turns off snapshots of the app's dependencies.",
     }
     SKEP_UWSGI_STATIC {
-        set_by: "The build, from uWSGI's settings; the override file of Skep 0.6.0",
+        set_by: "The build, from uWSGI's settings; an earlier release's override file",
         read_by: "The Python interpreter",
         values: "JSON, such as `[[\"static-map\", \"/static=/app/static\"]]`",
         meaning: "Serves static files before the app. Each pair is one of uWSGI's settings \
