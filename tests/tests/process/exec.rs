@@ -76,9 +76,9 @@ fn check_terminal(client: &str) -> Result<()> {
     user.answer("42\r\n", "\x03")?;
     user.answer("^C\r\n", "echo status $?; cat > /typed\r")?;
     user.answer("status 130\r\n", "line\r\x04wc -c < /typed; exit 3\r")?;
-    let shown = user.expect(" echo ")?;
+    let shown = user.expect("echoe")?;
     ensure!(shown.contains("5\r\n") && shown.contains("code 3\r\n"), "{shown:?}");
-    ensure!(user.expect("icanon")?.contains(" icanon "), "the terminal is still raw");
+    ensure!(shown.contains(" icanon iexten echo "), "the terminal is still raw: {shown:?}");
     Ok(())
 }
 
