@@ -32,9 +32,10 @@ fn a_follower_reaches_a_task_behind_nat_and_a_lost_leader_or_link_leaves_no_chil
     let done = swarm[&*follower].skep_input(&copy, b"from ")?;
     assert_eq!((done.code, done.stdout.as_str()), (7, "from far\n"), "{done:?}");
 
-    let mut forward = start(&swarm[&*follower], &["port-forward", "web", "8080:80"])?;
-    let stream = swarm.network().connect(&follower, ([127, 0, 0, 1], 8080).into())?;
-    ensure!(skep_tests::http::get_over(stream, "localhost", "/")?.body.contains("far"));
+    // The client runs outside the nodes' namespaces.
+    let port = skep_tests::free_port()?;
+    let mut forward = start(&swarm[&*follower], &["port-forward", "web", &format!("{port}:80")])?;
+    ensure!(skep_tests::http::get(port, "/")?.body.contains("far"));
 
     let has_room = |swarm: &Swarm| Ok(swarm[&*follower].skep(&["exec", "web", "true"])?.code == 0);
     let endless = ["exec", "web", "sh", "-c", "echo begun; sleep 3000"];
