@@ -103,6 +103,16 @@ struct Surveyed {
 /// Fails if the build context of the service or image `name` is missing.
 pub fn context_metadata(name: &str, context: &Path) -> Result<std::fs::Metadata> {
     context.metadata().map_err(|error| {
+        let text = context.to_string_lossy();
+        if ["https:/", "http:/", "ssh:/", "git:/", "/git@", ".git#"]
+            .iter()
+            .any(|it| text.contains(it))
+        {
+            return Error::new(format!(
+                "the build context of {name} is a URL, but must be a directory"
+            ))
+            .hint("clone the repository, and set `build.context` to its path");
+        }
         Error::io("open", context, &error).hint(format!("check the build context of {name}"))
     })
 }

@@ -1,6 +1,7 @@
 //! Runs the build script of `package.json`, with the packages that the project has locked.
 
 mod app;
+mod calls;
 mod download;
 mod install;
 mod manager;
@@ -8,6 +9,7 @@ mod manager;
 use std::ffi::OsString;
 
 pub(super) use self::app::{Built, Server, build_app, copy_again};
+pub(super) use self::calls::{Calls, install_and_generate};
 pub(super) use self::install::{
     for_app as install_for_app, for_development as install_for_development, lock_packages,
 };
@@ -19,24 +21,12 @@ use crate::diagnostics::{Error, Result};
 use crate::facts::Facts;
 use crate::plan::packages::Packages;
 
-/// The package manager's arguments that run a script, with those that a Dockerfile gives it.
-fn script_words(job: &Job<'_>, runner: &Runner, name: &str) -> Vec<String> {
-    let own = job.docker.arguments;
-    let separator = (!own.is_empty() && runner.manager.program() == "npm").then_some("--");
-    ["run", name]
-        .into_iter()
-        .chain(separator)
-        .map(str::to_owned)
-        .chain(own.iter().cloned())
-        .collect()
-}
-
 /// Installs the packages unless they are current, and runs the build script.
 pub(super) async fn build(job: &Job<'_>, name: &str, packages: &Packages) -> Result<()> {
     let runner = install::for_build(job, packages).await?;
-    let output =
-        execute(runner.command(job).args(script_words(job, &runner, name)), INSTALL).await?;
-    let script = format!("`{} run {name}`", runner.manager.program());
+    calls::generate(job, &runner).await;
+    let (mut command, script) = calls::script(job, &runner, name).await;
+    let output = execute(&mut command, INSTALL).await?;
     if output.status.success() { Ok(()) } else { Err(job.failure(&script, &output)) }
 }
 

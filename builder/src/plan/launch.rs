@@ -170,6 +170,7 @@ fn commands(facts: &Facts, directory: &str, line: &str) -> Result<Vec<Command>, 
         environment: None,
         scripts: &|_| None,
         package: Some((facts, root)),
+        members: None,
         build: None,
         has_bash: true,
     };

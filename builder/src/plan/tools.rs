@@ -34,15 +34,14 @@ const STAND_INS: [(&[&str], &[&str]); 2] = [
     (&["drizzle-kit", "migrate"], &["pg", "postgres", "mysql2", "better-sqlite3"]),
 ];
 const UNMIGRATED: Effect = Effect::new("the database may lack the app's tables", "");
-const UNGENERATED: Effect =
-    Effect::new("the app may lack Prisma's client", "add it to the script `postinstall`");
 /// The commands that only turn the project's files into others, with their packages.
-const GENERATORS: [(&str, &str); 10] = [
+const GENERATORS: [(&str, &str); 11] = [
     ("apidoc", "apidoc"),
     ("browserify", "browserify"),
     ("esbuild", "esbuild"),
     ("lessc", "less"),
     ("postcss", "postcss-cli"),
+    ("prisma", "@prisma/client"),
     ("rollup", "rollup"),
     ("sass", "sass"),
     ("stylus", "stylus"),
@@ -79,9 +78,6 @@ pub(super) fn exceeds_stand_in(facts: &Facts, step: &Step) -> bool {
 
 /// The effect of leaving out a step, if that is a migration tool's.
 pub(super) fn advice(step: &Step) -> Option<Effect> {
-    if step.program() == "prisma" && step.has("generate") {
-        return Some(UNGENERATED);
-    }
     let changes_tables = |word: &&str| ["migrate", "db", "push"].contains(word);
     let is_tool = STAND_INS.iter().any(|it| it.0[0] == step.program());
     (is_tool && step.texts().iter().any(changes_tables)).then(|| {
@@ -96,7 +92,12 @@ pub(super) fn advice(step: &Step) -> Option<Effect> {
 /// A step before the server as `pack/development.mjs` runs it, if it only writes the server's files.
 pub(super) fn generator(facts: &Facts, step: &Step) -> Option<Value> {
     let (command, package) = GENERATORS.into_iter().find(|it| it.0 == step.program())?;
-    let (words, (variables, open)) = (step.texts(), step.split_variables());
+    let (words, (mut variables, open)) = (step.texts(), step.split_variables());
+    if command == "prisma" {
+        step.has("generate").then_some(())?;
+        // Its settings may require one, although it does not connect.
+        variables.insert(0, ("DATABASE_URL".into(), "postgresql://localhost/unused".into()));
+    }
     let stays =
         |it: &&str| ["-w", "-cw", "serve", "watch"].contains(it) || it.starts_with("--watch");
     let is_fixed = open.is_empty() && !step.words.iter().any(|word| word.is_expanded);

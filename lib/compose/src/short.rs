@@ -121,8 +121,15 @@ fn without_brackets(entry: &str) -> String {
 pub(crate) fn build<'de, D: Deserializer<'de>>(d: D) -> Result<Build, D::Error> {
     match Value::deserialize(d)? {
         Value::String(context) => Ok(Build { context, ..Build::default() }),
+        Value::Object(keys) if keys.is_empty() => {
+            Err(D::Error::custom("`build` needs a context; write `build: .`, or remove it"))
+        }
         mut long => {
             if let Some(text) = long["dockerfile_inline"].as_str() {
+                if !long["dockerfile"].is_null() {
+                    let text = "`build` has both `dockerfile` and `dockerfile_inline`; remove one";
+                    return Err(D::Error::custom(text));
+                }
                 long["dockerfile"] = Value::String(format!("{}\n", text.trim_end()));
             }
             from_value(long)

@@ -95,7 +95,7 @@ impl<'a> Job<'a> {
         let Some((layout, service)) = layout.zip(service) else { return Ok(None) };
         let start = start::decide(&context, &layout, facts, service, report)?;
         let (directory, variables) = (self.context.to_owned(), self.variables.clone());
-        Ok(Some(Prepared { layout, start, directory, variables, stages: None }))
+        Ok(Some(Prepared { layout, start, directory, variables, stages: None, calls: None }))
     }
 
     /// Fails unless the project may be built without its Dockerfile, for the cause in `error`.
@@ -205,7 +205,8 @@ impl<'a> Job<'a> {
 
     fn layout(&self, context: &Context<'_>, facts: &Facts, report: &mut Report) -> Result<Layout> {
         let (service, name) = (self.docker.service, context.name);
-        let mut layout = Layout::of(context, &self.check_stage(name)?, self.target, report)?;
+        let mut layout =
+            Layout::of(context, (&self.check_stage(name)?, self.target), service, report)?;
         layout.refuse_protection(context, service, report)?;
         let stranded = service.and_then(|service| layout.stranded(service)).map(|mount| {
             format!("the service mounts {mount}, but {name} puts the project in {}", layout.home)

@@ -16,6 +16,7 @@ pub(super) use self::scripts::LastStage;
 use self::scripts::Stages;
 use self::tree::Trees;
 use super::interpreted::cache::{Access, Lock};
+use super::npm::Calls;
 use super::tools::write;
 use super::{Artifact, BuildFiles, Job, archive};
 use crate::diagnostics::{Error, Origin, Report, Result};
@@ -37,8 +38,7 @@ pub struct Docker<'a> {
     /// These three are set for the build of the project that the Dockerfile has led to.
     pub(super) start: Option<&'a Start>,
     pub(super) placement: Option<&'a Placement>,
-    /// Those of the build script.
-    pub(super) arguments: &'a [String],
+    pub(super) calls: Option<&'a Calls>,
     /// For an app whose own script runs in that build.
     pub(super) last_stage: Option<&'a LastStage<'a>>,
 }
@@ -78,8 +78,9 @@ pub(super) struct Prepared {
     /// The project's directory on this machine.
     directory: PathBuf,
     variables: BTreeMap<String, Option<String>>,
-    /// `None` without a Dockerfile.
+    /// Both are `None` without a Dockerfile.
     stages: Option<Stages>,
+    calls: Option<Calls>,
 }
 
 impl Job<'_> {
@@ -119,8 +120,8 @@ impl Job<'_> {
         let (mut variables, mut staged) = (self.variables.clone(), None);
         let mut directory = PathBuf::from_iter(self.context.join(&layout.target.0).components());
         if layout.base != Base::Compiled {
-            stages.write_image(&layout, layout.files.clone())?;
-            directory = stages.trees.path(IMAGE, &layout.root);
+            stages.write_image(&layout, layout.files.clone(), layout.script.as_deref())?;
+            directory = stages.trees.path(IMAGE, layout.source.as_ref().unwrap_or(&layout.root));
             staged = Some(Facts::read(&directory, Purpose::Build, &scope::of_project(DOCKERFILE))?);
             variables.extend(for_tools(&layout.build_variables(self.docker.service)));
         }
@@ -136,7 +137,17 @@ impl Job<'_> {
             );
             report.warn(&Origin::file(context.name), text);
         }
-        Ok(Prepared { layout, start, directory, variables, stages: Some(stages) })
+        let calls = Some(Calls {
+            tree: stages.trees.path(IMAGE, Path::new("/")),
+            script: layout.script.clone(),
+            generators: layout
+                .generators
+                .iter()
+                .filter(|_| layout.base == Base::Node)
+                .cloned()
+                .collect(),
+        });
+        Ok(Prepared { layout, start, directory, variables, stages: Some(stages), calls })
     }
 }
 
@@ -152,15 +163,7 @@ impl Prepared {
             } else {
                 outer.files
             },
-            docker: Docker {
-                start: Some(&self.start),
-                arguments: self
-                    .layout
-                    .script
-                    .as_ref()
-                    .map_or(&[][..], |it| it.arguments.as_slice()),
-                ..outer.docker
-            },
+            docker: Docker { start: Some(&self.start), calls: self.calls.as_ref(), ..outer.docker },
             ..*outer
         }
     }

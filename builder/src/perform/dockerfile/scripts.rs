@@ -17,7 +17,7 @@ use crate::formats::names::{self, DOCKERIGNORE};
 use crate::formats::package::PACKAGE;
 use crate::formats::script::Variables;
 use crate::perform::Job;
-use crate::perform::npm::{self, Built, Server};
+use crate::perform::npm::{self, Built, Calls, Server};
 use crate::plan::dockerfile::files::{self, Context, Files, Source};
 use crate::plan::dockerfile::{Base, Layout, Results, Script, for_tools};
 use crate::plan::packages::{Needs, Packages};
@@ -61,12 +61,23 @@ impl Stages {
     }
 
     /// The context's rules have chosen these files, including any key that they name.
-    pub(super) fn write_image(&self, layout: &Layout, mut files: Files) -> Result<()> {
+    /// An app with its own `script` is where that script's stage has it, as in a workspace.
+    pub(super) fn write_image(
+        &self,
+        layout: &Layout,
+        mut files: Files,
+        script: Option<&Script>,
+    ) -> Result<()> {
         let keys = files::below(&files, &layout.root)
             .filter(|it| matches!(it.1, Source::File(path) if self.keys.contains(path)));
         let rules =
             format!("!**{}", String::from_iter(keys.map(|it| format!("\n!{}", it.0.display()))));
         files.insert(layout.root.join(DOCKERIGNORE), Source::Text(rules));
+        if let Some((script, source)) = script.zip(layout.source.as_ref()) {
+            let own = files::moved(&files, &layout.root, source);
+            files.retain(|_, _| *source == layout.root);
+            files.extend(given(script).into_iter().chain(own));
+        }
         self.trees.update(IMAGE, &files)
     }
 
@@ -96,7 +107,7 @@ impl Stages {
                 break;
             };
             let name = format!("script-{}", last.results.len());
-            last.results.insert(script.id, self.run_script(job, &name, script).await?);
+            last.results.insert(script.id, self.run_script(job, &name, script, layout).await?);
         }
         let is_empty = files::below(&last.files, &layout.root).all(|it| *it.1 == Source::Directory);
         if is_empty && matches!(layout.base, Base::Site(_)) {
@@ -110,18 +121,35 @@ impl Stages {
         if !last.results.is_empty() && layout.base != Base::Compiled {
             let with_sources =
                 last.script.as_ref().map(|it| layout.with_sources(last.files.clone(), it));
-            self.write_image(layout, with_sources.unwrap_or_else(|| last.files.clone()))?;
+            let files = with_sources.unwrap_or_else(|| last.files.clone());
+            self.write_image(layout, files, last.script.as_deref())?;
         }
         tree::write(&self.context, &layout.outside(last.files.clone()), outside)?;
         Ok(last)
     }
 
-    async fn run_script(&self, job: &Job<'_>, name: &str, script: &Script) -> Result<Files> {
-        let given = Files::from_iter(script.files.clone().into_iter().chain(script.named.clone()));
+    async fn run_script(
+        &self,
+        job: &Job<'_>,
+        name: &str,
+        script: &Rc<Script>,
+        layout: &Layout,
+    ) -> Result<Files> {
+        let given = given(script);
         self.trees.update(name, &given)?;
         let (directory, variables) =
             (self.trees.path(name, &script.directory), for_tools(&script.variables));
-        let docker = Docker { arguments: &script.arguments, ..job.docker };
+        let applies = |it: &&Rc<Script>| {
+            let is_schema = |path: &&PathBuf| path.extension().is_some_and(|it| it == "prisma");
+            let mut needed = it.files.keys().filter(is_schema);
+            it.id < script.id && needed.all(|path| given.contains_key(path))
+        };
+        let calls = Calls {
+            tree: self.trees.path(name, Path::new("/")),
+            script: Some(script.clone()),
+            generators: layout.generators.iter().filter(applies).cloned().collect(),
+        };
+        let docker = Docker { calls: Some(&calls), ..job.docker };
         let job = Job { context: &directory, variables: &variables, docker, ..*job };
         let facts = Facts::read(&directory, Purpose::Build, &scope::of_project(""))?;
         let packages = job.reported(|report| Packages::checked(&facts, Needs::Build, report))?;
@@ -131,6 +159,11 @@ impl Stages {
             .list(name, Path::new("/"), &given)
             .map_err(|it| Error::io("read", &directory, &it))
     }
+}
+
+/// The files among which a script runs.
+fn given(script: &Script) -> Files {
+    script.files.clone().into_iter().chain(script.named.clone()).collect()
 }
 
 impl LastStage<'_> {
@@ -148,15 +181,17 @@ impl LastStage<'_> {
 
     /// The files of the last stage, now that the app's own script has run in the image's tree.
     fn finish(&self, job: &Job<'_>, script: &Script) -> Result<(Files, Files)> {
-        let (root, given) = (&self.layout.root, self.layout.with_sources(Files::new(), script));
-        let mut built = self.stages.trees.list(IMAGE, root, &given)?;
+        let (root, given) = (&self.layout.root, given(script));
+        let source = self.layout.source.as_ref().unwrap_or(root);
+        let mut result = self.stages.trees.list(IMAGE, Path::new("/"), &given)?;
         // The tree also has the files that only later instructions add.
-        built.retain(|path, _| given.contains_key(path) || !self.files.contains_key(path));
-        let mut result = script.files.clone();
-        result.retain(|path, _| !path.starts_with(&script.directory));
-        result.extend(
-            files::below(&built, root).map(|it| (script.directory.join(it.0), it.1.clone())),
-        );
+        let later = files::moved(&self.files, root, source);
+        result.retain(|path, _| {
+            let is_later =
+                later.contains_key(path) || (source == root && self.files.contains_key(path));
+            given.contains_key(path) || !is_later
+        });
+        let built = files::moved(&result, source, root);
         let mut results = self.results.clone();
         results.insert(script.id, result);
         Ok((self.read(job, &results)?.0, built))

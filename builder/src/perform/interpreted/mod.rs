@@ -236,6 +236,9 @@ pub(super) async fn javascript(
     if let Some(stage) = job.docker.last_stage {
         stage.apply(job, &built)?;
     }
+    if built.installed.is_none() && Box::pin(npm::install_and_generate(job, facts)).await? {
+        (built.copy, built.installed) = (npm::copy_again(job, request)?, Some(job.context.into()));
+    }
     let mut installed = match &built.installed {
         Some(installed) => installed.clone(),
         None => Box::pin(npm::install_for_app(job, &app.packages, &cache)).await?,

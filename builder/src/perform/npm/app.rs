@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use ignore::WalkBuilder;
 use tempfile::TempDir;
+use tokio::process::Command;
 
-use super::install;
 use super::manager::{INSTALL, Runner};
+use super::{calls, install};
 use crate::diagnostics::{Error, Result};
 use crate::facts::{Facts, Purpose};
 use crate::formats::package::PACKAGE;
@@ -84,11 +85,8 @@ async fn run(
     has_run: &Cell<bool>,
 ) -> Result<()> {
     let runner = install::for_build(job, &script.packages).await?;
-    let shown = format!(
-        "`{} {}`",
-        runner.manager.program(),
-        super::script_words(job, &runner, &script.name).join(" ")
-    );
+    calls::generate(job, &runner).await;
+    let (command, shown) = calls::script(job, &runner, &script.name).await;
     let written = || {
         let facts = Facts::read(job.context, Purpose::Build, &scope::top_level);
         facts.map(|facts| written_files(&facts, &app.entry)).unwrap_or_default()
@@ -99,8 +97,9 @@ async fn run(
     let name = format!("the output of {shown}");
     has_run.set(true);
     let build = async {
-        let output =
-            keeping_manifests(job, script, &runner).await.inspect_err(|_| has_run.set(false))?;
+        let output = keeping_manifests(job, script, &runner, command)
+            .await
+            .inspect_err(|_| has_run.set(false))?;
         has_run.set(output.status.code() != Some(NOT_FOUND));
         if output.status.success() { Ok(()) } else { Err(job.failure(&shown, &output)) }
     };
@@ -112,15 +111,15 @@ async fn keeping_manifests(
     job: &Job<'_>,
     script: &BuildScript,
     runner: &Runner,
+    mut command: Command,
 ) -> Result<std::process::Output> {
     let variables = script.framework.map_or(&[][..], |it| it.build_variables);
     let lock = script.packages.lock.map(|name| script.packages.directory.join(name));
     let paths = lock.into_iter().chain([job.context.join(PACKAGE)]);
     let kept = paths.filter(|_| !variables.is_empty()).map(|path| Ok((read(&path)?, path)));
     let kept = kept.collect::<Result<Vec<_>>>()?;
-    let mut command = runner.command(job);
     runner.use_node_modules(&mut command);
-    command.args(super::script_words(job, runner, &script.name)).envs(variables.iter().copied());
+    command.envs(variables.iter().copied());
     let output = execute(&mut command, INSTALL).await;
     for (content, path) in kept {
         if fs::read(&path).ok().as_ref() != Some(&content) {

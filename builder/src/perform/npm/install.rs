@@ -31,9 +31,16 @@ const WARNING: &str = "warning.txt";
 /// The fields of package.json that do not affect an installation in the cache, where no script runs.
 const OWN_FIELDS: [&str; 6] = ["exports", "main", "module", "scripts", "type", "version"];
 
+/// A Dockerfile's tree keeps its packages, but not the other files that their scripts have written.
+fn is_due(job: &Job<'_>, packages: &Packages) -> bool {
+    packages.state != State::Current
+        || job.unchanged == Unchanged::Rebuild
+        || (packages.is_patched && job.docker.calls.is_some())
+}
+
 /// Returns the manager that runs the script.
 pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runner> {
-    let is_due = packages.state != State::Current || job.unchanged == Unchanged::Rebuild;
+    let is_due = is_due(job, packages);
     let Some(runner) = Runner::find(job, &packages.manager, &packages.directory).await else {
         if is_due {
             (job.note)(&format!("Warning: {}", unavailable(packages).message));
@@ -53,7 +60,7 @@ pub(super) async fn for_build(job: &Job<'_>, packages: &Packages) -> Result<Runn
 
 /// Returns a directory from which the app's dependencies resolve.
 pub(crate) async fn for_app(job: &Job<'_>, packages: &Packages, cache: &Path) -> Result<PathBuf> {
-    if packages.is_empty || (packages.state == State::Current && job.unchanged == Unchanged::Skip) {
+    if packages.is_empty || !is_due(job, packages) {
         return Ok(job.context.to_owned());
     }
     let installed = match &packages.portable {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use glob::{MatchOptions, Pattern};
+use serde_json::Value;
 
 use crate::diagnostics::{Origin, Report, Result};
 use crate::facts::Facts;
 use crate::formats::dockerignore::Rules;
+use crate::formats::package::PACKAGE;
 use crate::formats::script::Variables;
 use crate::formats::{names, normalized};
 use crate::plan::{self, Request};
@@ -62,6 +64,30 @@ impl Context<'_> {
             Source::Directory => None,
         }
     }
+
+    /// The package.json in `directory`, or null.
+    pub(super) fn package(&self, files: &Files, directory: &Path) -> Value {
+        let text = self.text(files, &directory.join(PACKAGE)).unwrap_or_default().1;
+        serde_json::from_str(&text).unwrap_or_default()
+    }
+
+    /// The directory of the package that a `filter` names, or else of the one around `directory`.
+    pub(super) fn member(&self, files: &Files, directory: &Path, filter: &str) -> Option<PathBuf> {
+        let name = filter.trim_matches(['.', '/', '{', '}']);
+        let top = directory.ancestors().find(|it| files.contains_key(&it.join(PACKAGE)));
+        let has_name = |it: &&Path| {
+            self.package(files, it)["name"].as_str().is_some_and(|it| Path::new(it).ends_with(name))
+        };
+        let by_path = || projects(files).find(|it| it.ends_with(name));
+        let found =
+            if name.is_empty() { top } else { projects(files).find(has_name).or_else(by_path) };
+        found.map(Path::to_owned)
+    }
+}
+
+/// The directories that have a package.json.
+pub(super) fn projects(files: &Files) -> impl Iterator<Item = &Path> {
+    files.keys().filter(|it| it.ends_with(PACKAGE)).filter_map(|it| it.parent())
 }
 
 /// What `COPY` can read.

@@ -7,6 +7,7 @@
 
 pub(crate) mod choice;
 pub(crate) mod files;
+mod member;
 mod native;
 mod packages;
 mod privacy;
@@ -78,6 +79,9 @@ pub(crate) struct Layout {
     pub(crate) files: Files,
     /// A Node.js app's own build script.
     pub(crate) script: Option<Rc<Script>>,
+    /// The app's directory in that script's stage.
+    pub(crate) source: Option<PathBuf>,
+    pub(crate) generators: Vec<Rc<Script>>,
     /// What other scripts contribute, such as a front end.
     pub(crate) outputs: Vec<Output>,
     /// The build target, and for Rust and Go the project's directory in the context.
@@ -105,8 +109,8 @@ pub(crate) fn for_tools(variables: &Variables) -> BTreeMap<String, Option<String
 impl Layout {
     pub(crate) fn of(
         context: &Context<'_>,
-        instructions: &[Instruction],
-        target: &str,
+        (instructions, target): (&[Instruction], &str),
+        service: Option<&Invocation>,
         report: &mut Report,
     ) -> Result<Self> {
         let (stage, installs) =
@@ -148,7 +152,7 @@ impl Layout {
             Base::Node | Base::Python => {
                 layout.add_mounts(context, report);
                 layout.add_mounted_code(context, report);
-                layout.find_app(report)?;
+                layout.find_app(context, &service.cloned().unwrap_or_default(), report)?;
                 if base == Base::Python {
                     layout.add_requirements(context, &installs, report);
                 }
@@ -157,7 +161,7 @@ impl Layout {
         layout.added.clone_from(&layout.files);
         layout.added.retain(|path, source| copied.get(path) != Some(&*source));
         if base == Base::Node {
-            layout.take_script();
+            layout.take_script(context);
             let named = packages::with_named(context, &layout.files, &layout.root);
             layout.added.extend(named.clone());
             layout.files.extend(named);
@@ -165,7 +169,7 @@ impl Layout {
         if base == Base::Python && layout.files.keys().any(|it| it.ends_with(packages::INSTALLED)) {
             report.unknown(&layout.origin, "a Python image gets no packages from npm", NO_MODULES);
         }
-        layout.pending = installs.pending;
+        (layout.pending, layout.generators) = (installs.pending, installs.generators);
         Ok(layout)
     }
 
@@ -187,11 +191,12 @@ impl Layout {
 
     /// The `files` of the last stage, and those that the app's own script needs in the same directory.
     pub(crate) fn with_sources(&self, mut files: Files, script: &Script) -> Files {
-        files.extend(match script.directory == self.root {
+        let source = self.source.as_ref().unwrap_or(&script.directory);
+        files.extend(match *source == self.root {
             true => script.files.clone(),
-            false => files::moved(&script.files, &script.directory, &self.root),
+            false => files::moved(&script.files, source, &self.root),
         });
-        files.extend(files::moved(&script.named, &script.directory, &self.root));
+        files.extend(files::moved(&script.named, source, &self.root));
         files
     }
 
@@ -254,7 +259,12 @@ impl Layout {
         self.files.extend(files::moved(&context.files, &from, &self.root));
     }
 
-    fn find_app(&mut self, report: &mut Report) -> Result<()> {
+    fn find_app(
+        &mut self,
+        context: &Context<'_>,
+        service: &Invocation,
+        report: &mut Report,
+    ) -> Result<()> {
         let is_code = |path: &&PathBuf| match self.base {
             Base::Node => path.ends_with(PACKAGE) || path.extension().is_some_and(|it| it == "js"),
             _ => path.extension().is_some_and(|it| it == "py"),
@@ -275,8 +285,7 @@ impl Layout {
         });
         // The command then begins with `cd`.
         let inner =
-            self.files.keys().filter(|it| it.starts_with(directory) && it.ends_with(PACKAGE));
-        let inner = Vec::from_iter(inner.filter_map(|it| it.parent()));
+            Vec::from_iter(files::projects(&self.files).filter(|it| it.starts_with(directory)));
         let is_only = self.base == Base::Node && inner.len() == 1 && !code.contains(&directory);
         let manifest = manifest.or_else(|| is_only.then(|| inner[0]));
         let has_code = |place: &&Path| code.iter().any(|it| it.starts_with(place));
@@ -292,6 +301,9 @@ impl Layout {
             )));
         };
         self.root = root.to_owned();
+        if self.base == Base::Node {
+            self.enter_member(context, service, report);
+        }
         if self.root.parent().is_none() || RESERVED.iter().any(|it| self.root.starts_with(it)) {
             let text = format!(
                 "the project cannot be in {}, so it is in {HOME}; set another `WORKDIR`",
@@ -303,18 +315,6 @@ impl Layout {
         }
         report.choose("directory", &self.home, &self.origin);
         Ok(())
-    }
-
-    /// Skep builds an app and packs it in one directory, so that gets the sources of its build stage.
-    fn take_script(&mut self) {
-        let own = self.files.get(&self.root.join(PACKAGE)).cloned();
-        let is_own = |it: &&Output| {
-            own.is_none() || it.script.files.get(&it.script.directory.join(PACKAGE)) == own.as_ref()
-        };
-        self.script = self.outputs.iter().rfind(is_own).map(|it| it.script.clone());
-        if let Some(script) = &self.script {
-            self.files = self.with_sources(self.files.clone(), script);
-        }
     }
 
     fn add_requirements(

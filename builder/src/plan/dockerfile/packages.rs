@@ -26,12 +26,13 @@ const PYTHON_TOOLS: &str =
     "pip wheel setuptools poetry poetry-plugin-export pipenv uv pdm virtualenv flake8";
 /// Skep does their work, or fetches them itself.
 const NODE_TOOLS: &str = "npm pnpm yarn nodemon pm2 serve ts-node tsx typescript forever \
-    knex sequelize-cli typeorm @angular/cli @nestjs/cli @vue/cli";
+    turbo corepack knex sequelize-cli typeorm @angular/cli @nestjs/cli @vue/cli";
 /// The options of Node's package managers with a value, which is not a package.
 const NODE_OPTIONS: &str = "--prefix --cwd --dir -C --omit --only --include --registry --loglevel \
-    --cache --cache-folder --store-dir --reporter --modules-folder";
+    --cache --cache-folder --store-dir --reporter --modules-folder --filter -F --workspace workspace";
 /// These choose the packages of a workspace.
-const FILTERS: &str = "--workspace --workspaces -w --filter -F";
+const FILTERS: &str =
+    "--workspace --workspaces -w -ws --filter -F -r --recursive workspace workspaces";
 /// pip's other options with a value, which is not a package.
 const PIP_OPTIONS: &str = "-t --target --prefix --root --src -w --wheel-dir -f --find-links --timeout \
     --default-timeout --retries --trusted-host --proxy --cert --client-cert --cache-dir --log --report \
@@ -70,6 +71,11 @@ pub(super) fn with_named(context: &Context<'_>, files: &Files, directory: &Path)
     Files::from_iter((package != before).then(|| (path, Source::Text(package.to_string()))))
 }
 
+fn is_build(name: &str) -> bool {
+    name.split([':', '-', '_']).any(|it| is_among(BUILD_WORDS, it))
+        && !["prisma", "start", "migrat", "test"].iter().any(|it| name.contains(it))
+}
+
 /// `NAME@RANGE`.
 fn split(word: &str) -> (&str, Option<&str>) {
     word.rsplit_once('@')
@@ -95,39 +101,78 @@ impl Run<'_> {
             (words[0] != "npm").then_some(at + 1)
         });
         let (words, rest) = words.split_at(end.unwrap_or(words.len()));
-        self.lose(words, |it| is_among("--registry --modules-folder", it) || is_among(FILTERS, it));
+        if option(words, "--modules-folder").is_some_and(|it| !it.contains("node_modules")) {
+            return self.script(command, &command.directory, "", &command.step.texts());
+        }
+        self.lose(words, |it| is_among("--registry --modules-folder", it));
         let is_global = words.iter().any(|it| is_among("-g --global global", it));
         let is_tool = |it: &&str| is_among(NODE_TOOLS, split(it).0);
         let is_listed = |it: &&str| !it.contains(':') && it.contains('/') == it.starts_with('@');
         let plain = words.windows(2).filter(|it| !is_among(NODE_OPTIONS, it[0])).map(|it| it[1]);
         let plain = plain.filter(|it| !it.starts_with('-') && it.parse::<u64>().is_err());
-        match Vec::from_iter(plain)[..] {
+        let plain = Vec::from_iter(
+            plain.filter(|it| words[0] != "npm" || Some(*it) != option(words, "-w")),
+        );
+        match plain[..] {
             ["cache" | "fetch" | "config" | "set", ..] => {}
             [] if words.iter().any(|it| is_among("-v --version", it)) => {}
-            [] | ["ci" | "clean-install" | "prune", ..] => {
+            [] | ["ci" | "clean-install" | "prune", ..] | ["workspaces", "focus", ..] => {
                 self.install(command, &directory, words, &[])
             }
             ["install" | "i" | "add", ref names @ ..]
                 if !is_global && names.iter().all(is_listed) =>
             {
-                let member = option(words, FILTERS);
-                let names = names.iter().copied().filter(|it| !is_tool(it) && Some(*it) != member);
+                let names = names.iter().copied().filter(|it| !is_tool(it));
                 let names = Vec::from_iter(names);
                 self.install(command, &directory, words, &names);
             }
             ["install" | "i" | "add", ref tools @ ..] | ["global", "add", ref tools @ ..]
                 if tools.iter().all(is_tool) => {}
-            ["run" | "run-script", name] | [name]
-                if name.split([':', '-', '_']).any(|it| is_among(BUILD_WORDS, it))
-                    && !["prisma", "start", "migrat", "test"]
-                        .iter()
-                        .any(|it| name.contains(it)) =>
-            {
+            [.., "prisma", "generate"] | ["prisma", "generate", ..] => self.generate(command)?,
+            [.., name] if self.only_generates(name) => self.generate(command)?,
+            // pnpm copies a member there, with its packages.
+            ["deploy", to] if words[0] == "pnpm" => {
+                let filter = option(words, "--filter -F")?;
+                let from = self.context.member(&self.stage.files, &directory, filter)?;
+                self.copy(&directory, &format!("{}/.", from.display()), to, false, false)?;
+            }
+            ["turbo" | "nx" | "lerna", ..] | ["dlx", "turbo", ..] => {
+                self.in_workspace(command, &plain)?
+            }
+            _ if words.iter().any(|it| is_among(FILTERS, it.split('=').next().unwrap_or(it))) => {
+                self.in_workspace(command, &plain)?
+            }
+            ["run" | "run-script", name] | [name] if is_build(name) => {
                 self.script(command, &directory, name, rest.strip_prefix(&["--"]).unwrap_or(rest))?;
             }
             _ => return None,
         }
         Some(())
+    }
+
+    /// Whether a script of that name, in any member of a workspace, is Prisma's generator alone.
+    fn only_generates(&self, name: &str) -> bool {
+        files::projects(&self.stage.files).filter(|_| !name.contains("build")).any(|it| {
+            let package = self.context.package(&self.stage.files, it);
+            let text = package["scripts"][name].as_str().unwrap_or_default();
+            text.contains("prisma generate") && !text.contains(['&', ';'])
+        })
+    }
+
+    /// A command that chooses among a workspace's members itself. `plain` lacks its options.
+    pub(super) fn in_workspace(&mut self, command: &Command, plain: &[&str]) -> Option<()> {
+        let (top, words) = (&command.directory, command.step.texts());
+        if plain.windows(2).any(|it| it[0].starts_with("turbo") && it[1] == "prune") {
+            // The whole workspace stands for the part that Turborepo would copy.
+            let out = files::absolute(top, option(&words, "--out-dir").unwrap_or("out"));
+            let all =
+                ["", "json", "full"].map(|it| files::moved(&self.stage.files, top, &out.join(it)));
+            self.stage.files.extend(all.into_iter().flatten());
+            return Some(());
+        }
+        let targets = option(&words, "--target --targets");
+        plain.iter().copied().chain(targets).any(is_build).then_some(())?;
+        self.script(command, top, "", &words)
     }
 
     fn install(&mut self, command: &Command, directory: &Path, words: &[&str], names: &[&str]) {

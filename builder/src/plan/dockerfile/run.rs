@@ -1,4 +1,4 @@
-//! Maps the commands of `RUN` to Skep's own steps. None of them is executed as it is written.
+//! Maps the commands of `RUN` to Skep's own steps. Only a project's scripts and tools are executed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::files::{self, Context, Files, Source};
 use super::packages;
-use super::stage::Stage;
+use super::stage::{Base, Stage};
 use crate::diagnostics::{Effect, Origin, Report, Result};
 use crate::formats::dockerfile::Instruction;
 use crate::formats::normalized;
@@ -41,6 +41,8 @@ pub(super) struct Installs {
     pub(super) groups: Option<Vec<String>>,
     /// The scripts that have no result yet, in order.
     pub(super) pending: Vec<Rc<Script>>,
+    /// The runs of `prisma generate`. They write among the packages, so each installation repeats them.
+    pub(super) generators: Vec<Rc<Script>>,
     /// The commands that would delete files of the project, and do not run.
     pub(super) removals: Vec<(Origin, String)>,
     /// The manifests from which another tool installs, below the root.
@@ -53,12 +55,14 @@ pub(super) struct Installs {
     pub(super) without_effect: BTreeSet<(usize, String)>,
 }
 
-/// A run of a script of package.json.
+/// A run of a script of package.json, or of a command that uses the project's packages.
 pub(crate) struct Script {
     /// The line of its instruction, and the command's position there.
     pub(crate) id: (usize, usize),
     pub(crate) name: String,
     pub(crate) arguments: Vec<String>,
+    /// The `arguments` are a whole command.
+    pub(crate) is_command: bool,
     pub(crate) directory: PathBuf,
     pub(crate) files: Files,
     /// What replaces its package.json for the installation.
@@ -86,6 +90,11 @@ impl Output {
             to: to.to_owned(),
             ..self.clone()
         })
+    }
+
+    /// Where the script writes the file that ends up at `path`.
+    pub(super) fn source_of(&self, path: &Path) -> Option<PathBuf> {
+        Some(self.script.directory.join(&self.from).join(path.strip_prefix(&self.to).ok()?))
     }
 
     /// The part of it that `COPY from to` takes.
@@ -184,6 +193,7 @@ fn read(
         environment: Some(&stage.variables()),
         scripts: &|path| context.text(&stage.files, path),
         package: None,
+        members: None,
         build: Some(&has),
         has_bash: stage.has_bash(),
     };
@@ -256,6 +266,8 @@ impl Run<'_> {
                 if words.iter().any(|it| is_among("-v -V --version", it)) => {}
             ["venv", ..] | ["uv" | "poetry" | "pip", "venv" | "config" | "cache", ..] => {}
             ["npm" | "yarn" | "pnpm" | "bun", ..] => self.package_manager(command, words)?,
+            ["prisma" | "prisma@", "generate", ..] => self.generate(command)?,
+            ["turbo" | "turbo@" | "nx" | "lerna", ..] => self.in_workspace(command, &plain)?,
             ["tsc" | "webpack" | "babel", ..] | ["ng" | "vite" | "nest" | "next", "build", ..] => {
                 let rest = self.beyond_build_script(directory, words);
                 self.script(command, directory, "build", rest)?;
@@ -290,7 +302,7 @@ impl Run<'_> {
     }
 
     /// `None` if nothing has that name.
-    fn copy(
+    pub(super) fn copy(
         &mut self,
         directory: &Path,
         from: &str,
@@ -334,9 +346,7 @@ impl Run<'_> {
 
     /// The arguments that make the script `build` end with this command.
     fn beyond_build_script<'a>(&mut self, directory: &Path, words: &'a [&'a str]) -> &'a [&'a str] {
-        let text =
-            self.context.text(&self.stage.files, &directory.join(PACKAGE)).unwrap_or_default().1;
-        let package = serde_json::from_str::<serde_json::Value>(&text).unwrap_or_default();
+        let package = self.context.package(&self.stage.files, directory);
         let last = package["scripts"]["build"].as_str().and_then(|it| it.rsplit("&&").next());
         let own = Vec::from_iter(last.unwrap_or_default().split_whitespace());
         let is_start = !own.is_empty() && words.get(..own.len()).is_some_and(|it| *it == own[..]);
@@ -344,6 +354,7 @@ impl Run<'_> {
         &words[if is_start { own.len() } else { words.len() }..]
     }
 
+    /// Without a `name`, it is the command as it is written.
     pub(super) fn script(
         &mut self,
         command: &Command,
@@ -351,12 +362,24 @@ impl Run<'_> {
         name: &str,
         arguments: &[&str],
     ) -> Option<()> {
-        self.stage.files.get(&directory.join(PACKAGE))?;
+        let script = self.described(command, directory, name, arguments)?;
         if let Some(files) = self.results.get(&self.id) {
             self.stage.files.clone_from(files);
-            return Some(());
+        } else {
+            self.installs.pending.push(script.clone());
+            self.stage.outputs.push(Output { script, from: PathBuf::new(), to: directory.into() });
         }
-        let arguments = Vec::from_iter(arguments.iter().map(|it| (*it).to_owned()));
+        Some(())
+    }
+
+    pub(super) fn generate(&mut self, command: &Command) -> Option<()> {
+        let script = self.described(command, &command.directory, "", &command.step.texts());
+        self.installs.generators.push(script.filter(|_| self.stage.base == Some(Base::Node))?);
+        Some(())
+    }
+
+    fn described(&self, it: &Command, at: &Path, name: &str, words: &[&str]) -> Option<Rc<Script>> {
+        self.stage.files.get(&at.join(PACKAGE))?;
         let mut variables = self.stage.variables();
         // The bundlers of that time use a hash function that Node.js 17 has turned off.
         let version =
@@ -367,25 +390,18 @@ impl Run<'_> {
                 .or_default()
                 .push_str(" --openssl-legacy-provider");
         }
-        variables.extend(command.step.split_variables().0);
-        let (name, origin, directory) =
-            (name.to_owned(), command.origin.clone(), directory.to_owned());
-        let files = self.stage.files.clone();
-        let named = packages::with_named(self.context, &files, &directory);
-        let to = directory.clone();
-        let script = Rc::new(Script {
+        variables.extend(it.step.split_variables().0);
+        Some(Rc::new(Script {
             id: self.id,
-            name,
-            arguments,
-            directory,
-            files,
-            named,
+            name: if name.is_empty() { it.step.shown() } else { name.to_owned() },
+            arguments: words.iter().map(|it| (*it).to_owned()).collect(),
+            is_command: name.is_empty(),
+            directory: at.to_owned(),
+            files: self.stage.files.clone(),
+            named: packages::with_named(self.context, &self.stage.files, at),
             variables,
-            origin,
-        });
-        self.installs.pending.push(script.clone());
-        self.stage.outputs.push(Output { script, from: PathBuf::new(), to });
-        Some(())
+            origin: it.origin.clone(),
+        }))
     }
 
     fn compile(&mut self, directory: &Path, words: &[&str]) -> Option<()> {

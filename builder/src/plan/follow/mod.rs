@@ -37,6 +37,8 @@ pub(super) type Scripts<'a> = &'a dyn Fn(&Path) -> Option<(String, String)>;
 /// Decides an operator of `test` for a path, after these commands.
 pub(super) type FileTest<'a> = &'a dyn Fn(&str, &Path, &[Command]) -> Option<bool>;
 
+pub(super) type Members<'a> = &'a dyn Fn(&Path, &str) -> Option<(PathBuf, serde_json::Value)>;
+
 /// Where a command would run.
 #[derive(Clone, Copy)]
 pub(super) struct World<'a> {
@@ -46,6 +48,8 @@ pub(super) struct World<'a> {
     pub(super) scripts: Scripts<'a>,
     /// The project whose package.json is followed, and its directory.
     pub(super) package: Option<(&'a Facts, &'a Path)>,
+    /// Finds a package by the working directory and a workspace's filter, which may be empty.
+    pub(super) members: Option<Members<'a>>,
     /// Only a build knows its files. A path that fails there gives no image, so it does not count.
     pub(super) build: Option<FileTest<'a>>,
     /// Its `sh` knows `[[` and `==`, unlike dash.

@@ -1,13 +1,17 @@
 //! Child processes: wrappers, shells, scripts and programs.
 
+use std::path::Path;
+
 use super::{Command, End, Reader, SUCCESS, Scope, Step, Usage, is_among};
 use crate::diagnostics::Result;
 use crate::formats::normalized;
 use crate::formats::package::PACKAGE;
 use crate::formats::script::{self, DIRECTORY, UNKNOWN, Word, assignment};
-use crate::plan::launch::option_names;
+use crate::plan::launch::{option_names, value};
 
 const SHELLS: &str = "sh bash dash ash ksh zsh";
+/// With these, a package manager runs another package's script.
+const FILTERS: &str = "--filter -F --workspace -w workspace --prefix --cwd --dir -C";
 /// These succeed, and change nothing.
 pub(super) const INERT: &str = ": echo printf true umask pwd sleep";
 /// A script runs these for their effect on a machine, and not for their status.
@@ -119,24 +123,40 @@ impl Reader<'_> {
     fn package_script(&mut self, step: &Step, scope: Scope) -> Result<Option<End>> {
         let is_manager = is_among("npm pnpm yarn bun", step.program())
             || step.texts().starts_with(&["node", "--run"]);
-        let Some((facts, root)) = self.world.package.filter(|_| is_manager) else {
-            return Ok(None);
+        let (mut words, mut filter) = (step.words.clone(), String::new());
+        let is_filter = |it: &Word| is_among(FILTERS, it.text.split('=').next().unwrap_or(""));
+        let at = words.iter().take_while(|it| it.text != "--").position(is_filter);
+        // Only npm takes its own options after the script's name.
+        let is_own = |at: &usize| {
+            *at > 0
+                && (step.program() == "npm" || is_among("pnpm yarn bun run", &words[at - 1].text))
+        };
+        if let Some(at) = at.filter(is_own).filter(|_| self.world.members.is_some()) {
+            value(&step.texts(), at).unwrap_or_default().clone_into(&mut filter);
+            words.drain(at..words.len().min(at + 2 - usize::from(words[at].text.contains('='))));
+        }
+        let members = self.world.members.filter(|_| is_manager);
+        let own = self.world.package.filter(|_| is_manager && filter.is_empty());
+        let (root, scripts) = match (members.and_then(|it| it(&self.state.directory, &filter)), own)
+        {
+            (Some((root, package)), _) => (root, package["scripts"].clone()),
+            (_, Some((facts, root))) => (root.to_owned(), facts.package.get("scripts").clone()),
+            _ => return Ok(None),
         };
         let is_filler = |it: &&Word| is_among("run run-script --run -s --silent", &it.text);
-        let mut rest = step.words[1..].iter().skip_while(is_filler);
+        let mut rest = words.iter().skip(1).skip_while(is_filler);
         let name = rest.next().map_or("", |it| it.text.as_str());
-        let inner = self.state.directory.strip_prefix(root).ok().filter(|it| it.parent().is_some());
-        let arguments = match inner.filter(|it| facts.has(it.join(PACKAGE))) {
+        let inner =
+            self.state.directory.strip_prefix(&root).ok().filter(|it| it.parent().is_some());
+        let has = |path: &Path| own.is_some_and(|it| it.1 == root && it.0.has_file(path));
+        let arguments = match inner.filter(|it| has(&it.join(PACKAGE))) {
             Some(it) => {
                 Err(format!("{}/ is a project of its own; make it the build context", it.display()))
             }
-            None if facts.package.script(name).is_none() && name != "start" => return Ok(None),
             None => script_arguments(step.program(), &Vec::from_iter(rest.cloned())),
         };
-        let default = (name == "start" && facts.has_file("server.js")).then_some("node server.js");
-        let (arguments, Some(script)) = (arguments, facts.package.script(name).or(default)) else {
-            return Ok(None);
-        };
+        let default = (name == "start" && has("server.js".as_ref())).then_some("node server.js");
+        let Some(script) = scripts[name].as_str().or(default) else { return Ok(None) };
         let arguments = match arguments {
             Ok(it) => String::from_iter(it.iter().map(|word| format!(" {}", word.quoted()))),
             Err(reason) => {
@@ -144,9 +164,8 @@ impl Reader<'_> {
                 return Ok(None);
             }
         };
-        root.clone_into(&mut self.state.directory);
-        let [before, after] =
-            ["pre", "post"].map(|it| facts.package.script(&format!("{it}{name}")));
+        self.state.directory = root;
+        let [before, after] = ["pre", "post"].map(|it| scripts[format!("{it}{name}")].as_str());
         let (main, mut end) = (format!("{script}{arguments}"), SUCCESS);
         for (at, text) in [before, Some(main.as_str()), after].into_iter().enumerate() {
             let Some(text) = text.filter(|_| end != End::Status(Some(false))) else { continue };

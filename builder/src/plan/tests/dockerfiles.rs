@@ -38,7 +38,8 @@ pub(super) fn plan(
     let arguments = [(argument.0.to_owned(), argument.1.to_owned())].into();
     let exists = |path: &Path| project.path().join(path).exists();
     let context = Context { name: "Dockerfile", files, arguments, read: &content, exists: &exists };
-    let mut layout = Layout::of(&context, &parse("", text)?, target, &mut report)?;
+    let mut layout =
+        Layout::of(&context, (&parse("", text)?, target), Some(&service), &mut report)?;
     let mode = ("MODE".to_owned(), "live".to_owned());
     let name = if argument == NO_SERVICE { "" } else { "web" }.to_owned();
     let variables = service.variables.clone().into_iter().chain([mode]).collect();
@@ -151,7 +152,7 @@ fn no_guessed_app_stands_in_for_a_commands_console_script() {
         exists: &|_| true,
     };
     let text = "FROM python\nWORKDIR /w\nCOPY . .\nEXPOSE 80\nCMD shop --passwords x";
-    let layout = Layout::of(&context, &parse("", text).unwrap(), "", &mut report).unwrap();
+    let layout = Layout::of(&context, (&parse("", text).unwrap(), ""), None, &mut report).unwrap();
     let start = start::decide(&context, &layout, &facts, &Invocation::default(), &mut report);
     assert!(matches!(start.unwrap().app, Some((App::Python(entry), _)) if entry.needs_launcher));
 }

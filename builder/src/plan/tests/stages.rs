@@ -170,7 +170,7 @@ fn a_setting_that_does_not_reach_the_build_is_named() {
         ("RUN --mount=type=secret,id=a npm ci", "a secret is not mounted"),
         ("RUN npm ci --registry https://a.test", "`--registry` and its values"),
         ("RUN npm config set registry https://a.test", "`config` and its values"),
-        ("RUN npm run build --workspace=a", "`--workspace` and its values"),
+        ("RUN npm run build --workspace=a", ""),
         ("RUN yarn build --filter=a", ""),
         ("RUN <<E\n#!/usr/bin/env node\nrm a.js\nE", "`node` does not run"),
         ("COPY --exclude=*.js . x", "`--exclude=*.js` does not leave out b/c.js"),
@@ -232,7 +232,8 @@ fn the_project_does_not_stand_in_for_another_programs_named_dockerfile() {
 #[test]
 fn npms_packages_in_a_python_image_are_listed() {
     for (lines, expected) in [
-        ("RUN yarn install --modules-folder static/vendor", true),
+        ("RUN yarn install --modules-folder static/vendor", false),
+        ("RUN yarn install", true),
         ("COPY --from=0 /w/node_modules node_modules", true),
         ("COPY --from=0 /w/package.json .", false),
     ] {
@@ -262,12 +263,40 @@ fn a_general_images_command_selects_the_language() {
 }
 
 #[test]
-fn prismas_generator_is_sent_to_the_installation() {
-    let text = "FROM node\nWORKDIR /w\nCOPY . .\nCMD npx prisma generate && node server.js";
-    let service = Invocation { is_reached: true, ..Invocation::default() };
-    let report = try_follow("package.json>{}|server.js>", text, "", ("", ""), service).unwrap().2;
-    let list = report.unknowns.take_text(true).unwrap_or_default();
-    assert!(list.contains("add it to the script `postinstall`"), "{list}");
+fn prismas_generator_runs_in_the_build() {
+    let files = r#"server.js>|package.json>{"scripts":{"db":"prisma generate"},"dependencies":{"@prisma/client":"7"}}"#;
+    for (line, expected) in [
+        ("RUN npx prisma generate", (1, 0)),
+        ("RUN yarn prisma generate --schema a.prisma", (1, 0)),
+        ("RUN npm run db", (1, 0)),
+        ("CMD npx prisma generate && node server.js", (0, 1)),
+    ] {
+        let text = format!("FROM node\nWORKDIR /w\nCOPY . .\nCMD node server.js\n{line}");
+        let service = Invocation { is_reached: true, ..Invocation::default() };
+        let (layout, start, report) = plan(files, &text, "", ("", ""), service).unwrap();
+        assert_eq!((layout.generators.len(), start.generators.len()), expected, "{line}");
+        assert!(report.messages().is_empty(), "{:?}", report.messages());
+    }
+}
+
+#[test]
+fn a_workspaces_member_is_the_project() {
+    let files = r#"package.json>{"workspaces":["m/*"],"scripts":{"build":"turbo build"}}|m/a/package.json>{"name":"@w/api","scripts":{"build":"tsc","start":"node dist/a.js"}}"#;
+    let copied = "FROM node\nWORKDIR /app\nCOPY --from=0";
+    for (lines, root) in [
+        ("RUN pnpm --filter api build\nCMD pnpm --filter @w/api start".to_owned(), "/w/m/a"),
+        ("RUN npm run build -w m/a\nCMD npm start --workspace=m/a".to_owned(), "/w/m/a"),
+        ("RUN yarn workspace @w/api build\nCMD yarn workspace @w/api start".to_owned(), "/w/m/a"),
+        ("RUN pnpm -r build\nCMD cd m/a && node dist/a.js".to_owned(), "/w/m/a"),
+        ("RUN npm run build\nCMD node m/a/dist/a.js".to_owned(), "/w/m/a"),
+        (format!("RUN npx turbo build\n{copied} /w/m/a/dist dist\nCMD node dist/a.js"), "/app"),
+        (format!("RUN pnpm build && pnpm deploy -F api /p\n{copied} /p .\nCMD npm start"), "/app"),
+    ] {
+        let text = format!("FROM node\nWORKDIR /w\nCOPY . .\n{lines}");
+        let (layout, ..) = follow(files, &text, "");
+        let found = (layout.root.to_str(), layout.source.as_ref().and_then(|it| it.to_str()));
+        assert_eq!(found, (Some(root), Some("/w/m/a")), "{lines}");
+    }
 }
 
 #[test]

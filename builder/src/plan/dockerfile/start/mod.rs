@@ -14,11 +14,12 @@ use std::path::Path;
 
 use self::steps::{Program, Script};
 use super::files::{self, Context};
+use super::member::STANDALONE;
 use super::{Base, HOME, Layout, native, packages, supervisor};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::Facts;
 use crate::formats::script::Word;
-use crate::plan::follow::{self, Command, Reading, Scripts, Usage, World, is_among};
+use crate::plan::follow::{self, Command, Members, Reading, Scripts, Usage, World, is_among};
 use crate::plan::kind::{self, App, Kind};
 use crate::plan::launch::{Server, Step, option};
 use crate::plan::project::{self, Project};
@@ -141,7 +142,7 @@ pub(crate) fn decide(
     report: &mut Report,
 ) -> Result<Start> {
     let (stage, planner) = (&layout.stage, Planner { layout, facts, service });
-    let ((words, origin), mut start) = (planner.words(context), Start::default());
+    let ((words, origin), mut start) = (layout.words(context, service), Start::default());
     start.launch.has_dockerfile = layout.origin != Origin::Default;
     start.script = (layout.origin != Origin::Default)
         .then(|| layout.script.iter().map(|it| it.name.as_str()).collect());
@@ -160,11 +161,14 @@ pub(crate) fn decide(
     }
     start.has_development = packages::has_development(&stage.files, &layout.root);
     let scripts = |path: &Path| planner.script_at(context, path);
+    let members = |directory: &Path, filter: &str| layout.package_at(context, directory, filter);
+    let has_members = layout.base == Base::Node && start.launch.has_dockerfile;
     let world = World {
         directory: &files::absolute(&stage.directory, &service.directory),
         environment: Some(&environment),
         scripts: &scripts,
         package: (layout.base == Base::Node).then_some((facts, &layout.root)),
+        members: has_members.then_some(&members as Members<'_>),
         build: None,
         has_bash: stage.has_bash(),
     };
@@ -203,20 +207,6 @@ fn default_mode(facts: &Facts) -> Option<Origin> {
 }
 
 impl Planner<'_> {
-    /// The container's entry point and command.
-    fn words(&self, context: &Context<'_>) -> (Vec<String>, Origin) {
-        let (stage, service) = (&self.layout.stage, self.service);
-        let own = Origin::file(format!("the command of {}", service.name));
-        let (first, rest, origin) = if service.clears_entrypoint || !service.entrypoint.is_empty() {
-            (&service.entrypoint, &service.command, own)
-        } else if service.clears_command || !service.command.is_empty() {
-            (&stage.entrypoint, &service.command, own)
-        } else {
-            (&stage.entrypoint, &stage.command, context.origin(stage.command_line))
-        };
-        (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
-    }
-
     /// The text of one of the container's files, unless a mount hides it.
     fn script_at(&self, context: &Context<'_>, path: &Path) -> Option<(String, String)> {
         let Invocation { settings, mounts, .. } = self.service;
@@ -283,7 +273,7 @@ impl Planner<'_> {
 
     /// Replaces the image's paths with the project's.
     fn in_project(&self, mut command: Command) -> Command {
-        let Layout { root, stage, script, files: all, .. } = self.layout;
+        let Layout { root, stage, source, files: all, .. } = self.layout;
         let directory = if command.directory.starts_with(root) { &command.directory } else { root };
         let is_server = command
             .step
@@ -295,13 +285,15 @@ impl Planner<'_> {
             command.step.words.iter_mut().filter(|it| !it.text.starts_with('-')).enumerate()
         {
             let path = files::absolute(&command.directory, &word.text);
-            let own = stage
-                .outputs
-                .iter()
-                .filter(|it| script.as_ref().is_some_and(|own| own.origin == it.script.origin));
-            let built = own
-                .rev()
-                .find_map(|it| Some(root.join(&it.from).join(path.strip_prefix(&it.to).ok()?)));
+            let mut written = stage.outputs.iter().rev().filter_map(|it| it.source_of(&path));
+            let built =
+                written.find_map(|it| Some(it.strip_prefix(source.as_ref()?).ok()?.to_owned()));
+            // In a workspace, Next.js repeats the member's path there.
+            let is_next = |it: &Path| it.starts_with(STANDALONE) && it.ends_with("server.js");
+            let built = built.map(|it| match is_next(&it) {
+                true => root.join(STANDALONE).join("server.js"),
+                false => root.join(it),
+            });
             let built = built.filter(|_| {
                 is_node
                     && at == 1
@@ -313,7 +305,8 @@ impl Planner<'_> {
             let is_moved =
                 (word.text.starts_with('/') && is_planned) || *directory != command.directory;
             let real = built.or_else(|| {
-                (is_moved && files::below(all, &path).next().is_some()).then(|| path.clone())
+                let exists = (is_node && at == 1) || files::below(all, &path).next().is_some();
+                (is_moved && exists).then(|| path.clone())
             });
             if let Some(relative) = real.as_ref().and_then(|it| it.strip_prefix(directory).ok()) {
                 word.text = if relative == Path::new("") {

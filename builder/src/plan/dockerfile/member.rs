@@ -1,0 +1,115 @@
+//! Finds the package that a Node.js image starts, such as a workspace's member, and its build script.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::files::{self, Context};
+use super::start::Invocation;
+use super::{Layout, Output};
+use crate::diagnostics::{Effect, Origin, Report};
+use crate::formats::package::PACKAGE;
+use crate::plan::follow::{self, World};
+
+pub(super) const STANDALONE: &str = ".next/standalone";
+const OTHER_DIRECTORY: Effect = Effect::new(
+    "paths relative to the working directory lead elsewhere",
+    "if the app has such paths, make them absolute",
+);
+
+impl Layout {
+    /// The container's entry point and command.
+    pub(super) fn words(&self, context: &Context<'_>, it: &Invocation) -> (Vec<String>, Origin) {
+        let (stage, own) = (&self.stage, Origin::file(format!("the command of {}", it.name)));
+        let (first, rest, origin) = if it.clears_entrypoint || !it.entrypoint.is_empty() {
+            (&it.entrypoint, &it.command, own)
+        } else if it.clears_command || !it.command.is_empty() {
+            (&stage.entrypoint, &it.command, own)
+        } else {
+            (&stage.entrypoint, &stage.command, context.origin(stage.command_line))
+        };
+        (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
+    }
+
+    pub(super) fn package_at(
+        &self,
+        it: &Context<'_>,
+        at: &Path,
+        filter: &str,
+    ) -> Option<(PathBuf, Value)> {
+        it.member(&self.files, at, filter).map(|at| (at.clone(), it.package(&self.files, &at)))
+    }
+
+    /// Moves the `root` to the package of the command's last program.
+    pub(super) fn enter_member(
+        &mut self,
+        context: &Context<'_>,
+        service: &Invocation,
+        report: &mut Report,
+    ) -> Option<()> {
+        let (words, origin) = self.words(context, service);
+        let mut variables = self.stage.environment.clone();
+        variables.extend(service.variables.clone());
+        let members = |at: &Path, filter: &str| self.package_at(context, at, filter);
+        let world = World {
+            directory: &files::absolute(&self.stage.directory, &service.directory),
+            environment: Some(&variables),
+            scripts: &|path| context.text(&self.files, path),
+            package: None,
+            members: Some(&members),
+            build: None,
+            has_bash: self.stage.has_bash(),
+        };
+        let all = follow::read(&words, &origin, world).ok()?.commands;
+        let last = all.into_iter().rfind(|it| !it.step.is_afterwards)?;
+        let around = context.member(&self.files, &last.directory, "");
+        self.root = around.filter(|it| it.starts_with(&self.root)).unwrap_or(self.root.clone());
+        // A file that a script has yet to write belongs to the package in which it does so.
+        let file = last.step.texts().into_iter().skip(1).find(|it| !it.starts_with('-'))?;
+        let path = files::absolute(&last.directory, file);
+        (last.step.program() == "node" && !self.files.contains_key(&path)).then_some(())?;
+        let (output, written) =
+            self.outputs.iter().rev().find_map(|it| Some((it, it.source_of(&path)?)))?;
+        let member = context.member(&output.script.files, &written, "")?;
+        let inner = written.strip_prefix(&member).ok()?;
+        let is_next = inner.starts_with(STANDALONE);
+        let root = match path.ends_with(inner) {
+            true => path.ancestors().nth(inner.iter().count()),
+            false => path.parent().filter(|_| is_next),
+        };
+        self.source = Some(member).filter(|it| *it != output.script.directory);
+        let root = root.filter(|it| it.starts_with(&self.root) && *it != self.root)?;
+        (self.source.is_some() || self.files.contains_key(&root.join(PACKAGE))).then_some(())?;
+        self.root = root.to_owned();
+        if !is_next && root != last.directory {
+            report.unknown(
+                &origin,
+                format!("the app starts in {}", root.display()),
+                OTHER_DIRECTORY,
+            );
+        }
+        Some(())
+    }
+
+    /// Skep builds an app and packs it in one directory, so that gets the sources of its build stage.
+    pub(super) fn take_script(&mut self, context: &Context<'_>) {
+        let (own, member) = (self.files.get(&self.root.join(PACKAGE)), self.source.take());
+        let found = self.outputs.iter().rev().find_map(|Output { script, .. }| {
+            let (all, top) = (&script.files, &script.directory);
+            let same = files::projects(all).filter(|it| all.get(&it.join(PACKAGE)) == own);
+            let same = same.filter(|it| it.starts_with(top)).min_by_key(|it| it.iter().count());
+            let source = member.as_deref().or(same).or(own.is_none().then_some(top.as_path()))?;
+            let is_workspace = all.contains_key(&top.join("pnpm-workspace.yaml"))
+                || !context.package(all, top)["workspaces"].is_null();
+            // Such a script takes the place of the app's `build`.
+            let stands_in = context.package(all, source)["scripts"]["build"].is_string()
+                && (source == top || (is_workspace && source.starts_with(top)));
+            (stands_in || (source == top && !script.is_command))
+                .then(|| (script.clone(), source.to_owned()))
+        });
+        (self.script, self.source) = found.unzip();
+        if let Some(script) = &self.script {
+            self.files = self.with_sources(self.files.clone(), script);
+        }
+    }
+}
