@@ -16,5 +16,8 @@ pub(crate) mod target;
 
 /// The module from which a WASI preview1 module imports all its functions.
 pub const PREVIEW1: &str = "wasi_snapshot_preview1";
+/// The module of Skep's further calls for it. Unlike an interface's name, it has no `/`, so the
+/// scheduler never leaves it to trap on a node that lacks it.
+pub(crate) const PREVIEW1_EXTENSION: &str = "skep:preview1@0.1.0";
 /// The function that such a module exports if it is a command.
 pub(crate) const START: &str = "_start";

@@ -15,7 +15,7 @@ use wasmparser::{Import, Parser, Payload};
 use wasmtime::{Engine, Module, Result, bail, format_err};
 use wit_component::ComponentEncoder;
 
-use super::{PREVIEW1, START, spin_abi};
+use super::{PREVIEW1, PREVIEW1_EXTENSION, START, spin_abi};
 
 /// The prefix of the sections that describe a module's WIT world.
 const TYPE_SECTION: &str = "component-type";
@@ -26,13 +26,13 @@ pub(crate) fn is_module(wasm: &[u8]) -> bool {
     wasm.get(..8) == Some(b"\0asm\x01\0\0\0")
 }
 
-/// Whether a module exports `_start` and needs nothing but preview 1.
+/// Whether a module exports `_start` and needs nothing but preview 1 and its extension.
 pub(crate) fn is_plain_command(module: &[u8]) -> bool {
     Outline::read(module).is_ok_and(|outline| {
         outline.is_command
             && !outline.has_spin_handler
             && outline.worlds.is_empty()
-            && outline.imports.iter().all(|import| import.module == PREVIEW1)
+            && outline.imports.iter().all(|it| [PREVIEW1, PREVIEW1_EXTENSION].contains(&it.module))
     })
 }
 

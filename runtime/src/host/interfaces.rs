@@ -93,7 +93,7 @@ pub const HOST_INTERFACES_0_3: &[&str] = &[
 const HOST_INTERFACES_0_3: &[&str] = &[];
 
 /// Whether the host provides an import such as `wasi:http/types@0.2.3`. The versions of one release
-/// line are compatible. A module can import only [`PREVIEW1`].
+/// line are compatible. A module can import only [`PREVIEW1`] and its extension.
 pub fn host_offers(import: &str) -> bool {
     is_core(import)
         || crate::host::names().any(|name| name == import)

@@ -80,6 +80,7 @@ const MODULES: &[&[Interface]] = &[
     otel::INTERFACES,
     #[cfg(feature = "postgres")]
     postgres::INTERFACES,
+    preview1::INTERFACES,
     #[cfg(feature = "wasi-0-3")]
     process::INTERFACES,
     #[cfg(feature = "redis")]

@@ -12,7 +12,7 @@ use crate::code::cache::{CodeCache, Entry};
 use crate::code::compiler::{CompileElsewhere, Compiled};
 use crate::code::error::PrepareError;
 use crate::code::target::{Target, Tier};
-use crate::code::{PREVIEW1, START};
+use crate::code::{PREVIEW1, PREVIEW1_EXTENSION, START};
 use crate::host::engine::{Engines, Host};
 use crate::host::interfaces::is_wasi_0_3;
 use crate::host::link_with_traps;
@@ -251,16 +251,7 @@ fn link(
 ) -> Result<Component, PrepareError> {
     let code = match code {
         Artifact::Component(code) => code,
-        Artifact::Module(module) => {
-            return Ok(Component(Arc::new(Prepared {
-                digest,
-                tier,
-                imports: vec![PREVIEW1.to_owned()],
-                exports: vec![START.to_owned()],
-                missing: Vec::new(),
-                links: vec![(TriggerKind::Command, command::link_module(&module)?)],
-            })));
-        }
+        Artifact::Module(module) => return link_module(engines, digest, tier, module, reload),
     };
     let host = first_host(engines, tier)?;
     let ty = code.component_type();
@@ -311,6 +302,33 @@ fn link(
         return Err(PrepareError::NotRunnable);
     }
     Ok(Component(Arc::new(Prepared { digest, tier, imports, exports, missing, links })))
+}
+
+fn link_module(
+    engines: &Engines,
+    digest: Digest,
+    tier: Tier,
+    mut module: Module,
+    reload: impl Fn(&Host) -> wasmtime::Result<Artifact>,
+) -> Result<Component, PrepareError> {
+    let is_server = module.imports().any(|import| import.module() == PREVIEW1_EXTENSION);
+    // Goroutines use the call stack, and a request with deeply nested JSON must not exhaust it.
+    if is_server && tier == Tier::Optimised {
+        let host = engines.for_interpreters().map_err(PrepareError::Engine)?;
+        let Ok(Artifact::Module(deep)) = reload(host) else {
+            return Err(PrepareError::Engine("cannot load the module's code".to_owned()));
+        };
+        module = deep;
+    }
+    let imports = is_server.then_some(PREVIEW1_EXTENSION).into_iter().chain([PREVIEW1]);
+    Ok(Component(Arc::new(Prepared {
+        digest,
+        tier,
+        imports: imports.map(str::to_owned).collect(),
+        exports: vec![START.to_owned()],
+        missing: Vec::new(),
+        links: vec![(TriggerKind::Command, command::link_module(&module)?)],
+    })))
 }
 
 fn load_file(host: &Host, path: &Path) -> wasmtime::Result<Artifact> {

@@ -15,8 +15,10 @@ use super::Call;
 use super::directory::Cursor;
 use super::errno::{Errno, Result};
 use super::memory::Span;
+use super::network::Slot;
 use super::records::{fd_flags, file_type, record, rights};
 use crate::host::files::Fd;
+use crate::host::sockets::Socket;
 use crate::host::state::State;
 
 /// Empty for a component.
@@ -31,6 +33,8 @@ pub(super) struct Descriptor {
     pub(super) object: Object,
     /// See [`fd_flags`].
     pub(super) flags: u32,
+    /// Set if the extension has opened it.
+    pub(super) slot: Option<Slot>,
 }
 
 pub(super) enum Object {
@@ -39,6 +43,7 @@ pub(super) enum Object {
     File(File),
     Directory(Directory),
     Port(Port),
+    Socket(Box<Socket>),
 }
 
 /// A serial port, which has no position. Its streams refuse what it was not opened for.
@@ -102,7 +107,7 @@ impl Descriptors {
     /// Returns its number, which is the lowest free one.
     pub(super) fn insert(&mut self, object: Object, flags: u32) -> u32 {
         let fd = self.free.pop_first().unwrap_or(self.open.len() as u32);
-        self.open.insert(fd, Descriptor { object, flags });
+        self.open.insert(fd, Descriptor { object, flags, slot: None });
         fd
     }
 
@@ -120,7 +125,7 @@ impl Descriptors {
         match &mut self.get(fd)?.object {
             Object::File(file) => Ok(file),
             Object::Directory(_) => Err(Errno::ISDIR.into()),
-            Object::Input(_) | Object::Output(_) | Object::Port(_) => Err(Errno::SPIPE.into()),
+            _ => Err(Errno::SPIPE.into()),
         }
     }
 
@@ -128,6 +133,15 @@ impl Descriptors {
         match &mut self.get(fd)?.object {
             Object::Directory(directory) => Ok(directory),
             _ => Err(Errno::NOTDIR.into()),
+        }
+    }
+
+    pub(super) fn socket(&mut self, fd: u32) -> Result<&mut Socket> {
+        match &mut self.get(fd)?.object {
+            Object::Socket(socket) => Ok(&mut **socket),
+            // It is not open for any I/O.
+            Object::Directory(_) => Err(Errno::BADF.into()),
+            _ => Err(Errno::NOTSOCK.into()),
         }
     }
 
@@ -150,7 +164,7 @@ impl Object {
             Self::File(file) => Some(file.handle),
             Self::Directory(directory) => Some(directory.handle),
             Self::Port(port) => Some(port.handle),
-            Self::Input(_) | Self::Output(_) => None,
+            Self::Input(_) | Self::Output(_) | Self::Socket(_) => None,
         }
     }
 }
@@ -177,7 +191,7 @@ impl Call<'_> {
         if let Some(handle) = descriptor.object.handle() {
             HostDescriptor::drop(&mut self.state.files(), Resource::new_own(handle.0))?;
         }
-        Ok(())
+        descriptor.slot.map_or(Ok(()), |slot| self.free(slot))
     }
 
     pub(super) fn describe(&mut self, fd: u32, out: u32) -> Result {
@@ -193,6 +207,9 @@ impl Call<'_> {
             Object::Output(_) => (stream, rights::STREAM | rights::WRITE, 0),
             Object::Port(port) => {
                 (DescriptorType::CharacterDevice, rights::STREAM | port.rights, 0)
+            }
+            Object::Socket(_) => {
+                (DescriptorType::Socket, rights::STREAM | rights::READ | rights::WRITE, 0)
             }
             Object::File(file) => (file.kind, rights::FILE | file.rights, 0),
             Object::Directory(_) => {
@@ -234,14 +251,5 @@ impl Call<'_> {
             return Err(Errno::NAMETOOLONG.into());
         }
         self.memory.write(buffer.at, path.as_bytes())
-    }
-
-    /// Preview 1 cannot open a socket, so no descriptor is one.
-    pub(super) fn use_as_socket(&mut self, fd: u32) -> Result {
-        match self.state.descriptors.get(fd)?.object {
-            // It is not open for any I/O.
-            Object::Directory(_) => Err(Errno::BADF.into()),
-            _ => Err(Errno::NOTSOCK.into()),
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 use wasmtime::component::ResourceTableError;
 use wasmtime_wasi::p2::bindings::filesystem::types::ErrorCode;
+use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode as SocketCode;
 use wasmtime_wasi::p2::{FsError, StreamError};
 
 /// An error number, which a guest can handle.
@@ -37,6 +38,7 @@ impl Errno {
     pub(super) const ISDIR: Self = Self(31);
     pub(super) const MFILE: Self = Self(33);
     pub(super) const NAMETOOLONG: Self = Self(37);
+    pub(super) const NOENT: Self = Self(44);
     pub(super) const NOTDIR: Self = Self(54);
     pub(super) const NOTSOCK: Self = Self(57);
     pub(super) const NOTSUP: Self = Self(58);
@@ -66,7 +68,7 @@ impl Errno {
             ErrorCode::MessageSize => Self(35),
             ErrorCode::NameTooLong => Self::NAMETOOLONG,
             ErrorCode::NoDevice => Self(43),
-            ErrorCode::NoEntry => Self(44),
+            ErrorCode::NoEntry => Self::NOENT,
             ErrorCode::NoLock => Self(46),
             ErrorCode::InsufficientMemory => Self(48),
             ErrorCode::InsufficientSpace => Self(51),
@@ -100,6 +102,29 @@ impl From<wasmtime::Error> for Failure {
             Some(ResourceTableError::Full) => Errno::MFILE.into(),
             _ => Self::Trap(error),
         }
+    }
+}
+
+impl From<SocketCode> for Failure {
+    fn from(code: SocketCode) -> Self {
+        Self::Errno(match code {
+            SocketCode::AccessDenied => Errno(2),
+            SocketCode::AddressInUse => Errno(3),
+            SocketCode::AddressNotBindable => Errno(4),
+            SocketCode::WouldBlock => Errno::AGAIN,
+            SocketCode::ConnectionRefused => Errno(14),
+            SocketCode::ConnectionReset => Errno(15),
+            SocketCode::RemoteUnreachable => Errno(23),
+            SocketCode::InvalidArgument => Errno::INVAL,
+            SocketCode::NewSocketLimit => Errno::MFILE,
+            SocketCode::DatagramTooLarge => Errno(35),
+            SocketCode::NameUnresolvable => Errno::NOENT,
+            SocketCode::InvalidState => Errno(53),
+            SocketCode::NotSupported => Errno::NOTSUP,
+            SocketCode::ConnectionAborted => Errno::PIPE,
+            SocketCode::Timeout => Errno(73),
+            _ => Errno::IO,
+        })
     }
 }
 

@@ -25,9 +25,12 @@ impl Call<'_> {
         let descriptor = self.state.descriptors.get(fd)?;
         let is_blocking = descriptor.flags & fd_flags::NONBLOCK == 0;
         let len = match &mut descriptor.object {
-            Object::Input(_) | Object::Output(_) | Object::Port(_) if at.is_some() => {
+            Object::Input(_) | Object::Output(_) | Object::Port(_) | Object::Socket(_)
+                if at.is_some() =>
+            {
                 return Err(Errno::SPIPE.into());
             }
+            Object::Socket(_) => return self.read_socket(fd, buffers, out),
             Object::Input(stream) | Object::Port(Port { input: stream, .. }) => {
                 let max = buffers.remaining();
                 let bytes = match is_blocking {
@@ -75,9 +78,12 @@ impl Call<'_> {
         let descriptor = self.state.descriptors.get(fd)?;
         let flags = descriptor.flags;
         match &descriptor.object {
-            Object::Input(_) | Object::Output(_) | Object::Port(_) if at.is_some() => {
+            Object::Input(_) | Object::Output(_) | Object::Port(_) | Object::Socket(_)
+                if at.is_some() =>
+            {
                 return Err(Errno::SPIPE.into());
             }
+            Object::Socket(_) => return self.write_socket(fd, buffers, out),
             Object::Output(_) | Object::Port(_) => {}
             Object::File(file) if file.rights & rights::WRITE != 0 => {}
             _ => return Err(Errno::BADF.into()),

@@ -10,6 +10,7 @@
 //! | `io` | reads, writes and seeks |
 //! | `metadata`, `paths`, `directory` | the other calls on files and directories |
 //! | `process`, `poll` | arguments, clocks, randomness and waiting |
+//! | `network` | Skep's extension for servers: sockets, names, stops and certificates |
 
 mod descriptors;
 mod directory;
@@ -17,6 +18,7 @@ mod errno;
 mod io;
 mod memory;
 mod metadata;
+mod network;
 mod paths;
 mod poll;
 mod process;
@@ -28,8 +30,11 @@ use wasmtime_wasi::I32Exit;
 pub(crate) use self::descriptors::Descriptors;
 use self::errno::{Errno, to_guest};
 use self::memory::{GuestMemory, span};
-use crate::PREVIEW1;
+use crate::code::{PREVIEW1, PREVIEW1_EXTENSION};
 use crate::host::state::State;
+
+/// Only [`linker`] defines it, so a component cannot call it.
+pub(super) const INTERFACES: &[super::Interface] = &[(PREVIEW1_EXTENSION, |_| Ok(()))];
 
 /// The export that pointers refer to.
 const MEMORY: &str = "memory";
@@ -63,9 +68,9 @@ macro_rules! parameter {
 
 /// Defines imports that return at once. Each is a method of [`Call`].
 macro_rules! immediate {
-    ($linker:ident: $($name:ident($($arg:ident $(: $type:ty)?),*) => $method:ident $with:tt;)*) => {$(
+    ($linker:ident, $module:ident: $($name:ident($($arg:ident $(: $type:ty)?),*) => $method:ident $with:tt;)*) => {$(
         $linker.func_wrap(
-            PREVIEW1,
+            $module,
             stringify!($name),
             |mut caller: Caller<'_, State>, $($arg: parameter!($($type)?)),*| {
                 to_guest(Call::new(&mut caller)?.$method $with)
@@ -76,9 +81,9 @@ macro_rules! immediate {
 
 /// Defines imports during which the instance may be suspended.
 macro_rules! suspending {
-    ($linker:ident: $($name:ident($($arg:ident $(: $type:ty)?),*) => $method:ident $with:tt;)*) => {$(
+    ($linker:ident, $module:ident: $($name:ident($($arg:ident $(: $type:ty)?),*) => $method:ident $with:tt;)*) => {$(
         $linker.func_wrap_async(
-            PREVIEW1,
+            $module,
             stringify!($name),
             |mut caller: Caller<'_, State>, ($($arg,)*): ($(parameter!($($type)?),)*)| {
                 Box::new(async move { to_guest(Call::new(&mut caller)?.$method $with.await) })
@@ -87,17 +92,18 @@ macro_rules! suspending {
     )*};
 }
 
-/// A linker with all functions of preview 1.
+/// A linker with all functions of preview 1 and its extension.
 pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     let mut linker = Linker::new(engine);
     define_process(&mut linker)?;
     define_descriptors(&mut linker)?;
     define_paths(&mut linker)?;
+    define_extension(&mut linker)?;
     Ok(linker)
 }
 
 fn define_process(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    immediate! { linker:
+    immediate! { linker, PREVIEW1:
         args_get(pointers, buffer) => arguments(pointers, buffer);
         args_sizes_get(count, size) => argument_sizes(count, size);
         environ_get(pointers, buffer) => environment(pointers, buffer);
@@ -105,7 +111,7 @@ fn define_process(linker: &mut Linker<State>) -> wasmtime::Result<()> {
         clock_res_get(clock, out) => clock_resolution(clock, out);
         clock_time_get(clock, _precision: u64, out) => clock_time(clock, out);
     }
-    suspending! { linker:
+    suspending! { linker, PREVIEW1:
         poll_oneoff(list, events, count, out) => poll(list, events, count, out);
         random_get(at, len) => random(span(at, len));
     }
@@ -124,7 +130,7 @@ fn define_process(linker: &mut Linker<State>) -> wasmtime::Result<()> {
 }
 
 fn define_descriptors(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    immediate! { linker:
+    immediate! { linker, PREVIEW1:
         fd_allocate(fd, _offset: u64, _len: u64) => allocate(fd);
         fd_close(fd) => close(fd);
         fd_fdstat_get(fd, out) => describe(fd, out);
@@ -134,12 +140,12 @@ fn define_descriptors(linker: &mut Linker<State>) -> wasmtime::Result<()> {
         fd_prestat_dir_name(fd, at, len) => preopen_name(fd, span(at, len));
         fd_renumber(fd, to) => renumber(fd, to);
         fd_tell(fd, out) => tell(fd, out);
-        sock_accept(fd, _flags, _out) => use_as_socket(fd);
-        sock_recv(fd, _list, _count, _flags, _out, _out_flags) => use_as_socket(fd);
-        sock_send(fd, _list, _count, _flags, _out) => use_as_socket(fd);
-        sock_shutdown(fd, _how) => use_as_socket(fd);
+        sock_accept(fd, _flags, out) => accept(fd, out);
+        sock_recv(fd, _list, _count, _flags, _out, _out_flags) => unsupported_transfer(fd);
+        sock_send(fd, _list, _count, _flags, _out) => unsupported_transfer(fd);
+        sock_shutdown(fd, how) => shutdown(fd, how);
     }
-    suspending! { linker:
+    suspending! { linker, PREVIEW1:
         fd_advise(fd, offset: u64, len: u64, advice) => advise(fd, offset, len, advice);
         fd_datasync(fd) => sync_data(fd);
         fd_sync(fd) => sync(fd);
@@ -158,7 +164,7 @@ fn define_descriptors(linker: &mut Linker<State>) -> wasmtime::Result<()> {
 }
 
 fn define_paths(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    suspending! { linker:
+    suspending! { linker, PREVIEW1:
         path_create_directory(fd, at, len) => create_directory((fd, span(at, len)));
         path_remove_directory(fd, at, len) => remove_directory((fd, span(at, len)));
         path_unlink_file(fd, at, len) => unlink((fd, span(at, len)));
@@ -175,6 +181,24 @@ fn define_paths(linker: &mut Linker<State>) -> wasmtime::Result<()> {
             => read_link((fd, span(at, len)), span(buffer, room), out);
         path_open(fd, links, at, len, open, rights: u64, _inheriting: u64, flags, out)
             => open((fd, span(at, len)), links, open, rights, flags, out);
+    }
+    Ok(())
+}
+
+fn define_extension(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    immediate! { linker, PREVIEW1_EXTENSION:
+        tcp_listen(at, out) => listen(at, out);
+        tcp_connect(to, out) => connect(to, out);
+        udp_open(at, peer, out) => open_udp(at, peer, out);
+        udp_receive(fd, at, len, from, out) => receive(fd, span(at, len), from, out);
+        udp_send(fd, at, len, to) => send(fd, span(at, len), to);
+        addresses(fd, out) => addresses(fd, out);
+        lookup_start(at, len, out) => start_lookup(span(at, len), out);
+        lookup_next(fd, out) => next_address(fd, out);
+        stop_notice(out) => stop_notice(out);
+    }
+    suspending! { linker, PREVIEW1_EXTENSION:
+        authorities(host, len, at, room, out) => authorities(span(host, len), span(at, room), out);
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `poll_oneoff`: waits for clocks and descriptors. Only the standard streams and serial ports can be unready.
+//! `poll_oneoff`: waits for clocks and descriptors. Only streams, serial ports and sockets can be unready.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -14,8 +14,8 @@ use super::errno::{Errno, Failure, Result};
 use super::memory::span;
 use super::records::{field, record};
 
-/// How many subscriptions one call has: two for each open file. The host holds them while the
-/// call waits, within what an instance is charged anyway.
+/// How many subscriptions one call has, besides two for each open descriptor. The host holds them
+/// while the call waits, within what an instance is charged anyway.
 const SUBSCRIPTIONS_MAX: u32 = 2 * crate::OPEN_FILES_MAX;
 const SUBSCRIPTION_SIZE: u32 = 48;
 const EVENT_SIZE: usize = 32;
@@ -44,7 +44,8 @@ enum Condition {
 
 impl Call<'_> {
     pub(super) async fn poll(&mut self, list: u32, events: u32, count: u32, out: u32) -> Result {
-        if !(1..=SUBSCRIPTIONS_MAX).contains(&count) {
+        let open = self.state.descriptors.open.len() as u32;
+        if !(1..=SUBSCRIPTIONS_MAX + 2 * open).contains(&count) {
             return Err(Errno::INVAL.into());
         }
         let records = self.memory.get(span(list, count * SUBSCRIPTION_SIZE))?.to_vec();
@@ -83,7 +84,7 @@ impl Call<'_> {
         match (record[8], &mut self.state.descriptors.get(subject)?.object) {
             (READ, Object::Input(_))
             | (WRITE, Object::Output(_))
-            | (READ | WRITE, Object::Port(_)) => Ok(Condition::Stream(subject)),
+            | (READ | WRITE, Object::Port(_) | Object::Socket(_)) => Ok(Condition::Stream(subject)),
             (READ, Object::File(file)) => {
                 let file = *file;
                 let size = self.state.files().stat(file.handle.fd()).await?.size;
@@ -111,13 +112,18 @@ impl Call<'_> {
             };
             earliest = earliest.into_iter().chain(deadline).min();
         }
-        let mut waits = Vec::new();
+        let (mut waits, mut sockets) = (Vec::new(), Vec::new());
         let (last, _) = streams.last().copied().unwrap_or_default();
         for (fd, descriptor) in self.state.descriptors.open.range_mut(..=last) {
             let (input, output) = match &mut descriptor.object {
                 Object::Input(stream) => (Some(stream), None),
                 Object::Output(stream) => (None, Some(stream)),
                 Object::Port(port) => (Some(&mut port.input), Some(&mut port.output)),
+                Object::Socket(socket) => {
+                    let wanted = [READ, WRITE].map(|kind| streams.contains(&(*fd, kind)));
+                    sockets.push((*fd, socket, wanted));
+                    continue;
+                }
                 Object::File(_) | Object::Directory(_) => continue,
             };
             if let Some(stream) = input.filter(|_| streams.contains(&(*fd, READ))) {
@@ -132,6 +138,14 @@ impl Call<'_> {
             for (stream, wait) in &mut waits {
                 if wait.as_mut().poll(cx).is_ready() {
                     ready.insert(*stream);
+                }
+            }
+            for (fd, socket, [reads, writes]) in &mut sockets {
+                if *reads && socket.poll_read(cx).is_ready() {
+                    ready.insert((*fd, READ));
+                }
+                if *writes && socket.poll_write(cx).is_ready() {
+                    ready.insert((*fd, WRITE));
                 }
             }
             if ready.is_empty() { Poll::Pending } else { Poll::Ready(ready) }

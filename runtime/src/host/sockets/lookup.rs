@@ -14,6 +14,7 @@ use wasmtime_wasi::p2::{DynPollable, Pollable, SocketResult, subscribe};
 
 use super::{SocketsView, error_code};
 use crate::NetworkError;
+use crate::host::task::Task;
 
 /// The longest DNS name.
 const NAME_MAX: usize = 253;
@@ -56,13 +57,31 @@ impl Query {
 type LookupResult = Result<std::vec::IntoIter<IpAddr>, NetworkError>;
 
 /// The result of one query.
-enum Lookup {
+pub(super) enum Lookup {
     Waiting(Pin<Box<dyn Future<Output = Result<Vec<IpAddr>, NetworkError>> + Send>>),
     Done(LookupResult),
 }
 
 impl Lookup {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<&mut LookupResult> {
+    pub(super) fn start(task: &Task, name: String) -> Result<Self, ErrorCode> {
+        Ok(match Query::new(name).ok_or(ErrorCode::InvalidArgument)? {
+            Query::Address(ip) => Self::Done(Ok(vec![ip].into_iter())),
+            Query::Name(name) => {
+                let network = task.network.clone();
+                Self::Waiting(Box::pin(async move { network.resolve(&name).await }))
+            }
+        })
+    }
+
+    pub(super) fn next_address(&mut self) -> Result<Option<IpAddr>, ErrorCode> {
+        match self.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Pending => Err(ErrorCode::WouldBlock),
+            Poll::Ready(Ok(addresses)) => Ok(addresses.next()),
+            Poll::Ready(Err(error)) => Err(error_code(*error)),
+        }
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<&mut LookupResult> {
         if let Self::Waiting(waiting) = self {
             let Poll::Ready(answer) = waiting.as_mut().poll(cx) else { return Poll::Pending };
             *self = Self::Done(answer.map(Vec::into_iter));
@@ -87,14 +106,7 @@ impl Host for SocketsView<'_> {
         _network: Resource<Network>,
         name: String,
     ) -> SocketResult<Resource<ResolveAddressStream>> {
-        let lookup = match Query::new(name).ok_or(ErrorCode::InvalidArgument)? {
-            Query::Address(ip) => Lookup::Done(Ok(vec![ip].into_iter())),
-            Query::Name(name) => {
-                let network = self.task.network.clone();
-                Lookup::Waiting(Box::pin(async move { network.resolve(&name).await }))
-            }
-        };
-        let lookup = self.table.push(lookup)?;
+        let lookup = self.table.push(Lookup::start(self.task, name)?)?;
         Ok(Resource::new_own(lookup.rep()))
     }
 }
@@ -104,12 +116,7 @@ impl HostResolveAddressStream for SocketsView<'_> {
         &mut self,
         stream: Resource<ResolveAddressStream>,
     ) -> SocketResult<Option<IpAddress>> {
-        let lookup = self.table.get_mut(&ours(&stream))?;
-        match lookup.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Pending => Err(ErrorCode::WouldBlock.into()),
-            Poll::Ready(Ok(addresses)) => Ok(addresses.next().map(IpAddress::from)),
-            Poll::Ready(Err(error)) => Err(error_code(*error).into()),
-        }
+        Ok(self.table.get_mut(&ours(&stream))?.next_address()?.map(IpAddress::from))
     }
 
     fn subscribe(

@@ -10,6 +10,7 @@
 
 mod host;
 mod lookup;
+mod module;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime::component::{HasData, ResourceTable};
 use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 
+pub(crate) use self::module::Socket;
 use crate::host::task::Task;
 use crate::limits::memory::{Charge, MemoryBudget};
 use crate::{NetworkError, PIPE_BUFFER_MAX};

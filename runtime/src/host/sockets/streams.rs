@@ -58,6 +58,10 @@ impl Receiver {
         self.lock().close();
     }
 
+    pub(super) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.lock().poll_readable(cx)
+    }
+
     fn lock(&self) -> MutexGuard<'_, PipeReader> {
         self.0.lock()
     }
@@ -66,7 +70,7 @@ impl Receiver {
 #[async_trait::async_trait]
 impl Pollable for Receiver {
     async fn ready(&mut self) {
-        poll_fn(|cx| self.lock().poll_readable(cx)).await;
+        poll_fn(|cx| self.poll_ready(cx)).await;
     }
 }
 
@@ -104,7 +108,7 @@ impl Sender {
         self.0.lock()
     }
 
-    fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut sending = self.lock();
         if sending.state != State::Open {
             return Poll::Ready(());

@@ -180,7 +180,7 @@ impl Incoming {
     }
 
     /// Waits for a datagram for this stream (`true`), or until the inbox is closed.
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut inbox = self.shared.inbox.lock();
         while self.next.is_none() {
             match inbox.poll_receive(cx) {

@@ -47,6 +47,10 @@ impl CertificateSet {
         self.0.is_empty()
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.0.values().flatten()
+    }
+
     fn named(&self, subject: &X509Name<'_>) -> &[CertificateDer<'static>] {
         self.0.get(subject.as_raw()).map_or(&[], Vec::as_slice)
     }
