@@ -144,10 +144,15 @@ impl Volume {
     pub(crate) fn absorb(&mut self, other: Self, cause: CopyCause, since_ns: u64) {
         self.slots.extend(other.slots.into_keys().map(|slot| (slot, since_ns)));
         self.note(other.node, cause).is_removed = other.is_removed;
-        for copy in other.earlier {
-            if self.copy_on(copy.node).is_none() {
-                self.earlier.push(copy);
-            }
+        other.earlier.into_iter().for_each(|copy| self.inherit(copy));
+    }
+
+    /// Adds an earlier copy from the history of another volume, as the oldest.
+    pub(crate) fn inherit(&mut self, copy: EarlierCopy) {
+        match self.earlier.iter_mut().find(|it| it.node == copy.node) {
+            None => self.earlier.push(copy),
+            Some(known) if known.is_missed() && copy.is_missed() => known.slots.extend(copy.slots),
+            Some(_) => {}
         }
     }
 }

@@ -219,7 +219,10 @@ fn is_drained(view: &View, node: Id<Node>) -> bool {
 /// Whether a wanted task of the slot replaces a lost one: it is as new, or older but up to date, as
 /// after a rollback during a start-first update.
 fn has_successor(view: &View, service: &Service, lost: &Task, live: &[&Task]) -> bool {
-    let stays = |task: &&&Task| !task.node.is_some_and(|node| is_drained(view, node));
+    let stays = |task: &&&Task| {
+        !task.node.is_some_and(|node| is_drained(view, node))
+            || crate::query::moves::keeps(view, task)
+    };
     live.iter().filter(stays).any(|other| {
         other.spec_version >= lost.spec_version
             || !Outdated::new(view, service).is_outdated(other)

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{Id, Node, Slot};
 
 use crate::query::mounts::{Mounts, has_volumes, split_key};
+use crate::query::stop::may_write;
 use crate::state::{HeldVolume, NodeVolumes, View};
 
 /// The copies of all volumes during one pass of the scheduler. The index is built on first use,
@@ -28,7 +29,11 @@ pub(crate) struct Holder<'a> {
 }
 
 #[derive(Default)]
-struct Index(BTreeMap<String, BTreeMap<Id<Node>, VolumeCopy>>);
+struct Index {
+    copies: BTreeMap<String, BTreeMap<Id<Node>, VolumeCopy>>,
+    /// The nodes of removed services' tasks that may still write, by slot and volume.
+    stopping: BTreeMap<(String, String), Vec<Id<Node>>>,
+}
 
 struct VolumeCopy {
     volume: HeldVolume,
@@ -50,7 +55,7 @@ impl<'a> Copies<'a> {
         let has_home = mounts.home().is_some();
         let mut found = BTreeMap::<Id<Node>, Vec<(String, &VolumeCopy)>>::new();
         for name in mounts.portable_names() {
-            for (node, copy) in index.0.get(&name).into_iter().flatten() {
+            for (node, copy) in index.copies.get(&name).into_iter().flatten() {
                 if copy.users.get(&service).is_none_or(|slots| slots.contains(&mounts.slot))
                     && (has_home || view.earlier_copy(&name, *node).is_none())
                     && mounts.may_open(copy.volume.stack.as_deref(), copy.volume.tenant.as_deref())
@@ -75,12 +80,12 @@ impl<'a> Copies<'a> {
 
     /// Whether `node` has a volume of this name.
     pub(crate) fn exists(&mut self, name: &str, node: Id<Node>) -> bool {
-        self.index().0.get(name).is_some_and(|copies| copies.contains_key(&node))
+        self.index().copies.get(name).is_some_and(|copies| copies.contains_key(&node))
     }
 
     /// Whether no slot has its data in a volume of this name on `node`.
     pub(super) fn is_unused(&mut self, name: &str, node: Id<Node>) -> bool {
-        let copy = self.index().0.get(name).and_then(|copies| copies.get(&node));
+        let copy = self.index().copies.get(name).and_then(|copies| copies.get(&node));
         copy.is_none_or(|copy| copy.users.is_empty())
     }
 
@@ -88,10 +93,25 @@ impl<'a> Copies<'a> {
     pub(super) fn unused(&mut self, mounts: &Mounts<'_>, name: &str) -> Vec<Id<Node>> {
         let (view, holders, index) = (self.view, self.holders(mounts), self.index());
         let unused = holders.into_iter().filter(|it| it.volumes.contains(name)).filter(|holder| {
-            let mut users = index.0[name][&holder.node.id].users.keys();
+            let mut users = index.copies[name][&holder.node.id].users.keys();
             users.all(|service| view.service_named(service).is_none())
         });
         unused.map(|holder| holder.node.id).collect()
+    }
+
+    /// The nodes on which the same slot of a removed service may have written to an unrecorded
+    /// volume `name`: its task has not ended, or has left a volume of the slot's stack.
+    pub(super) fn abandoned(&mut self, mounts: &Mounts<'_>, name: &str) -> Vec<Id<Node>> {
+        let view = self.view;
+        let is_own = |node: &Id<Node>| {
+            let held = view.get_by_id::<NodeVolumes>(*node).and_then(|it| it.volumes.get(name));
+            held.is_some_and(|it| it.stack.is_some() && it.stack == mounts.owner().0)
+        };
+        let mut nodes = Vec::from_iter(self.unused(mounts, name).into_iter().filter(is_own));
+        let stopping = self.index().stopping.get(&(mounts.key(), name.to_owned()));
+        nodes.extend(stopping.into_iter().flatten());
+        nodes.retain(|node| view.volume(name, *node).is_none());
+        nodes
     }
 
     /// Notes that a task with these volumes was placed on `node`.
@@ -133,6 +153,13 @@ impl Index {
                 }
             }
         }
+        for task in view.tasks().filter(|it| may_write(it) && view.service(it.service).is_none()) {
+            let Some(spec) = view.spec_of(task) else { continue };
+            let mounts = Mounts::new(view, (task.service, task.slot), spec, "");
+            for name in mounts.portable_names() {
+                index.stopping.entry((mounts.key(), name)).or_default().extend(task.node);
+            }
+        }
         index
     }
 
@@ -145,7 +172,7 @@ impl Index {
 
     /// The copy on `node`, which is added as `volume` unless it is known.
     fn copy(&mut self, name: &str, node: Id<Node>, volume: &HeldVolume) -> &mut VolumeCopy {
-        let copies = self.0.entry(name.to_owned()).or_default();
+        let copies = self.copies.entry(name.to_owned()).or_default();
         let new = || VolumeCopy { volume: volume.clone(), users: BTreeMap::new() };
         copies.entry(node).or_insert_with(new)
     }

@@ -3,9 +3,9 @@
 //! | situation | change |
 //! |---|---|
 //! | a slot has run on a node | it uses that node's copy of each of its volumes |
-//! | ... and had used another copy | that one is `Left`. Its idle slots follow, unless a busy slot or a replica keeps it a volume of its own. |
+//! | ... and had used another copy | that one is `Left`. Its idle slots follow, unless a busy slot or a replica keeps it a volume of its own. The slot still misses the copies that it had left before. |
 //! | ... for the first time, although an unused copy is elsewhere | that one is `Unknown` |
-//! | ... or although an earlier task may have run unseen on another node | that node's copy is `Unknown` |
+//! | ... or although an earlier task, also of a removed service, may have run unseen on another node | that node's copy is `Unknown` |
 //! | a task was sent away from its data, and has not been seen running | its copy is `Unknown` |
 //! | a slot without a home mounts a restored volume | it uses that |
 //! | a node has joined again under a new ID | its copies keep their roles |
@@ -20,7 +20,7 @@ use super::edit::{Edit, is_void};
 use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::stop::may_write;
 use crate::query::volumes::{SlotState, has_sibling, is_running, last_run, ran_at, slot_state};
-use crate::state::{Change, CopyCause, NodeVolumes, StoreSurvey, View, Volume};
+use crate::state::{Change, CopyCause, EarlierCopy, NodeVolumes, StoreSurvey, View, Volume};
 
 /// The slots of removed services that a record keeps. Each `skep run` with a volume leaves one.
 /// Without its entry, a slot still finds the volume by name.
@@ -77,7 +77,8 @@ fn record_run(edit: &mut Edit<'_>, copies: &mut Copies<'_>, task: &Task) -> Opti
             follow(edit, &mounts, (&name, node), at.max(known_ns + 1));
         }
         if is_due && used.is_empty() {
-            for other in unseen_runs(view, task, &name) {
+            for other in [unseen_runs(view, task, &name), copies.abandoned(&mounts, &name)].concat()
+            {
                 suspect(edit, (&name, &key), other);
             }
         }
@@ -127,6 +128,16 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
             volume.absorb(left, cause, view.time().as_nanos());
         } else {
             left.earlier.retain(|it| it.node != node || !it.slots.is_empty());
+            let is_missed = |it: &&EarlierCopy| {
+                it.is_missed() && (it.slots.contains(&key) || view.volume(name, it.node).is_none())
+            };
+            for copy in left.earlier.iter().filter(is_missed) {
+                volume.inherit(EarlierCopy { slots: [key.clone()].into(), ..copy.clone() });
+            }
+            left.earlier.retain_mut(|it| {
+                !(it.slots.remove(&key) && it.slots.is_empty())
+                    || view.volume(name, it.node).is_none()
+            });
             edit.put(left);
         }
         if !(is_removed || (is_back && is_shared)) {
