@@ -6,6 +6,7 @@
 //! situation | outcome
 //! --- | ---
 //! all tasks run, or ran once and exited with 0, and stayed so for the monitor period | `verify: Service web converged`, success
+//! a migration still runs | the wait continues
 //! a job's tasks are complete | `job complete`, success
 //! the update is paused | `service update paused: ...`, failure
 //! the rollback is paused | `service rollback paused: ...`, failure
@@ -34,7 +35,7 @@ mod tests;
 
 use std::time::Instant;
 
-use skep_api::{Mode, Service, Task, UpdateConfig, UpdateState};
+use skep_api::{Mode, RestartCondition, Service, Task, TaskState, UpdateConfig, UpdateState};
 
 use crate::args::Waiting;
 #[cfg(feature = "node")]
@@ -115,11 +116,13 @@ struct Waiter<'a> {
     stable_since: Option<Instant>,
     /// The status message of the service's rollback, if any.
     rolled_back: Option<String>,
+    /// Whether another service waits for this one to complete.
+    is_awaited: bool,
 }
 
 impl<'a> Waiter<'a> {
     const fn new(called: &'a str, after: After) -> Self {
-        Self { called, after, counter: None, stable_since: None, rolled_back: None }
+        Self { called, after, counter: None, stable_since: None, rolled_back: None, is_awaited: false }
     }
 
     /// Evaluates the service and its up-to-date tasks. Returns the output and any outcome.
@@ -165,7 +168,7 @@ impl<'a> Waiter<'a> {
         };
         lines.extend(step.lines);
         let end = if step.converged {
-            self.stable(service, direction, now, &mut lines)
+            self.stable(service, tasks, direction, now, &mut lines)
         } else {
             if self.stable_since.take().is_some() {
                 lines.push(Line::notice("verify", "Detected task failure"));
@@ -179,6 +182,7 @@ impl<'a> Waiter<'a> {
     fn stable(
         &mut self,
         service: &Service,
+        tasks: &[Task],
         direction: Direction,
         now: Instant,
         lines: &mut Vec<Line>,
@@ -193,6 +197,13 @@ impl<'a> Waiter<'a> {
             let seconds = left.as_secs_f64().ceil() as u64;
             let text = format!("Waiting {seconds} seconds to verify that tasks are stable...");
             lines.push(Line::notice("verify", text));
+            return None;
+        }
+        let is_migration = (self.is_awaited || service.spec.runs_before_update())
+            && service.spec.task.restart.condition != RestartCondition::Any;
+        let slots = current::by_slot(service, tasks);
+        if is_migration && slots.values().any(|task| task.status.state == TaskState::Running) {
+            lines.push(Line::notice("verify", "Waiting for the migration to complete..."));
             return None;
         }
         // Managers know which slots are left, and whether the tasks' nodes were online to report.

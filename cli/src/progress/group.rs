@@ -101,7 +101,13 @@ impl Group<'_> {
         loop {
             let mut at = 0;
             while at < self.members.len() {
-                if !self.look(at, &mut screen).await? {
+                let is_done = self.look(at, &mut screen).await?;
+                // The migrations outlast a member that has nothing to update.
+                let migrations = self.members[at].migrations.clone();
+                for other in &mut self.members {
+                    other.waiter.is_awaited |= migrations.iter().any(|it| it == other.name);
+                }
+                if !is_done {
                     at += 1;
                     continue;
                 }

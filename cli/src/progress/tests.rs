@@ -92,6 +92,23 @@ fn behaviour_190_a_replicated_service_converges_when_all_ran_for_the_monitors_ti
 }
 
 #[test]
+fn a_migration_converges_only_when_it_has_completed() {
+    for is_awaited in [true, false] {
+        let mut service = with_monitor(service(Mode::Replicated { replicas: 1 }), Duration::ZERO);
+        let spec = Arc::make_mut(&mut service.spec);
+        spec.task.restart.condition = RestartCondition::None;
+        spec.labels.insert("skep.before_update".to_owned(), (!is_awaited).to_string());
+        let mut waiter = Waiter { is_awaited, ..Waiter::new("migrate", After::Change) };
+        let (lines, end) = look(&mut waiter, &service, &tasks(&service, &[TaskState::Running]));
+        assert_eq!(lines.last().unwrap(), "verify: Waiting for the migration to complete...");
+        assert_eq!(end, None);
+        let (lines, end) = look(&mut waiter, &service, &tasks(&service, &[TaskState::Complete]));
+        assert_eq!(lines, ["verify: Service migrate converged"]);
+        assert_eq!(end, Some(End::Silent));
+    }
+}
+
+#[test]
 fn a_task_that_fails_restarts_the_wait() {
     let service = service(Mode::Replicated { replicas: 1 });
     let mut waiter = Waiter::new("web", After::Change);
