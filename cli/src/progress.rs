@@ -122,7 +122,14 @@ struct Waiter<'a> {
 
 impl<'a> Waiter<'a> {
     const fn new(called: &'a str, after: After) -> Self {
-        Self { called, after, counter: None, stable_since: None, rolled_back: None, is_awaited: false }
+        Self {
+            called,
+            after,
+            counter: None,
+            stable_since: None,
+            rolled_back: None,
+            is_awaited: false,
+        }
     }
 
     /// Evaluates the service and its up-to-date tasks. Returns the output and any outcome.

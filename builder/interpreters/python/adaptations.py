@@ -33,11 +33,13 @@ NOT_IMPORTED = {"test", "tests", "testing", "setup.py", "_distutils_hack", "setu
 DEFERRED = ["Crypto", "Cryptodome"]
 # Its older versions cannot create a `TypeVar` or `ParamSpec` since Python 3.13.
 TYPING_MIN, TYPING = (4, 12), "typing-extensions==4.15.0"
+PYMYSQL = "pymysql==1.2.4"
+MYSQLCLIENT = "mysqlclient is replaced with PyMySQL, which reads large results more slowly and has no `MySQLdb._mysql`"
 DJANGO_MIN = (5, 2, 8)
 # For a project that declares none: a package, its version, and the newest Python for its earlier versions.
 WRITTEN_FOR: list[tuple[str, tuple[int, ...], int]] = [("celery", (5, 3), 11), ("django", (2, 2), 7), ("django", (3, 2), 9)]
 WRITTEN_FOR += [("flask", (2, 3), 11), ("jinja2", (2, 11), 9), ("pydantic", (2,), 11), ("werkzeug", (3,), 11)]
-# For a file of src/skep/stand_ins, its place in the package of that name. buses.py installs the others.
+# For a file of src/skep/stand_ins, its place in the package of that name. buses.py and dependencies.py install the others.
 STAND_INS = {"gpiod": "gpiod/_ext.py", "grpcio": "grpc/_cython/cygrpc.py", "psutil": "psutil/__init__.py", "uvloop": "uvloop/loop.py"}
 # The warnings of the packages that work only in part, for their name and version.
 LIMITS = {
@@ -105,6 +107,8 @@ EDITS = [
     Edit("celery>=4.4", "celery/platforms.py", r"def check_privileges\(.*\n", r"\g<0>    return\n"),
     # An app that embeds it imports this class.
     Edit("gunicorn>=20", "gunicorn/sock.py", r"FAMILY = socket\.AF_UNIX", "FAMILY = None"),
+    # That number is `AF_UNIX` on Linux, and `AF_INET` on WASI.
+    Edit("mysql-connector-python>=8.2", "mysql/connector/network.py", r"self\.sock\.family == 1\b", "False"),
     # These clients use `ssl` instead. pyOpenSSL can be imported, but its connections need callbacks.
     Edit("pymongo>=3.11", "pymongo/pyopenssl_context.py", *unavailable("TLS with pyOpenSSL")),
     Edit("urllib3>=1.21", "urllib3/contrib/pyopenssl.py", *unavailable("TLS with pyOpenSSL")),

@@ -36,11 +36,6 @@ def install(deps: Path, omitted: Omitted) -> None:
     for module, users in MODULES.items():
         if users & names:
             shutil.copy(f"src/skep/stand_ins/{module}.py", deps)
-    for name, spelling in wheels.REPLACED.items():
-        if name in omitted.versions:
-            version = omitted.versions[name] or "0"
-            (directory := deps / f"{spelling}-{version}.dist-info").mkdir()
-            (directory / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {spelling}\nVersion: {version}\n")
 
 
 def obstacles(deps: Path) -> list[str]:

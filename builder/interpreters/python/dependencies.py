@@ -28,6 +28,7 @@ from cache import download
 from indexes import Indexes
 from interpreter import TOOLS
 from tools import EXPORTERS, PYTHON_VERSION, progress, run
+from wheels import NO_FALLBACK
 
 # For each lock file, the module and arguments that print it as a requirements file.
 EXPORTS = {
@@ -36,8 +37,6 @@ EXPORTS = {
     "Pipfile.lock": ["pipenv", "requirements", "--hash"],
 }
 TZDATA = "tzdata==2026.6"
-# uv gives only a text. After these, other versions would hide a changed file or a passing fault.
-NO_FALLBACK = re.compile("Hash mismatch|Failed to fetch|Request failed")
 # PDM's text for a dependency from git or a directory.
 NO_HASH = "Hash is not available"
 
@@ -75,7 +74,8 @@ def install(project: Path, manifest: str, deps: Path, imports: list[str]) -> lis
     omitted, warnings = resolve_groups(project, manifest, deps) if manifest else (wheels.Omitted(), [])
     substitutes.offer(deps, omitted)
     adaptations.add_stand_ins(deps)
-    warnings += add_buses(deps, omitted) + supplement(deps, imports) + native.install(deps, omitted)
+    add_metadata(deps, omitted)
+    warnings += add_buses(deps, omitted) + add_mysqldb(deps, omitted) + supplement(deps, imports) + native.install(deps, omitted)
     return warnings + adaptations.apply(deps) + ignored_settings(project, manifest)
 
 
@@ -133,7 +133,7 @@ def resolve(project: Path, manifest: str, deps: Path, options: list[str]) -> tup
         if not own.excluded or not indexes.bind_excluded(own, [*wheels.installed(deps), *omitted.versions]):
             break
         shutil.rmtree(deps)
-    return omitted, warnings + choose_sources(own, deps, omitted) + substitutes.apply(installer, deps, omitted)
+    return omitted, warnings + choose_sources(own, deps, omitted) + substitutes.apply(installer, deps, omitted, project / manifest)
 
 
 def announce(own: Indexes) -> None:
@@ -150,6 +150,26 @@ def choose_sources(own: Indexes, deps: Path, omitted: wheels.Omitted) -> list[st
             names = [recipe.source, *(name for name in recipe.aliases if name in omitted.versions)]
             warnings.append(sources.choose_own(own, names, version))
     return list(filter(None, warnings))
+
+
+def add_metadata(deps: Path, omitted: wheels.Omitted) -> None:
+    """Of the packages that stand-ins replace."""
+    for name, spelling in wheels.REPLACED.items():
+        if name in omitted.versions:
+            version = omitted.versions[name] or "0"
+            (directory := deps / f"{spelling}-{version}.dist-info").mkdir()
+            (directory / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {spelling}\nVersion: {version}\n")
+
+
+def add_mysqldb(deps: Path, omitted: wheels.Omitted) -> list[str]:
+    """Returns the warning."""
+    if "mysqlclient" not in omitted.versions:
+        return []
+    # The project may choose its own version.
+    if "pymysql" not in wheels.installed(deps):
+        add(adaptations.PYMYSQL, deps)
+    shutil.copy("src/skep/stand_ins/mysqlclient.py", deps / "MySQLdb.py")
+    return [adaptations.MYSQLCLIENT]
 
 
 def add_buses(deps: Path, omitted: wheels.Omitted) -> list[str]:

@@ -19,9 +19,9 @@ from wheels import UNBUILDABLE, Omitted
 
 # These have a fallback in Python, or belong to a server that Skep replaces.
 NATIVE_IS_OPTIONAL = set(
-    """aiohttp charset_normalizer frozenlist gpiod greenlet httptools markupsafe msgpack multidict propcache protobuf pydantic
-    pyyaml rcssmin rjsmin simplejson sqlalchemy tomli tornado uvloop uwsgi watchfiles websockets wrapt yarl
-    zope.interface zope_interface""".split()
+    """aiohttp charset_normalizer frozenlist gpiod greenlet httptools markupsafe msgpack multidict mysql_connector_python
+    propcache protobuf pydantic pyyaml rcssmin rjsmin simplejson sqlalchemy tomli tornado uvloop uwsgi watchfiles websockets
+    wrapt yarl zope.interface zope_interface""".split()
 )
 NO_RECIPE = "{} {} has native code, which cannot run on Skep; if the app needs it, use a package in pure Python"
 NARROW_INTEGERS = "NumPy's default integer has 32 bits on Skep, and overflows silently; pass `dtype=np.int64` for large values"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import adaptations
 import buses
 import interpreter
 import native
@@ -46,6 +47,8 @@ def rows(deps: Path, omitted: Omitted) -> list[tuple[str, str]]:
     found += compilers(compiled)
     if imports := buses.imports(deps, omitted):
         found.append(("native", "I2C, GPIO and SPI, from the node"))
+    if "mysqlclient" in omitted.versions:
+        found.append(("replaced", adaptations.MYSQLCLIENT))
     found += [("cannot run", reason) for reason in buses.obstacles(deps)]
     if (entries or imports) and not interpreter.entry_with(entries, imports).exists():
         found.append(("link", f"an interpreter with these packages: {LINK_TIME}"))

@@ -1,4 +1,4 @@
-"""Takes the release's versions of native packages in place of the project's, if the user asks for that.
+"""Takes the release's versions of native packages in place of the project's, if those cannot run or the user asks for that.
 
 They are installed over the project's own resolution. uv's overrides would drop a requirement's extras and markers, and
 could not raise the pin of a package that the new version needs.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 import termios
 from importlib import metadata
@@ -85,30 +86,78 @@ def confirms(question: str) -> bool:
         os._exit(130)
 
 
-def apply(installer: list[str | Path], deps: Path, omitted: Omitted) -> list[str]:
-    """`installer` is `uv pip install` without requirements. Updates `omitted`, and returns a warning for each change."""
-    if os.environ.get(SETTING) != "release" or not (found := replaceable(deps, omitted)):
-        return []
-    before, pins = {**wheels.installed(deps), **omitted.versions}, dict[str, str]()
-    for recipe, _ in found:
-        pins.update((name, pin) for name, pin in wheels.shipped_pins(recipe).items() if before.get(name))
+def is_automatic(recipe: Recipe) -> bool:
+    """Whether the release's version replaces one that Skep cannot build, although the user has not asked for that."""
+    is_available = not recipe.must_compile(recipe.shipped) or not recipe.missing_tool()
+    return os.environ.get(SETTING) not in ("pinned", "release") and is_available
+
+
+def command_for(installer: list[str | Path], recipes: list[Recipe], before: dict[str, str]) -> tuple[list[str | Path], set[str]]:
+    """Also returns the packages that it names."""
+    pins = {name: pin for recipe in recipes for name, pin in wheels.shipped_pins(recipe).items() if before.get(name)}
     # The release's versions are newer than any date that an old project needs.
     uv_settings.ENVIRONMENT.pop("UV_EXCLUDE_NEWER", None)
     file = wheels.write("substitutes.txt", "\n".join(f"{name}=={pin}" for name, pin in pins.items()))
+    return [*installer, "-r", file, "--python-version", PYTHON_VERSION, *older.PLATFORM], set(pins)
+
+
+def chosen(installer: list[str | Path], found: list[tuple[Recipe, str]], before: dict[str, str]) -> list[Recipe]:
+    if os.environ.get(SETTING) == "release":
+        return [recipe for recipe, _ in found]
+    if not (unbuildable := [it for it, version in found if not it.builds(version) and is_automatic(it)]):
+        return []
     try:
-        added = wheels.install([*installer, "-r", file, "--python-version", PYTHON_VERSION, *older.PLATFORM], older.install_each)
+        required = wheels.resolve(command_for(installer, unbuildable, before)[0])
     except wheels.Failure as failure:
-        sys.exit(f"{failure}the release's {offered(deps, omitted)} cannot be installed; set {SETTING}=pinned")
+        if wheels.NO_FALLBACK.search(str(failure)):
+            sys.exit(str(failure))
+        # The app may work without those packages, and each gets its warning.
+        return []
+    # A new version may need that of another native package, as cryptography needs cffi's.
+    return [it for it, _ in found if it in unbuildable or it.source in required]
+
+
+def apply(installer: list[str | Path], deps: Path, omitted: Omitted, manifest: Path) -> list[str]:
+    """`installer` is `uv pip install` without requirements. Updates `omitted`, and returns a warning for each change."""
+    before = {**wheels.installed(deps), **omitted.versions}
+    if not (recipes := chosen(installer, replaceable(deps, omitted), before)):
+        return []
+    command, pins = command_for(installer, recipes, before)
+    try:
+        added = wheels.install(command, older.install_each)
+    except wheels.Failure as failure:
+        sys.exit(f"{failure}the release's {', '.join(sorted(pins))} cannot be installed; set {SETTING}=pinned")
     for name, version in added.versions.items():
         if name in pins or name not in before:
             omitted.versions[name] = version
-    for recipe, _ in found:
+    for recipe in recipes:
         # The recipe has the hash of that source.
         omitted.hashes.pop(recipe.source, None)
     after = {**wheels.installed(deps), **omitted.versions}
     changed = {name: version for name, version in sorted(after.items()) if before.get(name, version) != version}
-    warnings = [f"{name} {version} replaces {before[name]}, because of {SETTING}=release" for name, version in changed.items()]
+    warnings = [replacement(name, before[name], version, recipes, manifest) for name, version in changed.items()]
     return warnings + conflicts(deps, changed)
+
+
+def runnable(recipe: Recipe, name: str) -> str:
+    """The versions of one of its packages that Skep builds."""
+    return recipe.parent[1] if recipe.parent and name == recipe.parent[0] else recipe.versions
+
+
+def replacement(name: str, old: str, new: str, recipes: list[Recipe], manifest: Path) -> str:
+    from packaging.specifiers import SpecifierSet
+
+    change = f"{name} {new} replaces {old}"
+    if os.environ.get(SETTING) == "release":
+        return f"{change}, because of {SETTING}=release"
+    named = re.compile(rf"""(name = |\s*)["']?{name.replace("-", "[-_.]")}(?![\w.-])""", re.I)
+    lines = enumerate(manifest.read_text("utf-8", "replace").splitlines(), 1)
+    place = next((f"{manifest.name}:{number}" for number, line in lines if named.match(line)), manifest.name)
+    versions = next((runnable(it, name) for it in recipes if name in wheels.shipped_pins(it)), "")
+    if SpecifierSet(versions).contains(old, prereleases=True):
+        return f"{place}: {change}, because another replacement requires it"
+    fix = f"require `{name}{versions}`, or keep the pin with {SETTING}=pinned"
+    return f"{place}: {change}, whose native code Skep cannot build, so the app may behave differently; {fix}"
 
 
 def conflicts(deps: Path, changed: dict[str, str]) -> list[str]:

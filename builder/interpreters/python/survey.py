@@ -21,11 +21,10 @@ import plan
 import substitutes
 import uv_settings
 import wheels
-from dependencies import NO_FALLBACK
 from interpreter import TOOLS
 from recipes import RECIPES
 from tools import PYTHON_VERSION
-from wheels import Omitted
+from wheels import NO_FALLBACK, Omitted
 
 if TYPE_CHECKING:
     from packaging.requirements import Requirement
@@ -151,12 +150,22 @@ class Survey:
             if shipped := wheels.shipped_pins(recipe).get(wanted.name):
                 # pydantic 1 does not use the recipe.
                 is_used = wanted.name != "pydantic" or not re.search(r"(==|~=|<=?)1\b|<2(\.0)*(,|$)", str(wanted.specifier))
-                is_asked = is_used and os.environ.get(substitutes.SETTING) == "release"
+                is_needed = not allows_any(wanted, substitutes.runnable(recipe, wanted.name)) and substitutes.is_automatic(recipe)
+                is_asked = is_used and (is_needed or os.environ.get(substitutes.SETTING) == "release")
                 if is_asked and shipped not in wanted.specifier:
                     self.replaced.append(("replaced", f"{wanted.name}{wanted.specifier}, by {shipped}"))
                 if is_asked or (shipped in wanted.specifier and recipe.entry(recipe.shipped).is_shipped()):
                     return shipped
         return next((it.version for it in wanted.specifier if it.operator == "==" and "*" not in it.version), "")
+
+
+def allows_any(wanted: Requirement, versions: str) -> bool:
+    """Two ranges overlap if one has the other's lower end."""
+    from packaging.specifiers import SpecifierSet
+
+    known = SpecifierSet(versions)
+    own = [it.version.removesuffix(".*") for it in wanted.specifier if it.operator in ("==", "~=", ">=", ">")]
+    return any(it in known for it in own) or any(it.version in wanted.specifier for it in known if it.operator == ">=")
 
 
 def unpack(requirement: str, target: Path) -> bool:

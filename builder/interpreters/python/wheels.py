@@ -18,13 +18,15 @@ from recipes.recipe import Recipe
 from tools import progress
 
 # These have only a source, whose build script fails without a real compiler. Each has its module.
-UNBUILDABLE = {"mysqlclient": "MySQLdb", "uwsgi": "uwsgi"}
-# buses.py replaces these, whose sources need Linux's headers. Each has the name in its metadata.
-REPLACED = {"lgpio": "lgpio", "rpi-gpio": "RPi.GPIO", "smbus": "smbus", "spidev": "spidev"}
+UNBUILDABLE = {"uwsgi": "uwsgi"}
+# Stand-ins replace these, whose sources need the headers of Linux or MySQL. Each has the name in its metadata.
+REPLACED = {"lgpio": "lgpio", "mysqlclient": "mysqlclient", "rpi-gpio": "RPi.GPIO", "smbus": "smbus", "spidev": "spidev"}
 # uv does not install these.
 OMITTED = [*UNBUILDABLE, *REPLACED, *(name for recipe in RECIPES for name in (recipe.source, *recipe.aliases))]
 # Asking these for their dependencies would run that script. They have none.
 WITHOUT_DEPENDENCIES = ["psycopg2", *UNBUILDABLE, *REPLACED]
+# uv gives only a text. After these, other versions would hide a changed file or a passing fault.
+NO_FALLBACK = re.compile("Hash mismatch|Failed to fetch|Request failed")
 # It only creates the output, so the package's Python files are installed, and its native code is then found missing.
 COMPILER = """#!/bin/sh
 while [ $# -gt 1 ]; do

@@ -17,6 +17,7 @@ import indexes
 import network
 import substitutes
 import survey
+from packaging.requirements import Requirement
 from recipes import MSGSPEC, PSYCOPG
 
 PROJECT = scripts.ROOT / "project"
@@ -62,13 +63,25 @@ for release in [("msgspec", MSGSPEC.shipped), ("psycopg", PSYCOPG.shipped, "help
 (shipped := cache.SHARE / MSGSPEC.entry(MSGSPEC.shipped).name).mkdir(parents=True)
 (shipped / "source.sha256").write_text(MSGSPEC.sha256)
 
-text = plan("")
-expect(text, "compile\tmsgspec 0.20.99: ", "with Zig", "cannot run\tpsycopg-c 3.0 ", "cannot run\tfast 1 ", "alternative\t")
+text = plan("pinned")
+expect(text, "compile\tmsgspec 0.20.99: ", "with Zig", "cannot run\tpsycopg-c 3.0 ", "cannot run\tfast 1 ")
 assert not install() and Path("out/deps/psycopg.py").read_text() == "3.0"
+
+# Without a setting, only the pin that cannot run is replaced.
+expect(plan(""), "compile\tmsgspec 0.20.99: ", "replaced\tpsycopg==3.0", "alternative\t")
+expect(text := install(), f"requirements.txt:2: psycopg {PSYCOPG.shipped} replaces 3.0, whose", "=pinned", ":3: helper 2 replaces 1")
+assert "msgspec" not in text and Path("out/deps/psycopg.py").read_text() == PSYCOPG.shipped
+for wanted, is_allowed in {"a>=2.8,<2.9": False, "a~=2.9.1": True, "a==2.9.*": True, "a==2.9.2": False, "a<3": True, "a": True}.items():
+    assert survey.allows_any(Requirement(wanted), ">=2.9.3,<2.10") == is_allowed, wanted
 
 expect(plan("release"), f"native\tmsgspec {MSGSPEC.shipped}, from the release", "replaced\tpsycopg==3.0")
 expect(install(), f"msgspec {MSGSPEC.shipped} replaces 0.20.99", "helper 2 replaces 1", "fast 1 requires `msgspec<0.21`")
 assert Path("out/deps/psycopg.py").read_text() == PSYCOPG.shipped
+
+# The pin stays if the index lacks what its replacement needs.
+(PROJECT / "helper-2-py3-none-any.whl").unlink()
+plan("")
+assert not install() and Path("out/deps/psycopg.py").read_text() == "3.0"
 
 # A plan runs no build script, of the project or of a dependency.
 (source := PROJECT / "local").mkdir()

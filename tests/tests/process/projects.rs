@@ -257,11 +257,11 @@ fn a_django_project_gets_its_static_files_its_metadata_and_a_database() -> Resul
         build; build TOKEN=1; build DISABLE_COLLECTSTATIC=1";
     assert_eq!(shell(&daemon, script)?, "1\n0\n0\n");
     let script =
-        "cd shop; printf '\\nmysqlclient' >> requirements.txt; echo 'import MySQLdb' > own.py
+        "cd shop; printf '\\njellyfish' >> requirements.txt; echo 'import jellyfish' > own.py
         sed -i 's/DISABLE_COLLECTSTATIC/TOKEN/' compose.yaml
         printf '\\nINSTALLED_APPS += [\"own\"]' >> settings.py; ! skep build 2>&1";
     let refusal = shell(&daemon, script)?;
-    ensure!(refusal.contains("cannot start: ModuleNotFoundError: mysqlclient"), "{refusal}");
+    ensure!(refusal.contains("cannot start: ModuleNotFoundError: jellyfish"), "{refusal}");
     Ok(())
 }
 

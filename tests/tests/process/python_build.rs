@@ -49,7 +49,7 @@ fn tools_are_pinned_and_downloads_trust_what_pip_trusts_with_openssl() -> Result
 }
 
 #[test]
-fn a_plan_names_native_packages_and_a_pin_is_replaced_only_on_request() -> Result<()> {
+fn a_plan_names_native_packages_and_a_pin_that_runs_is_replaced_only_on_request() -> Result<()> {
     check("check_plan.py", &[])
 }
 

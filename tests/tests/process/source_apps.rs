@@ -135,18 +135,17 @@ fn build_with(daemon: &Daemon, requirements: &str) -> Result<String> {
     let files = [("requirements.txt", requirements), ("app.py", PYTHON_GREETER)];
     let files = files.map(|(name, text)| (name.to_owned(), text.to_owned()));
     write_files(&daemon.dir().join("pins"), &files)?;
-    shell(daemon, "skep build -t pins:1 pins 2>&1")
+    shell(daemon, "SKEP_NATIVE_VERSIONS=pinned skep build -t pins:1 pins 2>&1")
 }
 
 /// A pin that no recipe builds, a package without a recipe, and one whose source needs a compiler.
 fn check_missing_native_code(daemon: &Daemon) -> Result<()> {
-    let pins = "psycopg2==2.8.6\njellyfish\nmysqlclient\nciso8601\n--no-binary ciso8601";
+    let pins = "psycopg2==2.8.6\njellyfish\nciso8601\n--no-binary ciso8601";
     let build = build_with(daemon, pins)?;
     for (module, reason) in [
         ("psycopg2", "2.8.6 has native code that Skep cannot build; require `psycopg2>=2.9.3"),
         ("jellyfish", "has native code, which cannot run on Skep"),
         ("ciso8601", "has native code, which cannot run on Skep"),
-        ("MySQLdb", "has native code, which cannot run on Skep"),
     ] {
         let script = format!("! skep run --rm pins:1 python -c 'import {module}' 2>&1");
         let failure = shell(daemon, &script)?;

@@ -60,8 +60,8 @@ pub(super) fn prepare(
 ) -> Result<PathBuf> {
     let Requirements { directory, manifest, .. } = &app.requirements;
     let directory: PathBuf = project.join(directory).components().collect();
-    let is_release = versions == Versions::Release;
-    let inputs = format!("{is_release}{:?}{:?}", app.older_python, app.removed_imports);
+    let stated = if versions == Versions::Ask { Versions::Unset } else { versions };
+    let inputs = format!("{stated:?}{:?}{:?}", app.older_python, app.removed_imports);
     let cache = &caches.join(requirements::cache_key(&directory, *manifest, &inputs)?);
     // Other projects with the same dependencies share the directory, but not the user's answer.
     let owner = digest_of(project.as_os_str().as_encoded_bytes()).hex();

@@ -11,9 +11,9 @@ pub(super) const SETTING: &str = skep_api::variables::SKEP_NATIVE_VERSIONS;
 pub(super) enum Versions {
     Pinned,
     Release,
-    /// The project's, with a note about the setting.
+    /// The project's where they can run, with a note about the setting.
     Unset,
-    /// The project's, unless the user accepts the release's at the terminal.
+    /// The same, unless the user accepts the release's at the terminal.
     Ask,
 }
 

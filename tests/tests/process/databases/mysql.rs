@@ -3,7 +3,8 @@
 use anyhow::Result;
 use skep_tests::servers::{Kind, PASSWORD};
 
-use super::{Bench, Client, Tls, check_restart};
+use super::{Bench, Client, HOST, Tls, check_restart};
+use crate::source_apps::shell;
 
 fn check_types(client: Client, url: &str) -> Result<()> {
     let columns = "a tinyint, b smallint, c mediumint, d bigint, e tinyint unsigned, \
@@ -147,4 +148,18 @@ fn a_mariadb_server_serves_tenants_and_allowed_components() -> Result<()> {
     let bench = Bench::start(Kind::MariaDb, Tls::Trusted)?;
     check_types(bench.tenants_client()?, &format!("{}?ssl-mode=REQUIRED", bench.url))?;
     bench.check_allowed_hosts("my3", "is not permitted")
+}
+
+/// The app's assertions also hold with mysqlclient itself.
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn pymysql_stands_in_for_mysqlclient() -> Result<()> {
+    let Bench { daemon, server, _roots, .. } = Bench::start(Kind::MariaDb, Tls::Off)?;
+    let script = format!(
+        "cp -R \"$APPS/mysqlclient\" .; skep build -t app:1 mysqlclient 2>&1 | grep -c 'with PyMySQL'
+         skep run --rm app:1 python app.py {HOST} {} app '{PASSWORD}'",
+        server.port()
+    );
+    assert_eq!(shell(&daemon, &script)?, "1\nok\n");
+    Ok(())
 }
