@@ -33,7 +33,7 @@ use self::fetch::Images;
 use self::load::load_all;
 pub(super) use self::load::{Purpose, check_entry_script, remove_trial_images};
 pub(super) use self::parts::parts_of;
-use self::parts::{Composer, Part, Paths, compose_ready_made};
+use self::parts::{Composer, Part, Paths, compose_ready_made, link_wash_service};
 use self::schedule::Scheduled;
 use super::files::{self, Files, Found};
 use super::push::{self, Registries};
@@ -284,6 +284,7 @@ pub(super) async fn services(
         images = Box::pin(builds.run(from, &found.build_files, Unchanged::Skip, edited)) => images?,
     };
     Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Build, &mut images)).await?;
+    Box::pin(link_wash_service(from, (&mut *found, stack), &mut images)).await?;
     for (tag, artifact) in &images {
         let guesses = match artifact {
             Artifact::Interpreted(app) => app.guesses.clone(),

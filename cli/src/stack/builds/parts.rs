@@ -22,6 +22,9 @@ use crate::stack::files::Found;
 
 /// The name of a main component that is built.
 const BUILT: &str = "build";
+/// The generated services of a wash project.
+const WEB: &str = "web";
+const SIDECAR: &str = "web-service";
 
 /// An entry of one of the options.
 #[derive(Clone, PartialEq, Eq)]
@@ -115,6 +118,47 @@ pub(super) async fn compose_ready_made(
             built.insert(service.image.clone(), composer.compose(name, main, &parts).await?);
         }
     }
+    Ok(())
+}
+
+/// In a wash project, makes the component a library of the service that imports from it. Only
+/// their code shows that.
+pub(super) async fn link_wash_service(
+    images: Images<'_>,
+    (found, stack): (&mut Found, &str),
+    built: &mut BTreeMap<String, Artifact>,
+) -> CliResult<()> {
+    let services = &mut found.loaded.project.services;
+    let web = services.get(WEB).and_then(|web| built.get(&web.image));
+    let (Some(Artifact::Component(web)), Some(service), true) =
+        (web, services.get_mut(SIDECAR), found.is_generated)
+    else {
+        return Ok(());
+    };
+    let (_, exports) = skep_images::interfaces_of(web).unwrap_or_default();
+    let offered = Vec::from_iter(exports.iter().filter(|name| !name.starts_with("wasi:")));
+    let (pinned, caller) = match built.get(&service.image) {
+        Some(Artifact::Component(wasm)) => (None, wasm.clone()),
+        None if !offered.is_empty() => {
+            let (pinned, wasm) = Box::pin(images.component(&service.image)).await?;
+            (Some(pinned), wasm)
+        }
+        _ => return Ok(()),
+    };
+    let (imports, _) = skep_images::interfaces_of(&caller).unwrap_or_default();
+    let is_offered =
+        |import: &String| offered.iter().any(|it| it.split('@').next() == import.split('@').next());
+    if !imports.iter().any(is_offered) {
+        return Ok(());
+    }
+    let name = if pinned.is_some() { service.image.as_str() } else { BUILT };
+    let main = loaded(PartRole::Main, name, pinned, caller);
+    let composed = skep_build::compose(vec![main, loaded(PartRole::Library, WEB, None, web.clone())]);
+    let composed = composed.map_err(|it| failed(SIDECAR, "", skep_api::Error::from(it).into()))?;
+    if !built.contains_key(&service.image) {
+        service.image = format!("{stack}-{SIDECAR}-composed:latest").to_lowercase();
+    }
+    built.insert(service.image.clone(), Artifact::Component(composed));
     Ok(())
 }
 
