@@ -1,44 +1,241 @@
-//! Builds a Go command as a WASI preview 1 module.
+//! Builds a Go command as a WASI preview 1 module, with the edits of [`crate::plan::go`].
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::tools::execute;
-use super::{Job, Unchanged};
-use crate::diagnostics::{Error, Result};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use skep_images::SourceImage;
+use tempfile::TempDir;
+use tokio::process::Command;
 
-const INSTALL: &str = "install Go 1.21 or later from https://go.dev/dl";
+use super::tools::{execute, read};
+use super::{Artifact, Job, Unchanged, component_archive, sources};
+use crate::diagnostics::{Error, Result};
+use crate::facts::Facts;
+use crate::plan::go::{self, ADDED, Package, TESTED};
+use crate::plan::{self, Request};
+
+const INSTALL: &str = "install Go 1.22 or later from https://go.dev/dl";
 /// The first minor version of Go 1 that has `GOOS=wasip1`.
 const MINOR_VERSION_MIN: u32 = 21;
 
-pub(super) async fn build(job: &Job<'_>) -> Result<PathBuf> {
+/// The settings of the toolchain that the project selects.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+struct Toolchain {
+    goversion: String,
+    goroot: PathBuf,
+    gomodcache: PathBuf,
+    gomod: PathBuf,
+}
+
+/// The files that Go reads instead of those on disk.
+struct Overlay {
+    directory: TempDir,
+    replaced: BTreeMap<PathBuf, PathBuf>,
+}
+
+pub(super) async fn build(job: &Job<'_>, facts: &Facts, request: Request<'_>) -> Result<Artifact> {
+    let names = ["env", "-json", "GOVERSION", "GOROOT", "GOMODCACHE", "GOMOD"];
+    let toolchain: Toolchain =
+        ask(job, job.command("go").args(names)).await?.pop().unwrap_or_default();
+    let (version, minor) = (&toolchain.goversion, go::minor_version(&toolchain.goversion));
+    if minor.is_some_and(|it| it < MINOR_VERSION_MIN) {
+        return Err(Error::new(format!("{version} cannot build for WASI")).hint(INSTALL));
+    }
+    let target = target(job, facts).await?;
+    let list = ["list", "-e", go::FIELDS, "-deps", &target];
+    let with_cgo = ask(job, command(job, "go").args(list).env("CGO_ENABLED", "1")).await?;
+    go::check_cgo(&with_cgo, &text)
+        .map_err(|it| it.within(&format!("cannot build {}", job.name)))?;
+    let packages = ask(job, command(job, "go").args(list)).await?;
+    let is_too_old = minor.is_some_and(|it| it < *TESTED.start());
+    if go::needs_edits(&packages) && is_too_old {
+        (job.note)(&format!("Warning: {} cannot open sockets with {version}; {INSTALL}", job.name));
+    } else if go::needs_edits(&packages) {
+        let module = build_adapted(job, toolchain, &packages, &target).await?;
+        return with_files(job, facts, request, module);
+    }
     let name = Path::new(job.target).file_name().unwrap_or("app".as_ref());
     let module = job.context.join(format!("{}.wasm", name.to_string_lossy()));
-    let mut go = job.command("go");
-    // Without paths and commit IDs, the same sources give the same image.
-    go.args(["build", "-trimpath", "-buildvcs=false", "-buildmode=exe", "-o"]).arg(&module);
-    go.args((job.unchanged == Unchanged::Rebuild).then_some("-a"));
-    go.arg(format!("./{}", job.target)).env("GOOS", "wasip1").env("GOARCH", "wasm");
-    let output = execute(&mut go, INSTALL).await?;
-    if output.status.success() {
-        return Ok(module);
+    compile(job, command(job, "go"), None, &target, &module).await.map(Artifact::Component)
+}
+
+fn command(job: &Job<'_>, program: impl AsRef<Path>) -> Command {
+    let mut go = job.command(program.as_ref());
+    go.envs([("GOOS", "wasip1"), ("GOARCH", "wasm"), ("CGO_ENABLED", "0")]);
+    go
+}
+
+/// The JSON values that a command prints.
+async fn ask<T: DeserializeOwned>(job: &Job<'_>, go: &mut Command) -> Result<Vec<T>> {
+    let output = execute(go.stdout(std::process::Stdio::piped()), INSTALL).await?;
+    if !output.status.success() {
+        return Err(job.failure("go", &output));
     }
-    let version = job.command("go").args(["env", "GOVERSION"]).output().await?;
-    let hint = is_too_old(&String::from_utf8_lossy(&version.stdout)).then(|| INSTALL.to_owned());
-    Err(Error { hint, ..job.failure("go", &output) })
+    let values = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<T>();
+    values
+        .collect::<Result<_, _>>()
+        .map_err(|it| Error::new(format!("go printed invalid JSON: {it}")))
 }
 
-fn is_too_old(version: &str) -> bool {
-    let minor = version.trim().strip_prefix("go1.").and_then(|rest| rest.split('.').next());
-    minor.and_then(|minor| minor.parse::<u32>().ok()).is_some_and(|minor| minor < MINOR_VERSION_MIN)
+/// Go itself reports a file that cannot be read.
+fn text(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_default()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The package to build. Many modules have theirs below `cmd`.
+async fn target(job: &Job<'_>, facts: &Facts) -> Result<String> {
+    let is_main = |name: &str| {
+        name.ends_with(".go")
+            && !name.ends_with("_test.go")
+            && go::is_main(&text(&facts.root.join(name)))
+    };
+    if !job.target.is_empty() || facts.names("").into_iter().any(is_main) {
+        return Ok(format!("./{}", job.target));
+    }
+    let packages = ask(job, command(job, "go").args(["list", "-e", go::FIELDS, "./..."])).await?;
+    let name = &go::main_package(&packages)?.import_path;
+    if !job.is_quiet {
+        (job.note)(&format!("Using the command {name}"));
+    }
+    Ok(name.clone())
+}
 
-    #[test]
-    fn only_versions_before_wasip1_are_too_old() {
-        let versions = ["go1.19.8\n", "go1.20", "go1.21.0", "go1.26.3\n", "devel", ""];
-        assert_eq!(versions.map(is_too_old), [true, true, false, false, false, false]);
+async fn build_adapted(
+    job: &Job<'_>,
+    mut toolchain: Toolchain,
+    packages: &[Package],
+    target: &str,
+) -> Result<Vec<u8>> {
+    let directory = TempDir::with_prefix("skep-go-")?;
+    let mut overlay = Overlay { directory, replaced: BTreeMap::new() };
+    let mut go = command(job, "go");
+    // Go refuses an overlay in its module cache, where it also keeps the toolchains that it downloads.
+    if toolchain.is_cached(&toolchain.goroot) {
+        let link = overlay.directory.path().join("root");
+        std::os::unix::fs::symlink(&toolchain.goroot, &link)?;
+        go = command(job, link.join("bin/go"));
+        go.env("GOROOT", &link).env("GOTOOLCHAIN", "local");
+        toolchain.goroot = link;
+    }
+    overlay.adapt_library(&toolchain)?;
+    let others = overlay.adapt_packages(&toolchain, packages)?;
+    let version = &toolchain.goversion;
+    if !job.is_quiet {
+        let is_tested = go::minor_version(version).is_some_and(|it| TESTED.contains(&it));
+        let doubt = if is_tested { "" } else { "; this version of Go is untested" };
+        (job.note)(&format!(
+            "Adapting {version} (sockets, signals, certificates, time zones){others} to WASI{doubt}"
+        ));
+    }
+    let [file, module] = ["overlay.json", "app.wasm"].map(|it| overlay.directory.path().join(it));
+    fs::write(&file, json!({ "Replace": overlay.replaced }).to_string())?;
+    compile(job, go, Some(&file), target, &module).await
+}
+
+async fn compile(
+    job: &Job<'_>,
+    mut go: Command,
+    overlay: Option<&Path>,
+    target: &str,
+    module: &Path,
+) -> Result<Vec<u8>> {
+    // Without paths and commit IDs, the same sources give the same image.
+    go.args(["build", "-trimpath", "-buildvcs=false", "-buildmode=exe", "-o"]).arg(module);
+    go.args(overlay.map(|file| format!("-overlay={}", file.display())));
+    go.args((job.unchanged == Unchanged::Rebuild).then_some("-a"));
+    let output = execute(go.arg(target), INSTALL).await?;
+    if output.status.success() { read(module) } else { Err(job.failure("go", &output)) }
+}
+
+/// Adds the project's templates, pages and so on, unless a Dockerfile chooses the files.
+fn with_files(
+    job: &Job<'_>,
+    facts: &Facts,
+    request: Request<'_>,
+    module: Vec<u8>,
+) -> Result<Artifact> {
+    let (imports, _) = skep_images::interfaces_of(&module).unwrap_or_default();
+    if job.docker.placement.is_some() || !imports.iter().any(|it| it.starts_with("skep:")) {
+        return Ok(Artifact::Component(module));
+    }
+    let mut files = job.reported(|report| plan::sources(facts, request, &[], report))?;
+    files.entries.retain(|name, path| go::is_data(name) && !facts.has_directory(&*path));
+    if files.entries.is_empty() {
+        return Ok(Artifact::Component(module));
+    }
+    let (copy, file) = (sources::copy(facts, &files)?, tempfile::NamedTempFile::new()?);
+    fs::write(&file, &module)?;
+    component_archive(
+        &SourceImage::component(file.path()).with_process(copy.path(), json!({})),
+        &module,
+    )
+}
+
+impl Toolchain {
+    fn is_cached(&self, path: &Path) -> bool {
+        self.gomodcache.is_absolute() && path.starts_with(&self.gomodcache)
+    }
+}
+
+impl Overlay {
+    fn put(&mut self, path: PathBuf, text: &str) -> Result<()> {
+        let file = self.directory.path().join(self.replaced.len().to_string());
+        fs::write(&file, text).map_err(|error| Error::io("cannot write", &file, &error))?;
+        self.replaced.insert(path, file);
+        Ok(())
+    }
+
+    fn adapt_library(&mut self, toolchain: &Toolchain) -> Result<()> {
+        let library = toolchain.goroot.join("src");
+        for (package, file) in go::LIBRARY {
+            self.put(library.join(package).join(ADDED), file)?;
+        }
+        for file in BTreeSet::from(go::EDITS.map(|[file, ..]| file)) {
+            let path = library.join(file);
+            let edited = go::edit(file, text(&path), &toolchain.goversion)?;
+            self.put(path, &edited)?;
+        }
+        Ok(())
+    }
+
+    /// Returns their names, each after a comma.
+    fn adapt_packages(&mut self, toolchain: &Toolchain, packages: &[Package]) -> Result<String> {
+        let (mut names, mut replacements) = (String::new(), String::new());
+        for package in packages {
+            let Some(file) = package.addition(&text) else { continue };
+            let (name, mut directory) = (&package.import_path, package.dir.clone());
+            if toolchain.is_cached(&directory) {
+                // The module gets a place in the project, where it exists only in the overlay.
+                let place = format!(".skep/{name}");
+                directory = toolchain.gomod.with_file_name("").join(&place);
+                self.mirror(&package.dir, &directory)?;
+                self.replaced.insert(directory.join("go.mod"), package.module.go_mod.clone());
+                replacements += &format!("\nreplace {name} => ./{place}\n");
+            }
+            self.put(directory.join(ADDED), file)?;
+            names += &format!(", {name}");
+        }
+        if !replacements.is_empty() {
+            self.put(toolchain.gomod.clone(), &(text(&toolchain.gomod) + &replacements))?;
+        }
+        Ok(names)
+    }
+
+    fn mirror(&mut self, from: &Path, to: &Path) -> Result<()> {
+        for entry in from.read_dir().map_err(|error| Error::io("open", from, &error))? {
+            let entry = entry?;
+            let (from, to) = (entry.path(), to.join(entry.file_name()));
+            if from.is_dir() {
+                self.mirror(&from, &to)?;
+            } else {
+                self.replaced.insert(to, from);
+            }
+        }
+        Ok(())
     }
 }

@@ -35,6 +35,7 @@ pub use self::transcript::Transcript;
 use crate::diagnostics::{ACCEPT_ARGUMENT, Error, Origin, Report, Result, Unknowns};
 use crate::facts::{Facts, Purpose};
 use crate::plan::dockerfile::choice::DOCKERFILE_ARGUMENT;
+use crate::plan::stack::exports::Role;
 use crate::plan::{self, Plan, Request, Service, marker, scope};
 
 pub const INSTALL_RUST_TARGET: &str = "rustup target add wasm32-wasip2";
@@ -89,6 +90,8 @@ pub enum Artifact {
         digest: Digest,
         /// It is a site with `_headers` or `_redirects`, which older nodes do not apply.
         has_site_rules: bool,
+        /// That of its component, unless it is a site.
+        role: Option<Role>,
     },
     Interpreted(Box<InterpretedImage>),
 }
@@ -263,7 +266,7 @@ impl Job<'_> {
             }
             Plan::Go => {
                 self.announce();
-                read(&go::build(self).await?)?
+                return Box::pin(go::build(self, facts, request)).await;
             }
         };
         Ok(Artifact::Component(component))
@@ -357,8 +360,12 @@ impl Job<'_> {
     }
 }
 
-fn archive(image: &SourceImage, has_site_rules: bool) -> Result<Artifact> {
+fn component_archive(image: &SourceImage, component: &[u8]) -> Result<Artifact> {
+    archive(image, false, Some(Role::of(component)))
+}
+
+fn archive(image: &SourceImage, has_site_rules: bool, role: Option<Role>) -> Result<Artifact> {
     let mut bytes = Vec::new();
     let digest = image.write(&mut bytes).map_err(skep_api::Error::from)?;
-    Ok(Artifact::Archive { bytes, digest, has_site_rules })
+    Ok(Artifact::Archive { bytes, digest, has_site_rules, role })
 }

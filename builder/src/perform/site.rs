@@ -77,7 +77,7 @@ pub(super) async fn build(
     let fallback = (site.fallback == Fallback::Always).then_some(INDEX);
     let has = |name: &str| files.entries.contains_key(Path::new(name));
     let has_rules = has(site_rules::HEADERS) || has(site_rules::REDIRECTS);
-    archive(&SourceImage::site(copy.path(), fallback), has_rules)
+    archive(&SourceImage::site(copy.path(), fallback), has_rules, None)
 }
 
 impl Found {

@@ -12,6 +12,7 @@ pub(crate) mod env_templates;
 pub(crate) mod files;
 pub(crate) mod follow;
 mod framework;
+pub(crate) mod go;
 mod guesses;
 mod install_scripts;
 mod instance;

@@ -36,6 +36,7 @@ mod exposure;
 mod external;
 mod fleet;
 mod foreground;
+mod go_servers;
 mod greedy;
 mod guide_examples;
 mod guides;

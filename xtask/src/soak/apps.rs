@@ -28,7 +28,7 @@ pub(crate) fn run() -> Result<()> {
     install::test_packages()?;
     ensure!(
         command::found("go"),
-        "`go` is not on PATH: install Go 1.21 or later from https://go.dev/dl"
+        "`go` is not on PATH: install Go 1.22 or later from https://go.dev/dl"
     );
     let (sources, out) = (repository().join("tests/apps"), repository().join("target/apps"));
     rust(&sources, &out)?;
@@ -44,6 +44,7 @@ pub(crate) fn run() -> Result<()> {
     command::run(&mut crate::release::ignored_tests("process", "composition::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "python_meter::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "editor::")?)?;
+    command::run(&mut crate::release::ignored_tests("process", "a_go_server_")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "frameworks::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "chat::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "notes::")?)?;

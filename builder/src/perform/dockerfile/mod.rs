@@ -18,7 +18,7 @@ use self::tree::Trees;
 use super::interpreted::cache::{Access, Lock};
 use super::npm::Calls;
 use super::tools::write;
-use super::{Artifact, BuildFiles, Job, archive};
+use super::{Artifact, BuildFiles, Job, component_archive};
 use crate::diagnostics::{Error, Origin, Report, Result};
 use crate::facts::{Facts, Purpose};
 use crate::formats::dockerfile::DOCKERFILE;
@@ -224,7 +224,7 @@ impl Prepared {
             Artifact::Component(bytes) => {
                 let path = trees.path("component.wasm", Path::new("/"));
                 write(&path, &bytes)?;
-                archive(&placement.apply(SourceImage::component(&path)), false)
+                component_archive(&placement.apply(SourceImage::component(&path)), &bytes)
             }
             artifact => Ok(artifact),
         }

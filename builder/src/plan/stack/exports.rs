@@ -12,8 +12,10 @@
 use skep_api::{RestartCondition, ServiceSpec, TriggerKind};
 use skep_compose::{RestartPolicy, Service};
 
-/// The names under which a component imports `listen`, in WASI 0.2 and 0.3.
-const LISTEN: [&str; 2] = ["[method]tcp-socket.start-listen", "[method]tcp-socket.listen"];
+/// The names under which a component imports `listen`, in WASI 0.2 and 0.3, and a module in
+/// Skep's extension of preview 1.
+const LISTEN: [&str; 3] =
+    ["[method]tcp-socket.start-listen", "[method]tcp-socket.listen", "@0.1.0\x0atcp_listen"];
 
 #[derive(Clone, Copy)]
 pub enum Role {
@@ -26,12 +28,13 @@ pub enum Role {
 impl Role {
     pub fn of(component: &[u8]) -> Self {
         let (_, exports) = skep_images::interfaces_of(component).unwrap_or_default();
+        let of_command = || {
+            let text = String::from_utf8_lossy(component);
+            if LISTEN.iter().any(|name| text.contains(name)) { Self::Server } else { Self::Job }
+        };
         match TriggerKind::of_exports(&exports).first() {
-            Some((TriggerKind::Command, _)) => {
-                let text = String::from_utf8_lossy(component);
-                if LISTEN.iter().any(|name| text.contains(name)) { Self::Server } else { Self::Job }
-            }
-            None if exports.iter().any(|name| name == "_start") => Self::Job,
+            Some((TriggerKind::Command, _)) => of_command(),
+            None if exports.iter().any(|name| name == "_start") => of_command(),
             None if TriggerKind::is_library(&exports) => Self::Library,
             _ => Self::Handler,
         }

@@ -24,8 +24,12 @@ pub(super) async fn follow_exports(
     let Some(web) = web.filter(|it| found.is_generated && it.deploy.mode.is_empty()) else {
         return Ok(());
     };
-    let Some(Artifact::Component(component)) = images.get(&web.image) else { return Ok(()) };
-    let (name, mut role) = (format!("{stack}_{WEB}"), Role::of(component));
+    let mut role = match images.get(&web.image) {
+        Some(Artifact::Component(component)) => Role::of(component),
+        Some(Artifact::Archive { role: Some(role), .. }) => *role,
+        _ => return Ok(()),
+    };
+    let name = format!("{stack}_{WEB}");
     if matches!(role, Role::Server | Role::Job) {
         let services = list_services(client, stack).await?;
         if let Some(deployed) = services.iter().find(|it| it.spec.name == name) {

@@ -153,7 +153,8 @@ pub(super) async fn link_wash_service(
     }
     let name = if pinned.is_some() { service.image.as_str() } else { BUILT };
     let main = loaded(PartRole::Main, name, pinned, caller);
-    let composed = skep_build::compose(vec![main, loaded(PartRole::Library, WEB, None, web.clone())]);
+    let composed =
+        skep_build::compose(vec![main, loaded(PartRole::Library, WEB, None, web.clone())]);
     let composed = composed.map_err(|it| failed(SIDECAR, "", skep_api::Error::from(it).into()))?;
     if !built.contains_key(&service.image) {
         service.image = format!("{stack}-{SIDECAR}-composed:latest").to_lowercase();

@@ -1,0 +1,250 @@
+//! What a Go program needs to use the network, judged from the packages that `go list` reports.
+//!
+//! Go's library has no sockets in WASI. The files of `builder/go/` add them through Go's `-overlay`,
+//! so nothing changes on disk. Each edit must match exactly once, or the build fails.
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use crate::diagnostics::{Error, Result};
+
+/// The minor versions of Go 1 with which the edits are tested.
+pub(crate) const TESTED: RangeInclusive<u32> = 22..=26;
+/// The name of the file that is added to a package.
+pub(crate) const ADDED: &str = "skep.go";
+/// The fields of [`Package`].
+pub(crate) const FIELDS: &str =
+    "-json=ImportPath,Name,Dir,Standard,GoFiles,CgoFiles,IgnoredGoFiles,Deps,Module";
+
+/// The added files of the standard library, by package.
+pub(crate) const LIBRARY: [(&str, &str); 6] = [
+    ("internal/skep", include_str!("../../go/host.go")),
+    ("net", include_str!("../../go/net.go")),
+    ("net/http", include_str!("../../go/http.go")),
+    ("os/signal", include_str!("../../go/signal.go")),
+    ("crypto/x509", include_str!("../../go/x509.go")),
+    ("time", include_str!("../../go/time.go")),
+];
+
+/// A file of the standard library, a text in it, and its replacement, in which `$0` is that text.
+pub(crate) const EDITS: [[&str; 3]; 17] = [
+    ["net/net_fake.go", "func socket(", "func inProcessSocket("],
+    ["net/fd_fake.go", "type netFD struct {", "$0 isAccepted bool"],
+    ["net/fd_fake.go", "newFD(\"tcp\", d)", "acceptedFD(d)"],
+    ["net/fd_fake.go", "netFD) Close()", "netFD) closeDescriptor()"],
+    [
+        "net/tcpsock_posix.go",
+        "listenTCP(ctx context.Context, laddr *TCPAddr) (*TCPListener, error) {",
+        "$0 allowListening()",
+    ],
+    ["net/lookup_unix.go", "Resolver) lookupHost(", "Resolver) lookupHostWithDNS("],
+    ["net/lookup_unix.go", "Resolver) lookupIP(", "Resolver) lookupIPWithDNS("],
+    // These options have no effect, but MySQL's driver gives up if one fails.
+    ["net/sockopt_fake.go", "keepalive bool) error {", "$0 return nil"],
+    ["net/tcpsockopt_stub.go", "noDelay bool) error {", "$0 return nil"],
+    ["net/tcpsock.go", "SetKeepAlivePeriod(d time.Duration) error {", "$0 return nil"],
+    ["net/http/server.go", "conn) serve(ctx context.Context) {", "$0 noteServer(c.server)"],
+    // Both would spin, because they wait for a thread.
+    ["os/signal/signal_unix.go", "watchSignalLoop = loop", "watchSignalLoop = watchStop"],
+    ["os/signal/signal.go", "\tsignalWaitUntilIdle()", ""],
+    ["crypto/x509/root_unix.go", "func loadSystemRoots(", "func loadRootFiles("],
+    [
+        "crypto/x509/verify.go",
+        "opts.Roots = systemRootsPool()",
+        "opts.Roots = rootsFor(opts.DNSName)",
+    ],
+    ["time/zoneinfo_wasip1.go", "func initLocal(", "func initWithoutZone("],
+    // The runtime would index a table without entries.
+    ["os/signal/signal_unix.go", "return signal_ignored(uint32(sig))", "return false"],
+];
+
+/// Packages that define a function for each system, and in some versions not for WASI.
+const GAPS: [(&str, &str, &str); 2] = [
+    ("github.com/lib/pq", "userCurrent(", include_str!("../../go/pq.go")),
+    ("github.com/sirupsen/logrus", "isTerminal(", include_str!("../../go/logrus.go")),
+];
+
+/// Without cgo, it compiles to a driver that only returns errors.
+const SQLITE: &str = "github.com/mattn/go-sqlite3";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct Package {
+    pub(crate) import_path: String,
+    name: String,
+    pub(crate) dir: PathBuf,
+    standard: bool,
+    go_files: Vec<String>,
+    cgo_files: Vec<String>,
+    ignored_go_files: Vec<String>,
+    deps: Vec<String>,
+    pub(crate) module: Module,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct Module {
+    pub(crate) go_mod: PathBuf,
+}
+
+/// Returns a file's text.
+type Read<'a> = &'a dyn Fn(&Path) -> String;
+
+impl Package {
+    fn texts<'a>(&'a self, names: &'a [String], read: Read<'a>) -> impl Iterator<Item = String> {
+        names.iter().map(move |name| read(&self.dir.join(name)))
+    }
+
+    /// The file that it lacks for WASI.
+    pub(crate) fn addition(&self, read: Read<'_>) -> Option<&'static str> {
+        let (_, call, file) = GAPS.into_iter().find(|(name, ..)| *name == self.import_path)?;
+        let code = String::from_iter(self.texts(&self.go_files, read));
+        (code.contains(call) && !code.contains(&format!("func {call}"))).then_some(file)
+    }
+
+    /// A package whose build constraints mention cgo can do without it.
+    fn needs_cgo(&self, read: Read<'_>) -> bool {
+        let mentions = |text: String| {
+            text.lines().any(|line| line.starts_with("//go:build") && line.contains("cgo"))
+        };
+        let is_optional = || {
+            self.texts(&self.cgo_files, read).all(mentions)
+                || self.texts(&self.ignored_go_files, read).any(mentions)
+        };
+        let uses_c = !self.standard && !self.cgo_files.is_empty();
+        uses_c && (self.import_path == SQLITE || !is_optional())
+    }
+}
+
+/// The minor version in a text such as `go1.26.3` or `go1.27rc1`.
+pub(crate) fn minor_version(version: &str) -> Option<u32> {
+    version.strip_prefix("go1.")?.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// Any other program is built with Go's own library, and so runs on any host.
+pub(crate) fn needs_edits(packages: &[Package]) -> bool {
+    packages.iter().any(|it| ["net", "os/signal"].contains(&it.import_path.as_str()))
+}
+
+/// `packages` were listed with cgo turned on.
+pub(crate) fn check_cgo(packages: &[Package], read: Read<'_>) -> Result<()> {
+    let found = packages.iter().filter(|it| it.needs_cgo(read));
+    let names = Vec::from_iter(found.map(|it| it.import_path.as_str()));
+    if names.is_empty() {
+        return Ok(());
+    }
+    let hint = match names.contains(&SQLITE) {
+        true => "use PostgreSQL or MySQL, whose drivers are written in Go",
+        false => "use a package that is written in Go",
+    };
+    let names = names.join(" and ");
+    Err(Error::new(format!("cgo, which Go lacks for WebAssembly, is needed by {names}")).hint(hint))
+}
+
+pub(crate) fn is_main(source: &str) -> bool {
+    source.lines().any(|line| line.split_whitespace().take(2).eq(["package", "main"]))
+}
+
+/// Of a module's packages, the only command, or else the only one that uses HTTP.
+pub(crate) fn main_package(packages: &[Package]) -> Result<&Package> {
+    let all = Vec::from_iter(packages.iter().filter(|it| it.name == "main"));
+    let uses_http = |it: &&Package| it.deps.iter().any(|name| name == "net/http");
+    let servers = Vec::from_iter(all.iter().copied().filter(uses_http));
+    match (&all[..], &servers[..]) {
+        ([only], _) | (_, [only]) => Ok(only),
+        ([], _) => Err(Error::new("the Go module has no package `main`").hint("add a command")),
+        _ => {
+            let names = Vec::from_iter(all.iter().map(|it| it.import_path.as_str())).join(", ");
+            Err(Error::new(format!("the Go module has several commands: {names}"))
+                .hint("name one's directory with --target or `build.target`"))
+        }
+    }
+}
+
+/// The text of a file of [`EDITS`], with those edits. Its lines keep their numbers.
+pub(crate) fn edit(file: &str, mut text: String, version: &str) -> Result<String> {
+    for [_, old, new] in EDITS.into_iter().filter(|[name, ..]| *name == file) {
+        if text.matches(old).count() != 1 {
+            let (first, last) = TESTED.into_inner();
+            let old = old.trim();
+            return Err(Error::new(format!(
+                "cannot adapt {file} of {version}: it does not have `{old}` exactly once"
+            ))
+            .hint(format!("use Go 1.{first} to 1.{last}, such as with GOTOOLCHAIN=go1.{last}.0")));
+        }
+        text = text.replace(old, &new.replace("$0", old));
+    }
+    Ok(text)
+}
+
+/// Whether a running program may open this file of its project.
+pub(crate) fn is_data(path: &Path) -> bool {
+    let is_code = path.extension().is_some_and(|it| it == "go" || it == "wasm");
+    let others = ["go.mod", "go.sum", "vendor", "dev", "proc", "run", "sys", "tmp"];
+    !is_code && !others.iter().any(|it| path.starts_with(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Each file's name is its text.
+    fn read(path: &Path) -> String {
+        path.display().to_string()
+    }
+
+    fn packages(list: serde_json::Value) -> Vec<Package> {
+        serde_json::from_value(list).unwrap()
+    }
+
+    #[test]
+    fn cgo_is_refused_unless_the_package_can_do_without() {
+        let (with, without) = ("//go:build cgo", "//go:build !cgo");
+        for (name, c, ignored, is_refused) in [
+            ("a.test/b", "c", "", true),
+            ("a.test/b", with, "", false),
+            ("a.test/b", "c", without, false),
+            (SQLITE, with, without, true),
+        ] {
+            let list = json!([{"ImportPath": name, "CgoFiles": [c], "IgnoredGoFiles": [ignored]}]);
+            let error = check_cgo(&packages(list), &read).err();
+            assert_eq!(error.is_some_and(|it| it.message.ends_with(name)), is_refused, "{c}");
+        }
+    }
+
+    #[test]
+    fn a_function_is_added_only_to_versions_that_lack_it() {
+        for (code, lacks) in [("userCurrent()", true), ("func userCurrent()", false), ("", false)] {
+            let list = packages(json!([{"ImportPath": "github.com/lib/pq", "GoFiles": [code]}]));
+            assert_eq!(list[0].addition(&read).is_some(), lacks, "{code}");
+        }
+    }
+
+    #[test]
+    fn an_edit_must_match_once() {
+        let edited = |text: &str| edit("net/net_fake.go", text.to_owned(), "go1.99").ok();
+        assert_eq!(edited("func socket()").as_deref(), Some("func inProcessSocket()"));
+        assert_eq!(["", "func socket() func socket()"].map(edited), [None, None]);
+        let versions = ["go1.20", "go1.26.3", "go1.27rc1", "devel"].map(minor_version);
+        assert_eq!(versions, [Some(20), Some(26), Some(27), None]);
+    }
+
+    #[test]
+    fn the_only_command_or_server_is_built() {
+        let tool = json!({"ImportPath": "tool", "Name": "main"});
+        let server = json!({"ImportPath": "server", "Name": "main", "Deps": ["net/http"]});
+        for (list, expected) in [
+            (json!([tool, {"Name": "library"}]), Some("tool")),
+            (json!([tool, server]), Some("server")),
+            (json!([server, server]), None),
+            (json!([]), None),
+        ] {
+            let list = packages(list);
+            assert_eq!(main_package(&list).ok().map(|it| it.import_path.as_str()), expected);
+        }
+    }
+}
