@@ -26,6 +26,7 @@ use crate::diagnostics::{Error, Origin, Result};
 use crate::facts::Facts;
 use crate::formats::names::INDEX;
 use crate::formats::package::PACKAGE;
+use crate::plan::follow::is_among;
 
 pub(super) const USUAL_NAMES: [&str; 5] = ["server", "index", "main", "app", "worker"];
 const EXTENSIONS: [&str; 8] = ["ts", "tsx", "mts", "cts", "js", "mjs", "cjs", "jsx"];
@@ -45,15 +46,8 @@ const COMMANDS: &str = "node_modules/.bin/";
 const ENV_FILE: &str = "env-file:";
 const ENV_OVERRIDE: &str = "env-override:";
 /// They ask for what Skep does anyway, or concern only development.
-const HARMLESS_OPTIONS: [&str; 7] = [
-    "run",
-    "watch",
-    "--watch",
-    "--hot",
-    "--enable-source-maps",
-    "--experimental-strip-types",
-    "--transpile-only",
-];
+const HARMLESS_OPTIONS: &str = "run watch --watch --hot --enable-source-maps \
+    --experimental-strip-types --transpile-only";
 /// Scripts for the developer's machine, also with a suffix such as `:watch`.
 const TOOL_SCRIPTS: [&str; 6] = ["build", "dev", "lint", "postinstall", "prepare", "test"];
 
@@ -108,7 +102,9 @@ pub(super) fn is_output(facts: &Facts, file: &str) -> bool {
     let is_ignored = facts.entry(Path::new(top)).is_some_and(|it| it.ignored.is_some());
     // Many projects keep sources in `lib`.
     let is_source = top == "lib" && !is_ignored && source_of(facts, file).as_deref() == Some(file);
-    let is_usual = (OUTPUT_DIRECTORIES.contains(&top) && !is_source) || file.starts_with(COMMANDS);
+    let is_named =
+        OUTPUT_DIRECTORIES.contains(&top) || (top.starts_with("dist-") && !facts.has(top));
+    let is_usual = (is_named && !is_source) || file.starts_with(COMMANDS);
     facts.package.has_build() && (is_usual || is_ignored && top != "node_modules")
 }
 
@@ -256,7 +252,7 @@ fn split_preloads<'a>(options: &[&'a str]) -> (Vec<String>, Vec<&'a str>) {
             preloads.extend(value.or_else(|| words.next()).filter(is_needed).map(str::to_owned));
         } else if ["--env-file", "--env-file-if-exists"].contains(&flag) {
             preloads.extend(value.or_else(|| words.next()).map(|it| format!("{ENV_FILE}{it}")));
-        } else if !HARMLESS_OPTIONS.contains(&word) {
+        } else if !is_among(HARMLESS_OPTIONS, word) {
             others.push(word);
         }
     }
@@ -276,7 +272,7 @@ fn are_options(words: &[&str]) -> bool {
             && (word.starts_with('-')
                 || is_value
                 || FLAGS_WITH_FILE.contains(&before)
-                || HARMLESS_OPTIONS.contains(&word))
+                || is_among(HARMLESS_OPTIONS, word))
     })
 }
 

@@ -71,6 +71,12 @@ impl Context<'_> {
         serde_json::from_str(&text).unwrap_or_default()
     }
 
+    pub(super) fn members(&self, all: &Files) -> impl Fn(&Path, &str) -> Option<(PathBuf, Value)> {
+        move |at, filter| {
+            self.member(all, at, filter).map(|at| (at.clone(), self.package(all, &at)))
+        }
+    }
+
     /// The directory of the package that a `filter` names, or else of the one around `directory`.
     pub(super) fn member(&self, files: &Files, directory: &Path, filter: &str) -> Option<PathBuf> {
         let name = filter.trim_matches(['.', '/', '{', '}']);

@@ -1,9 +1,5 @@
 //! Finds the package that a Node.js image starts, such as a workspace's member, and its build script.
 
-use std::path::{Path, PathBuf};
-
-use serde_json::Value;
-
 use super::files::{self, Context};
 use super::start::Invocation;
 use super::{Layout, Output};
@@ -31,15 +27,6 @@ impl Layout {
         (first.iter().skip_while(|it| it.is_empty()).chain(rest).cloned().collect(), origin)
     }
 
-    pub(super) fn package_at(
-        &self,
-        it: &Context<'_>,
-        at: &Path,
-        filter: &str,
-    ) -> Option<(PathBuf, Value)> {
-        it.member(&self.files, at, filter).map(|at| (at.clone(), it.package(&self.files, &at)))
-    }
-
     /// Moves the `root` to the package of the command's last program.
     pub(super) fn enter_member(
         &mut self,
@@ -50,7 +37,7 @@ impl Layout {
         let (words, origin) = self.words(context, service);
         let mut variables = self.stage.environment.clone();
         variables.extend(service.variables.clone());
-        let members = |at: &Path, filter: &str| self.package_at(context, at, filter);
+        let members = context.members(&self.files);
         let world = World {
             directory: &files::absolute(&self.stage.directory, &service.directory),
             environment: Some(&variables),
@@ -82,11 +69,8 @@ impl Layout {
         (self.source.is_some() || self.files.contains_key(&root.join(PACKAGE))).then_some(())?;
         self.root = root.to_owned();
         if !is_next && root != last.directory {
-            report.unknown(
-                &origin,
-                format!("the app starts in {}", root.display()),
-                OTHER_DIRECTORY,
-            );
+            let text = format!("the app starts in {}", root.display());
+            report.unknown(&origin, text, OTHER_DIRECTORY);
         }
         Some(())
     }

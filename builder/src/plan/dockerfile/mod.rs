@@ -144,10 +144,8 @@ impl Layout {
             Base::Compiled => {
                 layout.target = installs.program.unwrap_or_default();
                 // Go takes its working directory from there.
-                layout
-                    .stage
-                    .environment
-                    .insert("PWD".to_owned(), layout.root.display().to_string());
+                let directory = layout.root.display().to_string();
+                layout.stage.environment.insert("PWD".to_owned(), directory);
             }
             Base::Node | Base::Python => {
                 layout.add_mounts(context, report);
@@ -212,10 +210,8 @@ impl Layout {
         for mount in context.arguments.get(MOUNTS_ARGUMENT).into_iter().flat_map(|it| it.split(','))
         {
             let Some((from, to)) = mount.split_once(":/") else {
-                report.warn(
-                    &origin,
-                    format!("`{mount}` is not copied: write it like `src:/app/src`"),
-                );
+                let text = format!("`{mount}` is not copied: write it like `src:/app/src`");
+                report.warn(&origin, text);
                 continue;
             };
             let (from, to) = (files::absolute(root, from), files::absolute(root, to));
@@ -387,11 +383,8 @@ impl Layout {
         if let Some(script) = &self.script {
             return script.variables.clone();
         }
-        let is_public = |name: &str| {
-            ["NEXT_PUBLIC_", "REACT_APP_", "VITE_", "VUE_APP_"]
-                .iter()
-                .any(|it| name.starts_with(it))
-        };
+        let starts = ["NEXT_PUBLIC_", "REACT_APP_", "VITE_", "VUE_APP_"];
+        let is_public = |name: &str| starts.iter().any(|it| name.starts_with(it));
         let own =
             service.into_iter().flat_map(|it| it.variables.clone()).filter(|it| is_public(&it.0));
         self.stage.variables().into_iter().chain(own).collect()

@@ -385,10 +385,8 @@ impl Run<'_> {
         let version =
             self.stage.image.strip_prefix("node:").and_then(|it| it.split(['.', '-']).next());
         if version.and_then(|it| it.parse::<u32>().ok()).is_some_and(|it| it < 17) {
-            variables
-                .entry("NODE_OPTIONS".to_owned())
-                .or_default()
-                .push_str(" --openssl-legacy-provider");
+            let options = variables.entry("NODE_OPTIONS".to_owned()).or_default();
+            options.push_str(" --openssl-legacy-provider");
         }
         variables.extend(it.step.split_variables().0);
         Some(Rc::new(Script {

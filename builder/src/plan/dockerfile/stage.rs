@@ -158,14 +158,8 @@ impl Reader<'_> {
                 let directory = own.map_or("/", |it| it.1).into();
                 let arguments =
                     [("PATH".to_owned(), "/usr/local/bin:/usr/bin:/bin".to_owned())].into();
-                Stage {
-                    arguments,
-                    base: base_of(&image),
-                    image,
-                    line: from.line,
-                    directory,
-                    ..Stage::default()
-                }
+                let (base, line) = (base_of(&image), from.line);
+                Stage { arguments, base, image, line, directory, ..Stage::default() }
             }
         };
         if instructions.iter().any(|it| it.name == "ENTRYPOINT") {

@@ -153,15 +153,13 @@ pub(crate) fn decide(
         && !environment.contains_key(MODE)
         && let Some(origin) = default_mode(facts)
     {
-        report.warn(
-            &origin,
-            format!("{MODE} is not set, so it is `development`, as this file assumes"),
-        );
+        let text = format!("{MODE} is not set, so it is `development`, as this file assumes");
+        report.warn(&origin, text);
         environment.insert(MODE.to_owned(), "development".to_owned());
     }
     start.has_development = packages::has_development(&stage.files, &layout.root);
     let scripts = |path: &Path| planner.script_at(context, path);
-    let members = |directory: &Path, filter: &str| layout.package_at(context, directory, filter);
+    let members = context.members(&layout.files);
     let has_members = layout.base == Base::Node && start.launch.has_dockerfile;
     let world = World {
         directory: &files::absolute(&stage.directory, &service.directory),
@@ -275,11 +273,8 @@ impl Planner<'_> {
     fn in_project(&self, mut command: Command) -> Command {
         let Layout { root, stage, source, files: all, .. } = self.layout;
         let directory = if command.directory.starts_with(root) { &command.directory } else { root };
-        let is_server = command
-            .step
-            .texts()
-            .iter()
-            .any(|it| python_command::is_server(it) || is_among("run dev", it));
+        let serves = |it: &&str| python_command::is_server(it) || is_among("run dev", it);
+        let is_server = command.step.texts().iter().any(serves);
         let is_node = command.step.program() == "node";
         for (at, word) in
             command.step.words.iter_mut().filter(|it| !it.text.starts_with('-')).enumerate()
@@ -309,11 +304,8 @@ impl Planner<'_> {
                 (is_moved && exists).then(|| path.clone())
             });
             if let Some(relative) = real.as_ref().and_then(|it| it.strip_prefix(directory).ok()) {
-                word.text = if relative == Path::new("") {
-                    ".".to_owned()
-                } else {
-                    relative.display().to_string()
-                };
+                let is_top = relative == Path::new("");
+                word.text = if is_top { ".".to_owned() } else { relative.display().to_string() };
             }
         }
         let inner = directory.strip_prefix(root).unwrap_or(directory).join("");
@@ -451,10 +443,8 @@ impl Planner<'_> {
         if text.trim().is_empty() || is_hidden {
             return None;
         } else if self.service.name.is_empty() || name.starts_with('/') {
-            report.warn(
-                &Origin::file(name),
-                "no image has an env file; pass it to the service as a secret",
-            );
+            let text = "no image has an env file; pass it to the service as a secret";
+            report.warn(&Origin::file(name), text);
             return None;
         }
         report.note(format!(
