@@ -13,4 +13,8 @@ export CARGO_BUILD_BUILD_DIR="$root/target/guests/build"
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_PROFILE_RELEASE_LTO=true CARGO_PROFILE_RELEASE_STRIP=true
 export CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 CARGO_PROFILE_RELEASE_PANIC=abort
 unset CARGO CARGO_PROFILE_RELEASE_DEBUG
-exec cargo --config "$root/.cargo/config.toml" "$@" --ignore-rust-version
+case $1 in
+tree | metadata) ;;
+*) set -- "$@" --ignore-rust-version ;;
+esac
+exec cargo --config "$root/.cargo/config.toml" "$@"

@@ -10,6 +10,7 @@ use skep_tests::{Daemon, free_port, http};
 
 pub(crate) mod against;
 pub(crate) mod apps;
+mod axum;
 mod cluster;
 mod delta;
 pub(crate) mod edge;

@@ -1,5 +1,6 @@
 //! Builds a Rust project and finds the component among Cargo's artifacts.
 
+mod adapt;
 mod optional;
 
 use std::path::{Path, PathBuf};
@@ -10,12 +11,12 @@ use tokio::process::Command;
 
 use super::component::{self, toolchain};
 use super::tools::{execute, read};
-use super::{INSTALL_RUST_TARGET, Job, Unchanged};
+use super::{Artifact, INSTALL_RUST_TARGET, Job, Unchanged, sources};
 use crate::diagnostics::{Error, Result};
-use crate::facts::Facts;
+use crate::facts::{Facts, Purpose};
 use crate::plan::component::CARGO;
 use crate::plan::component::wash::Wash;
-use crate::plan::marker;
+use crate::plan::{Request, marker, rust, scope};
 
 /// Reaches `examples/http/server/Cargo.toml`.
 const NESTING_MAX: usize = 4;
@@ -34,7 +35,23 @@ struct Built {
     example: Option<String>,
 }
 
-pub(super) async fn build(job: &Job<'_>, facts: &Facts) -> Result<Vec<u8>> {
+struct Program {
+    component: Vec<u8>,
+    /// It was written for Linux.
+    is_adapted: bool,
+}
+
+/// A program that was written for Linux may read the project's files. A Dockerfile chooses those itself.
+pub(super) async fn artifact(job: &Job<'_>, facts: &Facts, of: Request<'_>) -> Result<Artifact> {
+    let Program { component, is_adapted } = Box::pin(build(job, facts)).await?;
+    if !is_adapted || job.docker.placement.is_some() {
+        return Ok(Artifact::Component(component));
+    }
+    let facts = Facts::read(&facts.root, Purpose::Build, &scope::of_project(CARGO))?;
+    sources::with_data(job, &facts, of, component, rust::is_data)
+}
+
+async fn build(job: &Job<'_>, facts: &Facts) -> Result<Program> {
     let manifest = facts.text(CARGO).unwrap_or_default();
     let manifest: Value = toml::from_str(&manifest).unwrap_or_default();
     let is_workspace = manifest["workspace"]["members"].is_array();
@@ -64,6 +81,14 @@ pub(super) async fn build(job: &Job<'_>, facts: &Facts) -> Result<Vec<u8>> {
         all.retain(|it| is_workspace || it.file == facts.root.join(CARGO));
         all.retain(|it| job.target.is_empty() || it.name == job.target.replace('_', "-"));
         if !all.is_empty() && all.iter().all(|it| it.example.is_some()) {
+            return build_member(job, facts, all).await;
+        }
+    }
+    // Adapting tokio for a native member would change the component's build, or refuse it.
+    let whole = adapt::Choice { manifest: &facts.root.join(CARGO), arguments: Vec::new() };
+    if is_workspace && rust::is_native(&whole.packages(job).await) {
+        let all = targets(job, facts, &facts.root).await.unwrap_or_default();
+        if all.len() > 1 && preferred(job.name, job.target, &all).is_some() {
             return build_member(job, facts, all).await;
         }
     }
@@ -98,7 +123,7 @@ fn is_alone(job: &Job<'_>, facts: &Facts) -> bool {
         && marker::find(facts).is_some_and(|name| name == CARGO)
 }
 
-async fn build_member(job: &Job<'_>, facts: &Facts, all: Vec<Built>) -> Result<Vec<u8>> {
+async fn build_member(job: &Job<'_>, facts: &Facts, all: Vec<Built>) -> Result<Program> {
     // The build reports why there are none.
     if all.is_empty() {
         return build_package(job, facts, None).await;
@@ -113,7 +138,7 @@ async fn build_member(job: &Job<'_>, facts: &Facts, all: Vec<Built>) -> Result<V
 }
 
 /// cargo-component is needed only if the bindings that it writes are missing or outdated.
-async fn build_package(job: &Job<'_>, facts: &Facts, member: Option<&Path>) -> Result<Vec<u8>> {
+async fn build_package(job: &Job<'_>, facts: &Facts, member: Option<&Path>) -> Result<Program> {
     let manifest = member.map_or_else(|| job.context.join(CARGO), Path::to_owned);
     let has = |name: &str, needle: &str| {
         std::fs::read_to_string(manifest.with_file_name(name)).is_ok_and(|it| it.contains(needle))
@@ -142,13 +167,20 @@ async fn build_package(job: &Job<'_>, facts: &Facts, member: Option<&Path>) -> R
     }
 }
 
-async fn run(job: &Job<'_>, facts: &Facts, line: &str, member: Option<&Path>) -> Result<Vec<u8>> {
+async fn run(job: &Job<'_>, facts: &Facts, line: &str, member: Option<&Path>) -> Result<Program> {
     if line.starts_with(PLAIN) {
         check_target(job).await?;
     }
     let mut cargo = command(job, line);
-    let features = optional::features(member.unwrap_or(&job.context.join(CARGO)));
-    cargo.args(features.iter().map(|feature| format!("--features={feature}")));
+    let manifest = &member.map_or_else(|| job.context.join(CARGO), Path::to_owned);
+    let features = optional::features(manifest).into_iter().map(|it| format!("--features={it}"));
+    let mut arguments = Vec::from_iter(features);
+    cargo.args(&arguments);
+    arguments.extend(line.split(' ').map(str::to_owned));
+    let is_adapted = line.starts_with(PLAIN)
+        && Box::pin(adapt::prepare(job, &adapt::Choice { manifest, arguments }, &mut cargo))
+            .await
+            .map_err(|error| error.within(&format!("cannot build {}", job.name)))?;
     cargo.args(["--message-format", "json-render-diagnostics"]);
     cargo.args(job.is_quiet.then_some("--quiet"));
     if let Some(manifest) = member {
@@ -167,10 +199,11 @@ async fn run(job: &Job<'_>, facts: &Facts, line: &str, member: Option<&Path>) ->
     let output = execute(&mut cargo, &install).await?;
     if !output.status.success() {
         let hint = toolchain::hint(job, facts, line).await;
+        let hint = hint.or_else(|| is_adapted.then(|| adapt::HINT.to_owned()));
         return Err(Error { hint, ..job.failure("cargo", &output) });
     }
     let all = String::from_utf8_lossy(&output.stdout).lines().filter_map(built).collect();
-    read(&choose(job, facts, all).await?.file)
+    Ok(Program { component: read(&choose(job, facts, all).await?.file)?, is_adapted })
 }
 
 /// Fails before Cargo downloads crates and compiles their macros, if the standard library is missing.

@@ -7,16 +7,15 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use skep_images::SourceImage;
 use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::tools::{execute, read};
-use super::{Artifact, Job, Unchanged, component_archive, sources};
+use super::{Artifact, Job, Unchanged, sources};
 use crate::diagnostics::{Error, Result};
 use crate::facts::Facts;
+use crate::plan::Request;
 use crate::plan::go::{self, ADDED, Package, TESTED};
-use crate::plan::{self, Request};
 
 const INSTALL: &str = "install Go 1.22 or later from https://go.dev/dl";
 /// The first minor version of Go 1 that has `GOOS=wasip1`.
@@ -163,17 +162,7 @@ fn with_files(
     if job.docker.placement.is_some() || !imports.iter().any(|it| it.starts_with("skep:")) {
         return Ok(Artifact::Component(module));
     }
-    let mut files = job.reported(|report| plan::sources(facts, request, &[], report))?;
-    files.entries.retain(|name, path| go::is_data(name) && !facts.has_directory(&*path));
-    if files.entries.is_empty() {
-        return Ok(Artifact::Component(module));
-    }
-    let (copy, file) = (sources::copy(facts, &files)?, tempfile::NamedTempFile::new()?);
-    fs::write(&file, &module)?;
-    component_archive(
-        &SourceImage::component(file.path()).with_process(copy.path(), json!({})),
-        &module,
-    )
+    sources::with_data(job, facts, request, module, go::is_data)
 }
 
 impl Toolchain {

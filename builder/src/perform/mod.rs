@@ -262,7 +262,7 @@ impl Job<'_> {
             }
             Plan::Rust => {
                 self.announce();
-                Box::pin(cargo::build(self, facts)).await?
+                return Box::pin(cargo::artifact(self, facts, request)).await;
             }
             Plan::Go => {
                 self.announce();

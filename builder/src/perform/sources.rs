@@ -3,12 +3,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use skep_images::SourceImage;
 use tempfile::TempDir;
 
+use super::{Artifact, Job, component_archive};
 use crate::diagnostics::{Error, Result};
 use crate::facts::Facts;
 use crate::formats::names::DOCKERIGNORE;
 use crate::plan::files::Selection;
+use crate::plan::{self, Request};
 
 /// The paths that determine the image's content. `root` is the selected directory.
 pub(super) fn inputs(project: &Path, root: &Path, files: &Selection) -> Vec<PathBuf> {
@@ -31,4 +34,23 @@ pub(super) fn copy_to(facts: &Facts, files: &Selection, directory: &Path) -> Res
         copied.map_err(|error| Error::io("copy", &from, &error))?;
     }
     Ok(())
+}
+
+/// The image of a compiled program, with those of the project's files that it may read.
+pub(super) fn with_data(
+    job: &Job<'_>,
+    facts: &Facts,
+    request: Request<'_>,
+    program: Vec<u8>,
+    is_data: fn(&Path) -> bool,
+) -> Result<Artifact> {
+    let mut files = job.reported(|report| plan::sources(facts, request, &[], report))?;
+    files.entries.retain(|name, path| is_data(name) && !facts.has_directory(&*path));
+    if files.entries.is_empty() {
+        return Ok(Artifact::Component(program));
+    }
+    let (copy, file) = (copy(facts, &files)?, tempfile::NamedTempFile::new()?);
+    fs::write(&file, &program)?;
+    let image = SourceImage::component(file.path());
+    component_archive(&image.with_process(copy.path(), serde_json::json!({})), &program)
 }

@@ -27,6 +27,7 @@ pub(crate) mod python;
 mod python_command;
 mod python_program;
 pub(crate) mod requirements;
+pub(crate) mod rust;
 pub(crate) mod scope;
 mod settings;
 pub(crate) mod site;

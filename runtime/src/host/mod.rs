@@ -41,6 +41,7 @@ pub(crate) mod preview1;
 #[cfg(feature = "wasi-0-3")]
 pub(crate) mod process;
 pub(crate) mod profile;
+mod program;
 pub(crate) mod redis;
 pub(crate) mod scope;
 pub(crate) mod snapshot;
@@ -83,6 +84,7 @@ const MODULES: &[&[Interface]] = &[
     preview1::INTERFACES,
     #[cfg(feature = "wasi-0-3")]
     process::INTERFACES,
+    program::INTERFACES,
     #[cfg(feature = "redis")]
     redis::INTERFACES,
     spin_http::INTERFACES,

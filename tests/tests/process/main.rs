@@ -70,6 +70,7 @@ mod revisions;
 mod rollouts;
 mod routes;
 mod running;
+mod rust_servers;
 mod samples;
 mod sdk;
 mod sdk_apps;

@@ -187,6 +187,12 @@ fn a_component_in_rust_works_as_it_is_written() -> Result<()> {
 
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_works_as_it_is_written() -> Result<()> {
+    play("start/rust.md", "")
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
 fn a_go_server_works_as_it_is_written() -> Result<()> {
     play("start/go.md", "")
 }

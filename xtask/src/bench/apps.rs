@@ -7,6 +7,7 @@
 //! | `python` | the start of a second Python app, against the first |
 //! | `requests` | request rates against `wasmtime serve`; only this part needs it |
 //! | `sources` | Flask, Hono and a static file of 10 kB, against gunicorn, workerd and nginx |
+//! | `axum` | an axum server with a PostgreSQL query, against its native build, and its idle memory |
 //! | `go` | a Go server with a PostgreSQL query, against its native build |
 //! | `size` | the memory of idle tasks, and the binary |
 //! | `scale` | SQL and compilation at ten times the size |
@@ -19,11 +20,12 @@ use skep_tests::{Daemon, guest, http};
 
 use super::peer::{self, in_turns, middle, milliseconds, publish, start};
 use super::stores::{requests_per_second, wrk};
-use super::{go, leave_cache, memory, scale, sources};
+use super::{axum, go, leave_cache, memory, scale, sources};
 use crate::command::repository;
 use crate::{guests, install, release, soak};
 
-const PARTS: [&str; 8] = ["waiting", "sql", "python", "requests", "sources", "go", "size", "scale"];
+const PARTS: [&str; 9] =
+    ["waiting", "sql", "python", "requests", "sources", "axum", "go", "size", "scale"];
 /// Each ratio's sides are measured in turns, so that a drift of the machine affects both.
 const ROUNDS: usize = 3;
 pub(super) const CONNECTIONS: usize = 32;
@@ -57,6 +59,9 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     if is_chosen("sources") {
         sources::install_peers()?;
     }
+    if is_chosen("axum") {
+        install::test_programs()?;
+    }
     if is_chosen("go") {
         go::require_tools()?;
     }
@@ -76,6 +81,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
             "python" => bench.second_python_app(),
             "requests" => bench.requests(),
             "sources" => sources::run(&bench.binary, rounds),
+            "axum" => axum::run(&bench.binary, rounds),
             "go" => go::run(&bench.binary, rounds),
             "size" => bench.size(),
             _ => scale::run(&bench.binary, rounds),

@@ -45,6 +45,7 @@ pub(crate) fn run() -> Result<()> {
     command::run(&mut crate::release::ignored_tests("process", "python_meter::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "editor::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "a_go_server_")?)?;
+    command::run(&mut crate::release::ignored_tests("process", "a_rust_server_")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "frameworks::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "chat::")?)?;
     command::run(&mut crate::release::ignored_tests("swarm", "notes::")?)?;

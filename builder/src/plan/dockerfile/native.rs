@@ -10,9 +10,6 @@ use crate::plan::follow::{Command, is_among};
 
 const GO_LISTENERS: &str =
     "ListenAndServe net.Listen( gin.Default( gin.New( echo.New( fiber.New( grpc.NewServer(";
-const RUST_SERVERS: &str = "actix-web rocket tide warp";
-/// tokio does not compile for WebAssembly with one of these.
-const TOKIO_FEATURES: &str = "full rt-multi-thread";
 /// A manifest with one of these was written for WebAssembly.
 const PORTED: &str = "wasi wasm spin- /spin/ bytecodealliance stealthrocket";
 const HINT: &str = "write it as a `wasi:http` handler, or run it outside Skep";
@@ -26,10 +23,6 @@ pub(super) fn check(context: &Context<'_>, directory: &Path, has_clients: bool) 
         return Ok(());
     }
     let reason = match manifests {
-        [_, Some((name, text)), _] => threaded_crate(&text).map(|it| {
-            let origin = Origin::of_text(name, &text, &format!("{it} "));
-            format!("{origin}: `{it}` needs threads, so it does not compile for WASI")
-        }),
         [Some(_), ..] if has_clients => files::below(&context.files, &top).find_map(|(path, _)| {
             path.to_str().filter(|it| it.ends_with(".go") && !it.ends_with("_test.go"))?;
             let (name, text) = read(path).filter(|_| !path.starts_with("vendor"))?;
@@ -73,16 +66,4 @@ pub(super) fn take_arguments(
     commands
         .iter()
         .for_each(|it| report.skip(&it.origin, format!("`{}` does not run", it.step.shown())));
-}
-
-fn threaded_crate(manifest: &str) -> Option<String> {
-    let manifest = toml::from_str::<serde_json::Value>(manifest).ok()?;
-    let found = manifest["dependencies"].as_object()?.iter().find(|(name, it)| {
-        let features = it["features"].as_array().into_iter().flatten();
-        let has_threads =
-            features.filter_map(|it| it.as_str()).any(|it| is_among(TOKIO_FEATURES, it));
-        it["optional"].is_null()
-            && (is_among(RUST_SERVERS, name) || (*name == "tokio" && has_threads))
-    });
-    Some(found?.0.clone())
 }

@@ -518,9 +518,7 @@ fn a_server_that_needs_linux_is_refused_by_name() {
     for (files, text, expected) in [
         ("go.mod>|a.go>http.ListenAndServe()", "FROM golang\nEXPOSE 80", "ListenAndServe"),
         ("go.mod>|a.go>http.ListenAndServe()", "FROM golang", ""),
-        ("Cargo.toml>[dependencies]\nactix-web = '4'", "FROM rust", "actix-web"),
-        ("Cargo.toml>dependencies.tokio.features = ['full']", "FROM rust", "tokio"),
-        ("Cargo.toml>dependencies.tokio.features = ['rt']", "FROM rust", ""),
+        ("Cargo.toml>dependencies.tokio.features = ['full']", "FROM rust", ""),
     ] {
         let error = try_follow(files, text, "", ("", ""), Invocation::default()).err();
         let message = error.map(|it| it.message).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Keeps the lock of an interpreter's SQLite database from outliving its holder.
+//! Keeps the lock of a guest's SQLite database from outliving its holder.
 //!
 //! WASI has no file locks, so SQLite creates the directory `NAME.lock`, which a trap or a crash leaves
 //! behind. The host therefore holds a `flock` on the database for as long as the instance has the

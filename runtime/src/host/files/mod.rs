@@ -102,6 +102,11 @@ impl Files {
         }
     }
 
+    /// Turns on [`database_locks`], as for an interpreter.
+    pub(crate) fn guard_databases(&mut self) {
+        self.guards_databases = true;
+    }
+
     /// How many handles it has opened for itself.
     pub(crate) fn own_handles(&self) -> usize {
         self.roots.iter().flatten().count()

@@ -1,0 +1,20 @@
+#!/bin/sh
+# Cargo's RUSTC_WRAPPER. For WASI, it compiles the edited copy of a crate, and declares the imports that the edits use.
+here=${0%/*}
+case " $* " in
+*" -vV ")
+  # Cargo builds again when this text changes, and it knows nothing else of the edits.
+  "$@" && echo "skep: ${here##*/}"
+  exit
+  ;;
+*" --target wasm32-wasip2 "*)
+  copy=$here/crates${CARGO_MANIFEST_DIR:-}-${CARGO_PKG_VERSION:-}
+  for word; do
+    shift
+    if [ "$word" = "${CARGO_MANIFEST_DIR:-}/src/lib.rs" ] && [ -d "$copy" ]; then word=$copy/src/lib.rs; fi
+    set -- "$@" "$word"
+  done
+  set -- "$@" -Clink-arg=--component-type "-Clink-arg=$here/imports.wit"
+  ;;
+esac
+exec ${NEXT_RUSTC_WRAPPER:+"$NEXT_RUSTC_WRAPPER"} "$@"

@@ -1,0 +1,16 @@
+/* The SQLite of libsqlite3-sys, with the locks of Skep's interpreters. The node frees those when the task ends. */
+
+/* Older versions of the crate do not know this target. */
+#undef SQLITE_THREADSAFE
+#define SQLITE_THREADSAFE 0
+#define SQLITE_EXTRA_INIT skep_start_sqlite
+#include <sqlite3.c>
+
+#include "vfs.c"
+
+__attribute__((import_module("skep:program/support@0.1.0"), import_name("guard-databases"))) void skep_guard_databases(void);
+
+int skep_start_sqlite(const char *unused) {
+  skep_guard_databases();
+  return skep_register_vfs(unused);
+}

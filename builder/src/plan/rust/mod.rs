@@ -1,0 +1,232 @@
+//! Decides what a tokio program needs in order to run in a task, from the crates that it links.
+//!
+//! | the program | its build |
+//! |---|---|
+//! | uses only the parts of tokio that compile for WASI | is plain |
+//! | sets `tokio_unstable` itself, and has one thread or would be refused | is plain, since it may have been ported |
+//! | links a crate that cannot work | is refused before anything compiles |
+//! | is any other | gets the edits of `adapters/rust/edits.toml` |
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use semver::{Version, VersionReq};
+use serde::Deserialize;
+
+use super::follow::is_among;
+use crate::diagnostics::{Error, Result};
+
+/// The arguments with which `cargo tree` prints what [`parse_tree`] reads.
+pub(crate) const TREE: &str = "tree --color never --prefix depth --format |{p}|{f}";
+pub(crate) const EDITS: &str = include_str!("../../../adapters/rust/edits.toml");
+/// The files that `module` can name.
+pub(crate) const MODULES: [(&str, &str); 2] = [
+    ("tokio.rs", include_str!("../../../adapters/rust/tokio.rs")),
+    ("authorities.rs", include_str!("../../../adapters/rust/authorities.rs")),
+];
+const ROOT: &str = "src/lib.rs";
+/// With one of these, tokio does not compile for WASI as it is.
+const NATIVE_FEATURES: &str = "fs io-std net process rt-multi-thread signal";
+
+const THREADS: &str = "starts threads, which WASI lacks";
+const NO_SOCKETS: &str = "has no sockets for WASI";
+/// A crate, its versions that cannot work, the reason and the fix. `DIRECT` is the project's own
+/// dependency that leads to it.
+const OBSTACLES: [[&str; 4]; 11] = [
+    ["actix-server", "*", THREADS, "use axum, or run the server outside Skep"],
+    ["async-io", "*", THREADS, "use DIRECT with tokio, or replace it"],
+    ["r2d2", "*", THREADS, "use deadpool or bb8 as the pool"],
+    ["sqlx-sqlite", "*", THREADS, "use rusqlite, or sqlx with PostgreSQL or MySQL"],
+    ["tokio-rusqlite", "*", THREADS, "call rusqlite in `spawn_blocking`"],
+    ["openssl-sys", "*", "needs OpenSSL", "select rustls in the features of DIRECT"],
+    ["pq-sys", "*", "needs libpq", "use tokio-postgres, sqlx or diesel-async"],
+    ["mysqlclient-sys", "*", "needs libmysqlclient", "use sqlx or diesel-async"],
+    ["reqwest", "<0.13", NO_SOCKETS, "change Cargo.toml so that it leads to reqwest 0.13"],
+    ["socket2", "<0.6", NO_SOCKETS, "run `cargo update`, or use a newer DIRECT"],
+    ["tokio", "<1", NO_SOCKETS, "use a DIRECT that works with tokio 1"],
+];
+
+/// A crate that the program links.
+pub(crate) struct Package {
+    pub(crate) name: String,
+    pub(crate) version: Version,
+    features: BTreeSet<String>,
+    /// The first of the project's own dependencies that leads to it.
+    direct: String,
+}
+
+/// The edits of one crate.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Adapter {
+    name: String,
+    versions: [String; 2],
+    purpose: String,
+    module: String,
+    #[serde(default)]
+    root: String,
+    edits: Vec<Edit>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Edit {
+    file: String,
+    find: String,
+    replace: String,
+}
+
+/// The crates to edit, unless the build is plain.
+pub(crate) type Adapted<'a> = Option<Vec<(&'a Package, &'a Adapter)>>;
+
+pub(crate) fn adapters() -> Result<Vec<Adapter>> {
+    let mut all: BTreeMap<String, Vec<Adapter>> =
+        toml::from_str(EDITS).map_err(|error| Error::new(format!("invalid edits: {error}")))?;
+    Ok(all.remove("crates").unwrap_or_default())
+}
+
+/// Reads lines such as `2|bytes v1.0.0|default,std (*)`, and keeps each crate once.
+pub(crate) fn parse_tree(text: &str) -> Vec<Package> {
+    let (mut all, mut direct) = (Vec::<Package>::new(), "");
+    for line in text.lines() {
+        let Some((depth, rest)) = line.split_once('|') else { continue };
+        let Some((package, features)) = rest.rsplit_once('|') else { continue };
+        let mut words = package.split(' ');
+        let name = words.next().unwrap_or_default();
+        let version = words.next().and_then(|it| it.strip_prefix('v')?.parse().ok());
+        let Some(version) = version else { continue };
+        if depth == "0" || depth == "1" {
+            direct = name;
+        }
+        if depth != "0" && !all.iter().any(|it| it.name == name && it.version == version) {
+            let features = features.split([',', ' ']).map(str::to_owned).collect();
+            all.push(Package { name: name.into(), version, features, direct: direct.into() });
+        }
+    }
+    all
+}
+
+fn has_tokio_with(packages: &[Package], features: &str) -> bool {
+    let mut all = packages.iter().filter(|it| it.name == "tokio").flat_map(|it| &it.features);
+    all.any(|it| is_among(features, it))
+}
+
+/// Whether it was written for an operating system. async-io is the core of the other runtimes.
+pub(crate) fn is_native(packages: &[Package]) -> bool {
+    has_tokio_with(packages, NATIVE_FEATURES) || packages.iter().any(|it| it.name == "async-io")
+}
+
+/// `is_unstable` if the project's settings pass `--cfg tokio_unstable`.
+pub(crate) fn decide<'a>(
+    packages: &'a [Package],
+    adapters: &'a [Adapter],
+    is_unstable: bool,
+) -> Result<Adapted<'a>> {
+    if !is_native(packages) || (is_unstable && !has_tokio_with(packages, "rt-multi-thread")) {
+        return Ok(None);
+    }
+    let adapter = |package: &Package| adapters.iter().find(|it| it.name == package.name);
+    let (mut reasons, mut fixes) = (Vec::new(), Vec::new());
+    for package in packages {
+        let Some((reason, fix)) = package.obstacle(adapter(package)) else { continue };
+        reasons.push(format!("{package} {reason}"));
+        let fix = fix.replace("DIRECT", &package.direct);
+        if !fixes.contains(&fix) {
+            fixes.push(fix);
+        }
+    }
+    match (reasons.is_empty(), is_unstable) {
+        (true, _) => Ok(Some(packages.iter().filter_map(|it| Some((it, adapter(it)?))).collect())),
+        (false, true) => Ok(None),
+        (false, false) => Err(Error::new(reasons.join("; ")).hint(fixes.join("; "))),
+    }
+}
+
+/// The line that tells the user of the edits.
+pub(crate) fn describe(adapted: &[(&Package, &Adapter)], packages: &[Package]) -> String {
+    let parts = adapted.iter().map(|(Package { name, version, .. }, adapter)| {
+        let doubt = if *version > adapter.version(1) { "; this version is untested" } else { "" };
+        format!("{name} {version} ({}{doubt})", adapter.purpose)
+    });
+    let has_sqlite = packages.iter().any(|it| it.name == "libsqlite3-sys");
+    let parts = Vec::from_iter(parts.chain(has_sqlite.then(|| "SQLite (locks)".to_owned())));
+    format!("Adapting {} to WASI", parts.join(", "))
+}
+
+/// Whether a file of the project may be read at run time. A task has its own system directories.
+pub(crate) fn is_data(path: &Path) -> bool {
+    let is_code = path.extension().is_some_and(|it| it == "rs" || it == "wasm");
+    let is_manifest = path.ends_with("Cargo.toml") || path.ends_with("Cargo.lock");
+    let mut others = ".cargo target vendor dev proc run sys tmp".split(' ');
+    !is_code && !is_manifest && !others.any(|it| path.starts_with(it))
+}
+
+impl std::fmt::Display for Package {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { name, version, direct, .. } = self;
+        write!(f, "{name} {version}")?;
+        if name == direct || name == "tokio" { Ok(()) } else { write!(f, " (for {direct})") }
+    }
+}
+
+impl Package {
+    fn is(&self, requirement: &str) -> bool {
+        VersionReq::parse(requirement).is_ok_and(|it| it.matches(&self.version))
+    }
+
+    /// Why it cannot work, and the fix.
+    fn obstacle(&self, adapter: Option<&Adapter>) -> Option<(String, String)> {
+        let Self { name, version, features, .. } = self;
+        if let Some([.., reason, fix]) = OBSTACLES.iter().find(|it| it[0] == name && self.is(it[1]))
+        {
+            return Some(((*reason).to_owned(), (*fix).to_owned()));
+        } else if name == "libsqlite3-sys" && !features.contains("bundled") {
+            let fix = "run `cargo add libsqlite3-sys@VERSION --features bundled`";
+            let fix = fix.replace("VERSION", &version.to_string());
+            return Some(("needs the system's SQLite".to_owned(), fix));
+        }
+        let oldest = adapter.map(|it| it.version(0)).filter(|oldest| version < oldest)?;
+        let is_compatible = VersionReq::parse(&version.to_string()).ok()?.matches(&oldest);
+        let fix = match is_compatible {
+            true => format!("run `cargo update {name}@{version}`"),
+            false => "run `cargo update`, or use a newer DIRECT".to_owned(),
+        };
+        Some((format!("is older than {oldest}, the first that Skep adapts"), fix))
+    }
+}
+
+impl Adapter {
+    /// The oldest (0) or the newest (1) that is tested.
+    fn version(&self, end: usize) -> Version {
+        self.versions[end].parse().unwrap_or_else(|_| Version::new(0, 0, 0))
+    }
+
+    /// The new texts of the crate's files. `read` gives their present ones.
+    pub(crate) fn apply(
+        &self,
+        version: &Version,
+        read: &dyn Fn(&str) -> String,
+    ) -> Result<BTreeMap<&str, String>> {
+        let root = format!("{}\n#[allow(warnings)]\nmod skep;\n{}", read(ROOT), self.root);
+        let module = MODULES.iter().find(|it| it.0 == self.module).map_or("", |it| it.1);
+        let mut files = BTreeMap::from([(ROOT, root), ("src/skep.rs", module.to_owned())]);
+        for Edit { file, find, replace } in &self.edits {
+            let text = files.entry(file.as_str()).or_insert_with(|| read(file));
+            let count = text.matches(find.as_str()).count();
+            if count != 1 {
+                let (name, newest, find) = (&self.name, &self.versions[1], find.trim());
+                return Err(Error::new(format!(
+                    "an edit does not apply to {name} {version}: its {file} has `{find}` {count} times instead of once"
+                ))
+                .hint(format!(
+                    "run `cargo update {name}@{version} --precise {newest}`, or upgrade Skep"
+                )));
+            }
+            *text = text.replace(find.as_str(), replace);
+        }
+        Ok(files)
+    }
+}

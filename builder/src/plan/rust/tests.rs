@@ -1,0 +1,85 @@
+use super::*;
+
+const TOKIO: &str = "1|tokio v1.55.1|net,rt-multi-thread";
+
+/// The line for the user, the refusal with its fix, or nothing for a plain build.
+fn outcome(lines: &str, is_unstable: bool) -> String {
+    let packages = parse_tree(&format!("0|app v0.1.0 (/a|b)|\n{}", lines.replace(" / ", "\n")));
+    match decide(&packages, &adapters().unwrap(), is_unstable) {
+        Ok(adapted) => adapted.map(|it| describe(&it, &packages)).unwrap_or_default(),
+        Err(error) => format!("{error}: {}", error.hint.as_deref().unwrap()),
+    }
+}
+
+#[test]
+fn only_a_program_that_would_not_run_otherwise_is_adapted() {
+    let adapted = "Adapting tokio 1.55.1 (one thread, signals) to WASI";
+    for (lines, is_unstable, expected) in [
+        (TOKIO, false, adapted),
+        (TOKIO, true, adapted),
+        ("1|a v1.0.0| / 2|tokio v1.55.1|net / 1|tokio v1.55.1|net (*)", false, adapted),
+        ("1|tokio v1.55.1|net,rt", true, ""),
+        ("1|tokio v1.40.0|net,rt-multi-thread", true, ""),
+        ("1|tokio v1.40.0|rt,sync,time / 1|openssl-sys v0.9.0|", false, ""),
+    ] {
+        assert_eq!(outcome(lines, is_unstable), expected, "{lines}");
+    }
+    assert_eq!(
+        outcome("1|tokio v1.999.0|fs / 1|libsqlite3-sys v0.30.1|bundled (*)", false),
+        "Adapting tokio 1.999.0 (one thread, signals; this version is untested), SQLite (locks) to WASI"
+    );
+}
+
+#[test]
+fn a_crate_that_cannot_work_is_named_with_its_fix() {
+    for (lines, expected) in [
+        (
+            "1|tokio v1.50.0|net",
+            "tokio 1.50.0 is older than 1.51.0, the first that Skep adapts: run `cargo update tokio@1.50.0`",
+        ),
+        (
+            "1|lettre v0.11.0| / 2|native-tls v0.2.0| / 3|openssl-sys v0.9.1| / 1|r2d2 v0.8.10|",
+            "openssl-sys 0.9.1 (for lettre) needs OpenSSL; r2d2 0.8.10 starts threads, which WASI lacks: \
+             select rustls in the features of lettre; use deadpool or bb8 as the pool",
+        ),
+        (
+            "1|rumqttc v0.24.0| / 2|rustls-native-certs v0.7.3|",
+            "rustls-native-certs 0.7.3 (for rumqttc) is older than 0.8.0, the first that Skep adapts: \
+             run `cargo update`, or use a newer rumqttc",
+        ),
+        (
+            "1|libsqlite3-sys v0.30.1|default",
+            "libsqlite3-sys 0.30.1 needs the system's SQLite: \
+             run `cargo add libsqlite3-sys@0.30.1 --features bundled`",
+        ),
+    ] {
+        assert_eq!(outcome(&format!("{TOKIO} / {lines}"), false), expected);
+    }
+    assert!(OBSTACLES.iter().all(|it| VersionReq::parse(it[1]).is_ok()));
+}
+
+#[test]
+fn each_edit_must_apply_exactly_once() {
+    for adapter in adapters().unwrap() {
+        let version = adapter.version(1);
+        assert!(Version::new(0, 0, 0) < adapter.version(0) && adapter.version(0) < version);
+        let source = |file: &str| {
+            let edits = adapter.edits.iter().filter(|it| it.file == file);
+            String::from_iter(edits.map(|it| format!("{}\n", it.find)))
+        };
+        let files = adapter.apply(&version, &source).unwrap();
+        assert!(adapter.edits.iter().all(|it| files[it.file.as_str()].contains(&it.replace)));
+        assert!(files[ROOT].contains("mod skep;") && !files["src/skep.rs"].is_empty());
+        for count in [0, 2] {
+            let error = adapter.apply(&version, &|file| source(file).repeat(count)).unwrap_err();
+            assert!(error.message.contains(&format!("{count} times")), "{error}");
+        }
+    }
+}
+
+#[test]
+fn an_image_gets_the_files_that_are_not_code() {
+    let names = "static/a.css src/main.rs src/a.html a/Cargo.toml target/a tmp/a config.toml";
+    let kept = Vec::from_iter(names.split(' ').filter(|it| is_data(Path::new(it))));
+    assert_eq!(kept, ["static/a.css", "src/a.html", "config.toml"]);
+}

@@ -1,0 +1,28 @@
+//! `skep:program/support` of `wit/program/support.wit`, which the edits in `builder/adapters/rust/` call.
+
+use wasmtime::{Result, StoreContextMut};
+
+use super::outbound::tls::machine_roots;
+use super::state::State;
+use super::{Definitions, Interface};
+
+pub(super) const INTERFACES: &[Interface] = &[("skep:program/support@0.1.0", define)];
+
+fn define(to: &mut Definitions<'_>) -> Result<()> {
+    to.func_wrap_async("node-authorities", |_, (): ()| {
+        Box::new(async {
+            let roots = tokio::task::spawn_blocking(machine_roots).await?;
+            Ok((Vec::from_iter(roots.iter().map(|der| der.to_vec())),))
+        })
+    })?;
+    to.func_wrap("server-authorities", |store: StoreContextMut<'_, State>, (name,): (String,)| {
+        // The port is unknown, and only the settings for all ports apply to port 0.
+        let roots = store.data().task().destinations.roots(&name, 0);
+        let roots = roots.map_err(wasmtime::Error::msg)?;
+        Ok((Vec::from_iter(roots.iter().map(|der| der.to_vec())),))
+    })?;
+    to.func_wrap("guard-databases", |mut store: StoreContextMut<'_, State>, (): ()| {
+        store.data_mut().files().files.guard_databases();
+        Ok(())
+    })
+}

@@ -1,0 +1,253 @@
+//! Servers on tokio, which Skep adapts. Their builds share a directory, but take minutes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use anyhow::{Result, ensure};
+use skep_tests::servers::{self, Kind, Server};
+use skep_tests::{
+    Background, Daemon, Finished, Setup, Tenant, free_port, http, repository, wait_for,
+};
+
+use crate::pages::{LIMIT, with_tools, write_files};
+use crate::tls::issue_certificates;
+
+const HOST: &str = "host.docker.internal";
+const KILLS: usize = 100;
+const DOCKERFILE: &str = "FROM rust:1 AS build\nWORKDIR /src\nCOPY . .\nRUN cargo build --release\n\
+    FROM debian:stable-slim\nWORKDIR /app\nCOPY page.txt .\n\
+    COPY --from=build /src/target/release/tokio-server /usr/local/bin/\nEXPOSE 3000\nCMD [\"tokio-server\"]\n";
+/// A task that does not stop by itself fails the test.
+const FLAGS: &str = "--stop-grace-period 9m --restart-delay 0s";
+
+fn shared() -> PathBuf {
+    repository().join("target/apps/tokio")
+}
+
+fn build(daemon: &Daemon, project: &Path) -> Result<Finished> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "skep build -t ann/probe:1 ."]).current_dir(project);
+    with_tools(daemon, &mut shell)?.env_remove("CARGO").env("XDG_CACHE_HOME", shared());
+    shell
+        .env("CARGO_TARGET_DIR", shared().join("build"))
+        .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0");
+    daemon.run_within(&mut shell, LIMIT)
+}
+
+/// Builds `tests/apps/tokio` with the oldest (0) or the newest (1) versions that the edits name.
+fn build_app(daemon: &Daemon, end: usize, features: &str, dockerfile: Option<&str>) -> Result<()> {
+    let (source, project) = (repository().join("tests/apps/tokio"), daemon.dir().join("app"));
+    let mut files = Vec::from_iter(dockerfile.map(|it| ("Dockerfile".to_owned(), it.to_owned())));
+    for name in ["page.txt", "src/main.rs", "src/clients.rs", "Cargo.toml"] {
+        files.push((name.to_owned(), fs::read_to_string(source.join(name))?));
+    }
+    let mut pins = Vec::new();
+    let edits = fs::read_to_string(repository().join("builder/adapters/rust/edits.toml"))?;
+    for part in edits.split("[[crates]]").skip(1) {
+        let quoted = Vec::from_iter(part.split('"').skip(1).step_by(2));
+        pins.push((quoted[0], quoted[1 + end]));
+    }
+    let (_, manifest) = files.last_mut().expect("it is there");
+    *manifest = manifest.replace("default = []", &format!("default = [{features}]"));
+    // No target has these dependencies, so they only select versions.
+    *manifest += "[target.'cfg(any())'.dependencies]\n";
+    pins.iter().for_each(|(name, version)| *manifest += &format!("{name} = '={version}'\n"));
+    write_files(&project, &files)?;
+    let built = build(daemon, &project)?;
+    ensure!(built.code == 0, "{built:?}");
+    for (name, version) in pins.iter().filter(|it| it.0 == "tokio" || features.contains("tls")) {
+        ensure!(built.stderr.contains(&format!("{name} {version} (")), "{built:?}");
+    }
+    for (name, text) in files {
+        ensure!(fs::read_to_string(project.join(&name))? == text, "{name} has changed");
+    }
+    Ok(())
+}
+
+fn serve(daemon: &Daemon, name: &str, flags: &str) -> Result<u16> {
+    let port = free_port()?;
+    let create = format!("service create --name {name} -p {port}:3000 {FLAGS} {flags} ann/probe:1");
+    daemon.run_within(daemon.client().args(create.split_whitespace()), LIMIT)?.ok()?;
+    wait_for("the server", || http::get(port, "/"), |it| it.body == "hello")?;
+    Ok(port)
+}
+
+fn post(port: u16, path: &str, body: &str) -> Result<String> {
+    Ok(http::send(port, "POST", path, &[], body.as_bytes())?.body)
+}
+
+fn wait_for_line(daemon: &Daemon, service: &str, text: &str) -> Result<()> {
+    let logs = || daemon.skep(&["service", "logs", "--raw", service]);
+    wait_for(text, logs, |it| it.stdout.contains(text) || it.stderr.contains(text)).map(drop)
+}
+
+/// Tries blocking jobs, files, each way to stop, and a panic.
+fn check_life(daemon: &Daemon) -> Result<()> {
+    let large = "0123456789".repeat(100_000);
+    for (signal, last) in
+        [("", "began"), ("TERM", "got TERM\nstopped"), ("INT", "got INT\nstopped")]
+    {
+        let name = &format!("web{signal}");
+        let port = serve(daemon, name, &format!("-e SIGNAL={signal}"))?;
+        assert_eq!(http::get(port, "/blocking")?.body, "1 2 3 4");
+        assert_eq!(http::get(port, "/page")?.body, "a page");
+        assert!(post(port, "/echo", &large)? == large);
+        let slow = std::thread::spawn(move || http::get(port, "/slow"));
+        wait_for_line(daemon, name, "began")?;
+        // The update would take the whole grace period if the old task did not exit by itself.
+        daemon.skep(&["service", "update", "--force", name])?.ok()?;
+        assert_eq!(slow.join().expect("no panic")?.body, "finished");
+        wait_for_line(daemon, name, last)?;
+
+        wait_for("the new task", || http::get(port, "/"), |it| it.body == "hello")?;
+        assert!(http::get(port, "/panic").is_err());
+        wait_for_line(daemon, name, "panicked at src/main.rs:")?;
+        wait_for("the next task", || http::get(port, "/"), |it| it.body == "hello")?;
+    }
+    Ok(())
+}
+
+/// The node trusts one of two servers. The other needs the option `connections`, or a variable.
+fn check_authorities(end: usize, features: &str) -> Result<Daemon> {
+    let (files, ports) =
+        ([issue_certificates()?, issue_certificates()?], [free_port()?, free_port()?]);
+    let mut running = Vec::new();
+    for (files, port) in files.iter().zip(ports) {
+        let line =
+            format!("s_server -www -cert server.pem -key server.key -accept 127.0.0.1:{port}");
+        running.push(Background::start(
+            Command::new("openssl").args(line.split(' ')).current_dir(files),
+        )?);
+        wait_for("OpenSSL", || Ok(std::net::TcpStream::connect(("127.0.0.1", port))?), |_| true)?;
+    }
+    let [public, private] =
+        files.each_ref().map(|it| it.path().join("ca.pem").display().to_string());
+    let args = Vec::from(ports.map(|port| format!("--allow-host-port={port}")));
+    let env = vec![("SSL_CERT_FILE".into(), public), ("SSL_CERT_DIR".into(), String::new())];
+    let daemon = Daemon::start_with(Setup { args, env, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    build_app(&daemon, end, features, None)?;
+    daemon.skep(&["secret", "create", "ca.pem", &private])?.ok()?;
+    let option = |host| format!(r#"-l skep.connections={{"{host}:*":{{"ca":"ca.pem"}}}}"#);
+    for (name, flags, expected) in [
+        ("plain", String::new(), [true, false]),
+        ("option", option(HOST), [true, true]),
+        ("other", option("other.test"), [true, false]),
+        ("variable", "-e SSL_CERT_FILE=/run/secrets/ca.pem".to_owned(), [false, true]),
+    ] {
+        let port = serve(&daemon, name, &format!("--secret ca.pem {flags}"))?;
+        for (server, is_trusted) in ports.into_iter().zip(expected) {
+            let body = post(port, "/fetch", &format!("https://{HOST}:{server}"))?;
+            let sign = if is_trusted { "s_server" } else { "InvalidCertificate" };
+            assert!(body.contains(sign), "{name}: {body}");
+        }
+        assert_eq!(http::get(port, "/roots")?.body, "1");
+    }
+    Ok(daemon)
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_works_with_the_oldest_and_newest_edited_versions() -> Result<()> {
+    [1, 0].into_iter().try_for_each(|end| check_life(&check_authorities(end, "'tls'")?))
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_follows_its_dockerfile_and_serves_a_tenant() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    build_app(&daemon, 1, "'sqlite'", Some(DOCKERFILE))?;
+    check_life(&daemon)?;
+    let ann = Tenant::create(&daemon, "ann", "", &[])?;
+    let port =
+        ann.serve("web", "-e ADDRESS=0.0.0.0:80 --mount src=ann_data,dst=/data", "probe:1")?;
+    wait_for("a row", || post(port, "/rows", "a"), |body| body == "a")?;
+    assert!(post(port, "/rows", "panic").is_err());
+    wait_for("the rows", || http::get(port, "/rows"), |it| it.body == "ok a").map(drop)
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_uses_the_usual_clients() -> Result<()> {
+    let files = issue_certificates()?;
+    let read = |name| fs::read_to_string(files.path().join(name));
+    let tls = Some((read("server.pem")?, read("server.key")?));
+    let postgres =
+        Server::start_with(Kind::Postgres, servers::Setup { tls, ..servers::Setup::default() })?;
+    let (plain, mysql) = (Server::start(Kind::Postgres)?, Server::start(Kind::MariaDb)?);
+    let (redis, mqtt) = (Server::start(Kind::Redis)?, Server::start(Kind::Mosquitto)?);
+    let all = [&postgres, &plain, &mysql, &redis, &mqtt];
+    let args = Vec::from(all.map(|it| format!("--allow-host-port={}", it.port())));
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    build_app(&daemon, 1, "'clients'", None)?;
+    daemon.skep_input(&["secret", "create", "ca", "-"], read("ca.pem")?.as_bytes())?.ok()?;
+    let port = serve(&daemon, "web", "-e GRPC=1 --secret ca")?;
+    let verified = "?sslmode=verify-full&sslrootcert=/run/secrets/ca";
+    for (path, url) in [
+        ("/postgres", plain.url(HOST)),
+        ("/sqlx-postgres", postgres.url(HOST) + verified),
+        ("/sqlx-mysql", mysql.url(HOST)),
+        ("/redis", redis.url(HOST)),
+        ("/mqtt", mqtt.url(HOST)),
+        ("/grpc", "http://localhost:50051".to_owned()),
+    ] {
+        assert_eq!(post(port, path, &url)?, "42", "{path}");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_that_is_killed_during_writes_keeps_every_acknowledged_row() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    build_app(&daemon, 1, "'sqlite'", None)?;
+    let port = serve(&daemon, "web", "--mount src=data,dst=/data")?;
+    let (is_done, count) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let write = || {
+        let names =
+            (0..).map(|it: u64| it.to_string()).take_while(|_| !is_done.load(Ordering::Relaxed));
+        let written = names.filter(|name| post(port, "/rows", name).is_ok_and(|it| it == *name));
+        Vec::from_iter(written.inspect(|_| _ = count.fetch_add(1, Ordering::Relaxed)))
+    };
+    let kill = |round: usize| {
+        let before = count.load(Ordering::Relaxed);
+        wait_for("writes", || Ok(count.load(Ordering::Relaxed)), |now| *now > before + 2)?;
+        if round.is_multiple_of(10) {
+            ensure!(post(port, "/rows", "panic").is_err(), "it did not panic");
+            return Ok(());
+        }
+        daemon.wait_running("web", 1)?;
+        daemon.skep(&["task", "kill", "web.1"])?.ok().map(drop)
+    };
+    let acknowledged = std::thread::scope(|scope| {
+        let writer = scope.spawn(write);
+        let killed = (0..KILLS).try_for_each(kill);
+        is_done.store(true, Ordering::Relaxed);
+        killed.map(|()| writer.join().expect("no panic"))
+    })?;
+    let rows = wait_for("the rows", || http::get(port, "/rows"), |it| it.status == 200)?.body;
+    let rows = Vec::from_iter(rows.split(' '));
+    assert!(rows[0] == "ok" && !rows.contains(&"panic"), "{rows:?}");
+    assert_eq!(acknowledged.iter().find(|name| !rows.contains(&name.as_str())), None);
+    Ok(())
+}
+
+#[test]
+#[ignore = "run by `cargo xtask soak apps`"]
+fn a_rust_server_that_cannot_work_is_refused_before_it_compiles() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let manifest = "package = { name = 'old', edition = '2024' }\n[workspace]\n[dependencies]\n\
+                    tokio = { version = '=1.50.0', features = ['full'] }\nnative-tls = '0.2'\nr2d2 = '0.8'";
+    let (project, files) =
+        (daemon.dir().join("app"), [("Cargo.toml", manifest), ("src/main.rs", "")]);
+    write_files(&project, &files.map(|(name, text)| (name.to_owned(), text.to_owned())))?;
+    let error = build(&daemon, &project)?.refused()?;
+    for part in ["`cargo update tokio@1.50.0`", "(for native-tls) needs OpenSSL", "starts threads"]
+    {
+        assert!(error.contains(part) && !error.contains("Compiling"), "{error}");
+    }
+    Ok(())
+}
