@@ -169,6 +169,25 @@ fn a_first_task_that_was_never_seen_running_leaves_an_unknown_copy() {
 }
 
 #[test]
+fn a_replica_that_leaves_a_second_copy_still_misses_the_first() {
+    let mut swarm = swarm("");
+    play(&mut swarm, "node n2 pause; update db replicas=2; holds n1 data; node n1 down");
+    assert_eq!((place(&swarm, "db.2"), problem_kinds(&swarm)), ("n3".into(), "left-behind".into()));
+    play(&mut swarm, "node n2 active; node n3 down; holds n2 data");
+    assert_eq!(place(&swarm, "db.2"), "n2");
+    assert_eq!(problem_kinds(&swarm), "left-behind left-behind");
+}
+
+#[test]
+fn the_unseen_task_of_a_removed_service_leaves_an_unknown_copy() {
+    let mut swarm = swarm("");
+    play(&mut swarm, "node n2 pause; node n3 pause");
+    swarm.run("svc new volume=files\ndecide\nrm new\ndecide\nnode n1 down\nnode n2 active");
+    play(&mut swarm, "svc new volume=files; wait 60; node n1 ready; holds n1 files");
+    assert_eq!((place(&swarm, "new.1"), problem_kinds(&swarm)), ("n2".into(), "ambiguous".into()));
+}
+
+#[test]
 fn a_destination_takes_no_new_replica_during_its_check() {
     let mut swarm = swarm("");
     play(&mut swarm, "node n2 pause; node n3 drain; update db replicas=2");
