@@ -156,3 +156,36 @@ fn a_move_loses_nothing_when_either_node_or_the_leader_is_killed() -> Result<()>
     }
     Ok(())
 }
+
+#[test]
+fn a_restored_stack_gets_its_data_and_not_what_a_scale_down_left() -> Result<()> {
+    let swarm = Swarm::form(1, 1)?;
+    swarm.load("rt-http", "web:1")?;
+    let run = |line: &str| skep(&swarm, line)?.ok();
+    let id = |node: &str| run(&format!("node inspect --format {{{{.ID}}}} {node}"));
+    // Backups are listed by node ID, so the leftover's comes last.
+    let other = if id("m1")? < id("w1")? { "w1" } else { "m1" };
+    let file = "services:\n  db:\n    image: web:1\n    ports: ['8080:80']\n    \
+                volumes: ['data:/data']\n    x-skep: {backup_volumes: [data]}\n\
+                volumes: {data: {}}\n";
+    fs::write(swarm["m1"].dir().join("shop.yml"), file)?;
+    run(&format!("node update --availability pause {other}"))?;
+    run("stack deploy --detach=false -c shop.yml shop")?;
+    run(&format!("node update --availability active {other}"))?;
+    let count = || anyhow::Ok(swarm.get("m1", 8080, "/count/data")?.body.parse::<u64>()?);
+    let saved = wait_for("a write", count, |_| true)?;
+    run("service scale shop_db=2")?;
+    run("service scale shop_db=1")?;
+    let volumes = || run("volume ls --all --format {{.Name}}");
+    wait_for("both volumes", volumes, |it| it == "shop_data\nshop_data\n")?;
+
+    let (target, public) = (swarm["m1"].dir().join("target"), run("backup keygen -o key")?);
+    run(&format!("backup enable {} --recipient {}", target.display(), public.trim()))?;
+    run("backup now")?;
+    let date = std::process::Command::new("date").args(["-u", "+%FT%T.%6NZ"]).output()?;
+    let time = String::from_utf8(date.stdout)?;
+    assert_eq!(wait_for("a later write", count, |_| true)?, saved + 1);
+    run(&format!("restore stack shop --to {} --key-file key --force --detach=false", time.trim()))?;
+    assert_eq!(wait_for("a write after the restore", count, |_| true)?, saved + 1);
+    Ok(())
+}
