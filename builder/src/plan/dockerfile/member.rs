@@ -50,7 +50,7 @@ impl Layout {
         let all = follow::read(&words, &origin, world).ok()?.commands;
         let last = all.into_iter().rfind(|it| !it.step.is_afterwards)?;
         let around = context.member(&self.files, &last.directory, "");
-        self.root = around.filter(|it| it.starts_with(&self.root)).unwrap_or(self.root.clone());
+        self.root = around.filter(|it| !self.root.starts_with(it)).unwrap_or(self.root.clone());
         // A file that a script has yet to write belongs to the package in which it does so.
         let file = last.step.texts().into_iter().skip(1).find(|it| !it.starts_with('-'))?;
         let path = files::absolute(&last.directory, file);
@@ -65,7 +65,7 @@ impl Layout {
             false => path.parent().filter(|_| is_next),
         };
         self.source = Some(member).filter(|it| *it != output.script.directory);
-        let root = root.filter(|it| it.starts_with(&self.root) && *it != self.root)?;
+        let root = root.filter(|it| *it != self.root)?;
         (self.source.is_some() || self.files.contains_key(&root.join(PACKAGE))).then_some(())?;
         self.root = root.to_owned();
         if !is_next && root != last.directory {

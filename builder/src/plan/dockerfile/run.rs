@@ -389,9 +389,10 @@ impl Run<'_> {
             options.push_str(" --openssl-legacy-provider");
         }
         variables.extend(it.step.split_variables().0);
+        let shown = Vec::from_iter(words.iter().filter_map(|it| it.split('=').next()));
         Some(Rc::new(Script {
             id: self.id,
-            name: if name.is_empty() { it.step.shown() } else { name.to_owned() },
+            name: if name.is_empty() { shown.join(" ") } else { name.to_owned() },
             arguments: words.iter().map(|it| (*it).to_owned()).collect(),
             is_command: name.is_empty(),
             directory: at.to_owned(),

@@ -289,6 +289,12 @@ fn a_workspaces_member_is_the_project() {
         ("RUN yarn workspace @w/api build\nCMD yarn workspace @w/api start".to_owned(), "/w/m/a"),
         ("RUN pnpm -r build\nCMD cd m/a && node dist/a.js".to_owned(), "/w/m/a"),
         ("RUN npm run build\nCMD node m/a/dist/a.js".to_owned(), "/w/m/a"),
+        (
+            format!(
+                "RUN yarn build\n{copied} /w/m/a/dist a/dist\nCOPY package.json b/\nCMD node a/dist/a.js"
+            ),
+            "/app/a",
+        ),
         (format!("RUN npx turbo build\n{copied} /w/m/a/dist dist\nCMD node dist/a.js"), "/app"),
         (format!("RUN pnpm build && pnpm deploy -F api /p\n{copied} /p .\nCMD npm start"), "/app"),
     ] {
