@@ -156,7 +156,7 @@ impl Prepared {
     fn job<'a>(&'a self, outer: &Job<'a>, files: &'a BuildFiles) -> Job<'a> {
         Job {
             context: &self.directory,
-            target: &self.layout.target.1,
+            target: self.start.package.as_ref().unwrap_or(&self.layout.target.1),
             variables: &self.variables,
             files: if self.stages.is_some() && self.layout.base != Base::Compiled {
                 files

@@ -7,6 +7,7 @@
 
 pub(crate) mod choice;
 pub(crate) mod files;
+mod go;
 mod member;
 mod native;
 mod packages;
@@ -91,6 +92,8 @@ pub(crate) struct Layout {
     pub(crate) path_rules: PathRules,
     /// The scripts that have to run, in order.
     pub(crate) pending: Vec<Rc<Script>>,
+    /// Each file that `go build` writes, with its package.
+    go_binaries: Vec<(String, String)>,
     /// The files that Skep adds to the stage's.
     added: Files,
     stage: Stage,
@@ -143,6 +146,7 @@ impl Layout {
             Base::Site(root) => layout.find_site(context, root, report)?,
             Base::Compiled => {
                 layout.target = installs.program.unwrap_or_default();
+                layout.go_binaries = installs.go_binaries;
                 // Go takes its working directory from there.
                 let directory = layout.root.display().to_string();
                 layout.stage.environment.insert("PWD".to_owned(), directory);

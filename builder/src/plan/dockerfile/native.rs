@@ -1,39 +1,9 @@
-//! The start of a Go or Rust program. A server that needs Linux is refused before its long build.
+//! The start of a Go or Rust program.
 
-use std::path::Path;
-
-use super::files::{self, Context};
 use super::start::{Invocation, Launch};
 use super::{Base, Layout};
-use crate::diagnostics::{Error, Origin, Report, Result};
+use crate::diagnostics::Report;
 use crate::plan::follow::{Command, is_among};
-
-const GO_LISTENERS: &str =
-    "ListenAndServe net.Listen( gin.Default( gin.New( echo.New( fiber.New( grpc.NewServer(";
-/// A manifest with one of these was written for WebAssembly.
-const PORTED: &str = "wasi wasm spin- /spin/ bytecodealliance stealthrocket";
-const HINT: &str = "write it as a `wasi:http` handler, or run it outside Skep";
-
-/// Fails if the project in the context's `directory` cannot work. `has_clients` if it has ports.
-pub(super) fn check(context: &Context<'_>, directory: &Path, has_clients: bool) -> Result<()> {
-    let top = Path::new("/").join(directory);
-    let read = |name: &Path| context.text(&context.files, &top.join(name));
-    let manifests = ["go.mod", "Cargo.toml", ".cargo/config.toml"].map(|it| read(Path::new(it)));
-    if manifests.iter().flatten().any(|it| PORTED.split(' ').any(|word| it.1.contains(word))) {
-        return Ok(());
-    }
-    let reason = match manifests {
-        [Some(_), ..] if has_clients => files::below(&context.files, &top).find_map(|(path, _)| {
-            path.to_str().filter(|it| it.ends_with(".go") && !it.ends_with("_test.go"))?;
-            let (name, text) = read(path).filter(|_| !path.starts_with("vendor"))?;
-            let call = GO_LISTENERS.split(' ').find(|call| text.contains(call))?;
-            let (origin, call) = (Origin::of_text(name, &text, call), call.trim_end_matches('('));
-            Some(format!("{origin}: `{call}` needs a socket, which Go cannot open in WASI"))
-        }),
-        _ => None,
-    };
-    reason.map_or(Ok(()), |reason| Err(Error::new(reason).hint(HINT)))
-}
 
 /// Gives a component the arguments of the last command, and names the others. A site takes none.
 pub(super) fn take_arguments(

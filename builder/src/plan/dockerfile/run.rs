@@ -51,6 +51,8 @@ pub(super) struct Installs {
     pub(super) package: Files,
     /// A Rust or Go project's directory in the context, and its build target.
     pub(super) program: Option<(PathBuf, String)>,
+    /// Each file that `go build` writes, with its package.
+    pub(super) go_binaries: Vec<(String, String)>,
     /// Instructions and commands, with their lines.
     pub(super) without_effect: BTreeSet<(usize, String)>,
 }
@@ -273,7 +275,8 @@ impl Run<'_> {
                 self.script(command, directory, "build", rest)?;
             }
             ["go", "mod" | "get", ..] | ["cargo", "fetch" | "chef" | "init" | "new", ..] => {}
-            ["go", "build", ..] | ["cargo", "build" | "install", ..] => {
+            ["go", "install", .., tool] if tool.contains('@') => return None,
+            ["go", "build" | "install", ..] | ["cargo", "build" | "install", ..] => {
                 self.compile(directory, words)?
             }
             _ => return None,
@@ -424,6 +427,10 @@ impl Run<'_> {
             }
             _ => return None,
         };
+        if words[0] == "go" {
+            let name = super::go::binary(option(words, "-o"), &target);
+            self.installs.go_binaries.push((name, target.clone()));
+        }
         self.installs.program = Some((source.with_file_name(""), target));
         let lost = "--features -F --all-features --no-default-features -tags -ldflags";
         self.lose(words, |it| is_among(lost, it));

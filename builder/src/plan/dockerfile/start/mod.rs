@@ -88,6 +88,8 @@ pub(crate) struct Start {
     pub(in crate::plan) generators: Vec<serde_json::Value>,
     /// The build script that a Dockerfile runs, which is empty if it runs none.
     pub(crate) script: Option<String>,
+    /// The Go package that the command starts.
+    pub(crate) package: Option<String>,
 }
 
 impl Start {
@@ -185,13 +187,12 @@ pub(crate) fn decide(
         }
         return Ok(start);
     }
-    if layout.base == Base::Compiled {
-        native::check(context, &layout.target.0, service.is_reached || stage.is_exposed)?;
-    }
-    if service.is_reached && facts.has_file(layout.target.0.join("go.mod")) {
-        report.warn(&origin, "Go builds a WASI preview 1 module, which cannot listen on a port");
-    }
+    let (package, arguments) = super::go::started(layout, &reading.commands).unzip();
     native::take_arguments(layout, service, reading.commands, &mut start.launch, report);
+    start.package = package;
+    if let Some(arguments) = arguments.flatten() {
+        start.launch.command = arguments;
+    }
     Ok(start)
 }
 
