@@ -1,8 +1,9 @@
-// Package skep has the node's calls, which runtime/src/host/preview1/network.rs describes.
-package skep
+// The node's calls, which runtime/src/host/preview1/network.rs describes. They join this package
+// because Go does not reliably find a new one of its library in an overlay.
+
+package poll
 
 import (
-	"internal/poll"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -81,13 +82,16 @@ func Authorities(host string) ([]byte, error) {
 var (
 	// Signal passes a stop to the program, and reports whether the program takes it.
 	Signal = func() bool { return false }
-	// CloseIdle closes the connections that wait for another request.
-	CloseIdle = func() {}
+	// EndKeepAlives makes each response the last of its connection, and can close the idle ones.
+	EndKeepAlives = func(closesIdle bool) {}
 	// Accepted counts the open connections of all listeners.
 	Accepted atomic.Int32
 
 	watching sync.Once
 )
+
+// Closing an idle connection can cross a request, so busy clients get this long to leave by themselves.
+const leavingTime = 500 * time.Millisecond
 
 // WatchStop makes the program follow a stop of its task. One that takes no signal exits as after
 // SIGTERM, but first answers its clients.
@@ -99,16 +103,20 @@ func WatchStop() {
 			return
 		}
 		go func() {
-			notice := poll.FD{Sysfd: int(fd), IsStream: true, ZeroReadIsEOF: true}
+			notice := FD{Sysfd: int(fd), IsStream: true, ZeroReadIsEOF: true}
 			notice.Init("tcp", true)
 			notice.Read(make([]byte, 1))
+			EndKeepAlives(false)
 			// Lets the listeners accept the connections that are still queued.
 			time.Sleep(time.Millisecond)
+			for start := time.Now(); Accepted.Load() > 0 && time.Since(start) < leavingTime; {
+				time.Sleep(10 * time.Millisecond)
+			}
 			if Signal() {
 				return
 			}
 			for Accepted.Load() > 0 {
-				CloseIdle()
+				EndKeepAlives(true)
 				time.Sleep(10 * time.Millisecond)
 			}
 			syscall.Exit(128 + int(syscall.SIGTERM))

@@ -3,7 +3,7 @@
 package http
 
 import (
-	"internal/skep"
+	skep "internal/poll"
 	"sync"
 )
 
@@ -14,9 +14,12 @@ func noteServer(server *Server) {
 		return
 	}
 	server.RegisterOnShutdown(func() { runningServers.Delete(server) })
-	skep.CloseIdle = func() {
+	skep.EndKeepAlives = func(closesIdle bool) {
 		runningServers.Range(func(server, _ any) bool {
-			server.(*Server).SetKeepAlivesEnabled(false)
+			server.(*Server).disableKeepAlives.Store(true)
+			if closesIdle {
+				server.(*Server).closeIdleConns()
+			}
 			return true
 		})
 	}

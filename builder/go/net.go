@@ -5,7 +5,7 @@ package net
 import (
 	"context"
 	"internal/poll"
-	"internal/skep"
+	skep "internal/poll"
 	"os"
 	"syscall"
 	"unsafe"
@@ -183,6 +183,8 @@ func (r *Resolver) lookupIP(ctx context.Context, network, host string) (found []
 		return found, nil
 	} else if err == syscall.ENOENT || err == syscall.EINVAL {
 		return nil, &DNSError{Name: host, Err: errNoSuchHost.Error(), IsNotFound: true}
+	} else if err == syscall.EIO {
+		return nil, &DNSError{Name: host, Err: "no name server answers", IsTemporary: true}
 	}
 	return nil, &DNSError{Name: host, Err: err.Error(), IsTemporary: true, IsTimeout: err == errTimeout}
 }

@@ -3,7 +3,7 @@
 package signal
 
 import (
-	"internal/skep"
+	skep "internal/poll"
 	"syscall"
 )
 

@@ -4,7 +4,7 @@ package x509
 
 import (
 	"encoding/asn1"
-	"internal/skep"
+	skep "internal/poll"
 	"os"
 )
 

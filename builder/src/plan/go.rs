@@ -20,7 +20,7 @@ pub(crate) const FIELDS: &str =
 
 /// The added files of the standard library, by package.
 pub(crate) const LIBRARY: [(&str, &str); 6] = [
-    ("internal/skep", include_str!("../../go/host.go")),
+    ("internal/poll", include_str!("../../go/host.go")),
     ("net", include_str!("../../go/net.go")),
     ("net/http", include_str!("../../go/http.go")),
     ("os/signal", include_str!("../../go/signal.go")),
