@@ -77,6 +77,7 @@ pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
         (Builds::of(&mut found, &stack, selected)?, found.build_files)
     };
     let images = Box::pin(builds.run(Images::Daemon(client), &files, unchanged(args), &[])).await?;
+    imports::warn_of_missing(&images);
     load_all(client, images, unchanged(args), Purpose::Any).await.map(drop)
 }
 
@@ -92,6 +93,7 @@ pub(crate) fn and_push(args: &args::Build) -> CliResult<()> {
         unchanged(args),
         &[],
     ))?;
+    imports::warn_of_missing(&images);
     runtime.block_on(registries.push(images))
 }
 
@@ -283,8 +285,9 @@ pub(super) async fn services(
         }
         images = Box::pin(builds.run(from, &found.build_files, Unchanged::Skip, edited)) => images?,
     };
-    Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Build, &mut images)).await?;
     Box::pin(link_wash_service(from, (&mut *found, stack), &mut images)).await?;
+    imports::warn_of_missing(&images);
+    Box::pin(compose_ready_made(from, (&mut *found, stack), Paths::Build, &mut images)).await?;
     for (tag, artifact) in &images {
         let guesses = match artifact {
             Artifact::Interpreted(app) => app.guesses.clone(),
@@ -416,9 +419,7 @@ impl Builds {
         let artifacts = schedule::run(all).await;
         self.unknowns.take_text(false).iter().for_each(|text| out::note(text));
         let artifacts = artifacts?;
-        let built = BTreeMap::from_iter(self.images.iter().map(|it| it.tag.clone()).zip(artifacts));
-        built.iter().for_each(|(tag, artifact)| imports::warn_of_missing(tag, artifact));
-        Ok(built)
+        Ok(self.images.iter().map(|it| it.tag.clone()).zip(artifacts).collect())
     }
 }
 

@@ -36,6 +36,19 @@ const MAIN: &str = r#"(component
     (core instance $i (instantiate $m (with "math" (instance (export "sum" (func $sum))))))
     (func (export "twice") (param "n" u32) (result u32) (canon lift (core func $i "twice"))))"#;
 
+/// A command that fails unless `sum` adds.
+const CALLER: &str = r#"(component
+    (import "docs:calc/math@1.0.0" (instance $math
+        (export "sum" (func (param "a" u32) (param "b" u32) (result u32)))))
+    (core func $sum (canon lower (func $math "sum")))
+    (core module $m
+        (import "math" "sum" (func $sum (param i32 i32) (result i32)))
+        (func (export "run") (result i32) (i32.ne (call $sum (i32.const 2) (i32.const 3)) (i32.const 5))))
+    (core instance $i (instantiate $m (with "math" (instance (export "sum" (func $sum))))))
+    (func $run (result (result)) (canon lift (core func $i "run")))
+    (instance $cli (export "run" (func $run)))
+    (export "wasi:cli/run@0.2.0" (instance $cli)))"#;
+
 fn swarm() -> Result<Daemon> {
     let daemon = Daemon::start_swarm()?;
     for (name, text) in [
@@ -69,6 +82,19 @@ fn write(daemon: &Daemon, mut service: Value, libraries: &[&str]) -> Result<()> 
         daemon.dir().join("compose.yaml"),
         json!({"services": {"calc": service}}).to_string(),
     )?)
+}
+
+#[test]
+fn a_wash_projects_service_calls_its_component() -> Result<()> {
+    let daemon = swarm()?;
+    let settings =
+        "build: {command: 'true', component_path: add.wasm}\ndev: {service_file: ./main.wasm}";
+    fs::create_dir(daemon.dir().join(".wash"))?;
+    fs::write(daemon.dir().join(".wash/config.yaml"), settings)?;
+    fs::write(daemon.dir().join("main.wasm"), wat::parse_str(CALLER)?)?;
+    let deployed = run(&daemon, "stack deploy --build --detach app")?;
+    ensure!(deployed.code == 0 && !deployed.stderr.contains("Warning"), "{deployed:?}");
+    run(&daemon, "service run app_web-service once")?.ok().map(drop)
 }
 
 #[test]

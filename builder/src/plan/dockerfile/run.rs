@@ -275,10 +275,7 @@ impl Run<'_> {
                 self.script(command, directory, "build", rest)?;
             }
             ["go", "mod" | "get", ..] | ["cargo", "fetch" | "chef" | "init" | "new", ..] => {}
-            ["go", "install", .., tool] if tool.contains('@') => return None,
-            ["go", "build" | "install", ..] | ["cargo", "build" | "install", ..] => {
-                self.compile(directory, words)?
-            }
+            ["go" | "cargo", "build" | "install", ..] => self.compile(directory, words)?,
             _ => return None,
         }
         Some(())
@@ -415,6 +412,7 @@ impl Run<'_> {
         let Source::File(source) = source else { return None };
         let target = match words {
             ["cargo", "install", ..] if option(words, "--path").is_none() => return None,
+            ["go", "install", .., tool] if tool.contains('@') => return None,
             ["cargo", ..] => option(words, "--bin -p --package").unwrap_or_default().to_owned(),
             [.., before, last] => {
                 let is_package =

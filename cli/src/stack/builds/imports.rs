@@ -31,7 +31,12 @@ const ADVICE: [(&str, &str); 14] = [
 /// Those of which Skep provides interfaces.
 const NAMESPACES: [&str; 4] = ["fermyon", "skep", "spin", "wasi"];
 
-pub(super) fn warn_of_missing(tag: &str, artifact: &Artifact) {
+/// `images` has the results of a build, by tag.
+pub(super) fn warn_of_missing(images: &BTreeMap<String, Artifact>) {
+    images.iter().for_each(|(tag, artifact)| warn(tag, artifact));
+}
+
+fn warn(tag: &str, artifact: &Artifact) {
     let Artifact::Component(bytes) = artifact else { return };
     let (imports, _) = skep_images::interfaces_of(bytes).unwrap_or_default();
     let mut missing = BTreeMap::<_, Vec<_>>::new();
