@@ -7,15 +7,33 @@
 //! | do anything else | the same, with a warning |
 
 use crate::facts::Facts;
-use crate::plan::follow::is_among;
 
-const EVENTS: &str = "pnpm:devPreinstall preinstall install postinstall prepublish preprepare \
-    prepare postprepare dependencies";
+const EVENTS: [&str; 9] = [
+    "pnpm:devPreinstall",
+    "preinstall",
+    "install",
+    "postinstall",
+    "prepublish",
+    "preprepare",
+    "prepare",
+    "postprepare",
+    "dependencies",
+];
 /// A command or a program that changes packages has one of these.
 const WRITING_WORDS: [&str; 4] = ["patch", "prisma generate", "git apply", "node_modules/"];
 /// These have no effect on what an app loads from `node_modules`.
-const DEVELOPMENT_TOOLS: &str = "echo exit husky is-ci lefthook nuxt only-allow simple-git-hooks \
-    svelte-kit true";
+const DEVELOPMENT_TOOLS: [&str; 10] = [
+    "echo",
+    "exit",
+    "husky",
+    "is-ci",
+    "lefthook",
+    "nuxt",
+    "only-allow",
+    "simple-git-hooks",
+    "svelte-kit",
+    "true",
+];
 
 /// Whether an installation without the scripts would give other packages.
 pub(super) fn write_packages(facts: &Facts) -> bool {
@@ -34,15 +52,15 @@ pub(super) fn write_packages(facts: &Facts) -> bool {
 pub(super) fn unknown(facts: &Facts) -> Option<&'static str> {
     let is_known = |part: &str| {
         let mut names = words(part).map(|word| word.rsplit('/').next().unwrap_or(word));
-        part.trim().is_empty() || names.any(|name| is_among(DEVELOPMENT_TOOLS, name))
+        part.trim().is_empty() || names.any(|name| DEVELOPMENT_TOOLS.contains(&name))
     };
     let is_unknown = |script: &str| !script.split(['&', '|', ';']).all(is_known);
-    EVENTS.split(' ').find(|event| facts.package.script(event).is_some_and(is_unknown))
+    EVENTS.into_iter().find(|event| facts.package.script(event).is_some_and(is_unknown))
 }
 
 /// The commands of those scripts, and of all that they may run, as with `npm run X` or `run-s "X:*"`.
 fn commands(facts: &Facts) -> Vec<&str> {
-    let mut reached = Vec::from_iter(facts.package.scripts().filter(|it| is_among(EVENTS, it.0)));
+    let mut reached = Vec::from_iter(facts.package.scripts().filter(|it| EVENTS.contains(&it.0)));
     let mut next = 0;
     while let Some(&(_, command)) = reached.get(next) {
         let is_named = |name: &str| {

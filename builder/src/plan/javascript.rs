@@ -26,7 +26,6 @@ use crate::diagnostics::{Error, Origin, Result};
 use crate::facts::Facts;
 use crate::formats::names::INDEX;
 use crate::formats::package::PACKAGE;
-use crate::plan::follow::is_among;
 
 pub(super) const USUAL_NAMES: [&str; 5] = ["server", "index", "main", "app", "worker"];
 const EXTENSIONS: [&str; 8] = ["ts", "tsx", "mts", "cts", "js", "mjs", "cjs", "jsx"];
@@ -46,8 +45,15 @@ const COMMANDS: &str = "node_modules/.bin/";
 const ENV_FILE: &str = "env-file:";
 const ENV_OVERRIDE: &str = "env-override:";
 /// They ask for what Skep does anyway, or concern only development.
-const HARMLESS_OPTIONS: &str = "run watch --watch --hot --enable-source-maps \
-    --experimental-strip-types --transpile-only";
+const HARMLESS_OPTIONS: [&str; 7] = [
+    "run",
+    "watch",
+    "--watch",
+    "--hot",
+    "--enable-source-maps",
+    "--experimental-strip-types",
+    "--transpile-only",
+];
 /// Scripts for the developer's machine, also with a suffix such as `:watch`.
 const TOOL_SCRIPTS: [&str; 6] = ["build", "dev", "lint", "postinstall", "prepare", "test"];
 
@@ -252,7 +258,7 @@ fn split_preloads<'a>(options: &[&'a str]) -> (Vec<String>, Vec<&'a str>) {
             preloads.extend(value.or_else(|| words.next()).filter(is_needed).map(str::to_owned));
         } else if ["--env-file", "--env-file-if-exists"].contains(&flag) {
             preloads.extend(value.or_else(|| words.next()).map(|it| format!("{ENV_FILE}{it}")));
-        } else if !is_among(HARMLESS_OPTIONS, word) {
+        } else if !HARMLESS_OPTIONS.contains(&word) {
             others.push(word);
         }
     }
@@ -272,7 +278,7 @@ fn are_options(words: &[&str]) -> bool {
             && (word.starts_with('-')
                 || is_value
                 || FLAGS_WITH_FILE.contains(&before)
-                || is_among(HARMLESS_OPTIONS, word))
+                || HARMLESS_OPTIONS.contains(&word))
     })
 }
 

@@ -42,8 +42,16 @@ const RULES: [fn(&Project<'_>) -> Found; 24] = [
     other_script_for_jco,
 ];
 
-pub(super) const PYTHON_FILES: &str = "pyproject.toml requirements.txt manage.py app.py main.py server.py \
-    wsgi.py asgi.py";
+pub(super) const PYTHON_FILES: [&str; 8] = [
+    "pyproject.toml",
+    "requirements.txt",
+    "manage.py",
+    "app.py",
+    "main.py",
+    "server.py",
+    "wsgi.py",
+    "asgi.py",
+];
 pub(super) const SERVER_FILES: [&str; 4] = [PACKAGE, "server.js", "server.mjs", "server.ts"];
 /// A script that writes a component mentions one of these.
 const COMPONENT_WORDS: [&str; 5] = ["SKEP_OUTPUT", "componentize", "jco ", "j2w", "javy "];
@@ -334,7 +342,7 @@ fn may_be_site(project: &Project<'_>) -> bool {
 }
 
 fn is_python(facts: &Facts) -> bool {
-    PYTHON_FILES.split(' ').any(|name| facts.has_file(name))
+    PYTHON_FILES.into_iter().any(|name| facts.has_file(name))
 }
 
 fn has_script(project: &Project<'_>) -> bool {

@@ -17,8 +17,7 @@ const SCRIPT_FILES: [&str; 5] = ["app.js", "app.ts", "index.js", "index.mjs", "i
 
 /// The entry that shows the directory to be a project.
 pub(crate) fn find(facts: &Facts) -> Option<String> {
-    let files =
-        [spin::MANIFEST, INDEX].into_iter().chain(PYTHON_FILES.split(' ')).chain(SERVER_FILES);
+    let files = [spin::MANIFEST, INDEX].into_iter().chain(PYTHON_FILES).chain(SERVER_FILES);
     let mut files = files.chain(SCRIPT_FILES).chain([PROCFILE]).chain(wrangler::FILES);
     let usual = files.find(|name| facts.has_file(name));
     usual

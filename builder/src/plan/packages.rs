@@ -257,11 +257,13 @@ fn check_yarn_member(facts: &Facts, lock: &str, origin: &Origin, report: &mut Re
 }
 
 fn warn_unlocked(name: &str, range: &str, program: &str, origin: &Origin, report: &mut Report) {
-    let text = format!(
-        "it has no {name} {range}, which {PACKAGE} requires, so that version is not locked; \
+    report.warn(
+        origin,
+        format!(
+            "it has no {name} {range}, which {PACKAGE} requires, so that version is not locked; \
              run `{program} install`"
+        ),
     );
-    report.warn(origin, text);
 }
 
 /// The locked packages, unless the file is invalid or does not fit package.json.

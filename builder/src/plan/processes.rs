@@ -197,20 +197,26 @@ impl Processes {
                 variables.extend(&process.variables);
             } else if services.is_empty() {
                 let command = command.join(" ");
-                let text = format!("`{name}` runs only in a service with the command `{command}`");
-                report.warn(origin, text);
+                report.warn(
+                    origin,
+                    format!("`{name}` runs only in a service with the command `{command}`"),
+                );
             } else if self.optional.iter().any(|other| other.name == *name) {
-                let text = format!(
-                    "`{name}` does not run, because it may be a one-off task; \
+                report.skip(
+                    origin,
+                    format!(
+                        "`{name}` does not run, because it may be a one-off task; \
                          to keep it running, call it `{name}-worker`"
+                    ),
                 );
-                report.skip(origin, text);
             } else {
-                let text = format!(
-                    "`{name}` does not run, because no service has its name or command; \
+                report.skip(
+                    origin,
+                    format!(
+                        "`{name}` does not run, because no service has its name or command; \
                          add one, or deploy without a compose file"
+                    ),
                 );
-                report.skip(origin, text);
             }
         }
         self.worker.iter().flat_map(|it| &it.crons).for_each(|it| it.compare(services, report));

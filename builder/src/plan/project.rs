@@ -78,8 +78,11 @@ impl Procfile {
         let directory = inner.unwrap_or_default();
         let text = facts.required_text(format!("{directory}{PROCFILE}"));
         let failure = text.as_ref().err().map(ToString::to_string);
-        let lines = procfile::parse(&text.ok().flatten().unwrap_or_default());
-        Self { directory, lines, failure }
+        Self {
+            directory,
+            lines: procfile::parse(&text.ok().flatten().unwrap_or_default()),
+            failure,
+        }
     }
 
     pub(super) fn processes(&self) -> impl Iterator<Item = (&Process, Origin)> {
@@ -101,8 +104,10 @@ impl Procfile {
                 report.warn(&self.origin(line), text);
             }
             if let Err(reason) = &line.process {
-                let text = format!("the line is not used: {reason}{consequence}");
-                report.warn(&self.origin(line), text);
+                report.warn(
+                    &self.origin(line),
+                    format!("the line is not used: {reason}{consequence}"),
+                );
             }
         }
     }

@@ -30,8 +30,17 @@ const EXTRAS: [&str; 4] = ["docs", "examples", "test", "tests"];
 /// The modules that Python no longer has, and for which `adaptations.py` knows a package.
 const REMOVED: &str = "asynchat asyncore cgi distutils imghdr imp pipes pkg_resources telnetlib";
 /// With these, a program starts a server that `skep/launch.py` replaces.
-const SERVER_CALLS: &str = "app().run(|app.run(|application.run(|make_server(|run_simple(|\
-    serve(app|uvicorn.Server(|uvicorn.run(|waitress.serve(";
+const SERVER_CALLS: [&str; 9] = [
+    "app().run(",
+    "app.run(",
+    "application.run(",
+    "make_server(",
+    "run_simple(",
+    "serve(app",
+    "uvicorn.Server(",
+    "uvicorn.run(",
+    "waitress.serve(",
+];
 /// It may be a bot, whose `app.run()` serves nothing.
 const SERVER_PACKAGES: [&str; 7] =
     ["bottle", "flask", "hypercorn", "uvicorn", "waitress", "werkzeug", "wsgiref"];
@@ -168,7 +177,7 @@ pub(super) fn starts_server(facts: &Facts, file: &str) -> bool {
 }
 
 pub(super) fn has_server_call(text: &str) -> bool {
-    SERVER_CALLS.split('|').any(|call| text.contains(call))
+    SERVER_CALLS.iter().any(|call| text.contains(call))
 }
 
 /// The command of a usual file, or of the project's only script, that starts a server.

@@ -6,21 +6,43 @@ use super::launch::{self, Server, Step, value};
 use super::python::{self, Entry};
 use super::{python_program, requirements};
 use crate::facts::Facts;
-use crate::plan::follow::is_among;
 
 /// Skep takes their place. Their first plain argument is the app.
 pub(super) const SERVERS: [&str; 6] =
     ["daphne", "granian", "gunicorn", "hypercorn", "uvicorn", "waitress-serve"];
 /// Programs and Django commands that need child processes or parallel threads.
-const NEED_THREADS: &str = "dramatiq huey_consumer huey_consumer.py qcluster rq rqworker run_huey \
-    rundramatiq streamlit";
+const NEED_THREADS: [&str; 9] = [
+    "dramatiq",
+    "huey_consumer",
+    "huey_consumer.py",
+    "qcluster",
+    "rq",
+    "rqworker",
+    "run_huey",
+    "rundramatiq",
+    "streamlit",
+];
 const DIRECTORY_OPTIONS: [&str; 4] = ["--pythonpath", "--chdir", "--app-dir", "--working-dir"];
 /// gunicorn reads it without being told to.
 const GUNICORN_SETTINGS: &str = "gunicorn.conf.py";
 const FACTORY_OPTIONS: [&str; 2] = ["--factory", "--call"];
 /// Skep chooses the address, finds the protocol from the app's signature, and keeps its output.
-const REPLACED_OPTIONS: &str = "--bind --error-logfile --host --interface --listen --log-file \
-    --noreload --port --reload --worker-class -b -h -k -p";
+const REPLACED_OPTIONS: [&str; 14] = [
+    "--bind",
+    "--error-logfile",
+    "--host",
+    "--interface",
+    "--listen",
+    "--log-file",
+    "--noreload",
+    "--port",
+    "--reload",
+    "--worker-class",
+    "-b",
+    "-h",
+    "-k",
+    "-p",
+];
 const WORKERS_OPTIONS: [&str; 2] = ["--workers", "-w"];
 /// Only gunicorn has these.
 const TIMEOUT_OPTIONS: [&str; 2] = ["--timeout", "-t"];
@@ -51,7 +73,7 @@ impl<'a> Invocation<'a> {
         let mut words = step.texts();
         if step.program().trim_end_matches(|it: char| it.is_ascii_digit() || it == '.') != "python"
         {
-            let is_file = words[0].ends_with(".py") && !is_among(NEED_THREADS, words[0]);
+            let is_file = words[0].ends_with(".py") && !NEED_THREADS.contains(&words[0]);
             words[0] = if is_file { words[0] } else { step.program() };
             return Some(Self {
                 form: if is_file { Form::File } else { Form::Script },
@@ -157,7 +179,7 @@ fn may_serve(facts: &Facts, step: &Step, name: &str, arguments: &[&str]) -> bool
 }
 
 fn may_be_server(facts: &Facts, root: &str, name: &str) -> bool {
-    !is_among(NEED_THREADS, name) && name != "uwsgi" && requirements::has_script(facts, root, name)
+    !NEED_THREADS.contains(&name) && name != "uwsgi" && requirements::has_script(facts, root, name)
 }
 
 /// A program that creates its app and starts a server itself. `app` is one in the sources.
@@ -232,9 +254,7 @@ fn from_target(
 
 fn unused_options(arguments: &[&str], used: &[&str]) -> Vec<String> {
     let mut names = launch::option_names(arguments.iter().copied());
-    names.retain(|name| {
-        !REPLACED_OPTIONS.split(' ').chain(used.iter().copied()).any(|it| it == name)
-    });
+    names.retain(|name| !REPLACED_OPTIONS.iter().chain(used).any(|known| known == name));
     names
 }
 
@@ -356,10 +376,8 @@ pub(super) fn command(
         name.ends_with("manage.py") || ["django", "django-admin", "flask"].contains(&name);
     let subcommand = arguments.first().copied().filter(|_| has_commands);
     let package = name.split('.').next().filter(|_| form == Form::Module);
-    if let Some(program) = [Some(name), package, subcommand]
-        .into_iter()
-        .flatten()
-        .find(|it| is_among(NEED_THREADS, it))
+    if let Some(program) =
+        [Some(name), package, subcommand].into_iter().flatten().find(|it| NEED_THREADS.contains(it))
     {
         return Err(format!(
             "`{program}` needs child processes or parallel threads, which a task does not have"

@@ -19,13 +19,49 @@ use crate::formats::python::{MAIN, Statement, has_word, statements};
 
 /// Beside the usual modules, the files that are meant to start an app.
 const PROGRAMS: [&str; 5] = ["__main__", "cli", "run", "serve", "start"];
-const ROUTE_CALLS: &str = "@app.|.add_api_route(|.add_middleware(|.add_resource(|.add_route(|\
-    .add_url_rule(|.include_router(|.init_app(|.mount(|.register_blueprint(|.route(|.wsgi_app = ";
+const ROUTE_CALLS: [&str; 12] = [
+    "@app.",
+    ".add_api_route(",
+    ".add_middleware(",
+    ".add_resource(",
+    ".add_route(",
+    ".add_url_rule(",
+    ".include_router(",
+    ".init_app(",
+    ".mount(",
+    ".register_blueprint(",
+    ".route(",
+    ".wsgi_app = ",
+];
 /// A function with such a name adds routes to the app that it gets, and so does importing such a module.
 const ROUTE_WORDS: [&str; 4] = ["blueprint", "register", "routes", "views"];
 /// A statement that begins with one of these does not change the app.
-const IDLE_STARTS: &str = "\"|@|app.debug|async |def |elif |else|except|exit(|finally|for |from |\
-    global |if |import |log|parser.|pass|print(|raise |return|sys.|try|with ";
+const IDLE_STARTS: [&str; 24] = [
+    "\"",
+    "@",
+    "app.debug",
+    "async ",
+    "def ",
+    "elif ",
+    "else",
+    "except",
+    "exit(",
+    "finally",
+    "for ",
+    "from ",
+    "global ",
+    "if ",
+    "import ",
+    "log",
+    "parser.",
+    "pass",
+    "print(",
+    "raise ",
+    "return",
+    "sys.",
+    "try",
+    "with ",
+];
 /// These run a server that another statement has created.
 const SERVING_CALLS: [&str; 4] = [".serve(", ".serve_forever(", ".server_close(", "server.run("];
 /// A program with one of these may need arguments before it starts its server.
@@ -191,7 +227,7 @@ impl<'a> Program<'a> {
             }
             Some(value) => !has_word(value, "app"),
             None => {
-                IDLE_STARTS.split('|').any(|start| code.starts_with(start))
+                IDLE_STARTS.iter().any(|start| code.starts_with(start))
                     || SERVING_CALLS.iter().any(|call| code.contains(call))
                     || !self.functions_in(code).is_empty()
             }
@@ -242,7 +278,7 @@ impl<'a> Program<'a> {
 fn adds_routes(code: &str) -> bool {
     let gets_app = ["(app)", "(app,"].iter().any(|argument| code.contains(argument));
     let imported = code.strip_prefix("import ").or_else(|| Some(code.split_once(" import ")?.1));
-    ROUTE_CALLS.split('|').any(|call| code.contains(call))
+    ROUTE_CALLS.iter().any(|call| code.contains(call))
         || (gets_app && ROUTE_WORDS.iter().any(|word| code.contains(word)))
         || imported.is_some_and(|names| ROUTE_WORDS[2..].iter().any(|word| has_word(names, word)))
 }

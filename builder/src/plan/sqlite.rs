@@ -17,8 +17,16 @@ const NAME: &str = "sqlite";
 const DIRECTORY: &str = "/var/lib/sqlite";
 pub(super) const VARIABLE: &str = skep_api::variables::SKEP_SQLITE_DIRECTORY;
 /// A line that opens or names a database has one of these.
-const WORDS: &str = ":///|SqliteDatabase(|SqliteExtDatabase(|backends.sqlite3|import sqlite3 as|\
-    sqlite.connect(|sqlite3 import|sqlite3.connect(";
+const WORDS: [&str; 8] = [
+    ":///",
+    "SqliteDatabase(",
+    "SqliteExtDatabase(",
+    "backends.sqlite3",
+    "import sqlite3 as",
+    "sqlite.connect(",
+    "sqlite3 import",
+    "sqlite3.connect(",
+];
 /// With these, the app creates its tables itself.
 const MIGRATION_DIRECTORIES: [&str; 2] = ["alembic", "migrations"];
 
@@ -39,7 +47,7 @@ pub(super) fn add_volume(facts: &Facts, compose: &mut Value) {
     let opens = |line: &str| {
         !line.trim_start().starts_with('#')
             && line.to_lowercase().contains(NAME)
-            && WORDS.split('|').any(|word| line.contains(word))
+            && WORDS.iter().any(|word| line.contains(word))
             && !is_elsewhere(line)
     };
     if !python::sources(facts).any(|text| text.lines().any(opens)) {

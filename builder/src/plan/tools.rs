@@ -10,9 +10,21 @@ use crate::diagnostics::Effect;
 use crate::facts::Facts;
 
 /// The commands that work without further processes, with their packages.
-const COMMANDS: &str = "db-migrate drizzle-kit:drizzle-orm fastify:fastify-cli knex micro migrate-mongo \
-    node-pg-migrate prisma:@prisma/client react-router-serve:@react-router/serve \
-    remix-serve:@remix-run/serve sequelize:sequelize-cli sequelize-cli typeorm";
+const COMMANDS: [(&str, &str); 13] = [
+    ("db-migrate", "db-migrate"),
+    ("drizzle-kit", "drizzle-orm"),
+    ("fastify", "fastify-cli"),
+    ("knex", "knex"),
+    ("micro", "micro"),
+    ("migrate-mongo", "migrate-mongo"),
+    ("node-pg-migrate", "node-pg-migrate"),
+    ("prisma", "@prisma/client"),
+    ("react-router-serve", "@react-router/serve"),
+    ("remix-serve", "@remix-run/serve"),
+    ("sequelize", "sequelize-cli"),
+    ("sequelize-cli", "sequelize-cli"),
+    ("typeorm", "typeorm"),
+];
 /// The image has a stand-in for one command of each of these, which needs one of the drivers.
 const STAND_INS: [(&[&str], &[&str]); 2] = [
     (
@@ -23,8 +35,19 @@ const STAND_INS: [(&[&str], &[&str]); 2] = [
 ];
 const UNMIGRATED: Effect = Effect::new("the database may lack the app's tables", "");
 /// The commands that only turn the project's files into others, with their packages.
-const GENERATORS: &str = "apidoc browserify esbuild lessc:less postcss:postcss-cli \
-    prisma:@prisma/client rollup sass stylus tailwindcss webpack";
+const GENERATORS: [(&str, &str); 11] = [
+    ("apidoc", "apidoc"),
+    ("browserify", "browserify"),
+    ("esbuild", "esbuild"),
+    ("lessc", "less"),
+    ("postcss", "postcss-cli"),
+    ("prisma", "@prisma/client"),
+    ("rollup", "rollup"),
+    ("sass", "sass"),
+    ("stylus", "stylus"),
+    ("tailwindcss", "tailwindcss"),
+    ("webpack", "webpack"),
+];
 /// Another package loads each of these by a name in the app's settings, so no import shows the need.
 const PLUGINS: &str = "better-sqlite3 db-migrate-mysql db-migrate-pg ejs hbs mariadb mysql mysql2 pg \
     pg-hstore pino-pretty pug sqlite3 tedious";
@@ -34,11 +57,6 @@ const DEVELOPER_TOOLS: &str = "ava babel biomejs c8 chai cli commitlint concurre
     prettier prisma puppeteer rimraf rollup sass schematics sinon standard storybook stylelint supertest swc \
     tailwindcss tap testing ts tsup tsx turbo types typescript vite vitest webpack wrangler xo";
 
-/// Each entry is `COMMAND:PACKAGE`, or their common name.
-fn commands(list: &str) -> impl Iterator<Item = (&str, &str)> {
-    list.split(' ').map(|it| it.split_once(':').unwrap_or((it, it)))
-}
-
 /// The project's package with this program, if a task can run it.
 pub(super) fn package_of(facts: &Facts, file: &str) -> Option<&'static str> {
     let path = file.strip_prefix("node_modules/")?;
@@ -46,7 +64,7 @@ pub(super) fn package_of(facts: &Facts, file: &str) -> Option<&'static str> {
         facts.package.lists(package)
             && (path.starts_with(&format!("{package}/")) || path == format!(".bin/{command}"))
     };
-    commands(COMMANDS).find(has).map(|(_, package)| package)
+    COMMANDS.into_iter().find(has).map(|(_, package)| package)
 }
 
 /// Whether the step needs more of a migration tool than its stand-in has.
@@ -73,7 +91,7 @@ pub(super) fn advice(step: &Step) -> Option<Effect> {
 
 /// A step before the server as `pack/development.mjs` runs it, if it only writes the server's files.
 pub(super) fn generator(facts: &Facts, step: &Step) -> Option<Value> {
-    let (command, package) = commands(GENERATORS).find(|it| it.0 == step.program())?;
+    let (command, package) = GENERATORS.into_iter().find(|it| it.0 == step.program())?;
     let (words, (mut variables, open)) = (step.texts(), step.split_variables());
     if command == "prisma" {
         step.has("generate").then_some(())?;

@@ -20,13 +20,29 @@ use crate::diagnostics::{Error, Origin, Report};
 use crate::facts::Facts;
 use crate::formats::document::{Document, Invalid};
 use crate::formats::package::Package;
-use crate::plan::follow::is_among;
 
 /// Wrangler uses the first that exists.
 pub(super) const FILES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml"];
-const WITHOUT_EFFECT: &str = "$schema account_id compatibility_date compatibility_flags dev \
-    keep_names keep_vars logpush minify name node_compat observability placement preview_urls \
-    send_metrics upload_source_maps usage_model workers_dev";
+const WITHOUT_EFFECT: [&str; 18] = [
+    "$schema",
+    "account_id",
+    "compatibility_date",
+    "compatibility_flags",
+    "dev",
+    "keep_names",
+    "keep_vars",
+    "logpush",
+    "minify",
+    "name",
+    "node_compat",
+    "observability",
+    "placement",
+    "preview_urls",
+    "send_metrics",
+    "upload_source_maps",
+    "usage_model",
+    "workers_dev",
+];
 const SITE_KEYS: [&[&str]; 3] =
     [&["assets", "directory"], &["pages_build_output_dir"], &["site", "bucket"]];
 const NOT_FOUND: &str = "not_found_handling";
@@ -145,7 +161,7 @@ impl Wrangler {
                 ("assets" | "site" | "pages_build_output_dir", _) if is_site => members
                     .filter(|(name, value)| !is_site_setting(name, value))
                     .for_each(|(name, _)| warn(&[key, name], "does not apply in Skep")),
-                _ if is_among(WITHOUT_EFFECT, key.as_str()) => {
+                _ if WITHOUT_EFFECT.contains(&key.as_str()) => {
                     report.choose("no effect", key, &document.origin(&[key]));
                 }
                 _ => warn(&[key], &format!("does not apply in Skep{}", consequence(key, value))),

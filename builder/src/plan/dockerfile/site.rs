@@ -8,11 +8,18 @@ use super::{Base, Layout, PROXY_HINT, privacy};
 use crate::diagnostics::{Effect, Error, Origin, Report, Result};
 use crate::formats::package::PACKAGE;
 use crate::formats::proxy::nginx::{self, has_fallback};
-use crate::plan::follow::is_among;
 
 /// Those of nginx, and then those of Apache.
-const RESPONSE_RULES: &str = "add_header return rewrite sub_filter Header ProxyPass Redirect \
-    RewriteRule";
+const RESPONSE_RULES: [&str; 8] = [
+    "add_header",
+    "return",
+    "rewrite",
+    "sub_filter",
+    "Header",
+    "ProxyPass",
+    "Redirect",
+    "RewriteRule",
+];
 const UNROUTED: Effect = Effect::new(
     "those requests reach the other service only through a route",
     "unless it has one, run `skep up --write-override`, or add `x-skep.routes`",
@@ -46,7 +53,7 @@ impl Layout {
                         [name @ ("proxy_pass" | "uwsgi_pass" | "fastcgi_pass"), ..] => {
                             report.unknown(&origin, format!("`{name}` does not apply"), UNROUTED);
                         }
-                        [name, ..] if is_among(RESPONSE_RULES, name) => {
+                        [name, ..] if RESPONSE_RULES.contains(&name) => {
                             report.unknown(&origin, format!("`{name}` does not apply"), UNAPPLIED);
                         }
                         _ => {}

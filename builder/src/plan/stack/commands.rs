@@ -12,12 +12,20 @@ use skep_compose::{
 
 use super::{Stack, earlier, settings};
 use crate::plan::dockerfile::start::{Invocation, Launch};
-use crate::plan::follow::is_among;
 
 const OPTIONS: &str = "x-skep";
 /// The options that a migration takes from its service. The others concern serving.
-const SHARED_OPTIONS: &str = "blobs connections egress extra_hosts layer_mib llm stores upstreams \
-    volume_affinity";
+const SHARED_OPTIONS: [&str; 9] = [
+    "blobs",
+    "connections",
+    "egress",
+    "extra_hosts",
+    "layer_mib",
+    "llm",
+    "stores",
+    "upstreams",
+    "volume_affinity",
+];
 
 /// The build of the image that the service runs, which may be another service's.
 pub fn build_of<'a>(project: &'a Project, service: &'a Service) -> Option<&'a Build> {
@@ -61,7 +69,6 @@ pub(super) fn has_option(service: &Service, name: &str) -> bool {
 /// How the compose file starts the service.
 pub fn invocation(stack: &Stack<'_>, name: &str, service: &Service) -> Invocation {
     let files = service.configs.iter().chain(&service.secrets).map(|it| it.target.clone());
-    let variables = service.environment.clone().into_iter();
     Invocation {
         name: name.to_owned(),
         entrypoint: service.entrypoint.clone(),
@@ -69,7 +76,12 @@ pub fn invocation(stack: &Stack<'_>, name: &str, service: &Service) -> Invocatio
         clears_entrypoint: is_cleared(name, "entrypoint", &stack.sources),
         clears_command: is_cleared(name, "command", &stack.sources),
         directory: service.working_dir.clone(),
-        variables: variables.filter_map(|it| Some((it.0, it.1?))).collect(),
+        variables: service
+            .environment
+            .clone()
+            .into_iter()
+            .filter_map(|it| Some((it.0, it.1?)))
+            .collect(),
         mounts: service.volumes.iter().map(|it| it.target.clone()).chain(files).collect(),
         settings: settings::mounted(stack, service),
         is_reached: !service.ports.is_empty()
@@ -85,15 +97,21 @@ pub fn apply(project: &mut Project, stack: &str, name: &str, context: &Path, mut
     let mut service = project.services[name].clone();
     if let Some((file, target)) = launch.env_file.take() {
         let (source, file) = (format!("{name}-dotenv"), context.join(file).display().to_string());
-        let secret = Secret { file, ..Secret::default() };
-        project.secrets.entry(source.clone()).or_insert(secret);
+        project
+            .secrets
+            .entry(source.clone())
+            .or_insert_with(|| Secret { file, ..Secret::default() });
         service.secrets.push(FileReference { source, target, ..FileReference::default() });
     }
     if let Some(target) = launch.shared {
         let source = format!("{name}-sqlite");
         project.volumes.entry(source.clone()).or_default();
-        let (kind, target) = ("volume".to_owned(), target.to_owned());
-        service.volumes.push(VolumeMount { kind, source, target, ..VolumeMount::default() });
+        service.volumes.push(VolumeMount {
+            kind: "volume".to_owned(),
+            source,
+            target: target.to_owned(),
+            ..VolumeMount::default()
+        });
     }
     for step in std::mem::take(&mut launch.migrations) {
         let mut names = [format!("{name}-migrate")]
@@ -106,8 +124,12 @@ pub fn apply(project: &mut Project, stack: &str, name: &str, context: &Path, mut
         }
         project.services.insert(own.clone(), migration);
         let condition = Condition::CompletedSuccessfully;
-        let needed = Dependency { service: own, condition, restart: false, required: true };
-        service.depends_on.0.push(needed);
+        service.depends_on.0.push(Dependency {
+            service: own,
+            condition,
+            restart: false,
+            required: true,
+        });
     }
     project.services.insert(name.to_owned(), launched(service, launch));
 }
@@ -125,9 +147,14 @@ fn launched(mut service: Service, launch: Launch) -> Service {
 }
 
 fn as_migration(mut service: Service) -> Service {
-    let options = service.extensions.0.get(OPTIONS).and_then(|it| it.as_object());
-    let mut options = options.cloned().unwrap_or_default();
-    options.retain(|name, _| is_among(SHARED_OPTIONS, name.as_str()));
+    let mut options = service
+        .extensions
+        .0
+        .get(OPTIONS)
+        .and_then(|it| it.as_object())
+        .cloned()
+        .unwrap_or_default();
+    options.retain(|name, _| SHARED_OPTIONS.contains(&name.as_str()));
     options.insert("before_update".to_owned(), json!(true));
     service.extensions.0.insert(OPTIONS.to_owned(), options.into());
     service.networks.values_mut().for_each(|network| *network = None);
@@ -135,7 +162,7 @@ fn as_migration(mut service: Service) -> Service {
     service.volumes.retain(|mount| !of_host.iter().any(|it| mount.source.ends_with(it)));
     let Deploy { mut labels, resources, placement, .. } = std::mem::take(&mut service.deploy);
     labels.retain(|label, _| {
-        SHARED_OPTIONS.split(' ').any(|it| label.starts_with(&format!("skep.{it}")))
+        SHARED_OPTIONS.iter().any(|it| label.starts_with(&format!("skep.{it}")))
     });
     Service {
         build: Build::default(),

@@ -46,8 +46,11 @@ pub(super) fn find(stack: &Stack<'_>, is_local: bool) -> Vec<Obstacle> {
                     let is_own = path
                         .strip_prefix(stack.directory)
                         .is_ok_and(|it| !it.to_string_lossy().contains('.'));
-                    let remedy = is_own.then_some(Remedy::Create(path));
-                    ("has no source", "create that directory", remedy)
+                    (
+                        "has no source",
+                        "create that directory",
+                        is_own.then_some(Remedy::Create(path)),
+                    )
                 }
                 None if is_bind && is_read && is_outside && stack.disk.has_file(&path) => {
                     let remedy = Some(Remedy::PassFile(target.clone()));

@@ -148,10 +148,15 @@ impl Trial {
 pub fn answer(stack: &str, all: &[Obstacle], builds: bool) -> Error {
     let certain = Vec::from_iter(all.iter().filter(|it| it.is_certain));
     let removable = all.iter().filter(|it| it.is_removable()).count();
-    if let [Obstacle { error, remedy, .. }] = certain[..]
-        && remedy.iter().all(|(_, it)| {
-            matches!(it, Remedy::DisableHealthCheck | Remedy::DefaultDriver | Remedy::Accept { .. })
-        })
+    if let [
+        Obstacle {
+            error,
+            remedy:
+                None
+                | Some((_, Remedy::DisableHealthCheck | Remedy::DefaultDriver | Remedy::Accept { .. })),
+            ..
+        },
+    ] = certain[..]
         && (all.len() == 1 || !builds)
     {
         return error.clone();

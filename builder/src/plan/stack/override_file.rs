@@ -138,8 +138,6 @@ impl<'a> Draft<'a> {
         is_free: fn(u16) -> bool,
     ) -> Self {
         let ports = stack.project.services.values().flat_map(|it| &it.ports);
-        let is_gone =
-            |it: &Remedy| matches!(it, Remedy::Bind(_) | Remedy::LeaveToDocker | Remedy::OmitProxy);
         let (mut rules, mut is_guarded) = (Vec::<Rule>::new(), false);
         for (name, remedy) in
             remedies.iter().filter(|it| matches!(it.1, Remedy::OmitProxy | Remedy::Route))
@@ -150,7 +148,13 @@ impl<'a> Draft<'a> {
             for mut new in [proxies::rules(stack, proxy), Vec::from_iter(own)] {
                 new.retain(|rule| {
                     rules.iter().all(|it| (&it.host, &it.path) != (&rule.host, &rule.path))
-                        && !remedies.iter().any(|it| it.0 == rule.service && is_gone(&it.1))
+                        && !remedies.iter().any(|it| {
+                            it.0 == rule.service
+                                && matches!(
+                                    it.1,
+                                    Remedy::Bind(_) | Remedy::LeaveToDocker | Remedy::OmitProxy
+                                )
+                        })
                 });
                 rules.append(&mut new);
             }
@@ -172,8 +176,12 @@ impl<'a> Draft<'a> {
             |name: &str| [Remedy::OmitProxy, Remedy::Route].iter().any(|it| self.has(name, it));
         self.proxies = services.filter(|it| is_proxy(it.0)).collect();
         for name in self.proxies.keys() {
-            let report = &mut self.parts.report;
-            self.files.extend(proxies::other_work(self.stack, name, &self.rules, report));
+            self.files.extend(proxies::other_work(
+                self.stack,
+                name,
+                &self.rules,
+                &mut self.parts.report,
+            ));
         }
         // A site that passes every path on keeps its own name and port.
         if self.only_rule().is_some() {
@@ -331,8 +339,11 @@ impl<'a> Draft<'a> {
         };
         if self.has(name, &Remedy::LeaveToDocker) && sources.any(is_proxy) {
             lines.push("volumes_from: !reset null".to_owned());
-            let text = "its `volumes_from` names a proxy, which does not run";
-            self.parts.report.unknown(&origin, text, NO_VOLUMES);
+            self.parts.report.unknown(
+                &origin,
+                "its `volumes_from` names a proxy, which does not run",
+                NO_VOLUMES,
+            );
         }
         lines
     }
