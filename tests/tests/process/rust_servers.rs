@@ -57,7 +57,9 @@ fn build_app(daemon: &Daemon, end: usize, features: &str, dockerfile: Option<&st
     write_files(&project, &files)?;
     let built = build(daemon, &project)?;
     ensure!(built.code == 0, "{built:?}");
-    for (name, version) in pins.iter().filter(|it| it.0 == "tokio" || features.contains("tls")) {
+    for (name, version) in
+        pins.iter().filter(|it| !it.0.starts_with("rustls") || features.contains("tls"))
+    {
         ensure!(built.stderr.contains(&format!("{name} {version} (")), "{built:?}");
     }
     for (name, text) in files {

@@ -65,6 +65,7 @@ pub(crate) struct Adapter {
     name: String,
     versions: [String; 2],
     purpose: String,
+    #[serde(default)]
     module: String,
     #[serde(default)]
     root: String,

@@ -69,7 +69,8 @@ fn each_edit_must_apply_exactly_once() {
         };
         let files = adapter.apply(&version, &source).unwrap();
         assert!(adapter.edits.iter().all(|it| files[it.file.as_str()].contains(&it.replace)));
-        assert!(files[ROOT].contains("mod skep;") && !files["src/skep.rs"].is_empty());
+        assert!(files[ROOT].contains("mod skep;"));
+        assert_eq!(files["src/skep.rs"].is_empty(), adapter.module.is_empty());
         for count in [0, 2] {
             let error = adapter.apply(&version, &|file| source(file).repeat(count)).unwrap_err();
             assert!(error.message.contains(&format!("{count} times")), "{error}");
