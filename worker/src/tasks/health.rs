@@ -28,6 +28,12 @@ const OUTPUT_MAX: usize = 4096;
 /// The most characters shown of a failed response's first line, in a `service ps` column.
 const LINE_CHARS_MAX: usize = 200;
 
+/// A `CMD` with `curl` or `wget` is a request also for a command. As its arguments, those words
+/// would start a second server.
+pub(crate) fn probe_for(probe: Probe, kind: WorkloadKind) -> skep_api::Result<Probe> {
+    probe.clone().for_kind(WorkloadKind::Http).or_else(|_| probe.for_kind(kind))
+}
+
 /// The task being checked.
 pub(crate) struct Patient {
     pub(crate) kind: WorkloadKind,

@@ -557,7 +557,7 @@ impl Event {
 /// The task's health check, resolved now that the kind of its component is known.
 fn health_of(task: &Assignment, kind: WorkloadKind) -> Result<Option<HealthGrant>, Error> {
     let Some(grant) = task.grant.health.clone() else { return Ok(None) };
-    let probe = grant.probe.for_kind(kind)?;
+    let probe = super::health::probe_for(grant.probe, kind)?;
     Ok(Some(HealthGrant { probe, ..grant }))
 }
 

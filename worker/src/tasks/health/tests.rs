@@ -153,3 +153,12 @@ fn the_flags_of_a_check_are_sent() {
     assert_eq!(request.headers()["authorization"], "Basic bWU6cHc=");
     assert_eq!(request.headers()["content-type"], "application/json");
 }
+
+#[test]
+fn a_command_gets_the_request_of_curl_and_any_other_words_as_arguments() {
+    let command = |line: &str| Probe::Command(line.split(' ').map(str::to_owned).collect());
+    let probe = |line: &str| probe_for(command(line), WorkloadKind::Command).unwrap();
+    let request = Probe::Http { path: "/up".to_owned(), port: Some(3000) };
+    assert_eq!(probe("curl -f http://localhost:3000/up"), request);
+    assert_eq!(probe("check --deep"), command("check --deep"));
+}
