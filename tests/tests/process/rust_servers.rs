@@ -15,6 +15,7 @@ use crate::pages::{LIMIT, with_tools, write_files};
 use crate::tls::issue_certificates;
 
 const HOST: &str = "host.docker.internal";
+const ALL: &str = "'clients', 'sqlite', 'tls'";
 const KILLS: usize = 100;
 const DOCKERFILE: &str = "FROM rust:1 AS build\nWORKDIR /src\nCOPY . .\nRUN cargo build --release\n\
     FROM debian:stable-slim\nWORKDIR /app\nCOPY page.txt .\n\
@@ -57,9 +58,7 @@ fn build_app(daemon: &Daemon, end: usize, features: &str, dockerfile: Option<&st
     write_files(&project, &files)?;
     let built = build(daemon, &project)?;
     ensure!(built.code == 0, "{built:?}");
-    for (name, version) in
-        pins.iter().filter(|it| !it.0.starts_with("rustls") || features.contains("tls"))
-    {
+    for (name, version) in pins.iter().filter(|it| it.0 == "tokio" || features == ALL) {
         ensure!(built.stderr.contains(&format!("{name} {version} (")), "{built:?}");
     }
     for (name, text) in files {
@@ -112,7 +111,7 @@ fn check_life(daemon: &Daemon) -> Result<()> {
 }
 
 /// The node trusts one of two servers. The other needs the option `connections`, or a variable.
-fn check_authorities(end: usize, features: &str) -> Result<Daemon> {
+fn check_authorities(end: usize) -> Result<Daemon> {
     let (files, ports) =
         ([issue_certificates()?, issue_certificates()?], [free_port()?, free_port()?]);
     let mut running = Vec::new();
@@ -130,7 +129,7 @@ fn check_authorities(end: usize, features: &str) -> Result<Daemon> {
     let env = vec![("SSL_CERT_FILE".into(), public), ("SSL_CERT_DIR".into(), String::new())];
     let daemon = Daemon::start_with(Setup { args, env, ..Setup::default() })?;
     daemon.init_swarm()?;
-    build_app(&daemon, end, features, None)?;
+    build_app(&daemon, end, ALL, None)?;
     daemon.skep(&["secret", "create", "ca.pem", &private])?.ok()?;
     let option = |host| format!(r#"-l skep.connections={{"{host}:*":{{"ca":"ca.pem"}}}}"#);
     for (name, flags, expected) in [
@@ -153,7 +152,7 @@ fn check_authorities(end: usize, features: &str) -> Result<Daemon> {
 #[test]
 #[ignore = "run by `cargo xtask soak apps`"]
 fn a_rust_server_works_with_the_oldest_and_newest_edited_versions() -> Result<()> {
-    [1, 0].into_iter().try_for_each(|end| check_life(&check_authorities(end, "'tls'")?))
+    [1, 0].into_iter().try_for_each(|end| check_life(&check_authorities(end)?))
 }
 
 #[test]
@@ -184,7 +183,7 @@ fn a_rust_server_uses_the_usual_clients() -> Result<()> {
     let args = Vec::from(all.map(|it| format!("--allow-host-port={}", it.port())));
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
-    build_app(&daemon, 1, "'clients'", None)?;
+    build_app(&daemon, 1, ALL, None)?;
     daemon.skep_input(&["secret", "create", "ca", "-"], read("ca.pem")?.as_bytes())?.ok()?;
     let port = serve(&daemon, "web", "-e GRPC=1 --secret ca")?;
     let verified = "?sslmode=verify-full&sslrootcert=/run/secrets/ca";

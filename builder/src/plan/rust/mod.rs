@@ -64,6 +64,8 @@ pub(crate) struct Package {
 pub(crate) struct Adapter {
     name: String,
     versions: [String; 2],
+    #[serde(default)]
+    skips_older: bool,
     purpose: String,
     #[serde(default)]
     module: String,
@@ -78,6 +80,8 @@ struct Edit {
     file: String,
     find: String,
     replace: String,
+    #[serde(default)]
+    is_repeated: bool,
 }
 
 /// The crates to edit, unless the build is plain.
@@ -129,7 +133,10 @@ pub(crate) fn decide<'a>(
     if !is_native(packages) || (is_unstable && !has_tokio_with(packages, "rt-multi-thread")) {
         return Ok(None);
     }
-    let adapter = |package: &Package| adapters.iter().find(|it| it.name == package.name);
+    let adapter = |package: &Package| {
+        let found = adapters.iter().find(|it| it.name == package.name);
+        found.filter(|it| !it.skips_older || package.version >= it.version(0))
+    };
     let (mut reasons, mut fixes) = (Vec::new(), Vec::new());
     for package in packages {
         let Some((reason, fix)) = package.obstacle(adapter(package)) else { continue };
@@ -214,13 +221,13 @@ impl Adapter {
         let root = format!("{}\n#[allow(warnings)]\nmod skep;\n{}", read(ROOT), self.root);
         let module = MODULES.iter().find(|it| it.0 == self.module).map_or("", |it| it.1);
         let mut files = BTreeMap::from([(ROOT, root), ("src/skep.rs", module.to_owned())]);
-        for Edit { file, find, replace } in &self.edits {
+        for Edit { file, find, replace, is_repeated } in &self.edits {
             let text = files.entry(file.as_str()).or_insert_with(|| read(file));
             let count = text.matches(find.as_str()).count();
-            if count != 1 {
+            if count == 0 || (count > 1 && !is_repeated) {
                 let (name, newest, find) = (&self.name, &self.versions[1], find.trim());
                 return Err(Error::new(format!(
-                    "an edit does not apply to {name} {version}: its {file} has `{find}` {count} times instead of once"
+                    "an edit does not apply to {name} {version}: its {file} has `{find}` {count} times"
                 ))
                 .hint(format!(
                     "run `cargo update {name}@{version} --precise {newest}`, or upgrade Skep"

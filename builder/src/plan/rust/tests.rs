@@ -17,6 +17,7 @@ fn only_a_program_that_would_not_run_otherwise_is_adapted() {
     for (lines, is_unstable, expected) in [
         (TOKIO, false, adapted),
         (TOKIO, true, adapted),
+        ("1|tokio v1.55.1|net / 1|hyper-util v0.1.21|", false, adapted),
         ("1|a v1.0.0| / 2|tokio v1.55.1|net / 1|tokio v1.55.1|net (*)", false, adapted),
         ("1|tokio v1.55.1|net,rt", true, ""),
         ("1|tokio v1.40.0|net,rt-multi-thread", true, ""),
@@ -71,7 +72,8 @@ fn each_edit_must_apply_exactly_once() {
         assert!(adapter.edits.iter().all(|it| files[it.file.as_str()].contains(&it.replace)));
         assert!(files[ROOT].contains("mod skep;"));
         assert_eq!(files["src/skep.rs"].is_empty(), adapter.module.is_empty());
-        for count in [0, 2] {
+        let is_repeated = adapter.edits.iter().all(|it| it.is_repeated);
+        for count in [0, 2].into_iter().filter(|count| *count == 0 || !is_repeated) {
             let error = adapter.apply(&version, &|file| source(file).repeat(count)).unwrap_err();
             assert!(error.message.contains(&format!("{count} times")), "{error}");
         }
