@@ -261,10 +261,6 @@ impl Group<'_> {
     async fn timed_out(&self) -> CliError {
         let mut error =
             CliError::new(format!("timed out waiting for services: {}", self.names(", ")))
-                .hint(format!(
-                    "the swarm keeps trying; see `skep service ps --no-trunc {}`",
-                    self.names(" ")
-                ))
                 .code(CODE_TIMEOUT);
         let causes = async {
             for member in &self.members {
@@ -273,13 +269,17 @@ impl Group<'_> {
                 };
                 if let Some(reason) = cause::reason(&service, &tasks, &member.waits) {
                     error.message += &format!("\n{}: {}", member.name, escape::field(&reason));
-                    cause::add_failure(self.client, &service, &tasks, &mut error).await;
+                    if cause::last_failure(&service, &tasks).is_some() {
+                        cause::add_failure(self.client, &service, &tasks, &mut error).await;
+                    }
                 }
             }
         };
         // The managers may be what does not respond.
         let _ = tokio::time::timeout(REPORT_WAIT_MAX, causes).await;
-        error
+        let see = || format!("see `skep service ps --no-trunc {}`", self.names(" "));
+        let next = error.hint.take().unwrap_or_else(see);
+        error.hint(format!("the swarm keeps trying; {next}"))
     }
 
     fn names(&self, separator: &str) -> String {

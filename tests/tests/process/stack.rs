@@ -4,7 +4,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use skep_tests::{Daemon, Finished};
+use skep_tests::{Daemon, Finished, wait_for};
 
 /// Writes a compose file and deploys it, with further arguments.
 pub(crate) fn deploy(daemon: &Daemon, text: &str, more: &[&str]) -> Result<Finished> {
@@ -105,6 +105,15 @@ fn a_deploy_that_does_not_work_says_so_with_its_exit_code() -> Result<()> {
     let shown = daemon.skep(&["stack", "ps", "--no-trunc", "alone"])?.ok()?;
     ensure!(shown.contains("alone_a.1"), "{shown}");
     Ok(())
+}
+
+#[test]
+fn a_timeout_gives_the_fix_for_the_last_failure() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("trap", "trap:1")?;
+    let wait = || deploy(&daemon, "services: {a: {image: 'trap:1'}}", &["--timeout", "1s", "s"]);
+    let failed = wait_for("a failure", wait, |it| it.stderr.contains("the last failure"))?;
+    ends(&failed, 124, "the swarm keeps trying; correct the cause")
 }
 
 #[test]
