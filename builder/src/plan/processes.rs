@@ -24,6 +24,10 @@ const UNUSED: Effect = Effect::new(
     "the program runs without that setting",
     "if it needs the setting, make it in the app's code or in the service",
 );
+const GUESSED: Effect = Effect::new(
+    "the service may be the wrong app or lack a part, because no other program of the command runs",
+    "give each program that must run its own service, with a `node` or `python` command",
+);
 /// A name that ends in one of these words, or has it as a part, stands for a program that keeps running.
 pub(super) const WORKER_WORDS: [&str; 7] =
     ["worker", "clock", "scheduler", "consumer", "queue", "beat", "bot"];
@@ -365,15 +369,14 @@ fn web_settings(
                 report.choose("replaced by the target", name, origin)
             }
             Ok(_) => report.warn(origin, format!("`{name}` is not used; building: {kind}")),
-            Err(reason) => {
-                report.warn(
-                    origin,
-                    format!("`{name}` is not understood: {reason}; building: {kind}"),
-                );
-            }
+            Err(reason) => list_guess(name, reason, kind, origin, report),
         }
     }
     (variables, options)
+}
+
+fn list_guess(name: &str, reason: &str, kind: &Kind, origin: &Origin, report: &mut Report) {
+    report.list(origin, format!("`{name}` is not understood: {reason}; building: {kind}"), GUESSED);
 }
 
 fn explain(
@@ -385,7 +388,7 @@ fn explain(
     report: &mut Report,
 ) {
     if let Some(reason) = &server.doubt {
-        report.warn(origin, format!("`{name}` is not understood: {reason}; building: {kind}"));
+        list_guess(name, reason, kind, origin, report);
     }
     let line = Line { project, app: &server.app, name: MIGRATE, origin };
     let runs = |step: &&Step| {

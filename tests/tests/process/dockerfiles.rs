@@ -72,3 +72,21 @@ fn a_service_changes_its_way_of_building_only_when_the_user_says_so() -> Result<
     ensure!(!is_followed()?);
     Ok(())
 }
+
+#[test]
+fn a_command_with_two_servers_lists_that_one_does_not_run() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let project = tempfile::tempdir()?;
+    let write = |name: &str, text: &str| fs::write(project.path().join(name), text);
+    write("package.json", "{}")?;
+    write("web.js", "require('http').createServer().listen(80);")?;
+    write("api.js", "require('http').createServer().listen(81);")?;
+    let command = r#"CMD concurrently "node web.js" "node api.js""#;
+    write("Dockerfile", &format!("FROM node\nWORKDIR /app\nCOPY . .\n{command}\n"))?;
+    let directory = project.path().display().to_string();
+    let plan = daemon.skep(&["build", "--plan", "-t", "web", &directory])?;
+    for text in ["`concurrently`", "no other program of the command runs", "fix: give each"] {
+        crate::stack::ends(&plan, 0, text)?;
+    }
+    Ok(())
+}
