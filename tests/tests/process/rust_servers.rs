@@ -161,7 +161,7 @@ fn a_rust_server_follows_its_dockerfile_and_serves_a_tenant() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     build_app(&daemon, 1, "'sqlite'", Some(DOCKERFILE))?;
     check_life(&daemon)?;
-    let ann = Tenant::create(&daemon, "ann", "", &[])?;
+    let ann = Tenant::create(&daemon, "ann", "--adopt ann", &[])?;
     let port =
         ann.serve("web", "-e ADDRESS=0.0.0.0:80 --mount src=ann_data,dst=/data", "probe:1")?;
     wait_for("a row", || post(port, "/rows", "a"), |body| body == "a")?;
