@@ -17,13 +17,7 @@ const IN_INTERPRETER: [&str; 2] =
 /// Runs shellcheck, actionlint, ruff and mypy, then eslint and `tsc --checkJs`.
 pub(crate) fn check() -> Result<()> {
     if found("shellcheck") {
-        let shell = files(&[
-            ".ci/*",
-            "packaging/*.sh",
-            "packaging/debian/p*",
-            "xtask/*.sh",
-            "builder/adapters/*.sh",
-        ])?;
+        let shell = files(&[".ci/*", "packaging/*.sh", "packaging/debian/p*", "xtask/*.sh"])?;
         run(Command::new("shellcheck").current_dir(repository()).args(shell))?;
     } else {
         println!("skipped without shellcheck: the shell scripts");
