@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skep_api::{Id, Node};
 
 use crate::query::volumes::{SlotState, is_running, released, slot_of, slot_state};
-use crate::state::{Change, CopyCause, View, Volume};
+use crate::state::{Change, CopyCause, EarlierCopy, View, Volume};
 
 /// The copies that are gone, and that a record still names so that their backups lead to it.
 const REMOVED_COPIES_MAX: usize = 32;
@@ -135,6 +135,19 @@ impl<'a> Edit<'a> {
         let before = Vec::from_iter(before.iter().map(|it| &**it));
         let kept = before.iter().copied().filter(|it| !self.names.contains_key(&it.name));
         released::write(view, &before, &Vec::from_iter(kept.chain(self.names.values().flatten())))
+    }
+}
+
+/// Lets a slot that changes its volume take along the copies that it misses. Their problems are
+/// listed for the volume that it uses.
+pub(super) fn carry_missed(view: &View, key: &str, from: &mut Volume, to: &mut Volume) {
+    // All slots miss a copy that is no volume of its own.
+    let is_volume = |it: &EarlierCopy| view.volume(&to.name, it.node).is_some();
+    let mut missed = from.earlier.clone();
+    missed.retain(|it| it.is_missed() && (it.slots.contains(key) || !is_volume(it)));
+    from.earlier.retain_mut(|it| !(it.slots.remove(key) && it.slots.is_empty() && is_volume(it)));
+    for copy in missed {
+        to.inherit(EarlierCopy { slots: [key.to_owned()].into(), ..copy });
     }
 }
 

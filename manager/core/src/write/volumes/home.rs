@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{Id, Node, Service, Slot, Task, TaskState};
 
 use super::copies::Copies;
-use super::edit::{Edit, is_void};
+use super::edit::{Edit, carry_missed, is_void};
 use crate::query::mounts::{Mounts, has_volumes};
 use crate::query::stop::may_write;
 use crate::query::volumes::{SlotState, has_sibling, is_running, last_run, ran_at, slot_state};
-use crate::state::{Change, CopyCause, EarlierCopy, NodeVolumes, StoreSurvey, View, Volume};
+use crate::state::{Change, CopyCause, NodeVolumes, StoreSurvey, View, Volume};
 
 /// The slots of removed services that a record keeps. Each `skep run` with a volume leaves one.
 /// Without its entry, a slot still finds the volume by name.
@@ -128,16 +128,7 @@ fn follow(edit: &mut Edit<'_>, mounts: &Mounts<'_>, (name, node): (&str, Id<Node
             volume.absorb(left, cause, view.time().as_nanos());
         } else {
             left.earlier.retain(|it| it.node != node || !it.slots.is_empty());
-            let is_missed = |it: &&EarlierCopy| {
-                it.is_missed() && (it.slots.contains(&key) || view.volume(name, it.node).is_none())
-            };
-            for copy in left.earlier.iter().filter(is_missed) {
-                volume.inherit(EarlierCopy { slots: [key.clone()].into(), ..copy.clone() });
-            }
-            left.earlier.retain_mut(|it| {
-                !(it.slots.remove(&key) && it.slots.is_empty())
-                    || view.volume(name, it.node).is_none()
-            });
+            carry_missed(view, &key, &mut left, &mut volume);
             edit.put(left);
         }
         if !(is_removed || (is_back && is_shared)) {

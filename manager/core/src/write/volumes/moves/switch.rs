@@ -5,7 +5,7 @@ use skep_api::{Id, Node};
 use super::group::Occupant;
 use crate::query::volumes::{SlotState, slot_state};
 use crate::state::{Change, CopyCause, EarlierCopy, Phase, View, Volume, VolumeMove};
-use crate::write::volumes::edit::Edit;
+use crate::write::volumes::edit::{Edit, carry_missed};
 
 impl VolumeMove {
     /// What arrives counts as an earlier copy until the switch, so that an interrupted move leaves
@@ -73,14 +73,22 @@ impl VolumeMove {
         let (view, name) = (edit.view, volume.name.clone());
         let cause = if self.is_return { CopyCause::Blank } else { CopyCause::Replaced };
         let was_earlier = view.volume(&name, self.from).is_none();
+        let earlier = edit.named(&name).iter().flat_map(|it| &it.earlier);
+        let missed = Vec::from_iter(earlier.filter(|it| it.is_missed()).map(|it| it.node));
         let is_left = |it: &mut Volume| {
             // A late report may show, during a drain, that its slots have left the source. They still miss it.
-            let is_chosen = was_earlier && (it.slots.is_empty() || !self.returning.is_empty());
+            let is_chosen = was_earlier
+                && match it.slots.is_empty() {
+                    // The operator has not given up a copy that a replica left.
+                    true => !missed.contains(&it.node),
+                    false => !self.returning.is_empty(),
+                };
             self.returning.iter().any(|key| it.slots.contains_key(key))
                 || (is_chosen && it.copy_on(self.from).is_some_and(|it| it.cause.is_earlier()))
         };
         for mut other in Vec::from_iter(edit.named(&name).extract_if(.., is_left)) {
-            volume.slots.extend(other.slots.extract_if(.., |key, _| self.returning.contains(key)));
+            let back = Vec::from_iter(other.slots.extract_if(.., |it, _| self.returning.contains(it)));
+            volume.slots.extend(back.iter().cloned());
             if volume.stack.is_none() && volume.tenant.is_none() {
                 (volume.stack, volume.tenant) = (other.stack.clone(), other.tenant.clone());
             }
@@ -88,6 +96,7 @@ impl VolumeMove {
                 volume.absorb(other, cause, 0);
             } else {
                 other.earlier.retain(|it| it.node != self.from);
+                back.iter().for_each(|(key, _)| carry_missed(view, key, &mut other, volume));
                 edit.put(other);
             }
         }
