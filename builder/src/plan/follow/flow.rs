@@ -226,8 +226,14 @@ impl Reader<'_> {
         self.expand(&head.words, scope)?;
         let (subject, mut is_open) = (head.words.get(1).and_then(|it| self.state.value(it)), false);
         for (patterns, body) in arms {
-            let all = patterns.iter().map(|it| fits(subject.as_deref(), it, &self.state));
-            let all = Vec::from_iter(all);
+            let mut all = Vec::new();
+            for pattern in patterns {
+                // A shell expands no pattern after the first that matches.
+                if !all.contains(&Some(true)) {
+                    self.expand(std::slice::from_ref(pattern), scope)?;
+                    all.push(fits(subject.as_deref(), pattern, &self.state));
+                }
+            }
             if all.contains(&Some(true)) && !is_open {
                 return self.run(body, scope);
             } else if all.iter().any(|it| *it != Some(false)) {

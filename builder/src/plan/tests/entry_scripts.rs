@@ -79,6 +79,7 @@ fn any_other_script_runs_in_the_task() {
         "python write.py || step",
         "step | tee log",
         "python write.py; [ $? = 0 ] && step",
+        "set -u; unset A; case a in \"$A\") echo;; esac; step",
         "die() { exit 1; }; [ -f /data/a ] || die; step",
         "if [ -d /data/a ]; then exec \"$@\"; fi; step",
         "N=$(cat a); if [ -z \"$N\" ]; then step; fi",
