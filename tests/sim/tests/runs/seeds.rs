@@ -30,7 +30,7 @@ fn some_months_with_volumes_lose_no_write() {
 
 #[test]
 fn races_of_moves_restores_and_late_reports_hide_no_write() {
-    for seed in [18, 462, 789, 1917, 2778, 3650, 4021] {
+    for seed in [6, 18, 462, 789, 818, 1394, 1917, 2778, 3650, 4021] {
         let violation = sim::run_volumes(seed, &Setting::default()).violation;
         assert_eq!(violation.map(|it| it.to_string()), None, "seed {seed}");
     }

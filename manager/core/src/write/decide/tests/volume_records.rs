@@ -176,6 +176,8 @@ fn a_replica_that_leaves_a_second_copy_still_misses_the_first() {
     play(&mut swarm, "node n2 active; node n3 down; holds n2 data");
     assert_eq!(place(&swarm, "db.2"), "n2");
     assert_eq!(problem_kinds(&swarm), "left-behind left-behind");
+    play(&mut swarm, "node n1 ready; move --replace --from n1 data n1; copy");
+    assert_eq!((place(&swarm, "db.2"), problem_kinds(&swarm)), ("n1".into(), "left-behind".into()));
 }
 
 #[test]
