@@ -113,8 +113,8 @@ variables! {
         read_by: "A Python build",
         values: "`pinned` or `release`",
         meaning: "Whether native packages have the project's versions, or those that the release has \
-                  compiled. Without it, they have the project's, unless you accept the release's at \
-                  a terminal.",
+                  compiled. Without it, they have the project's, unless Skep cannot build those \
+                  or you accept the release's at a terminal.",
     }
 }
 "The environment of a build" {

@@ -87,7 +87,8 @@ impl VolumeMove {
                 || (is_chosen && it.copy_on(self.from).is_some_and(|it| it.cause.is_earlier()))
         };
         for mut other in Vec::from_iter(edit.named(&name).extract_if(.., is_left)) {
-            let back = Vec::from_iter(other.slots.extract_if(.., |it, _| self.returning.contains(it)));
+            let back =
+                Vec::from_iter(other.slots.extract_if(.., |it, _| self.returning.contains(it)));
             volume.slots.extend(back.iter().cloned());
             if volume.stack.is_none() && volume.tenant.is_none() {
                 (volume.stack, volume.tenant) = (other.stack.clone(), other.tenant.clone());
