@@ -197,7 +197,7 @@ fn own(daemon: &Daemon, top: &str) -> Result<Image> {
     }
     if top != PAGES {
         image.extend(settings(
-            &serde_json::from_slice::<Value>(blob(&manifest["config"]))?["config"],
+            &serde_json::from_slice::<Value>(blob(&manifest["config"]))?["skepProcess"],
         ));
     }
     Ok(image)
