@@ -251,7 +251,7 @@ fn compare(count: u64) -> Result<()> {
 
 #[test]
 fn the_reader_declines_a_script_or_matches_dash() -> Result<()> {
-    compare(80)
+    compare(200)
 }
 
 #[test]
