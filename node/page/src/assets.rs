@@ -44,6 +44,7 @@ const ASSETS: &[Asset] = &[
     ("/class/style.css", "text/css; charset=utf-8", include_str!("../web/class/style.css")),
     ("/main.js", SCRIPT, include_str!("../web/main.js")),
     ("/drafts.js", SCRIPT, include_str!("../web/drafts.js")),
+    ("/table.js", SCRIPT, include_str!("../web/table.js")),
     ("/dom.js", SCRIPT, include_str!("../web/dom.js")),
     ("/swarm.js", SCRIPT, include_str!("../web/swarm.js")),
     ("/words.js", SCRIPT, include_str!("../web/words.js")),

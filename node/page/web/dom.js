@@ -15,23 +15,29 @@ function flat(children) {
 /** Makes `root` show these. An element that is the same object as last time is not looked at. */
 export function render(root, ...children) {
   const next = flat(children);
+  const focused = document.activeElement;
   fit(root, root.shown ?? [], next);
   root.shown = next;
+  // Moving an element, such as a sorted row, takes its focus.
+  if (document.activeElement === document.body && focused?.isConnected) focused.focus({ preventScroll: true });
 }
 
 function fit(parent, before, after) {
-  const left = new Map(named(before));
+  const [left, wanted] = [new Map(named(before)), named(after)];
+  // Removals come first, so that the elements after them stay in place and keep their scroll position.
+  const names = new Set(wanted.map(([name]) => name));
+  for (const [name, old] of left) {
+    if (names.has(name)) continue;
+    end(old);
+    old.dom.remove();
+  }
   let place = parent.firstChild;
-  for (const [name, node] of named(after)) {
+  for (const [name, node] of wanted) {
     const old = left.get(name);
     left.delete(name);
     const dom = old ? change(old, node) : create(node, parent);
     if (dom === place) place = place.nextSibling;
     else parent.insertBefore(dom, place);
-  }
-  for (const old of left.values()) {
-    end(old);
-    old.dom.remove();
   }
 }
 
