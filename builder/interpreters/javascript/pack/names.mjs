@@ -28,10 +28,10 @@ export const ALTERNATIVES = new Map([
 ]);
 /** The interpreter has addons of its own for these, which include forks of sqlite3 under a scope. */
 const OWN_ADDONS = /^(bcrypt|@node-rs\/(argon2|bcrypt)|(better-|@[^/]+\/)?sqlite3)$/;
-/** Their users do without them. */
+/** Their users do without them. Only the build of a Next.js app loads its addon. */
 const OPTIONAL_ADDONS = new Set(
   `@mongodb-js/zstd bufferutil cbor-extract chokidar cpu-features dtrace-provider fsevents kerberos msgpackr-extract
-   oracledb pg-native snappy ssh2 unix-dgram utf-8-validate`.split(/\s+/),
+   next oracledb pg-native snappy ssh2 unix-dgram utf-8-validate`.split(/\s+/),
 );
 
 /** @param {string} specifier */
