@@ -14,7 +14,7 @@ export const esbuild = () => createRequire(import.meta.url)("esbuild");
  * @returns {Promise<string>}
  */
 export async function translate(file, isModule, contents) {
-  const { outputFiles } = await esbuild().build({
+  const options = {
     ...(contents
       ? { stdin: { contents, sourcefile: path.basename(file) } }
       : { entryPoints: [file] }),
@@ -29,11 +29,27 @@ export async function translate(file, isModule, contents) {
     write: false,
     logLevel: "silent",
     logOverride: { "empty-import-meta": "error" },
-  });
+  };
+  let { outputFiles } = await esbuild().build(options);
+  // This option slows the creation of each closure, and adds a helper's name to its text.
+  if (hasRenamed(outputFiles[1].text, JSON.parse(outputFiles[0].text).sourcesContent.join()))
+    ({ outputFiles } = await esbuild().build({ ...options, keepNames: true }));
   return onOriginalLines(
     outputFiles[1].text.replace(/^#!.*\n/, "//\n"),
     new TraceMap(outputFiles[0].text),
   );
+}
+
+/**
+ * Whether a class or function has got another `name`. esbuild numbers one that hides an outer name,
+ * and puts `_` before a class that refers to itself.
+ * @param {string} code @param {string} source
+ */
+function hasRenamed(code, source) {
+  const named = /\b(?:class|function)[ *]+([\w$]+)|(?<![\w$])([\w$]+)=(?=(?:class|function)\b)/g;
+  const names = [...code.matchAll(named)].map((it) => it[1] ?? it[2]);
+  const words = new Set(source.match(/[\w$]+/g));
+  return names.some((name) => /^_|\d$/.test(name) && !words.has(name));
 }
 
 /**
