@@ -126,6 +126,20 @@ module.exports = {
     for (let count = 0; count < 3; count++) await null;
     return reference.deref();
   },
+  "patterns that start with ^": () =>
+    ["", "m", "g", "y", "gm"].map((flags) =>
+      table(
+        `const it = new RegExp(a, "${flags}"); return [it.exec(b), it.exec(b), b.replace(it, "-")]`,
+        "^a ^a|b a|^b ^a|^b (^a)?b (^a)*b (?:^a){2} (^|b)a (?!^)a (?<=^b)a".split(" "),
+        ["", "a", "b", "ab", "ba", "aab", "c\na", "cba"],
+      ),
+    ),
+  // A search at each position would take hours.
+  "patterns that start with ^ on a long text"() {
+    const text = "word ".repeat(400_000);
+    const all = [/^<%/, /^(?:<%|\{\{)/, /(^a)|^b/];
+    return Array.from({ length: 30_000 }, (_, at) => all[at % 3].test(text)).includes(true);
+  },
   "short texts of each length": () =>
     table("return Buffer.from(b.repeat(30).slice(0, a))", [...Array(140).keys()], ["abcdefg"]),
 };
