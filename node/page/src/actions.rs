@@ -30,7 +30,7 @@ pub(crate) enum Act {
     /// `skep KIND rm`
     Remove { kind: removal::Kind, name: String },
     /// `skep service rollback`
-    Rollback { service: String },
+    Rollback { service: String, to: Option<u64> },
     /// The same for its code alone
     Revert { service: String },
     /// `skep node update --availability`
@@ -95,7 +95,7 @@ pub(crate) async fn act(
             settings::edit(&api, &service, &before, &after).await?
         }
         Act::Remove { kind, name } => removal::remove(&api, kind, name).await?,
-        Act::Rollback { service } => roll_back(&api, &find(&api, service).await?).await?,
+        Act::Rollback { service, to } => roll_back(&api, &find(&api, service).await?, to).await?,
         Act::Revert { service } => revert(&api, service).await?,
         Act::Availability { node, to } => {
             let availability = match to {
@@ -154,11 +154,17 @@ pub(crate) async fn update(
     }
 }
 
-pub(crate) async fn roll_back(api: &Api, service: &Service) -> Result<Vec<String>> {
+/// Returns to the version `to`, or else to the previous one.
+pub(crate) async fn roll_back(
+    api: &Api,
+    service: &Service,
+    to: Option<u64>,
+) -> Result<Vec<String>> {
     let request = pb::UpdateServiceRequest {
         id: service.id.to_string(),
         version: service.meta.version,
         rollback: true,
+        rollback_to: to,
         ..Default::default()
     };
     api.update_service(request).await.map_err(|status| from_status(&status))
@@ -199,6 +205,7 @@ mod tests {
             r#"{"act":"restart","service":"a"}"#,
             r#"{"act":"remove","kind":"stack","name":"a"}"#,
             r#"{"act":"rollback","service":"a"}"#,
+            r#"{"act":"rollback","service":"a","to":0}"#,
             r#"{"act":"availability","node":"a","to":"drain"}"#,
             r#"{"act":"role","node":"a","to":"manager"}"#,
         ] {

@@ -63,6 +63,7 @@ impl Api {
         revisions: revisions_client::RevisionsClient, ANSWER_BYTES_MAX;
         rollouts: rollouts_client::RolloutsClient, ANSWER_BYTES_MAX;
         routes: routes_client::RoutesClient, ANSWER_BYTES_MAX;
+        targets: targets_client::TargetsClient, ANSWER_BYTES_MAX;
         tenants: tenants_client::TenantsClient, ANSWER_BYTES_MAX;
         backups: backups_client::BackupsClient, ANSWER_BYTES_MAX;
         loans: loans_client::LoansClient;

@@ -26,7 +26,7 @@ pub(crate) async fn revert(api: &Api, name: String) -> Result<Vec<String>> {
         && image(previous) == earlier
         && routes(previous) == routes(&service.spec)
     {
-        return roll_back(api, &service).await;
+        return roll_back(api, &service, None).await;
     }
     let set = |spec: &mut ServiceSpec| {
         earlier.clone_into(&mut spec.task.component.image);

@@ -58,6 +58,9 @@ pub(crate) fn node(node: &Node, leader: &str, is_reachable: bool) -> (String, Va
            "conditions": Vec::from_iter(node.conditions().iter().map(|condition| {
     json!({ "name": condition.name(), "text": format!("Its {condition}: {}", condition.remedy()) })
     })),
+           "since": millis(node.status.since),
+           "seen": node.description.last_seen().map(millis),
+           "certificate": node.description.certificate_expiry().map(millis),
            "addr": node.status.addr,
            "cpus": node.description.cpus.0 as f64 / 1e9,
            "memory": node.description.memory.0,

@@ -66,6 +66,8 @@ impl Backend {
             .route("/api/sources/share", get(versions::shared).post(versions::share))
             .route("/api/me", get(caller::describe))
             .route("/api/password", get(password::status).post(password::change))
+            .route("/api/service", get(crate::service::get))
+            .route("/api/targets", get(crate::targets::list).post(crate::targets::change))
             .route("/api/settings", get(settings::get))
             .route("/api/stacks", get(resources::stack_expiries))
             .route("/api/stores", get(stores::list))

@@ -86,5 +86,9 @@ fn quota(row: &pb::QuotaUse) -> Option<Value> {
         None => format!("limit {}", quota.format(row.limit)),
     };
     let (name, help) = (quota.name(), quota.help());
-    Some(json!({ "name": name, "help": help, "used": row.used, "limit": row.limit, "text": text }))
+    // The browser rounds sizes.
+    let is_size = quota.parse("64GiB").is_ok();
+    Some(json!({
+        "name": name, "help": help, "used": row.used, "limit": row.limit, "text": text, "isSize": is_size,
+    }))
 }
