@@ -1,7 +1,7 @@
 //! The dependents of a resource, for the calls that list them.
 
-use skep_api::{Caller, Id, Node, Result};
-use skep_manager_core::{Needs, Resource, StoreName};
+use skep_api::{Caller, Id, Node, Result, Role};
+use skep_manager_core::{Dependent, Needs, Provider, Resource, StoreName, View};
 use skep_wire::pb::{self, ResourceKind};
 
 use crate::Manager;
@@ -26,7 +26,8 @@ impl Manager {
         request: &pb::ListDependentsRequest,
         (node, image): (Id<Node>, Option<Resource<'_>>),
     ) -> Result<Vec<pb::Dependent>> {
-        let (view, scope, name) = (self.view(), self.rights_of(caller)?.1, request.name.as_str());
+        let (view, name) = (self.view(), request.name.as_str());
+        let (role, scope) = self.rights_of(caller)?;
         let visible = scope.as_ref().map_or_else(|| view.clone(), |stack| view.of_stack(stack));
         let store = StoreName::resolve(&visible, name).ok();
         let resource = match request.kind() {
@@ -35,16 +36,45 @@ impl Manager {
             ResourceKind::Secret => visible.find_secret(name).ok().map(Resource::Secret),
             ResourceKind::Config => visible.find_config(name).ok().map(Resource::Config),
             ResourceKind::Network => visible.find_network(name).ok().map(Resource::Network),
-            _ => image,
+            ResourceKind::Image => image,
+            kind => {
+                let scope = scope.as_deref();
+                let is_own = scope.is_none_or(|scope| view.is_in_scope(scope, name));
+                let provider = match kind {
+                    ResourceKind::Service => visible.find_service(name).ok().map(Provider::Service),
+                    ResourceKind::Stack if is_own => Some(Provider::Stack(name)),
+                    ResourceKind::Tenant if is_own => view.tenant(name).map(Provider::Tenant),
+                    ResourceKind::Node => visible.find_node(name).ok().map(Provider::Node),
+                    ResourceKind::Access if role == Role::Admin => {
+                        return Ok(of_access(&view, caller, name));
+                    }
+                    _ => None,
+                };
+                return Ok(provider.map(|it| shown(&view.dependents_on(it, scope))).unwrap_or_default());
+            }
         };
         Ok(resource.map(|it| listed(&view.needs(it).within(scope.as_deref()))).unwrap_or_default())
     }
 }
 
 pub(crate) fn listed(needs: &Needs<'_>) -> Vec<pb::Dependent> {
-    let shown = needs.dependents.iter().take(DEPENDENTS_MAX);
+    shown(&needs.dependents)
+}
+
+/// The dependents of a credential include the caller, if it has signed in with it.
+fn of_access(view: &View, caller: Caller, name: &str) -> Vec<pb::Dependent> {
+    let Ok(access) = view.find_access(name) else { return Vec::new() };
+    let mut all = shown(&view.dependents_on(Provider::Access(access), None));
+    if caller == Caller::User(access.spec.proof) {
+        all.push(pb::Dependent::new("your session", "", "it has signed in with it", false));
+    }
+    all
+}
+
+fn shown(dependents: &[Dependent]) -> Vec<pb::Dependent> {
+    let shown = dependents.iter().take(DEPENDENTS_MAX);
     let shown = shown.map(|it| pb::Dependent::new(it.kind, &it.name, &it.reason, it.blocks));
-    let rest = needs.dependents.len().saturating_sub(DEPENDENTS_MAX);
+    let rest = dependents.len().saturating_sub(DEPENDENTS_MAX);
     let rest = (rest > 0).then(|| pb::Dependent::unknown(&format!("{rest} more are not listed")));
     shown.chain(rest).collect()
 }

@@ -9,6 +9,7 @@
 mod access;
 mod assignment;
 mod authority;
+mod backup_status;
 mod component;
 mod error;
 mod event_filters;

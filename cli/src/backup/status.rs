@@ -48,10 +48,7 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
     }
     let lineage = super::lineage::items(client).await?;
     let rows = status.items.iter().map(|item| {
-        let own = lineage.iter().find(|it| {
-            (&it.kind, &it.name) == (&item.kind, &item.name)
-                && (it.node_name.is_empty() || it.node_name == item.node_name)
-        });
+        let own = item.lineage_in(&lineage);
         let fault = own.map(|it| it.fault.as_str()).filter(|it| !it.is_empty());
         let proven = own.map_or("-".to_owned(), |it| {
             it.proven_ns.map_or("never".to_owned(), |ns| crate::ago::ago(Time::from_nanos(ns)))
@@ -62,7 +59,7 @@ pub(super) async fn show(client: &Client, format: Option<&str>) -> CliResult<()>
             if item.error.is_empty() { String::new() } else { format!(": {}", item.error) };
         let shown = format!(
             "{}{}",
-            fault.unwrap_or(word(item)),
+            fault.unwrap_or(item.status_word()),
             if format.is_none() { reason.as_str() } else { "" }
         );
         row([
@@ -102,17 +99,6 @@ pub(super) fn check_flaws(volumes: &[&str]) -> CliResult<()> {
     let names = volumes[..volumes.len().min(NAMED_MAX)].join(", ");
     Err(CliError::new(format!("the backups of these volumes are incomplete: {names}"))
         .hint("their other files can be restored, and each one's last complete backup is kept"))
-}
-
-fn word(item: &pb::BackupItem) -> &'static str {
-    match item.as_of_ns {
-        None => "Missing",
-        Some(_) if item.age_secs > item.age_limit_secs => "Overdue",
-        Some(_) if item.current => "Current",
-        Some(_) if !item.error.is_empty() => "Failing",
-        Some(_) if item.kind == "store" => "Behind",
-        Some(_) => "OK",
-    }
 }
 
 /// Asks for a backup of everything, and waits up to `timeout` for it.

@@ -43,7 +43,7 @@ pub use query::in_shell::{
 };
 pub use query::live::live_images;
 #[doc(hidden)]
-pub use query::needs::{Dependent, Needs, Removal, Resource};
+pub use query::needs::{Dependent, Needs, Provider, Removal, Resource};
 pub use query::node_labels::node_label_warning;
 pub use query::outdated::is_up_to_date;
 pub use query::rollout::failed_requests::RequestTally;

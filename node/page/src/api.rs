@@ -8,6 +8,16 @@ use skep_api::LossesFirst;
 use skep_wire::{ANSWER_BYTES_MAX, UserChannel, pb, to_status, user_channel};
 use tonic::transport::Channel;
 
+use crate::failure::{Failure, refused};
+
+/// The response, or an empty one if the leader is of a release that lacks the call.
+pub(crate) fn or_empty<T: Default>(response: tonic::Result<tonic::Response<T>>) -> Result<T, Failure> {
+    match response {
+        Err(status) if skep_wire::is_unknown_call(&status) => Ok(T::default()),
+        response => Ok(response.map_err(refused)?.into_inner()),
+    }
+}
+
 /// Clients of the node's services. Cheap to clone: they share one connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
@@ -66,6 +76,8 @@ impl Api {
         targets: targets_client::TargetsClient, ANSWER_BYTES_MAX;
         tenants: tenants_client::TenantsClient, ANSWER_BYTES_MAX;
         backups: backups_client::BackupsClient, ANSWER_BYTES_MAX;
+        backup_lineage: backup_lineage_client::BackupLineageClient, ANSWER_BYTES_MAX;
+        volume_moves: volume_moves_client::VolumeMovesClient, ANSWER_BYTES_MAX;
         loans: loans_client::LoansClient;
         invitations: invitations_client::InvitationsClient, ANSWER_BYTES_MAX;
         shared_images: shared_images_client::SharedImagesClient, ANSWER_BYTES_MAX;

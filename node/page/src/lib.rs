@@ -10,10 +10,12 @@
 //! In the browser, `web/swarm.js` holds the rows and `web/dom.js` patches the document. A session's
 //! end cancels its requests and streams, and `web/session.js` then replaces the document.
 
+mod access;
 mod actions;
 mod api;
 mod assets;
 mod auth;
+mod backups;
 mod body;
 mod caller;
 mod colors;
@@ -48,6 +50,7 @@ mod upload;
 mod usage;
 mod versions;
 mod visitors;
+mod volumes;
 
 use std::sync::Arc;
 

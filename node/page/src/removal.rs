@@ -16,11 +16,14 @@ pub(crate) enum Kind {
     Config,
     Image,
     Invitation,
+    Network,
+    Node,
     Secret,
     Service,
     Stack,
     Store,
     Tenant,
+    Token,
     /// On this node.
     Volume,
 }
@@ -31,7 +34,8 @@ pub(crate) struct Named {
     name: String,
 }
 
-/// `GET /api/needs`: the dependents that a removal would affect.
+/// `GET /api/needs`: the dependents that a removal would affect. An entry with `unknown` says why the
+/// list may be incomplete.
 pub(crate) async fn needs(
     State(api): State<Api>,
     Query(Named { kind, name }): Query<Named>,
@@ -39,17 +43,23 @@ pub(crate) async fn needs(
     let kind = match kind {
         Kind::Config => pb::ResourceKind::Config,
         Kind::Image => pb::ResourceKind::Image,
+        Kind::Network => pb::ResourceKind::Network,
+        Kind::Node => pb::ResourceKind::Node,
         Kind::Secret => pb::ResourceKind::Secret,
+        Kind::Service => pb::ResourceKind::Service,
+        Kind::Stack => pb::ResourceKind::Stack,
+        Kind::Tenant => pb::ResourceKind::Tenant,
+        Kind::Token => pb::ResourceKind::Access,
         Kind::Store => pb::ResourceKind::Store,
         Kind::Volume => pb::ResourceKind::Volume,
-        Kind::Invitation | Kind::Service | Kind::Stack | Kind::Tenant => return Json(json!([])),
+        Kind::Invitation => return Json(json!([])),
     };
     let all = skep_wire::dependents(api.node(), kind, &name).await;
-    Json(
-        all.iter()
-            .map(|it| json!({ "text": it.to_string(), "blocks": it.blocks_removal }))
-            .collect(),
-    )
+    let show = |it: &pb::Dependent| match it.kind == pb::Dependent::UNKNOWN {
+        true => json!({ "unknown": it.reason }),
+        false => json!({ "text": it.to_string(), "blocks": it.blocks_removal }),
+    };
+    Json(all.iter().map(show).collect())
 }
 
 /// Returns the warnings.
@@ -71,6 +81,11 @@ async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<St
         Kind::Config => drop(api.control().remove_config(pb::ByName { name }).await?),
         Kind::Image => drop(api.node().remove_image(pb::ImageByName { name, force }).await?),
         Kind::Invitation => drop(api.invitations().remove_invitation(pb::ByName { name }).await?),
+        Kind::Network => drop(api.control().remove_network(pb::ByName { name }).await?),
+        Kind::Node => {
+            let request = pb::RemoveNodeRequest { id: name, force };
+            return Ok(skep_wire::warnings_of(&api.control().remove_node(request).await?));
+        }
         Kind::Secret => drop(api.control().remove_secret(pb::ByName { name }).await?),
         Kind::Service => drop(api.control().remove_service(pb::ByName { name }).await?),
         Kind::Stack => {
@@ -81,6 +96,7 @@ async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<St
             return Ok(removed.into_inner().warnings);
         }
         Kind::Tenant => drop(api.tenants().remove_tenant(pb::ByName { name }).await?),
+        Kind::Token => drop(api.control().remove_access(pb::ByName { name }).await?),
         Kind::Volume => drop(api.node().remove_volume(pb::VolumeByName { name, force }).await?),
     }
     Ok(Vec::new())

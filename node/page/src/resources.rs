@@ -1,4 +1,4 @@
-//! `/api/configs`, `/secrets`, `/images`, `/volumes` and `/stacks`: lists that are read on demand.
+//! `/api/configs`, `/secrets`, `/images` and `/stacks`: lists that are read on demand.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -113,36 +113,8 @@ fn image_rows(image: &pb::Image, shared: &[String]) -> Vec<Value> {
     [false, true].into_iter().filter_map(row).collect()
 }
 
-/// The volumes of all nodes that respond. A tenant may only list its own, on this node.
-pub(crate) async fn volumes(State(api): State<Api>) -> ListResult {
-    let request = pb::LogsRequest { volumes: true, ..Default::default() };
-    let mut volumes = Vec::new();
-    let all = api.logs().read(request).await;
-    let is_local = all.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound);
-    if is_local {
-        let own = api.node().list_volumes(pb::ListVolumesRequest::default()).await;
-        volumes = own.map_err(refused)?.into_inner().volumes;
-    } else {
-        let mut answers = all.map_err(refused)?.into_inner();
-        while let Some(message) = answers.message().await.map_err(refused)? {
-            volumes.extend(message.volumes);
-        }
-    }
-    let show = |volume: pb::Volume| {
-        json!({
-            "name": volume.name,
-            "node": volume.node,
-            "tasks": volume.used_by,
-            "local": is_local,
-            "anonymous": volume.anonymous,
-            "created": volume.created_secs * 1000,
-        })
-    };
-    Ok(Json(volumes.into_iter().map(show).collect()))
-}
-
 /// Milliseconds since 1970.
-fn created(meta: Option<pb::Meta>) -> u64 {
+pub(crate) fn created(meta: Option<pb::Meta>) -> u64 {
     meta.unwrap_or_default().created_at / 1_000_000
 }
 

@@ -139,7 +139,7 @@ fn unmet_needs(view: &View, service: &Service) -> Vec<Dependency> {
 
 /// The service that `waiter` depends on under `name`. The tenant `shop` may name `shop_eu_db` before
 /// the stack `shop_eu` exists, and must not learn that service's state.
-fn awaited<'a>(view: &'a View, waiter: &Service, name: &str) -> Option<&'a Service> {
+pub(crate) fn awaited<'a>(view: &'a View, waiter: &Service, name: &str) -> Option<&'a Service> {
     let service = view.service_named(name)?;
     let owner = &service.meta.stack;
     let overlaps = |own: &String| {

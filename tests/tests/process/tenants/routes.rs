@@ -20,7 +20,8 @@ const FILTERED: &str = "
     GET /api/me?app=a | GET /api/stacks | GET /api/stores | GET /api/live?poll=true
     GET /api/visitors | GET /api/visitors/download
     GET /api/revisions?stack=neighbour | GET /api/problems
-    GET /api/needs?kind=store&name=neighbour/default";
+    GET /api/needs?kind=store&name=neighbour/default | GET /api/needs?kind=stack&name=neighbour
+    GET /api/needs?kind=tenant&name=neighbour | GET /api/needs?kind=token&name=neighbour";
 
 /// Requests that are refused. `@` stands for each reference in turn.
 const REFUSED: &str = r#"
@@ -61,6 +62,9 @@ const REFUSED: &str = r#"
     GET /api/sources?service=@&image=a | POST /api/sources {"service":"@","files":{},"uploads":{"a":"eA=="}}
     GET /api/sources/versions?service=@ | POST /api/sources/versions {"service":"@","image":"a"}
     GET /api/sources/share?service=@ | POST /api/sources/share {"service":"@","shared":true}
+    GET /api/backups | GET /api/audit | GET /api/tokens | POST /api/tokens {"name":"new","role":"viewer"}
+    POST /api/act {"act":"remove","kind":"token","name":"neighbour"}
+    POST /api/act {"act":"remove","kind":"network","name":"@"} | POST /api/act {"act":"remove","kind":"node","name":"@"}
     GET /api/invitations/usage?invitation=new
     GET /api/invitations | POST /api/invitations {"name":"new","uses":1,"expires":"1h"}
     POST /api/act {"act":"remove","kind":"invitation","name":"any"}

@@ -15,6 +15,7 @@
 //! name. With `--compat swarm`, only blocking ones count for secrets, configs and networks.
 
 mod kinds;
+mod providers;
 mod refusal;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use skep_api::{
     ServiceSpec, Task, TaskState,
 };
 
+pub use self::providers::Provider;
 pub use self::refusal::Removal;
 use super::constraint::all_hold;
 use super::live::{self, live_versions};

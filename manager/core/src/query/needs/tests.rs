@@ -202,3 +202,53 @@ fn a_secret_that_no_task_receives_has_dependents_too() {
     let refusal = needs.check(Removal::Named).unwrap_err();
     assert_eq!(refusal.message, "secret 'key' is in use by route a.test");
 }
+
+/// The dependents of a provider, with `!` after those that block.
+fn on(view: &View, provider: Provider<'_>, scope: Option<&str>) -> Vec<String> {
+    let line = |it: &Dependent| {
+        format!("{} {}{} ({})", it.kind, it.name, if it.blocks { "!" } else { "" }, it.reason)
+    };
+    view.dependents_on(provider, scope).iter().map(line).collect()
+}
+
+#[test]
+fn a_service_is_needed_by_its_waiters_and_by_the_routes_that_only_it_serves() {
+    let mut swarm = swarm();
+    let label = format!("replicas=0 label={}", RouteSpec::LABEL);
+    swarm.run(&format!(r#"svc web {label}:[{{"host":"a.test"}},{{"host":"b.test"}}]"#));
+    swarm.run(&format!(r#"svc twin {label}:[{{"host":"b.test"}}]"#));
+    swarm.run("svc front replicas=0 label=skep.depends_on:web");
+    let view = swarm.view();
+    let service = |name| Provider::Service(view.service_named(name).unwrap());
+    assert_eq!(
+        on(&view, service("web"), None),
+        ["service front (its `depends_on` names web)", "route a.test (served by web)"]
+    );
+    assert_eq!(on(&view, service("web"), Some("other")), [""; 0]);
+    assert_eq!(on(&view, service("twin"), None), [""; 0]);
+}
+
+#[test]
+fn only_an_outside_user_blocks_a_stack_as_its_removal_does() {
+    let mut swarm = swarm();
+    let mut key = crate::tests::secret_spec("s_key", "value");
+    key.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
+    let created = crate::admit_create_secret(&swarm.view(), key, &mut swarm.ids).unwrap();
+    swarm.apply(created.changes);
+    swarm.run(&format!("svc s_web replicas=0 secret=s_key label={STACK_LABEL}:s"));
+    assert_eq!(on(&swarm.view(), Provider::Stack("s"), None), [""; 0]);
+    assert!(crate::admit_remove_stack(&swarm.view(), "s").is_ok());
+    swarm.run("svc other replicas=0 secret=s_key");
+    let found = on(&swarm.view(), Provider::Stack("s"), None);
+    assert_eq!(found, ["service other! (uses secret s_key)"]);
+    assert!(crate::admit_remove_stack(&swarm.view(), "s").is_err());
+}
+
+#[test]
+fn a_node_is_needed_by_the_services_that_run_there() {
+    let mut swarm = swarm();
+    swarm.run(&format!("svc web replicas=2\nsvc idle replicas=0\n{SETTLE}"));
+    let view = swarm.view();
+    let node = Provider::Node(view.find_node("n1").unwrap());
+    assert_eq!(on(&view, node, None), ["service web (has a task there)"]);
+}

@@ -1,0 +1,26 @@
+//! The status of a backup, as every client shows it.
+
+use crate::pb;
+
+#[doc(hidden)]
+impl pb::BackupItem {
+    /// Its entry in the response to `GetLineage`.
+    pub fn lineage_in<'a>(&self, all: &'a [pb::LineageItem]) -> Option<&'a pb::LineageItem> {
+        all.iter().find(|it| {
+            (&it.kind, &it.name) == (&self.kind, &self.name)
+                && (it.node_name.is_empty() || it.node_name == self.node_name)
+        })
+    }
+
+    /// Its status in a word, unless its lineage has a fault.
+    pub fn status_word(&self) -> &'static str {
+        match self.as_of_ns {
+            None => "Missing",
+            Some(_) if self.age_secs > self.age_limit_secs => "Overdue",
+            Some(_) if self.current => "Current",
+            Some(_) if !self.error.is_empty() => "Failing",
+            Some(_) if self.kind == "store" => "Behind",
+            Some(_) => "OK",
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! `GET /api/volumes`: every copy of every volume, as `skep volume ls --all` lists them.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State;
+use serde_json::{Value, json};
+use skep_wire::pb;
+
+use crate::api::{Api, or_empty};
+use crate::failure::{Failure, refused};
+
+/// What the nodes and the managers say about volumes.
+#[derive(Default)]
+struct Listing {
+    volumes: Vec<pb::Volume>,
+    earlier: Vec<pb::EarlierCopy>,
+    moves: pb::VolumeMoveList,
+    /// About the nodes that have not responded.
+    warnings: Vec<String>,
+}
+
+/// The volumes of all nodes that respond. A tenant may only list its own, on this node.
+pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    let here = api.node().info(pb::InfoRequest {}).await.map_err(refused)?.into_inner().node_id;
+    let (here, mut listing) = (here.unwrap_or_default(), Listing::default());
+    let copies = pb::ListEarlierCopiesRequest::default;
+    match api.logs().read(pb::LogsRequest { volumes: true, ..Default::default() }).await {
+        Err(status) if status.code() == tonic::Code::NotFound => {
+            let own = api.node().list_volumes(pb::ListVolumesRequest::default()).await;
+            listing.volumes = own.map_err(refused)?.into_inner().volumes;
+            listing.volumes.iter_mut().for_each(|it| it.node.clone_from(&here));
+            listing.earlier = or_empty(api.node().list_local_copies(copies()).await)?.copies;
+        }
+        all => {
+            let mut responses = all.map_err(refused)?.into_inner();
+            while let Some(message) = responses.message().await.map_err(refused)? {
+                listing.volumes.extend(message.volumes);
+                listing.warnings.extend(message.warnings);
+            }
+            let mut client = api.volume_moves();
+            listing.earlier = or_empty(client.list_earlier_copies(copies()).await)?.copies;
+            let moves = client.list_volume_moves(pb::ListVolumeMovesRequest::default()).await;
+            listing.moves = or_empty(moves)?;
+        }
+    }
+    Ok(Json(json!({ "copies": rows(&listing, &here), "warnings": listing.warnings })))
+}
+
+fn rows(Listing { volumes, earlier, moves, .. }: &Listing, here: &str) -> Vec<Value> {
+    // A leader of 0.6.0 knows only the copies that moves have left.
+    let mut statuses = BTreeMap::new();
+    for old in moves.old_copies.iter().filter(|_| earlier.is_empty()) {
+        let host = moves.hostnames.get(&old.successor).unwrap_or(&old.successor);
+        statuses.insert((&old.node, &old.volume), format!("old copy; the data is on {host}"));
+    }
+    // A copy without a status exists only in backups.
+    let on_disk = earlier.iter().filter(|it| !it.status.is_empty());
+    statuses.extend(on_disk.map(|it| ((&it.node, &it.volume), it.status.clone())));
+    let mut moving = BTreeMap::new();
+    for one in &moves.moves {
+        moving.extend(one.volumes.iter().map(|name| ((&one.from, name), &one.state)));
+    }
+    let mut rows = Vec::new();
+    for volume in volumes {
+        let key = (&volume.node, &volume.name);
+        rows.push(json!({
+            "name": volume.name,
+            "node": volume.node,
+            "earlier": statuses.remove(&key),
+            "move": moving.get(&key),
+            "tasks": volume.used_by.len(),
+            "local": volume.node == here,
+            "anonymous": volume.anonymous,
+            "created": volume.created_secs * 1000,
+        }));
+    }
+    // Only managers tell of the earlier copies on absent nodes.
+    let absent = statuses.into_iter();
+    rows.extend(absent.map(|((node, name), it)| json!({ "name": name, "node": node, "earlier": it })));
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_copies_are_marked_even_on_a_node_that_does_not_respond() {
+        let volume =
+            |node: &str| pb::Volume { name: "data".into(), node: node.into(), ..Default::default() };
+        let copy = |(node, status): (&str, &str)| {
+            let mut copy = pb::EarlierCopy::default();
+            (copy.volume, copy.node, copy.status) = ("data".into(), node.into(), status.into());
+            copy
+        };
+        let earlier = [("b", "old copy"), ("c", "left behind"), ("d", "")].map(copy).to_vec();
+        let listing =
+            Listing { volumes: vec![volume("a"), volume("b")], earlier, ..Listing::default() };
+        let rows = rows(&listing, "a");
+        let shown = rows.iter().map(|it| json!([it["node"], it["earlier"], it["local"]]));
+        assert_eq!(
+            Value::from_iter(shown),
+            json!([["a", null, true], ["b", "old copy", false], ["c", "left behind", null]])
+        );
+    }
+}
