@@ -50,7 +50,9 @@ impl Manager {
                     }
                     _ => None,
                 };
-                return Ok(provider.map(|it| shown(&view.dependents_on(it, scope))).unwrap_or_default());
+                return Ok(provider
+                    .map(|it| shown(&view.dependents_on(it, scope)))
+                    .unwrap_or_default());
             }
         };
         Ok(resource.map(|it| listed(&view.needs(it).within(scope.as_deref()))).unwrap_or_default())

@@ -76,7 +76,7 @@ await ann.getByText("Create a secret").click();
 await ann.getByLabel("Name", { exact: true }).fill("ann_key");
 await ann.getByLabel("Content", { exact: true }).fill(MARKER);
 await button(ann, "Create secret").click();
-await ann.locator(".things li", { hasText: "ann_key" }).waitFor();
+await ann.getByRole("row", { name: "ann_key" }).waitFor();
 await ann.getByRole("link", { name: "Change a variable" }).click();
 await ann.getByLabel("Value").fill("<b>ann</b>");
 await button(ann, "Add a secret").click();
@@ -154,7 +154,7 @@ await confirm(ann, "Remove ann_own", "Remove service");
 await until(() => fetchText(own), /^(?!200)/);
 await ann.getByRole("link", { name: "Images" }).click();
 await confirm(ann, "Remove ann/own:latest", "Remove image");
-await ann.locator(".things li", { hasText: "ann/own" }).waitFor({ state: "detached" });
+await ann.getByRole("row", { name: "ann/own" }).waitFor({ state: "detached" });
 
 console.log("a command that exits 0 is no problem, and its log has times");
 await go(ann, "#/upload");

@@ -126,19 +126,19 @@ async function told() {
 }
 async function rotate(kind, name, next, fill) {
   await desk.getByRole("link", { name: kind }).click();
-  const row = desk.locator(".things li", { hasText: name }).first();
-  await row.locator("summary").click();
+  await desk.getByRole("button", { name, exact: true }).click();
+  const row = desk.locator("tr.below").last();
   await fill(row);
   await look(desk, `rotate-${next}`);
   await row.getByRole("button", { name: "Rotate" }).click();
-  await desk.locator(".things li", { hasText: next }).filter({ hasText: /used by .*todo_web/ }).waitFor();
+  await desk.getByRole("row", { name: next }).filter({ hasText: "todo_web" }).first().waitFor();
   return row;
 }
 const type = (text) => (row) => row.locator("textarea").fill(text);
 const expect = (text, part) => text.includes(part) || problems.push(`no ${part} in: ${text}`);
 await rotate("Configs", "todo-config", "todo-config-v2", type('{ "storage": "folder" }'));
 expect(await told(), "/tmp");
-await desk.locator(".things li", { hasText: /needed by service todo_web/ }).waitFor();
+await desk.getByText(/^Needed by service todo_web/).waitFor();
 const typed = await rotate("Secrets", "todo_todo-secrets", "todo_todo-secrets-v2", type('{ "connection": "todo://web:pass-4711@nowhere:1" }'));
 await desk.locator("#said", { hasText: "Done: skep secret rotate" }).waitFor();
 if ((await typed.locator("textarea").inputValue()) !== "") problems.push("a secret stays where it was typed");
@@ -208,7 +208,7 @@ await desk.locator(".graph path").first().waitFor();
 await look(desk, "networks");
 for (const [name, shown] of [["Configs", "todo-config"], ["Secrets", "todo_todo-secrets"], ["Images", "todo-web:1.1"], ["Volumes", "todo_todo-db-data"]]) {
   await desk.getByRole("link", { name }).click();
-  await desk.locator(".things li", { hasText: shown }).first().waitFor();
+  await desk.getByRole("row", { name: shown }).first().waitFor();
   await look(desk, name.toLowerCase());
 }
 

@@ -11,7 +11,9 @@ use tonic::transport::Channel;
 use crate::failure::{Failure, refused};
 
 /// The response, or an empty one if the leader is of a release that lacks the call.
-pub(crate) fn or_empty<T: Default>(response: tonic::Result<tonic::Response<T>>) -> Result<T, Failure> {
+pub(crate) fn or_empty<T: Default>(
+    response: tonic::Result<tonic::Response<T>>,
+) -> Result<T, Failure> {
     match response {
         Err(status) if skep_wire::is_unknown_call(&status) => Ok(T::default()),
         response => Ok(response.map_err(refused)?.into_inner()),

@@ -42,6 +42,11 @@ const ASSETS: &[Asset] = &[
     ("/class/upstreams.js", SCRIPT, include_str!("../web/class/upstreams.js")),
     ("/class/view.js", SCRIPT, include_str!("../web/class/view.js")),
     ("/class/style.css", "text/css; charset=utf-8", include_str!("../web/class/style.css")),
+    ("/records/access.js", SCRIPT, include_str!("../web/records/access.js")),
+    ("/records/data.js", SCRIPT, include_str!("../web/records/data.js")),
+    ("/records/date.js", SCRIPT, include_str!("../web/records/date.js")),
+    ("/records/pages.js", SCRIPT, include_str!("../web/records/pages.js")),
+    ("/records/style.css", "text/css; charset=utf-8", include_str!("../web/records/style.css")),
     ("/main.js", SCRIPT, include_str!("../web/main.js")),
     ("/drafts.js", SCRIPT, include_str!("../web/drafts.js")),
     ("/table.js", SCRIPT, include_str!("../web/table.js")),
@@ -120,7 +125,7 @@ mod tests {
     #[test]
     fn the_web_ui_is_small_and_names_no_other_host() {
         // The files in a directory load together, when their view is first opened.
-        for directory in ["", "/editor", "/class"] {
+        for directory in ["", "/editor", "/class", "/records"] {
             let files = ASSETS.iter().filter(|it| it.0.rsplit_once('/').unwrap().0 == directory);
             let bytes: usize = files.map(|(_, _, content)| gzip(content).unwrap().len()).sum();
             assert!((1..=PAGE_BYTES_MAX).contains(&bytes), "{directory}/ has {bytes} bytes");

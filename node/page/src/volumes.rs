@@ -77,7 +77,9 @@ fn rows(Listing { volumes, earlier, moves, .. }: &Listing, here: &str) -> Vec<Va
     }
     // Only managers tell of the earlier copies on absent nodes.
     let absent = statuses.into_iter();
-    rows.extend(absent.map(|((node, name), it)| json!({ "name": name, "node": node, "earlier": it })));
+    rows.extend(
+        absent.map(|((node, name), it)| json!({ "name": name, "node": node, "earlier": it })),
+    );
     rows
 }
 
@@ -87,8 +89,11 @@ mod tests {
 
     #[test]
     fn earlier_copies_are_marked_even_on_a_node_that_does_not_respond() {
-        let volume =
-            |node: &str| pb::Volume { name: "data".into(), node: node.into(), ..Default::default() };
+        let volume = |node: &str| pb::Volume {
+            name: "data".into(),
+            node: node.into(),
+            ..Default::default()
+        };
         let copy = |(node, status): (&str, &str)| {
             let mut copy = pb::EarlierCopy::default();
             (copy.volume, copy.node, copy.status) = ("data".into(), node.into(), status.into());

@@ -42,6 +42,9 @@ const sheets = {
   secrets: () => things("secrets", soon),
   images: () => things("images", soon),
   volumes: () => things("volumes", soon),
+  backups: () => things("backups", soon),
+  tokens: () => things("tokens", soon),
+  audit: () => things("audit", soon),
 };
 
 const sheetsWithId = new Map(Object.entries({ edit, remix, stack, stores, tenants }));

@@ -11,13 +11,22 @@ const KINDS = {
   config: ["config", "Its content is deleted."],
   image: ["operator", "To use it again, you have to upload it again."],
   invitation: ["admin", "Its link stops working. The visitors that it has created stay."],
+  network: ["operator", "Services can no longer join it."],
+  node: ["admin", "It has to join again to run tasks. Only a worker that is down can be removed here."],
   secret: ["config", "Its content is deleted, and cannot be recovered."],
   service: ["operator", "Its tasks stop, and its URLs no longer work. A tenant's saves in the editor stay, and others can be lost. Its image, volumes and stores stay."],
   stack: ["operator", "Its services stop, and its networks, configs, secrets and history are deleted. Images, volumes, stores and a tenant's saves in the editor stay."],
   store: ["operator", "All its keys and tables are deleted."],
   tenant: ["admin", "Its services stop, and all its images, secrets, volumes and stores are deleted on every node."],
+  token: ["admin", "Its users are signed out at once. Managers do not know who else holds it."],
   volume: ["operator", "All its files are deleted."],
 };
+
+/** A manager without a leader takes a few seconds to say so. */
+const NEEDS_WAIT_MS = 8000;
+
+/** Whether a dialog is about to open, so that a second click opens none. */
+let isAsking = false;
 
 /**
  * Runs an action and reports its outcome.
@@ -31,6 +40,31 @@ export function perform(success, action) {
     (error) => (say(error.message, "bad"), false));
 }
 
+/** A dependent, or the reason why some may be missing. @typedef {{text?: string, blocks?: boolean, unknown?: string}} Need */
+
+/** @param {string} kind @param {string} name */
+export const needsPath = (kind, name) => `/api/needs?kind=${kind}&name=${encodeURIComponent(name)}`;
+
+/**
+ * The manager's answer, as sentences.
+ * @param {Need[]} needs
+ */
+export function needsText(needs) {
+  if (needs.length === 0) return ["The manager knows of nothing that needs it."];
+  const lead = needs.some((need) => need.text) ? "This list may be incomplete" : "The manager cannot tell who needs it";
+  return needs.map(({ text, blocks, unknown }) => (text ? `Needed by ${text}${blocks ? ", which prevents the removal" : ""}` : `${lead}: ${unknown}`));
+}
+
+/**
+ * @param {string} kind
+ * @param {string} name
+ * @returns {Promise<Need[]>}
+ */
+function askForNeeds(kind, name) {
+  const late = new Promise((resolve) => setTimeout(resolve, NEEDS_WAIT_MS, [{ unknown: "it has not responded in time" }]));
+  return Promise.race([get(needsPath(kind, name)).catch((error) => [{ unknown: error.message }]), late]);
+}
+
 /**
  * A button that asks, and then removes an object. A user without the role gets none.
  * @param {keyof typeof KINDS} kind
@@ -39,24 +73,25 @@ export function perform(success, action) {
  */
 export function removeButton(kind, name, { ids = [name], whole = ids[0], next } = {}) {
   const [role, text] = KINDS[kind];
+  const verb = kind === "token" ? "Revoke" : "Remove";
   const remove = async () => {
     const warnings = [];
     for (const id of ids) warnings.push(...(await post("/api/act", { act: "remove", kind, name: id })).warnings);
     return { warnings };
   };
   const onclick = async () => {
-    /** @type {{text: string, blocks: boolean}[]} */
-    const needs = await get(`/api/needs?kind=${kind}&name=${encodeURIComponent(whole)}`)
-      .catch((error) => [{ text: `unknown (${error.message})`, blocks: false }]);
-    const items = needs.map((need) => `Needed by ${need.text}${need.blocks ? ", which prevents the removal" : ""}`);
-    if (!(await confirmed({ title: `Remove ${kind} ${name}?`, text, action: `Remove ${kind}`, items }))) return;
+    if (isAsking) return;
+    isAsking = true;
+    const items = kind === "invitation" ? [] : needsText(await askForNeeds(kind, whole));
+    isAsking = false;
+    if (!(await confirmed({ title: `${verb} ${kind} ${name}?`, text, action: `${verb} ${kind}`, items }))) return;
     const { hash } = location;
     // The user may have gone to another view meanwhile.
-    if (!(await perform(`Removed ${kind} ${name}`, remove)) || location.hash !== hash) return;
+    if (!(await perform(`${verb}d ${kind} ${name}`, remove)) || location.hash !== hash) return;
     if (next) location.hash = next;
     else document.getElementById("title")?.focus();
   };
-  return may(role) && h("button", { type: "button", class: "quiet danger", "aria-label": `Remove ${name}`, onclick }, "Remove");
+  return may(role) && h("button", { type: "button", class: "quiet danger", "aria-label": `${verb} ${name}`, onclick }, verb);
 }
 
 /** @param {{id: string, name: string, mode: string, finished: number, sources: boolean}} service */

@@ -1,103 +1,171 @@
-// Configs, secrets, images and volumes: read when they are looked at, and again when one of them changed.
+// The pages of configs, secrets and images, and the loader of those in `records/`.
 
 import { rotateAct } from "./acts.js";
 import { h } from "./dom.js";
-import { get } from "./poll.js";
-import { removeButton } from "./removal.js";
+import { poll } from "./poll.js";
+import { needsPath, needsText, removeButton } from "./removal.js";
 import { newSecret } from "./secrets.js";
-import { api } from "./session.js";
-import { byName, link, may, sorted, swarm } from "./swarm.js";
+import { link, may, sorted, swarm } from "./swarm.js";
+import { table } from "./table.js";
 import { ago, bytes } from "./words.js";
 
-const TITLES = {
-  configs: ["Configs", "No configs yet.", "skep config ls"],
-  secrets: ["Secrets", "No secrets yet.", "skep secret ls"],
-  images: ["Images on this manager", "No images here yet.", "skep image ls"],
-  volumes: ["Volumes", "No volumes yet.", "skep volume ls --all"],
-};
+/** @typedef {{name: string, created: number, size: number, text: string, whole: boolean}} File */
+/** @typedef {{name: string, created: number, size: number, kind: string, digest: string, tags: string[], imports: string[], shared: boolean}} Image */
+/** @typedef {(changed: () => void) => [string, unknown]} Page */
 
-const read = { kind: null, mark: null, rows: null, trouble: null };
+/** A list is also read again when its page opens, and after an action or an event. */
+const INTERVAL_MS = 60_000;
+/** The services that a cell names. */
+const NAMED_MAX = 3;
 
-for (const type of ["posted", "hashchange"]) window.addEventListener(type, () => (read.mark = null));
+/** The mark at which each list was read. @type {Map<string, string>} */
+const marks = new Map();
+/** The keys of the rows whose details are shown. @type {Set<string>} */
+const opened = new Set();
+/** @type {Record<string, Page> | "loading" | "failed" | undefined} */
+let records;
 
-/** What the sheet shows for `#/configs` and its like. */
+window.addEventListener("hashchange", () => [marks, opened].forEach((each) => each.clear()));
+
+/**
+ * The title and content of `#/configs` and its like.
+ * @param {string} kind
+ * @param {() => void} changed
+ * @returns {[string, unknown]}
+ */
 export function things(kind, changed) {
-  const mark = [...swarm.event.values()].filter((event) => event.kind !== "container").at(-1)?.id;
-  if (read.kind !== kind || read.mark !== mark) {
-    if (read.kind !== kind) read.rows = null;
-    Object.assign(read, { kind, mark });
-    load(kind, changed);
+  if (kind === "configs" || kind === "secrets") return files(kind, changed);
+  if (kind === "images") return images(changed);
+  if (typeof records === "object") return records[kind](changed);
+  if (!records) {
+    records = "loading";
+    import("./records/pages.js").then(({ pages }) => (records = pages), () => (records = "failed")).then(changed);
   }
-  const [title, none, command] = TITLES[kind];
-  return [title, [
+  const title = kind === "audit" ? "Audit log" : kind[0].toUpperCase() + kind.slice(1);
+  return [title, records === "failed" ? problem("This page did not load. Reload it.") : h("p", { class: "soft" }, "Loading …")];
+}
+
+/**
+ * @param {string} path
+ * @param {() => void} changed
+ * @param {string} [mark] The list is read again when this changes.
+ */
+export function listed(path, changed, mark = lastEvent()) {
+  const isStale = marks.get(path) !== mark;
+  marks.set(path, mark);
+  return poll(path, changed, isStale ? 0 : INTERVAL_MS);
+}
+
+const lastEvent = () => [...swarm.event.values()].filter((event) => event.kind !== "container").at(-1)?.id ?? "";
+
+/** @param {string | null} text */
+export const problem = (text) => (text ? h("p", { key: "problem", class: "why", role: "alert" }, text) : null);
+
+/** @param {string} text */
+export const command = (text) => h("p", { key: "command", class: "command", tabindex: 0 }, h("code", null, text));
+
+/** @param {string} key */
+export const isOpen = (key) => opened.has(key);
+
+/**
+ * A button that shows and hides the details of a row.
+ * @param {string} key
+ * @param {string} text
+ * @param {() => void} changed
+ */
+export function opener(key, text, changed) {
+  const onclick = () => {
+    if (!opened.delete(key)) opened.add(key);
+    changed();
+  };
+  return h("button", { type: "button", class: "opener", "aria-expanded": String(opened.has(key)), onclick }, text);
+}
+
+/** @type {import("./table.js").Column<{created?: number}>} */
+export const CREATED = { title: "Created", kind: "time", wide: true, value: (row) => row.created, cell: ({ created }) => (created ? ago(created) : "") };
+/** @type {import("./table.js").Column<{size: number}>} */
+const SIZE = { title: "Size", kind: "number", wide: true, value: (row) => row.size, cell: (row) => bytes(row.size) };
+
+/**
+ * The manager's answer for one open row.
+ * @param {string} kind
+ * @param {string} name
+ * @param {() => void} changed
+ */
+function needs(kind, name, changed) {
+  const { value, error } = listed(needsPath(kind, name), changed);
+  const lines = error ? needsText([{ unknown: error }]) : value ? needsText(value) : ["Asking who needs it …"];
+  return h("ul", { class: "soft" }, lines.map((line) => h("li", null, line)));
+}
+
+/**
+ * @param {"configs" | "secrets"} kind
+ * @param {() => void} changed
+ * @returns {[string, unknown]}
+ */
+function files(kind, changed) {
+  const [label, one] = /** @type {const} */ ({ configs: ["Configs", "config"], secrets: ["Secrets", "secret"] })[kind];
+  const { value: rows, error } = listed(`/api/${kind}`, changed);
+  /** @type {Map<string, string[]>} */
+  const users = new Map();
+  for (const service of sorted("service")) {
+    for (const name of service[kind]) users.set(name, (users.get(name) ?? []).concat(service.name));
+  }
+  /** @param {File} row */
+  const services = ({ name }) => {
+    const all = users.get(name) ?? [];
+    if (all.length === 0) return h("span", { class: "soft" }, "none");
+    return all.slice(0, NAMED_MAX).join(", ") + (all.length > NAMED_MAX ? ` and ${all.length - NAMED_MAX} more` : "");
+  };
+  /** @param {File} row */
+  const below = ({ name, text, whole }) => isOpen(name) && h("div", { class: "details" },
+    needs(one, name, changed),
+    kind === "configs" && !(whole && may("config")) && h("pre", { tabindex: 0 }, text),
+    may("config") && rotateAct(kind, name, kind === "secrets" ? "" : whole ? text : null));
+  /** @type {import("./table.js").Table<File>["columns"]} */
+  const columns = [
+    { title: "Name", value: (row) => row.name, cell: ({ name }) => opener(name, name, changed) },
+    { title: "Services", value: (row) => users.get(row.name)?.join(" "), cell: services },
+    kind === "configs" && SIZE,
+    CREATED,
+    may("config") && { title: "Actions", kind: "actions", cell: ({ name }) => removeButton(one, name) },
+  ];
+  return [label, [
     kind === "secrets" && h("p", { class: "soft" }, "Only names are shown. Only tasks can read a secret's content."),
     kind === "secrets" && newSecret(changed),
-    read.trouble && h("p", { class: "why", role: "alert" }, read.trouble),
-    read.rows && (read.rows.length === 0 ? h("p", { class: "soft" }, none) :
-      h("ul", { class: "things removable" }, read.rows.map((row) =>
-        h("li", { key: `${row.node} ${row.name}` }, h("div", null, thing[kind](row)), removal[kind](row))))),
-    h("p", { class: "command" }, h("code", null, command)),
+    problem(error),
+    (rows || !error) && table({ id: kind, label, rows, key: (row) => row.name, sort: "Name", columns, below, empty: `No ${kind} yet.` }, changed),
+    command(`skep ${one} ls`),
   ]];
 }
 
-async function load(kind, changed) {
-  const answer = await api(`/api/${kind}`).catch(() => null);
-  const got = await answer?.json().catch(() => null);
-  if (read.kind !== kind) return;
-  read.trouble = answer?.ok ? null : (got?.message ?? "the manager is not responding");
-  if (answer?.ok) read.rows = got.sort(byName);
-  changed();
-  if (answer?.ok && (kind === "secrets" || kind === "configs")) await loadNeeds(kind, got, changed);
-}
-
 /**
- * Asks for the dependents of the rows that no service lists, such as a route or a rollback.
- * @param {"secrets" | "configs"} kind
- * @param {{name: string, needs?: {text: string}[]}[]} rows
  * @param {() => void} changed
+ * @returns {[string, unknown]}
  */
-async function loadNeeds(kind, rows, changed) {
-  for (const row of rows.filter(({ name }) => users(kind, name).length === 0)) {
-    if (read.rows !== rows) return;
-    row.needs = await get(`/api/needs?kind=${kind.slice(0, -1)}&name=${encodeURIComponent(row.name)}`).catch(() => undefined);
-    changed();
-  }
+function images(changed) {
+  const { value: rows, error } = listed("/api/images", changed);
+  /** @param {Image} row */
+  const remove = ({ name, tags, digest, shared }) =>
+    !(shared && link.stack) && removeButton("image", name, { ids: tags.length > 0 ? tags : [digest], whole: digest });
+  /** @param {Image} row */
+  const below = ({ name, digest, imports }) => isOpen(name) && h("div", { class: "details" },
+    needs("image", digest, changed),
+    h("pre", { tabindex: 0 }, [digest, ...imports.map((each) => `import ${each}`)].join("\n")));
+  /** @type {import("./table.js").Table<Image>["columns"]} */
+  const columns = [
+    {
+      title: "Name", value: (row) => row.name,
+      cell: ({ name, shared }) => [opener(name, name, changed), shared && h("small", null, "shared by the administrator")],
+    },
+    { title: "Kind", wide: true, value: (row) => row.kind, cell: (row) => row.kind },
+    { ...SIZE, wide: false },
+    CREATED,
+    may("operator") && { title: "Actions", kind: "actions", cell: remove },
+  ];
+  return ["Images on this manager", [
+    problem(error),
+    (rows || !error) && table({ id: "images", label: "Images", rows, key: (row) => row.name, sort: "Name", columns, below, empty: "No images here yet." }, changed),
+    command("skep image ls"),
+  ]];
 }
-
-const head = (name, ...rest) => [h("strong", null, name), h("span", { class: "soft" }, rest.filter(Boolean).join(" · "))];
-
-/**
- * @param {"secrets" | "configs"} kind
- * @param {string} name
- */
-const users = (kind, name) => sorted("service").filter((service) => service[kind].includes(name));
-
-function usedBy(kind, name, needs) {
-  const names = users(kind, name).map((service) => service.name);
-  if (names.length > 0) return `used by ${names.join(", ")}`;
-  if (!needs) return null;
-  return needs.length > 0 ? `needed by ${needs[0].text}${needs.length > 1 ? ` and ${needs.length - 1} more` : ""}` : "unused";
-}
-
-const removal = {
-  configs: ({ name }) => removeButton("config", name),
-  secrets: ({ name }) => removeButton("secret", name),
-  images: ({ name, tags, digest, shared }) => !(shared && link.stack) && removeButton("image", name, { ids: tags.length > 0 ? tags : [digest], whole: digest }),
-  volumes: ({ name, local }) => local && removeButton("volume", name),
-};
-
-const thing = {
-  configs: ({ name, size, created, text, whole, needs }) => h("details", null,
-    h("summary", null, head(name, bytes(size), ago(created), usedBy("configs", name, needs))),
-    !(whole && may("config")) && h("pre", { tabindex: 0 }, text),
-    may("config") && rotateAct("configs", name, whole ? text : null)),
-  secrets({ name, created, needs }) {
-    const line = head(name, ago(created), usedBy("secrets", name, needs));
-    return may("config") ? h("details", null, h("summary", null, line), rotateAct("secrets", name, "")) : line;
-  },
-  images: ({ name, size, kind, created, imports, digest, shared }) => h("details", null,
-    h("summary", null, head(name, bytes(size), kind, ago(created), shared && "shared by the administrator")),
-    h("pre", { tabindex: 0 }, [digest, ...imports.map((each) => `import ${each}`)].join("\n"))),
-  volumes: ({ name, node, tasks, anonymous }) => head(anonymous ? `${name.slice(0, 12)}…` : name,
-    swarm.node.get(node)?.name ?? node, tasks.length > 0 ? `used by ${tasks.length}` : "no running task"),
-};

@@ -49,9 +49,9 @@ fn each_role_gets_only_the_records_that_it_may_see() -> Result<()> {
     let operator = create(json!({ "name": "otto", "role": "operator" }))?;
     let scoped = create(json!({ "name": "sam", "role": "operator", "stack": "blog" }))?;
     let tenant = admin.ask("POST", "/api/tenants", r#"{"name":"ann","create":true}"#)?.json()?;
-    let read =
-        |user: &Visitor, path: &str| -> Result<Value> { user.ask("GET", path, "")?.json() };
-    let waiter = json!([{ "text": "service shop_web (its `depends_on` names shop_db)", "blocks": false }]);
+    let read = |user: &Visitor, path: &str| -> Result<Value> { user.ask("GET", path, "")?.json() };
+    let waiter =
+        json!([{ "text": "service shop_web (its `depends_on` names shop_db)", "blocks": false }]);
     for (created, statuses, needs) in [
         (&viewer, [200, 200, 403, 403], waiter.clone()),
         (&operator, [200, 200, 403, 403], waiter),

@@ -1,0 +1,132 @@
+// The pages of volumes and backups.
+
+import { copyable } from "../account.js";
+import { h } from "../dom.js";
+import { removeButton } from "../removal.js";
+import { link, may, swarm } from "../swarm.js";
+import { table } from "../table.js";
+import { CREATED, command, isOpen, listed, opener, problem } from "../things.js";
+import { ago, plural } from "../words.js";
+import { dated } from "./date.js";
+
+/**
+ * A volume on one node. Only the first three are known of a copy whose node is absent.
+ * @typedef {{name: string, node: string, earlier: string | null, move?: string, tasks?: number, local?: boolean, anonymous?: boolean, created?: number}} Copy
+ */
+/**
+ * @typedef {object} Backup
+ * @property {string} kind
+ * @property {string} name
+ * @property {string} node
+ * @property {string} status
+ * @property {boolean} faulty
+ * @property {string} error
+ * @property {number | null} restorable
+ * @property {number | null} proven
+ * @property {string | null} command
+ */
+
+/** @type {Record<string, string>} */
+const GRADES = { Current: "good", OK: "good", Behind: "busy" };
+
+/** @param {string[] | undefined} lines */
+const warnings = (lines) => Boolean(lines?.length) &&
+  h("ul", { key: "warnings", class: "warnings", "aria-label": "Warnings", tabindex: 0 }, lines?.map((line) => h("li", null, line)));
+
+/** @type {import("../things.js").Page} */
+export function volumes(changed) {
+  const { value, error } = listed("/api/volumes", changed);
+  /** @param {Copy} row */
+  const host = ({ node }) => swarm.node.get(node)?.name ?? node;
+  /** @param {Copy} row */
+  const word = ({ earlier }) => (earlier ? "earlier" : "current");
+  /** @type {import("../table.js").Table<Copy>["columns"]} */
+  const columns = [
+    {
+      title: "Name", text: (row) => row.name, value: (row) => `${row.name} ${word(row)}`,
+      cell: (row) => [row.anonymous ? `${row.name.slice(0, 12)}…` : row.name, h("small", { class: "on-phone" }, host(row))],
+    },
+    { title: "Node", wide: true, value: host, cell: host },
+    {
+      title: "Copy", value: (row) => [word(row), row.earlier, row.move].join(" "),
+      cell: (row) => [
+        h("span", { class: "state", "data-is": row.earlier ? "busy" : "good" }, word(row)),
+        [row.earlier, row.move].map((note) => note && h("small", null, note))],
+    },
+    { title: "Running tasks", kind: "number", wide: true, value: (row) => row.tasks, cell: (row) => row.tasks ?? "unknown" },
+    CREATED,
+    may("operator") && { title: "Actions", kind: "actions", cell: ({ name, local }) => local && removeButton("volume", name) },
+  ];
+  return ["Volumes", [
+    h("p", { class: "soft" }, "Tasks use the current copy of a volume. An earlier copy stays on a node that the volume has left.",
+      !link.stack && may("operator") && [" To remove a copy on another node, run ", h("code", null, "skep volume rm"), " there."]),
+    problem(error),
+    warnings(value?.warnings),
+    (value || !error) && table({
+      id: "volumes", label: "Volumes", rows: value?.copies, key: (row) => `${row.node} ${row.name}`, sort: "Name", columns, empty: "No volumes yet.",
+    }, changed),
+    command(link.stack ? "skep volume ls" : "skep volume ls --all"),
+  ]];
+}
+
+/** @type {import("../things.js").Page} */
+export function backups(changed) {
+  // Each request makes the leader list the target, so events cause none.
+  const { value, error } = listed("/api/backups", changed, "");
+  if (value && !value.enabled) {
+    return ["Backups", [
+      problem(error),
+      warnings(value.warnings),
+      h("p", null, h("strong", null, "Continuous backups are not enabled."), " An administrator creates a key, keeps it outside the swarm, and chooses a directory or a bucket:"),
+      copyable("skep backup keygen -o backup.key > backup.pub\nskep backup enable /mnt/backups --recipient backup.pub", "commands"),
+    ]];
+  }
+  /** @param {Backup} row */
+  const key = ({ kind, name, node }) => `${kind} ${name} ${node}`;
+  /** @param {Backup} row */
+  const what = ({ kind, node }) => (kind === "state" ? "services and settings" : node ? `${kind} on ${node}` : kind);
+  /** @type {import("../table.js").Table<Backup>["columns"]} */
+  const columns = [
+    {
+      title: "Name", value: (row) => row.name, text: (row) => `${row.name} ${what(row)}`,
+      cell: (row) => [opener(key(row), row.name, changed), h("small", null, what(row))],
+    },
+    {
+      title: "Restorable to", kind: "time", value: (row) => row.restorable,
+      cell: ({ restorable, faulty }) => (restorable ? dated(restorable) : faulty ? "see the warnings" : "no backup"),
+    },
+    { title: "Last proven", kind: "time", wide: true, value: (row) => row.proven, cell: ({ proven }) => (proven ? ago(proven) : "never") },
+    {
+      title: "Status", value: (row) => `${row.status} ${row.error}`,
+      cell: ({ status, error }) => [h("span", { class: "state", "data-is": GRADES[status] ?? "bad" }, status), error !== "" && h("small", null, error)],
+    },
+  ];
+  return ["Backups", [
+    problem(error ? `${value ? "This status is outdated: " : ""}${error}` : value?.error),
+    warnings(value?.warnings),
+    value && h("p", { key: "settings", class: "soft" }, "Backed up to ", h("code", null, value.target),
+      ` every ${period(value.interval)}, and stores continuously. Backups are kept for ${period(value.retention)}. Select a name for the command that restores it.`),
+    (value || !error) && table({
+      id: "backups", label: "Backups", rows: value?.items, key, columns, below: (row) => isOpen(key(row)) && restoring(row), empty: "Nothing is backed up yet.",
+    }, changed),
+    command("skep backup status"),
+  ]];
+}
+
+/** @param {Backup} row */
+function restoring({ kind, command: line, faulty }) {
+  if (!line) return h("p", { class: "soft" }, faulty ? "Follow its warning above before you restore it." : "It has no backup to restore.");
+  const advice = kind === "state"
+    ? ["Run it on an empty node. A bucket also needs its credentials, and ", h("code", null, "--endpoint"), " unless it is Amazon's."]
+    : "It shows its plan, and asks before it replaces data.";
+  return h("div", { class: "details" },
+    copyable(line, "command"),
+    h("p", { class: "soft" }, advice, " Use the file that ", h("code", null, "skep backup keygen"), " wrote. Add ", h("code", null, "--to TIME"), " for an earlier time."));
+}
+
+/** @param {number} seconds */
+function period(seconds) {
+  const units = Object.entries({ day: 86400, hour: 3600, minute: 60 });
+  const [unit, size] = units.find(([, size]) => seconds % size === 0) ?? ["second", 1];
+  return plural(seconds / size, unit);
+}
