@@ -105,12 +105,14 @@ impl HostTcpSocket for SocketsView<'_> {
     }
 
     fn local_address(&mut self, this: Resource<Handle>) -> SocketResult<IpSocketAddress> {
-        Ok(self.socket(&this)?.local().ok_or(ErrorCode::InvalidState)?.into())
+        let socket = self.socket(&this)?;
+        Ok(socket.family.report(socket.local().ok_or(ErrorCode::InvalidState)?).into())
     }
 
     fn remote_address(&mut self, this: Resource<Handle>) -> SocketResult<IpSocketAddress> {
-        match self.socket(&this)?.state {
-            State::Open { peer, .. } => Ok(peer.into()),
+        let socket = self.socket(&this)?;
+        match socket.state {
+            State::Open { peer, .. } => Ok(socket.family.report(peer).into()),
             _ => Err(ErrorCode::InvalidState.into()),
         }
     }

@@ -349,6 +349,18 @@ fn bind_chooses_the_port_and_reports_its_own_errors() {
 }
 
 #[test]
+fn a_socket_reports_only_addresses_of_its_own_family() {
+    for (family, peer, expected) in [
+        (Family::V4, "192.0.2.1:7", "192.0.2.1:7"),
+        (Family::V4, "[2001:db8::1]:7", "0.0.0.0:7"),
+        (Family::V6, "192.0.2.1:7", "[::ffff:192.0.2.1]:7"),
+        (Family::V6, "[2001:db8::1]:7", "[2001:db8::1]:7"),
+    ] {
+        assert_eq!(family.report(peer.parse().unwrap()).to_string(), expected);
+    }
+}
+
+#[test]
 fn a_client_keeps_its_port_and_has_no_backlog() {
     let task = task();
     let mut client = bind(&task, "0.0.0.0:7000").unwrap();

@@ -1,9 +1,9 @@
 //! The state machine of a TCP socket.
 
 use std::future::{Future, poll_fn};
-use std::net::{IpAddr, SocketAddr};
 #[cfg(feature = "wasi-0-3")]
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -101,6 +101,17 @@ impl Family {
             return Err(ErrorCode::InvalidArgument);
         }
         self.check(peer)
+    }
+
+    /// An end of a connection, as a socket of this family reports it. A listener gets clients of both
+    /// families, and wasi-libc aborts on an address of the other one.
+    pub(super) fn report(self, addr: SocketAddr) -> SocketAddr {
+        match (self, addr.ip()) {
+            (Self::V6, IpAddr::V4(ip)) => (ip.to_ipv6_mapped(), addr.port()).into(),
+            // Unlike a loopback or private address, it earns the client no trust.
+            (Self::V4, IpAddr::V6(_)) => (Ipv4Addr::UNSPECIFIED, addr.port()).into(),
+            _ => addr,
+        }
     }
 
     /// The unspecified address, with a port that the network chooses.
