@@ -1,7 +1,7 @@
 //! Crash-loop back-off, staying on a disconnected node, and fetching before stopping.
 
 use skep_api::TaskState::{Ready, Running, Shutdown};
-use skep_api::{TaskState, UpdateState};
+use skep_api::{ExitInfo, TaskState, TaskStatus, UpdateState};
 
 use crate::tests::{Cluster, cluster};
 use crate::{Change, FEATURE_LEVEL, is_up_to_date};
@@ -53,6 +53,30 @@ fn a_crash_loop_backs_off_until_a_long_run_or_an_update() {
     swarm.run("state web.1 failed\nrun\nupdate web force=1\nrun");
     assert_eq!(swarm.find("web.1").status.state, Running);
     assert_eq!(crash(&mut swarm, 0), 5);
+}
+
+#[test]
+fn a_server_that_traps_returns_at_once_unless_it_keeps_failing_at_its_start() {
+    for (service, expected) in [
+        ("port=80:8080", [0, 5, 10, 0, 0]),
+        ("port=80:8080 delay=3", [3; 5]),
+        ("port=80:8080 label=io.skep.fixed-restart-delay:true", [5; 5]),
+        ("", [5, 10, 20, 40, 80]),
+    ] {
+        let mut swarm = running(&format!("svc web {service}"));
+        let delays = [1, 1, 9, 10, 10].map(|ran| {
+            swarm.run(&format!("wait {ran}"));
+            let (task, exit) = (swarm.find("web.1").id, Some(ExitInfo { code: 134 }));
+            let status = TaskStatus { state: TaskState::Failed, exit, ..TaskStatus::default() };
+            swarm.apply(vec![Change::TaskStatus { task, status }]);
+            swarm.run("lead\nrun");
+            let waits = swarm.find("web.1").status.state != Running;
+            let delay = if waits { delay(&swarm) } else { 0 };
+            swarm.run(&format!("wait {delay}.1\nrun"));
+            delay
+        });
+        assert_eq!(delays, expected, "{service}");
+    }
 }
 
 #[test]
