@@ -86,7 +86,7 @@ async fn build(job: &Job<'_>, facts: &Facts) -> Result<Program> {
     }
     // Adapting tokio for a native member would change the component's build, or refuse it.
     let whole = adapt::Choice { manifest: &facts.root.join(CARGO), arguments: Vec::new() };
-    if is_workspace && rust::is_native(&whole.packages(job).await) {
+    if is_workspace && whole.packages(job).await.is_ok_and(|it| rust::is_native(&it)) {
         let all = targets(job, facts, &facts.root).await.unwrap_or_default();
         if all.len() > 1 && preferred(job.name, job.target, &all).is_some() {
             return build_member(job, facts, all).await;
@@ -195,8 +195,7 @@ async fn run(job: &Job<'_>, facts: &Facts, line: &str, member: Option<&Path>) ->
             .arg(directory.path())
             .env("CARGO_BUILD_BUILD_DIR", directory.path());
     }
-    let install = format!("install Rust from https://rustup.rs, then run `{INSTALL_RUST_TARGET}`");
-    let output = execute(&mut cargo, &install).await?;
+    let output = execute(&mut cargo, &install()).await?;
     if !output.status.success() {
         let hint = toolchain::hint(job, facts, line).await;
         let hint = hint.or_else(|| is_adapted.then(|| adapt::HINT.to_owned()));
@@ -226,6 +225,10 @@ async fn check_target(job: &Job<'_>) -> Result<()> {
     }
     let text = format!("cannot build {}: Rust's target {TARGET} is not installed", job.name);
     Err(Error::new(text).hint(job.install_hint(INSTALL_RUST_TARGET)))
+}
+
+fn install() -> String {
+    format!("install Rust from https://rustup.rs, then run `{INSTALL_RUST_TARGET}`")
 }
 
 fn command(job: &Job<'_>, line: &str) -> Command {

@@ -15,7 +15,7 @@ use crate::pages::{LIMIT, with_tools, write_files};
 use crate::tls::issue_certificates;
 
 const HOST: &str = "host.docker.internal";
-const ALL: &str = "'clients', 'sqlite', 'tls'";
+const ALL: &str = "'clients', 'log', 'sqlite', 'tls'";
 const KILLS: usize = 100;
 const DOCKERFILE: &str = "FROM rust:1 AS build\nWORKDIR /src\nCOPY . .\nRUN cargo build --release\n\
     FROM debian:stable-slim\nWORKDIR /app\nCOPY page.txt .\n\
@@ -138,13 +138,14 @@ fn check_authorities(end: usize) -> Result<Daemon> {
         ("other", option("other.test"), [true, false]),
         ("variable", "-e SSL_CERT_FILE=/run/secrets/ca.pem".to_owned(), [false, true]),
     ] {
-        let port = serve(&daemon, name, &format!("--secret ca.pem {flags}"))?;
+        let port = serve(&daemon, name, &format!("--secret ca.pem -e HOME=/tmp {flags}"))?;
         for (server, is_trusted) in ports.into_iter().zip(expected) {
             let body = post(port, "/fetch", &format!("https://{HOST}:{server}"))?;
             let sign = if is_trusted { "s_server" } else { "InvalidCertificate" };
             assert!(body.contains(sign), "{name}: {body}");
         }
         assert_eq!(http::get(port, "/roots")?.body, "1");
+        assert_eq!(post(port, "/log", "a line")?, "a line");
     }
     Ok(daemon)
 }
@@ -161,6 +162,7 @@ fn a_rust_server_follows_its_dockerfile_and_serves_a_tenant() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     build_app(&daemon, 1, "'sqlite'", Some(DOCKERFILE))?;
     check_life(&daemon)?;
+    serve(&daemon, "ipv6", "-e ADDRESS=[::]:3000")?;
     let ann = Tenant::create(&daemon, "ann", "--adopt ann", &[])?;
     let port =
         ann.serve("web", "-e ADDRESS=0.0.0.0:80 --mount src=ann_data,dst=/data", "probe:1")?;
@@ -246,8 +248,7 @@ fn a_rust_server_that_cannot_work_is_refused_before_it_compiles() -> Result<()> 
         (daemon.dir().join("app"), [("Cargo.toml", manifest), ("src/main.rs", "")]);
     write_files(&project, &files.map(|(name, text)| (name.to_owned(), text.to_owned())))?;
     let error = build(&daemon, &project)?.refused()?;
-    for part in ["`cargo update tokio@1.50.0`", "(for native-tls) needs OpenSSL", "starts threads"]
-    {
+    for part in ["tokio 1.50.0 is older", "(for native-tls) needs OpenSSL", "starts threads"] {
         assert!(error.contains(part) && !error.contains("Compiling"), "{error}");
     }
     Ok(())

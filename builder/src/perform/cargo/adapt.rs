@@ -8,16 +8,18 @@
 //! | `HASH/` | the scripts of `adapters/rust/`, named for their text and that of the edits |
 //! | `HASH/crates/DIRECTORY-VERSION/` | the edited copy of the crate in that absolute directory |
 //! | `zig-HASH/` | the C compiler |
+//!
+//! A directory's time is that of its last use.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::{TARGET, command};
+use super::{TARGET, command, install};
 use crate::diagnostics::{Error, Result};
 use crate::formats::digest_of;
 use crate::perform::Job;
@@ -40,6 +42,8 @@ const FLAG_VARIABLES: &str =
     "RUSTFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_RUSTFLAGS CARGO_TARGET_WASM32_WASIP2_RUSTFLAGS";
 pub(super) const HINT: &str = "if the error is in a dependency, try `cargo update`; \
     child processes, Unix sockets, `std::os::unix` and C++ are not available in WASI";
+/// What no build has used for this long is deleted. A copy of tokio has 5 MB, and Zig 300 MB.
+const UNUSED_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// What Cargo is asked to build.
 pub(super) struct Choice<'a> {
@@ -49,40 +53,52 @@ pub(super) struct Choice<'a> {
 }
 
 impl Choice<'_> {
-    /// What Cargo prints, or nothing if it fails. The build then reports that.
-    async fn ask(&self, job: &Job<'_>, line: &str) -> Vec<u8> {
+    /// What Cargo prints.
+    async fn ask(&self, job: &Job<'_>, line: &str) -> Result<Vec<u8>> {
         let mut cargo = command(job, line);
         cargo.args(self.arguments.iter().filter(|it| it.starts_with("--features")));
-        cargo.arg("--manifest-path").arg(self.manifest).stderr(Stdio::null());
-        let output = cargo.output().await.ok().filter(|output| output.status.success());
-        output.map(|output| output.stdout).unwrap_or_default()
+        cargo.args(["--quiet", "--manifest-path"]).arg(self.manifest);
+        // This also captures standard error.
+        let output = cargo.output().await.map_err(|error| {
+            Error::io("cannot run", cargo.as_std().get_program().as_ref(), &error).hint(install())
+        })?;
+        if output.status.success() {
+            return Ok(output.stdout);
+        }
+        let reason = String::from_utf8_lossy(&output.stderr);
+        let reason = reason.trim().trim_start_matches("error: ");
+        Err(Error::new(format!("Cargo cannot list the dependencies: {reason}")))
     }
 
     /// The crates that the program links. A lock file also lists those of other targets and features.
-    pub(super) async fn packages(&self, job: &Job<'_>) -> Vec<Package> {
+    pub(super) async fn packages(&self, job: &Job<'_>) -> Result<Vec<Package>> {
         let text = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
         let mut locks = self.manifest.ancestors().skip(1).map(|it| text(it.join("Cargo.lock")));
         let lock = locks.find(|it| !it.is_empty());
-        if lock.is_some_and(|it| !it.contains("\"tokio\"") && !it.contains("\"async-io\""))
-            && !text(self.manifest.to_owned()).contains("tokio")
-        {
-            return Vec::new();
+        let has_runtime = text(self.manifest.to_owned()).contains("tokio")
+            || lock.iter().any(|it| it.contains("\"tokio\"") || it.contains("\"async-io\""));
+        if lock.is_some() && !has_runtime {
+            return Ok(Vec::new());
         }
         let is_example = self.arguments.iter().any(|it| it.starts_with("--example"));
         let edges = if is_example { "normal,dev" } else { "normal" };
         let line = format!("{} --target {TARGET} --edges {edges},no-proc-macro", rust::TREE);
-        rust::parse_tree(&String::from_utf8_lossy(&self.ask(job, &line).await))
+        match self.ask(job, &line).await {
+            // Nothing suggests a server, and the build itself reports the fault.
+            Err(_) if !has_runtime => Ok(Vec::new()),
+            tree => Ok(rust::parse_tree(&String::from_utf8_lossy(&tree?))),
+        }
     }
 }
 
 /// Gives `cargo` the edits and the C compiler. Returns whether the program needs them.
 pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command) -> Result<bool> {
-    let (packages, adapters) = (of.packages(job).await, rust::adapters()?);
+    let (packages, adapters) = (of.packages(job).await?, rust::adapters()?);
     let Some(adapted) = rust::decide(&packages, &adapters, is_unstable(job))? else {
         return Ok(false);
     };
     let line = format!("metadata --format-version 1 --filter-platform {TARGET}");
-    let metadata: Value = serde_json::from_slice(&of.ask(job, &line).await).unwrap_or_default();
+    let metadata: Value = serde_json::from_slice(&of.ask(job, &line).await?).unwrap_or_default();
     let listed = |package: &Package| {
         let (name, version) = (&package.name, package.version.to_string());
         let mut all = metadata["packages"].as_array().into_iter().flatten();
@@ -110,6 +126,13 @@ pub(super) async fn prepare(job: &Job<'_>, of: &Choice<'_>, cargo: &mut Command)
         install_zig(job, &cache, &tools).await?;
         cargo.env("CC_wasm32_wasip2", tools.join("cc.sh"));
         cargo.env("AR_wasm32_wasip2", tools.join("ar.sh"));
+    }
+    mark_used(&tools);
+    prune(&cache, &tools);
+    // Docker's build reaches no database, and may not see the `.env` that names one.
+    let has_queries = of.manifest.ancestors().any(|it| it.join(".sqlx").is_dir());
+    if has_queries && job.docker.placement.is_some() && job.variable("SQLX_OFFLINE").is_none() {
+        cargo.env("SQLX_OFFLINE", "true");
     }
     cargo.env("NEXT_RUSTC_WRAPPER", job.variable("RUSTC_WRAPPER").unwrap_or_default());
     cargo.env("RUSTC_WRAPPER", tools.join("rustc.sh"));
@@ -149,6 +172,7 @@ fn copy_edited(tools: &Path, package: &Package, listed: &Value, adapter: &Adapte
     let directory = manifest.trim_end_matches("/Cargo.toml");
     let copy = tools.join(format!("crates{directory}-{}", package.version));
     if copy.is_dir() {
+        mark_used(&copy);
         return Ok(());
     }
     let read = |name: &str| fs::read_to_string(source.join(name)).unwrap_or_default();
@@ -181,8 +205,56 @@ async fn install_zig(job: &Job<'_>, cache: &Path, tools: &Path) -> Result<()> {
         }
         cache::commit(&draft.path().join(&name), &cache.join(&name))?;
     }
+    mark_used(&cache.join(&name));
     if !tools.join("zig").is_symlink() {
         symlink(Path::new("..").join(name), tools.join("zig"))?;
     }
     Ok(())
+}
+
+/// If this fails, a later build has to create the directory again.
+fn mark_used(directory: &Path) {
+    let _ = fs::File::open(directory).and_then(|it| it.set_modified(SystemTime::now()));
+}
+
+/// Deletes the unused entries of `cache`, and the unused copies in `tools`. It needs the cache's lock.
+fn prune(cache: &Path, tools: &Path) {
+    let children = |it: &Path| it.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+    let (mut entries, mut rest) = (Vec::from_iter(children(cache)), vec![tools.join("crates")]);
+    while let Some(directory) = rest.pop() {
+        match directory.join("Cargo.toml").is_file() {
+            true => entries.push(directory),
+            false => rest.extend(children(&directory)),
+        }
+    }
+    for entry in entries {
+        let age = entry.metadata().ok().and_then(|it| it.modified().ok()?.elapsed().ok());
+        // A partly deleted entry must not keep its name.
+        if age.is_some_and(|it| it > UNUSED_MAX)
+            && let Ok(draft) = cache::draft(tools)
+        {
+            let _ = fs::rename(&entry, draft.path().join("unused"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_no_build_has_used_for_long_is_deleted() {
+        let cache = tempfile::tempdir().unwrap();
+        let names = ["old", "zig-used", "new/crates/a/tokio-old", "new/crates/a/tokio-used"];
+        let all = names.map(|name| cache.path().join(name));
+        for directory in &all {
+            write(&directory.join("Cargo.toml"), b"").unwrap();
+            let time = SystemTime::now() - 2 * UNUSED_MAX;
+            fs::File::open(directory).unwrap().set_modified(time).unwrap();
+        }
+        mark_used(&all[1]);
+        mark_used(&all[3]);
+        prune(cache.path(), &cache.path().join("new"));
+        assert_eq!(all.map(|it| it.exists()), [false, true, false, true]);
+    }
 }

@@ -406,7 +406,7 @@ fn base_of(image: &str) -> Option<Base> {
     last.split(|it: char| !it.is_ascii_alphabetic()).find_map(|word| match word {
         "node" | "nodejs" | "bun" => Some(Base::Node),
         "python" | "gunicorn" | "uv" | "uvicorn" | "uwsgi" => Some(Base::Python),
-        "rust" | "golang" => Some(Base::Compiled),
+        "rust" | "cargo" | "muslrust" | "golang" => Some(Base::Compiled),
         "nginx" => Some(Base::Site("/usr/share/nginx/html")),
         "httpd" => Some(Base::Site("/usr/local/apache2/htdocs")),
         _ => None,

@@ -15,15 +15,20 @@ use std::path::Path;
 
 use semver::{Version, VersionReq};
 use serde::Deserialize;
+use serde_json::{Value, json};
 
+use super::component::CARGO;
 use super::follow::is_among;
+use super::project::WEB;
 use crate::diagnostics::{Error, Result};
+use crate::facts::Facts;
 
 /// The arguments with which `cargo tree` prints what [`parse_tree`] reads.
 pub(crate) const TREE: &str = "tree --color never --prefix depth --format |{p}|{f}";
 pub(crate) const EDITS: &str = include_str!("../../../adapters/rust/edits.toml");
 /// The files that `module` can name.
-pub(crate) const MODULES: [(&str, &str); 2] = [
+pub(crate) const MODULES: [(&str, &str); 3] = [
+    ("appender.rs", include_str!("../../../adapters/rust/appender.rs")),
     ("tokio.rs", include_str!("../../../adapters/rust/tokio.rs")),
     ("authorities.rs", include_str!("../../../adapters/rust/authorities.rs")),
 ];
@@ -172,6 +177,17 @@ pub(crate) fn is_data(path: &Path) -> bool {
     !is_code && !is_manifest && !others.any(|it| path.starts_with(it))
 }
 
+/// Gives `.env` as a secret to the generated service of a server that reads it. No image has that file.
+pub(crate) fn add_env_file(facts: &Facts, compose: &mut Value) {
+    let manifest = facts.text(CARGO).unwrap_or_default();
+    let is_own = facts.entry(Path::new(".env")).is_some_and(|it| it.link.is_none());
+    let has_values = is_own && facts.text(".env").is_some_and(|it| !it.trim().is_empty());
+    if has_values && manifest.contains("dotenv") && manifest.contains("tokio") {
+        compose["secrets"]["dotenv"] = json!({ "file": ".env" });
+        compose["services"][WEB]["secrets"] = json!([{ "source": "dotenv", "target": "/.env" }]);
+    }
+}
+
 impl std::fmt::Display for Package {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { name, version, direct, .. } = self;
@@ -199,10 +215,11 @@ impl Package {
         let oldest = adapter.map(|it| it.version(0)).filter(|oldest| version < oldest)?;
         let is_compatible = VersionReq::parse(&version.to_string()).ok()?.matches(&oldest);
         let fix = match is_compatible {
-            true => format!("run `cargo update {name}@{version}`"),
-            false => "run `cargo update`, or use a newer DIRECT".to_owned(),
+            // A lock file of that age also has other crates that predate WASI 0.2.
+            true => "run `cargo update`",
+            false => "run `cargo update`, or use a newer DIRECT",
         };
-        Some((format!("is older than {oldest}, the first that Skep adapts"), fix))
+        Some((format!("is older than {oldest}, the first that Skep adapts"), fix.to_owned()))
     }
 }
 

@@ -36,7 +36,7 @@ fn a_crate_that_cannot_work_is_named_with_its_fix() {
     for (lines, expected) in [
         (
             "1|tokio v1.50.0|net",
-            "tokio 1.50.0 is older than 1.51.0, the first that Skep adapts: run `cargo update tokio@1.50.0`",
+            "tokio 1.50.0 is older than 1.51.0, the first that Skep adapts: run `cargo update`",
         ),
         (
             "1|lettre v0.11.0| / 2|native-tls v0.2.0| / 3|openssl-sys v0.9.1| / 1|r2d2 v0.8.10|",

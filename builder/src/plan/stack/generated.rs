@@ -32,6 +32,8 @@ pub(crate) fn compose_file(facts: &Facts, tenant: Option<&str>) -> Result<String
         sqlite::add_volume(facts, &mut compose);
     } else if let Some(Kind::App(App::JavaScript(entry))) = &kind {
         crate::plan::env_templates::add_secrets(facts, entry, &mut compose);
+    } else if let Some(Kind::Rust) = kind {
+        crate::plan::rust::add_env_file(facts, &mut compose);
     }
     let services = compose["services"].as_object_mut().into_iter().flat_map(Map::values_mut);
     // On another node, the app would create an empty database and accept writes to it.

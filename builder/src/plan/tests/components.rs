@@ -44,6 +44,28 @@ fn a_projects_files_give_its_command_and_worlds() {
 }
 
 #[test]
+fn a_rust_server_gets_the_env_file_that_it_reads_as_a_secret() {
+    let reads = "Cargo.toml>dependencies = { tokio = '1', dotenvy = '0.15' }";
+    for (manifest, values, expected) in [
+        (reads, "A=1", true),
+        (reads, "", false),
+        ("Cargo.toml>dependencies.tokio = '1'", "A=1", false),
+    ] {
+        let project = project(&format!("{manifest}|.env>{values}"));
+        let text = stack::generated::compose_file(&read(project.path(), ""), None).unwrap();
+        assert_eq!(text.contains(r#""target": "/.env""#), expected, "{text}");
+    }
+    for (image, directory) in [("rust", "/w/"), ("a/cargo-chef:1", "/"), ("a/muslrust", "/app/")] {
+        let text = format!(
+            "FROM {image} AS build\nCOPY . .\nRUN cargo build\nFROM scratch\nWORKDIR {directory}\n\
+             COPY --from=build /target/debug/a /.env ./\nCMD [\"./a\"]"
+        );
+        let launch = dockerfiles::follow("Cargo.toml>|.env>A=1", &text, "").1;
+        assert_eq!(launch.env_file.unwrap().1, format!("{directory}.env"));
+    }
+}
+
+#[test]
 fn a_component_project_needs_no_compose_file() {
     for (files, expected) in [
         ("Cargo.toml>|a.wasm>", Some("Cargo.toml")),

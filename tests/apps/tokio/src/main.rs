@@ -37,6 +37,8 @@ async fn main() -> std::io::Result<()> {
         .route("/panic", get(async || -> String { panic!("as requested") }));
     #[cfg(feature = "postgres")]
     let app = app.route("/postgres", any(postgres));
+    #[cfg(feature = "log")]
+    let app = app.route("/log", any(log));
     #[cfg(feature = "sqlite")]
     let app = app.route("/rows", get(rows).post(insert));
     #[cfg(feature = "tls")]
@@ -95,6 +97,16 @@ async fn postgres(body: String) -> Reply {
     };
     let row = CLIENT.get_or_try_init(connect).await?.query_one("SELECT 6 * 7", &[]).await?;
     Ok(row.get::<_, i32>(0).to_string())
+}
+
+#[cfg(feature = "log")]
+async fn log(line: String) -> Reply {
+    let directory = home::home_dir().expect("HOME is set");
+    let file = tracing_appender::rolling::never(&directory, "log");
+    let (mut writer, guard) = tracing_appender::non_blocking(file);
+    std::io::Write::write_all(&mut writer, line.as_bytes())?;
+    drop(guard);
+    Ok(std::fs::read_to_string(directory.join("log"))?)
 }
 
 #[cfg(feature = "sqlite")]

@@ -187,6 +187,9 @@ pub(crate) fn decide(
         }
         return Ok(start);
     }
+    if layout.base == Base::Compiled {
+        start.launch.env_file = planner.env_file(context, report);
+    }
     let (package, arguments) = super::go::started(layout, &reading.commands).unzip();
     native::take_arguments(layout, service, reading.commands, &mut start.launch, report);
     start.package = package;
@@ -439,7 +442,9 @@ impl Planner<'_> {
     fn env_file(&self, context: &Context<'_>, report: &mut Report) -> Option<(String, String)> {
         let Layout { stage, root, home, .. } = self.layout;
         let (name, text) = context.text(&stage.files, &root.join(".env"))?;
-        let target = format!("{home}/.env");
+        let home =
+            if self.layout.base == Base::Compiled { root.as_path() } else { Path::new(home) };
+        let target = home.join(".env").display().to_string();
         let is_hidden = self.service.mounts.iter().any(|it| Path::new(&target).starts_with(it));
         if text.trim().is_empty() || is_hidden {
             return None;
