@@ -4,6 +4,8 @@
 //! A node kills the command or resets the connection when its job ends. The job ends with the user's
 //! call, and so with the user's credential, and with this manager's leadership.
 
+mod programs;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,6 +36,8 @@ use crate::store_jobs::{Job, RunningJob};
 const WAKE_MAX: Duration = Duration::from_secs(30);
 /// How often an open stream looks whether its service is about to scale to zero.
 const KEEP_AWAKE_PERIOD: Duration = Duration::from_millis(250);
+/// The programs of a script that its audit entry names. The log is part of the replicated state.
+const PROGRAMS_MAX: usize = 10;
 
 type UserCall = Call<pb::TaskInput, pb::TaskOutput>;
 /// The open port forwards, by ID. Each belongs to an open call.
@@ -183,8 +187,14 @@ fn request<'a>(
 /// The audit entry. It omits arguments and variables, because they can hold secrets.
 fn describe(start: &pb::TaskStreamStart, target: &StreamTarget) -> String {
     let (port, task) = (start.port, &target.name);
-    match (start.command.as_ref().and_then(|it| it.args.first()), &target.service) {
-        (Some(program), _) => format!("exec {:?} in task {task}", excerpt(program)),
+    let args = start.command.as_ref().map_or(&[][..], |command| command.args.as_slice());
+    let quoted = |program: &String| format!("{:?}", excerpt(program));
+    let inner = programs::of_script(args);
+    let mut named = Vec::from_iter(inner.iter().take(PROGRAMS_MAX).map(quoted));
+    named.extend((inner.len() > PROGRAMS_MAX).then(|| "...".to_owned()));
+    match (args.first().map(quoted), &target.service) {
+        (Some(program), _) if named.is_empty() => format!("exec {program} in task {task}"),
+        (Some(shell), _) => format!("exec {shell} in task {task}, running {}", named.join(", ")),
         (None, Some((_, service))) => format!("forward port {port} of service {service}"),
         (None, None) => format!("forward port {port} of task {task}"),
     }
