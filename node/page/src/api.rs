@@ -70,6 +70,8 @@ impl Api {
         control: control_client::ControlClient, ANSWER_BYTES_MAX;
         /// This node's service.
         node: node_control_client::NodeControlClient, ANSWER_BYTES_MAX;
+        commands: commands_client::CommandsClient;
+        task_streams: task_streams_client::TaskStreamsClient;
         problems: problems_client::ProblemsClient, ANSWER_BYTES_MAX;
         projects: projects_client::ProjectsClient, ANSWER_BYTES_MAX;
         revisions: revisions_client::RevisionsClient, ANSWER_BYTES_MAX;

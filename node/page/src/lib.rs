@@ -20,6 +20,7 @@ mod body;
 mod caller;
 mod colors;
 mod deploy;
+mod exec;
 mod failure;
 mod guard;
 mod invitations;

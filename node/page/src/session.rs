@@ -83,7 +83,8 @@ impl Backend {
             .route("/api/sources/download", post(sources::download).layer(large()))
             .route("/api/upload", post(upload::upload))
             .layer(DefaultBodyLimit::disable())
-            .with_state(api);
+            .with_state(api.clone())
+            .merge(crate::exec::router(api).layer(limit(body::BODY_BYTES_MAX)));
         Self { router, _close_on_drop: Arc::new(closed.clone().drop_guard()), closed }
     }
 

@@ -106,6 +106,7 @@ pub(crate) async fn serve(State((door, transport)): Auth, mut request: Request) 
     strip_parameters(request.headers_mut());
     let Some((_, session)) = door.find(&client) else { return signed_out() };
     let Session { backend, ended } = session.value;
+    request.extensions_mut().insert(crate::exec::SessionEnd(ended.clone()));
     let Some(response) = ended.run_until_cancelled(backend.router().oneshot(request)).await else {
         return signed_out();
     };

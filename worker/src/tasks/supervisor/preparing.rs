@@ -86,6 +86,14 @@ pub(super) async fn prepare<E: Engine>(
     Ok(Prepared { ready, files, disk, attachment, in_shell })
 }
 
+/// A user's command skips the service's entry script. It runs in the shell if it is itself the script,
+/// whatever entrypoint comes before it in `args`.
+fn own_script(env: &[(String, String)], args: &[String]) -> Option<EntryScript> {
+    let mut scripts =
+        (0..args.len()).filter_map(|at| EntryScript::of_task(env, &args[at..]).ok()?);
+    scripts.find(|script| script.server.is_empty() && script.command == script.task_command)
+}
+
 /// Gets the shell before the task starts, so that compiling it delays no health check.
 async fn in_shell(
     engine: &dyn Engine,
@@ -95,7 +103,10 @@ async fn in_shell(
 ) -> Result<InShell, Error> {
     let mut grant = task.grant.clone();
     image.iter().for_each(|image| image.defaults.apply(&mut grant));
-    let script = EntryScript::of_task(&grant.env, &grant.args)?.filter(|_| !granted.is_attached);
+    let script = match granted.is_attached {
+        true => own_script(&grant.env, &grant.args),
+        false => EntryScript::of_task(&grant.env, &grant.args)?,
+    };
     let command = Some(granted.health_command.clone()).filter(|words| !words.is_empty());
     if script.is_none() && command.is_none() {
         return Ok(InShell::default());
