@@ -1,4 +1,6 @@
-//! `skep cp`: copies files and directories to and from a task on the connected node.
+//! `skep cp`: copies files and directories to and from a task.
+
+mod remote;
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -45,7 +47,14 @@ pub(crate) async fn run(client: &Client, args: &args::Cp) -> CliResult<()> {
 }
 
 async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<()> {
-    let task = find(client, task).await?;
+    let (task, elsewhere) = find(client, task).await?;
+    if let Some(refusal) = elsewhere {
+        if file != "-" && Path::new(file).is_dir() {
+            return Err(refusal);
+        }
+        let to = (path, name_of(file).unwrap_or_default());
+        return Box::pin(remote::put(client, &task, to, open(file)?)).await;
+    }
     let into_directory = is_directory(client, &task, path).await?;
     if file == "-" && into_directory {
         return archive::import(client, location(&task, path), file.into()).await;
@@ -57,10 +66,7 @@ async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<(
         };
         return archive::import_directory(client, location(&task, &path), file.into()).await;
     }
-    let mut source: Box<dyn Read + Send> = match file {
-        "-" => Box::new(io::stdin()),
-        file => Box::new(File::open(file).map_err(|it| CliError::io("open", file.as_ref(), &it))?),
-    };
+    let mut source = open(file)?;
     let path = match into_directory || path.ends_with('/') {
         true => format!("{}/{}", path.trim_end_matches('/'), name_of(file)?),
         false => path.to_owned(),
@@ -86,7 +92,11 @@ async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<(
 }
 
 async fn get(client: &Client, task: &str, path: &str, file: &str) -> CliResult<()> {
-    let task = find(client, task).await?;
+    let (task, elsewhere) = find(client, task).await?;
+    if let Some(refusal) = elsewhere {
+        let copied = Box::pin(get_elsewhere(client, &task, path, file)).await;
+        return copied.map_err(|error| error.hint(refusal.message));
+    }
     if is_directory(client, &task, path).await? {
         let (from, mut to) = (location(&task, path), PathBuf::from(file));
         if file == "-" {
@@ -128,6 +138,32 @@ async fn get(client: &Client, task: &str, path: &str, file: &str) -> CliResult<(
     if is_staged { until_interrupted(written).await } else { written.await }
 }
 
+async fn get_elsewhere(client: &Client, task: &str, path: &str, file: &str) -> CliResult<()> {
+    if file == "-" {
+        remote::get(client, task, path, io::stdout()).await?;
+        io::stdout().flush().map_err(|it| CliError::io("write", "/dev/stdout".as_ref(), &it))?;
+        return Ok(output_file::sync_stdout()?);
+    }
+    let mut to = PathBuf::from(file);
+    if to.is_dir() {
+        to.push(name_of(path)?);
+    }
+    let mut output = local::Destination::open(&to).map_err(|it| CliError::io("open", &to, &it))?;
+    let is_staged = output.is_staged();
+    let written = Box::pin(async move {
+        remote::get(client, task, path, &mut output.file).await?;
+        output.finish().map_err(|it| CliError::io("write", &to, &it))
+    });
+    if is_staged { until_interrupted(written).await } else { written.await }
+}
+
+fn open(file: &str) -> CliResult<Box<dyn Read + Send>> {
+    Ok(match file {
+        "-" => Box::new(io::stdin()),
+        file => Box::new(File::open(file).map_err(|it| CliError::io("open", file.as_ref(), &it))?),
+    })
+}
+
 fn location(task: &str, path: &str) -> pb::ArchiveLocation {
     pb::ArchiveLocation { task: task.to_owned(), path: path.to_owned(), ..Default::default() }
 }
@@ -146,8 +182,8 @@ fn directory_name(path: &str) -> Option<&str> {
     path.trim_end_matches('/').rsplit('/').next().filter(|name| !["", ".", ".."].contains(name))
 }
 
-/// The ID of a task on the connected node.
-async fn find(client: &Client, name: &str) -> CliResult<String> {
+/// The ID of a task. If it runs on another node, also the error for copying a directory.
+async fn find(client: &Client, name: &str) -> CliResult<(String, Option<CliError>)> {
     let mut found = client.control().get_task(pb::ByName { name: name.to_owned() }).await;
     if found.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound)
         && let Ok(service) = Box::pin(crate::run::standalone::find(client, name)).await
@@ -160,17 +196,23 @@ async fn find(client: &Client, name: &str) -> CliResult<String> {
     let row = match found {
         Ok(row) => row.into_inner(),
         // A worker knows its tasks by their ids alone.
-        Err(status) if status.code() == tonic::Code::Unavailable => return Ok(name.to_owned()),
+        Err(status) if status.code() == tonic::Code::Unavailable => {
+            return Ok((name.to_owned(), None));
+        }
         Err(status) => return Err(status.into()),
     };
     let task = row.task.unwrap_or_default();
     let asked = client.node().info(pb::InfoRequest {}).await?.into_inner();
     if task.node.is_some() && task.node != asked.node_id {
         let (node, here) = (row.node_name, asked.node_name);
-        return Err(CliError::new(format!("task {name} runs on node {node}, not on {here}"))
-            .hint(format!("connect to {node} with `-H` and use the task ID {}", task.id)));
+        let message = format!(
+            "task {name} runs on node {node}, not on {here}, so only single files can be copied"
+        );
+        let hint =
+            format!("for a directory, connect to {node} with `-H` and use the task ID {}", task.id);
+        return Ok((task.id, Some(CliError::new(message).hint(hint))));
     }
-    Ok(task.id)
+    Ok((task.id, None))
 }
 
 fn name_of(path: &str) -> CliResult<&str> {

@@ -227,13 +227,14 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     ]),
     (Viewer, Scope::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume", "ListLocalCopies"]),
     (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
-    // A task's files include its volumes, which an operator's services could mount too.
     (Operator, Scope::Swarm, "/skep.v1.NodeControl/", &[
         "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages",
-        "PruneImages", "CreateVolume", "PruneVolumes", "PutFile", "GetFile",
+        "PruneImages", "CreateVolume", "PruneVolumes",
     ]),
-    (Operator, Scope::Swarm, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
-    (Operator, Scope::Swarm, "/skep.v1.ArchivePaths/", &["StatPath", "ExportPath"]),
+    // A task's files include its volumes, which an operator's services could mount too.
+    (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["PutFile", "GetFile"]),
+    (Operator, Scope::Tenant, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
+    (Operator, Scope::Tenant, "/skep.v1.ArchivePaths/", &["StatPath", "ExportPath"]),
 ];
 
 /// All that a provisioner may call. The services limit it to its templates and their tenants.

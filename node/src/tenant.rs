@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use skep_api::{Caller, Digest, Error, ErrorKind, Image, ImageInfo, Result, Tenant, excerpt};
+use skep_api::{Caller, Digest, Error, ErrorKind, Image, ImageInfo, Result, Role, Tenant, excerpt};
 use skep_daemon::plugin::{Scope, Swarm, TenantScope, Upload};
 use skep_images::{Auth, ImageStore, Resolved};
 use skep_manager::Manager;
-use skep_manager_core::View;
+use skep_manager_core::{StreamRequest, View, admit_task_stream};
 use skep_wire::pb;
 
 /// A call by a tenant.
@@ -107,6 +107,18 @@ impl TenantScope for TenantCall<'_> {
         let own = self.swarm.volume_store().await?.list_of(&self.tenant).into_iter();
         let without_path = |volume| pb::Volume { mountpoint: String::new(), ..volume };
         Ok(own.map(pb::Volume::from).map(without_path).collect())
+    }
+
+    fn admit_copy(&self, task: &str) -> Result<String> {
+        // Any of its stacks stands for the whole tenant.
+        let stack = Some(self.tenant.name.as_str());
+        let request =
+            StreamRequest { target: task, node: None, is_exec: false, role: Role::Operator, stack };
+        // A name may look like the ID of another owner's task.
+        if admit_task_stream(&self.view, request)?.task.to_string() != task {
+            return Err(Error::not_found(format!("no task has the ID {}", excerpt(task))));
+        }
+        Ok(self.tenant.name.clone())
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::sync::Arc;
 
 use flate2::read::MultiGzDecoder;
-use skep_api::{AnyCopy, Error, ErrorKind, Result};
+use skep_api::{AnyCopy, Caller, Error, ErrorKind, Result};
 use skep_runtime::FileTree;
 use skep_wire::pb::archive_paths_server::{ArchivePaths, ArchivePathsServer};
 use skep_wire::pb::archives_server::{Archives, ArchivesServer};
@@ -16,11 +16,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes as Services;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::control::caller;
 use crate::swarm::{State, Swarm};
-use crate::tasks::{check_write, task_id};
+use crate::tasks::{TenantCopy, admit_copy, check_write, task_id};
 
 /// Concurrent transfers. Each holds a thread and a list of paths; further ones are refused.
-/// Queueing could deadlock exports that are piped into imports.
+/// Tenants have a limit of their own. Queueing could deadlock exports that are piped into imports.
 const TRANSFERS_MAX: usize = 8;
 /// Chunks buffered for a slow client before an export pauses.
 const CHUNKS_QUEUED_MAX: usize = 4;
@@ -49,9 +50,8 @@ impl Archives for Service {
         &self,
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<pb::ArchiveStat>> {
-        let (tree, path) = self.open(request.get_ref()).await.map_err(status)?;
-        let found = tokio::task::spawn_blocking(move || tree.is_directory(&path)).await;
-        let is_directory = found.map_err(internal).flatten().map_err(status)?;
+        let found = self.look(caller(&request), request.get_ref(), |it, at| it.is_directory(at));
+        let is_directory = found.await.map_err(status)?;
         Ok(Response::new(pb::ArchiveStat { is_directory }))
     }
 
@@ -62,14 +62,15 @@ impl Archives for Service {
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<Self::ExportStream>> {
         let any = skep_wire::records_of(request.metadata()).and_then(|it| it.get::<AnyCopy>());
-        self.download(request.get_ref(), None, any.map_err(status)?.is_some()).await
+        self.download(caller(&request), request.get_ref(), None, any.map_err(status)?.is_some())
+            .await
     }
 
     async fn import(
         &self,
         request: Request<Streaming<pb::ArchiveImportChunk>>,
     ) -> Reply<Response<pb::ArchiveImported>> {
-        let caller = crate::control::caller(&request);
+        let caller = caller(&request);
         let mut stream = request.into_inner();
         let pb::ArchiveImportChunk { location, data, last } =
             stream.message().await?.unwrap_or_default();
@@ -77,10 +78,11 @@ impl Archives for Service {
         let (service, location) = (self.clone(), location.unwrap_or_default());
         // Spawned so that cleanup also runs when the client disconnects.
         let import = tokio::spawn(async move {
+            let copy = service.admit(caller, &location).await?;
             match location.volume.is_empty() && !location.task.is_empty() {
                 true => {
                     check_write(&service.swarm, caller, &location.task).await?;
-                    service.extract(&location, upload).await
+                    service.extract(copy, &location, upload).await
                 }
                 false => service.import_volume(&location, upload).await,
             }
@@ -96,9 +98,8 @@ impl ArchivePaths for Service {
         &self,
         request: Request<pb::ArchiveLocation>,
     ) -> Reply<Response<pb::PathStat>> {
-        let (tree, path) = self.open(request.get_ref()).await.map_err(status)?;
-        let found = tokio::task::spawn_blocking(move || tree.stat(&path)).await;
-        let stat = found.map_err(internal).flatten().map_err(status)?;
+        let found = self.look(caller(&request), request.get_ref(), |it, at| it.stat(at));
+        let stat = found.await.map_err(status)?;
         let modified = stat.modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Ok(Response::new(pb::PathStat {
             path: stat.path,
@@ -116,19 +117,49 @@ impl ArchivePaths for Service {
         &self,
         request: Request<pb::ExportPathRequest>,
     ) -> Reply<Response<Chunks>> {
+        let caller = caller(&request);
         let pb::ExportPathRequest { location, name } = request.into_inner();
-        self.download(&location.unwrap_or_default(), Some(name), false).await
+        self.download(caller, &location.unwrap_or_default(), Some(name), false).await
     }
 }
 
 impl Service {
+    /// A tenant reaches its volumes only through its tasks, which enforce its quotas.
+    async fn admit(&self, caller: Caller, at: &pb::ArchiveLocation) -> Result<Option<TenantCopy>> {
+        let is_volume = !at.volume.is_empty() || at.task.is_empty();
+        if is_volume && self.swarm.tenant_call(caller).await?.is_some() {
+            let message = "Permission denied: a tenant cannot import or export a volume";
+            return Err(Error::new(ErrorKind::PermissionDenied, message)
+                .hint("use `skep cp` with a task that mounts it"));
+        }
+        admit_copy(&self.swarm, caller, &at.task).await
+    }
+
+    /// Reads a path's metadata. A tenant's process may be paused, so it must not hold the blocking pool.
+    async fn look<T: Send + 'static>(
+        &self,
+        caller: Caller,
+        location: &pb::ArchiveLocation,
+        read: fn(&FileTree, &str) -> Result<T>,
+    ) -> Result<T> {
+        let copy = self.admit(caller, location).await?;
+        let (tree, path) = self.open(location).await?;
+        let work = move || read(&tree, &path);
+        match copy {
+            Some(copy) => self.transfer(Some(copy), work).await,
+            None => tokio::task::spawn_blocking(work).await.map_err(internal)?,
+        }
+    }
+
     /// Exports `location` as the entry `name`, or else its contents.
     async fn download(
         &self,
+        caller: Caller,
         location: &pb::ArchiveLocation,
         name: Option<String>,
         takes_any_copy: bool,
     ) -> Reply<Response<Chunks>> {
+        let copy = self.admit(caller, location).await.map_err(status)?;
         let (tree, path) = self.open(location).await.map_err(status)?;
         let mut doubt = None;
         if !(takes_any_copy || location.volume.is_empty()) {
@@ -149,7 +180,7 @@ impl Service {
             archive.flush().map_err(internal)
         };
         tokio::spawn(skep_api::boxed(async move {
-            if let Err(error) = service.transfer(export).await {
+            if let Err(error) = service.transfer(copy, export).await {
                 // The client may have disconnected.
                 let _ = sender.send(Err(status(error))).await;
             }
@@ -178,7 +209,7 @@ impl Service {
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
                 .hint("scale the service to 0 first, or import into a new volume"));
         }
-        let result = self.extract(location, upload).await;
+        let result = self.extract(None, location, upload).await;
         // A task or another import may have written to the new volume in the meantime.
         let is_empty = || volume.mountpoint.read_dir().is_ok_and(|mut all| all.next().is_none());
         if result.is_err()
@@ -191,7 +222,12 @@ impl Service {
         result
     }
 
-    async fn extract(&self, location: &pb::ArchiveLocation, mut upload: Upload) -> Result<()> {
+    async fn extract(
+        &self,
+        copy: Option<TenantCopy>,
+        location: &pb::ArchiveLocation,
+        mut upload: Upload,
+    ) -> Result<()> {
         let (tree, path) = self.open(location).await?;
         let tokio = Handle::current();
         let import = move || {
@@ -206,18 +242,29 @@ impl Service {
                 false => tree.import(&path, &mut archive, &tokio),
             }
         };
-        self.transfer(import).await
+        self.transfer(copy, import).await
     }
 
     /// Runs `work` on its own thread: a slow client must not occupy the small blocking pool.
-    async fn transfer(&self, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
-        let _permit = self.transfers.try_acquire().map_err(|_| {
+    async fn transfer<T: Send + 'static>(
+        &self,
+        copy: Option<TenantCopy>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let permit = copy.is_none().then(|| self.transfers.try_acquire());
+        let _permit = permit.transpose().map_err(|_| {
             let message = format!("this node already runs {TRANSFERS_MAX} directory transfers");
             Error::new(ErrorKind::Unavailable, message).hint("retry when one has finished")
         })?;
         let (sender, result) = oneshot::channel();
         let thread = std::thread::Builder::new().name("archive".to_owned());
-        thread.spawn(move || drop(sender.send(work()))).map_err(internal)?;
+        let run = move || {
+            let result = work();
+            // The thread may outlive its call.
+            drop(copy);
+            drop(sender.send(result));
+        };
+        thread.spawn(run).map_err(internal)?;
         result.await.map_err(internal)?
     }
 }

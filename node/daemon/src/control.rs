@@ -415,7 +415,7 @@ impl NodeControl for Service {
     type GetFileStream = tasks::Chunks;
 
     async fn get_file(&self, request: Request<pb::GetFileRequest>) -> Reply<tasks::Chunks> {
-        let chunks = tasks::get_file(&self.swarm, request.into_inner()).await;
+        let chunks = tasks::get_file(&self.swarm, caller(&request), request.into_inner()).await;
         chunks.map(Response::new).map_err(status)
     }
 }

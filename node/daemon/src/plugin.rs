@@ -133,7 +133,7 @@ pub trait LocalManager: Send + Sync {
     fn needed_images(&self) -> BTreeSet<Digest>;
     /// The images that no prune may remove, by name or digest.
     fn images_with_dependents(&self) -> Vec<String>;
-    /// Whether the name is a tenant's, or is shared.
+    /// Whether the name is shared, or belongs to a present or future tenant.
     fn is_image_for_tenants(&self, name: &str) -> bool;
     fn check_image_removal(&self, name: &str, image: &ImageRemoval) -> Result<()>;
     /// Refuses to remove or to prune the copy on `node`, in words that `caller` may read.
@@ -176,6 +176,8 @@ pub trait TenantScope: Send + Sync {
     /// The pinned name and the digest of one of the tenant's images, or of one at a registry.
     async fn resolve(&self, name: &str, auth: &Auth) -> Result<Resolved>;
     async fn volumes(&self) -> Result<Vec<pb::Volume>>;
+    /// Refuses the ID of a task in which the tenant could not run a command. Returns the tenant's name.
+    fn admit_copy(&self, task: &str) -> Result<String>;
 }
 
 /// The bytes that a client sends.

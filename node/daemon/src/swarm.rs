@@ -67,6 +67,7 @@ pub struct Swarm {
     restart: Restart,
     /// Why the join from the daemon's settings has not succeeded yet.
     pub(crate) join_warning: watch::Sender<Option<String>>,
+    pub(crate) tenant_copies: crate::tasks::TenantCopies,
 }
 
 /// See [`Swarm`].
@@ -103,6 +104,7 @@ impl Swarm {
             state: RwLock::new(State::Outside),
             restart: Restart::new()?,
             join_warning: watch::Sender::default(),
+            tenant_copies: Default::default(),
         });
         swarm.set_routes(ServedRole::None);
         Ok(swarm)

@@ -1,6 +1,10 @@
 //! Requests for the usage and files of this node's tasks.
 
-use skep_api::{Caller, Error, Id, MarkedEnd, Result, Task};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use skep_api::{Caller, Error, ErrorKind, Id, MarkedEnd, Result, Task};
 use skep_wire::{pb, to_status};
 use skep_worker::TaskFile;
 use tokio::sync::mpsc;
@@ -11,6 +15,13 @@ use crate::swarm::{State, Swarm};
 
 /// The chunks queued for a slow client before reading pauses.
 const PIECES_WAITING_MAX: usize = 4;
+/// The copies of one tenant at a time. Each may hold a thread.
+const TENANT_COPIES_MAX: usize = 4;
+
+/// For each tenant that is copying, a value that its copies share.
+pub(crate) type TenantCopies = Mutex<BTreeMap<String, TenantCopy>>;
+/// Counts as a copy of its tenant until it is dropped.
+pub(crate) type TenantCopy = Arc<()>;
 
 /// A task's usage.
 pub(crate) async fn usage(swarm: &Swarm, task: &str) -> Result<pb::TaskUsageResponse> {
@@ -23,6 +34,24 @@ pub(crate) async fn usage(swarm: &Swarm, task: &str) -> Result<pb::TaskUsageResp
         memory_bytes: usage.memory.0,
         memory_limit_bytes: usage.memory_limit.0,
     })
+}
+
+/// Checks that `caller` may reach a task's files. The result is `None` unless it is a tenant.
+pub(crate) async fn admit_copy(
+    swarm: &Swarm,
+    caller: Caller,
+    task: &str,
+) -> Result<Option<TenantCopy>> {
+    let Some(scope) = swarm.tenant_call(caller).await? else { return Ok(None) };
+    let tenant = scope.admit_copy(task)?;
+    let mut all = swarm.tenant_copies.lock();
+    all.retain(|_, shared| Arc::strong_count(shared) > 1);
+    let shared = all.entry(tenant).or_default();
+    if Arc::strong_count(shared) > TENANT_COPIES_MAX {
+        let message = format!("the tenant already runs {TENANT_COPIES_MAX} copies on this node");
+        return Err(Error::new(ErrorKind::Unavailable, message).hint("retry when one has finished"));
+    }
+    Ok(Some(shared.clone()))
 }
 
 /// Checks that `caller` may copy into a task. Only managers have callers with limited roles.
@@ -42,6 +71,7 @@ pub(crate) async fn put_file(
     let marks_end = records.get::<MarkedEnd>().map_err(refused)?.is_some();
     let mut stream = request.into_inner();
     let first = stream.message().await?.unwrap_or_default();
+    let _copy = admit_copy(swarm, caller, &first.task).await.map_err(refused)?;
     check_write(swarm, caller, &first.task).await.map_err(refused)?;
     let mut file =
         open(swarm, &first.task, &first.path, OpenMode::Create).await.map_err(refused)?;
@@ -63,10 +93,16 @@ pub(crate) async fn put_file(
 pub(crate) type Chunks = ReceiverStream<std::result::Result<pb::Chunk, Status>>;
 
 /// Reads a file for as long as the client listens.
-pub(crate) async fn get_file(swarm: &Swarm, request: pb::GetFileRequest) -> Result<Chunks> {
+pub(crate) async fn get_file(
+    swarm: &Swarm,
+    caller: Caller,
+    request: pb::GetFileRequest,
+) -> Result<Chunks> {
+    let copy = admit_copy(swarm, caller, &request.task).await?;
     let mut file = open(swarm, &request.task, &request.path, OpenMode::Open).await?;
     let (sender, receiver) = mpsc::channel(PIECES_WAITING_MAX);
     tokio::spawn(skep_api::boxed(async move {
+        let _copy = copy;
         loop {
             let piece = match file.read().await {
                 Ok(piece) if piece.is_empty() => return,

@@ -29,8 +29,8 @@ enum Rule {
 /// The rule for each method. A method that is missing here fails the test.
 #[rustfmt::skip]
 const RULES: &[(Rule, &str, &str)] = &[
-    (Closed, "ArchivePaths", "StatPath ExportPath"),
-    (Closed, "Archives", "Stat Export Import"),
+    (Owned, "ArchivePaths", "StatPath ExportPath"),
+    (Owned, "Archives", "Stat Export Import"),
     (Closed, "BackupBroker", "UploadBackup ReportBackups"),
     (Closed, "BackupCoverage", "FollowBackup ReportCoverage CompareVolume TuneBackups"),
     (Closed, "Restores", "GetRestore BeginRestore RecordRestoreSave CancelRestore FinishRestore"),
@@ -66,7 +66,8 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "ManagerClock", "ReadClock"),
     (Closed, "NodeControl", "InitSwarm RestoreSwarm JoinSwarm LeaveSwarm UnlockSwarm Restart
         ListTasksHere ReadLogsHere PullImage PushImage TagImage SaveImages LoadImages PruneImages
-        CreateVolume PruneVolumes DiskUsage TaskUsage PutFile GetFile"),
+        CreateVolume PruneVolumes DiskUsage TaskUsage"),
+    (Owned, "NodeControl", "PutFile GetFile"),
     (Owned, "NodeControl", "LoadImage GetImage RemoveImage ResolveImage GetVolume RemoveVolume CheckLogin"),
     (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes ListLocalCopies ListDependents"),
     (Closed, "NodeReports", "ReportVolumes ReportBusyTasks"),
@@ -233,6 +234,7 @@ impl Own {
         let named = pb::ServiceSpec { name: name.clone(), ..spec.clone() };
         // The messages for configs have the same fields as those for secrets.
         let secret = pb::SecretSpec { name: name.clone(), data: vec![1], ..Default::default() };
+        let at = pb::ArchiveLocation { task: name.clone(), ..Default::default() };
         match path.split_once('/').unwrap_or_default().1 {
             "CreateService" => message!(CreateServiceRequest { spec: named }),
             "UpdateService" => message!(UpdateServiceRequest { id: name, spec: spec }),
@@ -262,6 +264,9 @@ impl Own {
                 (start.target, start.port) = (name, 80);
                 message!(TaskInput { start: start })
             }
+            "Stat" | "StatPath" | "Export" => at.encode_to_vec(),
+            "ExportPath" => message!(ExportPathRequest { location: at }),
+            "Import" => message!(ArchiveImportChunk { location: at }),
             "RollbackStack" => {
                 message!(RollbackStackRequest { stack: "ann", remove: [name] })
             }

@@ -162,5 +162,12 @@ fn a_tenant_can_run_only_the_tag_that_has_its_name() -> Result<()> {
         class.admin(line)?;
     }
     class.ann("service create -d --replicas 0 --name ann_other anna/web")?.refused()?;
-    class.ann("service create -d --replicas 0 --name ann_web ann/web")?.ok().map(drop)
+    class.ann("service create -d --replicas 0 --name ann_web ann/web")?.ok()?;
+    // A tenant that is created later gets the image only if the administrator says so.
+    ensure!(class.admin("tenant create -q anna").is_err());
+    let anna = class.admin("tenant create -q anna --adopt anna")?;
+    class
+        .run(Some(&anna), "service create -d --replicas 0 --name anna_web anna/web")?
+        .ok()
+        .map(drop)
 }
