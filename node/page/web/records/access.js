@@ -65,7 +65,8 @@ function newToken(changed) {
   const onsubmit = async (event) => {
     event.preventDefault();
     const fields = event.target;
-    const values = [...new FormData(fields)].map(([key, value]) => [key, String(value).trim()]);
+    const data = new FormData(fields);
+    const values = ["name", "role", "stack", "expires"].map((key) => [key, String(data.get(key)).trim()]);
     try {
       Object.assign(form, await post("/api/tokens", Object.fromEntries(values)), { error: "" });
       fields.reset();
