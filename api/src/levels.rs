@@ -124,6 +124,8 @@ pub const VOLUME_MOVES_LEVEL: u32 = 9;
 
 /// Every leader places entry scripts and health checks in the shell on nodes that run them.
 pub const CHILDREN_LEVEL: u32 = 10;
+/// Managers close and renew the link of an invitation.
+pub const LINKS_LEVEL: u32 = 10;
 /// Managers pass the option `static_files` to workers.
 pub const STATIC_FILES_LEVEL: u32 = 10;
 /// Managers keep one record for each volume, and nodes check a move before it stops a task.

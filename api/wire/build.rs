@@ -43,8 +43,9 @@ const RELEASED: &str = include_str!("released.txt");
 
 /// The unary calls that were added to a released service. Their server methods have a default,
 /// so that implementations of the released trait still compile.
-const ADDED_CALLS: [&str; 15] = [
+const ADDED_CALLS: [&str; 18] = [
     "acknowledge_problem",
+    "close_invitation",
     "confirm_rollback",
     "list_acknowledged_problems",
     "list_dependents",
@@ -55,9 +56,11 @@ const ADDED_CALLS: [&str; 15] = [
     "list_own_copies",
     "list_volume_dependents",
     "pin_node_to",
+    "renew_invitation",
     "report_faults",
     "report_readiness",
     "unacknowledge_problem",
+    "update_invitation",
     "update_now",
 ];
 

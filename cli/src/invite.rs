@@ -1,16 +1,21 @@
 //! `skep invite`. The link's token is generated here, and managers store only its digest.
 
+use std::io::IsTerminal;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use skep_api::{Digest, excerpt};
 use skep_wire::pb;
 
-use crate::args::{Invite, InviteCreate, ListArgs, TenantSettings};
+use crate::args::{
+    Invite, InviteCreate, InviteRenew, InviteRm, InviteUpdate, ListArgs, TenantSettings,
+};
 use crate::client::{Address, Client};
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
-use crate::{access, stack, tenant};
+use crate::{access, stack, system, tenant};
 
+const TOKEN_BYTES: usize = 24;
 const COLUMNS: &[Column] = &[
     ("Name", "NAME"),
     ("State", "STATE"),
@@ -31,34 +36,155 @@ pub(crate) async fn run(client: &Client, verb: Invite) -> CliResult<()> {
     match verb {
         Invite::Create(args) => Box::pin(create(client, *args)).await,
         Invite::Ls(args) => ls(client, &args).await,
-        Invite::Update(args) => {
-            let mut request = pb::UpdateLoanRequest::default();
-            request.invitation.clone_from(&args.name);
-            (request.upstreams, request.remove) = (args.upstreams, args.upstream_rm);
-            let updated = client.loans().update_loan(request).await.map_err(loan_error)?;
-            for warning in updated.into_inner().warnings {
-                out::note(&format!("WARNING: {warning}"));
-            }
-            out::line(&args.name)
+        Invite::Update(args) => update(client, args).await,
+        Invite::Renew(args) => renew(client, args).await,
+        Invite::Close(names) => {
+            let close = async |name| {
+                client.invitations().close_invitation(pb::ByName { name }).await.map_err(link_error)
+            };
+            out::for_each_name(&names.names, close).await
         }
         Invite::Usage { name } => usage(client, name).await,
-        Invite::Rm(names) => {
+        Invite::Rm(args) => {
+            announce_removal(client, &args).await?;
             let remove =
                 async |name| client.invitations().remove_invitation(pb::ByName { name }).await;
-            out::for_each_name(&names.names, remove).await
+            out::for_each_name(&args.names, remove).await
         }
     }
 }
 
+async fn update(client: &Client, args: InviteUpdate) -> CliResult<()> {
+    let InviteUpdate { uses, expires, extend, upstreams, upstream_rm, name } = args;
+    if uses.is_some() || expires.is_some() || extend.is_some() {
+        let mut request = pb::UpdateInvitationRequest::default();
+        (request.name, request.uses) = (name.clone(), uses);
+        (request.expires, request.extend) =
+            (given("--expires", expires)?, given("--extend", extend)?);
+        (request.upstreams, request.remove_upstreams) = (upstreams, upstream_rm);
+        let extends = !request.extend.is_empty();
+        let updated = client.invitations().update_invitation(request).await;
+        let updated = updated.map_err(link_error)?.into_inner();
+        warn(&updated.warnings);
+        if extends {
+            out::note(&format!("Gave {} more time.", count_visitors(updated.extended as usize)));
+        }
+    } else if upstreams.is_empty() && upstream_rm.is_empty() {
+        return Err(CliError::new("nothing to change")
+            .hint("pass --uses, --expires, --extend, --upstream or --upstream-rm"));
+    } else {
+        // Managers of 0.6.0 also know this call.
+        let mut request = pb::UpdateLoanRequest::default();
+        (request.invitation, request.upstreams, request.remove) =
+            (name.clone(), upstreams, upstream_rm);
+        warn(&client.loans().update_loan(request).await.map_err(loan_error)?.into_inner().warnings);
+    }
+    out::line(&name)
+}
+
+async fn renew(client: &Client, args: InviteRenew) -> CliResult<()> {
+    let token = URL_SAFE_NO_PAD.encode(access::random_bytes::<TOKEN_BYTES>()?);
+    let mut request = pb::RenewInvitationRequest::default();
+    request.proof = Digest::of(token.as_bytes()).0.to_vec();
+    let update = request.update.insert(pb::UpdateInvitationRequest::default());
+    (update.name, update.uses) = (args.name, args.uses);
+    update.expires = given("--expires", args.expires)?;
+    let renewed = client.invitations().renew_invitation(request).await;
+    let renewed = renewed.map_err(link_error)?.into_inner();
+    warn(&renewed.warnings);
+    let link = link(client, &renewed.web_ui_url, &token).await;
+    let invitation = renewed.invitation.unwrap_or_default();
+    let pb::Invitation { name, used, uses, .. } = &invitation;
+    out::note(&format!(
+        "Renewed invitation {name}. The old link no longer works, and this one is shown only once.\n  \
+         Link: used {used} of {uses}, expires {}",
+        expiry(&invitation)
+    ));
+    out::line(&link)
+}
+
+/// Says what the visitors lose. Scripts are not asked, as in earlier releases.
+async fn announce_removal(client: &Client, args: &InviteRm) -> CliResult<()> {
+    let mut lines = Vec::new();
+    for name in &args.names {
+        // The removal itself reports an unknown name, and a release without loans has none to end.
+        let loan = match client.loans().get_loan(pb::ByName { name: name.clone() }).await {
+            Err(it) if it.code() == tonic::Code::NotFound || skep_wire::is_unknown_call(&it) => {
+                continue;
+            }
+            loan => loan?,
+        };
+        let mut request = pb::ListVisitorsRequest::default();
+        request.invitation.clone_from(name);
+        let count = client.projects().list_visitors(request).await?.into_inner().visitors.len();
+        if count == 0 {
+            continue;
+        }
+        lines.push(format!(
+            "WARNING: removing invitation {name} ends its link. The apps of its {} stay, but it can \
+             no longer be renewed, or lend them a key.",
+            count_visitors(count)
+        ));
+        lines.extend(loan.into_inner().upstreams.iter().map(|it| {
+            let users = count_visitors(it.visitors.len());
+            format!("  - The loan of upstream {} to {users} ends, with its budgets.", it.name)
+        }));
+        lines.push(format!("To stop only the link, run `skep invite close {name}` instead."));
+    }
+    if lines.is_empty() {
+        return Ok(());
+    }
+    if args.force || !std::io::stdin().is_terminal() {
+        out::note(&lines.join("\n"));
+    } else if !system::confirmed(&lines.join("\n"))? {
+        return Err(CliError::new("nothing was removed").hint("answer `y`, or add `--force`"));
+    }
+    Ok(())
+}
+
+fn count_visitors(count: usize) -> String {
+    format!("{count} visitor{}", if count == 1 { "" } else { "s" })
+}
+
+/// Managers read an empty text as no change, which would hide an unset variable in a script.
+fn given(flag: &str, value: Option<String>) -> CliResult<String> {
+    match value {
+        Some(text) if text.is_empty() => {
+            Err(CliError::new(format!("{flag} is empty")).hint(format!("for example `{flag} 1h`")))
+        }
+        value => Ok(value.unwrap_or_default()),
+    }
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
+}
+
+async fn link(client: &Client, web_ui_url: &str, token: &str) -> String {
+    match web_ui_url {
+        "" => format!("{}/invite#{token}", own_web_ui(client).await),
+        url => format!("{url}/invite#{token}"),
+    }
+}
+
+fn link_error(status: tonic::Status) -> tonic::Status {
+    match skep_wire::is_unknown_call(&status) {
+        true => tonic::Status::failed_precondition(
+            "changing an invitation's link, uses or times needs Skep 0.7.0 on every manager",
+        ),
+        false => status,
+    }
+}
+
 async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
-    let random = access::random_bytes::<28>()?;
+    let random = access::random_bytes::<{ 4 + TOKEN_BYTES }>()?;
     let token = URL_SAFE_NO_PAD.encode(&random[4..]);
     let suffix: String = random[..4].iter().map(|byte| format!("{byte:02x}")).collect();
     let name = args.name.clone().unwrap_or_else(|| format!("invite-{suffix}"));
     // Before the build, which would replace the images of that invitation's starter.
     if list(client).await?.iter().any(|other| other.name == name) {
         return Err(CliError::new(format!("invitation {name} already exists"))
-            .hint(format!("choose another name, or remove it: skep invite rm {name}")));
+            .hint(format!("choose another name, or get a new link: skep invite renew {name}")));
     }
     let info = client.node().info(pb::InfoRequest {}).await?.into_inner();
     let api_host = match (args.api_host, client.address(), tenant::tls_address(&info)) {
@@ -103,12 +229,9 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
     for warning in warnings.chain(confinement_warning(&invitation, &info)) {
         out::note(&format!("WARNING: {warning}"));
     }
-    let base = match created.web_ui_url.as_str() {
-        "" => own_web_ui(client).await,
-        url => url.to_owned(),
-    };
+    let link = link(client, &created.web_ui_url, &token).await;
     out::note(&summary(&invitation));
-    out::line(&format!("{base}/invite#{token}"))
+    out::line(&link)
 }
 
 async fn send(

@@ -156,6 +156,8 @@ impl Client {
         invitations: invitations_client::InvitationsClient, ANSWER_BYTES_MAX;
         /// The upstreams that invitations lend.
         loans: loans_client::LoansClient;
+        /// The visitors of invitations.
+        projects: projects_client::ProjectsClient, ANSWER_BYTES_MAX;
         shared_images: shared_images_client::SharedImagesClient;
         stack_expiries: stack_expiries_client::StackExpiriesClient, ANSWER_BYTES_MAX;
         /// Problems and webhooks.

@@ -8,6 +8,10 @@ use super::{ListArgs, Names};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Invite {
+    /// Stop links from admitting visitors; those who have arrived keep everything
+    ///
+    /// A closed link never works again. `skep invite renew` gives the invitation a new one.
+    Close(Names),
     /// Create a link with which visitors get their own tenants (shown once)
     ///
     /// Unless a template or --set says otherwise, these tenants have no egress, require Landlock and
@@ -16,10 +20,15 @@ pub(crate) enum Invite {
     /// List invitations
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Withdraw invitations; their tenants stay, but lose the lent upstreams
+    /// Replace an invitation's link (shown once); the visitors who have arrived keep everything
+    Renew(InviteRenew),
+    /// Remove invitations; their tenants stay, but lose the lent upstreams
+    ///
+    /// In a terminal, it asks first if an invitation has visitors. To stop only the link, use
+    /// `skep invite close`.
     #[command(visible_alias = "remove")]
-    Rm(Names),
-    /// Change the upstreams that an invitation lends; running apps follow at once
+    Rm(InviteRm),
+    /// Change an invitation's uses, times and upstreams; running apps follow at once
     Update(InviteUpdate),
     /// Show an invitation's upstreams, and the requests of each visitor
     Usage {
@@ -29,13 +38,40 @@ pub(crate) enum Invite {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct InviteRm {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// Invitation names
+    #[arg(required = true, value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InviteRenew {
+    /// Number of tenants that the invitation can create, including those it has (default: unchanged)
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) uses: Option<u32>,
+    /// When the new link stops working, as for `create` (default: unchanged)
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) expires: Option<String>,
+    /// Invitation name
+    pub(crate) name: String,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct InviteUpdate {
+    /// Number of tenants that the invitation can create, including those it has
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) uses: Option<u32>,
+    /// When the link stops working: a duration, an RFC 3339 time or date, or `never`
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) expires: Option<String>,
+    /// Give each visitor this much more time, such as `1h`; expired visitors are resumed
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) extend: Option<String>,
     /// Add an upstream, or change some of its keys, such as `name=api,requests=200` (repeatable)
-    #[arg(
-        long = "upstream",
-        value_name = "KEY=VALUE,...",
-        required_unless_present = "upstream_rm"
-    )]
+    #[arg(long = "upstream", value_name = "KEY=VALUE,...")]
     pub(crate) upstreams: Vec<String>,
     /// Stop lending an upstream (repeatable)
     #[arg(long, value_name = "NAME")]

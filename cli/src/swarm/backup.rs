@@ -18,9 +18,9 @@ use crate::released::is_unimplemented;
 /// The upload chunk size: a quarter of the message limit.
 const PIECE_BYTES: usize = 1 << 20;
 /// For a restore that cannot read the swarm's newest state.
-pub(crate) const REVOCATIONS_UNKNOWN: &str = "warning: credentials, workers' join tokens and nodes \
+pub(crate) const REVOCATIONS_UNKNOWN: &str = "warning: credentials, workers' join tokens, lent keys and nodes \
     that were revoked after this backup are valid again\nhint: review `skep access ls`, `skep swarm \
-    token ls` and `skep node ls`, and create any invitations again";
+    token ls`, `skep node ls` and `skep invite ls`, whose links are closed";
 
 /// Writes a backup. An existing file is never replaced: it may be the one that is needed.
 pub(super) async fn write(client: &Client, args: &Backup) -> CliResult<()> {

@@ -69,6 +69,9 @@ pub(crate) async fn usage(
     let shown = |it: &pb::LentUpstream| {
         json!({
             "name": it.name,
+            "url": it.url,
+            "secret": it.secret,
+            "allow": it.allow,
             "each": it.each,
             "total": it.total,
             "used": it.used,
@@ -112,4 +115,72 @@ pub(crate) async fn create(
         "token": token.text,
         "warnings": warnings,
     })))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum LinkChange {
+    #[default]
+    Keep,
+    Close,
+    Renew,
+}
+
+/// An absent field changes nothing. Closing the link changes nothing else.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Update {
+    name: String,
+    link: LinkChange,
+    uses: Option<u32>,
+    expires: String,
+    extend: String,
+    upstreams: Vec<String>,
+    remove: Vec<String>,
+}
+
+/// Only this response has a renewed link's token.
+pub(crate) async fn update(
+    State(api): State<Api>,
+    Json(Update { name, link, uses, expires, extend, upstreams, remove }): Json<Update>,
+) -> Result<Json<Value>, Failure> {
+    let is_loan = uses.is_none() && expires.is_empty() && extend.is_empty();
+    let mut update = pb::UpdateInvitationRequest::default();
+    (update.name, update.uses, update.expires, update.extend) = (name, uses, expires, extend);
+    (update.upstreams, update.remove_upstreams) = (upstreams, remove);
+    let (mut invitations, mut token) = (api.invitations(), None);
+    let updated = match link {
+        // Managers of 0.6.0 also know this call.
+        LinkChange::Keep if is_loan => {
+            let mut request = pb::UpdateLoanRequest::default();
+            (request.invitation, request.upstreams, request.remove) =
+                (update.name, update.upstreams, update.remove_upstreams);
+            let updated = api.loans().update_loan(request).await.map_err(too_old)?;
+            return Ok(Json(json!({ "warnings": updated.into_inner().warnings })));
+        }
+        LinkChange::Keep => invitations.update_invitation(update).await,
+        LinkChange::Close => invitations.close_invitation(pb::ByName { name: update.name }).await,
+        LinkChange::Renew => {
+            let mut request = pb::RenewInvitationRequest::default();
+            request.proof = token.insert(Token::for_invitation()?).proof();
+            request.update = Some(update);
+            invitations.renew_invitation(request).await
+        }
+    };
+    let updated = updated.map_err(too_old)?.into_inner();
+    Ok(Json(json!({
+        "origin": updated.web_ui_url,
+        "token": token.map(|token| token.text),
+        "extended": updated.extended,
+        "warnings": updated.warnings,
+    })))
+}
+
+fn too_old(status: tonic::Status) -> Failure {
+    refused(match skep_wire::is_unknown_call(&status) {
+        true => tonic::Status::failed_precondition(
+            "this change of an invitation needs Skep 0.7.0 on every manager",
+        ),
+        false => status,
+    })
 }

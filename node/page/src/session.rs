@@ -61,6 +61,7 @@ impl Backend {
             .route("/api/tenants/templates", get(tenants::templates))
             .route("/api/tenants/usage", get(tenants::usage))
             .route("/api/invitations", get(invitations::list).post(invitations::create))
+            .route("/api/invitations/update", post(invitations::update))
             .route("/api/invitations/usage", get(invitations::usage))
             .route("/api/visitors", get(visitors::list))
             .route("/api/visitors/download", get(visitors::download))

@@ -355,6 +355,7 @@ fn a_backup_file_holds_the_image_of_a_service_whose_name_was_loaded_again() -> R
     let file = old.dir().join("swarm.backup");
     let line = format!("swarm init --restore {} {}", file.display(), addresses()?);
     new.skep_input(&Vec::from_iter(line.split(' ')), key.as_bytes())?.ok()?;
-    assert!(!skep(&new, "invite ls")?.ok()?.contains("launch"), "it may have been withdrawn");
+    let state = skep(&new, "invite ls --format {{.State}}")?.ok()?;
+    assert_eq!(state.trim(), "closed", "its link may have been withdrawn");
     get(port, "/").map(drop)
 }

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use skep_api::levels::{HOSTING_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL};
+use skep_api::levels::{
+    HOSTING_LEVEL, LINKS_LEVEL, NAMES_LEVEL, OWNERS_LEVEL, SCALE_TO_ZERO_LEVEL,
+};
 use skep_api::{
     Access, Authority, Cluster, Config, Deed, Generic, Id, Image, Meta, Network, Node, PortConfig,
     Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
 };
 
-use crate::state::levels::{needs_hosting_level, needs_names_level};
+use crate::state::levels::{needs_hosting_level, needs_links_level, needs_names_level};
 use crate::state::{is_record, record_level};
 
 /// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
@@ -134,6 +136,11 @@ impl Change {
                 if needs_hosting_level(o) =>
             {
                 HOSTING_LEVEL
+            }
+            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
+                if needs_links_level(o) =>
+            {
+                LINKS_LEVEL
             }
             Self::Create(Object::Access(_) | Object::Deed(_))
             | Self::Update(Object::Access(_) | Object::Deed(_))

@@ -1,6 +1,8 @@
-//! The fields of tenants' records that need a later feature level than their kind.
+//! The fields of tenants' and invitations' records that need a later feature level than their kind.
 
 use skep_api::{Config, Record, SwarmSettings, Tenant, TenantDefaults};
+
+use super::records::Invitation;
 
 /// Whether an encoded record of a released kind has a setting that released managers do not know.
 pub(crate) fn needs_hosting_level(record: &Config) -> bool {
@@ -12,6 +14,12 @@ pub(crate) fn needs_hosting_level(record: &Config) -> bool {
             .is_ok_and(|defaults| defaults.0.contains_key(DELETE_AFTER)),
         _ => false,
     }
+}
+
+/// Whether an encoded record has a field that a manager below `LINKS_LEVEL` would drop.
+pub(crate) fn needs_links_level(record: &Config) -> bool {
+    record.spec.name.split_once('/').is_some_and(|(kind, _)| kind == Invitation::KIND)
+        && serde_json::from_slice::<Invitation>(&record.spec.data).is_ok_and(|it| it.link.is_some())
 }
 
 /// The setting for the time from a tenant's expiry to its deletion.

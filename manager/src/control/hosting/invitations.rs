@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use skep_api::{Detail, Digest, Error, RateLimit, Result, Tenant, excerpt, format_duration};
 use skep_manager_core::hosting::{
-    Invitation, Loan, Starter, TenantTemplate, VISITOR_NAME_BYTES_MAX, admit_share_image,
+    Invitation, InvitationUpdate, LinkChange, Loan, Starter, TenantTemplate,
+    VISITOR_NAME_BYTES_MAX, admit_share_image,
 };
 use skep_manager_core::{View, editing, find_tenant, pinned_digest};
 use skep_wire::pb;
@@ -39,7 +40,8 @@ impl Inner {
                 TenantTemplate::find(view, &invitation.template)?;
             }
             if upstreams.is_empty() {
-                return Ok((vec![change], Vec::new()));
+                // Up to 0.6.0, a restore that withdrew an invitation left its loan.
+                return Ok((Loan::removal(view, &name).chain([change]).collect(), Vec::new()));
             }
             let (loan, warnings) = Loan::admit(view, (&name, invitation.uses), upstreams, &[])?;
             Ok::<_, Error>((vec![change, loan], warnings))
@@ -77,6 +79,37 @@ impl Inner {
             warnings,
             web_ui_url: view.web_ui_url().unwrap_or_default(),
         })
+    }
+
+    async fn change_invitation(
+        &self,
+        request: pb::UpdateInvitationRequest,
+        link: LinkChange,
+    ) -> Result<pb::UpdateInvitationResponse> {
+        crate::timekeeper::catch_up(&self.group).await;
+        let (view, now, name) = (self.view(), self.group.reader().clock.now(), request.name);
+        let mut update = InvitationUpdate::default();
+        (update.link, update.uses) = (link, request.uses);
+        (update.expires, update.extend) = (request.expires, request.extend);
+        (update.upstreams, update.remove_upstreams) = (request.upstreams, request.remove_upstreams);
+        let next = update.applied_to(&view, &name, now)?;
+        let mut response = pb::UpdateInvitationResponse::default();
+        // Only more uses are tried, so that a broken starter cannot keep a leaked link alive.
+        if next.uses > Invitation::named(&view, &name)?.uses {
+            let (tenant, _) = self.try_invitation(&next, view.get(&name)).await?;
+            response.warnings = next.warnings(&view, &tenant);
+        }
+        let extensions = update.extensions(&view, &name, now)?;
+        let written = self.write(|view, ids| update.admit(view, &name, &extensions, now, ids));
+        response.warnings.extend(written.await?);
+        let view = self.view();
+        let stored = view.get::<Invitation>(&name).unwrap_or(&next);
+        let described = self.describe_invitation(&view, &name, stored).await;
+        response.warnings.extend(Some(described.problem.clone()).filter(|it| !it.is_empty()));
+        response.invitation = Some(described);
+        response.web_ui_url = view.web_ui_url().unwrap_or_default();
+        response.extended = u32::try_from(extensions.len()).unwrap_or(u32::MAX);
+        Ok(response)
     }
 
     /// Admits a visitor with the longest name, and writes nothing.
@@ -229,13 +262,40 @@ impl pb::invitations_server::Invitations for Control {
         let control = self.current_for_caller(request.extensions(), "RemoveInvitation").await?;
         let name = request.into_inner().name;
         let removed = control.0.write(|view, _| {
-            super::loans::find(view, &name)?;
-            let own =
-                [view.remove_record::<Invitation>(&name), view.remove_record::<Starter>(&name)];
-            let changes = own.into_iter().flatten().chain(Loan::removal(view, &name));
-            Ok((changes.collect(), pb::Removed { id: name.clone(), name: name.clone() }))
+            Invitation::named(view, &name)?;
+            let removed = pb::Removed { id: name.clone(), name: name.clone() };
+            Ok((Invitation::removal(view, &name), removed))
         });
         answer(removed.await)
+    }
+
+    async fn update_invitation(
+        &self,
+        request: Request<pb::UpdateInvitationRequest>,
+    ) -> RpcResult<pb::UpdateInvitationResponse> {
+        let control = self.current_for_caller(request.extensions(), "UpdateInvitation").await?;
+        answer(Box::pin(control.0.change_invitation(request.into_inner(), LinkChange::Keep)).await)
+    }
+
+    async fn close_invitation(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> RpcResult<pb::UpdateInvitationResponse> {
+        let control = self.current_for_caller(request.extensions(), "CloseInvitation").await?;
+        let mut update = pb::UpdateInvitationRequest::default();
+        update.name = request.into_inner().name;
+        answer(Box::pin(control.0.change_invitation(update, LinkChange::Close)).await)
+    }
+
+    async fn renew_invitation(
+        &self,
+        request: Request<pb::RenewInvitationRequest>,
+    ) -> RpcResult<pb::UpdateInvitationResponse> {
+        let control = self.current_for_caller(request.extensions(), "RenewInvitation").await?;
+        let request = request.into_inner();
+        let link = proof(&request.proof).map_err(|error| skep_wire::to_status(&error))?;
+        let update = request.update.unwrap_or_default();
+        answer(Box::pin(control.0.change_invitation(update, LinkChange::Renew(link))).await)
     }
 
     async fn preview_invitation(

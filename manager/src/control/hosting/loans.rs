@@ -1,7 +1,6 @@
 //! The `Loans` service.
 
-use skep_api::{Error, Result, excerpt};
-use skep_manager_core::View;
+use skep_api::{Error, Result};
 use skep_manager_core::hosting::{Invitation, Loan};
 use skep_wire::pb;
 use skep_wire::pb::loans_server::{Loans, LoansServer};
@@ -65,7 +64,7 @@ impl Loans for LoanService {
         let control = self.control.current_for_caller(request.extensions(), "UpdateLoan").await?;
         let pb::UpdateLoanRequest { invitation, upstreams, remove, .. } = request.into_inner();
         let written = control.0.write(|view, _| {
-            let stored = find(view, &invitation)?;
+            let stored = Invitation::named(view, &invitation)?;
             let (change, warnings) =
                 Loan::admit(view, (&invitation, stored.uses), &upstreams, &remove)?;
             let mut response = pb::UpdateLoanResponse::default();
@@ -88,7 +87,7 @@ impl Loans for LoanService {
             (row.allow, row.each, row.total) = (upstream.allow, budget.each, budget.total);
             response.upstreams.push(row);
         }
-        answer(find(&view, &name).map(|_| response))
+        answer(Invitation::named(&view, &name).map(|_| response))
     }
 
     async fn spend_request(
@@ -97,11 +96,4 @@ impl Loans for LoanService {
     ) -> RpcResult<pb::SpendRequestResponse> {
         answer(self.spend(request).await)
     }
-}
-
-pub(super) fn find<'a>(view: &'a View, name: &str) -> Result<&'a Invitation> {
-    view.get::<Invitation>(name).ok_or_else(|| {
-        Error::not_found(format!("invitation {} not found", excerpt(name)))
-            .hint("`skep invite ls` lists the invitations")
-    })
 }

@@ -23,7 +23,7 @@ enum Visitors {
 type Admission = Result<(), CodedError>;
 type Buckets = BTreeMap<(Digest, Visitors), (TokenBucket<Instant>, RefillRate)>;
 
-/// The buckets that are not full, by the digest of their invitation's token.
+/// The buckets that are not full, by their invitation's identity.
 #[derive(Default)]
 pub(in crate::control) struct AcceptRates(Mutex<Buckets>);
 
@@ -40,7 +40,7 @@ impl AcceptRates {
         buckets.retain(|_, (bucket, rate)| bucket.used(*rate, now) > 0);
         for (visitors, limit) in limits(of, from) {
             let rate = RefillRate::new(limit.requests.into(), limit.period);
-            let entry = buckets.entry((of.proof, visitors));
+            let entry = buckets.entry((of.identity(), visitors));
             entry.or_insert((TokenBucket::default(), rate)).0.take(1, rate, now);
         }
         Ok(())
@@ -49,7 +49,7 @@ impl AcceptRates {
 
 fn check(buckets: &Buckets, of: &Invitation, from: Option<IpAddr>, now: Instant) -> Admission {
     for (visitors, limit) in limits(of, from) {
-        let Some((bucket, rate)) = buckets.get(&(of.proof, visitors)) else { continue };
+        let Some((bucket, rate)) = buckets.get(&(of.identity(), visitors)) else { continue };
         let wait = bucket.time_until_at_most(limit.requests.saturating_sub(1).into(), *rate, now);
         if !wait.is_zero() {
             let origin = if visitors == Visitors::All { "" } else { " from your address" };

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
 use skep_tests::{Daemon, Invitation, Setup, free_port, http, wait_for};
@@ -23,8 +24,8 @@ fn echo_server() -> Result<u16> {
     Ok(port)
 }
 
-#[test]
-fn visitors_use_a_lent_key_within_their_budgets_and_never_see_it() -> Result<()> {
+/// A swarm with a starter and the secret `key`. Also returns its HTTP port and the server's URL.
+fn classroom() -> Result<(Daemon, u16, String)> {
     let (server, port, https) = (echo_server()?, free_port()?, free_port()?);
     let args = format!("--allow-host-port {server} --http-port {port} --https-port {https}");
     let args = args.split(' ').map(str::to_owned).collect();
@@ -32,21 +33,29 @@ fn visitors_use_a_lent_key_within_their_budgets_and_never_see_it() -> Result<()>
     daemon.init_swarm()?;
     daemon.supply_shell()?;
     daemon.load("rt-http", "web:1")?;
+    fs::write(daemon.dir().join("starter.yaml"), "services: {web: {image: 'web:1'}}")?;
+    daemon.skep(&["swarm", "update", "--tenant-domain", "demo.test"])?.ok()?;
+    daemon.skep_input(&["secret", "create", "key", "-"], b"hunter2-a\n")?.ok()?;
+    Ok((daemon, port, format!("http://host.docker.internal:{server}")))
+}
+
+/// Has the app of a visitor request `path` from the upstream `api`.
+fn through_app(port: u16, name: &str, path: &str) -> Result<String> {
+    let stream = TcpStream::connect(("127.0.0.1", port))?;
+    Ok(http::get_over(stream, &format!("{name}.demo.test"), &format!("/get/api/{path}"))?.body)
+}
+
+#[test]
+fn visitors_use_a_lent_key_within_their_budgets_and_never_see_it() -> Result<()> {
+    let (daemon, port, url) = classroom()?;
     let run =
         |line: &str| daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')));
-    fs::write(daemon.dir().join("starter.yaml"), "services: {web: {image: 'web:1'}}")?;
-    run("swarm update --tenant-domain demo.test")?.ok()?;
-    daemon.skep_input(&["secret", "create", "key", "-"], b"hunter2-a\n")?.ok()?;
-    let url = format!("http://host.docker.internal:{server}");
     let link = run(&format!(
         "invite create --set require= --starter starter.yaml class \
          --upstream name=api,url={url},secret=key,allow=/v1/*,requests=1"
     ))?;
     let invitation = Invitation::at(&link.ok()?)?;
-    let get = |name: &str, path: &str| -> Result<String> {
-        let stream = TcpStream::connect(("127.0.0.1", port))?;
-        Ok(http::get_over(stream, &format!("{name}.demo.test"), &format!("/get/api/{path}"))?.body)
-    };
+    let get = |name: &str, path: &str| through_app(port, name, path);
     for name in ["ann", "bob"] {
         let token = invitation.credential()?;
         ensure!(invitation.accept(name, &token)?.status == 200);
@@ -74,8 +83,97 @@ fn visitors_use_a_lent_key_within_their_budgets_and_never_see_it() -> Result<()>
     let seen = daemon.skep(&["exec", "ann_web", "sh", "-c", look])?.ok()?;
     ensure!(seen.ends_with("Bearer ********* b") && !seen.contains("hunter2"), "{seen}");
     ensure!(run("secret rm key-v2")?.refused()?.contains("upstream api of invitation class"));
-    run("invite rm class")?.ok()?;
+    let removal = run("invite rm class")?;
+    for text in ["upstream api to 2 visitors ends", "skep invite close class"] {
+        ensure!(removal.stderr.contains(text), "{}", removal.stderr);
+    }
+    removal.ok()?;
     wait_for("the loan's end", || get("bob", "v1/a"), |body| body.contains("no longer lent"))?;
     ensure!(!daemon.log().contains("hunter2"));
     Ok(())
+}
+
+#[test]
+fn a_host_replaces_a_leaked_link_and_no_request_fails() -> Result<()> {
+    replace_link(3)
+}
+
+#[test]
+fn a_host_replaces_a_leaked_link_in_a_class_of_30() -> Result<()> {
+    replace_link(30)
+}
+
+fn replace_link(size: usize) -> Result<()> {
+    let (daemon, port, url) = classroom()?;
+    let run = |line: &str| {
+        daemon.run(daemon.client().current_dir(daemon.dir()).args(line.split(' ')))?.ok()
+    };
+    let create = format!("invite create --set require= --starter starter.yaml --uses {size} class");
+    let leaked = Invitation::at(&run(&create)?)?;
+    let names = Vec::from_iter((0..size).map(|index| format!("visitor{index}")));
+    for name in &names {
+        ensure!(leaked.accept(name, &leaked.credential()?)?.status == 200);
+        wait_for(
+            "an app",
+            || run(&format!("service ps {name}_web")),
+            |it| it.contains(" Running "),
+        )?;
+    }
+    let tasks = || {
+        Result::<Vec<_>>::from_iter(names.iter().map(|it| run(&format!("service ps -q {it}_web"))))
+    };
+    let before = tasks()?;
+    run(&format!("invite update --upstream name=api,url={url},secret=key,requests=100000 class"))?;
+    let is_answer = |body: &String| body.starts_with("200: Bearer");
+    for name in &names {
+        wait_for("the lent key", || through_app(port, name, "a"), is_answer)?;
+    }
+
+    let is_over = AtomicBool::new(false);
+    let work = &|name: &str| -> Result<usize> {
+        let (mut count, mut is_last) = (1, false);
+        while !is_last {
+            is_last = is_over.load(Ordering::Relaxed);
+            let body = through_app(port, name, "a")?;
+            ensure!(is_answer(&body), "{name}: {body}");
+            count += 1;
+        }
+        Ok(count)
+    };
+    let (renewed, counts) = std::thread::scope(|scope| {
+        let visitors = Vec::from_iter(names.iter().map(|name| scope.spawn(move || work(name))));
+        let renewed = close_and_renew(&run, &leaked, size + 1);
+        is_over.store(true, Ordering::Relaxed);
+        (renewed, Result::<Vec<_>>::from_iter(visitors.into_iter().map(|it| it.join().unwrap())))
+    });
+    let (token, sent) = (renewed?, counts?.iter().sum::<usize>());
+    assert_eq!(tasks()?, before);
+    let usage = run("invite usage class")?;
+    ensure!(usage.contains(&format!(" {sent}/")) && usage.contains("late"), "{sent}: {usage}");
+    assert_eq!(run("invite ls --format {{.Uses}}")?.trim(), format!("{0}/{0}", size + 1));
+    let audit = run("events --audit")?;
+    ensure!(audit.contains("CloseInvitation") && audit.contains("RenewInvitation"), "{audit}");
+    ensure!(!format!("{audit}{}", daemon.log()).contains(&token));
+    run(&format!("invite update --upstream name=api,total={sent} class"))?;
+    let problems = daemon.skep(&["problems"])?.stdout;
+    ensure!(problems.contains("budget-spent"), "{problems}");
+    Ok(())
+}
+
+/// What the host does meanwhile. Returns the new link's token.
+fn close_and_renew(
+    run: &dyn Fn(&str) -> Result<String>,
+    leaked: &Invitation,
+    uses: usize,
+) -> Result<String> {
+    run(&format!("invite update --uses {uses} --expires 2d --extend 1h class"))?;
+    let credential = leaked.credential()?;
+    run("invite close class")?;
+    let refusal = leaked.accept("stranger", &credential)?;
+    ensure!(refusal.body.contains("is closed"), "{refusal:?}");
+    let link = run("invite renew class")?;
+    ensure!(leaked.accept("stranger", &credential)?.status == 404);
+    let renewed = Invitation::at(&link)?;
+    ensure!(renewed.accept("late", &renewed.credential()?)?.status == 200);
+    Ok(link.trim().rsplit('#').next().unwrap_or_default().to_owned())
 }

@@ -10,6 +10,7 @@
 //! | `node-down`, `node-unreachable`, `hardware-failing`, a condition such as `disk-full` | see `nodes` |
 //! | `store-unavailable`, `store-full`, `store-degraded`, `store-unclaimed` | see `stores` |
 //! | `backup-failing` | the target or an item has an error or a fault, or an item is overdue |
+//! | `budget-spent` | the total of a lent upstream is spent, and a visitor could need it |
 //! | `webhook-failing` | the last request to a webhook failed, or it is paused |
 //!
 //! A suspended tenant has no problems.
@@ -19,6 +20,7 @@
 pub(crate) mod acknowledgement;
 mod backups;
 pub(crate) mod cron;
+mod loans;
 mod nodes;
 mod restore;
 mod running;
@@ -123,6 +125,7 @@ pub fn list_with(
     problems.extend(cron::problems(view));
     problems.extend(volumes::problems(view, now));
     problems.extend(restore::problems(view));
+    problems.extend(loans::problems(view, now));
     for node in view.nodes() {
         problems.extend(nodes::problems(view, node, now));
     }

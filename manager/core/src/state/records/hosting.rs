@@ -29,6 +29,41 @@ pub struct Invitation {
     pub api_host: String,
     /// The CA certificates of that address, in PEM.
     pub api_ca: String,
+    /// Absent until the link is changed. Managers below level 10 would drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) link: Option<ChangedLink>,
+}
+
+/// What an invitation remembers once its link was closed, renewed or given another expiry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ChangedLink {
+    /// The digest of the first link's token.
+    pub(crate) first_proof: Digest,
+    pub(crate) is_closed: bool,
+    /// The swarm time at which the expiry was last changed.
+    pub(crate) expiry_set_at_ns: Option<u64>,
+}
+
+impl Invitation {
+    /// Tells it from other invitations of the same name, and stays when its link is renewed.
+    #[doc(hidden)]
+    pub fn identity(&self) -> Digest {
+        self.link.map_or(self.proof, |link| link.first_proof)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.link.is_some_and(|link| link.is_closed)
+    }
+
+    /// Must be called before `proof` changes.
+    pub(crate) fn link_mut(&mut self) -> &mut ChangedLink {
+        let first_proof = self.proof;
+        self.link.get_or_insert(ChangedLink {
+            first_proof,
+            is_closed: false,
+            expiry_set_at_ns: None,
+        })
+    }
 }
 
 /// The stack that an invitation deploys, stored under the invitation's name. It is a record of its
@@ -112,7 +147,7 @@ impl Record for TenantTemplate {
 pub struct Visitor {
     /// The name of its invitation.
     pub invitation: String,
-    /// That invitation's digest, because a later one can have the same name.
+    /// That invitation's [identity](Invitation::identity), because a later one can have the same name.
     pub(crate) proof: Digest,
     /// The IDs of the services that it shares.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

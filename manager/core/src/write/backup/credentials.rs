@@ -2,25 +2,30 @@
 //!
 //! | in the restored state | if the newest state is known | otherwise |
 //! |---|---|---|
-//! | an invitation | withdrawn unless that has it | withdrawn |
+//! | an invitation | removed unless that has it | kept |
+//! | its link | closed unless that has it | closed |
 //! | the managers' join token | replaced unless that has it | replaced |
 //! | the workers' join token | replaced unless that has it | kept |
 //! | an access credential, a named token or a worker | removed unless that has it | kept |
 //!
-//! Users and devices need the kept ones to reach the recovered swarm.
+//! Users and devices need the kept ones to reach the recovered swarm. Below feature level 10, an
+//! invitation is removed instead of closed.
 
 use std::collections::BTreeSet;
 
 use skep_api::{ClusterSpec, Digest, Id, SecretBytes, Time};
 
-use crate::state::{Change, Invitation, Key, NamedToken, NodeVolumes, Object, Starter, View};
+use crate::state::{Change, Invitation, Key, NamedToken, NodeVolumes, Object, View};
 use crate::write::enrolment::remove_token;
 
 /// Identifies everything that gives access to the swarm. Backups store the result.
 pub fn credentials(view: &View) -> BTreeSet<Digest> {
     let mut all = BTreeSet::from_iter(view.accesses().map(|access| of_id(access.id)));
     all.extend(view.nodes().map(|node| of_id(node.id)));
-    all.extend(view.all::<Invitation>().map(|(_, invitation)| invitation.proof));
+    for (_, invitation) in view.all::<Invitation>() {
+        all.extend((!invitation.is_closed()).then_some(invitation.proof));
+        all.extend(invitation.link.map(|_| of_invitation(invitation)));
+    }
     all.extend(view.all::<NamedToken>().map(|(_, token)| token.proof));
     let secrets =
         view.authority().into_iter().flat_map(|it| [&it.worker_secret, &it.manager_secret]);
@@ -39,9 +44,15 @@ pub fn revoke_again(
     let is_doubtful = |digest: Digest| newest.is_none() || is_revoked(digest);
     let accesses = view.accesses().filter(|access| is_revoked(of_id(access.id)));
     let mut changes = Vec::from_iter(accesses.map(|access| Change::Remove(Key::Access(access.id))));
-    for (name, _) in view.all::<Invitation>().filter(|(_, it)| is_doubtful(it.proof)) {
-        changes.extend(view.remove_record::<Invitation>(name));
-        changes.extend(view.remove_record::<Starter>(name));
+    for (name, invitation) in view.all::<Invitation>().filter(|(_, it)| is_doubtful(it.proof)) {
+        let mut closed = invitation.clone();
+        closed.link_mut().is_closed = true;
+        let close = view.put_record(name, "", &closed);
+        if is_revoked(of_invitation(invitation)) || !view.can_store(&close) {
+            changes.extend(Invitation::removal(view, name));
+        } else {
+            changes.push(close);
+        }
     }
     for (name, _) in view.all::<NamedToken>().filter(|(_, it)| is_revoked(it.proof)) {
         changes.extend(remove_token(view, name).unwrap_or_default());
@@ -71,6 +82,11 @@ pub(super) fn refused_until(view: &View) -> Time {
     let default = ClusterSpec::default();
     let life = view.cluster().map_or(&default, |cluster| &cluster.spec).node_cert_expiry;
     view.latest_date(view.time()).after(life).after(life)
+}
+
+/// Shows that an invitation exists, although its first link no longer works.
+fn of_invitation(invitation: &Invitation) -> Digest {
+    Digest::of(format!("invitation {}", invitation.identity()).as_bytes())
 }
 
 /// Not an access credential's proof, which a user could choose again for a lesser role.
@@ -155,7 +171,8 @@ mod tests {
     #[test]
     fn without_the_newest_state_only_what_a_recovery_needs_is_kept() {
         let view = restore(&mut swarm(), None);
-        assert_eq!(names(&view).map(|names| names.len()), [0, 2, 2, 2]);
+        assert_eq!(names(&view).map(|names| names.len()), [2; 4]);
+        assert!(view.all::<Invitation>().all(|(_, it)| it.is_closed()));
         let after = view.authority().unwrap();
         assert_eq!(
             [&after.worker_secret, &after.manager_secret],

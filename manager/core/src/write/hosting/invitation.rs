@@ -14,12 +14,15 @@ use std::collections::BTreeMap;
 
 use skep_api::{
     Availability, Digest, Error, ErrorKind, IdGen, Node, Result, Tenant, TenantDefaults, Time,
+    excerpt,
 };
 
 use super::check_level;
 use crate::query::tenancy::allowed::allows_node;
 use crate::state::levels::DELETE_AFTER;
-use crate::state::{Change, Invitation, Key, TenantTemplate, View, name_some, refused};
+use crate::state::{
+    Change, Invitation, Key, Loan, Starter, TenantTemplate, View, name_some, refused,
+};
 use crate::write::tenancy::lifecycle::{
     TEMPLATE, TENANTS_MAX, check_name_is_free, check_shared_settings, check_spelling, expiry,
     name_unavailable,
@@ -60,6 +63,7 @@ impl Invitation {
             address_rate: None,
             api_host: String::new(),
             api_ca: String::new(),
+            link: None,
         }
     }
 
@@ -72,21 +76,19 @@ impl Invitation {
         if self.uses == 0 {
             return Err(Error::invalid("uses must be at least 1, got 0"));
         }
-        let expires_at = expiry(expires, date)?;
-        if expires_at.is_some_and(|at| at <= date) {
-            return Err(Error::invalid(format!("expires: `{expires}` is not in the future")));
-        }
+        let expires_at_ns = link_expiry(expires, date)?;
         let mut others = view.all::<Self>();
-        if let Some((other, _)) = others.find(|(key, it)| *key == name || it.proof == self.proof) {
+        if let Some((other, _)) = others.find(|(key, it)| *key == name || it.has_had(self.proof)) {
             let message = format!("invitation {other} already exists");
-            return Err(Error::new(ErrorKind::AlreadyExists, message)
-                .hint(format!("choose another name, or remove it: skep invite rm {other}")));
+            return Err(Error::new(ErrorKind::AlreadyExists, message).hint(format!(
+                "choose another name, or get a new link: skep invite renew {other}"
+            )));
         }
         if view.all::<Self>().count() >= INVITATIONS_MAX {
             return Err(refused(format!("a swarm has at most {INVITATIONS_MAX} invitations"))
                 .hint("remove some with `skep invite rm`"));
         }
-        let stored = Self { expires_at_ns: expires_at.map(Time::as_nanos), ..self.clone() };
+        let stored = Self { expires_at_ns, ..self.clone() };
         Ok(view.put_record(name, "", &stored))
     }
 
@@ -98,11 +100,34 @@ impl Invitation {
         })
     }
 
-    /// Why the invitation `name` accepts no more visitors: `expired` or `used up`.
+    /// The invitation with this name. The error is for an administrator.
+    #[doc(hidden)]
+    pub fn named<'a>(view: &'a View, name: &str) -> Result<&'a Self> {
+        view.get::<Self>(name).ok_or_else(|| {
+            Error::not_found(format!("invitation {} not found", excerpt(name)))
+                .hint("`skep invite ls` lists the invitations")
+        })
+    }
+
+    /// The changes that remove the invitation `name`. Its tenants stay.
+    #[doc(hidden)]
+    pub fn removal(view: &View, name: &str) -> Vec<Change> {
+        let own = [view.remove_record::<Self>(name), view.remove_record::<Starter>(name)];
+        own.into_iter().flatten().chain(Loan::removal(view, name)).collect()
+    }
+
+    /// Whether `proof` is that of its first or its current link.
+    pub(super) fn has_had(&self, proof: Digest) -> bool {
+        self.proof == proof || self.identity() == proof
+    }
+
+    /// Why the invitation `name` accepts no more visitors: `closed`, `expired` or `used up`.
     pub fn closed(&self, view: &View, name: &str, now: Time) -> Option<&'static str> {
         let created = view.record_meta::<Self>(name).map_or(now, |meta| meta.created_at);
-        let end = self.expires_at_ns.map(|until| view.expiry(created, Time::from_nanos(until)));
+        let set_at = self.link.and_then(|it| it.expiry_set_at_ns).map_or(created, Time::from_nanos);
+        let end = self.expires_at_ns.map(|until| view.expiry(set_at, Time::from_nanos(until)));
         match end {
+            _ if self.is_closed() => Some("closed"),
             Some(end) if end <= now => Some("expired"),
             _ => (self.used >= self.uses).then_some("used up"),
         }
@@ -184,10 +209,20 @@ impl Invitation {
             );
         }
         let room = TENANTS_MAX.saturating_sub(view.tenants().count());
-        if self.uses as usize > room {
+        if self.uses.saturating_sub(self.used) as usize > room {
             warnings.push(format!("the swarm has room for {room} more tenants at a time"));
         }
         warnings
+    }
+}
+
+/// The date on which a link expires, in nanoseconds.
+pub(super) fn link_expiry(text: &str, date: Time) -> Result<Option<u64>> {
+    match expiry(text, date)? {
+        Some(at) if at <= date => {
+            Err(Error::invalid(format!("expires: `{text}` is not in the future")))
+        }
+        at => Ok(at.map(Time::as_nanos)),
     }
 }
 

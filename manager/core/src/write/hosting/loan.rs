@@ -17,7 +17,9 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_api::levels::UPSTREAMS_LEVEL;
-use skep_api::{Error, Id, Node, RequestBudget, Result, Service, Task, Upstream, capability};
+use skep_api::{
+    Error, Id, Node, RequestBudget, Result, Service, Task, Tenant, Time, Upstream, capability,
+};
 
 use crate::state::{Change, Invitation, Loan, LoanUse, View, Visitor, name_some};
 
@@ -33,7 +35,9 @@ impl Loan {
         remove: &[String],
     ) -> Result<(Change, Vec<String>)> {
         crate::query::capabilities::check_level(view, "an upstream", UPSTREAMS_LEVEL)?;
-        let mut loan = view.get::<Self>(invitation).cloned().unwrap_or_default();
+        // Up to 0.6.0, a restore that withdrew an invitation left its loan.
+        let stored = view.get::<Invitation>(invitation).and(view.get::<Self>(invitation));
+        let mut loan = stored.cloned().unwrap_or_default();
         for name in remove {
             loan.take(name).ok_or_else(|| {
                 let name = skep_api::excerpt(name);
@@ -64,10 +68,36 @@ impl Loan {
         let used = |key: &str| {
             view.get::<LoanUse>(key).and_then(|it| it.0.get(upstream)).map_or(0, |it| *it)
         };
-        let visitors =
-            view.tenants().filter(|it| invitation_of(view, &it.name) == Some(invitation));
+        let visitors = visitors_of(view, invitation);
         let visitors = visitors.map(|it| (it.name.clone(), used(&visitor_key(&it.name))));
         (used(invitation), visitors.collect())
+    }
+
+    /// The upstreams whose total is spent while a visitor could need it, each with that total.
+    pub(crate) fn spent(&self, view: &View, invitation: &str, now: Time) -> Vec<(&str, u64)> {
+        let counts = view.get::<LoanUse>(invitation);
+        let used = |name: &str| counts.and_then(|it| it.0.get(name)).map_or(0, |it| *it);
+        let totals = self.budgets().filter(|(name, budget)| used(name) >= budget.total);
+        let spent = Vec::from_iter(totals.map(|(name, budget)| (name, budget.total)));
+        let is_open = |it: &Invitation| it.closed(view, invitation, now).is_none();
+        let is_active = |it: &Tenant| !it.suspended && !it.is_expired(view.date(now));
+        let is_needed = !spent.is_empty()
+            && (view.get::<Invitation>(invitation).is_some_and(is_open)
+                || visitors_of(view, invitation).any(is_active));
+        if is_needed { spent } else { Vec::new() }
+    }
+
+    /// Warns of each total that is less than the budgets of `uses` visitors.
+    pub(super) fn short_totals(&self, uses: u32) -> impl Iterator<Item = String> {
+        self.budgets().filter_map(move |(name, RequestBudget { each, total, .. })| {
+            let needed = each.saturating_mul(uses.into());
+            (total < needed).then(|| {
+                format!(
+                    "the total of upstream {name} is {total} requests; {uses} visitors with {each} \
+                     each would need {needed}"
+                )
+            })
+        })
     }
 
     /// Applies the table to a request that `node` reports. The inner error is for the visitor.
@@ -113,6 +143,10 @@ impl Loan {
             .unwrap_or_default()
     }
 
+    fn budgets(&self) -> impl Iterator<Item = (&str, RequestBudget)> {
+        self.upstreams.iter().filter_map(|it| Some((it.name.as_str(), it.budget?)))
+    }
+
     fn take(&mut self, name: &str) -> Option<Upstream> {
         let index = self.upstreams.iter().position(|it| it.name == name)?;
         Some(self.upstreams.remove(index))
@@ -150,6 +184,13 @@ impl Loan {
         let mut warnings = Vec::from_iter(open.map(|Upstream { name, .. }| {
             format!("visitors can do all that the key of upstream {name} permits; limit them with `allow`")
         }));
+        let above = self.budgets().filter(|(_, budget)| budget.each > budget.total);
+        warnings.extend(above.map(|(name, RequestBudget { each, total, .. })| {
+            format!(
+                "a visitor's budget of {each} requests to upstream {name} is above the total of \
+                 {total}, so one visitor can spend it all; raise `total`"
+            )
+        }));
         let old = view.nodes().filter(|node| !node.description.has(capability::UPSTREAMS));
         let old = name_some(old.map(|node| node.description.hostname.clone()));
         warnings.extend(old.filter(|_| !self.upstreams.is_empty()).map(|names| {
@@ -159,10 +200,15 @@ impl Loan {
     }
 }
 
+/// The tenants that the invitation `name` has created, with any of its links.
+pub(super) fn visitors_of<'a>(view: &'a View, name: &'a str) -> impl Iterator<Item = &'a Tenant> {
+    view.tenants().filter(move |it| invitation_of(view, &it.name) == Some(name))
+}
+
 /// The invitation that created `tenant`, unless it was removed.
 fn invitation_of<'a>(view: &'a View, tenant: &str) -> Option<&'a str> {
     let visitor = view.get::<Visitor>(tenant)?;
-    (view.get::<Invitation>(&visitor.invitation)?.proof == visitor.proof)
+    (view.get::<Invitation>(&visitor.invitation)?.identity() == visitor.proof)
         .then_some(visitor.invitation.as_str())
 }
 

@@ -8,6 +8,7 @@ mod shared_images;
 mod template;
 #[cfg(test)]
 mod tests;
+mod update;
 mod visitor;
 
 use skep_api::Result;
@@ -18,6 +19,8 @@ pub use self::invitation::{VISITOR_NAME_BYTES_MAX, VISITOR_NAME_RULE, check_visi
 pub use self::shared_images::admit_share_image;
 pub(crate) use self::template::check_provisioner;
 pub use self::template::check_provisioner_request;
+#[doc(hidden)]
+pub use self::update::{InvitationUpdate, LinkChange};
 #[doc(hidden)]
 pub use self::visitor::last_error;
 pub use crate::state::{Invitation, Starter, TenantTemplate};

@@ -15,7 +15,7 @@ use crate::write::revision::Version;
 impl Visitor {
     /// Records that `tenant` accepted the invitation `name`, if the swarm can store that.
     pub fn admit(view: &View, tenant: &str, (name, of): (&str, &Invitation)) -> Option<Change> {
-        let visitor = Self { invitation: name.to_owned(), proof: of.proof, shared: [].into() };
+        let visitor = Self { invitation: name.to_owned(), proof: of.identity(), shared: [].into() };
         Some(view.put_record(tenant, tenant, &visitor)).filter(|change| view.can_store(change))
     }
 

@@ -1,7 +1,11 @@
+use std::time::Duration;
+
 use skep_api::{AssignmentKey, Digest};
 
 use super::*;
-use crate::tests::{Cluster, cluster, secret_spec, service_spec};
+use crate::backup::{credentials, revoke_again};
+use crate::hosting::{InvitationUpdate, LinkChange};
+use crate::tests::{Cluster, cluster, secret, secret_spec, service_spec};
 use crate::{
     FEATURE_LEVEL, Object, TenantRequest, admit_create_secret, admit_create_service, admit_owner,
     admit_put_tenants, admit_remove_tenant, assignments,
@@ -106,4 +110,184 @@ fn an_invalid_change_is_refused_and_the_stored_forms_are_pinned() {
             .unwrap(),
         r#"[{"upstreams":[{"name":"api","url":"https://a.test","secret":"key","header":"","allow":[],"budget":{"each":2,"total":3}}]},{"api":1}]"#
     );
+}
+
+fn update(swarm: &mut Cluster, update: &InvitationUpdate) -> Result<String> {
+    let (view, now) = (swarm.view(), swarm.now);
+    let extensions = update.extensions(&view, "class", now)?;
+    let (changes, warnings) = update.admit(&view, "class", &extensions, now, &mut swarm.ids)?;
+    swarm.apply(changes);
+    Ok(warnings.join("\n"))
+}
+
+fn link(link: LinkChange) -> InvitationUpdate {
+    InvitationUpdate { link, ..Default::default() }
+}
+
+fn renewal(proof: u8) -> InvitationUpdate {
+    link(LinkChange::Renew(Digest([proof; 32])))
+}
+
+/// What a visitor with this link is told.
+fn entry(swarm: &Cluster, proof: u8) -> String {
+    let view = swarm.view();
+    let found = Invitation::find(&view, Digest([proof; 32]));
+    let checked = found.and_then(|(name, it)| it.check_open(&view, name, swarm.now));
+    checked.map_or_else(|error| error.message, |()| "open".to_owned())
+}
+
+#[test]
+fn a_class_keeps_its_loan_and_counts_when_its_link_is_closed_or_renewed() {
+    let swarm = &mut class();
+    let node = swarm.view().find_node("new").unwrap().id;
+    let assigned = assignments(&swarm.view(), node);
+    expect(swarm, "ann", "sent");
+    update(swarm, &link(LinkChange::Close)).unwrap();
+    assert_eq!(entry(swarm, 1), "this invitation is closed");
+    expect(swarm, "ann", "sent");
+    let seats = InvitationUpdate { uses: Some(20), ..Default::default() };
+    let warnings = update(swarm, &seats).unwrap();
+    assert!(warnings.contains("would need 40") && warnings.ends_with("renew it"), "{warnings}");
+    assert!(update(swarm, &renewal(1)).unwrap_err().message.contains("new token"));
+    for proof in [3, 4, 4] {
+        assert_eq!(update(swarm, &renewal(proof)).unwrap(), "");
+    }
+    let unknown = "this invitation does not exist or was withdrawn";
+    assert_eq!([1, 3, 4].map(|proof| entry(swarm, proof)), [unknown, unknown, "open"]);
+    expect(swarm, "ann", "your budget of 2");
+    expect(swarm, "eve", "it is no longer lent");
+    assert_eq!(assignments(&swarm.view(), node), assigned);
+
+    // A visitor of the new link is a classmate of the earlier ones.
+    let view = swarm.view();
+    let renewed = view.get::<Invitation>("class").unwrap();
+    swarm.apply(Vec::from_iter(Visitor::admit(&view, "eve", ("class", renewed))));
+    let view = swarm.view();
+    assert_eq!(view.get::<Visitor>("eve"), view.get::<Visitor>("ann"));
+}
+
+#[test]
+fn a_changed_link_has_a_stable_form_and_needs_its_level() {
+    let golden = include_str!("../../../../../../tests/golden/level-10.invitation.json");
+    let mut invitation = Invitation::new(Digest([1; 32]), 9);
+    let mut old = cluster("node n1");
+    old.apply(vec![Change::Level(9)]);
+    old.apply(vec![old.view().put_record("class", "", &invitation)]);
+    let refusal = update(&mut old, &renewal(2)).unwrap_err().message;
+    assert!(refusal.contains("needs feature level 10"), "{refusal}");
+
+    invitation.link_mut().expiry_set_at_ns = Some(5);
+    invitation.proof = Digest([2; 32]);
+    assert_eq!(format!("{}\n", serde_json::to_string(&invitation).unwrap()), golden);
+    assert_eq!(serde_json::from_str::<Invitation>(golden).unwrap(), invitation);
+    assert_eq!(old.view().put_record("class", "", &invitation).level(), 10);
+}
+
+#[test]
+fn uses_and_expiry_reopen_a_link_and_never_undo_a_use() {
+    let swarm = &mut class();
+    let view = swarm.view();
+    let spent = Invitation { used: 9, ..view.get::<Invitation>("class").unwrap().clone() };
+    swarm.apply(vec![view.put_record("class", "", &spent)]);
+    assert!(update(swarm, &renewal(3)).unwrap().ends_with("used up; raise its uses"));
+    let terms = |uses, expires: &str| InvitationUpdate {
+        uses: Some(uses),
+        expires: expires.to_owned(),
+        ..Default::default()
+    };
+    let refusal = update(swarm, &terms(8, "")).unwrap_err().message;
+    assert_eq!(refusal, "uses must be at least 9, got 8");
+    update(swarm, &terms(10, "1h")).unwrap();
+    assert_eq!(entry(swarm, 3), "open");
+    swarm.now = swarm.now.after(Duration::from_secs(3600));
+    assert_eq!(entry(swarm, 3), "this invitation is expired");
+    update(swarm, &terms(10, "1h")).unwrap();
+    assert_eq!(entry(swarm, 3), "open");
+}
+
+#[test]
+fn an_extension_resumes_only_expired_visitors_and_moves_a_fixed_end() {
+    let swarm = &mut class();
+    let hours = |count: u64| Duration::from_secs(count * 3600);
+    let start = swarm.view().date(swarm.now);
+    let ends = [("ann", "1h", false), ("bob", "3h", true), ("eve", "3h", false)];
+    let requests = ends.map(|(name, expires, suspended)| TenantRequest {
+        name: name.to_owned(),
+        settings: [("expires".to_owned(), expires.to_owned())].into(),
+        suspended: Some(suspended),
+        ..Default::default()
+    });
+    let admitted = admit_put_tenants(&swarm.view(), &requests, swarm.now, &mut swarm.ids);
+    swarm.apply(admitted.unwrap().0);
+    let mut fixed = Invitation::new(Digest([1; 32]), 9);
+    fixed.settings.insert("expires".to_owned(), "2100-01-01".to_owned());
+    swarm.apply(vec![swarm.view().put_record("class", "", &fixed)]);
+    swarm.now = swarm.now.after(hours(2));
+    swarm.run("run");
+    assert!(swarm.view().tenant("ann").unwrap().suspended);
+
+    let extend = |by: &str| InvitationUpdate { extend: by.to_owned(), ..Default::default() };
+    for invalid in ["0s", "soon", "2100-01-01"] {
+        assert!(update(swarm, &extend(invalid)).is_err(), "{invalid}");
+    }
+    update(swarm, &extend("4h")).unwrap();
+    let view = swarm.view();
+    for (name, end, suspended) in [("ann", 6, false), ("bob", 7, true), ("eve", 3, false)] {
+        let tenant = view.tenant(name).unwrap();
+        assert_eq!(tenant.expires_at(), Some(start.after(hours(end))), "{name}");
+        assert_eq!(tenant.suspended, suspended, "{name}");
+    }
+    let settings = &view.get::<Invitation>("class").unwrap().settings;
+    assert_eq!(settings["expires"], "2100-01-01T04:00:00Z");
+}
+
+#[test]
+fn a_spent_total_is_a_problem_and_a_larger_budget_gets_a_warning() {
+    let swarm = &mut class();
+    let spent = |swarm: &Cluster| {
+        let problems = crate::problems::list(&swarm.view(), &[], swarm.now).into_iter();
+        Vec::from_iter(problems.filter(|it| it.kind == "budget-spent").map(|it| it.id))
+    };
+    for visitor in ["ann", "ann", "bob"] {
+        assert!(spent(swarm).is_empty());
+        expect(swarm, visitor, "sent");
+    }
+    assert_eq!(spent(swarm), ["budget-spent/class/api"]);
+    for (text, warns) in [("name=api,requests=4", true), ("name=api,total=4", false)] {
+        let change = InvitationUpdate { upstreams: vec![text.to_owned()], ..Default::default() };
+        assert_eq!(update(swarm, &change).unwrap().contains("is above the total of 3"), warns);
+    }
+    assert!(spent(swarm).is_empty());
+
+    expect(swarm, "bob", "sent");
+    update(swarm, &link(LinkChange::Close)).unwrap();
+    for name in ["ann", "bob"] {
+        assert_eq!(spent(swarm).len(), 1);
+        let view = swarm.view();
+        swarm.apply(admit_remove_tenant(&view, view.tenant(name).unwrap()).unwrap());
+    }
+    assert!(spent(swarm).is_empty());
+}
+
+#[test]
+fn a_restore_revives_no_link_and_keeps_the_class_unless_it_was_removed() {
+    let newest = |change: &dyn Fn(&mut Cluster)| {
+        let mut original = class();
+        change(&mut original);
+        Some(credentials(&original.view()))
+    };
+    let remove = |it: &mut Cluster| it.apply(Invitation::removal(&it.view(), "class"));
+    for (newest, state, is_lent) in [
+        (newest(&|_| {}), "open", true),
+        (newest(&|it| drop(update(it, &renewal(3)).unwrap())), "is closed", true),
+        (newest(&|it| drop(update(it, &link(LinkChange::Close)).unwrap())), "is closed", true),
+        (newest(&remove), "was withdrawn", false),
+        (None, "is closed", true),
+    ] {
+        let swarm = &mut class();
+        swarm.apply(revoke_again(&swarm.view(), newest.as_ref(), [secret(8), secret(9)]));
+        assert!(entry(swarm, 1).ends_with(state), "{state}");
+        assert_eq!(swarm.view().get::<Loan>("class").is_some(), is_lent);
+        expect(swarm, "ann", if is_lent { "sent" } else { "it is no longer lent" });
+    }
 }

@@ -1,0 +1,22 @@
+//! A lent upstream whose total is spent. One visitor's spent budget is not a problem.
+
+use skep_api::Time;
+
+use crate::state::{Loan, LoanUse, Problem, View};
+
+pub(super) fn problems(view: &View, now: Time) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (invitation, loan) in view.all::<Loan>() {
+        let since = view.record_meta::<LoanUse>(invitation).map_or(now, |meta| meta.updated_at);
+        for (upstream, total) in loan.spent(view, invitation, now) {
+            let cause = format!(
+                "the total of {total} requests to upstream {upstream} is spent, so every visitor \
+                 is refused; raise it with `skep invite update`"
+            );
+            let key = format!("{invitation}/{upstream}");
+            let problem = Problem::new("budget-spent", &key, invitation, &cause, since);
+            problems.push(problem.with_command(format!("skep invite usage {invitation}")));
+        }
+    }
+    problems
+}

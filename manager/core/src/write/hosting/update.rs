@@ -1,0 +1,167 @@
+//! Changes of an invitation while its class runs. None resets a count or changes a visitor's service.
+//!
+//! | request | result |
+//! |---|---|
+//! | close | the link admits no visitor, whatever its uses and expiry become |
+//! | renew | the new link admits visitors to the same class, and the old one is unknown |
+//! | uses, expires | apply to the current link |
+//! | extend | each visitor's time grows, from now if it has expired; so does a fixed end for later visitors |
+//! | extend, for a visitor that an administrator suspended | its time grows, and it stays suspended |
+
+#![doc(hidden)]
+
+use std::time::Duration;
+
+use skep_api::levels::LINKS_LEVEL;
+use skep_api::{Digest, Error, IdGen, Result, Tenant, Time, excerpt, parse_long_duration};
+
+use super::invitation::link_expiry;
+use super::loan::visitors_of;
+use crate::query::capabilities::check_level;
+use crate::state::{Change, Invitation, Loan, View};
+use crate::write::tenancy::lifecycle::expiry;
+use crate::write::tenancy::{TenantRequest, admit_put_tenants};
+
+/// The tenant setting for the end of a visitor's time.
+const EXPIRES: &str = "expires";
+
+/// What happens to an invitation's link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum LinkChange {
+    #[default]
+    Keep,
+    Close,
+    /// With the digest of the new token.
+    Renew(Digest),
+}
+
+/// A request to change an invitation. An empty field changes nothing.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct InvitationUpdate {
+    pub link: LinkChange,
+    /// Including the spent ones.
+    pub uses: Option<u32>,
+    /// When the link expires.
+    pub expires: String,
+    /// The duration to add to each visitor's time.
+    pub extend: String,
+    pub upstreams: Vec<String>,
+    pub remove_upstreams: Vec<String>,
+}
+
+impl InvitationUpdate {
+    /// The invitation `name` as it would be afterwards.
+    pub fn applied_to(&self, view: &View, name: &str, now: Time) -> Result<Invitation> {
+        check_level(view, "changing an invitation's link, uses or times", LINKS_LEVEL)?;
+        let (mut next, date) = (Invitation::named(view, name)?.clone(), view.date(now));
+        match self.link {
+            LinkChange::Keep => {}
+            LinkChange::Close => next.link_mut().is_closed = true,
+            // A repeated request.
+            LinkChange::Renew(proof) if proof == next.proof && !next.is_closed() => {}
+            LinkChange::Renew(proof) => {
+                if view.all::<Invitation>().any(|(_, it)| it.has_had(proof)) {
+                    return Err(Error::invalid("a new link needs a new token"));
+                }
+                next.link_mut().is_closed = false;
+                next.proof = proof;
+            }
+        }
+        if let Some(uses) = self.uses {
+            let least = next.used.max(1);
+            if uses < least {
+                return Err(Error::invalid(format!("uses must be at least {least}, got {uses}"))
+                    .hint("it includes the visitors who have arrived, also deleted ones"));
+            }
+            next.uses = uses;
+        }
+        if !self.expires.is_empty() {
+            next.expires_at_ns = link_expiry(&self.expires, date)?;
+            next.link_mut().expiry_set_at_ns = Some(now.as_nanos());
+        }
+        if let Some(by) = self.extension()?
+            && let Some(end) = next.tenant_settings(view).get(EXPIRES)
+            && parse_long_duration(end).is_err()
+            && let Some(end) = expiry(end, date)?
+        {
+            next.settings.insert(EXPIRES.to_owned(), extended(end, date, by));
+        }
+        Ok(next)
+    }
+
+    /// The visitors' new times. They are computed once, so that a repeated admission adds nothing.
+    pub fn extensions(&self, view: &View, name: &str, now: Time) -> Result<Vec<TenantRequest>> {
+        let Some(by) = self.extension()? else { return Ok(Vec::new()) };
+        let date = view.date(now);
+        let request = |tenant: &Tenant| {
+            Some(TenantRequest {
+                name: tenant.name.clone(),
+                settings: [(EXPIRES.to_owned(), extended(tenant.expires_at()?, date, by))].into(),
+                ..TenantRequest::default()
+            })
+        };
+        Ok(visitors_of(view, name).filter_map(request).collect())
+    }
+
+    /// Admits the update with its [`extensions`](Self::extensions). Also returns warnings.
+    pub fn admit(
+        &self,
+        view: &View,
+        name: &str,
+        extensions: &[TenantRequest],
+        now: Time,
+        ids: &mut IdGen,
+    ) -> Result<(Vec<Change>, Vec<String>)> {
+        let next = self.applied_to(view, name, now)?;
+        let current = Vec::from_iter(extensions.iter().filter_map(|request| {
+            let resumes = view.has_only_expired(view.tenant(&request.name)?, view.date(now));
+            Some(TenantRequest { suspended: resumes.then_some(false), ..request.clone() })
+        }));
+        let (mut changes, ..) = admit_put_tenants(view, &current, now, ids)?;
+        // After the tenants, which can take several entries: a fixed end must move only once.
+        changes.push(view.put_record(name, "", &next));
+        let mut warnings = Vec::new();
+        if !self.upstreams.is_empty() || !self.remove_upstreams.is_empty() {
+            let loan = (name, next.uses);
+            let (change, notes) = Loan::admit(view, loan, &self.upstreams, &self.remove_upstreams)?;
+            changes.push(change);
+            warnings = notes;
+        } else if let (Some(uses), Some(loan)) = (self.uses, view.get::<Loan>(name)) {
+            warnings.extend(loan.short_totals(uses));
+        }
+        let opens = matches!(self.link, LinkChange::Renew(_))
+            || self.uses.is_some()
+            || !self.expires.is_empty();
+        if let Some(state) = next.closed(view, name, now).filter(|_| opens) {
+            let fix = if next.is_closed() {
+                "renew it"
+            } else if next.used >= next.uses {
+                "raise its uses"
+            } else {
+                "give it a later expiry"
+            };
+            warnings.push(format!("the link admits no visitor, because it is {state}; {fix}"));
+        }
+        Ok((changes, warnings))
+    }
+
+    fn extension(&self) -> Result<Option<Duration>> {
+        match parse_long_duration(&self.extend) {
+            _ if self.extend.is_empty() => Ok(None),
+            Ok(by) if by >= Duration::from_secs(1) => Ok(Some(by)),
+            _ => {
+                let text = excerpt(&self.extend);
+                Err(Error::invalid(format!("extend: `{text}` is not a duration of at least 1s"))
+                    .hint("for example `15m`, `1h` or `1d`"))
+            }
+        }
+    }
+}
+
+/// The setting for a time that ends `by` later, or that long after `date` if it is over.
+fn extended(end: Time, date: Time, by: Duration) -> String {
+    let nanos = end.max(date).after(by).as_nanos();
+    jiff::Timestamp::from_nanosecond(nanos.into()).expect("u64 ends in the year 2554").to_string()
+}
